@@ -158,10 +158,15 @@ func (s clusterSetup) rollOut(ctx context.Context, f installFlags) error {
 }
 
 func (s clusterSetup) verify(ctx context.Context) error {
-	if err := s.Verify(ctx); err != nil {
+	complete, err := s.Verify(ctx)
+	switch {
+	case err != nil:
 		return err
+	case complete:
+		s.Printf("Kith is ready. To test Services, DNS and policies too, run: %s test", s.command)
+	default:
+		s.Printf("Kith is installed and its tunnels work, but connections between pods are not verified on the nodes above.")
 	}
-	s.Printf("Kith is ready. To test Services, DNS and policies too, run: %s test", s.command)
 	return nil
 }
 

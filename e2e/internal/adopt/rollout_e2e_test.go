@@ -32,6 +32,7 @@ func TestInstallReportsOnlyVerifiedSuccess(t *testing.T) {
 
 	l.rolloutStep("values keep their meaning", (*testCluster).checkValuesKeepTheirMeaning)
 	l.rolloutStep("omitted encryptNodes is refused", (*testCluster).checkOmittedKeyIsRefused)
+	l.rolloutStep("only a denying policy excuses a failed connection", (*testCluster).checkOnlyDenyingPolicyExcusesFailedConnection)
 	l.rolloutStep("blocked port stops at the first node", (*testCluster).checkBlockedPortStopsRollout)
 	l.rolloutStep("missing image replaces no agent", (*testCluster).checkMissingImageReplacesNoAgent)
 	l.rolloutStep("dead node and raised limits", (*testCluster).checkDeadNodeDoesNotBlock)
@@ -104,6 +105,22 @@ func (c *testCluster) checkOmittedKeyIsRefused() {
 	if got := c.untouchedNodes(before); len(got) != len(c.Members) {
 		c.T.Errorf("got unchanged agents on the nodes %v, want all", got)
 	}
+}
+
+func (c *testCluster) checkOnlyDenyingPolicyExcusesFailedConnection() {
+	isolate := func(namespace string) {
+		c.apply(`{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: guard}, spec: {tier: Admin, priority: 1,
+  subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: ` + namespace + `}}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]}}`)
+	}
+	isolate("kith-system")
+	defer c.MustKubectl("delete", "clusternetworkpolicy", "guard")
+	checkContains(c.T, c.runKith(0, "install", "--skip-preflight", "--timeout=30s"), "a policy denies", "guard", "Kith is installed")
+
+	isolate("unrelated")
+	c.runOnNode(1, `nft 'add table inet blocker; add chain inet blocker through { type filter hook forward priority -10; }
+		add rule inet blocker through tcp dport 8080 drop'`)
+	defer c.runOnNode(1, "nft delete table inet blocker")
+	checkContains(c.T, c.runKith(1, "install", "--skip-preflight", "--timeout=30s"), "the pod network does not work")
 }
 
 func (c *testCluster) checkBlockedPortStopsRollout() {

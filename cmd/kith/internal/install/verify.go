@@ -10,7 +10,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -189,14 +188,10 @@ func (i Installer) checkPods(ctx context.Context, targets map[string][]string) (
 	var failed []status.Gap
 	for _, node := range slices.Sorted(maps.Keys(errs)) {
 		gap := status.Gap{Node: node, Detail: errs[node].Error()}
-		_, isClient := targets[node]
-		switch {
-		case !isClient, errors.Is(errs[node], nodepod.ErrUntested):
-			untested = append(untested, gap)
-		case errors.Is(errs[node], nodepod.ErrNoConnection) && i.policiesMayDeny(ctx):
-			untested = append(untested, status.Gap{Node: node, Detail: "a test pod started but could not connect, which the cluster's policies may deny"})
-		default:
+		if _, isClient := targets[node]; isClient && !errors.Is(errs[node], nodepod.ErrUntested) {
 			failed = append(failed, gap)
+		} else {
+			untested = append(untested, gap)
 		}
 	}
 	if len(failed) > 0 {
@@ -205,26 +200,13 @@ func (i Installer) checkPods(ctx context.Context, targets map[string][]string) (
 	return untested, nil
 }
 
-// policiesMayDeny reports whether the cluster has a policy that could apply to the test pods.
-func (i Installer) policiesMayDeny(ctx context.Context) bool {
-	own, err := i.API.NetworkingV1().NetworkPolicies(Namespace).List(ctx, metav1.ListOptions{Limit: 1})
-	if err == nil && len(own.Items) > 0 {
-		return true
-	}
-	r, served, err := i.ServedClusterPolicies(ctx)
-	if err != nil || !served {
-		return false
-	}
-	names, _ := i.Names(ctx, r) // without the list, the failed connection counts
-	return len(names) > 0
-}
-
 // Verify waits until every reachable node is Ready, has a ready agent and exchanges traffic with all others through
-// its tunnels, and then connects pods across the nodes. It returns an error if a node is unreachable.
-func (i Installer) Verify(ctx context.Context) error {
+// its tunnels, and then connects pods across the nodes. It returns an error if a node is unreachable. If pods
+// could not be tested on some nodes, it prints the reasons and returns false.
+func (i Installer) Verify(ctx context.Context) (complete bool, err error) {
 	i.Printf("Verifying the agents, the Nodes and the tunnels.")
 	var last observation
-	err := i.await(ctx, func() (_ waitState, err error) {
+	err = i.await(ctx, func() (_ waitState, err error) {
 		if last, err = i.observe(ctx, nil); err == nil && len(last.gaps) == 0 {
 			err = i.checkAgentsUpdated(ctx, len(last.unreachable))
 		}
@@ -237,29 +219,29 @@ func (i Installer) Verify(ctx context.Context) error {
 		return last.waitState, err
 	})
 	if err != nil {
-		return err
+		return false, err
 	}
 	if len(last.reachable) == 0 {
-		return errors.New("no reachable Linux node runs Kith, so nothing was verified")
+		return false, errors.New("no reachable Linux node runs Kith, so nothing was verified")
 	}
 	i.Printf("Verifying the pod network.")
 	untested, err := i.checkPods(ctx, ring(last.reachable))
 	if err != nil {
-		return err
+		return false, err
 	}
 	if len(untested) > 0 {
 		i.Printf("warning: connections between pods are not verified on\n  %s", strings.Join(status.DescribeGaps(untested), "\n  "))
 	}
 	if len(last.problems) > 0 {
 		status.PrintProblems(i.Out, last.problems)
-		return errors.New("new pods work, but those above have no network: recreate them, and then run kith status --wait")
+		return false, errors.New("new pods work, but those above have no network: recreate them, and then run kith status --wait")
 	}
 	if len(last.unreachable) > 0 {
-		return fmt.Errorf("the installation works on the %d reachable %s, but %w: %s\n"+
+		return false, fmt.Errorf("the installation works on the %d reachable %s, but %w: %s\n"+
 			"Kubernetes updates a node when it returns; then run kith status --wait. If it will not return, delete its Node",
 			len(last.reachable), plural(len(last.reachable), "node"), ErrUnreachableNodes, output.Abbreviate(last.unreachable))
 	}
-	return nil
+	return len(untested) == 0, nil
 }
 
 // checkAgentsUpdated returns an error while the DaemonSet controller has agents to update, other than those of

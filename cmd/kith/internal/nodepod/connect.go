@@ -6,9 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
+	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -20,6 +19,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/policy"
 )
 
 const (
@@ -29,12 +29,9 @@ const (
 	maxConnectTime = 30 * time.Second
 )
 
-var (
-	// ErrNoConnection means that a test pod started, but could not connect to another one.
-	ErrNoConnection = errors.New("no connection")
-	// ErrUntested means that a test could not run for a reason other than the pod network, such as a full node.
-	ErrUntested = errors.New("not tested")
-)
+// ErrUntested means that a test could not run for a reason other than the pod network, such as a full node or a policy
+// that denies the test pods' connection.
+var ErrUntested = errors.New("not tested")
 
 // Connect checks TCP in both directions between pods on a node and on each peer, whichever CNI plugin they use.
 func (r *Runner) Connect(ctx context.Context, node string, peers []string) (failed error) {
@@ -56,7 +53,7 @@ func (r *Runner) Connect(ctx context.Context, node string, peers []string) (fail
 // The results come from the pods' status, so the API server need not reach the kubelets.
 func (r *Runner) CheckConnections(ctx context.Context, targets map[string][]string) map[string]error {
 	var mu sync.Mutex
-	addresses := map[string][]corev1.PodIP{}
+	addresses := map[string][]netip.AddrPort{}
 	servers := slices.Concat(slices.Collect(maps.Values(targets))...)
 	slices.Sort(servers)
 	errs := OnEachNode(slices.Compact(servers), func(node string) error {
@@ -67,12 +64,13 @@ func (r *Runner) CheckConnections(ctx context.Context, targets map[string][]stri
 		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()
-			addresses[node] = pod.Status.PodIPs
+			addresses[node] = echoAddresses(pod)
 		}
 		return err
 	})
 	clients := slices.DeleteFunc(slices.Collect(maps.Keys(targets)), func(node string) bool { return errs[node] != nil })
-	maps.Copy(errs, OnEachNode(clients, func(node string) error { return r.runEchoClient(ctx, node, targets[node], addresses) }))
+	policies := sync.OnceValue(func() policy.Cluster { return r.readPolicies(ctx) })
+	maps.Copy(errs, OnEachNode(clients, func(node string) error { return r.runEchoClient(ctx, node, targets[node], addresses, policies) }))
 	return errs
 }
 
@@ -141,16 +139,18 @@ func (r *Runner) lastWarning(ctx context.Context, pod *corev1.Pod) string {
 	return ": " + output.OneLine(events.Items[len(events.Items)-1].Message)
 }
 
-// runEchoClient runs a pod on node that connects to the server pods of the targets.
-func (r *Runner) runEchoClient(ctx context.Context, node string, targets []string, addresses map[string][]corev1.PodIP) error {
-	requests := []echo.Question{}
+// runEchoClient runs a pod on node that connects to the server pods of the targets. It calls policies only after a
+// connection has failed.
+func (r *Runner) runEchoClient(ctx context.Context, node string, targets []string, addresses map[string][]netip.AddrPort, policies func() policy.Cluster) error {
+	var servers []netip.AddrPort
 	for _, target := range targets {
-		for _, ip := range addresses[target] {
-			requests = append(requests, echo.Question{
-				Kind: echo.Ask, Network: "tcp", Address: net.JoinHostPort(ip.IP, strconv.Itoa(echo.Port)),
-				Bytes: transferBytes, Within: min(maxConnectTime, r.timeout/2),
-			})
-		}
+		servers = append(servers, addresses[target]...)
+	}
+	requests := []echo.Question{}
+	for _, server := range servers {
+		requests = append(requests, echo.Question{
+			Kind: echo.Ask, Network: "tcp", Address: server.String(), Bytes: transferBytes, Within: min(maxConnectTime, r.timeout/2),
+		})
 	}
 	text, err := json.Marshal(requests)
 	if err != nil {
@@ -165,7 +165,10 @@ func (r *Runner) runEchoClient(ctx context.Context, node string, targets []strin
 	case err != nil || exit.ExitCode == 0:
 		return err
 	case exit.ExitCode == echo.ExitNoConnection:
-		return fmt.Errorf("%w from its test pod to the one on %s: %s", ErrNoConnection, output.Abbreviate(targets), output.FirstLine([]byte(exit.Message)))
+		if reason := policyDenial(policies(), pod, failedServers(servers, exit.Message)); reason != "" {
+			return fmt.Errorf("%w: a policy denies the connection between the test pods: %s", ErrUntested, output.OneLine(reason))
+		}
+		return fmt.Errorf("no connection from its test pod to the one on %s: %s", output.Abbreviate(targets), output.FirstLine([]byte(exit.Message)))
 	}
 	// The kith-echo of an older image ignores the argument, and fails on its empty standard input.
 	return fmt.Errorf("%w: a test pod started, but image %s cannot test connections", ErrUntested, r.image.Name)
