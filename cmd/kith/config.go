@@ -148,34 +148,32 @@ func (c console) withConfigEdit(flags *clusterFlags, edit func(install.Values, [
 		return slices.Sorted(maps.Keys(install.Defaults())), cobra.ShellCompDirectiveNoFileComp
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		s, err := c.loadSetup(cmd.Context(), &f.setupFlags)
-		if err != nil {
-			return err
-		}
-		if err := s.checkConfigEditable(); err != nil {
-			return asExitFailure(err)
-		}
-		values, err := install.ParseValues(s.current.Config)
-		if err == nil {
-			err = edit(values, args)
-		}
-		if err == nil {
-			err = values.Check()
-		}
-		if err != nil {
-			return err
-		}
-		s.desired.Config = values.String()
-		if err := s.printAndCheckChanges(); err != nil {
-			return asExitFailure(err)
-		}
-		if len(install.Changes(s.current.Config, s.desired.Config)) == 0 {
-			s.Printf("  no value changes")
-		}
-		if f.dryRun {
-			return nil
-		}
-		return asExitFailure(s.rollOut(cmd.Context(), f))
+		return c.withSetup(cmd, &f.setupFlags, func(ctx context.Context, s clusterSetup) error {
+			if err := s.checkConfigEditable(); err != nil {
+				return asExitFailure(err)
+			}
+			values, err := install.ParseValues(s.current.Config)
+			if err == nil {
+				err = edit(values, args)
+			}
+			if err == nil {
+				err = values.Check()
+			}
+			if err != nil {
+				return err
+			}
+			s.desired.Config = values.String()
+			if err := s.printAndCheckChanges(); err != nil {
+				return asExitFailure(err)
+			}
+			if len(install.Changes(s.current.Config, s.desired.Config)) == 0 {
+				s.Printf("  no value changes")
+			}
+			if f.dryRun {
+				return nil
+			}
+			return asExitFailure(s.rollOut(ctx, f))
+		})
 	}
 	f.addRolloutFlags(cmd)
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "Print the changes and stop")

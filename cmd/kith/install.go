@@ -16,7 +16,7 @@ import (
 // installFlags are the flags of the commands that change an installation's settings.
 type installFlags struct {
 	setupFlags
-	dryRun, skipPreflight, allAtOnce, rollback bool
+	skipPreflight, allAtOnce, rollback bool
 }
 
 func (f *installFlags) addRolloutFlags(cmd *cobra.Command) {
@@ -45,16 +45,14 @@ The exit code is 1 if the preflight reports an error, the verification fails or 
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := c.loadSetup(cmd.Context(), &f.setupFlags)
-			if err != nil {
-				return err
-			}
-			// Without --image, a released CLI upgrades the cluster to the image of the CLI's own release. A cluster
-			// that pulls from another repository, such as a mirror, keeps its image.
-			if release := releaseImage(); f.image == "" && install.UpgradesTo(s.desired.Image.Name, release) {
-				s.desired.Image.Name = release
-			}
-			return asExitFailure(s.install(cmd.Context(), f, c.err))
+			return c.withSetup(cmd, &f.setupFlags, func(ctx context.Context, s clusterSetup) error {
+				// Without --image, a released CLI upgrades the cluster to the image of the CLI's own release. A cluster
+				// that pulls from another repository, such as a mirror, keeps its image.
+				if release := releaseImage(); f.image == "" && install.UpgradesTo(s.desired.Image.Name, release) {
+					s.desired.Image.Name = release
+				}
+				return asExitFailure(s.install(ctx, f, c.err))
+			})
 		},
 	}
 	f.addSettingsFlags(cmd)
@@ -78,7 +76,11 @@ func (s clusterSetup) install(ctx context.Context, f installFlags, notes io.Writ
 		if err := s.Rollback(ctx, s.current); err != nil {
 			return err
 		}
-		return s.verify(ctx)
+		restored, err := install.Read(ctx, s.Client)
+		if err != nil {
+			return err
+		}
+		return s.verify(ctx, restored.Settings)
 	}
 	manifests := s.Out
 	if f.dryRun {
@@ -142,7 +144,7 @@ func (s clusterSetup) rollOut(ctx context.Context, f installFlags) error {
 			return errors.New("the preflight failed, and nothing was changed")
 		}
 	}
-	s.AllAtOnce = f.allAtOnce
+	s.AllAtOnce, s.SkipPreflight = f.allAtOnce, f.skipPreflight
 	err := s.Install(ctx, s.current, s.desired)
 	if stopped, ok := errors.AsType[*install.StoppedError](err); ok && len(stopped.Changed) > 0 {
 		return fmt.Errorf("%w\nTo go back, run: %s install --rollback\n"+
@@ -150,15 +152,15 @@ func (s clusterSetup) rollOut(ctx context.Context, f installFlags) error {
 	} else if err != nil {
 		return err
 	}
-	err = s.verify(ctx)
-	if err != nil && s.current.Installed && !errors.Is(err, install.ErrUnreachableNodes) {
+	err = s.verify(ctx, s.desired)
+	if err != nil && s.current.Installed && !errors.Is(err, install.ErrUnreachableNodes) && !errors.Is(err, install.ErrSettingsReplaced) {
 		return fmt.Errorf("%w%s", err, s.undoAdvice())
 	}
 	return err
 }
 
-func (s clusterSetup) verify(ctx context.Context) error {
-	complete, err := s.Verify(ctx)
+func (s clusterSetup) verify(ctx context.Context, applied install.Settings) error {
+	complete, err := s.Verify(ctx, applied)
 	switch {
 	case err != nil:
 		return err

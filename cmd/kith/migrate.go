@@ -13,7 +13,6 @@ import (
 type migrateFlags struct {
 	setupFlags
 	options migrate.Migrator
-	dryRun  bool
 }
 
 // errDryRun is returned instead of asking for confirmation, to stop a command after it has printed its plan.
@@ -69,25 +68,23 @@ func (f *migrateFlags) addNodeFlags(cmd *cobra.Command) {
 func (c console) withMigrationAction(f *migrateFlags, run func(context.Context, migrate.Migrator, install.Settings) error, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = noArguments
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		s, err := c.loadSetup(cmd.Context(), &f.setupFlags)
-		if err != nil {
-			return err
-		}
-		if err := s.checkMigrationSettings(f.configFile); err != nil {
-			return asExitFailure(err)
-		}
-		m := f.options
-		m.Installer, m.Current = s.Installer, s.current
-		m.Confirm = func() error {
-			if f.dryRun {
-				return errDryRun
+		return c.withSetup(cmd, &f.setupFlags, func(ctx context.Context, s clusterSetup) error {
+			if err := s.checkMigrationSettings(f.configFile); err != nil {
+				return asExitFailure(err)
 			}
-			return c.confirm(cmd.Context(), &f.setupFlags)
-		}
-		if err := run(cmd.Context(), m, s.desired); !errors.Is(err, errDryRun) {
-			return asExitFailure(err)
-		}
-		return nil
+			m := f.options
+			m.Installer, m.Current = s.Installer, s.current
+			m.Confirm = func() error {
+				if f.dryRun {
+					return errDryRun
+				}
+				return c.confirm(ctx, &f.setupFlags)
+			}
+			if err := run(ctx, m, s.desired); !errors.Is(err, errDryRun) {
+				return asExitFailure(err)
+			}
+			return nil
+		})
 	}
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "Print the plan and stop")
 	f.addTimeoutFlag(cmd)

@@ -27,22 +27,20 @@ The exit code is 0 if there are at most warnings, 1 if there is an error, and 2 
 		Example: c.examples("preflight --image registry.example.com/kith:TAG", "preflight --config kith.yaml -o json"),
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := c.loadSetup(cmd.Context(), &f)
-			if err != nil {
+			return c.withSetup(cmd, &f, func(ctx context.Context, s clusterSetup) error {
+				s.Out = c.err // standard output is for the report, which may be JSON
+				s.Printf("Checking the cluster with image %s.", s.desired.Image.Name)
+				report, err := s.runPreflight(ctx)
+				if err == nil && output.Structured() {
+					err = output.Write(c.out, report)
+				} else if err == nil {
+					report.Print(c.out)
+				}
+				if err == nil && !report.Passed {
+					return exitError{code: exitNotReady}
+				}
 				return err
-			}
-			s.Out = c.err // standard output is for the report, which may be JSON
-			s.Printf("Checking the cluster with image %s.", s.desired.Image.Name)
-			report, err := s.runPreflight(cmd.Context())
-			if err == nil && output.Structured() {
-				err = output.Write(c.out, report)
-			} else if err == nil {
-				report.Print(c.out)
-			}
-			if err == nil && !report.Passed {
-				return exitError{code: exitNotReady}
-			}
-			return err
+			})
 		},
 	}
 	f.addSettingsFlags(cmd)

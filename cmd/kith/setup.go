@@ -6,12 +6,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 )
@@ -24,6 +28,7 @@ type setupFlags struct {
 	configFile       string
 	timeout          time.Duration
 	skipConfirmation bool
+	dryRun           bool
 }
 
 func (f *setupFlags) addSettingsFlags(cmd *cobra.Command) {
@@ -58,22 +63,58 @@ type clusterSetup struct {
 // runtime does the full validation.
 var imageReferencePattern = regexp.MustCompile(`^[a-zA-Z0-9\[][\w.:/@\[\]-]*$`)
 
-func (c console) loadSetup(ctx context.Context, f *setupFlags) (s clusterSetup, err error) {
+// withSetup checks the flags, reads the installation and calls run. Except in a dry run, it holds the cluster's lock
+// meanwhile: concurrent commands would overwrite each other's settings, and delete each other's temporary pods.
+func (c console) withSetup(cmd *cobra.Command, f *setupFlags, run func(context.Context, clusterSetup) error) error {
 	if f.timeout <= 0 {
-		return s, fmt.Errorf("--timeout %s: must be a positive duration such as 5m", f.timeout)
+		return fmt.Errorf("--timeout %s: must be a positive duration such as 5m", f.timeout)
 	}
 	if f.image != "" && (!imageReferencePattern.MatchString(f.image) || strings.Contains(f.image, "://")) {
-		return s, fmt.Errorf("--image %q: must be an image reference such as registry.example.com/kith:TAG", f.image)
+		return fmt.Errorf("--image %q: must be an image reference such as registry.example.com/kith:TAG", f.image)
 	}
 	config, err := f.readConfig()
 	if err != nil {
-		return s, err
+		return err
 	}
-	s.Out, s.Wait = c.out, f.timeout
-	if s.Client, err = f.cluster.connect(); err != nil {
-		return s, err
+	k, err := f.cluster.connect()
+	if err != nil {
+		return err
 	}
-	if s.current, err = install.Read(ctx, s.Client); err != nil {
+	ctx := cmd.Context()
+	if !f.dryRun {
+		locked, unlock, err := cluster.Lock(ctx, k.API, describeProcess(cmd))
+		switch {
+		case err == nil:
+			ctx = locked
+			defer unlock()
+		case errors.Is(err, cluster.ErrLocked):
+			return fmt.Errorf("%w\nnothing was changed: run this command again when that one has ended", err)
+		case apierrors.IsForbidden(err):
+			fmt.Fprintf(c.err, "warning: cannot keep other kith commands from running at the same time: %v\n", err)
+		default:
+			return cluster.RequestError("create", cluster.Leases.In(metav1.NamespaceSystem), err)
+		}
+	}
+	s, err := c.loadSetup(ctx, f, k, config)
+	if err == nil {
+		err = run(ctx, s)
+	}
+	if cause := context.Cause(ctx); errors.Is(cause, cluster.ErrLockLost) {
+		return asExitFailure(fmt.Errorf("stopped, because %w: check the result with kith config view and kith status", cause))
+	}
+	return err
+}
+
+// describeProcess tells the operator of another command where to find this one.
+func describeProcess(cmd *cobra.Command) string {
+	host, _ := os.Hostname()
+	return fmt.Sprintf("%s, process %d on %s, since %s", cmd.CommandPath(), os.Getpid(), cmp.Or(host, "an unknown host"), time.Now().UTC().Format(time.RFC3339))
+}
+
+// loadSetup reads the installation, and applies the flags and the file of --config to it.
+func (c console) loadSetup(ctx context.Context, f *setupFlags, k *cluster.Client, config string) (s clusterSetup, err error) {
+	s.Client, s.Out, s.Wait = k, c.out, f.timeout
+	if s.current, err = install.Read(ctx, k); err != nil {
 		return s, err
 	}
 	s.clusterName, s.command = f.cluster.describe(), c.name+f.cluster.selectionFlags()

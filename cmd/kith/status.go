@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	appsv1 "k8s.io/api/apps/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/agentapi/client"
@@ -100,16 +103,37 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 	if f.wait {
 		return c.waitForStatus(ctx, f, k)
 	}
-	if set, err := k.Locate(ctx); err != nil {
-		return err
-	} else if install.Unfinished(set) {
-		k.Warn(c.unfinishedChangeText(f.cluster))
-	}
-	nodes, err := k.Reports(ctx, f.reportDetail(), f.nodes...)
+	set, err := k.Locate(ctx)
 	if err != nil {
 		return err
 	}
-	return c.printStatus(f, status.New(nodes, time.Now()))
+	if install.Unfinished(set) {
+		k.Warn(c.unfinishedChangeText(f.cluster))
+	}
+	all, err := f.readStatus(ctx, k, set)
+	if err != nil {
+		return err
+	}
+	return c.printStatus(f, all)
+}
+
+// readStatus queries the agents, and checks that their DaemonSet can still start new ones. A user who may not read
+// ConfigMaps gets only the agents' reports.
+func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet) (status.Cluster, error) {
+	nodes, err := k.Reports(ctx, f.reportDetail(), f.nodes...)
+	if err != nil {
+		return status.Cluster{}, err
+	}
+	all := status.New(nodes, time.Now())
+	for _, v := range set.Spec.Template.Spec.Volumes {
+		if v.ConfigMap == nil || v.ConfigMap.Optional != nil && *v.ConfigMap.Optional {
+			continue
+		}
+		if _, err := k.API.CoreV1().ConfigMaps(set.Namespace).Get(ctx, v.ConfigMap.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+			all.AddMissingConfigMap(set.Namespace + "/" + v.ConfigMap.Name)
+		}
+	}
+	return all, nil
 }
 
 // reportDetail selects full reports for --matrix and for JSON or YAML output, unless --summary is set.

@@ -65,15 +65,14 @@ func pollStatus(ctx context.Context, f *statusFlags, k *cluster.Client) (all sta
 	if err != nil {
 		return all, nil, err
 	}
-	nodes, err := k.Reports(ctx, f.reportDetail(), f.nodes...)
-	if err != nil {
+	if all, err = f.readStatus(ctx, k, set); err != nil {
 		return all, nil, err
 	}
 	var peers []string
-	for _, n := range nodes {
+	for _, n := range all.Nodes {
 		peers = append(peers, n.Node)
 	}
-	all, pending = status.New(nodes, time.Now()), status.DescribeGaps(status.Gaps(nodes, peers))
+	pending = status.DescribeGaps(status.Gaps(all.Nodes, peers))
 	if s := set.Status; install.Unfinished(set) {
 		pending = append(pending, "an unfinished change: repeat its command, or run kith install --rollback")
 	} else if len(f.nodes) == 0 && (s.ObservedGeneration < set.Generation || s.UpdatedNumberScheduled < s.DesiredNumberScheduled) {

@@ -36,14 +36,12 @@ The exit code is 1 if a node is unreachable or fails. The other nodes are finish
 			if f.cleanup && f.prepare {
 				return errors.New("--prepare and --cleanup exclude each other: --cleanup includes the preparation")
 			}
-			s, err := c.loadSetup(cmd.Context(), &f.setupFlags)
-			if err != nil {
-				return err
-			}
-			if f.prepare {
-				return asExitFailure(c.prepareUninstall(cmd.Context(), s, &f))
-			}
-			return asExitFailure(c.uninstall(cmd.Context(), s, &f))
+			return c.withSetup(cmd, &f.setupFlags, func(ctx context.Context, s clusterSetup) error {
+				if f.prepare {
+					return asExitFailure(c.prepareUninstall(ctx, s, &f))
+				}
+				return asExitFailure(c.uninstall(ctx, s, &f))
+			})
 		},
 	}
 	cmd.Flags().BoolVar(&f.cleanup, "cleanup", false, "Also remove everything that Kith left on the nodes and Node objects")

@@ -7,6 +7,7 @@ const (
 	CodeAgentUnavailable    agentapi.Code = "AgentUnavailable"
 	CodeAgentNotReady       agentapi.Code = "AgentNotReady"
 	CodeNodeNetworkNotReady agentapi.Code = "NodeNetworkNotReady"
+	CodeConfigMapMissing    agentapi.Code = "ConfigMapMissing"
 	CodeNodeUnreachable     agentapi.Code = "NodeUnreachable"
 	CodeCNIPluginNotCalled  agentapi.Code = "CNIPluginNotCalled"
 	CodeTunnelUnconfirmed   agentapi.Code = "TunnelUnconfirmed"
@@ -54,6 +55,13 @@ var agentProblems = []Entry{
 		Meaning: "The node's kubelet has stopped posting its status.",
 		Effect:  "Pods cannot start or stop on the node.",
 		Remedy:  "Check the machine, its kubelet and its connection to the API server. If it is gone for good, delete its Node.",
+	},
+	{
+		Code: CodeConfigMapMissing, Severity: agentapi.SeverityError,
+		Meaning: "The ConfigMap with the agents' configuration has been deleted.",
+		Effect:  "No agent can start, so a node that reboots or joins has no pod network.",
+		Remedy:  "Apply it again with the tool that you installed with, such as kith install --config FILE.",
+		Advice:  "A node with a running agent has a copy in the kubelet's directory, as `pods/*/volumes/kubernetes.io~configmap/config/kith.yaml`.",
 	},
 	{
 		Code: CodeNodeNetworkNotReady, Severity: agentapi.SeverityError, SeverityVaries: true,

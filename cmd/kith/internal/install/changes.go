@@ -2,6 +2,7 @@ package install
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -104,6 +105,24 @@ func (c Current) CheckStateDirKept(config string) error {
 	}
 	return fmt.Errorf("stateDir would change from %s to %s, which cuts off every running pod, so nothing was changed\n"+
 		`keep stateDir: %s, or follow "Move the state directory" in the manual`, c.stateDir, dir, c.stateDir)
+}
+
+// ErrSettingsReplaced means that another tool has changed the image or the configuration while a command was running.
+var ErrSettingsReplaced = errors.New("another tool has changed the installation meanwhile")
+
+// checkHasSettings returns an error unless the installation has the image and the configuration that were applied.
+func (c Current) checkHasSettings(applied Settings) error {
+	var lines []string
+	if c.Image.Name != applied.Image.Name {
+		lines = append(lines, fmt.Sprintf("image: %s -> %s", applied.Image.Name, output.OneLine(c.Image.Name)))
+	}
+	for _, change := range Changes(applied.Config, c.Config) {
+		lines = append(lines, change.String())
+	}
+	if len(lines) > 0 {
+		return fmt.Errorf("%w:\n  %s\nMake the change with that tool, or stop it and repeat this command", ErrSettingsReplaced, strings.Join(lines, "\n  "))
+	}
+	return c.CheckConfigKnown()
 }
 
 func plural(n int, noun string) string {

@@ -49,7 +49,7 @@ func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
 	}
 	file, err := k.API.CoreV1().ConfigMaps(k.Namespace).Get(ctx, cluster.DaemonSet, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return c, nil
+		return c, c.inferConfig(ctx, k)
 	} else if err != nil {
 		return c, fmt.Errorf("read ConfigMap %s/%s: %w", k.Namespace, cluster.DaemonSet, err)
 	}
@@ -58,6 +58,19 @@ func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
 		return c, fmt.Errorf("read ConfigMap %[1]s/%[2]s: %[3]w: correct it with kubectl -n %[1]s edit configmap %[2]s", k.Namespace, cluster.DaemonSet, err)
 	}
 	return c, nil
+}
+
+// inferConfig recovers encryptNodes from the Nodes of an installation that has lost its ConfigMap, so that a new
+// configuration cannot turn it off by omission.
+func (c *Current) inferConfig(ctx context.Context, k *cluster.Client) error {
+	if !c.Installed {
+		return nil
+	}
+	nodes, err := k.LinuxNodes(ctx)
+	if NodeTrafficOf(nodes).Encrypted {
+		c.Config = Values{"encryptNodes": "true"}.String()
+	}
+	return err
 }
 
 func (c *Current) readDaemonSet(set *appsv1.DaemonSet) {
@@ -103,10 +116,13 @@ func (c Current) CheckNotHelmManaged(advice string) error {
 	return fmt.Errorf("the installation belongs to %s: %s", c.helmRelease, advice)
 }
 
+// configCopyHint tells the operator where a deleted configuration survives.
+const configCopyHint = "A node with a running agent has a copy in the kubelet's directory, as pods/*/volumes/kubernetes.io~configmap/config/" + configKey
+
 // CheckConfigKnown returns an error if agents run but their ConfigMap is missing, so that Config is not theirs.
 func (c Current) CheckConfigKnown() error {
 	if c.Installed && c.configFile == nil {
-		return fmt.Errorf("the agents' ConfigMap %s is missing: restore their configuration with kith install --config FILE", cluster.DaemonSet)
+		return fmt.Errorf("the agents' ConfigMap %s is missing: restore their configuration with kith install --config FILE\n%s", cluster.DaemonSet, configCopyHint)
 	}
 	return nil
 }
@@ -125,10 +141,17 @@ func (c Current) CheckSameManifests() error {
 	return nil
 }
 
-// Warnings describes what installing over the current objects does to the settings of other tools.
+// Warnings describes what installing over the current objects does to settings that the list of changes omits.
 func (c Current) Warnings() []string {
 	if !c.Installed {
 		return nil
 	}
-	return ownershipWarnings(c.daemonSets[0])
+	warnings := ownershipWarnings(c.daemonSets[0])
+	if c.configFile == nil {
+		warnings = append(warnings, "the agents' ConfigMap is missing, so the list of changes may be incomplete. "+configCopyHint)
+	}
+	if c.Unfinished {
+		warnings = append(warnings, "an earlier change is unfinished, so some nodes may have other settings. This command gives all nodes the same ones")
+	}
+	return warnings
 }

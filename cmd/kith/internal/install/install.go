@@ -36,6 +36,8 @@ type Installer struct {
 	Wait time.Duration
 	// AllAtOnce makes Install replace the agents of all nodes together, instead of in verified batches.
 	AllAtOnce bool
+	// SkipPreflight makes Install replace pods without checking that admission accepts the new ones.
+	SkipPreflight bool
 }
 
 // Printf writes one line of progress.

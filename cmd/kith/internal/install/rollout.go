@@ -115,6 +115,9 @@ func (r *rollout) setStrategy(ctx context.Context, name string, strategy appsv1.
 
 // stop restores the checkpoint after a failure or an interrupt, and returns a *StoppedError.
 func (r *rollout) stop(ctx context.Context, cause error) error {
+	if errors.Is(context.Cause(ctx), cluster.ErrLockLost) {
+		return cause // the objects belong to the other command now
+	}
 	ctx = context.WithoutCancel(ctx)
 	if err := r.restore(ctx, r.checkpoint); err != nil {
 		return fmt.Errorf("%w\nThe change is unfinished, and a node that restarts may receive it: %w\nTo go back, run: kith install --rollback", cause, err)
@@ -175,7 +178,8 @@ func (r *rollout) run(ctx context.Context) error {
 	return nil
 }
 
-// readRevisions fails until the DaemonSet controller has recorded the current templates.
+// readRevisions fails until the DaemonSet controller has recorded the current templates, and permanently if admission
+// refuses their pods.
 func (r *rollout) readRevisions(ctx context.Context) error {
 	r.revisions = map[string]string{}
 	for _, name := range r.daemonSets {
@@ -185,6 +189,11 @@ func (r *rollout) readRevisions(ctx context.Context) error {
 		}
 		if set.Status.ObservedGeneration < set.Generation {
 			return fmt.Errorf("the DaemonSet controller has not processed %s/%s: check kube-controller-manager", Namespace, name)
+		}
+		if !r.rollingBack && !r.SkipPreflight {
+			if err := r.checkPodAdmitted(ctx, set); err != nil {
+				return cluster.Permanent(err)
+			}
 		}
 		all, err := r.API.AppsV1().ControllerRevisions(Namespace).List(ctx, metav1.ListOptions{LabelSelector: nameLabel + "=" + name})
 		if err != nil {
@@ -362,8 +371,12 @@ func (r *rollout) replacePods(ctx context.Context, name string, b batch) error {
 			}
 		}
 		reasons := map[string]string{}
+		missing := "there is no pod of DaemonSet " + name
+		if len(pods) < len(b.nodes) {
+			missing += r.creationFailure(ctx, name)
+		}
 		for _, node := range b.nodes {
-			reasons[node] = "waiting for a pod of DaemonSet " + name
+			reasons[node] = missing
 		}
 		for _, p := range pods {
 			switch node := p.Spec.NodeName; {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -65,6 +66,7 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 		nodes[all[j].Name] = &all[j]
 	}
 	var query []string
+	noPod := sync.OnceValue(func() string { return "there is no agent pod" + i.creationFailure(ctx, cluster.DaemonSet) })
 	for _, a := range agents {
 		n := nodes[a.Node]
 		if n == nil {
@@ -80,7 +82,7 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 		if only != nil && !slices.Contains(only, a.Node) {
 			continue
 		}
-		if gap, ok := kubeletGap(a, n); ok {
+		if gap, ok := kubeletGap(a, n, noPod); ok {
 			o.gaps = append(o.gaps, gap)
 		}
 		if a.Pod != nil && cluster.NotRunningReason(a.Pod) == "" {
@@ -91,10 +93,11 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 }
 
 // kubeletGap returns what a node's kubelet reports as missing, except for the errors that status.Gaps covers.
-func kubeletGap(a cluster.Agent, n *corev1.Node) (status.Gap, bool) {
+// noPod describes a missing agent pod.
+func kubeletGap(a cluster.Agent, n *corev1.Node, noPod func() string) (status.Gap, bool) {
 	switch {
 	case a.Pod == nil:
-		return status.Gap{Kind: status.AgentGap, Node: a.Node, Detail: "there is no agent pod"}, true
+		return status.Gap{Kind: status.AgentGap, Node: a.Node, Detail: noPod()}, true
 	case !cluster.PodReady(a.Pod):
 		return status.Gap{Kind: status.AgentGap, Node: a.Node, Detail: describeUnreadyPod(a.Pod)}, true
 	}
@@ -201,9 +204,10 @@ func (i Installer) checkPods(ctx context.Context, targets map[string][]string) (
 }
 
 // Verify waits until every reachable node is Ready, has a ready agent and exchanges traffic with all others through
-// its tunnels, and then connects pods across the nodes. It returns an error if a node is unreachable. If pods
-// could not be tested on some nodes, it prints the reasons and returns false.
-func (i Installer) Verify(ctx context.Context) (complete bool, err error) {
+// its tunnels, and then connects pods across the nodes. It returns an error if a node is unreachable, or the
+// cluster no longer has the applied settings. If pods could not be tested on some nodes, it prints the reasons and
+// returns false.
+func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool, err error) {
 	i.Printf("Verifying the agents, the Nodes and the tunnels.")
 	var last observation
 	err = i.await(ctx, func() (_ waitState, err error) {
@@ -226,6 +230,13 @@ func (i Installer) Verify(ctx context.Context) (complete bool, err error) {
 	}
 	i.Printf("Verifying the pod network.")
 	untested, err := i.checkPods(ctx, ring(last.reachable))
+	if err != nil {
+		return false, err
+	}
+	current, err := Read(ctx, i.Client)
+	if err == nil {
+		err = current.checkHasSettings(applied)
+	}
 	if err != nil {
 		return false, err
 	}

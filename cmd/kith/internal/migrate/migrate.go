@@ -229,7 +229,7 @@ func (m Migrator) finish(ctx context.Context, nodes []corev1.Node) error {
 	if err := m.Install(ctx, m.Current, s); err != nil {
 		return err
 	}
-	if _, err := m.Verify(ctx); err != nil {
+	if _, err := m.Verify(ctx, s); err != nil {
 		return err
 	}
 	// Remove the labels last, because they allow the command to be repeated.

@@ -160,7 +160,7 @@ func (r *Runner) runEchoClient(ctx context.Context, node string, targets []strin
 	if err != nil {
 		return err
 	}
-	exit, err := r.awaitExit(ctx, pod)
+	exit, err := r.awaitExit(ctx, pod, "its test pod is trying to connect to the one on "+output.Abbreviate(targets))
 	switch {
 	case err != nil || exit.ExitCode == 0:
 		return err
@@ -181,21 +181,22 @@ func (r *Runner) RunToCompletion(ctx context.Context, name string, spec corev1.P
 	if err != nil {
 		return err
 	}
-	exit, err := r.awaitExit(ctx, pod)
+	exit, err := r.awaitExit(ctx, pod, "the "+name+" pod is still running")
 	if err == nil && exit.ExitCode != 0 {
 		return fmt.Errorf("exited with code %d: %s", exit.ExitCode, output.OneLine(strings.TrimSpace(exit.Message)))
 	}
 	return err
 }
 
-func (r *Runner) awaitExit(ctx context.Context, pod *corev1.Pod) (exit *corev1.ContainerStateTerminated, err error) {
+// awaitExit waits until a pod's container has exited. activity describes the wait to the operator.
+func (r *Runner) awaitExit(ctx context.Context, pod *corev1.Pod, activity string) (exit *corev1.ContainerStateTerminated, err error) {
 	err = r.await(ctx, pod, func() error {
 		for _, c := range pod.Status.ContainerStatuses {
 			if exit = c.State.Terminated; exit != nil {
 				return nil
 			}
 		}
-		return errors.New("the pod is still running")
+		return errors.New(activity)
 	})
 	return exit, err
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 // Cluster is the status of all nodes, as printed by `kith status -o json`.
@@ -29,4 +30,13 @@ func New(nodes []cluster.NodeStatus, now time.Time) Cluster {
 		return p.Severity == agentapi.SeverityError || p.Severity == agentapi.SeverityUnknown
 	})
 	return all
+}
+
+// AddMissingConfigMap adds the error that the agents' ConfigMap, given as NAMESPACE/NAME, does not exist.
+func (c *Cluster) AddMissingConfigMap(name string) {
+	p := Problem{Problem: problems.WithDefaults(agentapi.Problem{Code: problems.CodeConfigMapMissing, Object: "ConfigMap " + name, Detail: "it does not exist"})}
+	for _, n := range c.Nodes {
+		p.Nodes = append(p.Nodes, n.Node)
+	}
+	c.Healthy, c.Problems = false, slices.Insert(c.Problems, 0, p)
 }
