@@ -80,7 +80,7 @@ func pollStatus(ctx context.Context, f *statusFlags, k *cluster.Client) (all sta
 	}
 	if len(pending) == 0 && !all.Healthy {
 		pending = []string{"a healthy status"}
-		if len(all.Problems) > 0 && all.Problems[0].Severity == agentapi.SeverityError {
+		if len(all.Problems) > 0 && all.Problems[0].Severity != agentapi.SeverityWarning {
 			pending = []string{"the end of the problem " + string(all.Problems[0].Code)}
 		}
 	}

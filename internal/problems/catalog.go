@@ -101,8 +101,8 @@ var agentProblems = []Entry{
 
 var podProblems = []Entry{
 	{
-		Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError,
-		Meaning: "Another CNI plugin started the pod.",
+		Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "Another CNI plugin, or an installation that has been cleaned up, started the pod. This is `unknown` during the agent's first 10 seconds.",
 		Effect:  "It cannot reach other pods, and network policies do not apply to it.",
 		Remedy:  "Delete the pod so that it is recreated, or drain the node.",
 	},

@@ -39,6 +39,7 @@ func TestInstallReportsOnlyVerifiedSuccess(t *testing.T) {
 	l.rolloutStep("blocked port stops at the first node", (*testCluster).checkBlockedPortStopsRollout)
 	l.rolloutStep("missing image replaces no agent", (*testCluster).checkMissingImageReplacesNoAgent)
 	l.rolloutStep("dead node and raised limits", (*testCluster).checkDeadNodeDoesNotBlock)
+	l.rolloutStep("pods from before a cleanup are reported", (*testCluster).checkPodsFromBeforeCleanupAreReported)
 }
 
 // rolloutStep runs a step as a subtest, so that the following steps run even if it fails.
@@ -190,6 +191,17 @@ func (c *testCluster) checkDeadNodeDoesNotBlock() {
 	c.runKith(0, "status", "--wait")
 	c.runOnNode(2, "ss -Hlun | grep :52000")
 	c.checkWebPodsConnect(2, 0)
+}
+
+func (c *testCluster) checkPodsFromBeforeCleanupAreReported() {
+	c.runKith(0, "uninstall", "--cleanup", "--yes")
+	wait := c.startKithUntil("Applied the manifests", "install", "--image", c.image, "--skip-preflight")
+	c.runKith(1, "status", "--wait", "--timeout=30s")
+	code, out := wait()
+	if code != 1 {
+		c.T.Errorf("got the exit code %d, want 1", code)
+	}
+	checkContains(c.T, out, "default/web0", "default/web1", "default/web2", "recreate them")
 }
 
 // TestInstallAfterKubectlRollbackKeepsNodesReady rolls back to the last release whose CNI plugin makes a Node NotReady

@@ -34,8 +34,9 @@ func (a *agent) currentEvents() []events.Event {
 	isLeader := m != nil && isFirstAlive(a.node, m.gossip.Members())
 	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
 		// Omit rejected policies and self-check mismatches, which get one Event each below. Omit cluster-wide problems
-		// unless this agent is the leader.
-		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeKernelDisagrees || !isLeader && isClusterWide(p)
+		// unless this agent is the leader, and those that may not be problems at all.
+		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeKernelDisagrees || p.Severity == agentapi.SeverityUnknown ||
+			!isLeader && isClusterWide(p)
 	}))
 	for _, d := range a.policy.selfCheck.State().Kept {
 		if time.Since(d.Last) < time.Hour {

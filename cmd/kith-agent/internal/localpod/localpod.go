@@ -3,8 +3,8 @@
 // Input: a Node. Output: the problems of its pods, and the host ports that must be forwarded. StartTracker adds the
 // pods whose CNI ADD keeps failing.
 //
-// Invariant: a missing attachment is reported only after a grace period, because a pod's status lags behind its
-// sandbox.
+// Invariant: a missing attachment is an error only after a grace period, because a pod's status lags behind its
+// sandbox. One that is missing when the agent starts has the severity unknown until then.
 //
 // Out of scope: watching pods (localpod/kube), and the state of an attachment's interface (cni/repair).
 package localpod
@@ -24,6 +24,7 @@ import (
 const (
 	attachmentGracePeriod = 10 * time.Second
 
+	remedyWaitForKubelet = "Run kith status --wait: the agent has just started, and the pod's status may be outdated."
 	remedyAllowMirrorPod = "Kith needs the pod in the API server to know its policies. For a static pod, allow its mirror pod " +
 		"(mirrorPodNamespaces, Pod Security admission, an existing namespace) or use hostNetwork."
 )
@@ -102,11 +103,15 @@ func (n Node) Forwards() []Forward {
 
 // Checker finds the problems of a node's pods. The zero value is ready to use.
 type Checker struct {
+	firstCheck   time.Time
 	missingSince map[string]time.Time
 }
 
 // Check returns the current problems, and the time at which the next grace period ends, or zero if none is running.
 func (c *Checker) Check(n Node, now time.Time) (found []agentapi.Problem, next time.Time) {
+	if c.firstCheck.IsZero() {
+		c.firstCheck = now
+	}
 	missing := map[string]time.Time{}
 	afterGrace := func(p agentapi.Problem) {
 		since, known := c.missingSince[p.Object]
@@ -114,10 +119,18 @@ func (c *Checker) Check(n Node, now time.Time) (found []agentapi.Problem, next t
 			since = now
 		}
 		missing[p.Object] = since
-		if due := since.Add(attachmentGracePeriod); !now.Before(due) {
+		due := since.Add(attachmentGracePeriod)
+		if !now.Before(due) {
 			found = append(found, p)
-		} else if next.IsZero() || due.Before(next) {
+			return
+		}
+		if next.IsZero() || due.Before(next) {
 			next = due
+		}
+		// Without this, a new installation would look healthy while none of the existing pods has a network.
+		if p.Code == agentapi.CodePodNotAttached && since.Equal(c.firstCheck) {
+			p.Severity, p.Remedy = agentapi.SeverityUnknown, remedyWaitForKubelet
+			found = append(found, p)
 		}
 	}
 	for _, p := range n.Pods {

@@ -34,16 +34,16 @@ func TestCheckerReportsPodProblemsAfterGracePeriod(t *testing.T) {
 		problems, next := c.Check(n, start.Add(after))
 		var got []string
 		for _, p := range problems {
-			got = append(got, fmt.Sprint(p.Code, " ", p.Object))
+			got = append(got, fmt.Sprint(p.Severity, " ", p.Code, " ", p.Object))
 		}
 		if !slices.Equal(got, want) || !next.Equal(wantNext) {
 			t.Errorf("after %s: got %q and %s, want %q and %s", after, got, next, want, wantNext)
 		}
 	}
-	expect(0, start.Add(attachmentGracePeriod), "HostPortReserved pod ns/vpn")
+	expect(0, start.Add(attachmentGracePeriod), "unknown PodNotAttached pod ns/foreign", "warning HostPortReserved pod ns/vpn")
 	n.Pods, n.CIDRs = n.Pods[:4], kithtest.Prefixes("10.1.0.0/24")
-	expect(attachmentGracePeriod-1, start.Add(attachmentGracePeriod), "PodOutsideCIDR pod ns/moved")
-	expect(attachmentGracePeriod, time.Time{}, "PodNotAttached pod ns/foreign", "PodOutsideCIDR pod ns/moved")
+	expect(attachmentGracePeriod-1, start.Add(attachmentGracePeriod), "unknown PodNotAttached pod ns/foreign", "error PodOutsideCIDR pod ns/moved")
+	expect(attachmentGracePeriod, time.Time{}, "error PodNotAttached pod ns/foreign", "error PodOutsideCIDR pod ns/moved")
 	n.Pods, n.Attachments = []Pod{foreign}, []cni.Attachment{attachmentFor(foreign)}
 	expect(2*attachmentGracePeriod, time.Time{})
 	n.Attachments = nil

@@ -29,6 +29,8 @@ type observation struct {
 	reachable, unreachable []string
 	// ready lists the reachable nodes whose Node and agent pod are ready.
 	ready []string
+	// undecided has a gap for each pod that may turn out to have no network.
+	undecided []status.Gap
 }
 
 // canRunPods reports whether a node can run pods on the host network. A Node that is NotReady only for lack of a pod
@@ -118,7 +120,13 @@ func (i Installer) addReports(ctx context.Context, o *observation, nodes []strin
 		return err
 	}
 	o.gaps = append(o.gaps, status.Gaps(reports, o.reachable)...)
-	o.problems = slices.DeleteFunc(status.New(reports, time.Now()).Problems, func(p status.Problem) bool {
+	found := status.New(reports, time.Now()).Problems
+	for _, p := range found {
+		if p.Severity == agentapi.SeverityUnknown && p.Code == agentapi.CodePodNotAttached {
+			o.undecided = append(o.undecided, status.Gap{Kind: status.NodeGap, Node: p.Nodes[0], Detail: "the agent is checking the existing pods"})
+		}
+	}
+	o.problems = slices.DeleteFunc(found, func(p status.Problem) bool {
 		return p.Severity != agentapi.SeverityError || slices.Contains(o.unreachable, strings.TrimPrefix(p.Object, "node "))
 	})
 	return nil
@@ -214,6 +222,7 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 		if last, err = i.observe(ctx, nil); err == nil && len(last.gaps) == 0 {
 			err = i.checkAgentsUpdated(ctx, len(last.unreachable))
 		}
+		last.gaps = append(last.gaps, last.undecided...)
 		for _, p := range last.problems {
 			// Waiting does not attach a pod: the operator must recreate it.
 			if len(last.gaps) == 0 && p.Code != agentapi.CodePodNotAttached {
