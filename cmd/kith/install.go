@@ -89,7 +89,7 @@ func (s clusterSetup) install(ctx context.Context, f installFlags, notes io.Writ
 	err := s.printAndCheckChanges()
 	if err == nil && f.configFile == "" {
 		err = s.current.CheckConfigKnown()
-	} else if err == nil && s.current.Installed {
+	} else if err == nil {
 		err = install.CheckOmittedKeys(f.configFile, install.Changes(s.current.Config, s.desired.Config))
 	}
 	if err != nil {

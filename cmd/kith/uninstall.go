@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
@@ -17,8 +19,8 @@ type uninstallFlags struct {
 }
 
 // uninstallCommand returns the `kith uninstall` command.
-func (c console) uninstallCommand(cluster *clusterFlags) *cobra.Command {
-	f := uninstallFlags{setupFlags: setupFlags{cluster: cluster}}
+func (c console) uninstallCommand(flags *clusterFlags) *cobra.Command {
+	f := uninstallFlags{setupFlags: setupFlags{cluster: flags}}
 	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove Kith from a cluster",
@@ -100,7 +102,7 @@ func (c console) prepareUninstall(ctx context.Context, s clusterSetup, f *uninst
 	if err != nil {
 		return err
 	}
-	if !install.NodeTrafficOf(nodes).Encrypted {
+	if !install.MayEncryptNodes(nodes, s.desired) {
 		s.Printf("Node encryption is off, so there is nothing to prepare.")
 		return nil
 	}
@@ -111,14 +113,29 @@ func (c console) prepareUninstall(ctx context.Context, s clusterSetup, f *uninst
 	if err := c.confirm(ctx, &f.setupFlags); err != nil {
 		return err
 	}
-	unconfirmed, err := s.StopNodeEncryption(ctx)
-	if err == nil && len(unconfirmed) > 0 {
-		s.Printf("warning: the agents on %s have not confirmed. Their traffic to other nodes may be lost in the mesh until kith uninstall --cleanup or a reboot.",
-			output.Abbreviate(unconfirmed))
-	} else if err == nil {
-		s.Printf("Node encryption is off on all nodes. You can delete the agents now.")
+	unconfirmed, err := s.StopNodeEncryption(ctx, s.desired)
+	if err != nil {
+		return err
 	}
-	return err
+	var reachable, unreachable []string
+	for _, n := range unconfirmed {
+		if cluster.NodeUnreachable(&n) {
+			unreachable = append(unreachable, n.Name)
+		} else {
+			reachable = append(reachable, n.Name)
+		}
+	}
+	if len(unreachable) > 0 {
+		s.Printf("warning: unreachable: %s. Traffic from there to other nodes may be lost in the mesh until kith uninstall --cleanup or a reboot.",
+			output.Abbreviate(unreachable))
+	}
+	if len(reachable) > 0 {
+		return fmt.Errorf("the agents on %s have not confirmed, so their traffic to other nodes may be lost in the mesh\n"+
+			"repair them (see kith status) and repeat this command, or delete the agents (with Helm, pass --no-hooks) and run kith uninstall --cleanup at once",
+			output.Abbreviate(reachable))
+	}
+	s.Printf("Node encryption is off on all reachable nodes. You can delete the agents now.")
+	return nil
 }
 
 // useSavedSettings takes the settings that neither the flags nor an installation provide from an earlier uninstall.

@@ -103,7 +103,7 @@ func extendedPlan() []stageRound {
 			{"mesh-simulation", "10,000 seeds of the mesh simulation", runMeshSimulation},
 			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", e2eStage("", "-run", "^(TestPreflightFindsEachInjectedProblem|TestInstallUpgradesManifestButRefusesHelmRelease)$", "./internal/adopt")},
 			{"rollout", "kith install and kith config with changes that break a cluster, a dead node and a kubectl rollback",
-				e2eStage("KITH_E2E_NAME=rollout", "-run", "^(TestInstallReportsOnlyVerifiedSuccess|TestInstallAfterKubectlRollbackKeepsNodesReady)$", "./internal/adopt")},
+				e2eStage("KITH_E2E_NAME=rollout", "-run", "^(TestInstallReportsOnlyVerifiedSuccess|TestInstallAfterKubectlRollbackKeepsNodesReady|TestUninstallNamesBrokenAgentAndReinstallKeepsConfig)$", "./internal/adopt")},
 			{"k3s", "preflight, install, cleanup and reinstall on nodes that imitate k3s", e2eStage("", "-run", "^TestKithInstallsOnK3sProfile$", "./internal/adopt")},
 			{"preflight", "kith preflight without access to kubelets, behind NAT, with a dead node and with changed ports", e2eStage("", "-run", "^(TestPreflightNeedsNoAccessToKubelets|TestInstallPassesPreflightBehindNAT)$", "./internal/adopt")},
 			{"uninstall", "directory changes, and uninstalling with node encryption, sites and a dead node", e2eStage("KITH_E2E_NAME=uninstall", "-run", "^TestUninstallAndDirectoryChanges$", "./internal/adopt")},

@@ -271,11 +271,17 @@ func NotRunningReason(pod *corev1.Pod) string {
 		if c.Name == AgentContainer && c.State.Running != nil {
 			return ""
 		}
-		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
+		exit := c.State.Terminated
+		if w := c.State.Waiting; w != nil && w.Reason == "CrashLoopBackOff" && c.LastTerminationState.Terminated != nil {
+			exit = c.LastTerminationState.Terminated
+		} else if w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
 			return fmt.Sprintf("container %s is waiting: %s", c.Name, w.Reason)
 		}
-		if t := c.State.Terminated; t != nil && t.ExitCode != 0 {
-			return fmt.Sprintf("container %s exited with code %d", c.Name, t.ExitCode)
+		if exit != nil && (exit.ExitCode != 0 || c.State.Waiting != nil) {
+			// The message is the end of the container's log, and a fatal error is its last line.
+			message := strings.TrimSpace(exit.Message)
+			message = output.OneLine(message[strings.LastIndexByte(message, '\n')+1:])
+			return strings.TrimSuffix(fmt.Sprintf("container %s exited with code %d: %s", c.Name, exit.ExitCode, message), ": ")
 		}
 	}
 	return fmt.Sprintf("is %s", pod.Status.Phase)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -18,7 +19,7 @@ import (
 type Current struct {
 	Settings
 	// Installed is true if the agents' DaemonSet exists. If it is false, all fields are empty except Config and
-	// Migration, which come from the ConfigMap.
+	// Migration, which come from the ConfigMap or from the settings that an uninstallation has saved.
 	Installed bool
 	// Migrating is true if the agents run only on the nodes that have MigratedLabel.
 	Migrating bool
@@ -60,11 +61,15 @@ func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
 	return c, nil
 }
 
-// inferConfig recovers encryptNodes from the Nodes of an installation that has lost its ConfigMap, so that a new
-// configuration cannot turn it off by omission.
+// inferConfig sets Config without the agents' ConfigMap, so that a new configuration cannot turn node encryption off
+// by omission. After kith uninstall, it uses the saved settings. If agents still run, the Nodes reveal encryptNodes.
 func (c *Current) inferConfig(ctx context.Context, k *cluster.Client) error {
 	if !c.Installed {
-		return nil
+		saved, err := Installer{Client: k}.SavedSettings(ctx)
+		if saved.Config != DefaultConfig {
+			c.Config = saved.Config
+		}
+		return err
 	}
 	nodes, err := k.LinuxNodes(ctx)
 	if NodeTrafficOf(nodes).Encrypted {
@@ -144,7 +149,14 @@ func (c Current) CheckSameManifests() error {
 // Warnings describes what installing over the current objects does to settings that the list of changes omits.
 func (c Current) Warnings() []string {
 	if !c.Installed {
-		return nil
+		var kept []string
+		for _, change := range Changes("", c.Config) {
+			kept = append(kept, change.Key+": "+formatValue(change.To))
+		}
+		if kept == nil {
+			return nil
+		}
+		return []string{"this starts from the configuration of an earlier installation (" + strings.Join(kept, ", ") + "). kith uninstall --cleanup discards it"}
 	}
 	warnings := ownershipWarnings(c.daemonSets[0])
 	if c.configFile == nil {

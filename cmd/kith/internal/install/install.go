@@ -105,7 +105,9 @@ func (i Installer) applyAll(ctx context.Context, current Current, s Settings, ob
 		}
 	}
 	i.Printf("Applied the manifests with image %s.", s.Image.Name)
-	return nil
+	return i.Retry(ctx, func() error {
+		return ignoreNotFound(i.API.CoreV1().ConfigMaps(Namespace).Delete(ctx, savedConfigMap, metav1.DeleteOptions{}))
+	})
 }
 
 func (i Installer) apply(ctx context.Context, current Current, u *unstructured.Unstructured) error {

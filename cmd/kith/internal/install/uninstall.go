@@ -34,7 +34,7 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 	if err != nil && !errors.Is(err, cluster.ErrNotInstalled) {
 		return err
 	}
-	unconfirmed, err := i.StopNodeEncryption(ctx)
+	unconfirmed, err := i.StopNodeEncryption(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -53,8 +53,8 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 	if kept != nil {
 		i.Printf("Kept DaemonSet %s until the cleanup, because wireguard-go may carry the tunnels between sites.", wireGuardDaemonSet)
 	}
-	for _, name := range unconfirmed {
-		unfinished[name] = cmp.Or(unfinished[name], "the agent has stopped") + ", and its traffic to other nodes may be lost in the mesh until the cleanup or a reboot"
+	for _, n := range unconfirmed {
+		unfinished[n.Name] = cmp.Or(unfinished[n.Name], "the agent has stopped") + ", and its traffic to other nodes may be lost in the mesh until the cleanup or a reboot"
 	}
 	if len(unfinished) > 0 {
 		return fmt.Errorf("deleted Kith's objects, but did not finish on %d of %d nodes\n%s\n"+

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
 )
 
 // Traffic to node IPs must leave the mesh while the agents still run. Afterwards, nothing removes a node's routes into
@@ -49,18 +51,35 @@ func NodeTrafficOf(nodes []corev1.Node) (t NodeTraffic) {
 	return t
 }
 
+// MayEncryptNodes reports whether a node may route traffic to other nodes into the mesh. An earlier attempt to stop
+// that has removed the annotations, but an agent that was not running has kept its routes.
+func MayEncryptNodes(nodes []corev1.Node, s Settings) bool {
+	values, _ := ParseValues(s.Config) // a Settings.Config is always valid YAML
+	text, _ := values["encryptNodes"].(string)
+	configured, _ := strconv.ParseBool(text)
+	return NodeTrafficOf(nodes).Encrypted || configured && slices.ContainsFunc(nodes, hasRunAgent)
+}
+
+func hasRunAgent(n corev1.Node) bool { return n.Annotations[claim.SigningKeyAnnotation] != "" }
+
 // StopNodeEncryption takes the traffic between the nodes of each site out of the mesh, ahead of the agents' deletion.
 // It returns the nodes whose agents have not confirmed that, which may still route into the tunnel.
-func (i Installer) StopNodeEncryption(ctx context.Context) (unconfirmed []string, err error) {
+func (i Installer) StopNodeEncryption(ctx context.Context, s Settings) (unconfirmed []corev1.Node, err error) {
 	nodes, err := i.LinuxNodes(ctx)
-	traffic := NodeTrafficOf(nodes)
-	if err != nil || !traffic.Encrypted {
+	if err != nil || !MayEncryptNodes(nodes, s) {
 		return nil, err
 	}
-	if traffic.Sites {
-		return i.limitNodeTraffic(ctx, overlay.FromOtherSites)
+	value := ""
+	if NodeTrafficOf(nodes).Sites {
+		value = overlay.FromOtherSites
 	}
-	return i.limitNodeTraffic(ctx, "")
+	names, err := i.limitNodeTraffic(ctx, value)
+	if err != nil {
+		return nil, err
+	}
+	// Read the Nodes again, because one may have become unreachable during the wait.
+	nodes, err = i.LinuxNodes(ctx)
+	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return !slices.Contains(names, n.Name) || !hasRunAgent(n) }), err
 }
 
 // limitNodeTraffic changes every Node's overlay.NodeTrafficAnnotation to value, and waits for the agents to follow. It

@@ -114,6 +114,8 @@ func unavailableAgentProblems(n cluster.NodeStatus) []agentapi.Problem {
 	p := agentapi.Problem{Code: problems.CodeAgentUnavailable, Detail: n.Node + " is not responding: " + n.Error}
 	if isUnreachable(n) {
 		p.Remedy = "Its kubelet has stopped posting its status too. " + problems.WithDefaults(agentapi.Problem{Code: problems.CodeNodeUnreachable}).Remedy
+	} else if strings.Contains(n.Error, " exited with code ") {
+		p.Remedy = "Read that container's log with kubectl logs. If it rejects the configuration, correct that with the tool that you installed with."
 	}
 	all := []agentapi.Problem{problems.WithDefaults(p)}
 	if n.LastPublished != nil {
