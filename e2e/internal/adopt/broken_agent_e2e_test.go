@@ -19,7 +19,7 @@ func TestUninstallNamesBrokenAgentAndReinstallKeepsConfig(t *testing.T) {
 	c.runKith(0, "install", "--skip-preflight", "--image", c.image, "--config", writeTempFile(t, "encryptNodes: true"))
 
 	c.MustKubectl("-n", "kith-system", "patch", "configmap/kith", "-p", `{"data": {"kith.yaml": "{encryptNodes: true, wireguard: {rotation: 7d}}"}}`)
-	c.MustKubectl("-n", "kith-system", "delete", c.agentPods()[1])
+	c.MustKubectl("-n", "kith-system", "delete", strings.TrimSpace(c.agentPods()[1]))
 	eventually(t, func() error {
 		if out, _ := c.tryKith("status"); !strings.Contains(out, "wireguard.rotation") {
 			return fmt.Errorf("kith status does not name the invalid key:\n%s", out)
@@ -31,7 +31,7 @@ func TestUninstallNamesBrokenAgentAndReinstallKeepsConfig(t *testing.T) {
 	}
 
 	c.MustKubectl("-n", "kith-system", "patch", "configmap/kith", "-p", `{"data": {"kith.yaml": "encryptNodes: true"}}`)
-	c.MustKubectl("-n", "kith-system", "delete", c.agentPods()[1])
+	c.MustKubectl("-n", "kith-system", "delete", strings.TrimSpace(c.agentPods()[1]))
 	c.kubectlWithTimeout("-n", "kith-system", "wait", "pod", "-l", "app.kubernetes.io/name=kith", "--for=jsonpath={.status.phase}=Running")
 	c.runKith(0, "uninstall", "--yes")
 	checkContains(t, c.runKith(1, "install", "--image", c.image, "--config", writeTempFile(t, "logLevel: debug")), "omits encryptNodes")
