@@ -71,7 +71,6 @@ func programSpecs() map[string]programSpec {
 		"agnhost":                 {localDir: "upstream/kubernetes", pkg: "k8s.io/kubernetes/test/images/agnhost", ldflags: k8s},
 		"netpol.test":             {localDir: "upstream/netpol", pkg: ".", tags: "upstream", ldflags: k8s, test: true},
 		"network.test":            {localDir: "upstream/network", pkg: ".", tags: "upstream", ldflags: k8s, test: true},
-		"invalid-segment":         {localDir: "upstream/kubernetes", pkg: "k8s.io/kubernetes/test/images/regression-issue-74839"},
 		"cnp.test":                {localDir: "upstream/cnp", pkg: ".", tags: "upstream", test: true},
 		"agnhost-front":           {localDir: "cmd/agnhost", pkg: "."},
 		"ginkgo":                  {localDir: "upstream/netpol", pkg: "github.com/onsi/ginkgo/v2/ginkgo"},
