@@ -45,6 +45,7 @@ spec:
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--config=/etc/kith/kith.yaml]
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -64,6 +65,7 @@ spec:
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--wait, --config=/etc/kith/kith.yaml]
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

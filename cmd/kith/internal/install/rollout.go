@@ -334,7 +334,6 @@ func (r *rollout) prepare(ctx context.Context, b batch) ([]string, error) {
 	errs := nodepod.OnEachNode(b.nodes, func(node string) error {
 		spec := r.template.Spec.DeepCopy()
 		spec.Containers, spec.InitContainers = spec.InitContainers[:1], nil
-		spec.Containers[0].TerminationMessagePolicy = corev1.TerminationMessageFallbackToLogsOnError
 		spec.NodeName = node
 		spec.PriorityClassName = "" // a full node would evict other pods for a critical one
 		return runner.RunToCompletion(ctx, "pre-upgrade", *spec)

@@ -33,6 +33,7 @@ securityContext:
   imagePullPolicy: {{ .Values.image.pullPolicy }}
   command: [/kith-agent, install-cni]
   args: [--config=/etc/kith/kith.yaml]
+  terminationMessagePolicy: FallbackToLogsOnError
   securityContext:
     allowPrivilegeEscalation: false
     readOnlyRootFilesystem: true
