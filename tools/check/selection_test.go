@@ -54,3 +54,16 @@ func readSource(t *testing.T, name string) string {
 	}
 	return string(text)
 }
+
+// The harness refuses longer names, because it derives interface names from them.
+func TestStagesUseValidClusterNames(t *testing.T) {
+	names := regexp.MustCompile(`KITH_E2E_NAME=([^" ]*)`).FindAllStringSubmatch(readSource(t, "tools/check/plan.go"), -1)
+	if len(names) == 0 {
+		t.Fatal("got no cluster name in plan.go")
+	}
+	for _, name := range names {
+		if !regexp.MustCompile(`^[a-z][a-z0-9]{0,7}$`).MatchString(name[1]) {
+			t.Errorf("got the cluster name %q, want a letter and up to seven letters or digits", name[1])
+		}
+	}
+}
