@@ -87,7 +87,7 @@ func CheckOmittedKeys(file string, changes []Change) error {
 	}
 	return fmt.Errorf("%s replaces the whole configuration and omits %s, so nothing was changed\n"+
 		"to keep the installed %s, add to the file: %s\n"+
-		"to return to the default, write the default in the file, or first run: kith config unset %s",
+		"to return to the default, write the default in the file, or run while Kith is installed: kith config unset %s",
 		file, strings.Join(keys, ", "), plural(len(keys), "value"), strings.Join(settings, "; "), strings.Join(keys, " "))
 }
 
