@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
@@ -50,6 +51,11 @@ func clientDuringOutage(t *testing.T, outage time.Duration) (*kubernetes.Clients
 }
 
 func TestWatchResumesSoonAfterAPIOutage(t *testing.T) {
+	// A reflector may report its cancellation as an error. The default handlers limit their rate with a global
+	// timestamp from the real clock, so they would sleep for decades on the clock of a synctest bubble.
+	handlers := utilruntime.ErrorHandlers
+	utilruntime.ErrorHandlers = nil
+	t.Cleanup(func() { utilruntime.ErrorHandlers = handlers })
 	for outage := 10 * time.Second; outage <= 5*time.Minute; outage += 10 * time.Second {
 		synctest.Test(t, func(t *testing.T) {
 			client, api := clientDuringOutage(t, outage)
