@@ -107,6 +107,7 @@ func extendedPlan() []stageRound {
 			{"k3s", "preflight, install, cleanup and reinstall on nodes that imitate k3s", e2eStage("", "-run", "^TestKithInstallsOnK3sProfile$", "./internal/adopt")},
 			{"preflight", "kith preflight without access to kubelets, behind NAT, with a dead node and with changed ports", e2eStage("", "-run", "^(TestPreflightNeedsNoAccessToKubelets|TestInstallPassesPreflightBehindNAT)$", "./internal/adopt")},
 			{"uninstall", "directory changes, and uninstalling with node encryption, sites and a dead node", e2eStage("KITH_E2E_NAME=removal", "-run", "^TestUninstallAndDirectoryChanges$", "./internal/adopt")},
+			{"tenants", "policies, history and previews with access to one namespace", e2eStage("", "./internal/tenants")},
 			{"macos", "make build for macOS", buildForMacOS},
 			{"guest-all", "all kernel tests on Debian's kernel", e2eStage("", "./guest/...")},
 			{"guest-6.12", "all kernel tests on Linux 6.12", e2eStage("KITH_GUEST_KERNEL=6.12", "./guest/...")},
