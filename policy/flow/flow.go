@@ -60,6 +60,8 @@ type Record struct {
 	Destination Party   `json:"destination,omitzero"` // the real server, after DNAT
 	// Service is the original destination, if DNAT changed it.
 	Service netip.AddrPort `json:"service,omitzero"`
+	// ServiceName is the Service that the client connected to, as namespace/name, if the node knew it.
+	ServiceName string `json:"serviceName,omitempty"`
 	*Why
 	// Audit is the verdict that the flow would get if the policies in audit mode were enforced. It is set only if that
 	// verdict differs.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/kithnet/kith/policy/flow"
@@ -16,18 +17,16 @@ var errRecordingDisabled = errors.New("flow recording is disabled on this node: 
 // is canceled.
 func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
 	matches, err := q.Matcher()
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("read records: %w", err)
-	case o.Memory == 0:
-		return errRecordingDisabled
-	case o.checkKernelSupport() != nil:
-		return o.checkKernelSupport()
+	}
+	if err := o.checkRecording(); err != nil {
+		return err
 	}
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)
 	positions := o.startPositions(q, matches)
-	records := q.Newest(o.readFrom(positions, matches))
+	records := q.Newest(o.readFrom(o.backlogs(), positions, matches))
 	for {
 		if err := send(records); err != nil || !q.Follow {
 			return err
@@ -37,7 +36,52 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 			return nil
 		case <-changed:
 		}
-		records = o.readFrom(positions, matches)
+		records = o.readFrom(o.backlogs(), positions, matches)
+	}
+}
+
+// Follow passes every record since the Observer was created to take, in batches, until ctx is canceled. It then calls
+// take once more, with the repeats that were still being merged. If verdict is not empty, only records with that
+// verdict are passed. Follow returns an error at once if this node records no flows.
+//
+// take runs on the caller's goroutine and may block, which delays neither the Observer nor other readers. Records that
+// are evicted meanwhile are reported by a loss record, like all other losses. A record is passed once, usually before
+// its connection ends and therefore without an Ending. Its pointer fields are shared and must not be modified.
+func (o *Observer) Follow(ctx context.Context, verdict flow.Verdict, take func([]flow.Record)) error {
+	if err := o.checkRecording(); err != nil {
+		return err
+	}
+	changed := o.recordsAdded.Subscribe()
+	defer o.recordsAdded.Unsubscribe(changed)
+	backlogs := slices.DeleteFunc(o.backlogs(), func(b *backlog) bool { return verdict != "" && b.verdict != verdict })
+	positions := make([]uint64, len(backlogs))
+	for stopped := false; !stopped; {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			stopped = true
+			o.flushRepeats(backlogs)
+		}
+		if records := o.readFrom(backlogs, positions, func(*flow.Record) bool { return true }); len(records) > 0 {
+			take(records)
+		}
+	}
+	return nil
+}
+
+// checkRecording returns an error if this node records no flows.
+func (o *Observer) checkRecording() error {
+	if o.Memory == 0 {
+		return errRecordingDisabled
+	}
+	return o.checkKernelSupport()
+}
+
+func (o *Observer) flushRepeats(backlogs []*backlog) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, b := range backlogs {
+		b.ring.Flush()
 	}
 }
 
@@ -57,11 +101,11 @@ func (o *Observer) startPositions(q flow.Query, matches flow.Matcher) []uint64 {
 	return out
 }
 
-// readFrom returns the matching records from the given ring positions on, and advances the positions.
-func (o *Observer) readFrom(positions []uint64, matches flow.Matcher) (out []flow.Record) {
+// readFrom returns the matching records from the given positions in the backlogs' rings on, and advances the positions.
+func (o *Observer) readFrom(backlogs []*backlog, positions []uint64, matches flow.Matcher) (out []flow.Record) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for i, b := range o.backlogs() {
+	for i, b := range backlogs {
 		records, next, missed := b.ring.After(positions[i])
 		positions[i] = next
 		if missed > 0 {
