@@ -122,6 +122,7 @@ var packageRules = map[string]packageRule{
 	"overlay/internal/fakeclaims":     {imports: []string{"overlay", "overlay/claim"}},
 	"internal/atomicfile":             {shared: true},
 	"internal/linkwatch":              {shared: true},
+	"internal/peerkeys":               {pure: true},
 	"internal/paging":                 {shared: true},
 	"internal/nfnetlink":              {shared: true},
 	"policy/ruleset/walk":             {pure: true, imports: []string{"policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},

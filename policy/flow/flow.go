@@ -77,6 +77,10 @@ type Record struct {
 type Party struct {
 	Address netip.Addr `json:"address"`
 	Port    uint16     `json:"port,omitempty"`
+	// APIServer is true if the peer kith.network/peer=api-server matches this endpoint. A destination is then a TCP
+	// endpoint (IP and port) of the Service default/kubernetes. A source has the IP of such an endpoint, or is the node
+	// with that IP, so it may be any process on that node. Older agents never set this field.
+	APIServer bool `json:"apiServer,omitempty"`
 	// Domain is the DNS name that the source pod most recently resolved to Address. The pod may have connected to the
 	// IP for another reason.
 	Domain string `json:"domain,omitempty"`
