@@ -1,0 +1,157 @@
+package history
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The names of the object in the Kubernetes API. Each namespace has at most one, named ObjectName.
+const (
+	Group      = "kith.network"
+	Version    = "v1alpha1"
+	ObjectKind = "TrafficHistory"
+	Resource   = "traffichistories"
+	ObjectName = "kith"
+)
+
+// FormatVersion is the version of the stored format. Any change, even a new field or cause, needs a new version,
+// because an older agent would drop what it does not know.
+const FormatVersion = 1
+
+// Errors that Decode wraps.
+var (
+	ErrNewerFormat = errors.New("the traffic history was written by a newer version of Kith")
+	ErrMalformed   = errors.New("the traffic history is malformed")
+)
+
+// Path returns the API path of a namespace's object.
+func Path(namespace string) string { return CollectionPath(namespace) + "/" + ObjectName }
+
+// CollectionPath returns the API path for listing and creating objects in a namespace, or in all if it is empty.
+func CollectionPath(namespace string) string {
+	if namespace == "" {
+		return "/apis/" + Group + "/" + Version + "/" + Resource
+	}
+	return "/apis/" + Group + "/" + Version + "/namespaces/" + namespace + "/" + Resource
+}
+
+// storedObject is the JSON form of a History. Its entries refer to Endpoints by name, to store labels only once.
+type storedObject struct {
+	APIVersion    string               `json:"apiVersion"`
+	Kind          string               `json:"kind"`
+	Metadata      json.RawMessage      `json:"metadata"`
+	FormatVersion int                  `json:"formatVersion"`
+	Since         time.Time            `json:"since"`
+	CompleteUntil time.Time            `json:"completeUntil,omitzero"`
+	NextCheck     time.Time            `json:"nextCheck,omitzero"`
+	Gaps          []Gap                `json:"gaps,omitempty"`
+	Entries       []storedEntry        `json:"entries,omitempty"`
+	Endpoints     map[string]Endpoint  `json:"endpoints,omitempty"`
+	Namespaces    map[string]Namespace `json:"namespaces,omitempty"`
+}
+
+type storedEntry struct {
+	SubjectName string `json:"subject"`
+	PeerName    string `json:"peer"`
+	Entry
+}
+
+// Encode returns h as the JSON of an API object with the given metadata.
+func Encode(h History, metadata json.RawMessage) ([]byte, error) {
+	o := storedObject{
+		APIVersion: Group + "/" + Version, Kind: ObjectKind, Metadata: metadata, FormatVersion: FormatVersion,
+		Since: h.Since, CompleteUntil: h.CompleteUntil, NextCheck: h.NextCheck, Gaps: h.Gaps, Endpoints: map[string]Endpoint{}, Namespaces: h.Namespaces,
+	}
+	nameByKey, variants := map[string]string{}, map[string]int{}
+	nameOf := func(e Endpoint) string {
+		key := e.Key()
+		if nameByKey[key] == "" {
+			name := e.String()
+			if variants[name]++; variants[name] > 1 {
+				name += "#" + strconv.Itoa(variants[name])
+			}
+			nameByKey[key], o.Endpoints[name] = name, e
+		}
+		return nameByKey[key]
+	}
+	for _, e := range h.Entries {
+		o.Entries = append(o.Entries, storedEntry{nameOf(e.Subject), nameOf(e.Peer), e})
+	}
+	return json.Marshal(o)
+}
+
+// Decode parses the JSON of an API object. All text in the result is printable ASCII without spaces, so it is safe to
+// print although any node may have written it.
+func Decode(object []byte) (History, error) {
+	var header struct {
+		FormatVersion int `json:"formatVersion"`
+	}
+	if json.Unmarshal(object, &header) == nil && header.FormatVersion > FormatVersion {
+		return History{}, fmt.Errorf("%w (format %d, supported %d)", ErrNewerFormat, header.FormatVersion, FormatVersion)
+	}
+	var o storedObject
+	if err := json.Unmarshal(object, &o); err != nil {
+		return History{}, fmt.Errorf("%w: %q", ErrMalformed, err.Error())
+	}
+	if o.FormatVersion < 1 || o.Since.IsZero() || len(o.Entries) > MaxEntries || len(o.Gaps) > MaxGaps {
+		return History{}, fmt.Errorf("%w: formatVersion or since is missing, or there are too many entries or gaps", ErrMalformed)
+	}
+	h := History{Since: o.Since, CompleteUntil: o.CompleteUntil, NextCheck: o.NextCheck, Gaps: o.Gaps, Namespaces: o.Namespaces}
+	for i, stored := range o.Entries {
+		e := stored.Entry
+		e.Subject, e.Peer = o.Endpoints[stored.SubjectName], o.Endpoints[stored.PeerName]
+		if !e.Valid() {
+			return History{}, fmt.Errorf("%w: entries[%d] is invalid", ErrMalformed, i)
+		}
+		h.Entries = append(h.Entries, e)
+	}
+	for i, g := range h.Gaps {
+		if g.Cause.Description() == "" || !isPlain(g.Node) || g.From.IsZero() || g.Until.Before(g.From) {
+			return History{}, fmt.Errorf("%w: gaps[%d] is invalid", ErrMalformed, i)
+		}
+	}
+	for name, n := range h.Namespaces {
+		if !isPlain(name) || !arePlainLabels(n.Labels) {
+			return History{}, fmt.Errorf("%w: namespace %q is invalid", ErrMalformed, name)
+		}
+	}
+	return h, nil
+}
+
+// Valid reports whether Decode accepts the entry.
+func (e Entry) Valid() bool {
+	isVerdict := func(v Verdict) bool { return v == Allowed || v == Denied }
+	return e.Subject.Kind == KindWorkload && e.Subject.valid() && e.Peer.valid() &&
+		(e.Direction == Egress || e.Direction == Ingress) && isVerdict(e.Verdict) && (e.Audit == "" || isVerdict(e.Audit)) &&
+		e.Protocol != "" && isPlain(e.Protocol) && isPlain(e.PortNames...) && isPlain(e.Services...) &&
+		len(e.PeerCIDRs) <= MaxPeerCIDRs && !slices.ContainsFunc(e.PeerCIDRs, func(p netip.Prefix) bool { return !p.IsValid() || p != p.Masked() }) &&
+		!e.FirstSeen.IsZero() && !e.LastSeen.Before(e.FirstSeen)
+}
+
+func (e Endpoint) valid() bool {
+	return slices.Contains([]Kind{KindWorkload, KindNode, KindAPIServer, KindDomain, KindExternal, KindUnknown}, e.Kind) &&
+		(e.Kind == KindWorkload) == (e.Namespace != "") && !strings.Contains(e.Namespace+e.Name, "#") &&
+		isPlain(e.Name, e.Namespace) && isPlain(e.OmittedLabels...) && arePlainLabels(e.Labels)
+}
+
+func arePlainLabels(labels map[string]string) bool {
+	for key, value := range labels {
+		if !isPlain(key, value) {
+			return false
+		}
+	}
+	return true
+}
+
+// isPlain reports whether all texts consist of printable ASCII characters other than the space.
+func isPlain(texts ...string) bool {
+	return !slices.ContainsFunc(texts, func(s string) bool {
+		return strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
+	})
+}

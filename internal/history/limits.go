@@ -1,0 +1,127 @@
+package history
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Limits on one object. Allowed connections may use nine tenths of each, and denials what remains, up to one half.
+const (
+	MaxEntries = 1000
+	MaxBytes   = 256 << 10
+)
+
+const (
+	// reservedBytes is the part of MaxBytes for the gaps, with node names of the maximum length, and the header.
+	reservedBytes = MaxGaps*360 + 2048
+	// entryOverhead is the size of an entry's JSON without the values of its variable fields, with all flags set.
+	entryOverhead = 240
+)
+
+// applyLimits removes the entries that do not fit and the namespaces that no entry refers to, and returns the resulting
+// gaps. Entries that show real use are preferred, and then older ones, so that a flood of new entries evicts nothing.
+func (h *History) applyLimits() []Gap {
+	order := make([]int, len(h.Entries))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(i, j int) int {
+		a, b := h.Entries[i], h.Entries[j]
+		return cmp.Or(cmp.Compare(evictionRank(a), evictionRank(b)), a.FirstSeen.Compare(b.FirstSeen))
+	})
+	b := budget{namespaces: h.Namespaces, hasEndpoint: map[string]bool{}, hasNamespace: map[string]bool{}}
+	fits := make([]bool, len(h.Entries))
+	var gaps []Gap
+	for _, i := range order {
+		e := h.Entries[i]
+		if fits[i] = b.take(e); !fits[i] {
+			gaps = append(gaps, OverflowGap(e))
+		}
+	}
+	var kept []Entry
+	for i, e := range h.Entries {
+		if fits[i] {
+			kept = append(kept, e)
+		}
+	}
+	h.Entries = kept
+	maps.DeleteFunc(h.Namespaces, func(name string, _ Namespace) bool { return !b.hasNamespace[name] })
+	return gaps
+}
+
+// OverflowGap returns the gap that results from not storing e. It extends to the time until which agents would not
+// refresh the entry.
+func OverflowGap(e Entry) Gap {
+	g := Gap{Cause: CauseOverflow, From: e.FirstSeen, Until: e.LastSeen.Truncate(time.Hour).Add(time.Hour + RefreshInterval)}
+	if e.Verdict == Denied {
+		g.Cause = CauseDenialsLost
+	}
+	return g
+}
+
+// evictionRank is higher for entries that are dropped earlier.
+func evictionRank(e Entry) int {
+	switch {
+	case e.Verdict == Denied:
+		return 3
+	case e.Answered && (e.Repeated || e.LongLived):
+		return 0
+	case e.Answered || e.Repeated && !e.Scan:
+		return 1
+	}
+	return 2
+}
+
+// budget tracks the space that the entries of one object use. Endpoints and namespaces are stored only once.
+type budget struct {
+	namespaces                map[string]Namespace
+	hasEndpoint, hasNamespace map[string]bool
+	total, denied             usage
+}
+
+type usage struct{ entries, bytes int }
+
+// fits reports whether one more entry of the given size stays within a percentage of the limits.
+func (u usage) fits(size, percent int) bool {
+	return u.entries < MaxEntries*percent/100 && u.bytes+size <= (MaxBytes-reservedBytes)*percent/100
+}
+
+// take reserves the space for e, and reports whether there was enough.
+func (b *budget) take(e Entry) bool {
+	size := entryOverhead + len(e.Protocol)
+	for _, list := range []any{e.PeerCIDRs, e.PortNames, e.Services} {
+		if n := jsonSize(list); n > len("null") {
+			size += n + len(`"peerCIDRs":,`)
+		}
+	}
+	for _, p := range []Endpoint{e.Subject, e.Peer} {
+		reference := jsonSize(p.String()) + len("#1000")
+		size += reference
+		if !b.hasEndpoint[p.Key()] {
+			size += reference + jsonSize(p) + len(":,")
+		}
+		if n, isKnown := b.namespaces[p.Namespace]; isKnown && !b.hasNamespace[p.Namespace] {
+			size += jsonSize(p.Namespace) + jsonSize(n) + len(":,")
+		}
+	}
+	switch {
+	case e.Verdict != Denied && b.total.fits(size, 90):
+	case e.Verdict == Denied && b.total.fits(size, 100) && b.denied.fits(size, 50):
+		b.denied = usage{b.denied.entries + 1, b.denied.bytes + size}
+	default:
+		return false
+	}
+	b.total = usage{b.total.entries + 1, b.total.bytes + size}
+	for _, p := range []Endpoint{e.Subject, e.Peer} {
+		b.hasEndpoint[p.Key()], b.hasNamespace[p.Namespace] = true, true
+	}
+	return true
+}
+
+func jsonSize(v any) int {
+	text, _ := json.Marshal(v) // fails only for a time beyond the year 9999, which Encode then reports
+	return len(text)
+}

@@ -1,0 +1,109 @@
+package history
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// Limits on the lists within one Entry.
+const (
+	MaxPeerCIDRs = 8
+	MaxNames     = 4
+)
+
+// Merge returns the union of two histories of one namespace, without what has expired at the time now, and within the
+// limits. It does not modify its arguments.
+func Merge(a, b History, now time.Time) History {
+	out := History{
+		Since:         wholeSeconds(earlier(a.Since, b.Since)),
+		CompleteUntil: wholeSeconds(later(a.CompleteUntil, b.CompleteUntil)),
+		NextCheck:     wholeSeconds(later(a.NextCheck, b.NextCheck)),
+		Namespaces:    mergeNamespaces(a.Namespaces, b.Namespaces),
+	}
+	// An entry outlives Retention by the imprecision of LastSeen, so that none expires within the covered period.
+	expiry := now.Add(-Retention - RefreshInterval)
+	byKey := map[string]Entry{}
+	for _, e := range slices.Concat(a.Entries, b.Entries) {
+		if e.LastSeen.After(expiry) {
+			key := e.Key()
+			byKey[key] = e.Merge(byKey[key])
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(byKey)) {
+		out.Entries = append(out.Entries, byKey[key])
+	}
+	overflow := out.applyLimits()
+	out.Gaps = MergeGaps(slices.DeleteFunc(slices.Concat(a.Gaps, b.Gaps, overflow), func(g Gap) bool { return !g.Until.After(expiry) }))
+	return out
+}
+
+// Merge returns e with the observations of other, which must have the same Key or be zero.
+func (e Entry) Merge(other Entry) Entry {
+	e.PeerCIDRs = mergeCIDRs(slices.Concat(e.PeerCIDRs, other.PeerCIDRs))
+	e.PortNames, e.Services = mergeNames(e.PortNames, other.PortNames), mergeNames(e.Services, other.Services)
+	e.Answered, e.Unanswered = e.Answered || other.Answered, e.Unanswered || other.Unanswered
+	e.Repeated, e.LongLived = e.Repeated || other.Repeated, e.LongLived || other.LongLived
+	e.FirstSeen, e.LastSeen = wholeSeconds(earlier(e.FirstSeen, other.FirstSeen)), wholeSeconds(later(e.LastSeen, other.LastSeen))
+	return e
+}
+
+func mergeNamespaces(a, b map[string]Namespace) map[string]Namespace {
+	out := map[string]Namespace{}
+	for _, namespaces := range []map[string]Namespace{a, b} {
+		for name, n := range namespaces {
+			n.Seen = wholeSeconds(n.Seen)
+			known, isKnown := out[name]
+			if !isKnown || cmp.Or(n.Seen.Compare(known.Seen), cmp.Compare(Endpoint{Labels: n.Labels}.Key(), Endpoint{Labels: known.Labels}.Key())) > 0 {
+				out[name] = n
+			}
+		}
+	}
+	return out
+}
+
+func mergeNames(a, b []string) []string {
+	all := slices.Concat(a, b)
+	slices.Sort(all)
+	all = slices.Compact(all)
+	return all[:min(len(all), MaxNames)]
+}
+
+// mergeCIDRs returns at most MaxPeerCIDRs sorted CIDRs that contain all the given ones. It widens by whole bytes, so
+// that a stream of new IPs changes the result only a few times. It modifies all.
+func mergeCIDRs(all []netip.Prefix) []netip.Prefix {
+	for {
+		slices.SortFunc(all, func(a, b netip.Prefix) int {
+			return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
+		})
+		distinct := all[:0]
+		for _, p := range all {
+			if len(distinct) == 0 || !distinct[len(distinct)-1].Overlaps(p) {
+				distinct = append(distinct, p)
+			}
+		}
+		if len(distinct) <= MaxPeerCIDRs {
+			return distinct
+		}
+		var narrowest netip.Prefix
+		for i, p := range distinct[1:] {
+			if common := commonCIDR(distinct[i], p); common.Bits() > narrowest.Bits() {
+				narrowest = common
+			}
+		}
+		all = append(distinct, narrowest)
+	}
+}
+
+// commonCIDR returns the narrowest CIDR of whole bytes that contains a and b, or the zero Prefix if their families
+// differ.
+func commonCIDR(a, b netip.Prefix) netip.Prefix {
+	for bits := min(a.Bits(), b.Bits()) &^ 7; bits >= 0; bits -= 8 {
+		if p := netip.PrefixFrom(a.Addr(), bits).Masked(); p.Contains(b.Addr()) {
+			return p
+		}
+	}
+	return netip.Prefix{}
+}
