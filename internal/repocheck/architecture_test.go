@@ -127,6 +127,7 @@ var packageRules = map[string]packageRule{
 	"internal/nfnetlink":              {shared: true},
 	"policy/ruleset/walk":             {pure: true, imports: []string{"policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
 	"internal/nodetask":               {pure: true},
+	"internal/names":                  {pure: true},
 	"internal/history":                {pure: true},
 	"cmd/kith-agent/internal/host":    {imports: []string{"cmd/kith-agent/internal/installrecord", "cmd/kith-agent/internal/netwalk", "cni", "cni/conflist", "config", "internal/nodetask", "overlay", "overlay/wireguard", "policy/nft"}},
 	"cmd/kith/internal/nodepod":       {imports: []string{"cmd/kith/connectivity/echo", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/nodetask", "policy"}},
