@@ -61,7 +61,7 @@ var packageRules = map[string]packageRule{
 	"policy/internal/datapathtest":    {},                                                // has only tests
 	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it
 	"policy/matrix":                   {pure: true, imports: []string{"identity", "policy"}},
-	"policy/least":                    {pure: true, imports: []string{"identity", "policy", "policy/flow"}},
+	"policy/least":                    {pure: true, imports: []string{"identity", "internal/peerkeys", "policy", "policy/flow"}},
 	"policy/why":                      {pure: true, imports: []string{"agentapi", "identity", "policy", "policy/flow"}},
 	"policy/passage":                  {imports: []string{"agentapi", "cni", "identity", "policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
 	"policy/compile":                  {pure: true, imports: []string{"identity", "policy", "policy/compile/internal/base", "policy/compile/internal/rule", "policy/ruleset"}},
@@ -100,7 +100,7 @@ var packageRules = map[string]packageRule{
 	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "task"}},
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
 	"cmd/kith-wireguard":              {imports: []string{"overlay/wireguard", "overlay/wireguard/userspace", "config"}},
-	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/output", "policy/flow", "policy/flow/stream"}},
+	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/output", "identity", "internal/history", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/conntest":      {imports: []string{"cmd/kith/connectivity", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/internal/trace"}},
 	"cmd/kith/internal/flows":         {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/output", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "policy", "policy/diff", "policy/flow", "policy/matrix"}},
@@ -109,7 +109,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/output":        {imports: []string{"policy/flow"}},
 	"cmd/kith/internal/reach":         {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "policy", "policy/matrix"}},
 	"cmd/kith/internal/status":        {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "internal/problems", "overlay", "policy"}},
-	"cmd/kith/internal/suggest":       {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "policy", "policy/flow", "policy/least", "policy/why"}},
+	"cmd/kith/internal/suggest":       {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "internal/peerkeys", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/internal/sysdump":       {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/internal/status", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/trace":         {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy", "policy/flow", "policy/flow/stream", "policy/why"}},
 	"cmd/kith/internal/trial":         {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "policy", "policy/flow"}},

@@ -71,6 +71,11 @@ type Record struct {
 
 	Lost  uint64 `json:"lost,omitempty"`
 	Cause string `json:"cause,omitempty"`
+
+	// Summary is set if the record comes from a traffic history instead of an agent.
+	Summary *Summary `json:"-"`
+	// Coverage is set only in the first response to a query with [Query.Coverage], which describes no flow.
+	Coverage *Coverage `json:"coverage,omitempty"`
 }
 
 // Party is an endpoint of a flow: its source or destination.
@@ -85,6 +90,8 @@ type Party struct {
 	// IP for another reason.
 	Domain string `json:"domain,omitempty"`
 	*Who
+	// Summary is set if the record comes from a traffic history instead of an agent.
+	Summary *PartySummary `json:"-"`
 }
 
 // Who identifies the pod or node that has an IP. For a node, Pod is empty. A Party has no Who if its IP is outside the

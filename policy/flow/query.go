@@ -14,6 +14,9 @@ type Query struct {
 	Since  time.Time `json:"since,omitzero"`
 	Last   int       `json:"last,omitempty"`   // return only the newest Last records; 0 means all, or none with Follow
 	Follow bool      `json:"follow,omitempty"` // keep streaming new records
+	// Coverage requests a first record with the node's [Coverage], and a record of each connection that is open now,
+	// regardless of its age. Older agents reject such a query.
+	Coverage bool `json:"coverage,omitempty"`
 	Filter
 }
 

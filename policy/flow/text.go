@@ -83,6 +83,8 @@ func (w *Why) policySuffix() string {
 // String returns the endpoint's pod name, node name or IP.
 func (p Party) String() string {
 	switch {
+	case p.Summary != nil && p.Summary.Name != "":
+		return p.Summary.Name
 	case p.qualifiedPodName() != "":
 		return p.qualifiedPodName()
 	case p.Who != nil:

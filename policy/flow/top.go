@@ -15,12 +15,14 @@ type Total struct {
 	Destination string    `json:"destination"` // like Source, followed by the port
 	Protocol    string    `json:"protocol"`
 	Decision    string    `json:"decision"` // verdict, direction and deciding policy
+	// AtLeast is true if Count is a lower bound, because a traffic history stores only whether a connection repeated.
+	AtLeast bool `json:"atLeast,omitempty"`
 }
 
 // Totals aggregates records by workload. The zero value is ready to use.
 type Totals struct {
 	Lost        uint64           // number of missing records
-	totalsByKey map[Total]*Total // the key is the Total with Count and Last set to zero
+	totalsByKey map[Total]*Total // the key is the Total without Count, AtLeast and Last
 }
 
 // Add adds r to the totals.
@@ -41,6 +43,7 @@ func (t *Totals) Add(r Record) {
 		t.totalsByKey[key] = sum
 	}
 	sum.Count += r.Count
+	sum.AtLeast = sum.AtLeast || r.Summary != nil && r.Summary.Repeated
 	if r.Time.After(sum.Last) {
 		sum.Last = r.Time
 	}
@@ -67,7 +70,7 @@ func (p Party) aggregateName() string {
 	if p.Who != nil && p.Workload != "" {
 		return p.Namespace + "/" + p.Workload
 	}
-	if p.Address.Is6() && p.Who == nil {
+	if p.Address.Is6() && p.Who == nil && p.String() == p.Address.String() {
 		return "[" + p.Address.String() + "]"
 	}
 	return p.String()

@@ -1,0 +1,256 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/history"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// TrafficHistories is the resource of the namespaces' traffic histories.
+var TrafficHistories = Resource{GroupVersionResource: schema.GroupVersionResource{Group: history.Group, Version: history.Version, Resource: history.Resource}}
+
+// HistorySetting is the configuration that turns on the traffic history.
+const HistorySetting = "flows.history: true"
+
+// ErrNoHistory means that none of the requested namespaces has a traffic history that the user may read.
+var ErrNoHistory = errors.New("no traffic history")
+
+// maxBriefGap is the longest downtime of an agent that counts as a minor gap. A restarted agent records the connections
+// that are still open, so it misses only those that both started and ended meanwhile.
+const maxBriefGap = 2 * time.Minute
+
+// HistoryQuery selects entries of traffic histories.
+type HistoryQuery struct {
+	Namespaces []string  // empty for all, which needs cluster-wide access
+	Since      time.Time // omit connections that certainly ended earlier; zero for no limit
+	// Pods are optional. They show which IPs the pod network has, and which namespaces should have a history.
+	Pods []identity.Pod
+}
+
+// ReadHistory returns the traffic histories of namespaces as flow records (see [flow.Summary]), with their coverage. A
+// connection has one record for each end that is in one of the namespaces. If there is no history to read, the error
+// wraps ErrNoHistory, and also the API server's error if RBAC forbids the request.
+func (c *Client) ReadHistory(ctx context.Context, q HistoryQuery) (Traffic, error) {
+	histories, err := c.readHistories(ctx, q.Namespaces)
+	switch {
+	case apierrors.IsForbidden(err):
+		return Traffic{}, fmt.Errorf("%w can be read (%w)", ErrNoHistory, err)
+	case err != nil:
+		return Traffic{}, err
+	case len(histories) == 0:
+		return Traffic{}, fmt.Errorf("%w exists for %s", ErrNoHistory, describeNamespaces(q.Namespaces))
+	}
+	return q.traffic(histories, time.Now()), nil
+}
+
+// readHistories returns the histories that exist, by namespace.
+func (c *Client) readHistories(ctx context.Context, namespaces []string) (map[string]history.History, error) {
+	histories := map[string]history.History{}
+	add := func(u *unstructured.Unstructured) error {
+		if u.GetName() != history.ObjectName {
+			return nil
+		}
+		text, err := u.MarshalJSON()
+		if err == nil {
+			histories[u.GetNamespace()], err = history.Decode(text)
+		}
+		if err != nil {
+			return fmt.Errorf("namespace %s: %w", u.GetNamespace(), err)
+		}
+		return nil
+	}
+	if len(namespaces) == 0 {
+		if err := c.Each(ctx, TrafficHistories, add); err != nil && !apierrors.IsNotFound(err) {
+			return nil, err
+		}
+	}
+	for _, namespace := range namespaces {
+		u, err := c.Dynamic(TrafficHistories.In(namespace)).Get(ctx, history.ObjectName, metav1.GetOptions{})
+		if err == nil {
+			err = add(u)
+		}
+		if err != nil && !apierrors.IsNotFound(err) {
+			return nil, RequestError("get", TrafficHistories.In(namespace), err)
+		}
+	}
+	return histories, nil
+}
+
+// traffic converts histories to records and coverage.
+func (q HistoryQuery) traffic(histories map[string]history.History, now time.Time) Traffic {
+	t := Traffic{Coverage: Coverage{Sources: []Source{FromHistory}}, NamespaceLabels: map[string]map[string]string{}}
+	converter := newEntryConverter(q.Pods)
+	for _, namespace := range slices.Sorted(maps.Keys(histories)) {
+		h := histories[namespace]
+		covered := h.Coverage(now)
+		t.addHistoryCoverage(namespace, covered, q.Since)
+		if covered.Until.Equal(covered.Since) {
+			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: "the history is new, and no agent has verified it yet", unverified: true})
+		}
+		for name, n := range h.Namespaces {
+			t.NamespaceLabels[name] = n.Labels
+		}
+		for _, e := range h.Entries {
+			if e.Subject.Namespace == namespace && !e.LastSeen.Add(history.RefreshInterval).Before(q.Since) {
+				t.Records = append(t.Records, converter.record(e, covered.Until))
+			}
+		}
+	}
+	for _, namespace := range q.expectedNamespaces() {
+		if _, exists := histories[namespace]; !exists {
+			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: "the namespace has no traffic history", unverified: true})
+		}
+	}
+	flow.Sort(t.Records)
+	return t
+}
+
+// expectedNamespaces returns the selected namespaces that have pods.
+func (q HistoryQuery) expectedNamespaces() []string {
+	expected := map[string]bool{}
+	for _, p := range q.Pods {
+		if len(q.Namespaces) == 0 || slices.Contains(q.Namespaces, p.Namespace) {
+			expected[p.Namespace] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(expected))
+}
+
+// addHistoryCoverage narrows the period to the part that one namespace's history covers, and adds that history's gaps.
+func (c *Coverage) addHistoryCoverage(namespace string, covered history.Coverage, since time.Time) {
+	c.Since = latest(c.Since, covered.Since, since)
+	if c.Until.IsZero() || covered.Until.Before(c.Until) {
+		c.Until = covered.Until
+	}
+	c.Until = latest(c.Until, c.Since)
+	for _, g := range covered.Gaps {
+		if g.Until.Before(since) {
+			continue
+		}
+		gap := Gap{
+			Namespace: namespace, Node: g.Node, From: g.From, Reason: g.Cause.Description(), OnlyDenials: !g.Cause.AffectsAllowed(),
+			Minor: g.Cause == history.CauseAgentDown && !g.Ongoing && g.Until.Sub(g.From) <= maxBriefGap, unverified: g.Cause == history.CauseStopped,
+		}
+		if !g.Ongoing {
+			gap.Until = g.Until
+		}
+		c.Gaps = append(c.Gaps, gap)
+	}
+}
+
+// entryConverter converts history entries to flow records. It gives equal endpoints the same pod name, so that the two
+// ends of a connection can be matched.
+type entryConverter struct {
+	podNetworks   []netip.Prefix // IPv4 and IPv6; the family that the pods use is first
+	podNameByKey  map[string]string
+	variantCounts map[string]int // number of label sets, by workload
+	recordCount   int
+}
+
+// newEntryConverter estimates the pod networks from the IPs of pods, because a namespace's user cannot read the Nodes.
+func newEntryConverter(pods []identity.Pod) *entryConverter {
+	ipv4, ipv6 := netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10:244::/48")
+	usesIPv6 := false
+	for _, p := range pods {
+		for i, a := range p.Addresses {
+			if a.Is4() {
+				ipv4 = netip.PrefixFrom(a, ipv4.Bits()).Masked()
+			} else {
+				ipv6, usesIPv6 = netip.PrefixFrom(a, ipv6.Bits()).Masked(), i == 0
+			}
+		}
+	}
+	networks := []netip.Prefix{ipv4, ipv6}
+	if usesIPv6 {
+		slices.Reverse(networks)
+	}
+	return &entryConverter{podNetworks: networks, podNameByKey: map[string]string{}, variantCounts: map[string]int{}}
+}
+
+// record converts an entry of a history that is verified until the given time.
+func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.Record {
+	// flow.Once treats records with equal times and IPs as duplicates, so each record gets its own nanosecond.
+	c.recordCount++
+	r := flow.Record{
+		Time: e.LastSeen.Add(time.Duration(c.recordCount)), End: flow.End(e.Direction), Verdict: flow.Verdict(e.Verdict), Protocol: e.Protocol, Count: 1,
+		Summary: &flow.Summary{
+			First: e.FirstSeen, Repeated: e.Repeated, LongLived: e.LongLived, Scan: e.Scan, Recent: e.FirstSeen.Add(history.LongLivedAfter).After(verifiedUntil),
+		},
+	}
+	if e.Repeated {
+		r.Count = 2
+	}
+	if e.Audit != "" {
+		r.Audit = &flow.Audit{Verdict: flow.Verdict(e.Audit)}
+	}
+	if e.Answered || e.Unanswered {
+		r.Ending = &flow.Ending{Answered: e.Answered}
+	}
+	if len(e.Services) > 0 {
+		r.ServiceName = e.Services[0]
+	}
+	client, server := e.Endpoints()
+	r.Source, r.Destination = c.party(client, e.PeerCIDRs, flow.Egress), c.party(server, e.PeerCIDRs, flow.Ingress)
+	r.Destination.Port, r.Destination.Summary.PortNames = e.Port, e.PortNames
+	if client.Key() == server.Key() {
+		r.Destination.Pod += " (another)"
+	}
+	return r
+}
+
+// party converts the endpoint at one end of a connection whose peer has the given CIDRs.
+func (c *entryConverter) party(e history.Endpoint, peerCIDRs []netip.Prefix, at flow.End) flow.Party {
+	network := c.podNetworks[0]
+	if len(peerCIDRs) > 0 && peerCIDRs[0].Addr().Is4() != network.Addr().Is4() {
+		network = c.podNetworks[1]
+	}
+	p := flow.Party{Address: flow.PlaceholderIP(network, at), Summary: &flow.PartySummary{CIDRs: c.podNetworks, OmittedLabels: e.OmittedLabels}}
+	if e.Kind == history.KindWorkload {
+		p.Who = &flow.Who{Namespace: e.Namespace, Pod: c.podName(e), Workload: e.Name, Labels: e.Labels}
+		return p
+	}
+	p.Summary = &flow.PartySummary{Name: e.Name, CIDRs: peerCIDRs, Unidentified: e.Kind == history.KindUnknown || len(peerCIDRs) == 0}
+	if len(peerCIDRs) > 0 {
+		p.Address = peerCIDRs[0].Addr()
+	}
+	switch {
+	case e.Kind == history.KindAPIServer:
+		p.APIServer, p.Summary.Name = true, "API server"
+	case e.Kind == history.KindDomain:
+		p.Domain = e.Name
+	case e.Kind == history.KindNode:
+		p.Who, p.Summary.Name = &flow.Who{Node: e.Name}, "node "+e.Name
+	case e.Kind == history.KindUnknown:
+		p.Summary.Name = "unknown"
+	case e.Name == history.Many:
+		p.Summary.Name = "external hosts"
+	}
+	return p
+}
+
+// podName returns kind/name for the first label set of a workload, and adds a number for further ones.
+func (c *entryConverter) podName(e history.Endpoint) string {
+	key := e.Key()
+	if c.podNameByKey[key] == "" {
+		suffix := ""
+		if c.variantCounts[e.String()]++; c.variantCounts[e.String()] > 1 {
+			suffix = fmt.Sprintf(" (%d)", c.variantCounts[e.String()])
+		}
+		c.podNameByKey[key] = cmp.Or(e.Name, "Pod/*") + suffix
+	}
+	return c.podNameByKey[key]
+}

@@ -1,0 +1,107 @@
+package flow
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// Summary marks a Record that represents all connections of one kind in a namespace's traffic history. Such a record
+// has no Node, Why or source port, its Count is a lower bound, and its last connection may be hours later than its
+// Time.
+type Summary struct {
+	First    time.Time // time of the first connection
+	Repeated bool      // there was more than one connection
+	// LongLived reports that a connection stayed open for minutes or longer. Recent reports that the first connection
+	// is too new to know that.
+	LongLived, Recent bool
+	// Scan marks denied or unanswered attempts on many ports or peers. The destination port is then 0.
+	Scan bool
+}
+
+// PartySummary marks a Party that represents a whole workload or several IPs.
+//
+// For a workload, Who.Pod is not the name of a real pod, but kind/name with an optional suffix after a space.
+// Party.Address is then a placeholder in the pod network.
+type PartySummary struct {
+	// Name describes a party that is not a workload, such as "API server" or a domain name.
+	Name string
+	// CIDRs contain all IPs that the party may have had.
+	CIDRs []netip.Prefix
+	// OmittedLabels are the keys of labels whose values were not recorded. The key * represents any key.
+	OmittedLabels []string
+	// PortNames are the names that a destination pod gave to the port, if they are known.
+	PortNames []string
+	// Unidentified reports that the party is an unknown pod, or the many targets of a scan.
+	Unidentified bool
+}
+
+// OmitsLabel reports whether the party's pods may have had a label with this key whose value was not recorded.
+func (p Party) OmitsLabel(key string) bool {
+	if p.Summary == nil || p.Who == nil {
+		return false
+	}
+	_, recorded := p.Labels[key]
+	return !recorded && (slices.Contains(p.Summary.OmittedLabels, key) || slices.Contains(p.Summary.OmittedLabels, "*"))
+}
+
+// SplitByCIDR returns the records with each one whose party has several CIDRs replaced by one record per CIDR.
+func SplitByCIDR(all []Record) []Record {
+	out := make([]Record, 0, len(all))
+	for _, r := range all {
+		peer, subject := &r.Source, &r.Destination
+		if r.End == Egress {
+			peer, subject = subject, peer
+		}
+		if peer.Summary == nil || len(peer.Summary.CIDRs) < 2 {
+			out = append(out, r)
+			continue
+		}
+		whole := *peer.Summary
+		for _, cidr := range whole.CIDRs {
+			part := whole
+			part.CIDRs = []netip.Prefix{cidr}
+			peer.Address, peer.Summary = cidr.Addr(), &part
+			subject.useFamilyOf(cidr.Addr())
+			r.Count = 1
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// useFamilyOf gives a summarized workload its placeholder IP of the same family as other.
+func (p *Party) useFamilyOf(other netip.Addr) {
+	if p.Summary == nil || p.Address.Is4() == other.Is4() {
+		return
+	}
+	for _, cidr := range p.Summary.CIDRs {
+		if cidr.Addr().Is4() == other.Is4() {
+			p.Address = PlaceholderIP(cidr, Egress)
+		}
+	}
+}
+
+// PlaceholderIP returns the IP of a summarized workload at one end of a connection. It is near the top of the pod
+// network, which is allocated to a node last.
+func PlaceholderIP(podNetwork netip.Prefix, at End) netip.Addr {
+	bytes := podNetwork.Addr().AsSlice()
+	for bit := podNetwork.Bits(); bit < len(bytes)*8; bit++ {
+		bytes[bit/8] |= 0x80 >> (bit % 8)
+	}
+	last, _ := netip.AddrFromSlice(bytes)
+	if at == Egress {
+		return last.Prev().Prev()
+	}
+	return last.Prev()
+}
+
+// Coverage describes how complete one node's records of allowed connections are.
+type Coverage struct {
+	// Since is the time from which the node has a record, or a loss record, of every new connection.
+	Since time.Time `json:"since"`
+	// Evicted reports that Since is later than the agent's start, because older records were overwritten.
+	Evicted bool `json:"evicted,omitempty"`
+	// Problem, if not empty, is the reason why allowed connections are missing regardless of Since.
+	Problem string `json:"problem,omitempty"`
+}
