@@ -1,9 +1,13 @@
 package identity
 
-import "maps"
+import (
+	"maps"
+
+	"github.com/kithnet/kith/internal/peerkeys"
+)
 
 // WorkloadLabels returns a pod's labels without those that Kubernetes controllers add to distinguish the replicas or
-// revisions of a workload.
+// revisions of a workload, and without the reserved keys, which no selector can match.
 func WorkloadLabels(all map[string]string) map[string]string {
 	out := maps.Clone(all)
 	for _, key := range []string{
@@ -13,5 +17,6 @@ func WorkloadLabels(all map[string]string) map[string]string {
 	} {
 		delete(out, key)
 	}
+	maps.DeleteFunc(out, func(key, _ string) bool { return peerkeys.IsReserved(key) })
 	return out
 }

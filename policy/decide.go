@@ -21,6 +21,8 @@ type Cluster struct {
 	Nodes      []Node
 	// DNS answers that pods received; a rule that names a domain matches only the IPs in these answers
 	Answers []Answer
+	// APIServer holds the TCP endpoints of the Service default/kubernetes.
+	APIServer []netip.AddrPort
 }
 
 // Flow is a connection between its real endpoints: after Service DNAT and before masquerading.
@@ -254,6 +256,9 @@ func isNodeLocal(a netip.Addr) bool {
 // matchRule reports whether f matches both a peer and a port of r. An empty list matches nothing here, because the
 // translation from API objects has already turned the API's empty lists into AllPeers or AllPorts.
 func (c Cluster) matchRule(p Policy, r Rule, e flowSide, f Flow) bool {
+	if e.direction == Egress && c.IsToAPIServer(f) && r.MatchesAPIServerPort(f.Port) {
+		return true
+	}
 	peer := r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool { return c.matchPeer(p, r.Action, peer, e) })
 	port := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) })
 	return peer && port
@@ -266,14 +271,18 @@ func (c Cluster) couldMatchByDomain(r Rule, e flowSide, f Flow) bool {
 }
 
 // matchPeer reports whether the flow's peer matches one peer entry of a rule with the given action:
-//   - A domain name matches the IPs in DNS answers to the subject.
+//   - A domain name matches the IPs in DNS answers to the subject. In a NetworkPolicy, it never matches an IP of a pod
+//     or a node, which the owner of the domain could otherwise expose to the subject.
+//   - The API server matches the sources of its requests. At egress the port matters too, so matchRule decides.
 //   - A CIDR block matches any IP, including pod IPs. A node's mesh IP is treated as its node IP.
 //   - A node selector matches a node's mesh IPs and the IPs that [Node.KnownBy] returns.
 //   - Pod and namespace selectors match pods by label.
 func (c Cluster) matchPeer(p Policy, action Action, peer Peer, e flowSide) bool {
 	switch {
 	case len(peer.Domains) > 0:
-		return c.subjectResolvedPeer(e, peer.Domains)
+		return c.subjectResolvedPeer(e, peer.Domains) && (p.Tier != NetworkPolicy || !c.peerIsInCluster(e))
+	case peer.APIServer:
+		return e.direction == Ingress && slices.Contains(c.APIServerSources(), e.peerAddr)
 	case peer.Block != nil:
 		return peer.Block.Contains(c.addrForCIDRMatch(e.peerAddr, action))
 	case peer.Nodes != nil:
@@ -308,7 +317,7 @@ func matchPort(p Port, e flowSide, f Flow) bool {
 		return false
 	}
 	if p.Name == "" {
-		return p.First <= f.Port && f.Port <= p.Last
+		return p.contains(f.Port)
 	}
 	dst := e.subject
 	if e.direction == Egress {

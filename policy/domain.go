@@ -48,3 +48,9 @@ func (c Cluster) subjectResolvedPeer(e flowSide, domains []Domain) bool {
 			slices.ContainsFunc(domains, func(d Domain) bool { return d.Matches(a.Name) })
 	})
 }
+
+// peerIsInCluster reports whether the peer is a pod or a node, or has an IP in a node's pod CIDRs.
+func (c Cluster) peerIsInCluster(e flowSide) bool {
+	_, inPodCIDR := c.nodeOwningPodIP(e.peerAddr)
+	return e.peer != nil || inPodCIDR || slices.ContainsFunc(c.Nodes, func(n Node) bool { return slices.Contains(n.All(), e.peerAddr) })
+}

@@ -42,8 +42,12 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 				}
 				m := Miss{p.Key(), n, r.Name, c.ruleMismatches(p, r, e, f)}
 				// On a tie, prefer a domain name rule if the peer is not a pod: an external peer was more likely meant
-				// to match by domain name.
-				winsTie := len(m.Differs) == len(nearest.Differs) && e.peer == nil && r.NamesDomains()
+				// to match by domain name. A flow to the API server prefers a rule that names it.
+				meant := e.peer == nil && r.NamesDomains()
+				if slices.ContainsFunc(c.APIServer, func(a netip.AddrPort) bool { return a.Addr() == e.peerAddr }) {
+					meant = r.NamesAPIServer()
+				}
+				winsTie := len(m.Differs) == len(nearest.Differs) && meant
 				if !found || len(m.Differs) < len(nearest.Differs) || winsTie {
 					nearest, found = m, true
 				}
@@ -74,6 +78,14 @@ func (c Cluster) sideOf(f Flow, d Direction) flowSide {
 
 // ruleMismatches describes why f does not match r. It returns nil if f matches.
 func (c Cluster) ruleMismatches(p Policy, r Rule, e flowSide, f Flow) []string {
+	if c.matchRule(p, r, e, f) {
+		return nil
+	}
+	if e.direction == Egress && r.NamesAPIServer() {
+		if mismatch := c.apiServerPortMismatch(r, e, f); mismatch != "" {
+			return []string{mismatch}
+		}
+	}
 	var out []string
 	if !r.AllPorts && !slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) }) {
 		out = append(out, portMismatch(r.Ports, e, f))
@@ -138,6 +150,10 @@ func (p Port) describe(e flowSide) string {
 // peerMismatches describes why the flow's peer does not match one peer entry of a rule.
 func (c Cluster) peerMismatches(p Policy, action Action, peer Peer, e flowSide) []string {
 	switch {
+	case peer.APIServer:
+		return []string{fmt.Sprintf("%s is not %s", c.describeAddr(e.peerAddr), c.describeAPIServer())}
+	case len(peer.Domains) > 0 && p.Tier == NetworkPolicy && c.peerIsInCluster(e):
+		return []string{fmt.Sprintf("%s is in the cluster, and the rule's domain names match only external IPs", e.peerAddr)}
 	case len(peer.Domains) > 0:
 		return []string{fmt.Sprintf("%s has not resolved %s to %s", e.subject.Key(), peer.Domains[0], e.peerAddr)}
 	case peer.Block != nil:

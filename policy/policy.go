@@ -142,19 +142,25 @@ func (r Rule) NamesDomains() bool {
 	return slices.ContainsFunc(r.Peers, func(p Peer) bool { return len(p.Domains) > 0 })
 }
 
-// Peer matches the remote endpoint of a connection by pod labels, CIDR, node labels or domain names. A nil selector
-// matches nothing.
+// Peer matches the remote endpoint of a connection by pod labels, CIDR, node labels or domain names, or matches the
+// API server. A nil selector matches nothing.
 type Peer struct {
 	Namespaces   labels.Selector
 	OwnNamespace bool // match the policy's own namespace, and ignore Namespaces
 	Pods         labels.Selector
 	Block        *Block
 	Nodes        labels.Selector
-	Domains      []Domain // only valid in egress Accept rules
+	// Domains is valid only in egress Accept rules. In a NetworkPolicy it matches only IPs outside the cluster.
+	Domains []Domain
+	// APIServer is valid only in a NetworkPolicy. See Rule.MatchesAPIServerPort for egress, and
+	// Cluster.APIServerSources for ingress.
+	APIServer bool
 }
 
 // OfPods reports whether the peer selects pods by label.
-func (p Peer) OfPods() bool { return p.Block == nil && p.Nodes == nil && len(p.Domains) == 0 }
+func (p Peer) OfPods() bool {
+	return p.Block == nil && p.Nodes == nil && len(p.Domains) == 0 && !p.APIServer
+}
 
 // Block is a CIDR with exceptions, like a NetworkPolicy's ipBlock.
 type Block struct {

@@ -28,7 +28,7 @@ type packageRule struct {
 
 // packageRules has a rule for every product package. Each of them must also be listed in ARCHITECTURE.md.
 var packageRules = map[string]packageRule{
-	"identity":                        {pure: true},
+	"identity":                        {pure: true, imports: []string{"internal/peerkeys"}},
 	"identity/announce":               {imports: []string{"identity"}},
 	"identity/kube":                   {imports: []string{"identity", "internal/paging"}},
 	"overlay":                         {pure: true, imports: []string{"overlay/claim"}},
@@ -56,7 +56,7 @@ var packageRules = map[string]packageRule{
 	"policy/observe":                  {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "task"}},
 	"policy/selfcheck":                {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "policy/ruleset", "task"}},
 	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy/compile", "policy/dns", "policy/ruleset", "task"}},
-	"policy/kube":                     {imports: []string{"identity", "internal/paging", "policy", "task"}},
+	"policy/kube":                     {imports: []string{"identity", "internal/paging", "internal/peerkeys", "policy", "task"}},
 	"policy/random":                   {imports: []string{"identity", "policy"}},
 	"policy/internal/datapathtest":    {},                                                // has only tests
 	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it

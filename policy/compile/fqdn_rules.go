@@ -97,11 +97,12 @@ func (ch *policyChain) domains() (out []policy.Domain) {
 type domainRule struct {
 	domains      []policy.Domain
 	portListName string // name of the port list; empty for all ports
+	externalOnly bool   // the rule never matches the IP of a pod or a node
 }
 
 // addDomainPeers adds the peers of a rule that are domain names.
 func (b *groupBuilder) addDomainPeers(peers []policy.Peer, ports portSpec) {
-	var r domainRule
+	r := domainRule{externalOnly: b.chain.tier == policy.NetworkPolicy}
 	for _, p := range peers {
 		r.domains = append(r.domains, p.Domains...)
 	}
@@ -142,6 +143,7 @@ func (r domainRule) rules(x *ruleGroup) []ruleset.Rule {
 			answered, active := rule.InSet(ruleset.DomainSet(f.dnsPrefix, d), f.clientAndServer...), rule.InSet(ruleset.DomainSet(f.activePrefix, d), f.clientAndServer...)
 			refresh := ruleset.Update{Fields: f.clientAndServer, Set: active.Set}
 			for _, p := range r.portMatches(f.clientAndServer[0]) {
+				p = slices.Concat(p, r.serverRestrictions(f.clientAndServer[1]))
 				rs = append(rs,
 					x.actionRule(slices.Concat([]ruleset.Expr{ruleset.State{States: ruleset.StateEstablished | ruleset.StateRelated}, active}, p, []ruleset.Expr{refresh})...),
 					rule.New(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...),
@@ -150,6 +152,17 @@ func (r domainRule) rules(x *ruleGroup) []ruleset.Rule {
 		}
 	}
 	return rs
+}
+
+// serverRestrictions returns the conditions that the server's IP, in the given field, must meet besides being resolved.
+func (r domainRule) serverRestrictions(server ruleset.Field) []ruleset.Expr {
+	switch {
+	case !r.externalOnly:
+		return nil
+	case server == ruleset.ReplySource:
+		return []ruleset.Expr{rule.NotInSet(server, ruleset.SetCluster4), rule.NotInSet(server, ruleset.SetNodes4)}
+	}
+	return []ruleset.Expr{rule.NotInSet(server, ruleset.SetCluster6), rule.NotInSet(server, ruleset.SetNodes6)}
 }
 
 // portMatches returns one list of match expressions for each packetKind of f's IP family. A packet is on one of the

@@ -116,6 +116,7 @@ func (b *groupBuilder) addRule(p policy.Policy, r policy.Rule) {
 	default:
 		b.addPodPeers(p, r.Peers, ports)
 		b.addIPRangePeers(r.Peers, ports)
+		b.addAPIServerPeer(r, ports)
 		b.addDomainPeers(r.Peers, ports)
 	}
 }
@@ -165,7 +166,11 @@ func indexOrInsert(m *map[string]int, key string, next int) (index int, known bo
 // addIPRangePeers adds the peers of a rule that are ipBlocks or node selectors.
 func (b *groupBuilder) addIPRangePeers(peers []policy.Peer, ports portSpec) {
 	b.dependsOnNodes = b.dependsOnNodes || slices.ContainsFunc(peers, func(p policy.Peer) bool { return p.Block != nil || p.Nodes != nil })
-	r := b.compiler.peerRanges(peers, b.action)
+	b.addIPRanges(b.compiler.peerRanges(peers, b.action), ports)
+}
+
+// addIPRanges adds a rule that matches the given ports in the IP ranges r.
+func (b *groupBuilder) addIPRanges(r keyedRanges, ports portSpec) {
 	if len(r.ranges) == 0 {
 		return
 	}

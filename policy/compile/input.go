@@ -32,8 +32,9 @@ type Attachment struct {
 type Network struct {
 	Node         string // name of the local node in Nodes
 	Nodes        []policy.Node
-	Vacated      []netip.Prefix // pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
-	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
+	APIServer    []netip.AddrPort // endpoints of the Service default/kubernetes
+	Vacated      []netip.Prefix   // pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
+	NoMasquerade []netip.Prefix   // external destinations that pods reach without SNAT
 	Ports        Ports
 	Resets       bool // the kernel can reject with a TCP RST; used for connections that lost their conntrack entry
 	Reports      bool // packets that policies deny are logged to NFLOG

@@ -42,11 +42,11 @@ func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 	scopeInvalid := len(t.problems) > 0
 	in := make(policy.Rules, t.limitRuleCount("ingress", len(np.Spec.Ingress)))
 	for i, r := range np.Spec.Ingress[:len(in)] {
-		in[i] = t.translateRule(fmt.Sprintf("spec.ingress[%d]", i), "from", r.From, r.Ports)
+		in[i] = t.translateRule(fmt.Sprintf("spec.ingress[%d]", i), policy.Ingress, r.From, r.Ports)
 	}
 	out := make(policy.Rules, t.limitRuleCount("egress", len(np.Spec.Egress)))
 	for i, r := range np.Spec.Egress[:len(out)] {
-		out[i] = t.translateRule(fmt.Sprintf("spec.egress[%d]", i), "to", r.To, r.Ports)
+		out[i] = t.translateRule(fmt.Sprintf("spec.egress[%d]", i), policy.Egress, r.To, r.Ports)
 	}
 	// Rules for a direction that is not in policyTypes have no effect. They were still validated above, because the API
 	// server validates them too.
@@ -141,14 +141,18 @@ func (t *translator) policyTypes(s networkingv1.NetworkPolicySpec) (ingress, egr
 
 // translateRule converts one rule. An invalid rule becomes the zero Rule, which allows nothing, so that later rules
 // keep their indexes.
-func (t *translator) translateRule(field, peers string, from []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) policy.Rule {
+func (t *translator) translateRule(field string, d policy.Direction, from []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) policy.Rule {
 	before := len(t.problems)
 	r := policy.Rule{AllPeers: len(from) == 0, AllPorts: len(ports) == 0}
+	peers := [...]string{policy.Ingress: "from", policy.Egress: "to"}[d]
 	for i, p := range from {
-		r.Peers = append(r.Peers, t.translatePeer(fmt.Sprintf("%s.%s[%d]", field, peers, i), p))
+		r.Peers = append(r.Peers, t.translatePeer(fmt.Sprintf("%s.%s[%d]", field, peers, i), d, p))
 	}
 	for i, p := range ports {
 		r.Ports = append(r.Ports, t.translatePort(fmt.Sprintf("%s.ports[%d]", field, i), p))
+	}
+	if len(t.problems) == before && d == policy.Egress {
+		t.checkReservedPeerPorts(field, r)
 	}
 	if len(t.problems) > before {
 		return policy.Rule{}
@@ -156,7 +160,7 @@ func (t *translator) translateRule(field, peers string, from []networkingv1.Netw
 	return r
 }
 
-func (t *translator) translatePeer(field string, p networkingv1.NetworkPolicyPeer) policy.Peer {
+func (t *translator) translatePeer(field string, d policy.Direction, p networkingv1.NetworkPolicyPeer) policy.Peer {
 	switch {
 	case p.IPBlock != nil && (p.PodSelector != nil || p.NamespaceSelector != nil):
 		t.addProblem(field, "split it into two entries", "one entry has both an ipBlock and a selector")
@@ -166,6 +170,9 @@ func (t *translator) translatePeer(field string, p networkingv1.NetworkPolicyPee
 	case p.PodSelector == nil && p.NamespaceSelector == nil:
 		t.addProblem(field, "give it a podSelector, a namespaceSelector or an ipBlock", "the entry is empty")
 		return policy.Peer{}
+	}
+	if r, found := findReservedKey(p.PodSelector); found {
+		return t.translateReservedPeer(field, d, p, r)
 	}
 	// Without a podSelector, the peer matches all pods of the selected namespaces. Without a namespaceSelector, it
 	// matches pods in the policy's own namespace.
@@ -180,6 +187,9 @@ func (t *translator) translatePeer(field string, p networkingv1.NetworkPolicyPee
 }
 
 func (t *translator) parseSelector(field string, s *metav1.LabelSelector) (labels.Selector, bool) {
+	if t.rejectReservedKey(field, s) {
+		return nil, false
+	}
 	sel, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
 		t.addProblem(field+invalidSelectorPath(s), "correct the selector", "%v", err)

@@ -67,7 +67,7 @@ func (p *Paths) Ruleset(name string) ruleset.Ruleset { return p.nodes[name].rule
 func Input(c policy.Cluster, name string) compile.Input {
 	in := compile.Input{
 		Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies,
-		Network: compile.Network{Node: name, Nodes: c.Nodes, Reports: true},
+		Network: compile.Network{Node: name, Nodes: c.Nodes, APIServer: c.APIServer, Reports: true},
 	}
 	n := slices.IndexFunc(c.Nodes, func(n policy.Node) bool { return n.Name == name })
 	for i, p := range c.Pods {
