@@ -130,10 +130,16 @@ func (a *auditRunner) runCases(ctx context.Context, suite string, cases []auditC
 func (a *auditRunner) runCase(ctx context.Context, id string, c auditCase) []string {
 	a.Helper()
 	want := a.expectedDenials(ctx, c.policies)
+	// Create the policies enforced. An agent receives them one at a time, and in audit mode it would record, correctly,
+	// what the first ones deny without the rest.
 	var paths []string
 	for _, text := range splitYAMLDocuments(c.policies) {
-		paths = append(paths, a.createPolicy(ctx, strings.Replace(text, "metadata:\n", "metadata:\n  annotations: {kith.network/mode: audit}\n", 1)))
+		paths = append(paths, a.createPolicy(ctx, text))
 	}
+	if len(paths) > 1 { // policies of different kinds arrive in no particular order
+		a.checkEnforcedDenials(c, want)
+	}
+	a.setAnnotations(ctx, paths, `{"kith.network/mode":"audit"}`)
 	// Retry, because a connection made before the agents have the policy is not recorded as would-deny.
 	for until := time.Now().Add(time.Minute); ; {
 		if stopped := reach.Stopped(a.paths, time.Minute); len(stopped) > 0 {
@@ -147,24 +153,34 @@ func (a *auditRunner) runCase(ctx context.Context, id string, c auditCase) []str
 			break
 		}
 	}
-	for _, path := range paths {
-		fixture.Must(a, a.restClient.Patch(types.MergePatchType).AbsPath(path).Body([]byte(`{"metadata":{"annotations":null}}`)).Do(ctx).Error())
-	}
-	var stopped []string
-	limit := 300 * time.Millisecond
-	for until := time.Now().Add(time.Minute); time.Now().Before(until); limit = min(2*limit, 5*time.Second) {
-		if stopped = reach.Stopped(a.paths, limit); slices.Equal(stopped, want) {
-			break
-		}
-	}
-	if !slices.Equal(stopped, want) {
-		a.Errorf("%s: enforced, the policies stop\n%v, want\n%v", c.name, stopped, want)
-	}
+	a.setAnnotations(ctx, paths, "null")
+	a.checkEnforcedDenials(c, want)
 	a.Logf("%s: %d connections", c.name, len(want))
 	for _, path := range paths {
 		fixture.Must(a, a.restClient.Delete().AbsPath(path).Do(ctx).Error())
 	}
 	return want
+}
+
+// setAnnotations merges annotations, given as JSON, into the policies at the given API paths.
+func (a *auditRunner) setAnnotations(ctx context.Context, paths []string, annotations string) {
+	a.Helper()
+	for _, path := range paths {
+		fixture.Must(a, a.restClient.Patch(types.MergePatchType).AbsPath(path).Body([]byte(`{"metadata":{"annotations":`+annotations+`}}`)).Do(ctx).Error())
+	}
+}
+
+// checkEnforcedDenials waits until exactly the wanted connections fail.
+func (a *auditRunner) checkEnforcedDenials(c auditCase, want []string) {
+	a.Helper()
+	var stopped []string
+	limit := 300 * time.Millisecond
+	for until := time.Now().Add(time.Minute); time.Now().Before(until); limit = min(2*limit, 5*time.Second) {
+		if stopped = reach.Stopped(a.paths, limit); slices.Equal(stopped, want) {
+			return
+		}
+	}
+	a.Errorf("%s: enforced, the policies stop\n%v, want\n%v", c.name, stopped, want)
 }
 
 // createPolicy creates a policy and returns its API path.
