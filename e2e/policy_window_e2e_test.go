@@ -343,7 +343,7 @@ func (s startedPod) allAllowedDelivered() bool {
 }
 
 // checkPodStarts starts pods one at a time, because concurrent starts would overload a small machine and distort the
-// measurement. It deletes them in batches and waits for the deletion, so that the node's few IPs are reused.
+// measurement. It deletes them in batches, so that the node's few IPs are reused.
 func (ff *flowFixture) checkPodStarts(ctx context.Context) {
 	var all []startedPod
 	tried, reused := 0, 0
@@ -357,7 +357,13 @@ func (ff *flowFixture) checkPodStarts(ctx context.Context) {
 		fixture.MustDo(ff, "leave pod", s.netns.Close())
 		all = append(all, s)
 		if len(all)%podDeleteBatchSize == 0 {
-			ff.deletePods(ctx, all[len(all)-podDeleteBatchSize:])
+			// Without a grace period, the teardown overlaps the next starts. The last batch has one, so that its deletion
+			// waits for the node: a runtime that is stopping many pods delays the next subtest's restarts.
+			gracePeriod := 0
+			if len(all)+podDeleteBatchSize > podStartCount {
+				gracePeriod = 1
+			}
+			ff.deletePods(ctx, all[len(all)-podDeleteBatchSize:], gracePeriod)
 			ff.Logf("%d of %d pods started", len(all), podStartCount)
 		}
 	}
@@ -370,10 +376,14 @@ func (ff *flowFixture) checkPodStarts(ctx context.Context) {
 	ff.logFirstDeliveryLatency(all)
 }
 
-// deletePods deletes the pods and waits until they are gone.
-func (ff *flowFixture) deletePods(ctx context.Context, pods []startedPod) {
+// deletePods deletes the pods and waits until the API server no longer has them. With a grace period of 0 seconds, that
+// is before the node has stopped them.
+func (ff *flowFixture) deletePods(ctx context.Context, pods []startedPod, gracePeriod int) {
 	ff.Helper()
 	args := []string{"-n", windowNamespace, "delete", "pod", "--timeout=600s"}
+	if gracePeriod > 0 {
+		args = append(args, fmt.Sprint("--grace-period=", gracePeriod))
+	}
 	for _, s := range pods {
 		args = append(args, s.pod)
 	}
@@ -518,20 +528,20 @@ func (ff *flowFixture) checkAgentKills(ctx context.Context) {
 // killAgent kills a node's agent and waits for it to exit. If no agent is running, it waits for the next one.
 func (ff *flowFixture) killAgent(node string) {
 	ff.Helper()
-	for start := time.Now(); time.Since(start) < waitTimeout; time.Sleep(50 * time.Millisecond) {
+	for start := time.Now(); time.Since(start) < nodeRestartTimeout; time.Sleep(50 * time.Millisecond) {
 		pids, err := sharedCluster.Processes(node, "kith-agent")
 		fixture.MustDo(ff, "find agent", err)
 		if len(pids) == 0 || sharedCluster.Kill(node, "kith-agent") != nil {
 			continue
 		}
-		for time.Since(start) < waitTimeout {
+		for killed := time.Now(); time.Since(killed) < waitTimeout; time.Sleep(10 * time.Millisecond) {
 			if now, err := sharedCluster.Processes(node, "kith-agent"); err == nil && !slices.Contains(now, pids[0]) {
 				return
 			}
-			time.Sleep(10 * time.Millisecond)
 		}
+		ff.Fatalf("the agent on %s has not exited %s after SIGKILL", node, waitTimeout)
 	}
-	ff.Fatalf("no agent runs on %s", node)
+	ff.Fatalf("the kubelet on %s has not started an agent within %s", node, nodeRestartTimeout)
 }
 
 // awaitAgentsReady waits for all agents. It queries them directly first, because the API server may still show a killed
