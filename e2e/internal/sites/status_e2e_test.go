@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/client-go/util/retry"
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
@@ -307,19 +308,28 @@ func (c *statusCluster) checkWriteAccess(t *testing.T) {
 		{agent, other, "the Lease of its own pod"},
 		{c.Kubeconfig(), own, "only be written by its agent"},
 	} {
-		var lease map[string]any
-		fixture.Must(t, json.Unmarshal([]byte(c.kubectl(t, "-n", "kith-system", "get", "lease", tt.lease, "-o", "json")), &lease))
-		lease["metadata"].(map[string]any)["annotations"] = map[string]string{"kith.network/status": "{}"}
-		text, err := json.Marshal(lease)
-		fixture.Must(t, err)
-		file := filepath.Join(t.TempDir(), "lease.json")
-		fixture.Must(t, os.WriteFile(file, text, 0o600))
-		_, err = c.Kubectl(t.Context(), "--kubeconfig", tt.config, "replace",
-			"--raw", "/apis/coordination.k8s.io/v1/namespaces/kith-system/leases/"+tt.lease+"?dryRun=All", "-f", file)
+		err := retry.OnError(retry.DefaultRetry, isConflict, func() error { return c.dryRunLeaseUpdate(t, tt.config, tt.lease) })
 		if (err == nil) != (tt.wantDenial == "") || err != nil && !strings.Contains(err.Error(), tt.wantDenial) {
 			t.Errorf("update Lease %s: got %v, want the denial %q", tt.lease, err, tt.wantDenial)
 		}
 	}
+}
+
+// isConflict reports whether an update failed because the object had changed, as a Lease does whenever its agent
+// publishes a status.
+func isConflict(err error) bool { return strings.Contains(err.Error(), "(Conflict)") }
+
+func (c *statusCluster) dryRunLeaseUpdate(t *testing.T, kubeconfig, name string) error {
+	var lease map[string]any
+	fixture.Must(t, json.Unmarshal([]byte(c.kubectl(t, "-n", "kith-system", "get", "lease", name, "-o", "json")), &lease))
+	lease["metadata"].(map[string]any)["annotations"] = map[string]string{"kith.network/status": "{}"}
+	text, err := json.Marshal(lease)
+	fixture.Must(t, err)
+	file := filepath.Join(t.TempDir(), "lease.json")
+	fixture.Must(t, os.WriteFile(file, text, 0o600))
+	_, err = c.Kubectl(t.Context(), "--kubeconfig", kubeconfig, "replace",
+		"--raw", "/apis/coordination.k8s.io/v1/namespaces/kith-system/leases/"+name+"?dryRun=All", "-f", file)
+	return err
 }
 
 // checkStoppedAgent freezes an agent, so that its pod is still running and its last publication is healthy.
