@@ -39,6 +39,10 @@ const (
 	Denied  Verdict = "denied"
 )
 
+// FirstProbePort is the lowest of the source ports from which `kith why --probe` connects, so that every node can tell
+// a probe from the pod's own traffic. Linux's default range of ephemeral ports ends at 60999.
+const FirstProbePort = 65024
+
 // Record describes a new connection or a denied packet, as evaluated in one direction. One Record represents Count
 // occurrences that differ only in source port.
 //

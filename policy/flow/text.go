@@ -22,6 +22,9 @@ func (r Record) String() string {
 	if r.Count > 1 {
 		fmt.Fprintf(&b, " ×%d", r.Count)
 	}
+	if r.ServiceName != "" {
+		b.WriteString(", via Service " + r.ServiceName)
+	}
 	if r.Ending != nil && !r.Answered {
 		b.WriteString(", no reply")
 	}

@@ -134,3 +134,10 @@ func (b recordBuilder) resolveEndpoint(a netip.AddrPort, part policy.Cluster) fl
 	}
 	return p
 }
+
+// nameService sets the name of the Service that r went through, if any.
+func (o *Observer) nameService(r *flow.Record) {
+	if r.Service.IsValid() && o.ServiceName != nil {
+		r.ServiceName = o.ServiceName(r.Protocol, r.Service)
+	}
+}

@@ -69,6 +69,8 @@ type Options struct {
 	Differs func(flow.Sight, flow.Record)
 	// NameOf, if set, returns the domain name that a pod resolved to address, or "".
 	NameOf func(pod, address netip.Addr) string
+	// ServiceName, if set, returns the namespace/name of the Service that has an original destination, or "".
+	ServiceName func(protocol string, destination netip.AddrPort) string
 	// Tell, if set, sends note, a notice that this node denied a connection, to the node that hosts the source pod. The
 	// receiving node passes the notice to [Observer.Hear]. Tell must not block.
 	Tell func(pod netip.Addr, note []byte)
@@ -85,6 +87,7 @@ type Observer struct {
 	denied, allowed     *backlog
 	remoteDenied        *backlog // denials that other nodes reported; nil if Options.Memory is too small to store them
 	pendingNotices      []denialNotice
+	recentServices      recentServices
 	errorByStream       map[string]string // last error, by event stream name
 	podCIDRs            []netip.Prefix    // this node's pod CIDRs
 	nodeIPs             []netip.Addr      // this node's IPs
@@ -260,6 +263,9 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 				o.allowed.addConnectionEnd(end.End, e)
 			default:
 				o.allowed.add(flow.Sight{At: e.At, End: end.End, Connection: e.Connection})
+				if end.End == flow.Egress {
+					o.recentServices.add(e.Connection)
+				}
 			}
 		}
 	}
@@ -325,6 +331,7 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 		records := make([]flow.Record, len(parts[i]))
 		for j, part := range parts[i] {
 			records[j] = o.builder.build(b.verdict, batches[i].events[j], part)
+			o.nameService(&records[j])
 			if records[j].Specified != "" && o.Differs != nil {
 				o.Differs(batches[i].events[j], records[j])
 			}

@@ -119,10 +119,14 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, c := range notices {
-		o.remoteDenied.ring.Add(flow.Record{
-			Time: c.receivedAt, Node: c.senderNode, Heard: true, End: flow.Ingress, Verdict: flow.Denied, Protocol: flow.Connection{Protocol: c.Protocol}.Name(),
+		connection := flow.Connection{Protocol: c.Protocol, Source: c.Source, Destination: c.Destination}
+		r := flow.Record{
+			Time: c.receivedAt, Node: c.senderNode, Heard: true, End: flow.Ingress, Verdict: flow.Denied, Protocol: connection.Name(),
 			Source: o.builder.resolveEndpoint(c.Source, parts[i]), Destination: o.builder.resolveEndpoint(c.Destination, parts[i]), Why: o.builder.remoteReasonPool.intern(c.Why),
-		})
+			Service: o.recentServices.lookup(connection),
+		}
+		o.nameService(&r)
+		o.remoteDenied.ring.Add(r)
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/policy/flow"
 )
 
 // maxProbes limits concurrent probes, each of which occupies a thread.
@@ -106,10 +107,25 @@ func attemptConnection(ctx context.Context, protocol uint8, to netip.AddrPort) a
 	return inconclusiveProbe("%v", err)
 }
 
+// dialFromProbePort calls dial with a free source port from flow.FirstProbePort on, or with 0 if there is none. The
+// first choice follows the clock and repeats after 128 seconds, when conntrack has forgotten an earlier probe.
+func dialFromProbePort(dial func(port int) (net.Conn, error)) (net.Conn, error) {
+	const ports, millisPerPort = 1<<16 - flow.FirstProbePort, 250
+	first := int(time.Now().UnixMilli() / millisPerPort % ports)
+	for i := range ports {
+		if conn, err := dial(flow.FirstProbePort + (first+i)%ports); !errors.Is(err, unix.EADDRINUSE) {
+			return conn, err
+		}
+	}
+	return dial(0)
+}
+
 // connectTCP completes a handshake and sends no data.
 func connectTCP(ctx context.Context, to netip.AddrPort) error {
 	// for a literal IP, Go creates the socket on this thread, and so in its network namespace
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", to.String())
+	conn, err := dialFromProbePort(func(port int) (net.Conn, error) {
+		return (&net.Dialer{LocalAddr: &net.TCPAddr{Port: port}}).DialContext(ctx, "tcp", to.String())
+	})
 	if err != nil {
 		return err
 	}
@@ -120,7 +136,9 @@ func connectTCP(ctx context.Context, to netip.AddrPort) error {
 // newline for other ports.
 func exchangeUDP(ctx context.Context, to netip.AddrPort) error {
 	const dnsPort, dnsHeaderSize = 53, 12
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
+	conn, err := dialFromProbePort(func(port int) (net.Conn, error) {
+		return net.DialUDP("udp", &net.UDPAddr{Port: port}, net.UDPAddrFromAddrPort(to))
+	})
 	if err != nil {
 		return err
 	}

@@ -31,7 +31,9 @@ func (c *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (
 		})
 	}
 	_ = group.Wait() // the goroutines always return nil
-	all = slices.DeleteFunc(slices.Concat(perAgent...), func(r flow.Record) bool { return isDuplicate(r, agents, failed) })
+	all = slices.Concat(perAgent...)
+	copyServices(len(all), func(i int) *flow.Record { return &all[i] })
+	all = slices.DeleteFunc(all, func(r flow.Record) bool { return isDuplicate(r, agents, failed) })
 	flow.Sort(all)
 	return all, failed
 }
@@ -78,11 +80,13 @@ func (c *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follo
 		case text := <-warnings:
 			follower.Warn(text)
 		case r := <-records:
-			if !isDuplicate(r, agents, nil) {
-				m.add(r, time.Now())
-			}
+			m.add(r, time.Now())
 		case now := <-flush.C:
+			copyServices(len(m.buffered), func(i int) *flow.Record { return &m.buffered[i].Record })
 			for _, r := range m.popReady(now) {
+				if isDuplicate(r, agents, nil) {
+					continue
+				}
 				if err := follower.OnRecord(r); err != nil {
 					return err
 				}

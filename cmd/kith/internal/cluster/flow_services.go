@@ -1,0 +1,31 @@
+package cluster
+
+import (
+	"net/netip"
+
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// copyServices completes each ingress denial among n records with the Service in the copy that the client's node has of it. The denying
+// node sees the connection only after DNAT.
+func copyServices(n int, recordAt func(i int) *flow.Record) {
+	type connectionKey struct {
+		node, protocol      string
+		source, destination netip.AddrPort
+	}
+	keyOf := func(r *flow.Record) connectionKey {
+		return connectionKey{r.Node, r.Protocol, netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)}
+	}
+	copies := map[connectionKey]*flow.Record{}
+	for i := range n {
+		if r := recordAt(i); r.Heard && r.Service.IsValid() {
+			copies[keyOf(r)] = r
+		}
+	}
+	for i := range n {
+		r := recordAt(i)
+		if c := copies[keyOf(r)]; c != nil && !r.Heard && r.Verdict == flow.Denied && !r.Service.IsValid() {
+			r.Service, r.ServiceName = c.Service, c.ServiceName
+		}
+	}
+}
