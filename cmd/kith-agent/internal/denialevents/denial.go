@@ -1,0 +1,141 @@
+package denialevents
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// The pods of `kith test` have a namespace with such a name, and those of `kith install` have such a label. Their
+// denials are part of a test, and the command reports them.
+var testNamespace = regexp.MustCompile(`^kith-test-[a-z0-9]{5}$`)
+
+const testPodLabel = "kith.network/node-task"
+
+// denial is a denied connection as one of its local pods sees it.
+type denial struct {
+	at       time.Time
+	pod      cni.Pod
+	workload string // of pod; its name if it has no controller
+	// clientNamespace is the namespace that opened the connection, and whose limits therefore apply. It is empty for a
+	// node.
+	clientNamespace string
+	peer            string // identifies the direction and the other end, alike for all its replicas
+	port            string
+	message         string
+}
+
+// denialsOf returns a denial for each end of r that is a local pod.
+func denialsOf(r flow.Record, local []cni.Attachment) (all []denial) {
+	// Without a reason, the policies changed or the pod was deleted before the record was made.
+	if r.Lost > 0 || r.Verdict != flow.Denied || r.Why == nil || isTest(r) {
+		return nil
+	}
+	port := r.Protocol
+	if r.Destination.Port != 0 {
+		port = fmt.Sprint(r.Destination.Port, "/", r.Protocol)
+	}
+	add := func(self flow.Party, peer, message string) {
+		if pod, isLocal := findPod(local, self); isLocal {
+			all = append(all, denial{r.Time, pod, cmp.Or(self.Workload, pod.Name), r.Source.Namespace, peer, port, printable(message)})
+		}
+	}
+	if r.Source.Who == nil {
+		return nil // an external client
+	}
+	if r.Source.Pod != "" {
+		to, via := describePeer(r.Destination), ""
+		if r.ServiceName != "" {
+			via = " via Service " + r.ServiceName
+		}
+		add(r.Source, "to "+peerKey(r.Destination), fmt.Sprintf("Connection to %s on %s%s was denied at %s: %s.", to, port, via, r.End, clientReason(r)))
+	}
+	if r.End == flow.Ingress && !r.Heard {
+		add(r.Destination, "from "+peerKey(r.Source), fmt.Sprintf("Connection from %s on %s was denied at ingress: %s.", describePeer(r.Source), port, reason(r.Why)))
+	}
+	return all
+}
+
+// isTest reports whether one of Kith's commands caused the connection.
+func isTest(r flow.Record) bool {
+	isTestPod := func(w *flow.Who) bool {
+		return w != nil && (testNamespace.MatchString(w.Namespace) || w.Labels[testPodLabel] != "")
+	}
+	return r.Source.Port >= flow.FirstProbePort || isTestPod(r.Source.Who) || isTestPod(r.Destination.Who)
+}
+
+// findPod returns the local pod that p refers to. Its UID is the kubelet's, by which `kubectl describe` finds Events,
+// and which differs from the API object's for a static pod.
+func findPod(local []cni.Attachment, p flow.Party) (cni.Pod, bool) {
+	i := slices.IndexFunc(local, func(a cni.Attachment) bool {
+		return p.Who != nil && a.Pod.Name == p.Pod && a.Pod.Namespace == p.Namespace && slices.Contains(a.Addresses, p.Address)
+	})
+	if i < 0 {
+		return cni.Pod{}, false
+	}
+	return local[i].Pod, true
+}
+
+func describePeer(p flow.Party) string {
+	switch {
+	case p.Who == nil && p.Domain != "":
+		return fmt.Sprintf("%s (%s)", p.Domain, p.Address)
+	case p.Who == nil || p.Pod == "":
+		return p.String()
+	}
+	kind, name, _ := strings.Cut(cmp.Or(p.Workload, "Pod/"+p.Pod), "/")
+	return kind + " " + p.Namespace + "/" + name
+}
+
+// peerKey is like describePeer, but the same for all nodes and for all IPs of a domain.
+func peerKey(p flow.Party) string {
+	switch {
+	case p.Who == nil && p.Domain != "":
+		return p.Domain
+	case p.Who != nil && p.Pod == "":
+		return "a node"
+	}
+	return describePeer(p)
+}
+
+// clientReason explains a denial to the client. It does not name the policies that apply to a pod of another namespace,
+// because the client's users may not be allowed to read them.
+func clientReason(r flow.Record) string {
+	if r.End == flow.Egress || r.Destination.Who != nil && r.Destination.Namespace == r.Source.Namespace {
+		return reason(r.Why)
+	}
+	return "the destination's policies do not allow it"
+}
+
+func reason(w *flow.Why) string {
+	switch {
+	case w.Policy != "" && w.Rule != nil:
+		return fmt.Sprintf("rule %d of ClusterNetworkPolicy %s denies it", *w.Rule, w.Policy)
+	case len(w.IsolatedBy) > 0:
+		return "no rule of NetworkPolicy " + strings.Join(w.IsolatedBy, ", ") + " allows it"
+	}
+	return "no policy allows it"
+}
+
+// maxMessageBytes leaves room for limitNotice within the API server's limit of 1,024 bytes.
+const maxMessageBytes = 900
+
+// printable shortens a message and removes control characters, because parts of it come from DNS and from other nodes.
+func printable(message string) string {
+	if len(message) > maxMessageBytes {
+		message = strings.ToValidUTF8(message[:maxMessageBytes], "") + "..."
+	}
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) || r == unicode.ReplacementChar {
+			return '?'
+		}
+		return r
+	}, message)
+}
