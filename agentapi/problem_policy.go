@@ -26,6 +26,8 @@ const (
 	CodeDNSRateExceeded Code = "DNSRateExceeded"
 	// CodeFlowRecordingFailed means that the agent does not receive NFLOG or conntrack events.
 	CodeFlowRecordingFailed Code = "FlowRecordingFailed"
+	// CodeFlowExportStalled means that flows.export is set, but the records are not being written.
+	CodeFlowExportStalled Code = "FlowExportStalled"
 )
 
 // ProblemTexts formats each problem with Problem.String.

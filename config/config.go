@@ -138,6 +138,9 @@ type Connections struct {
 // Flows configures the recording of connections and denied packets.
 type Flows struct {
 	Record Record
+	// Events creates a PolicyDenied Event on a pod whose connection was denied.
+	Events bool
+	Export Export
 	// MemoryMiB limits the agent's memory for flow records. Zero disables recording.
 	MemoryMiB int
 }
@@ -181,6 +184,16 @@ const (
 	RecordDenied Record = "denied"
 )
 
+// Export selects which flow records are written for a log collector.
+type Export string
+
+// The values of Export.
+const (
+	ExportOff    Export = "off"
+	ExportDenied Export = "denied"
+	ExportAll    Export = "all"
+)
+
 // DefaultPath is the path at which the manifests mount the configuration file.
 const DefaultPath = "/etc/kith/kith.yaml"
 
@@ -195,7 +208,7 @@ func Default() Config {
 		Announce:   Announce{Port: 7948},
 		Health:     Health{Port: 7949},
 		Policy:     Policy{MaxElements: 65536, Offload: true, ConntrackMarkMask: 0xfe000000},
-		Flows:      Flows{Record: RecordAll, MemoryMiB: 16},
+		Flows:      Flows{Record: RecordAll, Events: true, Export: ExportOff, MemoryMiB: 16},
 		Masquerade: true,
 		CNI:        CNI{BinDir: "/opt/cni/bin", ConfDir: "/etc/cni/net.d"},
 		StateDir:   "/var/lib/kith",

@@ -50,7 +50,7 @@ policy:
 holdSigningKeys: false
 connections:
   newPerSecond: 500
-flows: {memoryMiB: "off", record: denied}
+flows: {memoryMiB: "off", record: denied, events: false}
 masquerade: false
 nonMasqueradeCIDRs:
   - 198.51.100.0/24
@@ -79,7 +79,7 @@ func TestParseAppliesValuesOverDefaults(t *testing.T) {
 		Metrics:     Metrics{Address: netip.MustParseAddrPort("192.0.2.1:4505"), Pprof: true},
 		Policy:      Policy{MaxElements: 9000, DirectDigests: true, ConntrackMarkMask: 0x00ff0000, NameServers: []netip.Addr{netip.MustParseAddr("192.0.2.53"), netip.MustParseAddr("2001:db8::53")}},
 		Connections: Connections{NewPerSecond: 500},
-		Flows:       Flows{Record: RecordDenied},
+		Flows:       Flows{Record: RecordDenied, Export: ExportOff},
 		Masquerade:  false,
 		NonMasqueradeCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"),
 			netip.MustParsePrefix("198.51.100.0/24"), netip.MustParsePrefix("2001:db8::/32")},
@@ -138,6 +138,8 @@ func TestInvalidConfigErrorIncludesLineAndKey(t *testing.T) {
 		{"port too large", "gossip:\n  port: 65536\n", []string{`kith.yaml:2: gossip.port: "65536"`}},
 		{"element limit too small", "policy: {maxElements: 8191}", []string{`kith.yaml:1: policy.maxElements: "8191" is not valid: use a number from 8192 to 1048576`}},
 		{"rate too small", "connections: {newPerSecond: 0}", []string{`kith.yaml:1: connections.newPerSecond: "0" is not valid: use off, or a number from 10 to 1000000`}},
+		{"export without records", "flows: {memoryMiB: off, export: denied}", []string{"kith.yaml:1: flows.export: has no records to export, because flows.memoryMiB is off"}},
+		{"export of unrecorded flows", "flows: {record: denied, export: all}", []string{"kith.yaml:1: flows.export: is all, but flows.record is denied"}},
 		{"too little memory", "flows: {memoryMiB: 3}", []string{`kith.yaml:1: flows.memoryMiB: "3" is not valid: use off, or a number from 8 to 1024`}},
 		{"DNS server given by name", "policy: {nameServers: [dns.example]}", []string{`kith.yaml:1: policy.nameServers: "dns.example" is not valid: use a list of addresses such as [192.0.2.53, 2001:db8::53]`}},
 		{"DNS server not in a list", "policy: {nameServers: 192.0.2.53}", []string{"kith.yaml:1: policy.nameServers: is the single value"}},

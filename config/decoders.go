@@ -56,6 +56,8 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"connections.newPerSecond": connectionRateDecoder(&c.Connections.NewPerSecond),
 		"flows.record":             enumDecoder(&c.Flows.Record, RecordAll, RecordDenied),
 		"flows.memoryMiB":          flowMemoryDecoder(&c.Flows.MemoryMiB),
+		"flows.events":             boolDecoder(&c.Flows.Events),
+		"flows.export":             enumDecoder(&c.Flows.Export, ExportOff, ExportDenied, ExportAll),
 		"policy.nameServers":       ipListDecoder(&c.Policy.NameServers),
 		"policy.offload":           boolDecoder(&c.Policy.Offload),
 		"policy.directDigests":     boolDecoder(&c.Policy.DirectDigests),

@@ -205,11 +205,22 @@ func (p *parser) checkConflicts() {
 	c := p.config
 	p.checkPortConflicts()
 	p.checkMigration()
+	p.checkFlowExport()
 	if c.StateDir == c.RunDir {
 		p.addSameValueError("runDir", "stateDir", "stateDir must survive a reboot and runDir must not: use different directories")
 	}
 	if c.CNI.BinDir == c.CNI.ConfDir {
 		p.addSameValueError("cni.confDir", "cni.binDir", "use different directories")
+	}
+}
+
+func (p *parser) checkFlowExport() {
+	const key = "flows.export"
+	switch f := p.config.Flows; {
+	case f.Export != ExportOff && f.MemoryMiB == 0:
+		p.addError(p.keyLines[key], key, "has no records to export, because flows.memoryMiB is off", "set flows.memoryMiB to a number, or flows.export to off")
+	case f.Export == ExportAll && f.Record == RecordDenied:
+		p.addError(p.keyLines[key], key, "is all, but flows.record is denied", "set flows.record to all, or flows.export to denied")
 	}
 }
 

@@ -18,11 +18,17 @@ var manifest string
 //go:embed pre-upgrade.yaml
 var preUpgrade string
 
+//go:embed flow-export.yaml
+var flowExport string
+
 // Manifest returns the Helm chart rendered with its default values.
 func Manifest() string { return manifest }
 
 // PreUpgrade returns the DaemonSet that installs the CNI plugin before an upgrade from v0.1.0.
 func PreUpgrade() string { return preUpgrade }
+
+// FlowExport returns the strategic merge patch that adds the container for flows.export to the agents' DaemonSet.
+func FlowExport() string { return flowExport }
 
 // AdmissionPolicies returns the ValidatingAdmissionPolicies that restrict what kubelets, agents and other clients may
 // write to Nodes, with their bindings. The result is the YAML that the chart installs for agents in namespace, without

@@ -2611,6 +2611,10 @@ rules:
   - apiGroups: [""]
     resources: [pods, namespaces]
     verbs: [list, watch]
+  - apiGroups: [""]
+    # Flow records name the Service that a client connected to.
+    resources: [services]
+    verbs: [list, watch]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
@@ -3252,6 +3256,11 @@ data:
     #flows:
       # What to record: `all` (new connections and denied packets) or `denied`.
       #record: all
+      # Create a rate-limited `PolicyDenied` Event on a pod whose connection was denied (docs/reference/events.md).
+      #events: true
+      # Write records as JSON lines for a log collector: `off`, `denied` or `all`. They appear in the log of an additional container,
+      # `flows`. Without Helm or `kith install`, also patch the DaemonSet with flow-export.yaml (docs/operations/flows.md).
+      #export: off
       # Memory for each agent's records in MiB: 8 to 1024, or `off` to disable recording. The oldest records are dropped first.
       #memoryMiB: 16
 
@@ -3332,7 +3341,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: af2c2bb5a426b551ebc92f59e40dde60d01ab3a50afb1bf02e747a26fb4c8c19
+        checksum/config: d6fb53d7916f963d1494c38b34403ce8de484248dd8dc583eb0479fa8831d79d
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -3427,7 +3436,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: af2c2bb5a426b551ebc92f59e40dde60d01ab3a50afb1bf02e747a26fb4c8c19
+        checksum/config: d6fb53d7916f963d1494c38b34403ce8de484248dd8dc583eb0479fa8831d79d
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

@@ -55,6 +55,10 @@ var (
 	verdictMismatchesDesc   = newDesc("kith_policy_disagreements_total", "Connections for which the kernel's verdict differed from the policies.")
 	tableRepairsDesc        = newDesc("kith_policy_table_undone_total", "Times that the agent repaired its nftables table after another process changed it.")
 
+	denialEventsDesc    = newDesc("kith_denial_events_total", "Denials by the result of their PolicyDenied Event.", "result")
+	flowsExportedDesc   = newDesc("kith_flows_exported_total", "Flow records written to the export.")
+	flowsExportLostDesc = newDesc("kith_flows_export_lost_total", "Flow records missing from the export.")
+
 	podIPsUsedDesc       = newDesc("kith_pod_addresses_used", "Pod IPs allocated on the node.", "family")
 	podIPsFreeDesc       = newDesc("kith_pod_addresses_free", "Unallocated pod IPs on the node.", "family")
 	conntrackEntriesDesc = newDesc("kith_conntrack_entries", "Entries in the node's conntrack table.")
@@ -122,6 +126,17 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		s.emitPerPeer(c.snapshot.report)
 	}
 	c.drops.collect(s)
+	if c.options.FlowOutputs != nil {
+		s.emitFlowOutputs(c.options.FlowOutputs())
+	}
+}
+
+func (s metricSink) emitFlowOutputs(o FlowOutputs) {
+	s.counter(denialEventsDesc, float64(o.EventsCreated), "created")
+	s.counter(denialEventsDesc, float64(o.EventsLimited), "limited")
+	s.counter(denialEventsDesc, float64(o.EventsFailed), "failed")
+	s.counter(flowsExportedDesc, float64(o.Exported))
+	s.counter(flowsExportLostDesc, float64(o.ExportLost))
 }
 
 // readSnapshot reads the agent's state. Values that cannot be read are left unset.

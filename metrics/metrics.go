@@ -42,6 +42,14 @@ type Options struct {
 	Connections func() (count, capacity int, err error)
 	// Drops returns the increase of the nftables rule counters since its last call.
 	Drops func() ([]ruleset.Counted, error)
+	// FlowOutputs, if set, returns the totals of Events and of the flow export.
+	FlowOutputs func() FlowOutputs
+}
+
+// FlowOutputs counts what the agent has made of its flow records since it started.
+type FlowOutputs struct {
+	EventsCreated, EventsLimited, EventsFailed uint64
+	Exported, ExportLost                       uint64
 }
 
 // Metrics serves the metrics over HTTP.

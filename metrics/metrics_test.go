@@ -55,6 +55,9 @@ func testOptions(report func() agentapi.Report, counted ...ruleset.Counted) Opti
 		Addresses: func() []cni.Usage {
 			return []cni.Usage{{Family: "IPv4", Used: 3, Free: 250}, {Family: "IPv6", Used: 3, Free: 1 << 64}}
 		},
+		FlowOutputs: func() FlowOutputs {
+			return FlowOutputs{EventsCreated: 4, EventsLimited: 3, EventsFailed: 2, Exported: 90, ExportLost: 1}
+		},
 		Connections: func() (int, int, error) { return 100, 262144, nil },
 		Drops: func() ([]ruleset.Counted, error) {
 			if first {

@@ -5,6 +5,7 @@
 //
 //	kith-agent [-config FILE] [-proc-sys DIR]      run the agent (the DaemonSet's main container)
 //	kith-agent install-cni [-config FILE] [-wait]  copy the CNI plugins to the node (its init container)
+//	kith-agent export-flows                        print the agent's flow records (the container "flows")
 //	kith-agent node TASK                           run a task of kith preflight, migrate or uninstall
 //	kith-agent version                             print the version
 package main
@@ -19,6 +20,7 @@ import (
 	"syscall"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/agent"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/flowexport"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/host"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
 	"github.com/kithnet/kith/cni/conflist"
@@ -60,6 +62,9 @@ func runCommand(ctx context.Context, args []string) error {
 		fmt.Println("kith-agent", version)
 		return nil
 	}
+	if name == "export-flows" {
+		return flowexport.Print(ctx, flowexport.SocketPath, os.Stdout)
+	}
 	cfg, err := config.Load(*file)
 	if err != nil {
 		return err
@@ -78,7 +83,7 @@ func runCommand(ctx context.Context, args []string) error {
 		<-ctx.Done()
 		return nil
 	}
-	return fmt.Errorf("unknown command %q: use install-cni or version, or omit the command to run the agent", name)
+	return fmt.Errorf("unknown command %q: use install-cni, export-flows or version, or omit the command to run the agent", name)
 }
 
 // installPlugins copies the CNI plugins to binDir, and records that on the node. It records them after a failure too,

@@ -26,7 +26,7 @@ const KithRepository = "ghcr.io/kithnet/kith"
 const KithImage = KithRepository + ":" + KithVersion
 
 // Kith builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its path. It also
-// writes kith.yaml, pre-upgrade.yaml and values.yaml to the build directory, each set to this build's image tag.
+// writes the manifests and values.yaml to the build directory, each set to this build's image tag.
 func (b *Builder) Kith(ctx context.Context) (string, error) {
 	if usePrebuilt() {
 		return b.prebuiltPath(kithArchive)
@@ -140,7 +140,7 @@ func buildTag(ctx context.Context, root string) (string, error) {
 // pinManifests writes copies of the manifests, and a Helm values file, to the build directory, with the image tag set
 // to tag.
 func pinManifests(root, tag string) error {
-	for _, name := range []string{"kith.yaml", "pre-upgrade.yaml"} {
+	for _, name := range []string{"kith.yaml", "pre-upgrade.yaml", "flow-export.yaml"} {
 		manifest, err := os.ReadFile(filepath.Join(root, "deploy", name))
 		if err != nil {
 			return err

@@ -449,4 +449,10 @@ var policyProblems = []Entry{
 		Meaning: "The agent receives no NFLOG or conntrack events.",
 		Remedy:  "The agent keeps retrying. If this persists, check the node's kernel modules and other users of NFLOG.",
 	},
+	{
+		Code: agentapi.CodeFlowExportStalled, Severity: agentapi.SeverityWarning,
+		Meaning: "The container that exports flow records is missing, or has accepted none for a minute.",
+		Effect:  "Log collectors receive no flow records of this node.",
+		Remedy:  "Check the container named flows in the agent's pod, and the disk that holds the node's container logs.",
+	},
 }

@@ -80,6 +80,7 @@ func Run(ctx context.Context, o Options) error {
 	tasks := a.tasks()
 	maps.Copy(tasks, a.mesh.tasks())
 	maps.Copy(tasks, a.policy.tasks())
+	maps.Copy(tasks, a.policy.flowOutputTasks())
 	maps.Copy(tasks, a.pods.tasks())
 	// The enforcer stops last, because other tasks need it to roll back unfinished work.
 	return task.Run(ctx, map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
@@ -142,7 +143,7 @@ func (a *agent) wireComponents() {
 	conntrack := kernel.New("/proc/sys")
 	a.metrics = metrics.New(metrics.Options{
 		Log: a.log, Pprof: a.cfg.Metrics.Pprof, Report: a.report,
-		Addresses: a.pods.ipam.Usage, Connections: conntrack.Fill, Drops: nft.NewTally().Read,
+		Addresses: a.pods.ipam.Usage, Connections: conntrack.Fill, Drops: nft.NewTally().Read, FlowOutputs: a.policy.flowOutputs.counts,
 	})
 	a.policy.wire(policyDeps{
 		metrics:         a.metrics,

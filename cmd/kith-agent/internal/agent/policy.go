@@ -54,6 +54,8 @@ type policyComponent struct {
 	conntrackLimiter *limiter.Limiter
 	digestExchange   *digests.Exchange
 
+	flowOutputs flowOutputs
+
 	problems        policykube.Problems        // errors in invalid or oversized policies
 	appliedPolicies policykube.AppliedPolicies // the ClusterNetworkPolicies that the kernel enforces
 }
@@ -102,6 +104,7 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 	if pc.clusterPolicyWatch, err = policykube.NewCluster(api.dynamic, pc.log, pc.onPolicyChange); err != nil {
 		return err
 	}
+	pc.prepareFlowOutputs(api.typed)
 	pc.dnsServerWatch, err = policykube.NewNameServers(api.typed, pc.onDNSServersChanged)
 	return err
 }
@@ -117,6 +120,7 @@ func (pc *policyComponent) wire(deps policyDeps) {
 		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(),
 	})
 	pc.flowRecorder, pc.selfCheck = pc.newFlowRecorder()
+	pc.wireFlowOutputs()
 	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
 	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return len(pc.validatedNodes.List()) })
 	pc.conntrackLimiter = limiter.New(pc.log, pc.conntrack, conntrackLimitRules{pc.enforcer}, pc.attachments)
@@ -216,5 +220,6 @@ func (pc *policyComponent) onDNSServersChanged() {
 func (pc *policyComponent) diagnostics() []agentapi.Problem {
 	return slices.Concat(
 		pc.input.Diagnostics(), pc.conntrackLimiter.Diagnostics(), pc.fqdnTracker.Diagnostics(), pc.flowRecorder.Diagnostics(), pc.selfCheck.Diagnostics(), pc.enforcer.Diagnostics(),
+		pc.flowOutputs.diagnostics(),
 	)
 }

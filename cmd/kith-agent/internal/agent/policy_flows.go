@@ -20,7 +20,7 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 	})
 	o := observe.Options{
 		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take, NameOf: pc.fqdnTracker.NameOf,
-		Tell: pc.sendToNodeOfPod,
+		Tell: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
 		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {
 			return hear.Denied(ctx, ruleset.LogGroup, take)
 		},

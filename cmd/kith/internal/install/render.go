@@ -119,6 +119,11 @@ func renderDaemonSet(u *unstructured.Unstructured, s Settings, cfg config.Config
 		set.Spec.Template.Annotations[checksum] = fmt.Sprintf("%x", sha256.Sum256([]byte(shipped+text)))
 	}
 	pod := &set.Spec.Template.Spec
+	if set.Name == cluster.DaemonSet && cfg.Flows.Export != config.ExportOff {
+		if err := addFlowExport(pod); err != nil {
+			return err
+		}
+	}
 	if s.Migration != nil {
 		maps.Copy(pod.NodeSelector, map[string]string{MigratedLabel: "true"})
 	}

@@ -91,6 +91,11 @@
 #flows:
   # What to record: `all` (new connections and denied packets) or `denied`.
   #record: all
+  # Create a rate-limited `PolicyDenied` Event on a pod whose connection was denied (docs/reference/events.md).
+  #events: true
+  # Write records as JSON lines for a log collector: `off`, `denied` or `all`. They appear in the log of an additional container,
+  # `flows`. Without Helm or `kith install`, also patch the DaemonSet with flow-export.yaml (docs/operations/flows.md).
+  #export: off
   # Memory for each agent's records in MiB: 8 to 1024, or `off` to disable recording. The oldest records are dropped first.
   #memoryMiB: 16
 

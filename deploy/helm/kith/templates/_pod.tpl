@@ -77,3 +77,27 @@ securityContext:
     # Mounts the directory, not the device, so that the pod also starts on nodes without TUN.
     - {name: tun, mountPath: /dev/net, readOnly: true}
 {{- end }}
+
+{{- /* Not empty if flows.export is on. */ -}}
+{{- define "kith.exportsFlows" -}}{{ if has (toString (.Values.config.flows).export) (list "denied" "all") }}true{{ end }}{{- end }}
+
+{{- /* The volume for the socket between the agent and the container that prints its flow records. */ -}}
+{{- define "kith.flowExportVolume" -}}{name: flow-export, emptyDir: {medium: Memory, sizeLimit: 1Mi}}{{- end }}
+{{- define "kith.flowExportMount" -}}{name: flow-export, mountPath: /flow-export}{{- end }}
+
+{{- define "kith.flowExportContainer" -}}
+- name: flows
+  image: {{ include "kith.image" . }}
+  imagePullPolicy: {{ .Values.image.pullPolicy }}
+  command: [/kith-agent, export-flows]
+  securityContext:
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities:
+      drop: [ALL]
+  resources:
+    requests: {cpu: 10m, memory: 16Mi}
+    limits: {memory: 128Mi}
+  volumeMounts:
+    - {{ include "kith.flowExportMount" . }}
+{{- end }}

@@ -102,8 +102,15 @@ spec:
             - {name: netns, mountPath: /var/run/netns, mountPropagation: HostToContainer}
             # /proc/sys is read-only in a container, so its per-network-namespace part is mounted writable.
             - {name: sysctl, mountPath: /host/proc/sys/net}
+            {{- if include "kith.exportsFlows" . }}
+            - {{ include "kith.flowExportMount" . }}
+            {{- end }}
         # wireguard-go runs in a separate container, so that an agent restart does not interrupt the tunnel.
         {{- include "kith.wireguardContainer" . | nindent 8 }}
+        {{- if include "kith.exportsFlows" . }}
+        # Prints the flow records, so that they do not displace the agent's log.
+        {{- include "kith.flowExportContainer" . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: config
           configMap:
@@ -142,3 +149,6 @@ spec:
           hostPath: {path: /proc/sys/net, type: Directory}
         - name: tun
           hostPath: {path: /dev/net, type: DirectoryOrCreate}
+        {{- if include "kith.exportsFlows" . }}
+        - {{ include "kith.flowExportVolume" . }}
+        {{- end }}

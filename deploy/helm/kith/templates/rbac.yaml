@@ -18,6 +18,10 @@ rules:
   - apiGroups: [""]
     resources: [pods, namespaces]
     verbs: [list, watch]
+  - apiGroups: [""]
+    # Flow records name the Service that a client connected to.
+    resources: [services]
+    verbs: [list, watch]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]

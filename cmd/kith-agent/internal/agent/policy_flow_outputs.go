@@ -1,0 +1,67 @@
+package agent
+
+import (
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/denialevents"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/flowexport"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/servicenames"
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/metrics"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/task"
+)
+
+// flowOutputs names the Services in the node's flow records, and turns the records into Events and the export.
+type flowOutputs struct {
+	// Set by prepareFlowOutputs.
+	client       kubernetes.Interface
+	serviceNames *servicenames.Index
+
+	// Set by wireFlowOutputs. They are idle unless flowOutputTasks runs them.
+	events   *denialevents.Writer
+	exporter *flowexport.Exporter
+}
+
+func (pc *policyComponent) prepareFlowOutputs(client kubernetes.Interface) {
+	pc.flowOutputs = flowOutputs{client: client, serviceNames: servicenames.New(client)}
+}
+
+func (pc *policyComponent) wireFlowOutputs() {
+	o := &pc.flowOutputs
+	o.events = denialevents.New(denialevents.Options{
+		Log: pc.log, Client: o.client, Node: pc.node, Follow: pc.flowRecorder.Follow,
+		Attachments: pc.attachments, NodeCount: func() int { return len(pc.validatedNodes.List()) },
+	})
+	export := flowexport.Options{Log: pc.log, Node: pc.node, Socket: flowexport.SocketPath, Follow: pc.flowRecorder.Follow}
+	if pc.cfg.Flows.Export == config.ExportDenied {
+		export.Verdict = flow.Denied
+	}
+	o.exporter = flowexport.New(export)
+}
+
+// flowOutputTasks returns the tasks of the outputs that the configuration enables, by name.
+func (pc *policyComponent) flowOutputTasks() map[string]task.Func {
+	tasks := map[string]task.Func{}
+	if pc.cfg.Flows.MemoryMiB > 0 {
+		tasks["watch Services"] = pc.flowOutputs.serviceNames.Run
+	}
+	if pc.cfg.Flows.Events {
+		tasks["write denial Events"] = pc.flowOutputs.events.Run
+	}
+	if pc.cfg.Flows.Export != config.ExportOff {
+		tasks["export flows"] = pc.flowOutputs.exporter.Run
+	}
+	return tasks
+}
+
+func (o *flowOutputs) diagnostics() []agentapi.Problem { return o.exporter.Diagnostics() }
+
+func (o *flowOutputs) counts() metrics.FlowOutputs {
+	events := o.events.Counts()
+	exported, lost := o.exporter.Counts()
+	return metrics.FlowOutputs{
+		EventsCreated: events.Created, EventsLimited: events.Limited, EventsFailed: events.Failed, Exported: exported, ExportLost: lost,
+	}
+}
