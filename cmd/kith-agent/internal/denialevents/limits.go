@@ -2,10 +2,9 @@ package denialevents
 
 import (
 	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"maps"
-	"slices"
+	"math/rand/v2"
 	"time"
 
 	"github.com/kithnet/kith/cni"
@@ -23,8 +22,8 @@ const (
 	// and in each other one.
 	ownNames     = 60
 	foreignNames = 20
-	// namesPerDenial is how many of those names one denial may use, and therefore how many of a workload's pods get
-	// its Event. A denial gets no Event if others have taken all of its names.
+	// namesPerDenial is how many of those names one denial tries, and therefore about how many of a workload's pods
+	// get its Event. A denial gets no Event if other nodes have taken all that it tries.
 	namesPerDenial = 3
 )
 
@@ -42,6 +41,7 @@ type limitKey struct {
 type counter struct {
 	n       int
 	expires time.Time
+	usedFor string // for an Event name: the id of the denial for which this node used it, or "" if another node did
 }
 
 // counters count Events and requests. Each is reset one window after its first use.
@@ -84,20 +84,20 @@ func (d denial) maxRequests(nodes int) int {
 	return 2 * n
 }
 
-// eventNames returns the names that the Event of d may have, in the order in which they are tried. All nodes compute
-// the same names for a workload, peer and port within one window of the wall clock.
+// id is the same for all pods of a workload with the same peer and port.
+func (d denial) id() string { return d.workload + "\n" + d.peer + "\n" + d.port }
+
+// eventNames returns the names that the client namespace of d may use, in the order in which d tries them. All nodes
+// compute the same order for one id within one window of the wall clock.
 func (d denial) eventNames() (names []string) {
-	total := uint64(ownNames)
+	total := ownNames
 	if d.isForeign() {
 		total = foreignNames
 	}
-	start := d.at.Truncate(window).Unix()
-	prefix := sha256.Sum256(fmt.Append(nil, start, "\n", d.clientNamespace))
-	for i := 0; len(names) < namesPerDenial; i++ {
-		hash := sha256.Sum256(fmt.Appendf(prefix[:], "%d\n%s\n%s\n%s", i, d.workload, d.peer, d.port))
-		if name := fmt.Sprintf("kith-denied-%x-%d", prefix[:8], binary.BigEndian.Uint64(hash[:])%total); !slices.Contains(names, name) {
-			names = append(names, name)
-		}
+	prefix := sha256.Sum256(fmt.Append(nil, d.at.Truncate(window).Unix(), "\n", d.clientNamespace))
+	seed := sha256.Sum256(append(prefix[:], d.id()...))
+	for _, i := range rand.New(rand.NewChaCha8(seed)).Perm(total) {
+		names = append(names, fmt.Sprintf("kith-denied-%x-%d", prefix[:8], i))
 	}
 	return names
 }

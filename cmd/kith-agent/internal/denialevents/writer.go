@@ -171,37 +171,40 @@ var (
 
 // write creates the Event of d under the first of its names that is free.
 func (w *Writer) write(ctx context.Context, d denial) error {
-	isPaid := true // admitLocked has counted one request
-	for _, name := range d.eventNames() {
-		if w.isTaken(d, name) {
-			continue
-		}
-		if !isPaid && !w.reserveRequest(d) {
+	for i, name := range w.candidateNames(d) {
+		// admitLocked has counted the first request.
+		if i > 0 && !w.reserveRequest(d) {
 			break
 		}
-		isPaid = false
-		err := w.createWithRetry(ctx, d, name)
-		if err != nil && !apierrors.IsAlreadyExists(err) {
-			return err
-		}
-		w.markTaken(d, name)
-		if err == nil {
+		switch err := w.createWithRetry(ctx, d, name); {
+		case err == nil:
+			w.markTaken(d.nameKey(name), d.id())
 			return nil
+		case apierrors.IsAlreadyExists(err):
+			w.markTaken(d.nameKey(name), "")
+		default:
+			return err
 		}
 	}
 	return errLimited
 }
 
-func (w *Writer) isTaken(d denial, name string) bool {
+// candidateNames returns those of the first namesPerDenial names of d that are not known to be taken. Names that this
+// node has used for other denials do not count, because they cannot hold an Event of d from another replica.
+func (w *Writer) candidateNames(d denial) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.counters[d.nameKey(name)].n > 0
+	names := slices.DeleteFunc(d.eventNames(), func(name string) bool {
+		usedFor := w.counters[d.nameKey(name)].usedFor
+		return usedFor != "" && usedFor != d.id()
+	})
+	return slices.DeleteFunc(names[:min(len(names), namesPerDenial)], func(name string) bool { return w.counters[d.nameKey(name)].n > 0 })
 }
 
-func (w *Writer) markTaken(d denial, name string) {
+func (w *Writer) markTaken(name limitKey, usedFor string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.counters.add(d.nameKey(name), time.Now())
+	w.counters[name] = counter{n: 1, expires: time.Now().Add(window), usedFor: usedFor}
 }
 
 // reserveRequest counts a request for d, and reports whether it is within the limit.
