@@ -140,6 +140,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/installrecord": {imports: []string{"config", "internal/atomicfile"}},
 	"cmd/kith-agent/internal/denialevents":  {edge: true, imports: []string{"cni", "policy/flow", "task"}},
 	"cmd/kith-agent/internal/flowexport":    {edge: true, imports: []string{"agentapi", "internal/problems", "policy/flow", "task"}},
+	"cmd/kith-agent/internal/podsocket":     {edge: true, imports: []string{"cni", "policy/flow"}},
 	"cmd/kith-agent/internal/servicenames":  {edge: true, imports: []string{"internal/paging"}},
 	"cmd/kith-agent/internal/gateway":       {edge: true, imports: []string{"cni"}},
 	"cmd/kith-agent/internal/statuslease":   {edge: true, imports: []string{"agentapi", "task"}},

@@ -171,6 +171,8 @@ type Sight struct {
 	At  time.Time
 	End End
 	Connection
+	// FromHeaders is true if the kernel reported no conntrack entry, so that Service may be unset despite DNAT.
+	FromHeaders bool
 }
 
 // Event is a conntrack event: the start of a connection or, if Ending is set, its end.

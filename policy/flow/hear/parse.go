@@ -17,7 +17,8 @@ import (
 // prefix is neither "ingress" nor "egress", or if the connection cannot be determined.
 func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 	end, reply := strings.CutSuffix(p.Prefix, ruleset.ReplyNote)
-	if !p.Entry.Valid() {
+	fromHeaders := !p.Entry.Valid()
+	if fromHeaders {
 		// The message has no conntrack entry, so use the packet's headers. The policy rules run after DNAT and before
 		// SNAT, so the headers have the IPs of the real client and server.
 		t := conntrackTuple(p.Payload)
@@ -26,7 +27,7 @@ func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 		}
 		p.Entry = nfnetlink.Entry{Original: t, Reply: t.Reverse()}
 	}
-	s := flow.Sight{End: flow.End(end), Connection: connectionFromEntry(p.Entry)}
+	s := flow.Sight{End: flow.End(end), Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders}
 	return s, p.Entry.Valid() && (s.End == flow.Egress || s.End == flow.Ingress)
 }
 

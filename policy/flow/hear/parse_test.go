@@ -74,13 +74,13 @@ func TestDeniedPacketIsAttributedToClientAndServer(t *testing.T) {
 		want    flow.Sight
 	}{
 		"without a conntrack entry": {nflogMessage(), flow.Sight{
-			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
+			End: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
 		"a reply, without a conntrack entry": {nflogMessage(reply), flow.Sight{
-			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.9:80"), Destination: port("10.0.0.5:258")},
+			End: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.9:80"), Destination: port("10.0.0.5:258")},
 		}},
 		"a router's ICMP error, without a conntrack entry": {nflogMessage(reply, netlink.Attribute{Type: attrPayload, Data: icmpUnreachable4()}), flow.Sight{
-			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
+			End: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
 		"a reply, through a Service": {
 			nflogMessage(reply, netlink.Attribute{Type: attrConntrack | flagNested, Data: marshalAttrs(

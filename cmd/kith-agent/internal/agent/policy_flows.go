@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/podsocket"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/hear"
@@ -22,7 +23,8 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take, NameOf: pc.fqdnTracker.NameOf,
 		Tell: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
 		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {
-			return hear.Denied(ctx, ruleset.LogGroup, take)
+			sockets := podsocket.Resolver{Attachments: pc.attachments}
+			return hear.Denied(ctx, ruleset.LogGroup, func(all []flow.Sight, lost uint64) { sockets.Complete(all); take(all, lost) })
 		},
 	}
 	if pc.cfg.Flows.Record == config.RecordAll {
