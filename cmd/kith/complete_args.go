@@ -9,6 +9,8 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
+	"github.com/kithnet/kith/internal/names"
 )
 
 // completeFlag registers shell completion for a flag's values. It panics if cmd has no such flag.
@@ -55,7 +57,7 @@ func (f *clusterFlags) completeNodes(cmd *cobra.Command, args []string, _ string
 }
 
 func (f *clusterFlags) completeNamespaces(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	return f.completeResource(cmd, cluster.Namespaces)
+	return f.completionResolver(cmd).Namespaces(cmd.Context()), cobra.ShellCompDirectiveNoFileComp
 }
 
 // completePods completes NS/POD in two steps: first the namespace, then the pod.
@@ -75,18 +77,29 @@ func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, prefix strin
 	return all, directive
 }
 
-// completeEndpoint completes the source or destination of a connection as NS/POD. If -n is set, it offers the pods of
-// that namespace by bare name instead.
-func (f *clusterFlags) completeEndpoint(cmd *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	namespace := f.overrides.Context.Namespace
-	if namespace == "" || strings.Contains(prefix, "/") {
-		return f.completePods(cmd, args, prefix)
+// completeName returns the completion of a name in syntax s.
+func (f *clusterFlags) completeName(s names.Syntax) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		all, directive := f.completionResolver(cmd).Complete(cmd.Context(), prefix, s), cobra.ShellCompDirectiveNoFileComp
+		if slices.ContainsFunc(all, func(name string) bool { return strings.HasSuffix(name, "/") }) {
+			directive |= cobra.ShellCompDirectiveNoSpace
+		}
+		return all, directive
 	}
-	all, directive := f.completePods(cmd, args, namespace+"/")
-	for i := range all {
-		all[i] = strings.TrimPrefix(all[i], namespace+"/")
+}
+
+// completionResolver returns a resolver for the flags that have been typed so far. Without a usable kubeconfig, it
+// finds no objects.
+func (f *clusterFlags) completionResolver(cmd *cobra.Command) (r lookup.Resolver) {
+	r.Client, _ = f.connect()
+	r.Namespace, _ = f.namespace()
+	if explicit, _ := cmd.Flags().GetString("namespace"); explicit != "" {
+		r.Namespace = explicit
 	}
-	return all, directive
+	if all, _ := cmd.Flags().GetBool("all-namespaces"); all {
+		r.Namespace = ""
+	}
+	return r
 }
 
 // completeSourceAndDestination completes the two positional arguments that name the ends of a connection.
@@ -94,5 +107,5 @@ func (f *clusterFlags) completeSourceAndDestination(cmd *cobra.Command, args []s
 	if len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return f.completeEndpoint(cmd, args, prefix)
+	return f.completeName(names.Syntax{Word: names.Host})(cmd, args, prefix)
 }

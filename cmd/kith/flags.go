@@ -34,9 +34,17 @@ func (f *clusterFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.loadingRules.ExplicitPath, clientcmd.RecommendedConfigPathFlag, "", "The kubeconfig `file` to use, instead of $KUBECONFIG or ~/.kube/config")
 	recommended.Timeout.Default = "10s"
 	recommended.Timeout.Description = "Timeout for each request to the API server or an agent (0 for no limit)"
+	auth, server := recommended.AuthOverrideFlags, recommended.ClusterOverrideFlags
+	server.APIServer.ShortName = "s"
+	server.InsecureSkipTLSVerify.Description = "Do not verify the API server's certificate"
 	clientcmd.BindOverrideFlags(&f.overrides, flags, clientcmd.ConfigOverrideFlags{
 		AuthOverrideFlags: clientcmd.AuthOverrideFlags{
-			Token: recommended.AuthOverrideFlags.Token, Impersonate: recommended.AuthOverrideFlags.Impersonate, ImpersonateGroups: recommended.AuthOverrideFlags.ImpersonateGroups,
+			Token: auth.Token, ClientCertificate: auth.ClientCertificate, ClientKey: auth.ClientKey,
+			Impersonate: auth.Impersonate, ImpersonateGroups: auth.ImpersonateGroups, ImpersonateUID: auth.ImpersonateUID,
+		},
+		ClusterOverrideFlags: clientcmd.ClusterOverrideFlags{
+			APIServer: server.APIServer, CertificateAuthority: server.CertificateAuthority,
+			InsecureSkipTLSVerify: server.InsecureSkipTLSVerify, TLSServerName: server.TLSServerName,
 		},
 		ContextOverrideFlags: clientcmd.ContextOverrideFlags{
 			ClusterName: recommended.ContextOverrideFlags.ClusterName, AuthInfoName: recommended.ContextOverrideFlags.AuthInfoName,
@@ -67,9 +75,10 @@ func (f *clusterFlags) timeout() (time.Duration, error) {
 	return timeout, nil
 }
 
-// hasKubeconfig reports whether --kubeconfig is set, or the default kubeconfig defines a cluster or fails to load.
+// hasKubeconfig reports whether --kubeconfig or --server is set, or the default kubeconfig defines a cluster or fails
+// to load.
 func (f *clusterFlags) hasKubeconfig() bool {
-	if f.loadingRules.ExplicitPath != "" {
+	if f.loadingRules.ExplicitPath != "" || f.overrides.ClusterInfo.Server != "" {
 		return true
 	}
 	config, err := f.loadingRules.Load()
@@ -85,6 +94,18 @@ type nodeFlags struct {
 func (f *nodeFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.local, "local", false, "Query only the agent on this node, through its socket")
 	cmd.Flags().StringVar(&f.socket, "socket", defaultSocket(), "The `path` of the agent's socket")
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return f.rejectClusterSelection(cmd) }
+}
+
+// rejectClusterSelection returns an error if --local is combined with a flag that selects a cluster, because the result
+// would seem to come from that cluster.
+func (f *nodeFlags) rejectClusterSelection(cmd *cobra.Command) error {
+	for _, name := range []string{"server", "context", "cluster"} {
+		if f.local && cmd.Flags().Changed(name) {
+			return fmt.Errorf("--local and --%s conflict: --local queries only the agent on this machine", name)
+		}
+	}
+	return nil
 }
 
 // defaultSocket returns the socket in the configured runDir if the CLI runs in the agent's container, where the other
@@ -185,6 +206,7 @@ func (f *clusterFlags) describe() string {
 func (f *clusterFlags) selectionFlags() (text string) {
 	for _, flag := range [][2]string{
 		{"kubeconfig", f.loadingRules.ExplicitPath}, {"context", f.overrides.CurrentContext}, {"cluster", f.overrides.Context.Cluster},
+		{"server", f.overrides.ClusterInfo.Server},
 	} {
 		if flag[1] != "" {
 			text += " " + output.ShellWord("--"+flag[0]+"="+flag[1])

@@ -65,7 +65,7 @@ func TestLocalFlowsCommandAppliesFiltersAndValidatesFlags(t *testing.T) {
 		{"--local --verdict dropped", 2, "", "--verdict dropped: must be allowed or denied"},
 		{"--local --port http", 2, "", "must be a number from 1 to 65535"},
 		{"--local --protocol tpc", 2, "", "protocol tpc: use TCP, UDP, SCTP, ICMP, ICMPv6 or a number up to 255"},
-		{"--local --from a/b/c", 2, "", "select a/b/c: use a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network"},
+		{"--local --from a/b/c", 2, "", "select a/b/c: the kind must be"},
 		{"--local --last -3", 2, "", "invalid number of records -3"},
 		{"--local --since -5m", 2, "", "--since -5m0s: must be a positive duration such as 10m"},
 		{"--local -o table", 2, "", "must be compact, wide or json"},

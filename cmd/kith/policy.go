@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
 
@@ -99,6 +100,14 @@ func (f *objectFlags) namespace() (string, error) {
 		return "", fmt.Errorf("%w, or name manifests with -f", err)
 	}
 	return namespace, err
+}
+
+// nameResolver returns the resolver for names on the command line. For manifest files it does not use the cluster.
+func (f *objectFlags) nameResolver() (r lookup.Resolver, err error) {
+	if r.Namespace, err = f.namespace(); err == nil && f.usesCluster() {
+		r.Client, err = f.cluster.connect()
+	}
+	return r, err
 }
 
 // manifestSource returns the files given with -f or, if there are none, a snapshot of the cluster's objects.

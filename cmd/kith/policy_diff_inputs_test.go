@@ -110,7 +110,7 @@ func TestPolicyCommandsHandleRealisticInputs(t *testing.T) {
 		{"diff empty deny -f apps --flows used16", 1, "used 3 times", ""},
 		{"matrix -f apps --expect expect16", 0, "0 differ", ""},
 		{"suggest lab -f booleans --flows used16", 0, `"on": "N"`, ""},
-		{"suggest lab/none -f managed --flows empty", 2, "lab has seed, log", ""},
+		{"suggest lab/none -f managed --flows empty", 2, "lab has log, seed", ""},
 		{"matrix -f custom -o list", 0, "lab/clone lab/clone", ""},
 		{"matrix -f custom", 0, "(add the pods to the input): Pool lab/pool (custom:4)", ""},
 		{"matrix -f repo", 0, "JSON: repo/editor.json, repo/secret.yaml, repo/values.yaml", ""},

@@ -13,7 +13,7 @@ type flowSourceFlags struct{ cluster.FlowSource }
 
 func (f *flowSourceFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.File, "flows", "", "Read connections from a `file` written by kith flows -o json (at most 512 MiB) instead of from the agents")
-	cmd.Flags().DurationVar(&f.Since, "since", 0, "Only use connections newer than this `duration`, such as 24h")
+	addSinceFlags(cmd, &f.Since, &f.SinceTime)
 }
 
 // validate rejects a negative --since.

@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -20,7 +18,7 @@ import (
 type policySuggestFlags struct {
 	objectFlags
 	flowSourceFlags
-	targets                      []least.Target
+	suggestTargetFlags
 	ingress, egress, includeRare bool
 	useAddresses                 bool
 }
@@ -29,18 +27,18 @@ type policySuggestFlags struct {
 func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	f := policySuggestFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
-		Use:   "suggest NS[/WORKLOAD]...",
+		Use:   "suggest NAME...",
 		Short: "Generate least-privilege policies from recorded connections",
 		Long: "Print least-privilege policies for kubectl apply that allow the recorded connections and deny all others. Nothing is\n" +
 			"applied. One-off and suspicious connections are excluded and listed on standard error.\n" +
 			fmt.Sprintf("The exit code is %d and nothing is generated if an agent does not respond.", exitUsage),
 		Example: c.examples(
 			"policy suggest shop                                   # all workloads of a namespace",
-			"policy suggest shop/web shop/api --since 24h --ingress",
+			"policy suggest -n shop deploy/web svc/api --since 24h --ingress",
 			"policy suggest shop --flows week.json -f deploy/      # without a cluster; kith flows --last 0 -o json wrote the first file",
 		),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := f.parseTargets(args); err != nil {
+			if err := f.parseTargets(cmd.Context(), args); err != nil {
 				return err
 			}
 			return c.suggestPolicies(cmd.Context(), &f)
@@ -49,33 +47,12 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	f.objectFlags.register(cmd, "yaml", "json")
 	f.flowSourceFlags.register(cmd)
 	cmd.Args = nil // positional arguments are workloads here, not files
-	cmd.ValidArgsFunction = cluster.completeNamespaces
+	f.suggestTargetFlags.register(cmd, cluster)
 	cmd.Flags().BoolVar(&f.ingress, "ingress", false, "Generate only ingress rules")
 	cmd.Flags().BoolVar(&f.egress, "egress", false, "Generate only egress rules")
 	cmd.Flags().BoolVar(&f.useAddresses, "addresses", false, "Use IPs instead of domain names, which require permission to create a ClusterNetworkPolicy")
 	cmd.Flags().BoolVar(&f.includeRare, "rare", false, "Also allow connections that were recorded only once")
 	return cmd
-}
-
-// parseTargets parses the namespaces and workloads to generate policies for, and validates the flags.
-func (f *policySuggestFlags) parseTargets(args []string) error {
-	if namespace := f.cluster.overrides.Context.Namespace; len(args) == 0 && namespace != "" {
-		args = []string{namespace}
-	}
-	switch {
-	case len(args) == 0:
-		return errors.New("specify namespaces or workloads, such as shop or shop/web")
-	case !f.usesCluster() && f.File == "":
-		return errors.New("-f without --flows: manifests contain no traffic to generate policies from")
-	}
-	for _, text := range args {
-		namespace, workload, _ := strings.Cut(text, "/")
-		if namespace == "" || strings.HasSuffix(text, "/") {
-			return fmt.Errorf("%q: use NS or NS/WORKLOAD", text)
-		}
-		f.targets = append(f.targets, least.Target{Namespace: namespace, Workload: workload})
-	}
-	return f.validate()
 }
 
 // directions returns the directions that --ingress and --egress select, or both if neither is set.
@@ -100,6 +77,9 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	}
 	records, err := f.loadRecords(ctx)
 	if err != nil {
+		return err
+	}
+	if err := f.resolveTargets(ctx, found, records); err != nil {
 		return err
 	}
 	result, text, err := suggest.Generate(least.Question{

@@ -61,7 +61,7 @@ func TestPolicySuggestMatchesGoldenAndDocs(t *testing.T) {
 func TestPolicySuggestRejectsBadArguments(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                 "specify namespaces or workloads, such as shop or shop/web",
-		"shop/":            `"shop/": use NS or NS/WORKLOAD`,
+		"shop/":            `"shop/": use NS/`,
 		"shop --since -1m": "--since -1m0s: use a positive duration",
 		"shop -f x.yaml":   "-f without --flows",
 		"shop --flows nowhere -f testdata/suggest/cluster.yaml": "read flows: open nowhere",

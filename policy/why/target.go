@@ -1,12 +1,14 @@
 package why
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"strconv"
 	"strings"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/names"
 )
 
 // Target is an endpoint as the user specified it: an IP, or a name with a kind. A name without a kind may be a pod, a
@@ -27,65 +29,19 @@ const (
 	kindNode    = "Node"
 )
 
-// canonicalKind returns the kind for one of kubectl's resource names or abbreviations, or "".
-func canonicalKind(word string) string {
-	switch strings.ToLower(word) {
-	case "po", "pod", "pods":
-		return kindPod
-	case "svc", "service", "services":
-		return kindService
-	case "no", "node", "nodes":
-		return kindNode
-	case "deploy", "deployment", "deployments":
-		return "Deployment"
-	case "sts", "statefulset", "statefulsets":
-		return "StatefulSet"
-	case "ds", "daemonset", "daemonsets":
-		return "DaemonSet"
-	case "rs", "replicaset", "replicasets":
-		return "ReplicaSet"
-	case "job", "jobs":
-		return "Job"
-	case "cj", "cronjob", "cronjobs":
-		return "CronJob"
-	}
-	return ""
-}
-
 // ParseTarget parses NS/POD, KIND/NAME, NS/KIND/NAME, an IP or a bare name. namespace is the default namespace.
 func ParseTarget(text, namespace string) (Target, error) {
-	t := Target{Text: text, Namespace: namespace}
-	if a, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")); err == nil {
-		t.Address = a.Unmap()
-		return t, nil
-	}
-	words := strings.Split(text, "/")
-	for _, word := range words {
-		if word == "" {
-			return t, fmt.Errorf("invalid endpoint %q: use NS/POD, deploy/NAME, svc/NAME, an IP address or a domain name", text)
-		}
-	}
+	n, err := names.Parse(text, names.Syntax{Word: names.Host})
+	t := Target{Text: text, Address: n.Addr, Namespace: cmp.Or(n.Namespace, namespace), Name: n.Name}
 	switch {
-	case len(words) == 1:
-		t.Name = text
-		// In cluster DNS, a Service is NAME.NS.svc, optionally followed by the cluster domain.
-		if parts := strings.SplitN(text, ".", 4); len(parts) > 2 && parts[2] == "svc" {
-			t.Name = parts[0]
-			t.Namespace = parts[1]
-			t.Kind = kindService
-		}
-	case len(words) == 2 && canonicalKind(words[0]) != "":
-		t.Kind, t.Name = canonicalKind(words[0]), words[1]
-	case len(words) == 2:
-		t.Namespace = words[0]
-		t.Kind = kindPod
-		t.Name = words[1]
-	case len(words) == 3 && canonicalKind(words[1]) != "":
-		t.Namespace = words[0]
-		t.Kind = canonicalKind(words[1])
-		t.Name = words[2]
-	default:
-		return t, fmt.Errorf("invalid endpoint %q: the kind must be pod, svc, deploy, sts, ds, rs, job, cronjob or node", text)
+	case err != nil:
+		return t, fmt.Errorf("invalid endpoint %q: %w", text, err)
+	case n.Kind == names.CIDR:
+		return t, fmt.Errorf("invalid endpoint %q: a trace needs one IP address, not a CIDR", text)
+	case n.Kind == names.Labels || n.HasWildcard():
+		return t, fmt.Errorf("invalid endpoint %q: a trace needs the name of one pod, workload or Service, not a pattern", text)
+	case n.Kind != names.Host && n.Kind != names.IP:
+		t.Kind = string(n.Kind)
 	}
 	return t, nil
 }

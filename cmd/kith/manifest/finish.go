@@ -62,6 +62,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 		notes.add("%s: ignored unknown field %s", r.unknownFields[field], field)
 	}
 	found.Services = r.resolveServices(slices.Concat(found.Ends, found.Hosts))
+	found.Catalog = r.catalog()
 	found.Cluster, found.Notes = r.cluster, notes
 	return found
 }

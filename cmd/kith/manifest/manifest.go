@@ -33,6 +33,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/cmd/kith/internal/input"
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 )
@@ -70,6 +71,8 @@ type Manifests struct {
 	// Services are the Services that have IPs, sorted by name. Policies never match a Service IP, because they are
 	// evaluated after DNAT.
 	Services []Service
+	// Catalog holds the objects that names on the command line can refer to.
+	Catalog names.Catalog
 	// Sources holds the manifest of each policy, if Source.Keep is set.
 	Sources map[policy.Name][]byte
 	// Refused maps each policy that the agents would not enforce as written to its first error.

@@ -27,10 +27,16 @@ type serviceManifest struct {
 		Name      string `yaml:"name"`
 	} `yaml:"metadata"`
 	Spec struct {
-		Selector    map[string]string `yaml:"selector"`
-		ClusterIP   string            `yaml:"clusterIP"`
-		ClusterIPs  []string          `yaml:"clusterIPs"`
-		ExternalIPs []string          `yaml:"externalIPs"`
+		Selector     map[string]string `yaml:"selector"`
+		ClusterIP    string            `yaml:"clusterIP"`
+		ClusterIPs   []string          `yaml:"clusterIPs"`
+		ExternalIPs  []string          `yaml:"externalIPs"`
+		ExternalName string            `yaml:"externalName"`
+		Ports        []struct {
+			Protocol   string `yaml:"protocol"`
+			Port       uint16 `yaml:"port"`
+			TargetPort string `yaml:"targetPort"`
+		} `yaml:"ports"`
 	} `yaml:"spec"`
 	Status struct {
 		LoadBalancer struct {

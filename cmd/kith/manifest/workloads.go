@@ -147,6 +147,7 @@ func (r *reader) addPlaceholderPods() noteList {
 func (w workload) placeholderPod(names map[identity.PodKey]bool) parsedPod {
 	p := w.template
 	p.Labels, p.replicaLabels = w.labels[0], w.labels[1]
+	p.owner = &metav1.OwnerReference{Kind: w.kind, Name: p.Name}
 	withKind := p.Name + "-" + strings.ToLower(w.kind)
 	for i := 1; names[p.Key()]; i++ {
 		if p.Name = withKind; i > 1 {

@@ -14,14 +14,21 @@ import (
 type FlowSource struct {
 	File  string
 	Since time.Duration // maximum age of a record; 0 for no limit
+	// SinceTime, if not zero, is the time of the oldest record to use. It takes precedence over Since.
+	SinceTime time.Time
+}
+
+// Start returns the time of the oldest record to use, or zero for no limit.
+func (f FlowSource) Start() time.Time {
+	if f.SinceTime.IsZero() && f.Since > 0 {
+		return time.Now().Add(-f.Since)
+	}
+	return f.SinceTime
 }
 
 // Records returns the flows, and a message for each node that did not respond. k may be nil if f.File is set.
 func (f FlowSource) Records(ctx context.Context, k *Client) (all []flow.Record, missing []string, err error) {
-	var since time.Time
-	if f.Since > 0 {
-		since = time.Now().Add(-f.Since)
-	}
+	since := f.Start()
 	if f.File != "" {
 		all, err = input.Flows(f.File)
 		return slices.DeleteFunc(all, func(r flow.Record) bool { return r.Time.Before(since) }), nil, err

@@ -1,28 +1,52 @@
 package reach
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// Pair is a source and a destination, each a pod or an IP address.
+// Pair is a source and a destination, each a name in PairSyntax.
 type Pair struct {
 	From, To string
 	Ports    Ports
-	// Namespace is the default namespace for a pod name that does not include one.
-	Namespace string
+	Resolver lookup.Resolver
 }
 
-// Check prints the verdict and the deciding rules for each port of a pair.
-func (p Printer) Check(found manifest.Manifests, f Pair) error {
-	cells, err := f.cells(found)
+// Check prints the verdict and the deciding rules for each port of a pair. If the names refer to several pods, it prints
+// one pair of pods for each distinct result.
+func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) error {
+	from, err := resolveEnds(ctx, f.Resolver, f.From, found)
+	if err != nil {
+		return fmt.Errorf("--from %w", err)
+	}
+	to, err := resolveEnds(ctx, f.Resolver, f.To, found)
+	if err != nil {
+		return fmt.Errorf("--to %w", err)
+	}
+	switch pairs := len(from) * len(to); {
+	case from[0].domain != "":
+		return fmt.Errorf("--from %s: there is no such pod or Service, and policies cannot match a source by its domain", f.From)
+	case pairs > maxPairs:
+		return fmt.Errorf("%s and %s make %d pairs of pods, and the limit is %d: name a single pod at one end", f.From, f.To, pairs, maxPairs)
+	case to[0].domain != "":
+		fmt.Fprintf(p.Notes, "note: %s is treated as a domain with a placeholder IP; to evaluate ipBlock rules, specify its real IP\n", to[0].Name)
+		found.Cluster = withDNSAnswers(found.Cluster, from, to[0])
+	case pairs > 1:
+		fmt.Fprintf(p.Notes, "note: evaluated %d sources and %d destinations; showing one pair for each distinct result\n", len(from), len(to))
+	}
+	cells, err := f.distinctCells(found.Cluster, from, to)
 	if err != nil {
 		return err
 	}
@@ -39,47 +63,58 @@ func (p Printer) Check(found manifest.Manifests, f Pair) error {
 	})
 }
 
-func (pa Pair) cells(found manifest.Manifests) ([]matrix.Cell, error) {
-	m := matrix.New(found.Cluster)
-	from, err := resolveEndpoint(pa.From, pa.Namespace, found)
-	if err != nil {
-		return nil, fmt.Errorf("--from %w", err)
+// maxPairs limits the time that Check takes.
+const maxPairs = 10000
+
+// withDNSAnswers returns c after the source pods have resolved the destination's domain.
+func withDNSAnswers(c policy.Cluster, from []namedEnd, to namedEnd) policy.Cluster {
+	c.Answers = slices.Clone(c.Answers)
+	for _, e := range from {
+		pod := identity.PodKey{Namespace: e.Namespace, Name: strings.TrimPrefix(e.Name, e.Namespace+"/")}
+		for _, a := range to.Addresses {
+			c.Answers = append(c.Answers, policy.Answer{Pod: pod, Name: to.domain, Address: a})
+		}
 	}
-	to, err := resolveEndpoint(pa.To, pa.Namespace, found)
-	if err != nil {
-		return nil, fmt.Errorf("--to %w", err)
+	return c
+}
+
+// distinctCells evaluates all pairs of endpoints, and returns the first cell of each port and result.
+func (pa Pair) distinctCells(c policy.Cluster, from, to []namedEnd) (cells []matrix.Cell, err error) {
+	m, seen := matrix.New(c), map[string]bool{}
+	add := func(requested matrix.Port, cell matrix.Cell) {
+		v := cell.Verdict()
+		key := fmt.Sprint(requested, cell.Flow.Port, cell.Family, cell.Flow.Hairpin, decisionKey(v.Egress), decisionKey(v.Ingress))
+		if !seen[key] {
+			seen[key], cells = true, append(cells, cell)
+		}
 	}
-	var cells []matrix.Cell
-	for _, p := range pa.Ports {
-		for _, cell := range m.Between(&from, &to, p) {
-			cells = append(cells, cell)
-			if other, differs := m.Hairpin(cell); differs {
-				cells = append(cells, other)
+	for _, requested := range pa.Ports {
+		for _, dst := range to {
+			port, err := dst.targetPort(requested, c)
+			if err != nil {
+				return nil, err
+			}
+			for _, src := range from {
+				if src.Name == dst.Name && len(from) > 1 && len(to) > 1 {
+					continue // among replicas, a pod's connection to itself is not what the user asks about
+				}
+				for _, cell := range m.Between(&src.End, &dst.End, port) {
+					add(requested, cell)
+					if other, differs := m.Hairpin(cell); differs {
+						add(requested, other)
+					}
+				}
 			}
 		}
 	}
 	if len(cells) == 0 {
-		return nil, fmt.Errorf("%s and %s have no address family in common", from.Name, to.Name)
+		return nil, fmt.Errorf("%s and %s have no address family in common", from[0].Name, to[0].Name)
 	}
 	return cells, nil
 }
 
-// resolveEndpoint returns the endpoint for text, which is an IP address or a pod name. A pod name without a namespace
-// is looked up in namespace.
-func resolveEndpoint(text, namespace string, found manifest.Manifests) (matrix.End, error) {
-	if a, err := netip.ParseAddr(text); err == nil {
-		return endpointForIP(a.Unmap(), found)
-	}
-	if !strings.Contains(text, "/") {
-		text = namespace + "/" + text
-	}
-	for _, e := range found.Ends {
-		if e.Name == text {
-			return e, nil
-		}
-	}
-	return hostNetworkPod(text, found)
-}
+// decisionKey identifies a decision without its reason, which names the pods.
+func decisionKey(d policy.Decision) string { return fmt.Sprintln(d.Allowed, d.Tier, d.Policy, d.Rule) }
 
 func printCheck(w io.Writer, format output.Format, cell matrix.Cell) error {
 	if format.Structured() {
@@ -121,13 +156,12 @@ func printDecision(w io.Writer, d policy.Decision) {
 	fmt.Fprintln(w, d.Reason)
 }
 
-// Namespaces returns the namespaces of the pair's pods.
-func (pa Pair) Namespaces() (all []string) {
+// Namespaces returns the namespaces of the pair's pods. It leaves out a name that is invalid, which Check reports.
+func (pa Pair) Namespaces(ctx context.Context) (all []string) {
 	for _, text := range []string{pa.From, pa.To} {
-		if namespace, _, named := strings.Cut(text, "/"); named {
+		n, err := pa.Resolver.Parse(ctx, text, PairSyntax(), names.Catalog{})
+		if namespace := n.In(pa.Resolver.Namespace).SingleNamespace(); err == nil && namespace != "" {
 			all = append(all, namespace)
-		} else if _, err := netip.ParseAddr(text); err != nil {
-			all = append(all, pa.Namespace)
 		}
 	}
 	return all

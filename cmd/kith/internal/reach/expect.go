@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy/matrix"
 )
 
@@ -150,7 +151,7 @@ func (e *expectation) add(number int, where [4]string, verdict string) error {
 	} else {
 		e.patternLines = append(e.patternLines, len(e.lines))
 		for i := range where {
-			l.matchers[i] = glob(where[i])
+			l.matchers[i] = names.Glob(where[i])
 		}
 	}
 	e.lines = append(e.lines, l)

@@ -3,15 +3,14 @@ package reach
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy/matrix"
 )
 
@@ -60,22 +59,29 @@ func (se Selectors) endpoints(found manifest.Manifests) ([]matrix.End, error) {
 	return out, nil
 }
 
+// selectEndpoints returns the endpoints that one selector matches. A name without a namespace matches in all of them.
 func selectEndpoints(text string, found manifest.Manifests) ([]matrix.End, error) {
-	if a, err := netip.ParseAddr(text); err == nil {
-		e, err := endpointForIP(a.Unmap(), found)
+	n, err := names.Parse(text, names.Syntax{Word: names.Namespace, IsNamespace: found.Catalog.HasNamespace})
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", text, err)
+	case n.Kind == names.IP:
+		e, err := endpointForIP(n.Addr, found)
 		return []matrix.End{e}, err
+	case n.Kind == names.Domain && n.HasWildcard():
+		n = names.Name{Kind: names.Pod, Name: text}
+	case n.Kind != names.Namespace && !n.Kind.IsNamespaced():
+		return nil, fmt.Errorf("%s: a matrix shows only pods and IP addresses", text)
 	}
-	matches, err := parseSelector(text)
+	pods, err := found.Catalog.Pods(n)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", text, err)
 	}
-	var out []matrix.End
-	for _, e := range found.Ends {
-		if matches(e) {
-			out = append(out, e)
-		}
+	selected := map[string]bool{}
+	for _, p := range pods {
+		selected[p.Namespace+"/"+p.Name] = true
 	}
-	if len(out) > 0 {
+	if out := slices.DeleteFunc(slices.Clone(found.Ends), func(e matrix.End) bool { return !selected[e.Name] }); len(out) > 0 {
 		return out, nil
 	}
 	e, err := hostNetworkPod(text, found)
@@ -111,37 +117,6 @@ func endpointForIP(a netip.Addr, found manifest.Manifests) (matrix.End, error) {
 		}
 	}
 	return matrix.End{Name: a.String(), Addresses: []netip.Addr{a}}, nil
-}
-
-// parseSelector parses NAMESPACE, NAMESPACE/POD or [NAMESPACE/]LABELSELECTOR. A label key can contain a slash too, as
-// in example.com/key=x, but its prefix is recognized by the dot, which a namespace cannot contain. A label selector is
-// recognized by its operator, which a pod name cannot contain.
-func parseSelector(text string) (func(matrix.End) bool, error) {
-	namespace, rest, slash := strings.Cut(text, "/")
-	if strings.ContainsAny(namespace, ".=!,() ") {
-		namespace, rest, slash = "*", text, true
-	}
-	inNamespace := glob(namespace)
-	switch {
-	case !slash:
-		return func(e matrix.End) bool { return inNamespace(e.Namespace) }, nil
-	case strings.ContainsAny(rest, "=!,() "):
-		selector, err := labels.Parse(rest)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", text, err)
-		}
-		return func(e matrix.End) bool { return inNamespace(e.Namespace) && selector.Matches(labels.Set(e.Labels)) }, nil
-	}
-	matches := glob(text)
-	return func(e matrix.End) bool { return matches(e.Name) }, nil
-}
-
-// glob returns a matcher for pattern, in which * matches any text.
-func glob(pattern string) func(string) bool {
-	if !strings.Contains(pattern, "*") {
-		return func(s string) bool { return s == pattern }
-	}
-	return regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + "$").MatchString
 }
 
 // Ports is the value of a flag that takes a comma-separated list of ports.

@@ -1,0 +1,41 @@
+package lookup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/kithnet/kith/internal/names"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// WithServices returns known with the cluster's Services that n refers to, which a snapshot does not include.
+func (r Resolver) WithServices(ctx context.Context, n names.Name, known names.Catalog) (names.Catalog, error) {
+	if r.Client == nil || n.Kind != names.Service {
+		return known, nil
+	}
+	services, err := r.Services(ctx, n)
+	known.Services = slices.Concat(known.Services, services)
+	return known, err
+}
+
+// Pods returns the pods in known that n refers to, and an error if there are none. A snapshot of a cluster lacks the
+// pods without an IP and whatever the user may not read, so only the cluster can confirm that n does not exist.
+func (r Resolver) Pods(ctx context.Context, n names.Name, known names.Catalog) ([]names.Object, error) {
+	pods, err := known.Pods(n)
+	if r.Client == nil || !IsMissing(err) {
+		return pods, err
+	}
+	if err := r.Check(ctx, n); err != nil {
+		return nil, err
+	}
+	return nil, fmt.Errorf("%s has no running pods", n)
+}
+
+// RecordedPod returns the pod at one end of a flow. It returns false if that end is not a known pod.
+func RecordedPod(p flow.Party) (names.Object, bool) {
+	if p.Who == nil || p.Pod == "" {
+		return names.Object{}, false
+	}
+	return names.Object{Kind: names.Pod, Namespace: p.Namespace, Name: p.Pod, Labels: p.Labels, Controller: p.Workload}, true
+}
