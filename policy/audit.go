@@ -44,9 +44,10 @@ func (p Policy) InAudit(namespace string) bool {
 }
 
 // SetAside separates the unenforced policies from the enforced ones. It returns a copy of c in which Audited holds the
-// policies that are in audit mode or outside their enforcement window at time now, and Policies holds the rest.
+// policies that are in audit mode or outside their enforcement window at time now, and Policies holds the rest. It also
+// applies [LimitDomains], so that both lists have the rules that the agents use.
 func (c Cluster) SetAside(now time.Time) Cluster {
-	all := slices.Concat(c.Policies, c.Audited)
+	all := LimitDomains(slices.Concat(c.Policies, c.Audited))
 	c.Policies, c.Audited = nil, nil
 	for _, p := range all {
 		i := slices.IndexFunc(c.Namespaces, func(n identity.Namespace) bool { return n.Name == p.Namespace })

@@ -15,6 +15,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -48,6 +49,7 @@ type Policy struct {
 	Ingress, Egress *Rules
 	Mode            Mode
 	Term            Term
+	Created         time.Time // creation time of a NetworkPolicy; zero if it is not in a cluster yet
 }
 
 // Key returns the policy's namespace and name.
@@ -135,6 +137,8 @@ type Rule struct {
 	Peers    []Peer
 	AllPorts bool // matches every protocol, including those without ports
 	Ports    []Port
+	// OverDomainLimit is set if this rule fails closed because of MaxNamespaceDomains. It is the rule as written.
+	OverDomainLimit *Rule
 }
 
 // NamesDomains reports whether the rule has a domain name peer.

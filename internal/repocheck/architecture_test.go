@@ -55,7 +55,7 @@ var packageRules = map[string]packageRule{
 	"policy/flow/stream":              {imports: []string{"policy/flow"}},
 	"policy/observe":                  {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "task"}},
 	"policy/selfcheck":                {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "policy/ruleset", "task"}},
-	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy/compile", "policy/dns", "policy/ruleset", "task"}},
+	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy", "policy/compile", "policy/dns", "policy/ruleset", "task"}},
 	"policy/kube":                     {imports: []string{"identity", "internal/paging", "internal/peerkeys", "policy", "task"}},
 	"policy/random":                   {imports: []string{"identity", "policy"}},
 	"policy/internal/datapathtest":    {},                                                // has only tests

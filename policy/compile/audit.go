@@ -9,9 +9,11 @@ import (
 )
 
 // auditState holds the policies in audit mode. They are stored separately from enforced policies so that they can never
-// reach the ruleset. They are used only to explain verdicts, through [Compiler.Part].
+// reach the ruleset. They are used only to explain verdicts, through [Compiler.Part], and to monitor the DNS responses
+// of their pods.
 type auditState struct {
-	policies map[string]map[policy.Name]policy.Policy // keyed by namespace
+	policies    map[string]map[policy.Name]policy.Policy // keyed by namespace
+	withDomains map[string]map[policy.Name]struct{}      // names of the policies with FQDN rules, by namespace
 	// policy mode (audit or enforce) by namespace, if the Namespace sets a mode
 	namespaceModes map[string]string
 	// namespaces with a policy that stays enforced until applyDeferredAudit is called
@@ -19,10 +21,17 @@ type auditState struct {
 }
 
 func newAuditState() auditState {
-	return auditState{map[string]map[policy.Name]policy.Policy{}, map[string]string{}, map[string]bool{}}
+	return auditState{map[string]map[policy.Name]policy.Policy{}, map[string]map[policy.Name]struct{}{}, map[string]string{}, map[string]bool{}}
 }
 
 func (a auditState) put(p policy.Policy) {
+	a.delete(p.Key())
+	if p.NamesDomains() {
+		if a.withDomains[p.Namespace] == nil {
+			a.withDomains[p.Namespace] = map[policy.Name]struct{}{}
+		}
+		a.withDomains[p.Namespace][p.Key()] = struct{}{}
+	}
 	if a.policies[p.Namespace] == nil {
 		a.policies[p.Namespace] = map[policy.Name]policy.Policy{}
 	}
@@ -33,6 +42,10 @@ func (a auditState) delete(n policy.Name) {
 	delete(a.policies[n.Namespace], n)
 	if len(a.policies[n.Namespace]) == 0 {
 		delete(a.policies, n.Namespace)
+	}
+	delete(a.withDomains[n.Namespace], n)
+	if len(a.withDomains[n.Namespace]) == 0 {
+		delete(a.withDomains, n.Namespace)
 	}
 }
 

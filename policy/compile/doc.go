@@ -30,7 +30,8 @@
 //   - entryChainPool: the entry chains (tiers_…) and timed chains (timed_…).
 //   - chainManager: the policy chains (in_…, admin_eg_…) and their subchains, from groupCompiler's rule groups.
 //   - listPool: the immutable sets of IP ranges and ports (net4_…, ports_…).
-//   - setFiller: the policy chains' sets of identities and named ports, and the sets of domains.
+//   - setFiller: the policy chains' sets of identities and named ports.
+//   - domainChainPool, through setFiller: the chains (domains_…, domainports_…) and dynamic sets of FQDN rules.
 //   - identityMapper: the maps from pod IP to identity number.
 //   - networkWriter: the sets of node addresses, exceptions to the guards, and the chains of node encryption.
 //   - rateLimitWriter and pathMTUWriter: the chains limit_… and proved4_…, with their elements.

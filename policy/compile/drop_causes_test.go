@@ -33,7 +33,7 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 		Tier: policy.Admin, Name: "classes", Priority: 1, Namespaces: everyone, Subject: everyone, Egress: isolatingRules(manyClasses...),
 	}, policy.Policy{
 		Tier: policy.Admin, Name: "domains", Priority: 2, Namespaces: everyone, Subject: everyone,
-		Egress: isolatingRules(policy.Rule{Peers: []policy.Peer{{Domains: []policy.Domain{"example.org"}}}, AllPorts: true}),
+		Egress: isolatingRules(policy.Rule{Peers: []policy.Peer{{Domains: []policy.Domain{"example.org"}}}, Ports: []policy.Port{tcpPorts(443, 443)}}),
 	}, policy.Policy{
 		Tier: policy.Baseline, Name: "scheduled", Namespaces: everyone, Subject: everyone, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)},
 		Ingress: isolatingRules(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{pods}, AllPorts: true}),

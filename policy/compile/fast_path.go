@@ -12,7 +12,7 @@ import (
 // and FQDN rules (verdicts depend on DNS responses, and each packet must refresh a set element's timeout; see
 // domainRule).
 func (a *attachmentState) canUseFastPath() bool {
-	return len(a.switchovers) == 0 && len(a.domains()) == 0
+	return len(a.switchovers) == 0 && !a.hasDomainRules()
 }
 
 // Steady returns the interfaces of the pods whose connections may use the fast path, sorted.
@@ -31,7 +31,7 @@ func (c *Compiler) Steady() []string {
 // chains are rebuilt, because rebuilding may add or remove FQDN rules.
 func (m *attachmentManager) updateFastPathExclusions() {
 	var addresses []netip.Addr
-	if len(m.chains.setFiller.domainRefs)+len(m.policies.schedule.windows) > 0 {
+	if len(m.chains.setFiller.domainChains.domainRefs)+len(m.policies.schedule.windows) > 0 {
 		for _, a := range m.byInterface {
 			if !a.canUseFastPath() {
 				addresses = append(addresses, a.Addresses...)

@@ -1,19 +1,57 @@
 package compile
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// AnswerElement returns the set element that allows a pod to reach an IP to which the domain resolved. Both IPs must be
-// of the same family.
+// AnswerElement returns the set element that allows a pod to reach an IP to which a ClusterNetworkPolicy's domain
+// resolved. Both IPs must be of the same family.
 func AnswerElement(d policy.Domain, pod, address netip.Addr) ruleset.ElementChange {
-	return ruleset.ElementChange{Set: ruleset.DomainSet(byFamily(address, ruleset.SetDNS4, ruleset.SetDNS6), d), Key: ruleset.ExactKey(ruleset.AddrPart(pod), ruleset.AddrPart(address))}
+	return scopedDomain{name: d}.answerElement(pod, address)
+}
+
+// scopedDomain identifies the dynamic sets of a domain. Each namespace has its own sets for the domains in its
+// NetworkPolicies, so that it cannot fill those of another namespace. ClusterNetworkPolicies have no namespace.
+type scopedDomain struct {
+	namespace string
+	name      policy.Domain
+}
+
+// setName returns the name of one of the domain's sets. kind is a prefix such as ruleset.SetDNS4.
+func (d scopedDomain) setName(kind string) string {
+	if d.namespace != "" {
+		kind += d.namespace + "/"
+	}
+	return ruleset.DomainSet(kind, d.name)
+}
+
+func (d scopedDomain) setNames() []string {
+	return []string{d.setName(ruleset.SetDNS4), d.setName(ruleset.SetDNS6), d.setName(ruleset.SetActive4), d.setName(ruleset.SetActive6)}
+}
+
+func (d scopedDomain) answerElement(pod, address netip.Addr) ruleset.ElementChange {
+	return ruleset.ElementChange{
+		Set: d.setName(byFamily(address, ruleset.SetDNS4, ruleset.SetDNS6)), Key: ruleset.ExactKey(ruleset.AddrPart(pod), ruleset.AddrPart(address)),
+	}
+}
+
+// IsSharedDomainSet reports whether one of a domain's sets is for ClusterNetworkPolicies, and so for all namespaces.
+func IsSharedDomainSet(name string) bool { return !strings.Contains(name, "/") }
+
+// OpenConnectionElement converts an element from [Listener.Lessons] into the element that lets only the established
+// connections between the same two IPs continue.
+func OpenConnectionElement(e ruleset.ElementChange) ruleset.ElementChange {
+	if domain, is4 := strings.CutPrefix(e.Set, ruleset.SetDNS4); is4 {
+		e.Set = ruleset.SetActive4 + domain
+	} else {
+		e.Set = ruleset.SetActive6 + strings.TrimPrefix(e.Set, ruleset.SetDNS6)
+	}
+	return e
 }
 
 // Lessons converts DNS answers that local pods received into the set elements that let those pods reach the resolved
@@ -31,38 +69,58 @@ func (c *Compiler) Lessons(answers []policy.Answer) []ruleset.ElementChange {
 	return out
 }
 
-// Listener is a local pod with FQDN rules, whose DNS responses must be inspected.
+// Listener is a local pod with FQDN rules, whose DNS responses must be inspected. It has no domains if all of those
+// rules are in audit mode.
 type Listener struct {
-	Interface string // host veth; distinguishes the pod from a later one with the same IP
-	Addresses []netip.Addr
-	Domains   []policy.Domain // the domains in the pod's FQDN rules, sorted
+	Interface        string // host veth; distinguishes the pod from a later one with the same IP
+	Namespace        string
+	Addresses        []netip.Addr
+	Domains          []policy.Domain // the domains in the pod's ClusterNetworkPolicies, sorted
+	NamespaceDomains []policy.Domain // the domains in the pod's NetworkPolicies, sorted
 }
 
 // Lessons returns the set elements to add when the pod resolves name to address: one for each matching domain and each
-// pod IP of the same family.
+// pod IP of the same family. Those for ClusterNetworkPolicies come first.
 func (l Listener) Lessons(name policy.Domain, address netip.Addr) []ruleset.ElementChange {
 	var out []ruleset.ElementChange
-	for _, d := range l.Domains {
-		for _, own := range l.Addresses {
-			if d.Matches(name) && own.Is4() == address.Is4() {
-				out = append(out, AnswerElement(d, own, address))
+	add := func(namespace string, domains []policy.Domain) {
+		for _, d := range domains {
+			for _, own := range l.Addresses {
+				if own.Is4() == address.Is4() && d.Matches(name) {
+					out = append(out, scopedDomain{namespace, d}.answerElement(own, address))
+				}
 			}
 		}
 	}
+	add("", l.Domains)
+	add(l.Namespace, l.NamespaceDomains)
 	return out
+}
+
+// Sets returns the names of the sets to which Lessons can add elements.
+func (l Listener) Sets() (names []string) {
+	add := func(namespace string, domains []policy.Domain) {
+		for _, name := range domains {
+			d := scopedDomain{namespace, name}
+			names = append(names, d.setName(ruleset.SetDNS4), d.setName(ruleset.SetDNS6))
+		}
+	}
+	add("", l.Domains)
+	add(l.Namespace, l.NamespaceDomains)
+	return names
 }
 
 // Listeners returns the local pods that have FQDN rules as of the last Commit, keyed by each of their IPs.
 func (c *Compiler) Listeners() map[netip.Addr]Listener {
 	out := map[netip.Addr]Listener{}
-	if len(c.sets.domainRefs) == 0 {
+	if len(c.sets.domainChains.domainRefs)+len(c.policies.auditPolicies.withDomains) == 0 {
 		return out
 	}
 	for _, a := range c.attachments.byInterface {
-		l := Listener{Interface: a.Interface, Addresses: a.Addresses, Domains: a.domains()}
-		if len(l.Domains) == 0 {
+		if !a.hasDomainRules() && !c.hasAuditedDomainRules(a) {
 			continue
 		}
+		l := a.listener()
 		for _, address := range a.Addresses {
 			if c.attachments.ownsAddress(a, address) {
 				out[address] = l
@@ -72,135 +130,66 @@ func (c *Compiler) Listeners() map[netip.Addr]Listener {
 	return out
 }
 
-// domains returns the domains in a pod's egress policies. It includes policies that are scheduled to start later,
-// because the pod may resolve a name now and still use the cached answer after such a policy has started.
-func (a *attachmentState) domains() []policy.Domain {
-	all := append(a.egress.admin.domains(), a.egress.networkOrBaseline.domains()...)
-	for _, s := range a.switchovers {
-		all = append(append(all, s.egress.admin.domains()...), s.egress.networkOrBaseline.domains()...)
+// hasAuditedDomainRules reports whether a policy in audit mode with FQDN rules selects the attachment's pod.
+func (c *Compiler) hasAuditedDomainRules(a *attachmentState) bool {
+	subject, audited := c.identities.Match(a.Pod, a.UID), c.policies.auditPolicies
+	if subject == nil {
+		return false
 	}
-	return slices.Compact(slices.Sorted(slices.Values(all)))
-}
-
-// domains returns the domains in the chain's rules. ch may be nil.
-func (ch *policyChain) domains() (out []policy.Domain) {
-	if ch == nil {
-		return nil
-	}
-	for _, x := range ch.groups {
-		out = slices.AppendSeq(out, maps.Keys(x.domains()))
-	}
-	return out
-}
-
-// domainRule is an FQDN rule: it matches connections to the IPs that DNS returned for any of its domains.
-type domainRule struct {
-	domains      []policy.Domain
-	portListName string // name of the port list; empty for all ports
-	externalOnly bool   // the rule never matches the IP of a pod or a node
-}
-
-// addDomainPeers adds the peers of a rule that are domain names.
-func (b *groupBuilder) addDomainPeers(peers []policy.Peer, ports portSpec) {
-	r := domainRule{externalOnly: b.chain.tier == policy.NetworkPolicy}
-	for _, p := range peers {
-		r.domains = append(r.domains, p.Domains...)
-	}
-	if len(r.domains) == 0 || !ports.all && len(ports.ranges) == 0 {
-		return
-	}
-	if !ports.all {
-		r.portListName = b.acquirePortList(ports.ranges)
-	}
-	b.domainRules = append(b.domainRules, r)
-}
-
-// domains returns the set of domains in the group's rules.
-func (g *ruleGroup) domains() map[policy.Domain]struct{} {
-	out := map[policy.Domain]struct{}{}
-	for _, r := range g.domainRules {
-		for _, d := range r.domains {
-			out[d] = struct{}{}
-		}
-	}
-	return out
-}
-
-// rules returns the rules that accept connections to IPs that DNS returned to the pod, and that keep accepting open
-// connections after the TTL, as the API requires: "When the TTL for a DNS record expires, the implementor should stop
-// allowing new connections to that IP. Existing connection will still be allowed."
-//
-// Open connections are recorded in a dynamic set. If that set is full, nftables skips the rest of the rule with the
-// Update, so recording and accepting are separate rules, and a full set denies nothing before the TTL expires.
-// Refreshing an existing element works even in a full set.
-func (r domainRule) rules(x *ruleGroup) []ruleset.Rule {
-	var rs []ruleset.Rule
-	for _, d := range r.domains {
-		for _, f := range []struct {
-			dnsPrefix, activePrefix string
-			clientAndServer         []ruleset.Field
-		}{{ruleset.SetDNS4, ruleset.SetActive4, []ruleset.Field{ruleset.OriginalSource, ruleset.ReplySource}}, {ruleset.SetDNS6, ruleset.SetActive6, []ruleset.Field{ruleset.OriginalSource6, ruleset.ReplySource6}}} {
-			answered, active := rule.InSet(ruleset.DomainSet(f.dnsPrefix, d), f.clientAndServer...), rule.InSet(ruleset.DomainSet(f.activePrefix, d), f.clientAndServer...)
-			refresh := ruleset.Update{Fields: f.clientAndServer, Set: active.Set}
-			for _, p := range r.portMatches(f.clientAndServer[0]) {
-				p = slices.Concat(p, r.serverRestrictions(f.clientAndServer[1]))
-				rs = append(rs,
-					x.actionRule(slices.Concat([]ruleset.Expr{ruleset.State{States: ruleset.StateEstablished | ruleset.StateRelated}, active}, p, []ruleset.Expr{refresh})...),
-					rule.New(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...),
-					x.actionRule(slices.Concat([]ruleset.Expr{answered}, p)...))
+	for _, namespace := range []string{"", a.Pod.Namespace} {
+		for name := range audited.withDomains[namespace] {
+			if audited.policies[namespace][name].Selects(subject.Namespace(), subject.NamespaceLabels(), subject.Labels()) {
+				return true
 			}
 		}
 	}
-	return rs
+	return false
 }
 
-// serverRestrictions returns the conditions that the server's IP, in the given field, must meet besides being resolved.
-func (r domainRule) serverRestrictions(server ruleset.Field) []ruleset.Expr {
+// hasDomainRules reports whether a current or scheduled policy of the pod names a domain.
+func (a *attachmentState) hasDomainRules() bool {
+	return slices.ContainsFunc(a.chains(), func(ch *policyChain) bool { return ch != nil && len(ch.domains) > 0 })
+}
+
+// listener returns the pod's Listener. It includes policies that are scheduled to start later, because the pod may
+// resolve a name now and still use the cached answer after such a policy has started.
+func (a *attachmentState) listener() Listener {
+	l := Listener{Interface: a.Interface, Namespace: a.Pod.Namespace, Addresses: a.Addresses}
+	for _, ch := range a.chains() {
+		switch {
+		case ch == nil:
+		case ch.tier == policy.NetworkPolicy:
+			l.NamespaceDomains = sortedUnion(l.NamespaceDomains, ch.domains)
+		default:
+			l.Domains = sortedUnion(l.Domains, ch.domains)
+		}
+	}
+	return l
+}
+
+// sortedUnion merges two sorted lists. The result may be one of them.
+func sortedUnion(a, b []policy.Domain) []policy.Domain {
 	switch {
-	case !r.externalOnly:
-		return nil
-	case server == ruleset.ReplySource:
-		return []ruleset.Expr{rule.NotInSet(server, ruleset.SetCluster4), rule.NotInSet(server, ruleset.SetNodes4)}
+	case len(b) == 0:
+		return a
+	case len(a) == 0:
+		return b
 	}
-	return []ruleset.Expr{rule.NotInSet(server, ruleset.SetCluster6), rule.NotInSet(server, ruleset.SetNodes6)}
+	return sortedDistinct(slices.Concat(a, b))
 }
 
-// portMatches returns one list of match expressions for each packetKind of f's IP family. A packet is on one of the
-// rule's ports if it satisfies any of the lists.
-func (r domainRule) portMatches(f ruleset.Field) [][]ruleset.Expr {
-	if r.portListName == "" {
-		return [][]ruleset.Expr{nil}
-	}
-	var out [][]ruleset.Expr
-	for _, v := range packetKinds() {
-		if v.canHaveField(f) {
-			out = append(out, v.matchPorts(r.portListName))
-		}
-	}
-	return out
+// sortedDistinct sorts domains in place, and removes duplicates.
+func sortedDistinct(domains []policy.Domain) []policy.Domain {
+	slices.Sort(domains)
+	return slices.Compact(domains)
 }
 
-// acquireDomainSets takes a reference to the dynamic sets of each domain in the group, and creates them on first use.
-func (f *setFiller) acquireDomainSets(x *ruleGroup) {
-	for d := range x.domains() {
-		if f.domainRefs[d]++; f.domainRefs[d] > 1 {
-			continue
-		}
-		for _, name := range ruleset.DomainSets(d) {
-			f.desired.putSet(ruleset.SpecOf(name))
+// domainsOf returns the domains in the rules of groups, sorted.
+func domainsOf(groups []*ruleGroup) (all []policy.Domain) {
+	for _, x := range groups {
+		for _, r := range x.domainRules {
+			all = append(all, r.domains...)
 		}
 	}
-}
-
-// releaseDomainSets reverts acquireDomainSets, and deletes the sets of domains that no group uses any more.
-func (f *setFiller) releaseDomainSets(x *ruleGroup) {
-	for d := range x.domains() {
-		if f.domainRefs[d]--; f.domainRefs[d] > 0 {
-			continue
-		}
-		delete(f.domainRefs, d)
-		for _, name := range ruleset.DomainSets(d) {
-			f.desired.deleteSet(name)
-		}
-	}
+	return sortedDistinct(all)
 }

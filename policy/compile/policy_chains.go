@@ -23,7 +23,8 @@ type policyChain struct {
 	resolvedPorts resolvedPortNames
 	refCount      int // number of references from attachments
 	groups        []*ruleGroup
-	logsDenials   bool // denied packets are logged to NFLOG
+	domains       []policy.Domain // the domains in the FQDN rules of groups, sorted
+	logsDenials   bool            // denied packets are logged to NFLOG
 }
 
 // canonicalText returns the chain's policy names and resolved named ports as text, which identifies the chain within
@@ -206,6 +207,7 @@ func (m *chainManager) installChain(ch *policyChain) {
 			break // the group matches every packet, so later rules are unreachable
 		}
 	}
+	ch.domains = domainsOf(ch.groups)
 	for _, chain := range ch.withUntrackedVariant() {
 		m.desired.putChain(chain)
 	}

@@ -85,7 +85,7 @@ func (g *ruleGroup) rules(peer4, peer6 ruleset.Field) []ruleset.Rule {
 		rs = append(rs, g.portRules(v, peer4, peer6)...)
 	}
 	for _, r := range g.domainRules {
-		rs = append(rs, r.rules(g)...)
+		rs = append(rs, rule.Jump(r.firstChain))
 	}
 	return rs
 }

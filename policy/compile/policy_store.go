@@ -82,6 +82,7 @@ func (s *policyStore) delete(n policy.Name) {
 
 func (s *policyStore) replace(all []policy.Policy) {
 	clear(s.auditPolicies.policies)
+	clear(s.auditPolicies.withDomains)
 	clear(s.schedule.windows)
 	s.schedule.changeCount++
 	keep := make(map[policy.Name]struct{}, len(all))

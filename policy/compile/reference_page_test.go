@@ -51,7 +51,7 @@ func namePattern(name string) *regexp.Regexp {
 	const policyChain = `(admin_|baseline_)?(in|eg)_` + hash
 	placeholders := strings.NewReplacer(
 		"HASH", hash, "POLICY", policyChain, "GROUP", policyChain+`(_(accept|deny|pass)_`+hash+`)?`,
-		"VETH", VethPrefix+`\w+`, "IP", `[0-9a-f]+`, "MTU", `\d+`, "DOMAIN", `[\w.-]+`,
+		"VETH", VethPrefix+`\w+`, "IP", `[0-9a-f]+`, "MTU", `\d+`, "DOMAIN", `[\w./-]+`,
 	)
 	return regexp.MustCompile("^" + placeholders.Replace(regexp.QuoteMeta(name)) + "$")
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -15,7 +14,7 @@ type setFiller struct {
 	peers           *peerIndex
 	identityMap     *identityMapper
 	desired         *desiredRuleset
-	domainRefs      map[policy.Domain]int     // number of rule groups that use each domain
+	domainChains    *domainChainPool
 	namedPortChains map[*policyChain]struct{} // chains with an ipBlock rule that has named ports
 }
 
@@ -31,7 +30,7 @@ func newSetFiller(identities *identity.Table, peers *peerIndex, identityMap *ide
 		peers:           peers,
 		identityMap:     identityMap,
 		desired:         desired,
-		domainRefs:      map[policy.Domain]int{},
+		domainChains:    newDomainChainPool(desired),
 		namedPortChains: map[*policyChain]struct{}{},
 	}
 }
@@ -41,7 +40,7 @@ func (f *setFiller) fillGroupSets(ch *policyChain, x *ruleGroup) {
 	for set := range x.setSuffixes {
 		f.desired.putSet(ruleset.SpecOf(x.setNamePrefix + set))
 	}
-	f.acquireDomainSets(x)
+	f.domainChains.acquire(x)
 	f.addUnknownPodDenial(x)
 	for id := range x.selectedIdentities() {
 		f.addIdentity(x, id)
@@ -60,7 +59,7 @@ func (f *setFiller) fillGroupSets(ch *policyChain, x *ruleGroup) {
 // clearChainSets reverts fillGroupSets for all groups of a chain, except that the emptied sets stay in the ruleset.
 func (f *setFiller) clearChainSets(ch *policyChain) {
 	for _, x := range ch.groups {
-		f.releaseDomainSets(x)
+		f.domainChains.release(x)
 		f.removeUnknownPodDenial(x)
 		for id := range x.selectedIdentities() {
 			f.removeIdentity(x, id)

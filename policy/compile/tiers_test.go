@@ -82,7 +82,7 @@ func TestDNSListenersAreExactlyThePodsWithFQDNRules(t *testing.T) {
 		Egress: &policy.Rules{{Peers: []policy.Peer{{Domains: []policy.Domain{"*.example.org", "example.org"}}}, AllPorts: true}},
 	}}
 	pay := in.Attachments[0].Addresses
-	l := Listener{Interface: in.Attachments[0].Interface, Addresses: pay, Domains: []policy.Domain{"*.example.org", "example.org"}}
+	l := Listener{Interface: in.Attachments[0].Interface, Namespace: in.Attachments[0].Pod.Namespace, Addresses: pay, Domains: []policy.Domain{"*.example.org", "example.org"}}
 	c := CompilerOf(in)
 	c.Commit()
 	got := c.Listeners()

@@ -78,6 +78,11 @@ func untrackedExprs(es []ruleset.Expr, untrackedMaps map[string]string) ([]rules
 		case ruleset.VerdictMap:
 			x.Map = untrackedMaps[x.Map]
 			e = x
+		case ruleset.Verdict:
+			if isDomainChain(x.Chain) {
+				x.Chain += base.UntrackedSuffix
+			}
+			e = x
 		}
 		out = append(out, e)
 	}

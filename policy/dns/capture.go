@@ -9,6 +9,9 @@ import (
 type Audience struct {
 	// Pods lists the IPs of the pods whose responses are inspected.
 	Pods []netip.Addr
+	// Namespaces holds the namespace of each IP in Pods. The pods of a namespace share a rate limit and processing
+	// time.
+	Namespaces map[netip.Addr]string
 	// Servers lists the trusted DNS servers. 169.254.0.0/16, which node-local caches use, is always trusted.
 	Servers []netip.Addr
 	// AnyServer trusts every DNS server.

@@ -10,7 +10,7 @@ import (
 
 const (
 	// maxEntriesPerPod limits the number of IPs learned from DNS for one pod, so that a pod that resolves names
-	// endlessly cannot fill the nftables sets that all pods share.
+	// endlessly cannot use up the limit of its namespace.
 	maxEntriesPerPod = 4096
 	// limitLogInterval is the minimum time between warnings that a pod exceeds its limit.
 	limitLogInterval = time.Minute
@@ -28,19 +28,40 @@ type cacheEntry struct {
 // podCache holds the set elements learned from the DNS responses to one pod.
 type podCache struct {
 	entries    map[ruleset.ElementChange]cacheEntry
-	countBySet map[string]int // number of this pod's entries, by set name
-	totalBySet map[string]int // number of entries of all pods, by set name; shared between caches
-	nextExpiry time.Time      // no entry expires before this time
+	counts     entryCounts
+	namespace  *namespaceCache
+	nodeCounts *entryCounts // shared between all caches
+	nextExpiry time.Time    // no entry expires before this time
 	// number of IPs that were rejected or evicted because of a limit since the last warning
 	rejectedCount int
 	lastWarningAt time.Time
 	queriedNames  nameByAddr
+	recentAnswers recentAnswers
 }
 
-// newPodCache returns an empty cache. totalBySet holds the entry counts of all pods by set name, and the cache keeps it
-// up to date.
-func newPodCache(now time.Time, totalBySet map[string]int) *podCache {
-	return &podCache{entries: map[ruleset.ElementChange]cacheEntry{}, countBySet: map[string]int{}, totalBySet: totalBySet, nextExpiry: now.Add(maxTTL + ttlGrace), queriedNames: nameByAddr{}}
+// newPodCache returns an empty cache, which keeps the counts of its namespace and of the node up to date.
+func newPodCache(now time.Time, namespace *namespaceCache, nodeCounts *entryCounts) *podCache {
+	return &podCache{
+		entries: map[ruleset.ElementChange]cacheEntry{}, namespace: namespace, nodeCounts: nodeCounts, nextExpiry: now.Add(maxTTL + ttlGrace),
+		queriedNames: nameByAddr{}, recentAnswers: recentAnswers{},
+	}
+}
+
+// count adds n to the number of entries in set for the pod, its namespace and the node.
+func (c *podCache) count(set string, n int) {
+	for _, counts := range []*entryCounts{&c.counts, &c.namespace.counts, c.nodeCounts} {
+		counts.add(set, n)
+	}
+}
+
+// hasEntriesIn reports whether the pod has an entry in a set for which match returns true.
+func (c *podCache) hasEntriesIn(match func(set string) bool) bool {
+	for set := range c.counts.bySet {
+		if match(set) {
+			return true
+		}
+	}
+	return false
 }
 
 // add stores e for the given lifetime, and never shortens an existing entry. It returns the timeout to write to the
@@ -54,8 +75,7 @@ func (c *podCache) add(e ruleset.ElementChange, now time.Time, lifetime time.Dur
 		until = known.expiresAt
 	}
 	if known == (cacheEntry{}) {
-		c.countBySet[e.Set]++
-		c.totalBySet[e.Set]++
+		c.count(e.Set, 1)
 	}
 	c.entries[e] = cacheEntry{expiresAt: until}
 	c.updateNextExpiry(until)
@@ -90,10 +110,10 @@ func (c *podCache) updateNextExpiry(until time.Time) {
 	}
 }
 
-// hasCapacity reports whether e fits within maxEntriesPerPod. If the cache is full and nextExpiry has passed, it first
-// removes the expired entries.
-func (c *podCache) hasCapacity(e ruleset.ElementChange, now time.Time) bool {
-	if _, exists := c.entries[e]; exists || len(c.entries) < maxEntriesPerPod {
+// hasCapacity reports whether another entry fits within maxEntriesPerPod. If the cache is full and nextExpiry has
+// passed, it first removes the expired entries.
+func (c *podCache) hasCapacity(now time.Time) bool {
+	if len(c.entries) < maxEntriesPerPod {
 		return true
 	}
 	if c.nextExpiry.Before(now) {
@@ -105,11 +125,7 @@ func (c *podCache) hasCapacity(e ruleset.ElementChange, now time.Time) bool {
 // remove deletes an entry and decrements the per-set counts.
 func (c *podCache) remove(e ruleset.ElementChange) {
 	delete(c.entries, e)
-	for _, count := range []map[string]int{c.countBySet, c.totalBySet} {
-		if count[e.Set]--; count[e.Set] == 0 {
-			delete(count, e.Set)
-		}
-	}
+	c.count(e.Set, -1)
 }
 
 func (c *podCache) removeExpired(now time.Time) {

@@ -52,7 +52,7 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 		listeners := map[netip.Addr]compile.Listener{}
 		at := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(i)}) }
 		for i := range pods {
-			listeners[at(i)] = compile.Listener{Interface: fmt.Sprint("kith", i), Addresses: []netip.Addr{at(i)}, Domains: []policy.Domain{domain}}
+			listeners[at(i)] = compile.Listener{Interface: fmt.Sprint("kith", i), Namespace: fmt.Sprint("n", i), Addresses: []netip.Addr{at(i)}, Domains: []policy.Domain{domain}}
 		}
 		l.Listen(listeners)
 		countLearned := func(pod int, records []dns.Telling) (n int) {
@@ -76,20 +76,20 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 			}
 		}
 		for i := range greedy {
-			if n := countLearned(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].countBySet[compile.AnswerElement(domain, at(i), at(i)).Set] != n {
-				t.Errorf("greedy pod %d has %d IPs and counts %v, want at least 2500 and a matching count", i, n, l.podCaches[fmt.Sprint("kith", i)].countBySet)
+			if n := countLearned(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].counts.bySet[compile.AnswerElement(domain, at(i), at(i)).Set] != n {
+				t.Errorf("greedy pod %d has %d IPs and counts %v, want at least 2500 and a matching count", i, n, l.podCaches[fmt.Sprint("kith", i)].counts.bySet)
 			}
 		}
 		time.Sleep(ttlGrace + time.Second)
 		for _, set := range p {
 			clear(set) // simulate the kernel's garbage collection
 		}
-		if l.handleResponse(t.Context(), at(0), manyRecords(0, maxEntriesPerPod)); countLearned(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
+		if resolveMany(t, l, at(0), manyRecords(0, maxEntriesPerPod)); countLearned(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
 			t.Errorf("after expiry, a pod learned %d IPs, want maxEntriesPerPod", countLearned(0, manyRecords(0, maxEntriesPerPod)))
 		}
 		l.Listen(nil)
-		if len(l.totalBySet) > 0 || len(l.podCaches) > 0 {
-			t.Errorf("without pods: got counts %v, want none and no caches", l.totalBySet)
+		if len(l.counts.bySet)+len(l.podCaches)+len(l.namespaceCaches) > 0 {
+			t.Errorf("without pods: got counts %v, want none and no caches", l.counts)
 		}
 	})
 }

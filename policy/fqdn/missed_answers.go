@@ -19,31 +19,43 @@ const (
 	problemTTL = 10 * time.Minute
 	// maxProblems limits the number of problems that are tracked at once.
 	maxProblems = 64
+	// maxProblemsPerNamespace keeps the problems of one namespace from hiding those of the others.
+	maxProblemsPerNamespace = 8
 )
+
+// missedResponse is a DNS response that was not inspected, with the namespace of its pod.
+type missedResponse struct {
+	dns.Unheard
+	namespace string
+}
 
 // missedResponses tracks recent DNS responses that were delivered without inspection, and reports them as problems.
 type missedResponses struct {
 	log      *slog.Logger
 	mu       sync.Mutex
-	lastSeen map[dns.Unheard]time.Time // one entry per untrusted server and per rate-limited pod
+	lastSeen map[missedResponse]time.Time // one entry per untrusted server and per rate-limited pod
 }
 
 // record adds or refreshes the problem for u, and logs it if it is new.
-func (r *missedResponses) record(u dns.Unheard) {
+func (r *missedResponses) record(u missedResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	r.removeExpired(now)
-	like := func(k dns.Unheard) bool {
+	like := func(k missedResponse) bool {
 		return k.Busy == u.Busy && (u.Busy && k.Pod == u.Pod || !u.Busy && k.Server == u.Server)
 	}
+	inNamespace := 0
 	for k := range r.lastSeen {
+		if k.namespace == u.namespace {
+			inNamespace++
+		}
 		if like(k) {
 			r.lastSeen[k] = now
 			return
 		}
 	}
-	if len(r.lastSeen) >= maxProblems {
+	if len(r.lastSeen) >= maxProblems || inNamespace >= maxProblemsPerNamespace {
 		return
 	}
 	r.lastSeen[u] = now
@@ -51,7 +63,7 @@ func (r *missedResponses) record(u dns.Unheard) {
 }
 
 func (r *missedResponses) removeExpired(now time.Time) {
-	maps.DeleteFunc(r.lastSeen, func(_ dns.Unheard, at time.Time) bool { return now.Sub(at) > problemTTL })
+	maps.DeleteFunc(r.lastSeen, func(_ missedResponse, at time.Time) bool { return now.Sub(at) > problemTTL })
 }
 
 // problems returns the current problems, sorted by server and pod.
@@ -59,7 +71,7 @@ func (r *missedResponses) problems() []agentapi.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.removeExpired(time.Now())
-	all := slices.SortedFunc(maps.Keys(r.lastSeen), func(a, b dns.Unheard) int {
+	all := slices.SortedFunc(maps.Keys(r.lastSeen), func(a, b missedResponse) int {
 		for _, pair := range [][2]netip.Addr{{a.Server, b.Server}, {a.Pod, b.Pod}} {
 			if c := pair[0].Compare(pair[1]); c != 0 {
 				return c
@@ -74,7 +86,7 @@ func (r *missedResponses) problems() []agentapi.Problem {
 	return out
 }
 
-func missedResponseProblem(u dns.Unheard) agentapi.Problem {
+func missedResponseProblem(u missedResponse) agentapi.Problem {
 	if u.Busy {
 		return problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeDNSRateExceeded,

@@ -2,6 +2,7 @@ package fqdn
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -68,7 +69,7 @@ func TestUninspectedResponsesAreReportedOnceAndExpire(t *testing.T) {
 		p := New(slog.New(slog.NewTextHandler(&logged, nil)), &fakeSets{}, nil).uninspectedResponses
 		pod, other, server := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.1.6"), netip.MustParseAddr("192.0.2.53")
 		for _, u := range []dns.Unheard{{Server: server, Pod: pod}, {Server: server, Pod: other}, {Server: server, Pod: pod, Busy: true}, {Server: pod, Pod: pod, Busy: true}} {
-			p.record(u)
+			p.record(missedResponse{Unheard: u})
 		}
 		want := []string{
 			"DNSRateExceeded: pod 10.244.1.5 receives DNS responses faster than the agent inspects them",
@@ -82,7 +83,10 @@ func TestUninspectedResponsesAreReportedOnceAndExpire(t *testing.T) {
 			t.Errorf("got %d log lines and problems %q, want 2 and %q", logged, got, want)
 		}
 		for i := range 1000 {
-			p.record(dns.Unheard{Server: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}), Pod: pod})
+			p.record(missedResponse{dns.Unheard{Server: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}), Pod: pod}, fmt.Sprint("n", i/100)})
+			if i == 99 && len(p.lastSeen) != len(want)+maxProblemsPerNamespace {
+				t.Errorf("got %d problems after 100 of one namespace, want %d", len(p.lastSeen), len(want)+maxProblemsPerNamespace)
+			}
 		}
 		if n := len(p.problems()); n != maxProblems || int(logged) != maxProblems {
 			t.Errorf("got %d problems and %d log lines for 1000 servers, want %d of each", n, logged, maxProblems)

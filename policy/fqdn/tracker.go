@@ -7,7 +7,7 @@
 // Invariants:
 //   - If the tap delays a response for inspection, the response's IPs are in the kernel before the pod receives it.
 //   - An IP stays allowed until the longest-lived record for it expires.
-//   - One pod's responses cannot crowd out those of other pods.
+//   - One pod's responses cannot crowd out those of other pods, nor one namespace's those of other namespaces.
 //   - A new pod inherits nothing from a previous pod with the same IP.
 //
 // Out of scope: intercepting and parsing responses (policy/dns/tap, policy/dns), and the rules that use the sets
@@ -30,13 +30,6 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/task"
-)
-
-const (
-	// ttlGrace is added to each record's TTL, because a pod may connect some time after it resolved the name.
-	ttlGrace = time.Minute
-	// maxTTL caps the TTL of a DNS record.
-	maxTTL = 24 * time.Hour
 )
 
 // SetWriter adds elements with timeouts to the kernel's nftables sets, and removes them.
@@ -63,38 +56,46 @@ type Tracker struct {
 	sets                 SetWriter
 	openTap              OpenTap
 	uninspectedResponses *missedResponses
+	trimNeeded           task.Signal // signals Run that a count in newIPsBySet has reached trimInterval
 	tapNeeded            task.Signal // signals Run that a tap may need to be opened
 
-	mu             sync.Mutex
-	monitoredPods  map[netip.Addr]compile.Listener
-	trustedServers dns.Audience // the trusted DNS servers; the Pods field is unused
-	loggedServers  dns.Audience // the trusted servers that were last logged
-	dnsTap         DNSTap
-	cancelTap      func()               // stops the tap's Run
-	podCaches      map[string]*podCache // keyed by the pod's host interface
-	totalBySet     map[string]int       // number of entries of all pods, by set name
+	mu              sync.Mutex
+	monitoredPods   map[netip.Addr]compile.Listener
+	trustedServers  dns.Audience // the trusted DNS servers; the Pods field is unused
+	loggedServers   dns.Audience // the trusted servers that were last logged
+	dnsTap          DNSTap
+	cancelTap       func()               // stops the tap's Run
+	podCaches       map[string]*podCache // keyed by the pod's host interface
+	newIPsBySet     map[string]int       // IPs learned since each shared set of open connections was last trimmed
+	namespaceCaches map[string]*namespaceCache
+	counts          entryCounts // of all pods
 }
 
 // New returns a Tracker. It trusts every DNS server until SetServers is called.
 func New(log *slog.Logger, sets SetWriter, open OpenTap) *Tracker {
-	return &Tracker{log: log, sets: sets, openTap: open, uninspectedResponses: &missedResponses{log: log, lastSeen: map[dns.Unheard]time.Time{}},
-		trustedServers: dns.Audience{AnyServer: true}, podCaches: map[string]*podCache{}, totalBySet: map[string]int{}}
+	return &Tracker{log: log, sets: sets, openTap: open, uninspectedResponses: &missedResponses{log: log, lastSeen: map[missedResponse]time.Time{}},
+		trustedServers: dns.Audience{AnyServer: true}, podCaches: map[string]*podCache{}, namespaceCaches: map[string]*namespaceCache{},
+		newIPsBySet: map[string]int{}}
 }
 
 // Listen replaces the set of monitored pods with pods, which is keyed by pod IP. It removes the learned IPs of pods
-// that are no longer monitored.
+// that are no longer monitored, and applies a pod's recent answers to the domains that it has gained.
 func (t *Tracker) Listen(pods map[netip.Addr]compile.Listener) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if reflect.DeepEqual(pods, t.monitoredPods) || len(pods)+len(t.monitoredPods) == 0 {
 		return
 	}
-	for a, was := range t.monitoredPods {
-		if pods[a].Interface != was.Interface {
-			t.removePod(was.Interface)
+	var removed []ruleset.ElementChange
+	before := t.monitoredPods
+	for a, was := range before {
+		if is, monitored := pods[a]; !monitored || is.Interface != was.Interface {
+			removed = append(removed, t.removePod(was.Interface)...)
 		}
 	}
+	t.forget(removed)
 	t.monitoredPods = pods
+	t.replayAnswers(before)
 	t.syncTap()
 }
 
@@ -120,25 +121,46 @@ func (t *Tracker) stopTap() {
 	t.dnsTap = nil
 }
 
-// removePod deletes the learned IPs of the pod with the given interface, so that the next pod with its IP does not
-// inherit them.
-func (t *Tracker) removePod(pod string) {
+// cacheOf returns the cache of a monitored pod, and creates it on first use.
+func (t *Tracker) cacheOf(l compile.Listener, now time.Time) *podCache {
+	if cache := t.podCaches[l.Interface]; cache != nil {
+		return cache
+	}
+	namespace := t.namespaceCaches[l.Namespace]
+	if namespace == nil {
+		namespace = &namespaceCache{name: l.Namespace}
+		t.namespaceCaches[l.Namespace] = namespace
+	}
+	cache := newPodCache(now, namespace, &t.counts)
+	t.podCaches[l.Interface], namespace.pods = cache, append(namespace.pods, cache)
+	return cache
+}
+
+// removePod deletes the cache of the pod with the given interface. It returns the pod's elements, which the caller must
+// remove from the kernel, so that the next pod with its IP does not inherit them.
+func (t *Tracker) removePod(pod string) []ruleset.ElementChange {
 	cache := t.podCaches[pod]
 	if cache == nil {
-		return
+		return nil
 	}
-	if err := t.sets.Forget(slices.Collect(maps.Keys(cache.entries))); err != nil {
-		t.log.Error("failed to remove a pod's DNS-learned IPs; they remain allowed until they expire", "interface", pod, "error", err)
-	}
-	for e := range cache.entries {
+	elements := slices.Collect(maps.Keys(cache.entries))
+	for _, e := range elements {
 		cache.remove(e)
 	}
 	delete(t.podCaches, pod)
+	namespace := cache.namespace
+	if namespace.pods = slices.DeleteFunc(namespace.pods, func(c *podCache) bool { return c == cache }); len(namespace.pods) == 0 {
+		delete(t.namespaceCaches, namespace.name)
+	}
+	return elements
 }
 
 func (t *Tracker) applyFilter(dnsTap DNSTap) error {
 	a := t.trustedServers
-	a.Pods = slices.Collect(maps.Keys(t.monitoredPods))
+	a.Pods, a.Namespaces = slices.Collect(maps.Keys(t.monitoredPods)), map[netip.Addr]string{}
+	for address, l := range t.monitoredPods {
+		a.Namespaces[address] = l.Namespace
+	}
 	return dnsTap.Listen(a)
 }
 
@@ -147,6 +169,11 @@ func (t *Tracker) applyFilter(dnsTap DNSTap) error {
 // the IPs that they have already resolved, but no new IPs.
 func (t *Tracker) Run(ctx context.Context) error {
 	tapNeeded := t.tapNeeded.Subscribe()
+	var trimmer sync.WaitGroup
+	defer trimmer.Wait()
+	if reader, ok := t.sets.(SetReader); ok {
+		trimmer.Go(func() { t.trimWhenNeeded(ctx, reader) })
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -184,7 +211,7 @@ func (t *Tracker) runTap(ctx context.Context) error {
 
 // startTap opens a tap and gives it the current filter.
 func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
-	dnsTap, err := t.openTap(t.handleResponse, t.uninspectedResponses.record)
+	dnsTap, err := t.openTap(t.handleResponse, t.recordUninspected)
 	if err != nil {
 		return nil, err
 	}
@@ -197,80 +224,12 @@ func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
 	return dnsTap, nil
 }
 
-// handleResponse adds the IPs in a DNS response to the pod's sets. The tap calls it before it delivers the response.
-func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []dns.Telling) {
+// recordUninspected records a response that the tap did not inspect.
+func (t *Tracker) recordUninspected(u dns.Unheard) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	listener, listens := t.monitoredPods[pod]
-	if !listens {
-		return
-	}
-	now := time.Now()
-	cache := t.podCaches[listener.Interface]
-	if cache == nil {
-		cache = newPodCache(now, t.totalBySet)
-		t.podCaches[listener.Interface] = cache
-	}
-	cache.queriedNames.record(records)
-	toWrite := map[ruleset.ElementChange]time.Duration{}
-	for _, one := range records {
-		lifetime := min(one.TTL, maxTTL) + ttlGrace
-		for _, e := range listener.Lessons(one.Name, one.Address) {
-			if !cache.hasCapacity(e, now) || !t.makeRoomInSet(cache, e, now) {
-				cache.rejectedCount++
-			} else if rest, missing := cache.add(e, now, lifetime); missing {
-				toWrite[e] = rest
-			}
-		}
-	}
-	cache.logRejected(t.log, pod, now)
-	if err := t.writeElements(ctx, cache, toWrite); err != nil {
-		t.log.Error("failed to add DNS-learned IPs to nftables", "pod", pod, "error", err)
-	}
-}
-
-// Restore writes the learned elements to the kernel again, with their remaining lifetimes, after nftables sets have
-// lost their contents. The function lost reports which sets are affected. Restore takes the lock for one pod at a time,
-// so that new DNS responses are delayed only briefly.
-func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
-	t.mu.Lock()
-	byPod := map[string]compile.Listener{}
-	for _, listener := range t.monitoredPods {
-		byPod[listener.Interface] = listener
-	}
+	namespace := t.monitoredPods[u.Pod].Namespace
 	t.mu.Unlock()
-	for pod, listener := range byPod {
-		if err := t.restorePod(ctx, listener, lost); err != nil {
-			t.log.Error("failed to restore DNS-learned IPs in nftables", "interface", pod, "error", err)
-		}
-	}
-}
-
-func (t *Tracker) restorePod(ctx context.Context, listener compile.Listener, lost func(set string) bool) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	cache := t.podCaches[listener.Interface]
-	if cache == nil {
-		return nil
-	}
-	setsInUse := map[string]bool{}
-	for _, d := range listener.Domains {
-		for _, own := range listener.Addresses {
-			setsInUse[compile.AnswerElement(d, own, own).Set] = true
-		}
-	}
-	return t.writeElements(ctx, cache, cache.entriesToRestore(time.Now(), lost, setsInUse))
-}
-
-// writeElements adds a pod's elements to the kernel with the given timeouts, and marks them as written.
-func (t *Tracker) writeElements(ctx context.Context, cache *podCache, timeouts map[ruleset.ElementChange]time.Duration) error {
-	if err := t.sets.Learn(ctx, timeouts); err != nil {
-		return err
-	}
-	for e := range timeouts {
-		cache.markWritten(e)
-	}
-	return nil
+	t.uninspectedResponses.record(missedResponse{u, namespace})
 }
 
 // Problems returns Diagnostics as text.

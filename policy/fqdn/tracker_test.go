@@ -152,9 +152,8 @@ func TestTrackerLearnsOnlyMatchingNamesWithinLimits(t *testing.T) {
 	if d := cmp.Diff(map[time.Duration]int{90 * time.Second: 2, 24*time.Hour + time.Minute: 1}, p.addedByTimeout); d != "" {
 		t.Errorf("learned (-want +got)\n%s", d)
 	}
-	for _, exists := range [][]dns.Telling{manyRecords(0, 2*maxEntriesPerPod), manyRecords(0, 10)} {
-		l.handleResponse(t.Context(), pod, exists)
-	}
+	resolveMany(t, l, pod, manyRecords(0, 2*maxEntriesPerPod))
+	resolveMany(t, l, pod, manyRecords(0, 10))
 	if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-3+10 {
 		t.Errorf("wrote %d elements for a flood and a refresh, want %d", got, maxEntriesPerPod-3+10)
 	}
@@ -203,6 +202,13 @@ func manyRecords(start, n int) []dns.Telling {
 	return out
 }
 
+// resolveMany delivers records to a pod in responses of a realistic size.
+func resolveMany(t *testing.T, l *Tracker, pod netip.Addr, records []dns.Telling) {
+	for response := range slices.Chunk(records, 250) {
+		l.handleResponse(t.Context(), pod, response)
+	}
+}
+
 // TestFullCacheRateLimitsWarningsAndExpiryScans checks that a pod at its entry limit causes at most one warning per
 // minute, and that its cache is not scanned for expired entries before any can have expired. After expiry, the pod
 // learns IPs again.
@@ -212,7 +218,7 @@ func TestFullCacheRateLimitsWarningsAndExpiryScans(t *testing.T) {
 		l := New(slog.New(slog.NewTextHandler(&logged, nil)), p, nil)
 		l.Listen(dualStackMonitoredPod("*.example.com"))
 		pod := netip.MustParseAddr("10.244.1.5")
-		l.handleResponse(t.Context(), pod, manyRecords(0, maxEntriesPerPod-1))
+		resolveMany(t, l, pod, manyRecords(0, maxEntriesPerPod-1))
 		unseen := compile.AnswerElement("*.example.com", pod, pod)
 		for _, known := range l.podCaches {
 			// plant an expired entry: if it disappears, the cache was scanned

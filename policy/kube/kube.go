@@ -175,7 +175,7 @@ func stripUnusedFields(obj any) (any, error) {
 	spec.Ingress, spec.Egress = truncateRules(spec.Ingress), truncateRules(spec.Egress)
 
 	slimmed := &networkingv1.NetworkPolicy{
-		ObjectMeta: metav1.ObjectMeta{Namespace: np.Namespace, Name: np.Name, UID: np.UID, ResourceVersion: np.ResourceVersion},
+		ObjectMeta: metav1.ObjectMeta{Namespace: np.Namespace, Name: np.Name, UID: np.UID, ResourceVersion: np.ResourceVersion, CreationTimestamp: np.CreationTimestamp},
 		Spec:       spec,
 	}
 	slimmed.Annotations = relevantAnnotations(np.Annotations)

@@ -17,6 +17,10 @@ func Bound(p policy.Policy, limit int) (policy.Policy, []Problem) {
 	}
 	first := closed[0]
 	r := (*p.In(first.Direction))[first.Rule]
+	if p.Tier == policy.NetworkPolicy && r.DomainCount() > policy.MaxNamespaceDomains {
+		// Splitting the policy or raising the limit would not help.
+		return bounded, []Problem{domainLimitProblem(p.Key(), first.Rule, r, len(closed)-1)}
+	}
 	message := fmt.Sprintf("this rule needs %d elements, which takes the policy over the limit of %d: it %s", first.Elements, limit, failClosedEffect(r))
 	if more := len(closed) - 1; more > 0 {
 		message += fmt.Sprintf(", and so do %d later rules", more)

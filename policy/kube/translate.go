@@ -60,6 +60,7 @@ func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 		allowNothing(p.Ingress, p.Egress)
 	}
 	p.Mode, p.Term = t.parseMode(np.Annotations), t.parseEnforcementWindow(np.Annotations)
+	p.Created = np.CreationTimestamp.UTC()
 	return p, t.problems
 }
 

@@ -169,8 +169,7 @@ func (t *Table) describeFlushError(err error) error {
 }
 
 // describeSendError returns the cause of f, and adds a remedy if the batch was too large for the socket. Batches can be
-// split anywhere except within a chain, so in that case one chain has too many rules, which only policies with many
-// domain names cause.
+// split anywhere except within a chain, so in that case one chain has too many rules.
 func (t *Table) describeSendError(f *batchError) error {
 	if !errors.Is(f.cause, unix.EMSGSIZE) {
 		return f.cause
@@ -188,7 +187,7 @@ func (t *Table) describeSendError(f *batchError) error {
 			policies = " (" + rule.Comment + ")"
 		}
 	}
-	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: use fewer domain names in its policies or, in a user namespace, raise net.core.wmem_max: %w", transition.Original(longest), policies, rules[longest], f.cause)
+	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: select its pods with fewer rules or, in a user namespace, raise net.core.wmem_max: %w", transition.Original(longest), policies, rules[longest], f.cause)
 }
 
 // describeMessage returns the operation of a message and its object: the whole rule, or the set and the element at

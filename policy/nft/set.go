@@ -72,7 +72,8 @@ func encodeSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) 
 		set.HasTimeout = true
 		set.Timeout = ruleset.ActiveFor
 		set.Dynamic = true
-		set.Size = ruleset.LearnedSize
+		// The set gets no size, because the kernel would allocate a hash table for that size at once: 2 MiB for each of
+		// a domain's four sets. A rule that updates the set limits it to ruleset.LearnedSize (nft_dynset_init).
 	}
 	switch {
 	case len(s.Key) > 1:

@@ -2,14 +2,17 @@ package nft
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -17,9 +20,10 @@ import (
 // with its Table, whose socket it shares, so their batches are serialized. Only one goroutine may use a SetWriter at a
 // time.
 type SetWriter struct {
-	conn   *nftables.Conn
-	socket *socket
-	table  *nftables.Table
+	conn       *nftables.Conn
+	socket     *socket
+	readSocket *socket
+	table      *nftables.Table
 }
 
 // maxElementsPerMessage limits the number of set elements in one netlink message.
@@ -57,6 +61,27 @@ func (w *SetWriter) Forget(elements []ruleset.ElementChange) error {
 		}
 	}
 	return errors.Join(failed...)
+}
+
+// Remaining returns the elements of a set with their remaining lifetimes, or none if there is no such set. It does not
+// delay writes, and may miss elements if the set changes meanwhile. Any goroutine may call it.
+func (w *SetWriter) Remaining(set string) (map[ruleset.ElementChange]time.Duration, error) {
+	lists, err := w.readSocket.request(unix.NFT_MSG_GETSETELEM, netlink.Dump,
+		stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
+	if err != nil && !errors.Is(err, errDumpInterrupted) && !errors.Is(err, unix.ENOENT) {
+		return nil, fmt.Errorf("list elements of %s: %w", set, err)
+	}
+	out := map[ruleset.ElementChange]time.Duration{}
+	for _, list := range lists {
+		for element := range list.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All() {
+			a := nfnetlink.Attributes(element.Value)
+			if milliseconds := a.Bytes(unix.NFTA_SET_ELEM_EXPIRATION); len(milliseconds) == 8 {
+				key := ruleset.Key{Low: string(a.DataValue(unix.NFTA_SET_ELEM_KEY))}
+				out[ruleset.ElementChange{Set: set, Key: key}] = time.Duration(binary.BigEndian.Uint64(milliseconds)) * time.Millisecond
+			}
+		}
+	}
+	return out, nil
 }
 
 func expiringElement(e ruleset.ElementChange, lifetime time.Duration) nftables.SetElement {

@@ -33,6 +33,9 @@ func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 		spec := ruleset.SetSpec{Name: e.Set, Key: []ruleset.Type{ruleset.TypeIPv4Addr, ruleset.TypeIPv4Addr}, Learned: true}
 		want.Sets[e.Set] = &ruleset.Set{SetSpec: spec}
 	}
+	// The kernel limits only the sets that a rule updates.
+	update := ruleset.Update{Fields: []ruleset.Field{ruleset.IPSource, ruleset.IPDestination}, Set: full.Set}
+	want.Chains["updates"] = &ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: "updates"}, Rules: []ruleset.Rule{{Exprs: exprList{update}}}}
 	nfttest.Reconcile(t, table, want)
 	countElements := func(e ruleset.ElementChange) int {
 		lists, err := table.readSocket.dump(unix.NFT_MSG_GETSETELEM,
@@ -56,11 +59,21 @@ func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 	if n := countElements(full); n != ruleset.LearnedSize {
 		t.Fatalf("the full set holds %d elements", n)
 	}
+	remaining, err := table.SetWriter().Remaining(full.Set)
+	must(t, "list lifetimes", err)
+	for e, lifetime := range remaining {
+		if lifetime > fill[e] || lifetime < time.Hour/2 {
+			t.Fatalf("got a remaining lifetime of %v for %x, want almost %v", lifetime, e.Key.Low, fill[e])
+		}
+	}
+	if len(remaining) < len(fill)/2 { // a dump can miss elements while the kernel resizes the hash table
+		t.Errorf("got the lifetimes of %d elements, want about %d", len(remaining), len(fill))
+	}
 	all := map[ruleset.ElementChange]time.Duration{full: time.Hour}
 	for _, e := range others {
 		all[e] = time.Hour
 	}
-	err := table.SetWriter().Learn(t.Context(), all)
+	err = table.SetWriter().Learn(t.Context(), all)
 	if !errors.Is(err, unix.ENFILE) || !strings.Contains(err.Error(), full.Set) || strings.Contains(err.Error(), others[0].Set) {
 		t.Errorf("got %v, want ENFILE for the full set only", err)
 	}

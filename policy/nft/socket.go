@@ -28,7 +28,7 @@ type socket struct {
 	portID     uint32
 	receiveBuf []byte
 
-	mu        sync.Mutex // serializes batches
+	mu        sync.Mutex // serializes batches and requests
 	seq       uint32
 	sendBuf   []byte
 	ownership tableOwnership
@@ -161,7 +161,10 @@ func (s *socket) dump(typ uint16, filter ...netlink.Attribute) ([]nfnetlink.Attr
 	return nil, err
 }
 
+// request sends one message and returns the responses. With errDumpInterrupted, it returns the inconsistent result too.
 func (s *socket) request(typ uint16, flags netlink.HeaderFlags, filter ...netlink.Attribute) ([]nfnetlink.Attributes, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if err := s.discardStaleResponses(); err != nil {
 		return nil, err
 	}
@@ -188,7 +191,7 @@ func (s *socket) request(typ uint16, flags netlink.HeaderFlags, filter ...netlin
 			case err != nil:
 				return nil, err
 			case done && interrupted:
-				return nil, errDumpInterrupted
+				return out, errDumpInterrupted
 			case done:
 				return out, nil
 			case len(r.data) >= nfnetlink.HeaderLen:

@@ -93,7 +93,7 @@ func (t *Table) open(o options) (err error) {
 			return fmt.Errorf("probe support for owned tables: %w", err)
 		}
 	}
-	t.setWriter = &SetWriter{socket: t.writeSocket, table: t.nftTable}
+	t.setWriter = &SetWriter{socket: t.writeSocket, readSocket: t.readSocket, table: t.nftTable}
 	t.setWriter.conn, err = newEncoder(t.writeSocket)
 	return errors.Join(err, t.resetEncoder())
 }

@@ -135,7 +135,7 @@ func TestOversizedChainErrorIncludesChainNameAndRemedy(t *testing.T) {
 		c.Rules = append(c.Rules, rule)
 	}
 	err := table.Apply(t.Context(), ruleset.Transaction{SetRules: []ruleset.Chain{c, {ChainSpec: ruleset.ChainSpec{Name: "allowed"}, Rules: []ruleset.Rule{rule}}}})
-	want := fmt.Sprintf("chain names (much) has %d rules, more than fit in one netlink batch: use fewer domain names in its policies or, in a user namespace, raise net.core.wmem_max: ", len(c.Rules))
+	want := fmt.Sprintf("chain names (much) has %d rules, more than fit in one netlink batch: select its pods with fewer rules or, in a user namespace, raise net.core.wmem_max: ", len(c.Rules))
 	if !errors.Is(err, unix.EMSGSIZE) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}

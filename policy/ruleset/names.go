@@ -132,9 +132,9 @@ const (
 	ListPorts = "ports_"
 )
 
-// Name prefixes of the dynamic sets of an FQDN rule. The domain follows, without the asterisk of a wildcard. The keys
-// are a pod's IP and an IP that DNS returned to that pod. The elements are added at run time and are not part of a
-// Ruleset.
+// Name prefixes of the dynamic sets of an FQDN rule. The domain follows, without the asterisk of a wildcard, and after
+// "NAMESPACE/" for a NetworkPolicy. The keys are a pod's IP and an IP that DNS returned to that pod. The elements are
+// added at run time and are not part of a Ruleset.
 const (
 	SetDNS4    = "dns4_" // IPs learned from DNS responses; an element expires with the DNS record's TTL
 	SetDNS6    = "dns6_"

@@ -119,7 +119,7 @@ func (s SetSpec) declarationLines() []string {
 		typ += " : " + s.Data.String()
 	}
 	if s.Learned {
-		return []string{typ, fmt.Sprintf("size %d", LearnedSize), "flags dynamic,timeout", "timeout " + strings.TrimSuffix(ActiveFor.String(), "0m0s")}
+		return []string{typ, "flags dynamic,timeout", "timeout " + strings.TrimSuffix(ActiveFor.String(), "0m0s")}
 	}
 	if s.Interval {
 		return []string{typ, "flags interval"}

@@ -37,7 +37,7 @@ func dnsMutants() []mutant {
 		},
 		{
 			name: "the DNS queue drains one pod before it serves the others", file: dir + "queue.go",
-			right: "q.roundRobin = append(q.roundRobin, link)", wrong: "q.roundRobin = append([]int{link}, q.roundRobin...)",
+			right: "n.roundRobin = append(n.roundRobin, link)", wrong: "n.roundRobin = append([]int{link}, n.roundRobin...)",
 			pkg: pkg, test: "TestQueueIsRoundRobinAndBoundedPerPod",
 		},
 		{
@@ -47,7 +47,7 @@ func dnsMutants() []mutant {
 		},
 		{
 			name: "a full FQDN set evicts nothing for a new pod", file: "policy/fqdn/eviction.go",
-			right: "more := largest.countBySet[e.Set] - cache.countBySet[e.Set]", wrong: "more := largest.countBySet[e.Set] - largest.countBySet[e.Set]",
+			right: "largest.counts.in(set)-cache.namespace.counts.in(set)", wrong: "0",
 			pkg: "./policy/fqdn", test: "TestFullSetEvictsFromPodsWithMostEntries",
 		},
 	}

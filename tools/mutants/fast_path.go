@@ -29,6 +29,6 @@ func fastPathMutants() []mutant {
 		kernel("a reply stamps a connection to a mesh port", rules,
 			"ruleset.SetMeshPorts, ruleset.ConnProtocol", "ruleset.SetTunnels, ruleset.ConnProtocol", "TestConnectionsWithVariableVerdictStayOffFastPath"),
 		kernel("stamps outlast a policy's term", "policy/compile/fast_path.go", "len(a.switchovers) == 0 &&", "", "TestConnectionsWithVariableVerdictStayOffFastPath"),
-		kernel("FQDN rules stamp connections", "policy/compile/fast_path.go", "&& len(a.domains()) == 0", "", "TestConnectionsWithVariableVerdictStayOffFastPath"),
+		kernel("FQDN rules stamp connections", "policy/compile/fast_path.go", "&& !a.hasDomainRules()", "", "TestConnectionsWithVariableVerdictStayOffFastPath"),
 	}
 }

@@ -116,8 +116,8 @@ func policyBypassMutants() []mutant {
 			pkg:   "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets",
 		},
 		{
-			name: "a full set of active connections denies IPs learned from DNS", file: "policy/compile/fqdn_rules.go",
-			right: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p)...))", wrong: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...))",
+			name: "a full set of active connections denies IPs learned from DNS", file: "policy/compile/fqdn_chains.go",
+			right: "rule.Goto(r.acceptChain, answered))", wrong: "rule.Goto(r.acceptChain, answered, refresh))",
 			pkg: "./policy/ruleset/sim", test: "TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull",
 		},
 	}

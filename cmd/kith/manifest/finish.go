@@ -27,6 +27,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 	notes.addList("namespaces without a manifest, assumed to have only their name label", r.addMissingNamespaces())
 	now := time.Now()
 	r.cluster = r.cluster.SetAside(now)
+	r.reportDomainLimit()
 	notes.addList("policies in audit mode (not enforced)", policyNames(r.cluster.Audited, now))
 	notes.addList("policies that are always enforced because enforce-from or enforce-until is invalid", r.invalidEnforcementWindows)
 	notes.addList("enforced because "+identity.ModeKey+" is neither audit nor enforce", r.unknownModes)

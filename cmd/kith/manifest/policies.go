@@ -29,6 +29,7 @@ func (r *reader) readNetworkPolicy(at objectLocation) {
 	}
 	p, problems := policykube.Translate(&o)
 	r.addPolicy(at, p, problems, before)
+	r.recordDomainPolicy(at, p, &o)
 	r.validateStrictly(at, &o)
 }
 

@@ -62,7 +62,8 @@ type reader struct {
 	invalidEnforcementWindows []string
 	toleratedErrors           []string // errors in objects that the API server has already accepted
 	refused                   map[policy.Name]string
-	keepSources               bool // whether to store each policy's manifest in sources
+	domainPolicyLocations     map[policy.Name]objectLocation // of the NetworkPolicies with domain names
+	keepSources               bool                           // whether to store each policy's manifest in sources
 	intercept                 func(Object) bool
 	sources                   map[policy.Name][]byte
 }
@@ -71,6 +72,7 @@ func newReader(namespace string) *reader {
 	return &reader{
 		defaultNamespace: namespace, fieldCache: map[reflect.Type]map[string][]int{}, hashSeed: maphash.MakeSeed(), seenObjects: map[string]seenObject{}, autoscaled: map[string]bool{},
 		ignoredKinds: map[string]int{}, unknownFields: map[string]string{}, refused: map[policy.Name]string{},
+		domainPolicyLocations: map[policy.Name]objectLocation{},
 	}
 }
 

@@ -24,9 +24,9 @@ const (
 	// and the result fits all responses that the rate limit allows to be held at once. An overflow would lose
 	// responses.
 	heldSocketRcvBufBytes = 33 << 20
-	// copySocketRcvBufBytes is the receive buffer size of the socket for copies. It can be small, because an overflow
-	// only means that some responses are not inspected.
-	copySocketRcvBufBytes = 1 << 20
+	// copySocketRcvBufBytes is the receive buffer size of the socket for copies. An overflow only means that some
+	// responses are not inspected, but one namespace's burst must not cause it.
+	copySocketRcvBufBytes = 8 << 20
 )
 
 // capturedResponse is a DNS response received through NFLOG on its way to a pod's interface. If held is true, the
@@ -36,6 +36,7 @@ type capturedResponse struct {
 	ifindex   int
 	held      bool
 	pod       netip.Addr
+	namespace string // of the pod; set when the response is queued
 	logPrefix string
 }
 

@@ -22,17 +22,25 @@ type queuedResponse struct {
 
 // podQueue is the FIFO of responses for the pod on one interface.
 type podQueue struct {
-	responses    []*queuedResponse
-	queuedBytes  int
-	inRoundRobin bool // the interface is in fairQueue.roundRobin
+	responses   []*queuedResponse
+	queuedBytes int
 }
 
-// fairQueue dequeues responses round-robin across pods, one response per turn, so that a busy pod cannot starve the
-// others.
+// namespaceQueue schedules the pods of one namespace.
+type namespaceQueue struct {
+	roundRobin []int // interface indexes with queued responses, next first
+	// usedTime is the time spent on the namespace's responses, plus the queue's virtualTime when the namespace joined.
+	usedTime time.Duration
+}
+
+// fairQueue divides the time for inspection equally between the namespaces with queued responses, however many pods
+// they have and however long their responses take (start-time fair queuing). The pods of a namespace take turns, with
+// one response each.
 type fairQueue struct {
 	mu          sync.Mutex
 	byInterface map[int]*podQueue
-	roundRobin  []int // interface indexes with queued responses, next first
+	byNamespace map[string]*namespaceQueue
+	virtualTime time.Duration // usedTime of the namespace of the last dequeued response, at that moment
 	// responses that the pod does not get until the tap forwards them, oldest first; entries marked as released are
 	// removed lazily
 	held  []*queuedResponse
@@ -40,7 +48,7 @@ type fairQueue struct {
 }
 
 func newFairQueue() *fairQueue {
-	return &fairQueue{byInterface: map[int]*podQueue{}, ready: make(chan struct{}, 1)}
+	return &fairQueue{byInterface: map[int]*podQueue{}, byNamespace: map[string]*namespaceQueue{}, ready: make(chan struct{}, 1)}
 }
 
 // put enqueues a response. It returns false if the pod's queue is full.
@@ -51,17 +59,15 @@ func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
 	if l == nil {
 		l = &podQueue{}
 		q.byInterface[a.ifindex] = l
-	}
-	if l.queuedBytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
+		n := q.queueOf(a.namespace)
+		n.roundRobin = append(n.roundRobin, a.ifindex)
+	} else if l.queuedBytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
 		return false
 	}
 	w := &queuedResponse{a, now, !a.held}
 	l.responses, l.queuedBytes = append(l.responses, w), l.queuedBytes+len(a.packet)+entryOverheadBytes
 	if a.held {
 		q.held = append(q.held, w)
-	}
-	if !l.inRoundRobin {
-		l.inRoundRobin, q.roundRobin = true, append(q.roundRobin, a.ifindex)
 	}
 	select {
 	case q.ready <- struct{}{}:
@@ -70,24 +76,55 @@ func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
 	return true
 }
 
-// take dequeues the next response, or returns nil if there is none.
+func (q *fairQueue) queueOf(namespace string) *namespaceQueue {
+	if q.byNamespace[namespace] == nil {
+		q.byNamespace[namespace] = &namespaceQueue{usedTime: q.virtualTime}
+	}
+	return q.byNamespace[namespace]
+}
+
+// take dequeues the next response, or returns nil if there is none. The caller must charge for its inspection.
 func (q *fairQueue) take() *queuedResponse {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.roundRobin) == 0 {
+	n := q.nextNamespace()
+	if n == nil {
+		clear(q.byNamespace) // time that no other namespace wanted is not held against any
 		return nil
 	}
-	link := q.roundRobin[0]
-	q.roundRobin = q.roundRobin[1:]
+	q.virtualTime = n.usedTime
+	link := n.roundRobin[0]
+	n.roundRobin = n.roundRobin[1:]
 	l := q.byInterface[link]
 	w := l.responses[0]
 	l.responses, l.queuedBytes = l.responses[1:], l.queuedBytes-len(w.packet)-entryOverheadBytes
 	if len(l.responses) == 0 {
 		delete(q.byInterface, link)
 	} else {
-		q.roundRobin = append(q.roundRobin, link)
+		n.roundRobin = append(n.roundRobin, link)
 	}
 	return w
+}
+
+// nextNamespace returns the namespace with queued responses that has used the least time, or nil. It deletes the idle
+// namespaces that the others have caught up with.
+func (q *fairQueue) nextNamespace() (next *namespaceQueue) {
+	for name, n := range q.byNamespace {
+		switch {
+		case len(n.roundRobin) == 0 && n.usedTime <= q.virtualTime:
+			delete(q.byNamespace, name)
+		case len(n.roundRobin) > 0 && (next == nil || n.usedTime < next.usedTime):
+			next = n
+		}
+	}
+	return next
+}
+
+// charge adds the time that the inspection of w took to its namespace.
+func (q *fairQueue) charge(w *queuedResponse, elapsed time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.queueOf(w.namespace).usedTime += elapsed
 }
 
 // release marks w as released. It returns true if w had not been released before, in which case the caller must forward

@@ -92,3 +92,40 @@ func TestSocketBufferFitsAllResponsesAllowedByRateLimit(t *testing.T) {
 		t.Errorf("%d responses can be held, but the buffer fits only %d", limit, doubled*heldSocketRcvBufBytes/copied)
 	}
 }
+
+// TestNamespacesGetEqualTime checks that a namespace with many pods and slow responses delays the fast responses of
+// another namespace by at most one of its own, even if it queues only one at a time.
+func TestNamespacesGetEqualTime(t *testing.T) {
+	const victimResponses = 50
+	cost := map[string]time.Duration{"greedy": 100 * time.Millisecond, "victim": time.Millisecond}
+	for _, greedyPods := range []int{1, 100} {
+		q := newFairQueue()
+		put := func(namespace string, link int) {
+			q.put(capturedResponse{packet: make([]byte, 100), ifindex: link, namespace: namespace}, time.Time{})
+		}
+		for link := range greedyPods {
+			put("greedy", 1+link)
+		}
+		for range victimResponses {
+			put("victim", 0)
+		}
+		served := map[string]int{}
+		for served["victim"] < victimResponses {
+			w := q.take()
+			served[w.namespace]++
+			if q.charge(w, cost[w.namespace]); w.namespace == "greedy" {
+				put("greedy", w.ifindex)
+			}
+		}
+		if served["greedy"] != 1 {
+			t.Errorf("%d pods: %d slow responses came before the last fast one, want 1", greedyPods, served["greedy"])
+		}
+	}
+}
+
+// TestOneNamespaceCannotOverflowCopySocket allows for the kernel's overhead, which can double the size of a packet.
+func TestOneNamespaceCannotOverflowCopySocket(t *testing.T) {
+	if burst := namespaceBurst * 2 * maxInspectedBytes; burst > copySocketRcvBufBytes {
+		t.Errorf("a namespace's burst takes %d bytes, want at most half of the buffer, which the kernel doubles", burst)
+	}
+}

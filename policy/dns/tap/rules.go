@@ -25,13 +25,14 @@ const (
 	udpHeaderLen                   = 8
 )
 
-// Rate limits on inspected responses, per pod and for the whole node, in packets per second. Excess responses are
-// delivered without inspection. The node's limit ensures that held responses fit in the NFLOG socket buffer even if the
-// tap reads nothing for twice heartbeatTimeout.
+// Rate limits on inspected responses, per pod, per namespace and for the whole node, in packets per second. Excess
+// responses are delivered without inspection. The node's limit ensures that held responses fit in the NFLOG socket
+// buffer even if the tap reads nothing for twice heartbeatTimeout.
 const (
-	podRate, podBurst   = 100, 200
-	nodeRate, nodeBurst = 2000, 3500
-	// missedLogRate and missedLogBurst limit the notifications about responses that were not inspected.
+	podRate, podBurst             = 100, 200
+	namespaceRate, namespaceBurst = 500, 1000
+	nodeRate, nodeBurst           = 2000, 3500
+	// missedLogRate and missedLogBurst limit the notifications about a pod's responses that were not inspected.
 	missedLogRate, missedLogBurst = 1, 5
 	// missedLogSnaplen is the number of packet bytes included in a notification, enough to read the IP addresses.
 	missedLogSnaplen = 60
@@ -40,7 +41,7 @@ const (
 // NFLOG prefixes that mark a packet as a notification about a response that was not inspected.
 const (
 	prefixUntrusted   = "stranger" // the DNS server is not trusted
-	prefixRateLimited = "busy"     // the pod's or the node's rate limit was exceeded
+	prefixRateLimited = "busy"     // a rate limit was exceeded
 )
 
 // Chain names. Only chainResponses is attached to a hook. A packet that reaches the end of a chain is accepted.
@@ -49,6 +50,8 @@ const (
 	chainTrusted     = "heard"   // handles responses from trusted servers
 	chainHeld        = "held"    // holds a response until it has been inspected
 	chainRateLimited = "busy"    // accepts a response that exceeds a rate limit
+	// chainNamespacePrefix, followed by a namespace, names the chain with that namespace's rate limit.
+	chainNamespacePrefix = "namespace_"
 )
 
 func accept() expr.Any { return &expr.Verdict{Kind: expr.VerdictAccept} }
@@ -71,8 +74,10 @@ func (t *captureTable) addRules() {
 			t.nft.AddRule(&nftables.Rule{Table: t.nftTable, Chain: c, Exprs: r})
 		}
 	}
-	add(chainRateLimited, append(t.logMissed(prefixRateLimited), accept()))
-	add(chainHeld, append(t.overPodRateLimit(), gotoChain(chainRateLimited)), []expr.Any{overRateLimit(nodeRate, nodeBurst), gotoChain(chainRateLimited)}, []expr.Any{logToGroup(heldGroup), drop()})
+	add(chainRateLimited, t.logMissed(prefixRateLimited), []expr.Any{accept()})
+	add(chainHeld, append(t.overPodRateLimit(), gotoChain(chainRateLimited)),
+		ipFamilies()[0].jumpToNamespaceLimit(), ipFamilies()[1].jumpToNamespaceLimit(),
+		[]expr.Any{overRateLimit(nodeRate, nodeBurst), gotoChain(chainRateLimited)}, []expr.Any{logToGroup(heldGroup), drop()})
 	add(chainTrusted, t.trustedServerRules()...)
 	for _, f := range ipFamilies() {
 		add("from"+f.nameSuffix, f.serverTrustRules(t)...)
@@ -106,6 +111,7 @@ func (t *captureTable) trustedServerRules() [][]expr.Any {
 		concatExprs(matchPacketLength(expr.CmpOpGt, maxInspectedBytes), []expr.Any{accept()}),
 		concatExprs(tcp, matchPacketLength(expr.CmpOpLt, minTCPResponseBytes), []expr.Any{accept()}),
 		append(t.overPodRateLimit(), gotoChain(chainRateLimited)),
+		ipFamilies()[0].jumpToNamespaceLimit(), ipFamilies()[1].jumpToNamespaceLimit(),
 		{logToGroup(copyGroup)},
 	}
 }
@@ -131,6 +137,11 @@ func (f ipFamily) loadHeader(at, size uint32) []expr.Any {
 
 func (f ipFamily) matchAddrInSet(at uint32, set string) []expr.Any {
 	return append(f.loadHeader(at, f.addrLen), &expr.Lookup{SourceRegister: 1, SetName: set + f.nameSuffix})
+}
+
+// jumpToNamespaceLimit returns a rule that applies the rate limit of the destination pod's namespace.
+func (f ipFamily) jumpToNamespaceLimit() []expr.Any {
+	return append(f.loadHeader(f.dstOffset, f.addrLen), &expr.Lookup{SourceRegister: 1, SetName: mapNamespaces + f.nameSuffix, IsDestRegSet: true})
 }
 
 // serverTrustRules returns the rules that check a response's source. Responses from trusted servers go to chainTrusted.
@@ -197,13 +208,18 @@ func overRateLimit(rate uint64, burst uint32) expr.Any {
 	return &expr.Limit{Type: expr.LimitTypePkts, Rate: rate, Unit: expr.LimitTimeSecond, Burst: burst, Over: true}
 }
 
-// overPodRateLimit matches packets that exceed the per-pod rate limit. The pod is identified by the packet's output
-// interface.
+// overPodRateLimit matches packets that exceed the per-pod rate limit.
 func (t *captureTable) overPodRateLimit() []expr.Any {
-	set := t.sets[setPodRates]
+	return t.limitPerPod(setPodRates, overRateLimit(podRate, podBurst))
+}
+
+// limitPerPod evaluates limit with separate state for each pod, which is stored in the named set. The pod is identified
+// by the packet's output interface.
+func (t *captureTable) limitPerPod(setName string, limit expr.Any) []expr.Any {
+	set := t.sets[setName]
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyOIF, Register: 1},
-		&expr.Dynset{SrcRegKey: 1, SetName: set.Name, SetID: set.ID, Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: []expr.Any{overRateLimit(podRate, podBurst)}},
+		&expr.Dynset{SrcRegKey: 1, SetName: set.Name, SetID: set.ID, Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: []expr.Any{limit}},
 	}
 }
 
@@ -212,8 +228,8 @@ func logToGroup(group uint16) expr.Any { return &expr.Log{Key: 1 << unix.NFTA_LO
 
 // logMissed sends a rate-limited NFLOG notification, with the given prefix, that a response was not inspected.
 func (t *captureTable) logMissed(prefix string) []expr.Any {
-	return []expr.Any{underRateLimit(missedLogRate, missedLogBurst), &expr.Log{
+	return append(t.limitPerPod(setMissedRates, underRateLimit(missedLogRate, missedLogBurst)), &expr.Log{
 		Key:   1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX | 1<<unix.NFTA_LOG_SNAPLEN,
 		Group: copyGroup, Snaplen: missedLogSnaplen, Data: []byte(prefix),
-	}}
+	})
 }

@@ -43,6 +43,12 @@ func newPacketSender() (*packetSender, error) {
 		links.Close()
 		return nil, fmt.Errorf("open packet socket: %w", err)
 	}
+	// Bypass the qdisc with which the bandwidth plugin shapes a pod's traffic. Packets that waited there would use up
+	// this socket's send buffer, and block the responses to all other pods.
+	if err := unix.SetsockoptInt(socket, unix.SOL_PACKET, unix.PACKET_QDISC_BYPASS, 1); err != nil {
+		links.Close()
+		return nil, fmt.Errorf("set up packet socket: %w", errors.Join(err, unix.Close(socket)))
+	}
 	return &packetSender{socket: socket, netlinkHandle: links, macCache: map[neighborKey]net.HardwareAddr{}}, nil
 }
 

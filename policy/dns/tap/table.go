@@ -36,8 +36,10 @@ const (
 	setAnyServer = "any"
 	// contains the protocol numbers of TCP and UDP, with a timeout that the tap keeps renewing; nothing is captured
 	// once they expire
-	setHeartbeat = "hearing"
-	setPodRates  = "paced" // rate limiter state for each pod interface
+	setHeartbeat   = "hearing"
+	setPodRates    = "paced"      // rate limiter state for each pod interface
+	setMissedRates = "noted"      // like setPodRates, for the notifications about uninspected responses
+	mapNamespaces  = "namespaces" // IP of a monitored pod : jump to the chain with its namespace's rate limit
 	// lifetime of an idle element of setPodRates; long enough for the rate limiter's burst to refill
 	podRateTimeout = time.Minute
 )
@@ -52,6 +54,7 @@ type captureTable struct {
 	heartbeatTTL time.Duration // heartbeatTimeout, unless a test overrides it
 	sets         map[string]*nftables.Set
 	installed    setContents
+	namespaces   map[netip.Addr]string // the elements of mapNamespaces
 }
 
 // setContents holds the keys of the sets that setFilter manages, by set name.
@@ -107,6 +110,9 @@ func (t *captureTable) create() error {
 		{Name: setAnyServer, KeyType: nftables.TypeInetProto},
 		{Name: setHeartbeat, KeyType: nftables.TypeInetProto, HasTimeout: true},
 		{Name: setPodRates, KeyType: nftables.TypeIFIndex, Dynamic: true, HasTimeout: true, Timeout: podRateTimeout, Size: 1 << 12},
+		{Name: setMissedRates, KeyType: nftables.TypeIFIndex, Dynamic: true, HasTimeout: true, Timeout: podRateTimeout, Size: 1 << 12},
+		{Name: mapNamespaces + "4", KeyType: nftables.TypeIPAddr, IsMap: true, DataType: nftables.TypeVerdict},
+		{Name: mapNamespaces + "6", KeyType: nftables.TypeIP6Addr, IsMap: true, DataType: nftables.TypeVerdict},
 	} {
 		s.Table = t.nftTable
 		t.sets[s.Name] = s
@@ -118,7 +124,7 @@ func (t *captureTable) create() error {
 	return t.nft.Flush()
 }
 
-// setFilter updates the pod and server sets to match a.
+// setFilter updates the pod and server sets and the namespaces' rate limits to match a.
 func (t *captureTable) setFilter(a dns.Audience) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -133,7 +139,7 @@ func (t *captureTable) setFilter(a dns.Audience) error {
 		return err
 	}
 	t.installed = want
-	return nil
+	return t.setNamespaces(a.Namespaces)
 }
 
 // desiredContents returns the set contents that implement the filter a.

@@ -13,10 +13,11 @@
 //
 // Invariants:
 //   - A held response is forwarded within maxHoldTime, whether or not it has been inspected.
-//   - A response is delivered without inspection if it exceeds the pod's or the node's rate limit, if the pod's queue
-//     is full, or if the tap has stopped reading. The kernel detects the last case by a heartbeat: a set element that
-//     expires unless the tap renews it.
-//   - Pods are served round-robin, so a pod with many responses delays only its own.
+//   - A response is delivered without inspection if it exceeds the rate limit of the pod, its namespace or the node, if
+//     the pod's queue is full, or if the tap has stopped reading. The kernel detects the last case by a heartbeat: a
+//     set element that expires unless the tap renews it.
+//   - Namespaces get equal time, and their pods are served round-robin, so a pod with many responses delays only its
+//     own.
 //
 // Out of scope: using the records (policy/fqdn), and choosing the pods to monitor.
 package tap
@@ -26,6 +27,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -54,12 +58,14 @@ type Tap struct {
 	sender                *packetSender
 	queue                 *fairQueue
 	onUninspectedResponse func(dns.Unheard)
+	namespaceByPod        atomic.Pointer[map[netip.Addr]string]
 }
 
 // Open creates a Tap that monitors no pods until Listen is called. The tap passes each inspected response to
 // onResponse, and calls onUninspectedResponse for a sample of the responses that were not inspected.
 func Open(log *slog.Logger, onResponse dns.Hear, onMissed func(dns.Unheard)) (*Tap, error) {
 	t := &Tap{log: log, onResponse: onResponse, onUninspectedResponse: onMissed, holdTimeout: maxHoldTime, queue: newFairQueue()}
+	t.namespaceByPod.Store(&map[netip.Addr]string{})
 	if err := t.open(); err != nil {
 		return nil, fmt.Errorf("inspect DNS responses: %w", errors.Join(err, t.Close()))
 	}
@@ -121,6 +127,7 @@ func (t *Tap) flushHeld() {
 // Listen replaces the set of monitored pods and trusted servers.
 func (t *Tap) Listen(a dns.Audience) error {
 	t.sender.clearCache()
+	t.namespaceByPod.Store(new(maps.Clone(a.Namespaces)))
 	if err := t.table.setFilter(a); err != nil {
 		return fmt.Errorf("inspect responses of %d DNS servers to %d pod IPs: %w", len(a.Servers), len(a.Pods), err)
 	}
@@ -189,6 +196,7 @@ func (t *Tap) readCopies(ctx context.Context) error {
 // immediately.
 func (t *Tap) enqueue(responses []capturedResponse) {
 	for _, a := range responses {
+		a.namespace = (*t.namespaceByPod.Load())[a.pod]
 		if !t.queue.put(a, time.Now()) && a.held {
 			t.forward(a)
 		}
@@ -206,7 +214,9 @@ func (t *Tap) processQueue(ctx context.Context) {
 			}
 			continue
 		}
+		start := time.Now()
 		t.inspect(ctx, w.capturedResponse)
+		t.queue.charge(w, time.Since(start))
 		if t.queue.release(w) {
 			t.forward(w.capturedResponse)
 		}

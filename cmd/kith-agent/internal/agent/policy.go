@@ -56,6 +56,7 @@ type policyComponent struct {
 
 	flowOutputs flowOutputs
 
+	domainLimiter   policykube.DomainLimiter
 	problems        policykube.Problems        // errors in invalid or oversized policies
 	appliedPolicies policykube.AppliedPolicies // the ClusterNetworkPolicies that the kernel enforces
 }
@@ -112,7 +113,7 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 // wire stores the dependencies, and creates the enforcer and the controllers around it.
 func (pc *policyComponent) wire(deps policyDeps) {
 	pc.policyDeps = deps
-	pc.fqdnTracker = fqdn.New(pc.log, pc.table.SetWriter(), func(onResponse dns.Hear, onMissed func(dns.Unheard)) (fqdn.DNSTap, error) {
+	pc.fqdnTracker = fqdn.New(pc.log, fqdn.SetReader(pc.table.SetWriter()), func(onResponse dns.Hear, onMissed func(dns.Unheard)) (fqdn.DNSTap, error) {
 		return tap.Open(pc.log, onResponse, onMissed)
 	})
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
@@ -181,6 +182,13 @@ func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 
 func (pc *policyComponent) onPolicyChange(c policykube.Change) {
 	c = c.Bounded(pc.cfg.Policy.MaxElements)
+	for _, limited := range pc.domainLimiter.Apply(c) {
+		pc.applyPolicyChange(limited)
+	}
+}
+
+// applyPolicyChange reports the problems of a change to which all limits have been applied, and queues it.
+func (pc *policyComponent) applyPolicyChange(c policykube.Change) {
 	for _, p := range pc.problems.Replace(c) {
 		pc.log.Warn("invalid policy: its pods stay isolated, and the invalid part allows no traffic", "error", p)
 	}

@@ -1,0 +1,120 @@
+package fqdn
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/dns"
+)
+
+func podIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(i)}) }
+
+// trackerWithPods returns a Tracker that monitors one pod for each namespace in the list, with the IP podIP(index). A
+// ClusterNetworkPolicy allows *.example.com to all of them.
+func trackerWithPods(sets SetWriter, namespaces ...string) *Tracker {
+	listeners := map[netip.Addr]compile.Listener{}
+	for i, namespace := range namespaces {
+		listeners[podIP(i)] = compile.Listener{
+			Interface: fmt.Sprint("kith", i), Namespace: namespace, Addresses: []netip.Addr{podIP(i)}, Domains: []policy.Domain{"*.example.com"},
+		}
+	}
+	l := New(slog.New(slog.DiscardHandler), sets, nil)
+	l.Listen(listeners)
+	return l
+}
+
+// TestNamespaceCannotEvictIPsOfAnother fills a shared set from namespaces with many small pods. The largest pod on the
+// node is in a namespace that stays below its share, and must lose nothing.
+func TestNamespaceCannotEvictIPsOfAnother(t *testing.T) {
+	const greedyPods, perGreedyPod, victimIPs = 9, 2000, 3000
+	namespaces := []string{"victim", "victim"}
+	for i := range 4 * greedyPods {
+		namespaces = append(namespaces, fmt.Sprint("greedy", i/greedyPods))
+	}
+	l := trackerWithPods(&fakeSets{addedByTimeout: map[time.Duration]int{}}, namespaces...)
+	resolveMany(t, l, podIP(0), manyRecords(0, victimIPs))
+	for i := 2; i < len(namespaces); i++ {
+		resolveMany(t, l, podIP(i), manyRecords(0, perGreedyPod))
+		if n := l.namespaceCaches[namespaces[i]].counts.total; n > maxEntriesPerNamespace {
+			t.Fatalf("%s has %d IPs, want at most %d", namespaces[i], n, maxEntriesPerNamespace)
+		}
+	}
+	if n := l.counts.total; n < maxEntriesPerSet-maxEvictBatch || n > maxEntriesPerSet {
+		t.Fatalf("the set has %d IPs, want it to be full at %d", n, maxEntriesPerSet)
+	}
+	resolveMany(t, l, podIP(1), manyRecords(0, 500))
+	if first, second := len(l.podCaches["kith0"].entries), len(l.podCaches["kith1"].entries); first != victimIPs || second != 500 {
+		t.Errorf("the other namespace's pods have %d and %d IPs, want %d and 500", first, second, victimIPs)
+	}
+	if n := len(l.podCaches[fmt.Sprint("kith", 1+greedyPods)].entries); n < perGreedyPod/2 {
+		t.Errorf("the last pod of a full namespace has %d IPs, want its share", n)
+	}
+}
+
+// TestResponseTeachesOnlyItsPod checks that two namespaces with the same name in their NetworkPolicies share no set.
+func TestResponseTeachesOnlyItsPod(t *testing.T) {
+	sets := sizeLimitedSets{}
+	l := trackerWithPods(sets, "a", "b")
+	listeners := maps.Clone(l.monitoredPods)
+	for address, listener := range listeners {
+		listener.Domains, listener.NamespaceDomains = nil, listener.Domains
+		listeners[address] = listener
+	}
+	l.Listen(listeners)
+	l.handleResponse(t.Context(), podIP(0), manyRecords(0, 3))
+	if len(sets) != 1 || len(sets["dns4_a/.example.com"]) != 3 {
+		t.Fatalf("got sets %v, want three elements in the set of namespace a", sets)
+	}
+	for e := range sets["dns4_a/.example.com"] {
+		if !strings.HasPrefix(e.Key.Low, string(podIP(0).AsSlice())) {
+			t.Errorf("got element %x, want the IP of the pod that received the response", e.Key.Low)
+		}
+	}
+}
+
+// nestedWildcards returns a listener with many wildcards that all match one name, and a response of the maximum size
+// for that name.
+func nestedWildcards() (compile.Listener, []dns.Telling) {
+	listener, name := compile.Listener{Namespace: "a", Addresses: []netip.Addr{podIP(0)}}, policy.Domain("example")
+	for range 28 {
+		listener.NamespaceDomains, name = append(listener.NamespaceDomains, "*."+name), "x."+name
+	}
+	records := manyRecords(0, 250)
+	for i := range records {
+		records[i].Name = name
+	}
+	return listener, records
+}
+
+func TestOneResponseWritesBoundedNumberOfElements(t *testing.T) {
+	sets := &fakeSets{addedByTimeout: map[time.Duration]int{}}
+	l := New(slog.New(slog.DiscardHandler), sets, nil)
+	listener, records := nestedWildcards()
+	l.Listen(map[netip.Addr]compile.Listener{podIP(0): listener})
+	l.handleResponse(t.Context(), podIP(0), records)
+	if got := sets.addedByTimeout[ttlGrace]; got != maxElementsPerResponse {
+		t.Errorf("wrote %d elements, want %d", got, maxElementsPerResponse)
+	}
+}
+
+// BenchmarkResponse compares the most expensive response with a usual one, without the kernel's time.
+func BenchmarkResponse(b *testing.B) {
+	listener, records := nestedWildcards()
+	usual := []dns.Telling{{Name: "x.example", Address: records[0].Address}}
+	for name, response := range map[string][]dns.Telling{"usual": usual, "worst": records} {
+		b.Run(name, func(b *testing.B) {
+			l := New(slog.New(slog.DiscardHandler), &fakeSets{addedByTimeout: map[time.Duration]int{}}, nil)
+			l.Listen(map[netip.Addr]compile.Listener{podIP(0): listener})
+			for b.Loop() {
+				l.handleResponse(b.Context(), podIP(0), response)
+			}
+		})
+	}
+}

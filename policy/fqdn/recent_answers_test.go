@@ -1,0 +1,46 @@
+package fqdn
+
+import (
+	"log/slog"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// TestEarlierAnswersApplyToNewDomains follows a policy from audit mode, in which its pod has no domains, to
+// enforcement. A valid answer must allow new connections, and an expired one only open connections.
+func TestEarlierAnswersApplyToNewDomains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sets, pod := sizeLimitedSets{}, compile.Listener{Interface: "kith0", Namespace: "a", Addresses: []netip.Addr{podIP(0)}}
+		l := New(slog.New(slog.DiscardHandler), sets, nil)
+		l.Listen(map[netip.Addr]compile.Listener{podIP(0): pod})
+		address := netip.MustParseAddr("203.0.113.7")
+		l.handleResponse(t.Context(), podIP(0), []dns.Telling{
+			{Name: "valid.example", Address: address, TTL: 10 * time.Minute}, {Name: "expired.example", Address: address}, {Name: "other.example", Address: address, TTL: time.Hour},
+		})
+		time.Sleep(2 * ttlGrace)
+		pod.NamespaceDomains = []policy.Domain{"expired.example", "valid.example"}
+		l.Listen(map[netip.Addr]compile.Listener{podIP(0): pod})
+		got := map[string]time.Duration{}
+		for name, set := range sets {
+			for _, until := range set {
+				got[name] = time.Until(until)
+			}
+		}
+		if d := cmp.Diff(map[string]time.Duration{"dns4_a/valid.example": 9 * time.Minute, "active4_a/expired.example": ruleset.ActiveFor}, got); d != "" {
+			t.Errorf("timeouts by set (-want +got)\n%s", d)
+		}
+		resolveMany(t, l, podIP(0), manyRecords(0, 4*maxRecentAnswers))
+		if answers := l.podCaches["kith0"].recentAnswers; len(answers) > maxRecentAnswers || answers[resolvedName{"other.example", address}].IsZero() {
+			t.Errorf("got %d answers after a flood, want at most %d with the longest-lived one", len(answers), maxRecentAnswers)
+		}
+	})
+}

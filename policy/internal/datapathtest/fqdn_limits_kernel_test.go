@@ -1,0 +1,78 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"fmt"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/nfttest"
+)
+
+// domainPolicy returns a NetworkPolicy for all pods of a namespace. Its rules allow the first echo port and one more,
+// and each has its own names: NAME-RULE-INDEX.example.
+func domainPolicy(namespace, name string, rules, namesPerRule int) policy.Policy {
+	p := policy.Policy{Namespace: namespace, Name: name, Subject: labels.Everything(), Egress: &policy.Rules{}}
+	for i := range rules {
+		var peer policy.Peer
+		for j := range namesPerRule {
+			peer.Domains = append(peer.Domains, policy.Domain(fmt.Sprintf("%s-%d-%d.example", name, i, j)))
+		}
+		ports := []policy.Port{singlePort(identity.TCP, echoPorts[0]), singlePort(identity.TCP, uint16(20000+i))}
+		*p.Egress = append(*p.Egress, policy.Rule{Peers: []policy.Peer{peer}, Ports: ports})
+	}
+	return p
+}
+
+// TestManyDomainRulesOnOnePodAreApplied selects a pod with more domain rules than one chain can have, in
+// ClusterNetworkPolicies, which no limit closes.
+func TestManyDomainRulesOnOnePodAreApplied(t *testing.T) {
+	l := newLab(t)
+	l.startEchoServers()
+	c := l.cluster()
+	for i := range 40 {
+		p := domainPolicy("", "n", 1, 100)
+		p.Tier, p.Name, p.Namespaces = policy.Admin, fmt.Sprint("a", i), labels.Everything()
+		c.Policies = append(c.Policies, p)
+	}
+	c.Policies = append(c.Policies, allowOnlyDomain("pod0", "last.example"))
+	pod := l.pods[0].endpoint
+	c.Answers = []policy.Answer{{Pod: identity.PodKey{Namespace: "even", Name: "pod0"}, Name: "n-0-99.example", Address: l.remotePods[0].addresses[0]}}
+	l.enforce(c, l.attachments())
+	allowed, denied := l.newFlow(pod, l.remotePods[0], 0, identity.TCP, echoPorts[0]), l.newFlow(pod, l.remotePods[1], 0, identity.TCP, echoPorts[0])
+	if mismatched := l.findMismatches([]testFlow{allowed}, func(testFlow) bool { return true }); len(mismatched) > 0 {
+		t.Errorf("%s is denied, want it allowed", allowed)
+	}
+	if mismatched := l.findMismatches([]testFlow{denied}, func(testFlow) bool { return false }); len(mismatched) > 0 {
+		t.Errorf("%s is allowed, want it denied", denied)
+	}
+}
+
+// BenchmarkTenantDomains measures the write that a namespace causes by creating and deleting a policy, which is how
+// long it can delay the changes of other namespaces. Compare the results with that of one name.
+func BenchmarkTenantDomains(b *testing.B) {
+	for name, p := range map[string]policy.Policy{
+		"one name":          domainPolicy("even", "n", 1, 1),
+		"limit in one rule": domainPolicy("even", "n", 1, policy.MaxNamespaceDomains),
+		"limit in rules":    domainPolicy("even", "n", policy.MaxNamespaceDomains, 1),
+	} {
+		b.Run(name, func(b *testing.B) {
+			l := newLab(b)
+			c := l.cluster()
+			compiler := compile.CompilerOf(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: l.network()})
+			compiler.Commit()
+			nfttest.Reconcile(b, l.table, compiler.Ruleset())
+			for b.Loop() {
+				compiler.PutPolicy(p)
+				must(b, "create", l.table.Apply(b.Context(), compiler.Commit()))
+				compiler.DeletePolicy(p.Key())
+				must(b, "delete", l.table.Apply(b.Context(), compiler.Commit()))
+			}
+		})
+	}
+}
