@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -32,11 +31,11 @@ func (r runner) findCompatibleNft(ctx context.Context) (string, error) {
 
 // unpackNft unpacks the nft of another Debian release into the cache, and returns the path of a script that runs it.
 func (r runner) unpackNft(ctx context.Context, release string) (string, error) {
-	home, err := os.UserHomeDir()
+	cache, err := cacheDir()
 	if err != nil {
 		return "", err
 	}
-	dir := filepath.Join(cmp.Or(os.Getenv("KITH_CACHE"), filepath.Join(home, ".cache", "kith")), "nft-"+release)
+	dir := filepath.Join(cache, "nft-"+release)
 	program := filepath.Join(dir, "nft")
 	if _, err := os.Stat(program); err == nil {
 		return program, nil

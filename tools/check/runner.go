@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,12 @@ import (
 const logDir = "build/logs"
 
 func logPath(stage string) string { return logDir + "/" + stage + ".log" }
+
+// cacheDir returns the directory in which downloaded tools are stored between runs.
+func cacheDir() (string, error) {
+	home, err := os.UserHomeDir()
+	return cmp.Or(os.Getenv("KITH_CACHE"), filepath.Join(home, ".cache", "kith")), err
+}
 
 // runRounds runs the rounds in order, and returns the results in the order of the plan.
 func (r runner) runRounds(ctx context.Context, rounds []stageRound) []stageResult {

@@ -30,7 +30,7 @@ func runLint(ctx context.Context, r runner) error {
 	for i := range commands {
 		commands[i].env = []string{"GOMEMLIMIT=4GiB"} // staticcheck's heap is large
 	}
-	return errors.Join(checkGofmt(ctx, r), r.runAll(ctx, commands...))
+	return errors.Join(checkGofmt(ctx, r), checkJavaScript(ctx, r), r.runAll(ctx, commands...))
 }
 
 // goToolArgs returns the command line that runs a tool at the version pinned in tools/go.mod.
