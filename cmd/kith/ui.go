@@ -21,15 +21,19 @@ func (c console) uiCommand(cluster *clusterFlags) *cobra.Command {
 		Use:   "ui",
 		Short: "Serve a web UI for flows, policies and the mesh",
 		Long: `Serve a read-only web UI on 127.0.0.1 until interrupted. It accesses the cluster with your credentials. The
-printed URL contains an access token: anyone on this machine who has the URL can view the UI.`,
+printed URL contains an access token: anyone on this machine who has the URL can view the UI.
+
+Without access to the agents, the UI shows the traffic history of your namespace.`,
 		Example: c.examples(
 			"ui                # prints the URL to open",
+			"ui -n shop        # starts with one namespace",
 			"ui --port 8080    # for remote access: ssh -L 8080:127.0.0.1:8080 MACHINE",
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.serveUI(cmd.Context(), cluster, port, &backend) },
 	}
 	cmd.Flags().Uint16Var(&port, "port", 0, "Local `port` to listen on (0 for any free port)")
+	cluster.addNamespaceFlag(cmd)
 	addIncludeTestsFlag(cmd, &backend.IncludeTests)
 	return cmd
 }
@@ -39,29 +43,30 @@ func (c console) serveUI(ctx context.Context, f *clusterFlags, port uint16, back
 	if err != nil {
 		return err
 	}
-	if _, err := k.Agents(ctx); err != nil {
-		return err // fail now, instead of on the browser's first request
-	}
 	raw, err := f.clientConfig().RawConfig()
 	if err != nil {
 		return kubeconfigError(err)
 	}
-	namespace, _, err := f.clientConfig().Namespace()
+	namespace, err := f.namespace()
 	if err != nil {
-		return kubeconfigError(err)
+		return err
 	}
 	name := f.overrides.CurrentContext
 	if name == "" {
 		name = raw.CurrentContext
 	}
+	backend.Client = k
+	backend.Name = name
+	backend.DefaultNamespace = namespace
+	backend.SelectNamespace = f.overrides.Context.Namespace != ""
+	backend.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(defaultPodCIDRs)}
+	if err := backend.CheckAccess(ctx); err != nil {
+		return err // fail now, instead of on the browser's first request
+	}
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(int(port))))
 	if err != nil {
 		return fmt.Errorf("start the web UI: %w", err)
 	}
-	backend.Client = k
-	backend.Name = name
-	backend.DefaultNamespace = namespace
-	backend.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(defaultPodCIDRs)}
 	server := ui.New(backend)
 	fmt.Fprintf(c.out, "%s\n", server.URL(l.Addr()))
 	fmt.Fprintln(c.err, "Open this URL in a browser. Press Ctrl-C to stop.")

@@ -114,7 +114,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/sysdump":       {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/internal/status", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/trace":         {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy", "policy/flow", "policy/flow/stream", "policy/why"}},
 	"cmd/kith/internal/trial":         {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "policy", "policy/flow"}},
-	"cmd/kith/internal/uibackend":     {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/flows", "cmd/kith/internal/impact", "cmd/kith/internal/output", "cmd/kith/internal/status", "cmd/kith/internal/suggest", "cmd/kith/internal/trace", "cmd/kith/manifest", "cmd/kith/ui", "policy", "policy/flow", "policy/least", "policy/why"}},
+	"cmd/kith/internal/uibackend":     {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/flows", "cmd/kith/internal/impact", "cmd/kith/internal/output", "cmd/kith/internal/status", "cmd/kith/internal/suggest", "cmd/kith/internal/trace", "cmd/kith/manifest", "cmd/kith/ui", "internal/history", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/status":                 {imports: []string{"agentapi"}},
 	"cmd/kith-agent/config":           {imports: []string{"config"}},
 	"cmd/kith-agent/internal/digests": {imports: []string{"task"}},

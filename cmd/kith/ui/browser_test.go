@@ -182,6 +182,26 @@ func (b *browser) eval(expression string) string {
 	return fmt.Sprint(out.Result.Value)
 }
 
+// expect fails the test unless a JavaScript expression has the wanted value.
+func (b *browser) expect(what, expression, want string) {
+	b.t.Helper()
+	if got := b.eval(expression); got != want {
+		b.t.Errorf("%s: got %s, want %s", what, got, want)
+	}
+}
+
+// resize sets the size of the window.
+func (b *browser) resize(width, height int) {
+	b.t.Helper()
+	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false}, nil)
+}
+
+// choose selects an option of the select element with the given ID.
+func (b *browser) choose(id, value string) {
+	b.t.Helper()
+	b.eval(fmt.Sprintf(`Object.assign(document.getElementById(%q), {value: %q}).dispatchEvent(new Event("change"))`, id, value))
+}
+
 // await waits until a JavaScript expression is true, and fails the test on a timeout.
 func (b *browser) await(expression string) {
 	b.t.Helper()

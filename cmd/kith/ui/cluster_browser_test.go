@@ -23,6 +23,14 @@ type fakeCluster struct {
 	liveFlows chan flow.Record
 	// summarized makes Mesh return summaries, as in a large cluster.
 	summarized bool
+	histories  map[string]History // by namespace
+}
+
+func (c *fakeCluster) History(_ context.Context, namespace string) (History, error) {
+	if h, ok := c.histories[namespace]; ok {
+		return h, nil
+	}
+	return History{Unavailable: "namespace " + namespace + " has no traffic history"}, nil
 }
 
 func (c *fakeCluster) Inventory(context.Context) (Inventory, error) { return c.inventory, nil }
@@ -42,6 +50,9 @@ func (c *fakeCluster) Follow(ctx context.Context, take func(flow.Record), _ func
 }
 
 func (c *fakeCluster) Mesh(context.Context) (Mesh, error) {
+	if c.inventory.NoLiveFlows != "" {
+		return Mesh{Unavailable: "missing RBAC permission: get daemonsets in kith-system"}, nil
+	}
 	m := sampleMesh()
 	for _, n := range m.Nodes {
 		if c.summarized {
@@ -88,6 +99,9 @@ func sampleMesh() Mesh {
 }
 
 func (c *fakeCluster) Denied(_ context.Context, policy string) (Denials, error) {
+	if c.inventory.NoLiveFlows != "" {
+		return Denials{Unavailable: c.inventory.NoLiveFlows}, nil
+	}
 	out := Denials{Records: []flow.Record{}, Silent: []string{}}
 	for _, r := range c.pastFlows {
 		if r.Verdict == flow.Denied && (r.Policy == policy || strings.Contains(fmt.Sprint(r.IsolatedBy), policy)) {
@@ -159,6 +173,7 @@ func (c *fakeCluster) Rehearse(_ context.Context, manifests string) (Rehearsal, 
 // addWorkload adds a workload with the given number of pods, and returns the first pod as a flow endpoint.
 func (c *fakeCluster) addWorkload(namespace, workload string, pods int) flow.Party {
 	kind, name, _ := strings.Cut(workload, "/")
+	c.inventory.Namespaces = append(c.inventory.Namespaces, namespace)
 	var first flow.Party
 	for i := range pods {
 		n := len(c.inventory.Pods)

@@ -46,6 +46,7 @@ func (s *Server) Handler() http.Handler {
 	if reporter, ok := s.cluster.(NodeReporter); ok {
 		handleJSON(mux, "GET /node", func(r *http.Request) (any, error) { return reporter.NodeReport(r.Context(), r.URL.Query().Get("name")) })
 	}
+	handleJSON(mux, "GET /history", s.readHistory)
 	handleJSON(mux, "GET /why", func(r *http.Request) (any, error) {
 		return s.cluster.Why(r.Context(), r.URL.Query().Get("from"), r.URL.Query().Get("to"))
 	})
@@ -85,6 +86,14 @@ func (s *Server) Handler() http.Handler {
 		}
 		http.StripPrefix("/"+token, mux).ServeHTTP(w, r)
 	})
+}
+
+func (s *Server) readHistory(r *http.Request) (any, error) {
+	reader, ok := s.cluster.(HistoryReader)
+	if !ok {
+		return History{Unavailable: "this server does not read traffic histories"}, nil
+	}
+	return reader.History(r.Context(), r.URL.Query().Get("namespace"))
 }
 
 // crossOriginReason explains why a request cannot have come from the page itself or the user's address bar. It returns

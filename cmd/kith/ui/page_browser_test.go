@@ -21,6 +21,11 @@ func TestPageWorksInBrowser(t *testing.T) {
 	t.Run("a person with a keyboard finds out why something is denied", func(t *testing.T) { b.t = t; testKeyboardNavigation(t, b) })
 	t.Run("500 workloads", func(t *testing.T) { b.t = t; testManyWorkloads(t, b) })
 	t.Run("summarized mesh", func(t *testing.T) { b.t = t; testSummarizedMesh(t, b) })
+	t.Run("lines avoid unrelated boxes", func(t *testing.T) { b.t = t; testLinesAvoidBoxes(t, b) })
+	t.Run("live records move no box", func(t *testing.T) { b.t = t; testMapIsStable(t, b) })
+	t.Run("namespace and time range", func(t *testing.T) { b.t = t; testScope(t, b) })
+	t.Run("tables split no word", func(t *testing.T) { b.t = t; testTablesSplitNoWord(t, b) })
+	t.Run("access to one namespace", func(t *testing.T) { b.t = t; testNamespaceUser(t, b) })
 	b.t = t
 }
 
@@ -42,6 +47,14 @@ func testSummarizedMesh(t *testing.T, b *browser) {
 // openPage serves the UI for c, and opens it in a window of the given size.
 func openPage(t *testing.T, b *browser, c *fakeCluster, width, height int) {
 	t.Helper()
+	b.resize(width, height)
+	servePage(t, b, c)
+	b.await(`document.querySelectorAll(".item").length > 0 && document.querySelector(".line")`)
+}
+
+// servePage serves the UI for c until the test ends, and navigates to it.
+func servePage(t *testing.T, b *browser, c *fakeCluster) {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -57,10 +70,8 @@ func openPage(t *testing.T, b *browser, c *fakeCluster, width, height int) {
 			t.Error(err)
 		}
 	})
-	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false}, nil)
 	b.setColorScheme("light")
 	b.call("Page.navigate", map[string]any{"url": s.URL(l.Addr())}, nil)
-	b.await(`document.querySelector(".live.on") && document.querySelectorAll(".item").length > 0 && document.querySelector(".lines path")`)
 }
 
 // saveScreenshot checks that a screenshot is not blank. With -update, it also writes it to docs/pictures.
@@ -79,26 +90,21 @@ func saveScreenshot(t *testing.T, name string, png []byte) {
 func testKeyboardNavigation(t *testing.T, b *browser) {
 	c := shopCluster()
 	openPage(t, b, c, 1360, 800)
-	expect := func(what, expression, want string) {
-		t.Helper()
-		if got := b.eval(expression); got != want {
-			t.Errorf("%s: %s, want %s", what, got, want)
-		}
-	}
-	expect("workloads", `document.querySelectorAll(".item").length`, "18")
-	expect("denied lines", `document.querySelectorAll(".line.denied").length`, "3")
-	expect("lines that a policy in audit mode would deny", `document.querySelectorAll(".line.audited").length`, "1")
+	b.expect("workloads", `document.querySelectorAll(".item").length`, "18")
+	b.expect("denied lines", `document.querySelectorAll(".line.denied").length`, "3")
+	b.expect("lines that a policy in audit mode would deny", `document.querySelectorAll(".line.audited").length`, "1")
+	b.checkLinesAvoidBoxes("shop")
 	saveScreenshot(t, "map-light", b.screenshot())
 
 	b.pressKeys("/", "p", "o", "s", "t", "g", "r", "e", "s")
 	b.await(`document.querySelectorAll(".line").length === 4`)
-	expect("denied lines of postgres", `document.querySelectorAll(".line.denied").length`, "1")
+	b.expect("denied lines of postgres", `document.querySelectorAll(".line.denied").length`, "1")
 	b.pressKeys("Escape")
 	b.await(`document.activeElement === document.body && document.querySelectorAll(".line").length > 4`)
 
 	b.eval(`document.querySelector("[data-item='shop|Deployment/search']").focus()`)
 	b.pressKeys("ArrowRight")
-	expect("ArrowRight focuses another workload", `document.activeElement.dataset.item !== "shop|Deployment/search" && !!document.activeElement.dataset.item`, "true")
+	b.expect("ArrowRight focuses another workload", `document.activeElement.dataset.item !== "shop|Deployment/search" && !!document.activeElement.dataset.item`, "true")
 	b.pressKeys("ArrowLeft", "Enter")
 	b.await(`document.querySelector("aside h3")`)
 	b.pressKeys("Escape")
@@ -108,24 +114,24 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.await(`document.querySelector("aside h2").textContent === "search" && document.querySelectorAll("aside table tr").length === 2`)
 	b.eval(`document.querySelector("aside .sign.denied").closest("button").click()`)
 	b.await(`document.querySelectorAll(".way li").length === 5 && document.querySelector(".copied pre")`)
-	expect("title of the trace", `document.querySelector("aside h2").textContent`, c.podsWithPrefix("shop/search")[0]+" → data/postgres-0:5432/TCP")
+	b.expect("title of the trace", `document.querySelector("aside h2").textContent`, c.podsWithPrefix("shop/search")[0]+" → data/postgres-0:5432/TCP")
 	b.eval(`document.activeElement.blur()`)
 	saveScreenshot(t, "why-light", b.screenshot())
 	b.setColorScheme("dark")
-	expect("background in the dark scheme", `getComputedStyle(document.body).backgroundColor`, "rgb(16, 21, 27)")
+	b.expect("background in the dark scheme", `getComputedStyle(document.body).backgroundColor`, "rgb(16, 21, 27)")
 	b.pressKeys("Escape")
 	b.await(`document.querySelector("aside h2").textContent === "search"`)
 	b.pressKeys("Escape")
 	b.await(`!document.querySelector("aside") && document.querySelectorAll(".line").length > 4`)
 	saveScreenshot(t, "map-dark", b.screenshot())
 	b.pressKeys("t")
-	expect("background after toggling the theme", `getComputedStyle(document.body).backgroundColor`, "rgb(244, 246, 248)")
+	b.expect("background after toggling the theme", `getComputedStyle(document.body).backgroundColor`, "rgb(244, 246, 248)")
 
 	b.eval(`document.querySelector(".line.denied .touch").dispatchEvent(new MouseEvent("click", { bubbles: true }))`)
 	b.await(`document.querySelector("aside .way")`)
 	b.pressKeys("Escape", "2")
 	b.await(`document.querySelectorAll("main.denied table:not(.audited) tbody tr").length === 3`)
-	expect("what would be denied", `document.querySelector("main.denied .audited tbody").textContent.includes("denied at ingress: no rule of shop/default-deny allows it")`, "true")
+	b.expect("what would be denied", `document.querySelector("main.denied .audited tbody").textContent.includes("denied at ingress: no rule of shop/default-deny allows it")`, "true")
 	b.eval(`document.querySelector("main.denied .audited button").click()`)
 	b.await(`document.querySelectorAll("main.try section li").length === 3 && document.querySelector("#manifests").value.includes("for what shop/Deployment/api does: ingress")`)
 	b.pressKeys("3")
@@ -133,7 +139,7 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.await(`document.querySelector("main.flows tbody tr").textContent.includes("8081")`)
 	b.pressKeys("4")
 	b.await(`document.querySelectorAll(".matrix td.odd").length === 1 && document.querySelector(".trouble")`)
-	expect("the problem names its nodes", `document.querySelector(".trouble").textContent.includes("Seen on node-1, node-2.")`, "true")
+	b.expect("the problem names its nodes", `document.querySelector(".trouble").textContent.includes("Seen on node-1, node-2.")`, "true")
 	saveScreenshot(t, "mesh-light", b.screenshot())
 	b.pressKeys("5")
 	b.await(`document.querySelectorAll(".policies button").length === 3`)
@@ -145,7 +151,7 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.eval(`[...document.querySelectorAll("aside button")].at(-1).click()`)
 	b.await(`document.querySelectorAll("main.try section li").length === 3 && document.querySelector("#manifests").value.includes("postgres-0-from-search")`)
 	saveScreenshot(t, "try-light", b.screenshot())
-	expect("a test namespace disappears with its pods", `import("./model.js").then(({ Model }) => {
+	b.expect("a test namespace disappears with its pods", `import("./model.js").then(({ Model }) => {
 		const m = new Model(), end = { namespace: "test", pod: "a" }, sizes = () => [m.items.size, m.edges.size, m.records.length].join("");
 		m.inventory({ pods: [{ namespace: "test", name: "a" }], hiddenWhenEmpty: "^test$" });
 		m.take([{ source: end, destination: end, verdict: "denied" }]);
@@ -153,7 +159,7 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 		m.inventory({ pods: [], hiddenWhenEmpty: "^test$" });
 		return during + " " + sizes();
 	})`, "111 000")
-	expect("controls without a name", `[...document.querySelectorAll("button, input")].filter((e) => !(e.ariaLabel || e.textContent.trim())).length`, "0")
+	b.expect("controls without a name", `[...document.querySelectorAll("button, input, select")].filter((e) => !(e.ariaLabel || e.textContent.trim())).length`, "0")
 	b.checkNoPageErrors()
 }
 
@@ -170,6 +176,11 @@ func testManyWorkloads(t *testing.T, b *browser) {
 	if got := b.eval(`document.querySelector(".area").scrollWidth <= innerWidth`); got != "true" {
 		t.Error("the map is wider than the window")
 	}
+	b.await(`document.querySelectorAll(".line.denied").length === 10 && document.querySelectorAll(".between").length > 100`)
+	b.checkLinesAvoidBoxes("500 workloads")
+	b.eval(`document.querySelectorAll(".item")[247].focus()`)
+	b.await(`document.querySelector(".focused")`)
+	b.checkLinesAvoidBoxes("one of 500 workloads")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go func() {

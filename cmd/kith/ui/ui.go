@@ -63,6 +63,13 @@ type Inventory struct {
 	Policies []Policy `json:"policies"`
 	// HiddenWhenEmpty is a regular expression for namespaces whose flows are shown only while they have pods.
 	HiddenWhenEmpty string `json:"hiddenWhenEmpty,omitempty"`
+	// Namespaces are the choices of the namespace picker, and Namespace is the initial one, or empty for all.
+	Namespaces []string `json:"namespaces,omitempty"`
+	Namespace  string   `json:"namespace,omitempty"`
+	// Unchecked describes the objects that the user may not read. If it is not empty, Pods and Policies are incomplete.
+	Unchecked []string `json:"unchecked,omitempty"`
+	// NoLiveFlows explains why the agents cannot be queried. If it is set, the page shows only the traffic history.
+	NoLiveFlows string `json:"noLiveFlows,omitempty"`
 }
 
 // Pod describes a pod for the page. Workload has the same form as in flow records, so that the page can match the two.
@@ -74,6 +81,8 @@ type Pod struct {
 	Address   string `json:"address,omitempty"`
 	Trouble   string `json:"trouble,omitempty"`
 	Ready     bool   `json:"ready"`
+	// HistoryWorkload is the pod's workload as a History names it, if that differs from Workload.
+	HistoryWorkload string `json:"historyWorkload,omitempty"`
 }
 
 // Policy is a human-readable description of a network policy.
@@ -96,6 +105,8 @@ type Mesh struct {
 	Trouble []string `json:"trouble"`
 	// Problems is Trouble in structured form.
 	Problems []Problem `json:"problems,omitempty"`
+	// Unavailable explains why the user cannot see the mesh. If it is set, the other fields are empty.
+	Unavailable string `json:"unavailable,omitempty"`
 }
 
 // Problem is a problem together with the names of all nodes that report it.
@@ -115,6 +126,8 @@ type Node struct {
 type Denials struct {
 	Records []flow.Record `json:"records"`
 	Silent  []string      `json:"silent"`
+	// Unavailable explains why the denials are unknown. If it is set, the other fields are empty.
+	Unavailable string `json:"unavailable,omitempty"`
 }
 
 // Way is the trace of a connection: its verdict and the hops on its path.

@@ -8,29 +8,36 @@ import (
 	"slices"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/flows"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
 	"github.com/kithnet/kith/cmd/kith/internal/trace"
 	"github.com/kithnet/kith/cmd/kith/ui"
+	"github.com/kithnet/kith/internal/history"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Backend supplies the web UI with data from a real cluster. It implements ui.Cluster, ui.NodeReporter and ui.Rehearser
-// (dry runs and suggestions).
+// Backend supplies the web UI with data from a real cluster. It implements ui.Cluster, ui.NodeReporter,
+// ui.HistoryReader and ui.Rehearser (dry runs and suggestions).
 type Backend struct {
 	*cluster.Client
 	Name             string
 	DefaultNamespace string         // used for pod names and manifests that specify no namespace
 	PodCIDRs         []netip.Prefix // source of placeholder IPs for pods in manifests that have no IP
 	IncludeTests     bool           // also show the flows of deleted `kith test` namespaces
+	// SelectNamespace makes the page start with DefaultNamespace instead of all namespaces.
+	SelectNamespace bool
+
+	noLiveFlows string // why the agents cannot be queried, or empty if they can
 }
 
-// Inventory lists pods and policies.
+// Inventory lists pods and policies, or those of DefaultNamespace if the user may not list all.
 func (ba *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
-	snapshot, err := ba.Snapshot(ctx)
+	snapshot, err := ba.Snapshot(ctx, ba.DefaultNamespace)
 	if err != nil {
 		return ui.Inventory{}, err
 	}
@@ -39,6 +46,10 @@ func (ba *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
 		return ui.Inventory{}, err
 	}
 	out := buildInventory(ba.Name, world)
+	out.Unchecked, out.NoLiveFlows = snapshot.Unchecked, ba.noLiveFlows
+	if ba.SelectNamespace || ba.noLiveFlows != "" {
+		out.Namespace = ba.DefaultNamespace
+	}
 	if !ba.IncludeTests {
 		out.HiddenWhenEmpty = flows.TestNamespaces
 	}
@@ -47,9 +58,15 @@ func (ba *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
 
 func buildInventory(name string, world why.World) ui.Inventory {
 	out := ui.Inventory{Cluster: name, Pods: []ui.Pod{}, Policies: describePolicies(world.Cluster)}
+	for _, n := range world.Cluster.Namespaces {
+		out.Namespaces = append(out.Namespaces, n.Name)
+	}
 	for _, p := range world.Pods {
 		pod := ui.Pod{
 			Namespace: p.Namespace, Name: p.Name, Workload: flow.Workload(p.Name, p.Labels), Node: p.Node, Trouble: p.Trouble, Ready: p.Ready,
+		}
+		if stored := history.WorkloadName(p.Name, pod.Workload); stored != pod.Workload {
+			pod.HistoryWorkload = stored
 		}
 		if len(p.Addresses) > 0 {
 			pod.Address = p.Addresses[0].String()
@@ -64,6 +81,9 @@ func buildInventory(name string, world why.World) ui.Inventory {
 // Mesh returns the status reports of all agents, and the problems found in them.
 func (ba *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 	nodes, err := ba.Reports(ctx, cluster.Automatic)
+	if apierrors.IsForbidden(err) {
+		return ui.Mesh{Unavailable: fmt.Sprintf("you may not read the agents' status (%v).", err)}, nil
+	}
 	if err != nil {
 		return ui.Mesh{}, err
 	}
@@ -92,6 +112,9 @@ const maxDeniedRecords = 1000
 
 // Denied returns the flows that a policy has denied since midnight, like `kith flows --denied --policy NAME`.
 func (ba *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
+	if ba.noLiveFlows != "" {
+		return ui.Denials{Unavailable: "Unknown: the history does not record which policy denied a connection. " + ba.noLiveFlows}, nil
+	}
 	now := time.Now()
 	q := flow.Query{
 		Since: time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location()), Last: maxDeniedRecords,
@@ -127,6 +150,10 @@ const (
 
 // Follow streams flow records like `kith flows --follow`, and restarts its streams when the set of nodes changes.
 func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(string)) error {
+	if ba.noLiveFlows != "" {
+		<-ctx.Done()
+		return nil
+	}
 	q := flow.Query{Follow: true, Last: initialRecords}
 	follower := cluster.Follower{Warn: warn, OnRecord: func(r flow.Record) error {
 		q.Last, q.Since = 0, r.Time.Add(1)

@@ -2,13 +2,18 @@
 
 import { render } from "./vendor/preact.js";
 import { html, Why, Connection } from "./parts.js";
-import { Model, filter } from "./model.js";
+import { Model, filter, historyModel } from "./model.js";
+import { ScopedView } from "./scope.js";
+import { ScopeBar, timeRanges } from "./scope_bar.js";
 import { ClusterMap, move } from "./map.js";
 import { Denied, Flows, Mesh, Policies, Try } from "./lists.js";
 
 const tabs = [["map", "Map"], ["denied", "Denied"], ["flows", "Flows"], ["mesh", "Mesh"], ["policies", "Policies"], ["try", "Dry run"]];
 const model = new Model();
 const state = { tab: tabs.some(([id]) => id === location.hash.slice(1)) ? location.hash.slice(1) : "map", filter: "", connected: false, paused: null, mesh: null, manifests: "", error: "" };
+state.scope = { namespace: "", rangeSeconds: 0, selectedAt: Date.now() };
+let lastInventory = null;
+const scopedView = () => new ScopedView(state.scope, model, state.history?.model);
 
 // set changes the state, and draws it at once: it follows what the person does.
 export function set(change) {
@@ -45,8 +50,31 @@ async function load(path, take) {
   soon();
 }
 
-const inventory = () => load("inventory", (all) => model.inventory(all));
-const mesh = () => load("mesh", (all) => (state.mesh = all));
+const inventory = () => load("inventory", (all) => {
+  const isFirst = !lastInventory;
+  model.inventory((lastInventory = all));
+  if (isFirst) start(all);
+});
+
+async function mesh() {
+  state.mesh = await ask("mesh").catch((e) => ({ unavailable: e.message }));
+  soon();
+}
+
+async function loadHistory() {
+  const { namespace } = state.scope;
+  if (!namespace) return;
+  const history = await ask("history", { namespace }).catch((e) => ({ unavailable: e.message }));
+  if (namespace !== state.scope.namespace) return;
+  set({ history: { ...history, model: history.unavailable ? null : historyModel(history, lastInventory) } });
+}
+
+// start selects the scope in the URL, or else the server's default, and subscribes to live records.
+function start({ namespace = "" }) {
+  const query = new URLSearchParams(location.search), [rangeSeconds] = timeRanges.find(([s]) => s === Number(query.get("range"))) || [0];
+  act.scope({ namespace: (model.noLiveFlows ? query.get("namespace") || null : query.get("namespace")) ?? namespace, rangeSeconds });
+  if (!model.noLiveFlows) listen();
+}
 
 function listen() {
   const events = new EventSource("events");
@@ -67,15 +95,23 @@ const act = {
     if (tab === "policies") inventory();
   },
   filter: (text) => set({ filter: text }),
+  scope(change) {
+    const scope = { ...state.scope, ...change, selectedAt: Date.now() }, sameNamespace = scope.namespace === state.scope.namespace;
+    history.replaceState(null, "", `?${new URLSearchParams({ namespace: scope.namespace, range: scope.rangeSeconds })}${location.hash}`);
+    set(sameNamespace ? { scope } : { scope, history: null, picked: null, paused: null });
+    if (!sameNamespace) loadHistory();
+  },
   pick(key) {
     set({ picked: state.picked === key ? null : key, why: null });
     document.querySelector(".item[aria-pressed=true]")?.scrollIntoView({ block: "nearest", inline: "center" }); // not below the details
   },
   close: () => set(state.why ? { why: null } : { picked: null }), // from a way back to the workload that led there
-  hold: () => set({ paused: state.paused ? null : [...model.records] }),
+  hold: () => set({ paused: state.paused ? null : scopedView().records() }),
   async why(question) {
     const mine = { question };
+    if (question.untraceable) mine.error = "This history entry does not identify one client, server and port, so it cannot be traced.";
     set({ why: mine });
+    if (mine.error) return;
     try {
       mine.way = await ask("why", question);
     } catch (e) {
@@ -141,7 +177,7 @@ const act = {
 };
 
 function keys(e) {
-  const typing = e.target.matches?.("input, textarea");
+  const typing = e.target.matches?.("input, textarea, select");
   if (e.ctrlKey || e.metaKey || e.altKey) return;
   if (e.key === "Escape") {
     if (state.why || state.picked) act.close();
@@ -168,8 +204,8 @@ function keys(e) {
 const offered = () => tabs.filter(([id]) => id !== "try" || model.rehearses);
 
 function Page() {
-  const matches = filter(state.filter), denied = model.connections((r) => r.verdict === "denied" && matches(r)).reverse();
-  const shown = { model, state, act, matches, denied };
+  const matches = filter(state.filter), view = scopedView(), denied = view.connections((r) => r.verdict === "denied" && matches(r)).reverse();
+  const shown = { model, view, state, act, matches, denied };
   const View = { map: ClusterMap, denied: Denied, flows: Flows, mesh: Mesh, policies: Policies, try: Try }[state.tab];
   return html`
     <header>
@@ -180,15 +216,17 @@ function Page() {
       </nav>
       <input id="filter" type="search" placeholder="Filter: shop  to:db  port:443  -dns" aria-label="Filter connections" aria-keyshortcuts="/" spellcheck="false" autocomplete="off"
         value=${state.filter} onInput=${(e) => act.filter(e.target.value)} />
-      <${Traffic} traffic=${model.traffic} />
-      <span class="live ${state.connected ? "on" : ""}" role="status">${state.connected ? "live" : "not connected"}</span>
+      ${!model.noLiveFlows && html`<${Traffic} traffic=${model.traffic} />`}
+      <span class="live ${state.connected ? "on" : ""}" role="status" title=${model.noLiveFlows}>${state.connected ? "live" : model.noLiveFlows ? "history only" : "not connected"}</span>
       <button class="plain" aria-label="Toggle dark mode" title="Toggle dark mode (t)" onClick=${act.theme}>◐</button>
       <button class="plain" aria-label="Keyboard shortcuts" title="Keyboard shortcuts (?)" onClick=${() => document.querySelector("#help").showModal()}>?</button>
     </header>
+    ${lastInventory && !["mesh", "try"].includes(state.tab) && html`<${ScopeBar} scope=${state.scope} namespaces=${lastInventory.namespaces || []} history=${state.history}
+      hasLiveFlows=${!model.noLiveFlows} select=${act.scope} />`}
     ${state.error && html`<p class="error" role="alert">${state.error}</p>`}
     <main id="view" role="tabpanel" aria-label=${tabs.find(([id]) => id === state.tab)[1]} class=${state.tab}><${View} ...${shown} /></main>
     ${(state.why || state.picked) && html`<aside aria-label="Details"><button class="plain close" aria-label="Close" title="Close (Esc)" onClick=${act.close}>✕</button>
-      ${state.why ? html`<${Why} ...${state.why} rehearse=${model.rehearses && act.rehearse} />` : html`<${Details} ...${shown} item=${model.items.get(state.picked)} />`}</aside>`}
+      ${state.why ? html`<${Why} ...${state.why} rehearse=${model.rehearses && act.rehearse} />` : html`<${Details} ...${shown} item=${view.graph().items.get(state.picked)} />`}</aside>`}
     <${Help} />`;
 }
 
@@ -205,9 +243,9 @@ function Traffic({ traffic }) {
 }
 
 // Details are those of a workload: its pods, who talks to it, and which policies hold for it.
-function Details({ model, act, item, matches }) {
+function Details({ model, view, act, item, matches }) {
   if (!item) return html`<p>This workload no longer exists.</p>`;
-  const all = model.connections(matches).reverse();
+  const all = view.connections(matches).reverse();
   const names = new Set(item.pods.map((p) => `${p.namespace}/${p.name}`));
   const policies = model.policies.filter((p) => !p.audit && p.subjects.some((s) => names.has(s)));
   const side = (title, some) => some.length > 0 && html`<h3>${title}</h3><ul class="plain">${some.slice(0, 100).map((c) => html`<${Connection} key=${c.edge.id + c.name} c=${c} act=${act} />`)}</ul>`;
@@ -219,8 +257,9 @@ function Details({ model, act, item, matches }) {
     ${item.pods.length > 0 && html`<h3>Pods</h3><table><tbody>${item.pods.map((p) => html`<tr key=${p.name}>
       <td>${p.ready ? html`<span class="good" title="ready">✓</span>` : html`<span class="bad" title="not ready">✗</span>`}</td>
       <td>${p.name}<small>${p.trouble || p.address}</small></td><td>${p.node}</td></tr>`)}</tbody></table>`}
-    ${item.pod && html`<h3>Policies that select it</h3>
-      ${policies.length ? html`<ul class="plain">${policies.map((p) => html`<li key=${p.name}><button class="link" onClick=${() => act.policy(p.name)}>${p.name}</button></li>`)}</ul>` : html`<p>None. Its ingress and egress are not restricted.</p>`}`}`;
+    ${item.pod && !item.pods.length && html`<p class="muted">${model.unchecked.length ? "It has no pods, or you may not list them." : "It has no pods now."}</p>`}
+    ${item.pods.length > 0 && html`<h3>Policies that select it</h3>
+      ${policies.length ? html`<ul class="plain">${policies.map((p) => html`<li key=${p.name}><button class="link" onClick=${() => act.policy(p.name)}>${p.name}</button></li>`)}</ul>` : html`<p>${model.unchecked.length ? "None that you may read." : "None. Its ingress and egress are not restricted."}</p>`}`}`;
 }
 
 function Help() {
@@ -234,11 +273,14 @@ function Help() {
 addEventListener("keydown", keys);
 draw();
 await inventory();
-listen();
 if (state.tab === "mesh") mesh();
 setInterval(() => {
   if (document.hidden) return;
   if (state.tab === "mesh") mesh();
   soon(); // ages grow
 }, 10_000);
-setInterval(() => model.unknown && !document.hidden && inventory(), 30_000);
+setInterval(async () => {
+  if (document.hidden) return;
+  if (model.unknown || model.noLiveFlows || !lastInventory) await inventory();
+  loadHistory();
+}, 30_000);

@@ -1,18 +1,29 @@
 // Where everything is on the map: numbers in, numbers out. Who calls others is left of them, so that most lines go one way.
 
-const roomy = { w: 168, h: 30, gap: 8, pad: 12, head: 30, rows: 8, gutter: 64 };
-const dense = { w: 112, h: 19, gap: 3, pad: 7, head: 22, rows: 14, gutter: 34 };
+// inner is the gutter between the columns of one group, and aisle the height of a gap through which lines cross them.
+const roomy = { w: 168, h: 30, gap: 8, pad: 12, head: 30, rows: 10, gutter: 64, inner: 56, aisle: 22, innerGap: 22 };
+const dense = { w: 112, h: 19, gap: 3, pad: 7, head: 22, rows: 24, gutter: 40, inner: 36, aisle: 16, innerGap: 3 };
+
+// maxLayers is the maximum number of columns into which a group's items are sorted by who calls whom.
+const maxLayers = 4;
 
 // ranks says of each group how many others are before it. Who has no line to another group is behind all.
 export function ranks(groups, lines) {
-  const score = new Map(groups.map((g) => [g, 0])), next = new Map(groups.map((g) => [g, new Set()]));
+  const next = new Map(groups.map((g) => [g, new Set()])), callerCount = new Map(groups.map((g) => [g, 0]));
   for (const [from, to] of lines) {
     if (from === to || next.get(from).has(to)) continue;
     next.get(from).add(to);
-    score.set(from, score.get(from) + 1);
-    score.set(to, score.get(to) - 1);
+    callerCount.set(to, callerCount.get(to) + 1);
   }
-  const order = [...groups].sort((a, b) => score.get(b) - score.get(a) || (a < b ? -1 : 1));
+  // A topological sort. It enters a cycle at the group that calls the most and is called the least.
+  const order = [], remaining = new Set([...groups].sort());
+  const score = (g) => (callerCount.get(g) ? next.get(g).size - callerCount.get(g) : Infinity);
+  while (remaining.size) {
+    const first = [...remaining].reduce((best, g) => (score(g) > score(best) ? g : best));
+    remaining.delete(first);
+    order.push(first);
+    for (const to of next.get(first)) callerCount.set(to, callerCount.get(to) - 1);
+  }
   const place = new Map(order.map((g, i) => [g, i])), rank = new Map(), joined = new Set();
   for (const g of order) {
     const mine = rank.get(g) || 0;
@@ -30,26 +41,40 @@ export function ranks(groups, lines) {
 // arrange puts groups, each with its items, into an area. It becomes higher where that is too small, never wider.
 export function arrange(groups, rank, width, height) {
   const sorted = [...groups].sort((a, b) => rank.get(a.name) - rank.get(b.name) || (a.name < b.name ? -1 : 1));
-  const spacious = pack(sorted, rank, roomy, width);
-  return place(spacious && spacious.height <= height ? spacious : pack(sorted, rank, dense, width), width, height);
+  for (let layers = maxLayers; layers > 0; layers--) {
+    const spacious = pack(sorted, rank, { ...roomy, layers }, width);
+    if (spacious.width <= width && spacious.height <= height && (spacious.apart || layers === 1)) return place(spacious, width, height);
+  }
+  return place(pack(sorted, rank, { ...dense, layers: 1 }, width), width, height);
+}
+
+// stack splits a group's items into columns: by their layer, and further if a column would be too high.
+function stack(items, size, width) {
+  const byLayer = Array.from({ length: size.layers }, (_, i) => items.filter((item) => Math.min(item.layer, size.layers - 1) === i));
+  const fitting = Math.max(1, Math.floor((width - 2 * size.gutter - 2 * size.pad + size.inner) / (size.w + size.inner)));
+  return byLayer.flatMap((layer) => {
+    const columns = Math.min(fitting, Math.ceil(layer.length / size.rows)), rows = Math.ceil(layer.length / columns);
+    return Array.from({ length: columns }, (_, i) => layer.slice(i * rows, (i + 1) * rows)).filter((column) => column.length);
+  });
 }
 
 // pack fills columns to the least height at which they fit beside each other.
 function pack(groups, rank, size, width) {
   const boxes = groups.map((g) => {
-    const columns = Math.ceil(g.items.length / size.rows), rows = Math.ceil(g.items.length / columns);
+    const stacks = stack(g.items, size, width), rows = Math.max(...stacks.map((s) => s.length));
+    const [gap, foot] = stacks.length > 1 ? [size.innerGap, size.aisle] : [size.gap, size.pad];
     return {
-      ...g, columns, rank: rank.get(g.name), w: columns * (size.w + size.gap) - size.gap + 2 * size.pad,
-      h: size.head + rows * (size.h + size.gap) - size.gap + size.pad,
+      name: g.name, stacks, gap, rows, rank: rank.get(g.name), w: stacks.length * (size.w + size.inner) - size.inner + 2 * size.pad,
+      h: size.head + rows * (size.h + gap) - gap + foot,
     };
   });
   const tallest = Math.max(0, ...boxes.map((b) => b.h));
   for (const apart of [true, false]) {
     // Each rank begins a column, where there is room for that.
-    for (let most = tallest; most <= (apart ? tallest * 2 : 1e6); most += 24) {
+    for (let most = tallest; !apart || most <= Math.max(tallest * 2, 480); most += 24) {
       const columns = fill(boxes, most, size.gutter / 2, apart);
       const w = columns.reduce((sum, c) => sum + c.w, 0) + size.gutter * (columns.length + 1);
-      if (w <= width || (!apart && columns.length === 1)) return { columns, size, width: w, height: Math.max(0, ...columns.map((c) => c.h)) + size.gutter };
+      if (w <= width || (!apart && columns.length <= 1)) return { columns, size, apart, width: w, height: Math.max(0, ...columns.map((c) => c.h)) + size.gutter };
     }
   }
 }
@@ -69,44 +94,42 @@ function fill(boxes, most, between, apart) {
   return columns;
 }
 
+// place returns the boxes of groups and items, and the columns that route.js needs to lead lines around them.
 function place({ columns, size, width: used, height: needed }, width, height) {
-  const gutter = Math.min(size.gutter + (width - used) / (columns.length + 1), size.gutter * 3);
+  const gutter = Math.min(size.gutter + Math.max(0, width - used) / (columns.length + 1), size.gutter * 3);
   const total = columns.reduce((sum, c) => sum + c.w, 0) + gutter * (columns.length - 1);
-  const out = { groups: [], items: new Map(), dense: size === dense, width: Math.max(width, total), height: Math.max(height, needed) };
-  let x = Math.max(size.gutter / 2, (width - total) / 2);
-  for (const column of columns) {
-    let y = size === dense ? size.gutter / 2 : (out.height - column.h) / 2;
-    for (const box of column.boxes) {
-      const left = x + (column.w - box.w) / 2;
-      out.groups.push({ name: box.name, x: left, y, w: box.w, h: box.h });
-      box.items.forEach((item, i) => {
-        const at = { x: left + size.pad + (i % box.columns) * (size.w + size.gap), y: y + size.head + Math.floor(i / box.columns) * (size.h + size.gap) };
-        out.items.set(item.key, { ...at, w: size.w, h: size.h });
-      });
+  const out = {
+    groups: [], items: new Map(), columns: [], gutter: Math.min(gutter, size.inner), dense: size.w === dense.w,
+    width: Math.max(width, used), height: Math.max(height, needed),
+  };
+  let x = (out.width - total) / 2;
+  for (const [outer, { boxes, w, h }] of columns.entries()) {
+    const column = { left: x, right: x + w, top: 0, bottom: out.height, boxes: [] };
+    let y = needed > height ? size.gutter / 2 : (out.height - h) / 2;
+    for (const box of boxes) {
+      const group = { name: box.name, x: x + (w - box.w) / 2, y, w: box.w, h: box.h, portHeight: size.head, outer, columns: [column], inner: 0 };
+      out.groups.push(group);
+      column.boxes.push(group);
+      placeItems(out.items, box, group, size);
       y += box.h + size.gutter / 2;
     }
-    x += column.w + gutter;
+    out.columns.push(column);
+    x += w + gutter;
   }
   return out;
 }
 
-// curve is a line between two boxes, from the side that faces the other, as four points.
-export function curve(a, b) {
-  const ya = a.y + a.h / 2, yb = b.y + b.h / 2;
-  if (a.x + a.w <= b.x) return bend(a.x + a.w, ya, b.x, yb, (b.x - a.x - a.w) / 2);
-  if (b.x + b.w <= a.x) return bend(a.x, ya, b.x + b.w, yb, (b.x + b.w - a.x) / 2);
-  const out = 18 + Math.min(60, Math.abs(yb - ya) / 5);
-  return [[a.x + a.w, ya], [a.x + a.w + out, ya], [b.x + b.w + out, yb], [b.x + b.w, yb]];
-}
-
-function bend(x1, y1, x2, y2, by) {
-  return [[x1, y1], [x1 + by, y1], [x2 - by, y2], [x2, y2]];
-}
-
-// along is a point of a curve, from 0 to 1.
-export function along(points, t) {
-  const s = 1 - t, k = [s * s * s, 3 * s * s * t, 3 * s * t * t, t * t * t];
-  return [0, 1].map((i) => points.reduce((sum, p, n) => sum + k[n] * p[i], 0));
+// placeItems adds the boxes of one group's items to placed. The group's first and last columns extend to the map's gutters.
+function placeItems(placed, { stacks, gap, rows }, group, size) {
+  const columns = [], top = group.y + size.head;
+  for (const [inner, items] of stacks.entries()) {
+    const x = group.x + size.pad + inner * (size.w + size.inner), y = top + ((rows - items.length) * (size.h + gap)) / 2;
+    const boxes = items.map((_, i) => ({ x, y: y + i * (size.h + gap), w: size.w, h: size.h, portHeight: size.h, outer: group.outer, columns, inner }));
+    items.forEach((item, i) => placed.set(item.key, boxes[i]));
+    columns.push({ left: x, right: x + size.w, top, bottom: group.y + group.h, boxes });
+  }
+  columns[0].left = group.columns[0].left;
+  columns.at(-1).right = group.columns[0].right;
 }
 
 // nearest is the item in a direction, for the arrow keys.

@@ -1,15 +1,25 @@
 // The views that are lists.
 
-import { html, ago, clock, Sign } from "./parts.js";
-import { auditInWords, auditOf, decidedBy, nameOf, targets } from "./model.js";
+import { html, ago, clock, Name, Sign } from "./parts.js";
+import { afterColon, auditInWords, auditOf, decidedBy, nameOf, targets } from "./model.js";
 
 const mostRows = 300;
 
+// NoRecords explains an empty list. Without live records or a history, the traffic is unknown.
+function NoRecords({ model, state, text }) {
+  if (!model.noLiveFlows || state.history?.model) return html`<p class="empty">${text}</p>`;
+  return html`<p class="empty" role="status">${state.history ? `Unknown, because there is no history to show. ${model.noLiveFlows}` : "Reading the history …"}</p>`;
+}
+
+// Peers are the cells of a record's client and server.
+const Peers = ({ record: r }) => html`<td><${Name} of=${nameOf(r.source)} /></td>
+  <td><${Name} of=${nameOf(r.destination)} />${r.serviceName && html`<small>via Service <${Name} of=${r.serviceName} /></small>`}</td>`;
+
 // Denied is what is denied now: a line for each port of each pair of workloads.
-export function Denied({ denied, act, model, matches, state }) {
-  if (!state.connected && !model.seen) return html`<p class="empty" role="status">Querying the agents …</p>`;
-  const audited = model.connections((r) => matches(r)).filter(auditOf).reverse();
-  if (!denied.length && !audited.length) return html`<p class="empty">No recorded denials match the filter.</p>`;
+export function Denied({ denied, act, model, view, matches, state }) {
+  if (!state.connected && !model.seen && !model.noLiveFlows) return html`<p class="empty" role="status">Querying the agents …</p>`;
+  const audited = view.connections(matches).filter(auditOf).reverse();
+  if (!denied.length && !audited.length) return html`<${NoRecords} model=${model} state=${state} text="No recorded denials match the namespace, time range and filter." />`;
   return html`${denied.length > 0 && html`<${Now} denied=${denied} act=${act} />`}${audited.length > 0 && html`<${Audited} ports=${audited} act=${act} suggests=${model.rehearses} />`}`;
 }
 
@@ -19,7 +29,7 @@ function Audited({ ports, act, suggests }) {
   return html`<h2>Verdicts that policies in audit mode would change</h2><table class="list audited"><thead><tr><th>Last seen</th><th>From</th><th>To</th><th>Port</th><th>Would be</th><th><span class="hidden">More</span></th></tr></thead>
     <tbody>${ports.slice(0, mostRows).map((port) => {
       const r = auditOf(port), of = subject(r), workload = `${of.namespace}/${of.workload || `Pod/${of.pod}`}`;
-      return html`<tr key=${port.edge.id + port.name}><td>${ago(r.at)}</td><td>${nameOf(r.source)}</td><td>${nameOf(r.destination)}</td><td>${port.name}</td>
+      return html`<tr key=${port.edge.id + port.name}><td class="unbroken">${ago(r.at)}</td><${Peers} record=${r} /><td class="unbroken">${port.name}</td>
         <td><${Sign} of=${r.audit.verdict === "denied" ? "audited" : "allowed"} /> ${auditInWords(r).replace("audit: would be ", "")}</td>
         <td>${suggests && r.audit.verdict === "denied" && html`<button title="Generate least-privilege policies from the recorded flows" onClick=${() => act.suggest(workload, r.end)}>Suggest a policy for ${workload.split("/").pop()}</button>`}</td></tr>`;
     })}</tbody></table>`;
@@ -28,22 +38,23 @@ function Audited({ ports, act, suggests }) {
 function Now({ denied, act }) {
   return html`<table class="list"><thead><tr><th>Last seen</th><th>From</th><th>To</th><th>Port</th><th>Count</th><th>Denied</th><th><span class="hidden">More</span></th></tr></thead>
     <tbody>${denied.slice(0, mostRows).map(({ edge, name, record: r, counts }) => html`<tr key=${edge.id + name}>
-      <td>${ago(r.at)}</td><td>${nameOf(r.source)}</td><td>${nameOf(r.destination)}</td><td>${name}</td><td class="number">${counts.denied}</td>
-      <td><${Sign} of="denied" /> at ${r.end}: ${decidedBy(r)}</td>
+      <td class="unbroken">${ago(r.at)}</td><${Peers} record=${r} /><td class="unbroken">${name}</td><td class="number">${counts.denied}</td>
+      <td><${Sign} of="denied" /> at ${r.end}${afterColon(decidedBy(r))}</td>
       <td><button onClick=${() => act.why(targets(r))}>Explain and suggest a policy</button></td></tr>`)}</tbody></table>`;
 }
 
 // Flows are the records as they come, the newest first.
-export function Flows({ model, state, act, matches }) {
-  const rows = [], from = state.paused || model.records;
-  for (let i = from.length - 1; i >= 0 && rows.length < mostRows; i--) if (matches(from[i])) rows.push(from[i]);
+export function Flows({ model, view, state, act, matches }) {
+  const rows = [], from = state.paused || view.records();
+  for (let i = from.length - 1; i >= 0 && rows.length < mostRows; i--) if (view.includes(from[i]) && matches(from[i])) rows.push(from[i]);
   return html`<p class="tools"><button aria-pressed=${!!state.paused} aria-keyshortcuts="p" onClick=${act.hold}>${state.paused ? "Resume" : "Pause"}</button>
       <button aria-pressed=${state.filter.includes("denied")} onClick=${() => act.filter(state.filter.includes("denied") ? state.filter.replace("denied", "").trim() : `denied ${state.filter}`)}>Only denied</button></p>
-    ${!rows.length && html`<p class="empty">No matching flows yet.</p>`}
-    <table class="list"><thead><tr><th>Time</th><th>From</th><th>To</th><th>Port</th><th>Verdict</th><th>Count</th></tr></thead>
-    <tbody>${rows.map((r) => (r.lost || r.says ? html`<tr key=${r.id} class="note"><td>${clock(r.at)}</td><td colspan="5">${r.says || `${r.node || ""} ${r.lost} records are missing: ${r.cause}`}</td></tr>`
-      : html`<tr key=${r.id}><td>${clock(r.at)}</td><td>${nameOf(r.source)}</td><td>${nameOf(r.destination)}</td><td>${r.destination.port || ""} ${r.protocol}</td>
-        <td><button class="link" title="Why?" onClick=${() => act.why(targets(r))}><${Sign} of=${r.verdict} /> ${r.verdict} at ${r.end}</button> ${decidedBy(r)}${r.audit && html`<small>${auditInWords(r)}</small>`}</td><td class="number">${r.count > 1 ? r.count : ""}</td></tr>`))}</tbody></table>`;
+    ${!rows.length && html`<${NoRecords} model=${model} state=${state} text="No recorded flows match the namespace, time range and filter." />`}
+    <table class="list records" hidden=${!rows.length}><thead><tr><th class="time">Time</th><th>From</th><th>To</th><th class="port">Port</th><th class="outcome">Verdict</th><th class="number">Count</th></tr></thead>
+    <tbody>${rows.map((r) => (r.lost || r.says ? html`<tr key=${r.id} class="note"><td class="unbroken">${clock(r.at)}</td><td colspan="5">${r.says || `${r.node || ""} ${r.lost} records are missing: ${r.cause}`}</td></tr>`
+      : html`<tr key=${r.id}><td class="unbroken">${clock(r.at)}</td><${Peers} record=${r} /><td class="unbroken">${r.destination.port || ""} ${r.protocol}${r.scan && " scan"}</td>
+        <td><button class="link" title="Why?" onClick=${() => act.why(targets(r))}><${Sign} of=${r.verdict} /> ${r.verdict} at ${r.end}</button> <${Name} of=${decidedBy(r)} />${r.firstSeen && html`<small>in the history since ${clock(Date.parse(r.firstSeen))}</small>`}${r.audit && html`<small>${auditInWords(r)}</small>`}</td><td class="number">${r.count > 1 ? r.count : ""}</td></tr>`))}</tbody></table>
+    ${rows.length === mostRows && html`<p class="empty">Only the newest ${mostRows} rows are shown. Use the filter to find others.</p>`}`;
 }
 
 const never = (at) => !at || at.startsWith("0001");
@@ -51,6 +62,7 @@ const since = (at) => (never(at) ? "never" : ago(Date.parse(at)));
 
 export function Mesh({ state, act }) {
   if (!state.mesh) return html`<p class="empty" role="status">Querying the agents …</p>`;
+  if (state.mesh.unavailable) return html`<p class="empty" role="status">The state of the mesh is unknown: ${state.mesh.unavailable}</p>`;
   const { nodes, trouble, problems = (trouble || []).map((detail) => ({ detail })) } = state.mesh, reports = nodes.filter((n) => n.report);
   return html`${problems.length ? html`<ul class="plain trouble">${problems.map((p) => html`<${Problem} ...${p} />`)}</ul>` : html`<p class="fine"><${Sign} of="passes" /> All agents are ready and report no problems.</p>`}
     <table class="list"><thead><tr><th>Node</th><th>Device</th><th>MTU</th><th>Key generation</th><th>Last rotation</th><th>Next rotation</th><th>Pods</th><th>Policies</th><th>Version</th></tr></thead>
@@ -110,10 +122,13 @@ function Way({ report, to }) {
 }
 
 export function Policies({ model, state, act }) {
-  const words = state.filter.toLowerCase(), all = model.policies.filter((p) => p.name.toLowerCase().includes(words)), open = state.policy;
+  const words = state.filter.toLowerCase(), { namespace } = state.scope, open = state.policy;
+  const all = model.policies.filter((p) => p.name.toLowerCase().includes(words) && (!namespace || !p.name.includes("/") || p.name.startsWith(`${namespace}/`)));
+  const unchecked = model.unchecked.length > 0 && html`<details class="note unchecked" open=${!model.policies.length}><summary>Policies that you may not read are not shown, and can also allow or deny traffic.</summary>
+    <ul>${model.unchecked.map((text) => html`<li>Not read: ${text}</li>`)}</ul></details>`;
   const chosen = open && model.policies.find((p) => p.name === open.name);
-  if (!model.policies.length) return html`<p class="empty">The cluster has no policies, so all traffic is allowed.</p>`;
-  return html`<div class="two"><ul class="plain policies">${all.map((p) => html`<li key=${p.name}><button class="row" aria-pressed=${p === chosen} onClick=${() => act.policy(p.name)}>
+  if (!model.policies.length) return html`${unchecked}<p class="empty">${unchecked ? "There are no policies that you may read." : "The cluster has no policies, so all traffic is allowed."}</p>`;
+  return html`${unchecked}<div class="two"><ul class="plain policies">${all.map((p) => html`<li key=${p.name}><button class="row" aria-pressed=${p === chosen} onClick=${() => act.policy(p.name)}>
       <span>${p.name}<small>${p.tier}${p.audit && ", in audit mode"}, ${p.subjects.length} ${p.subjects.length === 1 ? "pod" : "pods"}</small></span></button></li>`)}</ul>
     ${chosen ? html`<article><h2>${chosen.name}</h2><p class="muted">${chosen.tier}${chosen.audit && ", in audit mode (not enforced)"}</p>
       <${Rules} title="Ingress rules" rules=${chosen.ingress} tier=${chosen.tier} /><${Rules} title="Egress rules" rules=${chosen.egress} tier=${chosen.tier} />
@@ -132,6 +147,7 @@ function Rules({ title, rules, tier }) {
 function Today({ denials, error, act }) {
   if (error) return html`<p class="error">${error}</p>`;
   if (!denials) return html`<p class="muted" role="status">Querying the agents …</p>`;
+  if (denials.unavailable) return html`<p class="note">${denials.unavailable}</p>`;
   const groups = new Map();
   for (const r of denials.records) {
     const key = `${nameOf(r.source)} → ${nameOf(r.destination)} ${r.destination.port || ""} ${r.protocol}`, g = groups.get(key) || { key, times: 0 };
@@ -150,7 +166,7 @@ export function Try({ state, act }) {
       <textarea id="manifests" spellcheck="false" value=${state.manifests} onInput=${(e) => act.write(e.target.value)} onKeyDown=${(e) => e.key === "Enter" && e.ctrlKey && go()}></textarea>
       <p class="tools"><button disabled=${!state.manifests.trim()} aria-keyshortcuts="Control+Enter" onClick=${go}>Evaluate</button><span class="muted">Nothing is applied.</span></p></div>
     <div>${error && html`<p class="error" role="alert">${error}</p>`}
-      ${!result && !error && html`<p class="muted" role="status">${state.rehearsal ? "Querying the agents …" : "Enter policies to see their effect on the recorded flows."}</p>`}
+      ${!result && !error && html`<p class="muted" role="status">${state.rehearsal ? "Reading the recorded flows …" : "Enter policies to see their effect on the recorded flows."}</p>`}
       ${result && html`<p class="verdict" role="status">${result.says}</p>${result.parts.map((p) => html`<section key=${p.title}><h3>${p.title}</h3>
         <ul class="plain">${p.lines.map((l, i) => html`<li key=${i} class="line-of-text"><${Sign} of=${l.verdict} /><span>${l.says}${l.below?.map((b) => html`<small>${b}</small>`)}</span></li>`)}</ul></section>`)}
         ${result.notes?.map((n) => html`<p class="note">${n}</p>`)}`}</div></div>`;

@@ -4,7 +4,8 @@ import { Component } from "./vendor/preact.js";
 import { useLayoutEffect, useRef, useState } from "./vendor/hooks.js";
 import { html } from "./parts.js";
 import { auditOf, nameOf, targets, verdictOf } from "./model.js";
-import { along, arrange, curve, nearest, ranks } from "./layout.js";
+import { arrange, nearest, ranks } from "./layout.js";
+import { routeLines } from "./route.js";
 
 // mostLines is up to how many lines each is drawn. Of more, only the denied ones are, and the others as one between two namespaces.
 const mostLines = 120;
@@ -15,34 +16,50 @@ let arranged = { key: "", rank: new Map() };
 export const move = (from, dx, dy) => nearest(arranged.at.items, from, dx, dy);
 
 // places keeps everything where it is as long as the same workloads are there: a map that moves cannot be read.
-function places(model, { width, height }) {
-  const groups = new Map();
-  for (const item of model.items.values()) {
+// The first lines of a scope decide the order of the boxes. It is revised only where a new box needs a place.
+function places({ items, connections }, scopeKey, { width, height }) {
+  const basis = `${scopeKey} ${connections.length > 0}`, key = `${basis} ${width} ${height} ${[...items.keys()].sort()}`;
+  if (key === arranged.key) return arranged.at;
+  const groups = new Map(), lines = connections.map((c) => [c.edge.from, c.edge.to]), previous = basis === arranged.basis ? arranged.rank : new Map();
+  for (const item of items.values()) {
     if (!groups.has(item.group)) groups.set(item.group, []);
     groups.get(item.group).push(item);
   }
-  const key = `${width} ${height} ${[...model.items.keys()].sort()}`;
-  if (key !== arranged.key) {
-    const names = [...groups.keys()], known = arranged.lines && names.every((n) => arranged.rank.has(n));
-    const lines = [...model.edges.values()].map((e) => [e.from.split("|")[0], e.to.split("|")[0]]);
-    const rank = known ? arranged.rank : ranks(names, lines);
-    const all = names.map((name) => ({ name, items: groups.get(name).sort((a, b) => (a.name < b.name ? -1 : 1)) }));
-    arranged = { key, rank, lines: lines.length > 0, at: arrange(all, rank, width, height) };
-  }
+  const rank = new Map(), addRanks = (names, pairs) => {
+    const from = names.every((n) => previous.has(n)) ? previous : ranks(names, pairs());
+    for (const n of names) rank.set(n, from.get(n));
+  };
+  addRanks([...groups.keys()], () => lines.map((ends) => ends.map(groupOf)));
+  const all = [...groups].map(([name, members]) => {
+    addRanks(members.map((m) => m.key), () => lines.filter((ends) => ends.every((end) => groupOf(end) === name)));
+    return { name, items: members.map((m) => ({ key: m.key, name: m.name, layer: rank.get(m.key) })).sort((a, b) => (a.name < b.name ? -1 : 1)) };
+  });
+  arranged = { key, basis, rank, at: arrange(all, rank, width, height) };
   return arranged.at;
 }
 
-export function ClusterMap({ model, state, act, matches }) {
+const groupOf = (key) => key.split("|")[0];
+
+// routes returns the routes of lines, which are computed again only if the layout or the set of lines has changed.
+function routes(at, kind, lines) {
+  const key = lines.map((l) => l.id).sort().join("\n");
+  at.routes ||= {};
+  if (at.routes[kind]?.key !== key) at.routes[kind] = { key, byID: routeLines(at, lines) };
+  return at.routes[kind].byID;
+}
+
+export function ClusterMap({ model, view, state, act, matches }) {
   const area = useRef(), [size, measure] = useState(null), [near, setNear] = useState(null);
   useLayoutEffect(() => {
-    const look = () => measure({ width: area.current.clientWidth, height: area.current.clientHeight });
+    const look = () => measure({ width: area.current.clientWidth, height: area.current.offsetHeight }); // a horizontal scrollbar must not move the boxes
     const watch = new ResizeObserver(look);
     watch.observe(area.current);
     look();
     return () => watch.disconnect();
   }, []);
   if (!size) return html`<div class="area" ref=${area}></div>`;
-  const at = places(model, size), connections = model.connections(matches);
+  const graph = view.graph(), connections = view.connections(matches);
+  const at = places(graph, `${state.scope.selectedAt} ${!!state.history?.model}`, size);
   const focus = state.picked || near, edges = visible(connections, focus);
   const touched = new Set(focus || state.filter ? edges.flatMap((e) => [e.from, e.to]) : []), denied = new Map();
   for (const c of connections) {
@@ -53,16 +70,16 @@ export function ClusterMap({ model, state, act, matches }) {
       onMouseOver=${(e) => setNear(e.target.closest("[data-item]")?.dataset.item)} onFocusIn=${(e) => setNear(e.target.dataset.item)} onMouseLeave=${() => setNear(null)} onFocusOut=${() => setNear(null)}>
     <div class="ground" style=${{ width: `${at.width}px`, height: `${at.height}px` }}>
       ${at.groups.map((g) => html`<div key=${g.name} class="group ${g.name.includes(" ") ? "other" : ""}" style=${box(g)}></div>`)}
-      <${Lines} at=${at} edges=${edges} all=${connections} focus=${focus} act=${act} />
+      <${Lines} at=${at} unfiltered=${graph.connections} edges=${edges} all=${connections} focus=${focus} act=${act} />
       ${at.groups.map((g) => html`<h2 key=${`name of ${g.name}`} style=${{ left: `${g.x}px`, top: `${g.y}px`, maxWidth: `${g.w}px` }}>${g.name}</h2>`)}
       ${[...at.items].map(([key, place]) => {
-        const item = model.items.get(key);
+        const item = graph.items.get(key);
         return html`<${Item} key=${key} item=${item} at=${place} pods=${item.pods.length} denied=${denied.get(key) || 0}
           picked=${state.picked === key} near=${touched.has(key) || key === focus} tab=${key === first} act=${act} />`;
       })}
     </div>
-    ${!model.items.size && html`<p class="empty">Loading the cluster …</p>`}</div>
-    <${Legend} model=${model} />`;
+    ${!graph.items.size && html`<p class="empty">${model.cluster ? "No pods and no recorded connections." : "Loading the cluster …"}</p>`}</div>
+    <${Legend} model=${model} connections=${connections} />`;
 }
 
 const box = ({ x, y, w, h }) => ({ left: `${x}px`, top: `${y}px`, width: `${w}px`, height: `${h}px` });
@@ -84,20 +101,22 @@ function visible(connections, focus) {
   return focus || all.length <= mostLines ? all : all.filter((e) => verdictOf(e.c) !== "allowed").slice(-mostLines);
 }
 
-const path = (p) => `M${p[0].map(Math.round)}C${p.slice(1).map((q) => q.map(Math.round).join(" "))}`;
-
-function Lines({ at, edges, all, focus, act }) {
+function Lines({ at, unfiltered, edges, all, focus, act }) {
   const now = Date.now(), drawn = edges.filter((e) => at.items.has(e.from) && at.items.has(e.to));
+  drawn.sort((a, b) => weight[verdictOf(a.c)] - weight[verdictOf(b.c)] || (a.id < b.id ? -1 : 1)); // denials on top
+  // Lines that the filter or the focus hides keep their routes, so that the others do not move.
+  const every = new Set(unfiltered.map((c) => c.edge)), routed = new Map([...(every.size <= mostLines ? every : []), ...drawn].map((e) => [e.id, e]));
+  const routeOf = routes(at, "items", [...routed.values()].map((e) => ({ id: e.id, from: at.items.get(e.from), to: at.items.get(e.to) })));
   return html`<svg class="lines" width=${at.width} height=${at.height} aria-hidden="true">
     <defs>${["allowed", "denied", "audited", "between"].map((v) => html`<marker id=${v} key=${v} class=${v} viewBox="0 0 8 8" refX="7" refY="4" markerWidth="7" markerHeight="7" markerUnits="userSpaceOnUse" orient="auto"><path d="M0 0 8 4 0 8z" /></marker>`)}</defs>
-    ${!focus && edges.length < all.length && between(at, all, edges).map((b) => html`<path key=${b.id} class="between" d=${b.d} marker-end="url(#between)" />`)}
+    ${!focus && edges.length < all.length && between(at, all, edges).map((b) => html`<path key=${b.id} class="between" data-from=${b.from.name} data-to=${b.to.name} d=${b.d} marker-end="url(#between)" />`)}
     ${drawn.map((e) => {
-      const points = curve(at.items.get(e.from), at.items.get(e.to)), d = path(points), { name } = e.c, verdict = verdictOf(e.c);
+      const route = routeOf.get(e.id), d = route.path, { name } = e.c, verdict = verdictOf(e.c);
       const record = verdict === "audited" ? auditOf(e.c) : e.c.record;
-      const mark = along(points, record.end === "egress" ? 0.07 : 0.93);
-      return html`<g key=${e.id} class="line ${verdict} ${now - e.last < 3000 ? "fresh" : ""}"><path d=${d} marker-end="url(#${verdict})" />
+      const mark = record.end === "egress" ? route.nearSource : route.nearDestination;
+      return html`<g key=${e.id} class="line ${verdict} ${now - e.last < 3000 ? "fresh" : ""}" data-from=${e.from} data-to=${e.to}><path d=${d} marker-end="url(#${verdict})" />
         ${verdict === "denied" && html`<path class="mark" d="M${mark[0] - 4} ${mark[1] - 4}l8 8m0-8l-8 8" />`}
-        <path class="touch" d=${d} onClick=${() => act.why(targets(record))}><title>${`${nameOf(record.source)} → ${nameOf(record.destination)} ${name}: ${verdict === "audited" ? "allowed, but denied in audit mode" : verdict}. Why?`}</title></path></g>`;
+        <path class="touch" d=${d} onClick=${() => act.why(targets(record))}><title>${`${nameOf(record.source)} → ${nameOf(record.destination)} ${name}: ${verdict === "audited" ? "allowed, but denied in audit mode" : `${verdict} at ${record.end}`}. Why?`}</title></path></g>`;
     })}</svg>`;
 }
 
@@ -107,9 +126,10 @@ function between(at, all, edges) {
   for (const { edge } of all) {
     const [from, to] = [edge.from, edge.to].map((key) => key.split("|")[0]), id = `${from}>${to}`;
     if (drawn.has(edge.id) || from === to || out.has(id) || !groups.has(from) || !groups.has(to)) continue;
-    out.set(id, { id, d: path(curve(groups.get(from), groups.get(to))) });
+    out.set(id, { id, from: groups.get(from), to: groups.get(to) });
   }
-  return [...out.values()];
+  const routeOf = routes(at, "groups", [...out.values()]);
+  return [...out.values()].map((line) => ({ ...line, d: routeOf.get(line.id).path }));
 }
 
 // Item is drawn again only if something of it has changed: there may be many.
@@ -124,7 +144,7 @@ class Item extends Component {
   }
 }
 
-function Legend({ model }) {
-  return html`<p class="legend"><span class="allowed">━▶ allowed</span><span class="denied">╍✗ denied (✗ marks the denying side)</span>${[...model.edges.values()].some((e) => [...e.ports.values()].some((p) => verdictOf(p) === "audited")) && html`<span class="audited">┅▶ allowed, but a policy in audit mode would deny it</span>`}${model.lost > 0 && html`<span>${model.lost} records are missing</span>`}
+function Legend({ model, connections }) {
+  return html`<p class="legend"><span class="allowed">━▶ allowed</span><span class="denied">╍✗ denied (✗ marks the denying side)</span>${connections.some((p) => verdictOf(p) === "audited") && html`<span class="audited">┅▶ allowed, but a policy in audit mode would deny it</span>`}${connections.some((c) => c.record.firstSeen) && html`<span>The history lacks the verdicts of other namespaces.</span>`}${model.lost > 0 && html`<span>${model.lost} records are missing</span>`}
     ${model.said && Date.now() - model.said.at < 60_000 && html`<span>${model.said.says}</span>`}</p>`;
 }

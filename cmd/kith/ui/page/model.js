@@ -1,16 +1,18 @@
 // What the page knows of the cluster, made of the inventory and of records as they come. Nothing here touches the page.
 
-const mostRecords = 5000, mostEdges = 5000, mostAddresses = 10;
+const mostRecords = 5000, mostEdges = 5000, mostAddresses = 10, maxDomains = 30;
 const strip = { buckets: 60, width: 5000 }; // five minutes
 
 // The groups that are no namespaces, whose names have no space.
-export const callers = "external clients", outside = "external servers", nodes = "cluster nodes";
+export const callers = "external clients", outside = "external servers", nodes = "cluster nodes", controlPlane = "control plane", unidentified = "unidentified peers";
 
 export class Model {
   cluster = "";
   rehearses = false; // kith can say what policies would do
   pods = new Map(); // namespace/name → pod
   policies = [];
+  unchecked = []; // what the user may not read
+  noLiveFlows = ""; // why the agents cannot be queried, if they cannot
   items = new Map(); // what the map shows, by key
   edges = new Map();
   records = []; // the newest last
@@ -22,7 +24,9 @@ export class Model {
   hides = () => false; // whether a namespace belonged to a finished kith test
 
   // inventory takes the lists anew. What only records know stays.
-  inventory({ cluster, pods, policies, rehearses, hiddenWhenEmpty }) {
+  inventory({ cluster, pods, policies, rehearses, hiddenWhenEmpty, unchecked = [], noLiveFlows = "" }) {
+    this.unchecked = unchecked;
+    this.noLiveFlows = noLiveFlows;
     this.rehearses = rehearses;
     this.cluster = cluster;
     this.policies = policies;
@@ -55,12 +59,16 @@ export class Model {
       if (!this.pods.has(`${p.namespace}/${p.pod}`)) this.unknown = true;
       return ofPod({ ...p, name: p.pod });
     }
+    if (p.workload) return ofPod(p);
+    // A client with the API server's IP can be any process on its node.
+    if (p.apiServer && (group === outside || !p.address)) return { key: `${controlPlane}|API server`, group: controlPlane, kind: "", name: "API server" };
+    if (p.unidentified) return { key: `${unidentified}|${p.summary}`, group: unidentified, kind: "", name: p.summary };
     if (p.node) return { key: `${nodes}|${p.node}`, group: nodes, kind: "Node", name: p.node };
-    const end = { key: `${group}|${p.address}`, group, kind: "", name: p.address };
+    const name = p.domain || p.summary || p.address, end = { key: `${group}|${name}`, group, kind: p.domain ? "Domain" : "", name };
     if (this.items.has(end.key)) return end;
     let addresses = 0;
-    for (const item of this.items.values()) addresses += item.group === group;
-    return addresses < mostAddresses ? end : { key: `${group}|others`, group, kind: "", name: "other addresses" };
+    for (const item of this.items.values()) addresses += item.group === group && item.kind === end.kind;
+    return addresses < (p.domain ? maxDomains : mostAddresses) ? end : { key: `${group}|others`, group, kind: "", name: "other addresses" };
   }
 
   take(entries) {
@@ -73,7 +81,7 @@ export class Model {
       r.id = this.seen++;
       if (r.lost) this.lost += r.lost;
       if (r.says) this.said = r;
-      else if (!r.lost) this.count(r);
+      else if (!r.lost && !r.superseded) this.count(r);
       this.records.push(r);
     }
     if (this.records.length > mostRecords) this.records = this.records.slice(-mostRecords);
@@ -82,7 +90,7 @@ export class Model {
 
   // count puts a record into its edge. Who is let out may still be denied at the other end: there a connection counts as allowed.
   count(r) {
-    const twice = r.verdict !== "denied" && r.end === "egress" && r.destination.pod;
+    const twice = r.verdict !== "denied" && r.end === "egress" && r.destination.pod; // history entries name no pod
     const from = this.item(this.ofParty(r.source, callers)), to = this.item(this.ofParty(r.destination, outside));
     const id = `${from.key} ${to.key}`;
     let edge = this.edges.get(id);
@@ -94,12 +102,16 @@ export class Model {
       to.active++;
     }
     this.edges.set(id, edge);
-    const name = r.destination.port ? `${r.destination.port}/${r.protocol}` : r.protocol;
+    const name = r.destination.port ? `${r.destination.port}/${r.protocol}` : r.scan ? `${r.protocol} scan` : r.protocol;
     let port = edge.ports.get(name);
     if (!port) edge.ports.set(name, (port = { name, edge, counts: {}, audits: {} }));
     port.audits[r.end] = r.audit && r; // as policies are now
     port.record ||= r;
     if (twice) return;
+    if (r.firstSeen) { // a history entry has no count, and the verdict of only one direction
+      if (r.verdict === "denied" || port.record.verdict !== "denied") port.record = r;
+      return;
+    }
     port.counts[r.verdict] = (port.counts[r.verdict] || 0) + (r.count || 1);
     if (port.record.at <= r.at) port.record = r;
     this.tally(r);
@@ -129,6 +141,14 @@ export class Model {
   }
 }
 
+// historyModel returns a model of a namespace's history. The inventory's pods are grouped into workloads as in the history.
+export function historyModel(history, inventory) {
+  const model = new Model();
+  model.inventory({ ...inventory, pods: inventory.pods.map((p) => ({ ...p, workload: p.historyWorkload || p.workload })) });
+  model.take(history.entries.map((entry) => ({ ...entry, precisionSeconds: history.precisionSeconds })));
+  return model;
+}
+
 function ofPod(p) {
   const [kind, name] = p.workload ? p.workload.split("/") : ["Pod", p.name];
   return { key: `${p.namespace}|${kind}/${name}`, group: p.namespace, kind, name, pod: true };
@@ -149,12 +169,15 @@ export function shortOf(key) {
 // nameOf is who a party is, as `kith flows` writes it.
 export function nameOf(p) {
   if (p.pod) return `${p.namespace}/${p.pod}`;
-  return p.node ? `node ${p.node}` : p.address;
+  if (p.workload) return `${p.namespace}/${p.workload.split("/").pop()}`;
+  const name = p.node ? `node ${p.node}` : p.summary || p.address, role = p.apiServer ? "API server" : p.domain;
+  return role && name ? `${role} (${name})` : role || name;
 }
 
 // targets are both ends of a record as `kith why` reads them.
 export function targets(r) {
-  const name = (p) => (p.pod ? `${p.namespace}/${p.pod}` : p.node ? `node/${p.node}` : p.address.includes(":") ? `[${p.address}]` : p.address);
+  const name = (p) => (r.firstSeen ? p.target : p.pod ? `${p.namespace}/${p.pod}` : p.node ? `node/${p.node}` : p.address.includes(":") ? `[${p.address}]` : p.address);
+  if (r.scan || !name(r.source) || !name(r.destination)) return { from: nameOf(r.source), to: nameOf(r.destination), untraceable: true };
   const port = r.protocol.startsWith("ICMP") ? "icmp" : `${r.destination.port}/${r.protocol}`;
   return { from: name(r.source), to: `${name(r.destination)}:${port}` };
 }
@@ -166,7 +189,9 @@ export function decidedBy(r) {
 }
 
 // auditInWords is what policies in audit mode would do with a record's connection.
-export const auditInWords = ({ audit, end }) => `audit: would be ${audit.verdict} at ${end}: ${decidedBy(audit)}`;
+export const auditInWords = ({ audit, end }) => `audit: would be ${audit.verdict} at ${end}${afterColon(decidedBy(audit))}`;
+
+export const afterColon = (text) => text && `: ${text}`;
 
 // filter makes a function of what a person types: each word must be in a record, or in the part of it that the word names.
 export function filter(text) {
@@ -186,10 +211,10 @@ function matches(r, part, word) {
 
 function texts(r) {
   if (!r.source) return { any: `${r.says || ""} ${r.cause || ""} ${r.node || ""}`.toLowerCase(), from: "", to: "", port: [], policy: "", node: r.node || "" };
-  const party = (p) => `${nameOf(p)} ${p.workload || ""} ${p.address}`.toLowerCase();
+  const party = (p) => `${nameOf(p)} ${p.workload || ""} ${p.address || ""}`.toLowerCase();
   const t = {
-    from: party(r.source), to: party(r.destination), policy: [r.policy, ...(r.isolatedBy || []), r.audit?.policy, ...(r.audit?.isolatedBy || [])].join(" ").toLowerCase(),
-    port: [String(r.destination.port || ""), (r.service || "").split(":").pop()], node: r.node,
+    from: party(r.source), to: `${party(r.destination)} ${r.serviceName || ""}`, policy: [r.policy, ...(r.isolatedBy || []), r.audit?.policy, ...(r.audit?.isolatedBy || [])].join(" ").toLowerCase(),
+    port: [String(r.destination.port || ""), (r.service || "").split(":").pop()], node: r.node || "",
   };
   t.any = `${t.from} ${t.to} ${t.policy} ${t.port[0]} ${r.protocol} ${r.verdict} ${r.end} ${r.audit ? "audit" : ""}`.toLowerCase();
   return t;

@@ -2,7 +2,7 @@
 
 import { h } from "./vendor/preact.js";
 import htm from "./vendor/htm.js";
-import { auditInWords, auditOf, decidedBy, shortOf, targets, verdictOf } from "./model.js";
+import { afterColon, auditInWords, auditOf, decidedBy, shortOf, targets, verdictOf } from "./model.js";
 
 export const html = htm.bind(h);
 
@@ -19,13 +19,23 @@ export function ago(at) {
   return `${Math.floor(s / 86400)} d ago`;
 }
 
-export const clock = (at) => new Date(at).toLocaleTimeString("en-GB");
+const timeOfDay = (at) => new Date(at).toLocaleTimeString("en-GB");
+
+export const dateTime = (at) => `${new Date(at).getDate()} ${monthFormat.format(at)} ${timeOfDay(at)}`;
+
+// clock formats a time, with its date unless that is today.
+export const clock = (at) => (new Date(at).toDateString() === new Date().toDateString() ? timeOfDay(at) : dateTime(at));
+
+const monthFormat = new Intl.DateTimeFormat("en-US", { month: "short" });
+
+// Name shows a name that may wrap after a slash or a dot. Its tooltip has all of it, in case it is truncated.
+export const Name = ({ of }) => html`<span title=${of}>${of.split(/(?<=[/.])(?=\D)/).map((part) => html`${part}<wbr />`)}</span>`;
 
 // Connection is a port of an edge in the details of one of its ends.
 export function Connection({ c, act }) {
   const r = c.record, verdict = verdictOf(c), audit = auditOf(c);
   return html`<li><button class="row" title="Why?" onClick=${() => act.why(targets(r))}>
-    <${Sign} of=${verdict} /><span>${shortOf(c.edge.from)} → ${shortOf(c.edge.to)} <b>${c.name}</b><small>${r.verdict} ${decidedBy(r)}, ${ago(r.at)}</small>${audit && html`<small>${auditInWords(audit)}</small>`}</span></button></li>`;
+    <${Sign} of=${verdict} /><span>${shortOf(c.edge.from)} → ${shortOf(c.edge.to)} <b>${c.name}</b><small>${r.verdict} at ${r.end}${afterColon(decidedBy(r))}, ${ago(r.at)}</small>${audit && html`<small>${auditInWords(audit)}</small>`}</span></button></li>`;
 }
 
 // Why shows the way of a connection, as `kith why` prints it.

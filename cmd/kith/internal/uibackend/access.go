@@ -1,0 +1,38 @@
+package uibackend
+
+import (
+	"context"
+	"fmt"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// CheckAccess determines whether the user may query the agents, and must be called before the other methods. A user who
+// may not gets the traffic history instead. It fails if that user cannot read DefaultNamespace either.
+func (ba *Backend) CheckAccess(ctx context.Context) error {
+	_, err := ba.Agents(ctx)
+	switch {
+	case apierrors.IsForbidden(err):
+	case err != nil:
+		return err
+	case ba.mayExecInAgents(ctx):
+		return nil
+	}
+	ba.noLiveFlows = "Live flows need access to the agents (pods/exec), which you do not have."
+	if _, err = ba.Snapshot(ctx, ba.DefaultNamespace); apierrors.IsForbidden(err) {
+		return fmt.Errorf("you may neither query the agents nor read namespace %s, so select your namespace with -n: %w", ba.DefaultNamespace, err)
+	}
+	return err
+}
+
+// mayExecInAgents returns false only if the API server says so. Otherwise, the queries report their own errors.
+func (ba *Backend) mayExecInAgents(ctx context.Context) bool {
+	review, err := ba.API.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
+		Spec: authorizationv1.SelfSubjectAccessReviewSpec{
+			ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: ba.Namespace, Verb: "create", Resource: "pods", Subresource: "exec"},
+		},
+	}, metav1.CreateOptions{})
+	return err != nil || review.Status.Allowed
+}

@@ -1,0 +1,170 @@
+//go:build browser
+
+package ui
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// shopHistory returns 12 days of history of the namespace shop in shopCluster.
+func shopHistory() History {
+	now := time.Now()
+	h := History{Since: now.Add(-12 * 24 * time.Hour), Until: now.Add(-20 * time.Minute), PrecisionSeconds: 6 * 3600, Gaps: []HistoryGap{
+		{From: now.Add(-50 * time.Hour), Until: now.Add(-49 * time.Hour), Node: "node-2", Cause: "the agent was restarting, down or not recording"},
+	}}
+	workload := func(namespace, name string) HistoryPeer {
+		return HistoryPeer{Namespace: namespace, Workload: name, Target: namespace + "/" + name}
+	}
+	add := func(hoursAgo int, verdict flow.Verdict, from, to HistoryPeer, port uint16) {
+		to.Port = port
+		e := HistoryEntry{
+			FirstSeen: h.Since, Time: now.Add(time.Duration(-hoursAgo) * time.Hour), End: flow.Egress, Verdict: verdict, Protocol: "TCP", Source: from, Destination: to,
+		}
+		if to.Namespace == "shop" {
+			e.End = flow.Ingress
+		}
+		h.Entries = append(h.Entries, e)
+	}
+	web, api, cart := workload("shop", "Deployment/web"), workload("shop", "Deployment/api"), workload("shop", "Deployment/cart")
+	add(100, flow.Allowed, workload("shop", "CronJob/report"), workload("data", "StatefulSet/postgres"), 5432)
+	add(5, flow.Denied, workload("monitoring", "StatefulSet/prometheus"), cart, 9090)
+	add(4, flow.Allowed, workload("ingress", "DaemonSet/envoy"), web, 8080)
+	add(4, flow.Allowed, web, api, 8080)
+	add(3, flow.Allowed, api, cart, 8080)
+	add(3, flow.Allowed, api, workload("shop", "Deployment/search"), 8080)
+	add(2, flow.Allowed, api, HistoryPeer{APIServer: true}, 6443)
+	add(2, flow.Allowed, cart, workload("data", "StatefulSet/postgres"), 5432)
+	add(1, flow.Allowed, workload("shop", "Deployment/mailer"), HistoryPeer{Domain: "smtp.example.com"}, 587)
+	return h
+}
+
+const (
+	lineCount = `document.querySelectorAll(".line").length`
+	mainText  = `document.querySelector("main").textContent`
+	boxNames  = `[...document.querySelectorAll(".item span")].map((e) => e.textContent).sort().join()`
+)
+
+func testScope(t *testing.T, b *browser) {
+	c := shopCluster()
+	c.histories = map[string]History{"shop": shopHistory()}
+	c.pastFlows[8].Time = time.Now().Add(-2 * time.Hour) // checkout → ledger
+	openPage(t, b, c, 1360, 800)
+	b.choose("namespace", "payments")
+	b.await(`document.querySelector(".coverage").textContent.includes("payments has no traffic history")`)
+	b.expect("boxes of payments", boxNames, "192.0.2.80,api,checkout,coredns,ledger,prometheus")
+	b.expect("lines of payments", lineCount, "5")
+	b.expect("denials of payments", `document.querySelector("nav .count").textContent`, "1")
+	b.choose("range", "3600")
+	b.expect("lines of the last hour", lineCount, "4")
+	b.pressKeys("3")
+	b.expect("flows of the last hour", `document.querySelectorAll("tbody tr").length`, "4")
+
+	url := b.eval(`location.href`)
+	b.call("Page.navigate", map[string]any{"url": "about:blank"}, nil)
+	b.call("Page.navigate", map[string]any{"url": url}, nil)
+	b.await(`document.querySelectorAll("tbody tr").length === 4`)
+	b.expect("scope after a reload", `[...document.querySelectorAll("select")].map((e) => e.value).join()`, "payments,3600")
+
+	b.pressKeys("1")
+	b.choose("namespace", "shop")
+	b.await(`document.querySelector("[data-item='control plane|API server']")`)
+	b.expect("a live and a stored connection are one line", `document.querySelectorAll(".line[data-from$='/web'][data-to$='/api']").length`, "1")
+	b.expect("live and stored denials", `document.querySelectorAll(".line.denied").length`, "3")
+	b.checkLinesAvoidBoxes("live records and history")
+	b.choose("namespace", "")
+	b.expect("boxes of all namespaces", `document.querySelectorAll(".item").length`, "18")
+	b.checkNoPageErrors()
+}
+
+// namespaceUserCluster returns shopCluster as a user with access to only the namespace shop sees it.
+func namespaceUserCluster() *fakeCluster {
+	c := shopCluster()
+	c.pastFlows, c.histories = nil, map[string]History{"shop": shopHistory()}
+	c.inventory = Inventory{
+		Cluster: "production", Namespace: "shop", Namespaces: []string{"shop"}, Policies: []Policy{},
+		Pods:        slices.DeleteFunc(c.inventory.Pods, func(p Pod) bool { return p.Namespace != "shop" }),
+		Unchecked:   []string{"ClusterNetworkPolicies"},
+		NoLiveFlows: "Live flows need access to the agents.",
+	}
+	return c
+}
+
+func testNamespaceUser(t *testing.T, b *browser) {
+	c := namespaceUserCluster()
+	openPage(t, b, c, 1360, 800)
+	b.expect("boxes", boxNames, "API server,api,cart,envoy,mailer,postgres,prometheus,report,search,smtp.example.com,web")
+	b.expect("namespaces", `[...document.querySelectorAll("#namespace option")].map((e) => e.textContent).join()`, "shop")
+	b.expect("coverage", `/^History covers .+ to .+1 gap.+on node-2: the agent was restarting/s.test(document.querySelector(".coverage").textContent)`, "true")
+	b.checkLinesAvoidBoxes("history")
+	saveScreenshot(t, "history-light", b.screenshot())
+	b.choose("range", "300")
+	b.expect("lines that may have recurred in the last 5 minutes", lineCount, "8")
+	b.expect("gaps in the last 5 minutes", `document.querySelectorAll(".coverage details").length`, "0")
+	b.eval(`document.querySelector("[data-item$='/prometheus']").click()`)
+	b.expect("a peer in another namespace", `/may not list/.test(document.querySelector("aside").textContent) && !/not restricted/.test(document.body.textContent)`, "true")
+	b.eval(`document.querySelector("aside button.row").click()`)
+	b.await(`document.querySelector("aside .way") && document.querySelector("aside h2").textContent.endsWith("→ shop/Deployment/cart:9090/TCP")`)
+	b.pressKeys("Escape", "Escape", "4")
+	b.await(mainText + `.includes("unknown: missing RBAC permission")`)
+	b.pressKeys("5")
+	b.await(mainText + `.includes("Not read: ClusterNetworkPolicies") && !` + mainText + `.includes("all traffic is allowed")`)
+
+	t.Run("without a history", func(t *testing.T) {
+		b.t = t
+		c := namespaceUserCluster()
+		c.histories = nil
+		servePage(t, b, c)
+		b.await(`document.querySelector(".coverage [role=alert]")?.textContent.includes("Traffic is unknown")`)
+		for _, tab := range []string{"2", "3"} {
+			b.pressKeys(tab)
+			b.expect("tab "+tab, mainText+`.includes("Unknown, because there is no history")`, "true")
+		}
+	})
+	b.t = t
+	b.checkNoPageErrors()
+}
+
+// testTablesSplitNoWord checks that no time, header or word spans two lines, and that no text overlaps the next cell.
+func testTablesSplitNoWord(t *testing.T, b *browser) {
+	c := shopCluster()
+	long := c.addWorkload("customer-analytics-pipeline-production-eu-central", "Deployment/realtime-recommendation-feature-extractor-canary", 1)
+	unbroken := c.addWorkload(strings.Repeat("n", 63), "StatefulSet/"+strings.Repeat("w", 52), 1)
+	denial := asDenied(allowedFlow(long, unbroken, 65535), flow.Why{IsolatedBy: []string{long.Namespace + "/default-deny-all-ingress-and-egress"}})
+	denial.Time, denial.Count = denial.Time.Add(-48*time.Hour), 123456
+	c.pastFlows = append([]flow.Record{denial}, c.pastFlows...)
+	c.pastFlows[len(c.pastFlows)-2].ServiceName = "data/postgres"
+	openPage(t, b, c, 1440, 900)
+	const faults = `[...document.querySelectorAll("main th, main td")].flatMap((cell) => {
+		const texts = document.createTreeWalker(cell, NodeFilter.SHOW_TEXT), range = new Range(), faults = [];
+		const unit = cell.matches("thead th, td:first-child") ? /\S.*/g : /[A-Za-z0-9]+/g;
+		for (let text; (text = texts.nextNode()); ) {
+			for (const word of text.data.matchAll(unit)) {
+				range.setStart(text, word.index);
+				range.setEnd(text, word.index + word[0].length);
+				const parts = [...range.getClientRects()];
+				if (parts.some((part) => part.top !== parts[0].top)) faults.push("split: " + word[0]);
+				const overflows = parts.some((part) => part.right > cell.getBoundingClientRect().right + 1);
+				if (overflows && (word[0].length < 50 || getComputedStyle(cell).textOverflow !== "ellipsis")) faults.push("too wide: " + word[0]);
+			}
+		}
+		return faults;
+	}).join()`
+	for _, width := range []int{1440, 1024, 700} {
+		b.resize(width, 900)
+		for _, tab := range []string{"2", "4", "3"} {
+			b.pressKeys(tab)
+			b.await(`document.querySelector("main tbody tr")`)
+			b.expect(fmt.Sprintf("tab %s at %d px", tab, width), faults, "")
+		}
+		b.expect(fmt.Sprintf("Flows scrolls sideways at %d px", width), `document.querySelector("main").scrollWidth > innerWidth`, fmt.Sprint(width < 1024))
+		b.expect(fmt.Sprintf("the header fits in %d px", width), `document.documentElement.scrollWidth <= innerWidth`, "true")
+	}
+	b.expect("Service name", mainText+`.includes("via Service data/postgres")`, "true")
+	b.checkNoPageErrors()
+}
