@@ -103,7 +103,7 @@ func (a *runningApps) generateTraffic(t *testing.T) {
 func (a *runningApps) connectOneOffsAndSuggest(ctx context.Context, t *testing.T) (suggestion string) {
 	t.Helper()
 	missing, notes := maps.Clone(a.oneOffPaths), ""
-	for attempt := 0; attempt == 0 || attempt < 3 && strings.Contains(notes, "flow records"); attempt++ {
+	for attempt := 0; attempt == 0 || attempt < 3 && strings.Contains(notes, "Flow records are incomplete"); attempt++ {
 		for _, w := range missing {
 			if !reach.Once(w, time.Minute) {
 				t.Fatalf("no response without policies: %s", w)
@@ -179,10 +179,11 @@ func (a *runningApps) blockedPaths(others []reach.Way) (all []string) {
 }
 
 // runSuggest returns the policies that `kith policy suggest` generates for all applications except the intruder.
+// Concurrent tests may cause gaps, which the caller handles.
 func (a *runningApps) runSuggest(ctx context.Context, t *testing.T) (policies, stderr string) {
 	t.Helper()
 	args := slices.DeleteFunc(a.namespaces(), func(ns string) bool { return ns == "app-intruder" })
-	cmd := exec.CommandContext(ctx, kithCLIPath(ctx, t), append([]string{"policy", "suggest", basics.RequestTimeout, "--since", time.Since(a.started).String()}, args...)...)
+	cmd := exec.CommandContext(ctx, kithCLIPath(ctx, t), append([]string{"policy", "suggest", basics.RequestTimeout, "--allow-gaps", "--since", time.Since(a.started).String()}, args...)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
 	var notes bytes.Buffer
 	cmd.Stderr = &notes

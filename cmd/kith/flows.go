@@ -27,6 +27,7 @@ type flowsFlags struct {
 	relayQuery string
 	output     formatFlag
 	totals     *flow.Totals // if non-nil, records are counted here instead of being printed
+	topSource  flows.TopSource
 }
 
 // defaultLastRecords is the number of most recent records that `kith flows` shows if no flag sets another limit.
@@ -172,7 +173,12 @@ func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
 	if err != nil {
 		return err
 	}
-	complete, err := v.Cluster(ctx, k)
+	var complete bool
+	if f.totals != nil {
+		complete, err = f.countInCluster(ctx, v, k)
+	} else {
+		complete, err = v.Cluster(ctx, k)
+	}
 	if err == nil && !complete {
 		return exitError{code: exitNotReady}
 	}

@@ -19,6 +19,7 @@ type dryRunFlags struct {
 	objectFlags
 	flowSourceFlags
 	policiesToDelete []string
+	showDetails      bool
 }
 
 // policyDryRunCommand returns the `kith policy dry-run` command.
@@ -27,9 +28,10 @@ func (c console) policyDryRunCommand(cluster *clusterFlags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dry-run -f FILE|DIR… [--delete POLICY…]",
 		Short: "Evaluate a policy change against recorded connections",
-		Long: "Evaluate applying or deleting policies against the connections that the agents recorded. Shows which would be denied,\n" +
-			"which denied ones would be allowed, and changes that affect no recorded connection. Nothing is applied.\n" +
-			fmt.Sprintf("The exit code is 0 if no recorded connection is affected, %d if one is, and %d if the result is unknown.", exitDifferent, exitUsage),
+		Long: "Show which recorded connections would be denied or allowed after applying or deleting policies, which rules nothing\n" +
+			"used, and which period the records cover. Nothing is applied. With the traffic history, read access to the policies'\n" +
+			"namespace is enough.\n" +
+			fmt.Sprintf("The exit code is 0 if no connection of that period is affected, %d if one is, and %d if the result is unknown.", exitDifferent, exitUsage),
 		Example: c.examples(
 			"policy dry-run -f policies/                        # as kubectl apply -f policies/ would do",
 			"policy dry-run --delete shop/allow-all --since 24h",
@@ -40,6 +42,7 @@ func (c console) policyDryRunCommand(cluster *clusterFlags) *cobra.Command {
 	f.objectFlags.register(cmd, "text", "json", "yaml")
 	f.flowSourceFlags.register(cmd)
 	cmd.Flags().StringArrayVar(&f.policiesToDelete, "delete", nil, "Simulate deleting this `policy`: NS/NAME, or the name of a ClusterNetworkPolicy; repeatable")
+	cmd.Flags().BoolVar(&f.showDetails, "details", false, "Also list the changes that affect no recorded connection, and every gap")
 	return cmd
 }
 
@@ -71,24 +74,35 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	if f.output.Structured() {
 		err = f.output.Write(c.out, r)
 	} else {
-		err = output.Buffered(c.out, func(w io.Writer) error { r.Print(w); return nil })
+		err = output.Buffered(c.out, func(w io.Writer) error {
+			if f.showDetails {
+				r.PrintDetails(w)
+			} else {
+				r.Print(w)
+			}
+			return nil
+		})
 	}
 	if err != nil {
 		return err
 	}
-	if code := dryRunExitCode(r); code != exitReady {
+	code := f.exitCode(r)
+	if code == exitUsage && len(r.Missing) > 0 && !f.allowGaps {
+		fmt.Fprintln(c.err, gapsAdvice)
+	}
+	if code != exitReady {
 		return exitError{code: code}
 	}
 	return nil
 }
 
-// dryRunExitCode returns the exit code for a report. If any recorded connection changes its verdict, the code is 1,
+// exitCode returns the exit code for a report. If any recorded connection changes its verdict, the code is 1,
 // even if other results are unknown.
-func dryRunExitCode(r impact.Report) int {
+func (f *dryRunFlags) exitCode(r impact.Report) int {
 	switch {
 	case len(r.Denied)+len(r.Allowed) > 0:
 		return exitDifferent
-	case len(r.Unknown)+len(r.Missing) > 0 || r.Seen == 0:
+	case len(r.Unknown) > 0, len(r.Missing) > 0 && !f.allowGaps, r.Seen == 0:
 		return exitUsage
 	}
 	return exitReady

@@ -4,13 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/suggest"
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/least"
 )
 
@@ -30,8 +31,9 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 		Use:   "suggest NAME...",
 		Short: "Generate least-privilege policies from recorded connections",
 		Long: "Print least-privilege policies for kubectl apply that allow the recorded connections and deny all others. Nothing is\n" +
-			"applied. One-off and suspicious connections are excluded and listed on standard error.\n" +
-			fmt.Sprintf("The exit code is %d and nothing is generated if an agent does not respond.", exitUsage),
+			"applied. One-off and suspicious connections are excluded and listed on standard error, with the period that the records\n" +
+			"cover. With the traffic history, read access to the namespace is enough.\n" +
+			fmt.Sprintf("The exit code is %d if policies were generated from records with gaps, and %d if nothing could be generated.", exitNotReady, exitUsage),
 		Example: c.examples(
 			"policy suggest shop                                   # all workloads of a namespace",
 			"policy suggest -n shop deploy/web svc/api --since 24h --ingress",
@@ -50,7 +52,7 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	f.suggestTargetFlags.register(cmd, cluster)
 	cmd.Flags().BoolVar(&f.ingress, "ingress", false, "Generate only ingress rules")
 	cmd.Flags().BoolVar(&f.egress, "egress", false, "Generate only egress rules")
-	cmd.Flags().BoolVar(&f.useAddresses, "addresses", false, "Use IPs instead of domain names, which require permission to create a ClusterNetworkPolicy")
+	cmd.Flags().BoolVar(&f.useAddresses, "addresses", false, "Use IPs instead of domain names and the API server peer, which other network plugins do not support")
 	cmd.Flags().BoolVar(&f.includeRare, "rare", false, "Also allow connections that were recorded only once")
 	return cmd
 }
@@ -67,42 +69,63 @@ func (f *policySuggestFlags) directions() (all []policy.Direction) {
 }
 
 func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) error {
-	notes := c.err
-	if f.usesCluster() {
-		notes = io.Discard // warnings about the input are useful only for manifest files
-	}
-	found, err := f.readObjects(ctx, notes)
+	in, err := f.readInput(ctx, c.err)
 	if err != nil {
 		return err
 	}
-	records, err := f.loadRecords(ctx)
+	if err := in.CheckAgents(); err != nil && !f.allowGaps {
+		return err
+	}
+	if err := f.resolveTargets(ctx, in.Manifests, in.Traffic.Records); err != nil {
+		return err
+	}
+	result, text, err := in.Generate(least.Question{Targets: f.targets, Directions: f.directions(), Rare: f.includeRare, ByAddress: f.useAddresses}, f.output.Format)
 	if err != nil {
 		return err
 	}
-	if err := f.resolveTargets(ctx, found, records); err != nil {
-		return err
-	}
-	result, text, err := suggest.Generate(least.Question{
-		Cluster: found.Cluster, Records: records, Targets: f.targets, Directions: f.directions(), Rare: f.includeRare, ByAddress: f.useAddresses,
-	}, f.output.Format)
-	if err != nil {
-		return err
-	}
-	suggest.Explain(c.err, "", result)
+	in.Explain(c.err, "", result)
 	if _, err := c.out.Write(text); err != nil {
 		return fmt.Errorf("write policies: %w", err)
+	}
+	if in.HasGaps() && !f.allowGaps {
+		fmt.Fprintln(c.err, gapsAdvice)
+		return exitError{code: exitNotReady}
 	}
 	return nil
 }
 
-// loadRecords returns the recorded flows, from the --flows file or from the agents.
-func (f *policySuggestFlags) loadRecords(ctx context.Context) ([]flow.Record, error) {
-	var k *cluster.Client
-	if f.File == "" {
-		var err error
-		if k, err = f.cluster.connect(); err != nil {
-			return nil, err
+// readInput reads the objects and the recorded connections of the targets' namespaces. It prints warnings about
+// manifest files to notes.
+func (f *policySuggestFlags) readInput(ctx context.Context, notes io.Writer) (suggest.Input, error) {
+	if f.usesCluster() {
+		source, err := f.sourceFor(ctx, names.Catalog{})
+		if err != nil {
+			return suggest.Input{}, err
+		}
+		return suggest.ReadCluster(ctx, f.resolver.Client, source)
+	}
+	found, err := f.readObjects(ctx, notes)
+	if err != nil {
+		return suggest.Input{}, err
+	}
+	source, err := f.sourceFor(ctx, found.Catalog)
+	if err != nil {
+		return suggest.Input{}, err
+	}
+	return suggest.ReadTraffic(ctx, nil, found, source)
+}
+
+// sourceFor returns the source of connections, limited to the targets' namespaces unless any namespace may match.
+func (f *policySuggestFlags) sourceFor(ctx context.Context, known names.Catalog) (cluster.FlowSource, error) {
+	source := f.FlowSource
+	all, err := f.parseNames(ctx, known)
+	for _, n := range all {
+		if n.SingleNamespace() == "" {
+			return f.FlowSource, nil
+		}
+		if !slices.Contains(source.Namespaces, n.Namespace) {
+			source.Namespaces = append(source.Namespaces, n.Namespace)
 		}
 	}
-	return suggest.CompleteRecords(ctx, k, f.FlowSource)
+	return source, err
 }

@@ -21,9 +21,7 @@ type suggestTargetFlags struct {
 	labelSelector string
 	allNamespaces bool
 	resolver      lookup.Resolver
-	// targets has only namespaces after parseTargets, and is then empty if any namespace may be needed. resolveTargets
-	// replaces it with the workloads.
-	targets []least.Target
+	targets       []least.Target // set by resolveTargets
 }
 
 func suggestSyntax() names.Syntax {
@@ -36,7 +34,7 @@ func (f *suggestTargetFlags) register(cmd *cobra.Command, cluster *clusterFlags)
 	cmd.ValidArgsFunction = cluster.completeName(suggestSyntax())
 }
 
-// parseTargets validates the names and flags, and determines the namespaces that must be read.
+// parseTargets validates the names and flags.
 func (f *policySuggestFlags) parseTargets(ctx context.Context, args []string) (err error) {
 	explicitNamespace := f.cluster.overrides.Context.Namespace
 	switch {
@@ -64,14 +62,7 @@ func (f *policySuggestFlags) parseTargets(ctx context.Context, args []string) (e
 	if f.allNamespaces {
 		f.resolver.Namespace = "*"
 	}
-	all, err := f.parseNames(ctx, names.Catalog{})
-	for _, n := range all {
-		if n.SingleNamespace() == "" {
-			f.targets = nil
-			break
-		}
-		f.targets = append(f.targets, least.Target{Namespace: n.Namespace})
-	}
+	_, err = f.parseNames(ctx, names.Catalog{})
 	return err
 }
 
@@ -112,7 +103,6 @@ func (f *suggestTargetFlags) resolveTargets(ctx context.Context, found manifest.
 	if err != nil {
 		return err
 	}
-	f.targets = nil
 	for _, n := range all {
 		targets, err := r.Resolve(ctx, n)
 		if err != nil {

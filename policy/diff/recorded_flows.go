@@ -3,6 +3,7 @@ package diff
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -28,10 +29,21 @@ type Seen struct {
 	Doubt string
 	// Past is true if the namespace of an endpoint no longer exists, so that the connection cannot recur.
 	Past bool
+	// Unaffected is true if Doubt is set, but the change keeps the verdict whatever that is.
+	Unaffected bool
+	// LongLived is true if a connection is open now, or is known to have stayed open for long.
+	LongLived bool
+	// everAllowed has an entry for each recorded direction, which is true if a connection was allowed there.
+	everAllowed map[flow.End]bool
 	// lastVerdicts is the most recent verdict recorded for each direction.
 	lastVerdicts     map[flow.End]flow.Verdict
 	countByDirection map[flow.End]uint64
 	hairpin          bool
+}
+
+// AlwaysDenied reports whether the source's or the destination's node denied every connection that it recorded.
+func (s *Seen) AlwaysDenied() bool {
+	return slices.Contains(slices.Collect(maps.Values(s.everAllowed)), false)
 }
 
 // Judge evaluates recorded flows against the cluster before and after the policy change. A pod that no longer exists is
@@ -39,15 +51,17 @@ type Seen struct {
 func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 	var out []*Seen
 	known := map[string]*Seen{}
-	for r := range flow.Once(records) {
+	for r := range flow.Once(flow.SplitByCIDR(records)) {
 		hairpin := r.Service.IsValid() && r.Source.Address == r.Destination.Address
-		key := fmt.Sprint(podName(r.Source), r.Source.Address, podName(r.Destination), r.Destination.Address, r.Destination.Domain, r.Destination.Port, r.Protocol, hairpin)
+		key := fmt.Sprint(podName(r.Source), r.Source.Address, podName(r.Destination), r.Destination.Address, r.Destination.Domain, r.Destination.Port, r.Protocol, hairpin, summaryKey(r))
 		s := known[key]
 		if s == nil {
-			s = &Seen{Protocol: r.Protocol, lastVerdicts: map[flow.End]flow.Verdict{}, countByDirection: map[flow.End]uint64{}, hairpin: hairpin}
+			s = &Seen{Protocol: r.Protocol, lastVerdicts: map[flow.End]flow.Verdict{}, countByDirection: map[flow.End]uint64{}, everAllowed: map[flow.End]bool{}, hairpin: hairpin}
 			known[key] = s
 			out = append(out, s)
 		}
+		s.everAllowed[r.End] = s.everAllowed[r.End] || r.Verdict == flow.Allowed
+		s.LongLived = s.LongLived || r.IsLongLived()
 		s.countByDirection[r.End] += max(r.Count, 1)
 		// a connection is recorded at both egress and ingress, so take the maximum instead of the sum
 		s.Count = max(s.Count, s.countByDirection[r.End])
@@ -89,7 +103,8 @@ type flowEvaluator struct {
 	podByWorkload map[string]*identity.Pod // one pod of each workload, keyed by namespace and workload
 	policyCache   map[string][]int         // indexes of the policies that select a pod, keyed by namespace and labels
 	nodesByAddr   map[netip.Addr][]policy.Node
-	namedPorts    []policy.Port // named ports that the policies refer to
+	namedPorts    []policy.Port                // named ports that the policies refer to
+	selectorCache map[string][]labels.Selector // result of selectorsByKey
 }
 
 func newFlowEvaluator(c policy.Cluster) *flowEvaluator {
@@ -125,36 +140,55 @@ func (s *Seen) evaluate(evaluators [numVersions]*flowEvaluator) {
 	if s.Doubt = s.uncertaintyReason(evaluators); s.Doubt != "" || s.Past {
 		return
 	}
-	type verdictPair struct{ before, after policy.Verdict }
-	var all, fitting []verdictPair
-	for _, g := range s.candidateGuesses(evaluators) {
-		a := verdictPair{evaluators[0].decide(s, g), evaluators[1].decide(s, g)}
-		all = append(all, a)
-		if s.matchesRecord(a.before) {
-			fitting = append(fitting, a)
-		}
+	variants := s.variants(evaluators[:]...)
+	outcomes := fittingOutcomes(variants, evaluators)
+	if len(outcomes) == 0 || slices.ContainsFunc(outcomes, func(o guessOutcome) bool {
+		return o.before.Allowed != outcomes[0].before.Allowed || o.after.Allowed != outcomes[0].after.Allowed
+	}) {
+		s.Doubt = doubtReason(len(variants))
+		s.Unaffected = len(outcomes) > 0 && !slices.ContainsFunc(outcomes, func(o guessOutcome) bool { return o.before.Allowed != o.after.Allowed })
+		return
 	}
-	if len(fitting) == 0 {
-		// no guess explains the recorded verdicts, so the policies must have changed since the flow was recorded
-		fitting = all
-	}
-	first := fitting[0]
-	for _, a := range fitting[1:] {
-		if a.before.Allowed != first.before.Allowed || a.after.Allowed != first.after.Allowed {
-			s.Doubt = "the flow record lacks the domain name that the pod resolved or the name of the port"
-			return
-		}
-	}
+	first := outcomes[0]
 	s.Before, s.After = first.before.Allowed, first.after.Allowed
+	if s.Before && s.After && first.variant.mayCutOpenConnection(evaluators) {
+		s.Doubt = "a domain rule allows new connections, but may cut one that is already open when the policy is applied"
+	}
 	if s.Before == s.After {
 		return
 	}
-	old, later := evaluators[0].causes(s, first.before), evaluators[1].causes(s, first.after)
+	old, later := evaluators[0].causes(first.variant, first.before), evaluators[1].causes(first.variant, first.after)
 	for d := range old {
 		if old[d].Allowed != later[d].Allowed {
 			s.Turns = append(s.Turns, Turn{policy.Direction(d), old[d], later[d]})
 		}
 	}
+}
+
+// guessOutcome holds the verdicts of one variant of a flow under one guess.
+type guessOutcome struct {
+	variant       *Seen
+	before, after policy.Verdict
+}
+
+// fittingOutcomes evaluates each guess for each variant, and returns the outcomes that agree with the recorded
+// verdicts.
+func fittingOutcomes(variants []*Seen, evaluators [numVersions]*flowEvaluator) []guessOutcome {
+	var all, fitting []guessOutcome
+	for _, s := range variants {
+		for _, g := range s.candidateGuesses(evaluators) {
+			o := guessOutcome{s, evaluators[0].decide(s, g), evaluators[1].decide(s, g)}
+			all = append(all, o)
+			if s.matchesRecord(o.before) {
+				fitting = append(fitting, o)
+			}
+		}
+	}
+	if len(fitting) == 0 {
+		// no guess explains the recorded verdicts, so the policies must have changed since the flow was recorded
+		return all
+	}
+	return fitting
 }
 
 func (s *Seen) namespaceDeleted(evaluators [numVersions]*flowEvaluator) bool {
@@ -171,8 +205,11 @@ func (s *Seen) uncertaintyReason(evaluators [numVersions]*flowEvaluator) string 
 		return "protocol " + s.Protocol + " is not known"
 	}
 	for _, p := range []flow.Party{s.Source, s.Destination} {
+		if p.Summary != nil && p.Summary.Unidentified && !s.policiesUnchanged(evaluators) {
+			return "the peer was a pod that its node did not know"
+		}
 		inside := slices.ContainsFunc(evaluators[0].nodesForAddr(p.Address), func(n policy.Node) bool { return !slices.Contains(n.All(), p.Address) })
-		if p.Who == nil && inside && !s.policiesUnchanged(evaluators) {
+		if p.Who == nil && p.Summary == nil && inside && !s.policiesUnchanged(evaluators) {
 			return "no pod is known to have had the IP " + p.Address.String()
 		}
 	}
@@ -218,7 +255,7 @@ func (s *Seen) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGu
 			}
 		}
 	}
-	if podName(s.Destination) != "" && evaluators[0].livePod(s.Destination) == nil {
+	if podName(s.Destination) != "" && evaluators[0].livePod(s.Destination) == nil && len(recordedPorts(s.Destination)) == 0 {
 		for _, g := range slices.Clone(out) {
 			for _, port := range slices.Concat(evaluators[0].namedPorts, evaluators[1].namedPorts) {
 				out = append(out, flowGuess{g.domain, port})
@@ -251,7 +288,7 @@ func (e *flowEvaluator) livePod(p flow.Party) *identity.Pod {
 // and the current labels if the pod still exists.
 func (e *flowEvaluator) reconstructPod(p flow.Party) identity.Pod {
 	key := identity.PodKey{Namespace: p.Namespace, Name: p.Pod}
-	pod := identity.Pod{Namespace: p.Namespace, Name: p.Pod, Labels: p.Labels, Addresses: []netip.Addr{p.Address}}
+	pod := identity.Pod{Namespace: p.Namespace, Name: p.Pod, Labels: p.Labels, Addresses: []netip.Addr{p.Address}, Ports: recordedPorts(p)}
 	if living := e.livePod(p); living != nil {
 		pod.Ports = living.Ports
 		if living.Key() == key {
@@ -316,7 +353,12 @@ func (e *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 		Source: s.Source.Address, Destination: s.Destination.Address, Protocol: identity.Protocol(protocolNumber(s.Protocol)),
 		Port: s.Destination.Port, Hairpin: s.hairpin,
 	}
-	var c policy.Cluster
+	c := policy.Cluster{APIServer: e.cluster.APIServer}
+	for _, p := range []flow.Party{s.Source, s.Destination} {
+		if p.APIServer {
+			c = c.WithAPIServerAt(netip.AddrPortFrom(p.Address, p.Port))
+		}
+	}
 	var policyIndexes []int
 	for i, party := range []flow.Party{s.Source, s.Destination} {
 		if podName(party) == "" {

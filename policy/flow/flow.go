@@ -73,6 +73,9 @@ type Record struct {
 	Count uint64 `json:"count,omitempty"`
 	*Ending
 
+	// Open is true if one of the connections is still open. It is set only in response to [Query.Coverage].
+	Open bool `json:"open,omitempty"`
+
 	Lost  uint64 `json:"lost,omitempty"`
 	Cause string `json:"cause,omitempty"`
 

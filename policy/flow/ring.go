@@ -246,5 +246,13 @@ func (r *Ring) Back(n int, matches func(*Record) bool) uint64 {
 	return r.evictedCount
 }
 
+// OldestTime returns the time of the oldest record, or zero if there is none.
+func (r *Ring) OldestTime() time.Time {
+	if len(r.records) == 0 {
+		return time.Time{}
+	}
+	return r.records[0].Time
+}
+
 // Oldest returns the position of the oldest record.
 func (r *Ring) Oldest() uint64 { return r.evictedCount }

@@ -36,6 +36,9 @@ type PartySummary struct {
 	Unidentified bool
 }
 
+// IsLongLived reports whether r represents a connection that is still open, or that a history marks as long-lived.
+func (r Record) IsLongLived() bool { return r.Open || r.Summary != nil && r.Summary.LongLived }
+
 // OmitsLabel reports whether the party's pods may have had a label with this key whose value was not recorded.
 func (p Party) OmitsLabel(key string) bool {
 	if p.Summary == nil || p.Who == nil {
@@ -45,7 +48,7 @@ func (p Party) OmitsLabel(key string) bool {
 	return !recorded && (slices.Contains(p.Summary.OmittedLabels, key) || slices.Contains(p.Summary.OmittedLabels, "*"))
 }
 
-// SplitByCIDR returns the records with each one whose party has several CIDRs replaced by one record per CIDR.
+// SplitByCIDR returns the records with each one whose peer is a set of several CIDRs replaced by one record per CIDR.
 func SplitByCIDR(all []Record) []Record {
 	out := make([]Record, 0, len(all))
 	for _, r := range all {
@@ -53,7 +56,7 @@ func SplitByCIDR(all []Record) []Record {
 		if r.End == Egress {
 			peer, subject = subject, peer
 		}
-		if peer.Summary == nil || len(peer.Summary.CIDRs) < 2 {
+		if peer.Summary == nil || len(peer.Summary.CIDRs) < 2 || peer.qualifiedPodName() != "" {
 			out = append(out, r)
 			continue
 		}

@@ -2,7 +2,6 @@ package least
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -20,12 +19,18 @@ const (
 	manyPortsThreshold, maxScanAttempts = 10, 2
 )
 
-// reasonPortScan is the reason given for leaving out a port scan.
-const reasonPortScan = "this looks like a port scan"
+// Reasons for leaving out connections.
+const (
+	reasonPortScan = "this looks like a port scan"
+	reasonOneOff   = "only one connection was recorded"
+)
 
 // cannotAllowReason returns the reason why a new policy cannot or should not allow t, or "" if there is none. As a side
 // effect, it deletes the connections that the current policies deny from t.samples.
 func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
+	if t.scan {
+		return reasonPortScan
+	}
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 		if t.denied[d] > 0 && t.allowed[d] == 0 {
 			return strings.TrimSuffix("it was denied: "+t.denialReason, ": ")
@@ -79,14 +84,19 @@ func newTrafficStats(all []*trafficGroup) trafficStats {
 
 // mayBePortScan reports whether t has so few and such short connections that it could be part of a port scan.
 func (t *trafficGroup) mayBePortScan() bool {
-	return t.port != 0 && t.count() <= maxScanAttempts && t.maxDuration < shortConnectionDuration
+	return t.port != 0 && t.count() <= maxScanAttempts && !t.isRegular()
+}
+
+// isRegular reports whether t has a long-lived connection, or a traffic history shows that it repeats.
+func (t *trafficGroup) isRegular() bool {
+	return t.repeated || t.longLived || t.maxDuration >= shortConnectionDuration
 }
 
 // generalize returns the key under which similar traffic is counted. All external clients are treated as one endpoint,
 // and so are all external servers in the same IPv4 /16 or IPv6 /32.
 func (k trafficKey) generalize() trafficKey {
 	if k.from.isExternal() {
-		k.from.address = netip.Addr{}
+		k.from = endpoint{}
 	}
 	if k.to.isExternal() {
 		bits := 16
@@ -100,13 +110,14 @@ func (k trafficKey) generalize() trafficKey {
 	return k
 }
 
-// isExternal reports whether the endpoint is neither a workload nor a node.
-func (e endpoint) isExternal() bool { return e.workload == nil && e.node == "" }
+// isExternal reports whether the endpoint is not a workload, a node or the API server.
+func (e endpoint) isExternal() bool { return e.workload == nil && e.node == "" && !e.apiServer }
 
 // anomalyReason returns a reason if t went unanswered or looks like a port scan, and otherwise "".
 func (s trafficStats) anomalyReason(t *trafficGroup) string {
 	switch {
-	case t.unanswered && !t.answered && protocolOf(t.protocol) != identity.UDP: // some UDP clients expect no reply
+	// some UDP clients expect no reply
+	case t.unanswered && !t.answered && !t.longLived && protocolOf(t.protocol) != identity.UDP:
 		return "the destination did not respond"
 	case t.mayBePortScan() && s.scannedPortCount[trafficKey{from: t.from, to: t.to}] >= manyPortsThreshold:
 		return reasonPortScan
@@ -117,8 +128,8 @@ func (s trafficStats) anomalyReason(t *trafficGroup) string {
 // oneOffReason returns a reason to leave out t if t is a single short connection, which may have been a manual test. It
 // returns "" for DNS and for traffic from Jobs, which normally run only once.
 func (s trafficStats) oneOffReason(t *trafficGroup) string {
-	if s.similarCount[t.generalize()] > 1 || t.maxDuration >= shortConnectionDuration || t.isDNS() || t.from.workload != nil && t.from.isJob() {
+	if s.similarCount[t.generalize()] > 1 || t.isRegular() || t.isDNS() || t.from.workload != nil && t.from.isJob() {
 		return ""
 	}
-	return "only one connection was recorded"
+	return reasonOneOff
 }

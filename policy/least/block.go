@@ -21,7 +21,15 @@ const (
 func (cs *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Peer, wideningNotes []string) {
 	var addresses []netip.Addr
 	for _, n := range peerGroup {
-		if n.workload == nil && !slices.Contains(addresses, n.address) {
+		isCovered := slices.ContainsFunc(peerGroup, func(o *peerPorts) bool {
+			return o.network.Contains(n.address) && (!n.network.IsValid() || o.network.Bits() < n.network.Bits())
+		})
+		switch {
+		case n.workload != nil || isCovered:
+		case n.network.IsValid():
+			peers = append(peers, policy.Peer{Block: cs.blockOutsidePods(n.network)})
+			wideningNotes = append(wideningNotes, fmt.Sprintf("the history merged many addresses into %s", n.network))
+		case !slices.Contains(addresses, n.address):
 			addresses = append(addresses, n.address)
 		}
 	}
@@ -47,6 +55,14 @@ func (cs *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Pe
 		}
 	}
 	return peers, wideningNotes
+}
+
+// blockOutsidePods returns an ipBlock for network, without the pod range if that is known and lies within it.
+func (cs *clusterSnapshot) blockOutsidePods(network netip.Prefix) *policy.Block {
+	except := slices.DeleteFunc(cs.podRangeException([]netip.Addr{network.Addr()}), func(p netip.Prefix) bool {
+		return !network.Contains(p.Addr()) || p.Bits() <= network.Bits()
+	})
+	return &policy.Block{CIDR: network, Except: except}
 }
 
 // aggregateAddrs returns one prefix per IP, but merges minAddrsPerBlock or more IPs of one /24 or /64 into their

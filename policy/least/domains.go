@@ -6,31 +6,28 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// lowestPrecedence is the largest valid ClusterNetworkPolicy priority. Larger numbers are evaluated later, so any other
-// Admin policy can override the generated policy.
-const lowestPrecedence = 1000
-
 // destinationFor returns the endpoint that a rule should use as the destination of r. That is the domain name that the
 // source resolved, if the destination is external and the source may use domain rules. Otherwise it is the endpoint to.
 func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpoint {
-	if r.Destination.Domain == "" || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) {
+	name := r.Destination.Domain
+	if name == "" || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) || peerkeys.CheckName(name) != nil {
 		return to
 	}
-	return endpoint{domain: policy.Domain(r.Destination.Domain)}
+	return endpoint{domain: policy.Domain(name)}
 }
 
-// canUseDomains reports whether a workload's rules may use domain names. It returns false if an existing policy can
-// deny the workload's egress: domain rules are in the Admin tier, so they would override the denial for any IP that the
-// name resolves to.
+// canUseDomains reports whether a workload's rules may use domain names. It returns false if a Baseline policy can deny
+// the workload's egress: a NetworkPolicy would override the denial for any IP that the name resolves to.
 func (cs *clusterSnapshot) canUseDomains(wl *workload) bool {
 	allowed, cached := cs.domainsAllowed[wl]
 	if !cached {
-		allowed = !cs.disableDomainRules && wl.selector != nil && !slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
-			denies := p.Egress != nil && (p.Tier == policy.NetworkPolicy || slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.Action == policy.Deny }))
+		allowed = !cs.byAddress && !slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
+			denies := p.Tier == policy.Baseline && p.Egress != nil && slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.Action == policy.Deny })
 			return denies && slices.ContainsFunc(wl.pods, func(pod identity.Pod) bool {
 				return p.Selects(pod.Namespace, cs.namespaceLabels(pod.Namespace), labels.Set(pod.Labels))
 			})
@@ -49,17 +46,35 @@ func (cs *clusterSnapshot) namespaceLabels(namespace string) labels.Set {
 	return nil
 }
 
-// domainPolicyFor returns a ClusterNetworkPolicy for a workload's traffic to domain names, which a NetworkPolicy cannot
-// express.
-func (r *Result) domainPolicyFor(s *workload) (Policy, bool) {
-	rules := r.rulesForPeers(s, policy.Egress, func(p endpoint) bool { return p.domain != "" })
-	if len(rules) == 0 {
-		return Policy{}, false
+// noteExternalDestinations warns about egress rules that need the user's attention: those with IPs where a domain name
+// would last longer, and those with a domain name that may not cover a connection that is already open.
+func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
+	if q.ByAddress || !slices.Contains(q.Directions, policy.Egress) {
+		return
 	}
-	return Policy{For: s.describe() + ", for the domain names that it resolved", Policy: policy.Policy{
-		Tier: policy.Admin, Priority: lowestPrecedence, Namespaces: labels.SelectorFromSet(labels.Set{identity.NameLabel: s.namespace}),
-		Subject: s.selector, Egress: &rules,
-	}}, true
+	var unnamed []string
+	for _, t := range r.allowedTraffic {
+		if !slices.Contains(subjects, t.from.workload) || !t.to.isExternal() || t.isDNS() || !r.snapshot.needsRule(t, policy.Egress) {
+			continue
+		}
+		switch {
+		case t.to.domain != "" && t.longLived:
+			r.addNote("%s has long-lived connections to %s: one that is open when the policy is applied may be cut once", t.from.workload, t.to.domain)
+		case t.to.domain != "":
+		case t.recordedDomain != "":
+			reason := "a Baseline policy denies some of its egress, which a domain rule could override"
+			if err := peerkeys.CheckName(t.recordedDomain); err != nil {
+				reason = err.Error()
+			}
+			r.addNote("%s is allowed to reach %s by IP instead of by name: %s", t.from.workload, t.to.displayName(), reason)
+		case !slices.Contains(unnamed, t.from.displayName()):
+			unnamed = append(unnamed, t.from.displayName())
+		}
+	}
+	if len(unnamed) > 0 {
+		r.addNote("rules for %s have external IPs for which no domain name was recorded; names are recorded only for pods with a domain rule, which may be in audit mode",
+			joinNames(unnamed))
+	}
 }
 
 // domainRule returns one rule for domain names that need the same ports.

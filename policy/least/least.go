@@ -2,7 +2,7 @@
 // the rest.
 //
 // The input is a Question: a cluster snapshot, flow records and the target workloads. The Result has NetworkPolicies,
-// ClusterNetworkPolicies for traffic to domain names, and the connections that were left out, each with a reason. A
+// which may name the API server and domains, and the connections that were left out, each with a reason. A
 // rule's Name is a comment for the reader, such as which nodes its IPs belong to or how much more it allows than was
 // recorded.
 //
@@ -35,9 +35,13 @@ type Question struct {
 	Directions []policy.Direction
 	// Rare makes the policies also allow connections that were recorded only once.
 	Rare bool
-	// ByAddress makes the rules use IPs instead of domain names. Domain rules need a ClusterNetworkPolicy, which some
-	// users may not create.
+	// ByAddress makes the rules use IPs instead of domain names and the API server peer, which only Kith understands.
 	ByAddress bool
+	// PartialNamespaces lists the namespaces whose pods Cluster does not include. Selectors for peers in them are
+	// narrower, because they must not match pods that never appeared in a record.
+	PartialNamespaces []string
+	// CoverageJudged omits the notes about missing records, for a caller that knows more about them than Records shows.
+	CoverageJudged bool
 }
 
 // Target selects the workloads to generate policies for. Workload is a name or kind/name, and may contain the wildcard
@@ -68,8 +72,8 @@ type Result struct {
 type Policy struct {
 	policy.Policy
 	For string
-	// Beside is the name of the accompanying ClusterNetworkPolicy that allows the workload's domain names, if there is
-	// one.
+	// Beside is always empty. It was the name of a ClusterNetworkPolicy for the workload's domain names, which are now
+	// in the NetworkPolicy itself.
 	Beside string
 }
 
@@ -99,25 +103,25 @@ func Suggest(q Question) (Result, error) {
 		return Result{}, err
 	}
 	r := Result{snapshot: w}
-	r.noteRecordingGaps(q.Records, subjects)
-	r.classifyTraffic(w.groupTraffic(q.Records), q, subjects)
+	for x := range flow.Once(q.Records) {
+		if r.Since.IsZero() || x.Time.Before(r.Since) {
+			r.Since = x.Time
+		}
+	}
+	if !q.CoverageJudged {
+		r.noteRecordingGaps(q.Records, subjects)
+	}
+	r.classifyTraffic(w.groupTraffic(flow.SplitByCIDR(q.Records)), q, subjects)
 	names := w.namesInUse()
 	for _, s := range subjects {
 		p, ok := r.networkPolicyFor(s, q.Directions)
 		if !ok {
 			continue
 		}
-		p.Name = reserveUniqueName(names, s.namespace, s.shortName())
-		if more, ok := r.domainPolicyFor(s); ok && slices.Contains(q.Directions, policy.Egress) {
-			more.Name = reserveUniqueName(names, "", s.namespace+"-"+s.shortName())
-			p.Beside = more.Name
-			r.Policies = append(r.Policies, more)
-		}
+		p.Name = reserveUniqueName(names, s.namespace, s.policyName())
 		r.Policies = append(r.Policies, p)
 	}
-	if slices.ContainsFunc(r.Policies, func(p Policy) bool { return p.Beside != "" }) {
-		r.addNote("apply the ClusterNetworkPolicies first, and the NetworkPolicies after the pods have resolved the domain names again: agents only learn IPs from later DNS responses")
-	}
+	r.noteExternalDestinations(q, subjects)
 	slices.SortFunc(r.Policies, func(a, b Policy) int { return strings.Compare(a.Key().String(), b.Key().String()) })
 	var all []policy.Policy
 	for _, p := range r.Policies {
@@ -143,20 +147,27 @@ func (r Result) Check(added []policy.Policy) error {
 	return nil
 }
 
-// noteRecordingGaps sets r.Since to the time of the oldest record. It adds a warning if connections may be missing,
-// because records were lost or because a workload started before the oldest record.
+// noteRecordingGaps adds a warning if connections may be missing, because records were lost, or because a pod started
+// before the oldest record of its node.
 func (r *Result) noteRecordingGaps(records []flow.Record, subjects []*workload) {
+	firstByNode := map[string]time.Time{}
 	for _, x := range records {
-		if x.Lost > 0 && x.Verdict != flow.Denied {
+		switch first, known := firstByNode[x.Node]; {
+		case x.Verdict == flow.Denied:
+		case x.Lost > 0:
 			r.addNote("%s lost %d flow records: %s; the policies may deny connections that were not recorded", x.Node, x.Lost, x.Cause)
-		} else if r.Since.IsZero() || x.Time.Before(r.Since) {
-			r.Since = x.Time
+		case !known || x.Time.Before(first):
+			firstByNode[x.Node] = x.Time
 		}
 	}
 	var older []string
 	for _, s := range subjects {
 		if slices.ContainsFunc(s.pods, func(p identity.Pod) bool {
-			return !p.Created.IsZero() && r.Since.Sub(p.Created) > shortConnectionDuration
+			first, known := firstByNode[p.Node]
+			if p.Node == "" {
+				first, known = r.Since, true
+			}
+			return !p.Created.IsZero() && (!known || first.Sub(p.Created) > shortConnectionDuration)
 		}) {
 			older = append(older, s.String())
 		}
@@ -180,6 +191,11 @@ func (r *Result) classifyTraffic(all []*trafficGroup, q Question, subjects []*wo
 		why := cmp.Or(r.snapshot.cannotAllowReason(t), stats.anomalyReason(t))
 		if why == "" && !q.Rare {
 			why = stats.oneOffReason(t)
+		}
+		if why == reasonOneOff && t.recent {
+			why = ""
+			r.addNote("%s → %s %s was recorded only once, but is allowed because the history cannot tell yet whether that connection is still open",
+				t.from.displayName(), t.to.displayName(), t.portText())
 		}
 		if why != "" {
 			r.leaveOut(t, why)
@@ -221,6 +237,9 @@ func (r *Result) networkPolicyFor(s *workload, directions []policy.Direction) (P
 	case s.selector == nil:
 		r.addNote("%s has no label that a policy could select: add one, such as app", s)
 		return p, false
+	}
+	if !slices.ContainsFunc(s.pods, func(p identity.Pod) bool { return !isSummarized(p) }) {
+		p.For += ", which has no running pod"
 	}
 	for _, d := range directions {
 		isolating := r.snapshot.isolatingPolicies(s, d)

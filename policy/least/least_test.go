@@ -171,6 +171,29 @@ func TestFlowIsAttributedToRecordedPodAfterIPReuse(t *testing.T) {
 	}
 }
 
+// TestWarningOfUnrecordedConnectionsIsPerNode checks that the old records of one node do not hide that those of another
+// begin after its pods started, as they do after a restart of its agent.
+func TestWarningOfUnrecordedConnectionsIsPerNode(t *testing.T) {
+	s := newScenario(t, "shop Deployment/api 1 app=api\nshop Deployment/web 1 app=web\nshop/api > shop/web:80 20\n")
+	for i := range s.Pods {
+		s.Pods[i].Node, s.Pods[i].Created = s.nodeOf(s.Pods[i].Addresses[0]), s.now.Add(-time.Hour)
+	}
+	s.records[0].Time = s.now.Add(-time.Hour)
+	if notes := s.suggest(t, Target{Namespace: "shop"}).Notes; len(notes) != 1 || !strings.HasSuffix(notes[0], "unrecorded open connections: shop/web") {
+		t.Errorf("got notes %q, want a warning about shop/web only", notes)
+	}
+}
+
+func TestSingleConnectionIsAllowedWhileItIsOpen(t *testing.T) {
+	for open, wantLeft := range map[bool]int{false: 1, true: 0} {
+		s := newScenario(t, "shop Deployment/web 1 app=web\nshop StatefulSet/db 1 app=db\nshop/web > shop/db:5432 1\n")
+		s.records[0].Ending, s.records[0].Open = nil, open
+		if left := s.suggest(t, Target{Namespace: "shop"}).Left; len(left) != wantLeft {
+			t.Errorf("open %t: got %v left out, want %d connections", open, left, wantLeft)
+		}
+	}
+}
+
 // TestSingleJobOrDNSConnectionIsAllowed checks that Job and DNS connections are allowed even if recorded only once. It
 // also checks that rules use a node's primary IP instead of its WireGuard mesh IP.
 func TestSingleJobOrDNSConnectionIsAllowed(t *testing.T) {

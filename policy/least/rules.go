@@ -18,7 +18,9 @@ type peerKind int
 const (
 	dnsPeers peerKind = iota
 	workloadPeers
+	apiServerPeers
 	nodePeers
+	domainPeers
 	externalPeers
 )
 
@@ -26,6 +28,10 @@ const (
 func (t *trafficGroup) peerKindFor(d policy.Direction) peerKind {
 	other := t.peer(d)
 	switch {
+	case other.apiServer:
+		return apiServerPeers
+	case other.domain != "":
+		return domainPeers
 	case t.isDNS() && (d == policy.Egress || other.workload != nil):
 		return dnsPeers
 	case other.workload != nil:
@@ -47,18 +53,12 @@ type peerPorts struct {
 	rangeNote string // explanation for the user, set if ports has a range that includes unrecorded ports
 }
 
-// networkPolicyRules returns the rules that workload s needs in direction d, except the rules for domain names. Traffic
-// that existing policies already allow gets no rule.
+// networkPolicyRules returns the rules that workload s needs in direction d. Traffic that existing policies already
+// allow gets no rule. Peers of the same kind that need the same ports share a rule.
 func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rules {
-	return r.rulesForPeers(s, d, func(p endpoint) bool { return p.domain == "" })
-}
-
-// rulesForPeers returns the rules that workload s needs in direction d, for the peers for which include returns true.
-// Peers of the same kind that need the same ports share a rule.
-func (r *Result) rulesForPeers(s *workload, d policy.Direction, include func(endpoint) bool) policy.Rules {
 	var neededPeers []*peerPorts
 	for _, t := range r.allowedTraffic {
-		if t.subject(d).workload != s || !include(t.peer(d)) || !r.snapshot.needsRule(t, d) {
+		if t.subject(d).workload != s || !r.snapshot.needsRule(t, d) {
 			continue
 		}
 		n := slices.IndexFunc(neededPeers, func(n *peerPorts) bool { return n.endpoint == t.peer(d) && n.peerKind == t.peerKindFor(d) })
@@ -99,6 +99,10 @@ func (pp *peerPorts) addPort(t *trafficGroup) {
 		p := policy.Port{Protocol: protocol, First: t.port, Last: t.port}
 		if name := portName(t.to.workload, protocol, t.port); name != "" && pp.peerKind != dnsPeers {
 			p = policy.Port{Protocol: protocol, Name: name}
+		}
+		if t.to.apiServer {
+			// represents whichever port the endpoints have
+			p.First, p.Last = policy.APIServicePort, policy.APIServicePort
 		}
 		if !slices.Contains(pp.ports, p) {
 			pp.ports = append(pp.ports, p)
@@ -153,8 +157,11 @@ func (k trafficKey) isDNS() bool {
 
 // buildRule returns one rule for peers of the same kind that need the same ports.
 func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPorts) policy.Rule {
-	if peerGroup[0].domain != "" {
+	switch first := peerGroup[0]; first.peerKind {
+	case domainPeers:
 		return domainRule(peerGroup)
+	case apiServerPeers:
+		return policy.Rule{Name: "the Kubernetes API server", Peers: []policy.Peer{{APIServer: true}}, Ports: first.ports}
 	}
 	rule := policy.Rule{Ports: peerGroup[0].ports}
 	var notes []string
@@ -231,7 +238,7 @@ const minSharedWorkloads = 3
 // sharedSelector returns a selector that matches exactly the given workloads of a namespace, and a note that names
 // them. It returns nil if there is none.
 func (cs *clusterSnapshot) sharedSelector(namespace string, workloads []*workload) (labels.Selector, string) {
-	if len(workloads) < minSharedWorkloads {
+	if len(workloads) < minSharedWorkloads || slices.Contains(cs.partialNamespaces, namespace) {
 		return nil, ""
 	}
 	var names []string

@@ -18,17 +18,20 @@ import (
 // appear in flow records.
 type clusterSnapshot struct {
 	policy.Cluster
-	workloads          []*workload
-	workloadByPod      map[identity.PodKey]*workload
-	pods               map[identity.PodKey]identity.Pod
-	nodeByAddr         map[netip.Addr]policy.Node // keyed by each of the node's IPs
-	domainsAllowed     map[*workload]bool         // cache of canUseDomains
-	disableDomainRules bool
+	workloads         []*workload
+	workloadByPod     map[identity.PodKey]*workload
+	pods              map[identity.PodKey]identity.Pod
+	nodeByAddr        map[netip.Addr]policy.Node // keyed by each of the node's IPs
+	domainsAllowed    map[*workload]bool         // cache of canUseDomains
+	byAddress         bool                       // see Question.ByAddress
+	partialNamespaces []string
 }
 
 func newClusterSnapshot(q Question) *clusterSnapshot {
-	w := &clusterSnapshot{Cluster: q.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{}, domainsAllowed: map[*workload]bool{},
-		disableDomainRules: q.ByAddress}
+	w := &clusterSnapshot{
+		Cluster: q.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{},
+		domainsAllowed: map[*workload]bool{}, byAddress: q.ByAddress, partialNamespaces: q.PartialNamespaces,
+	}
 	for _, n := range q.Cluster.Nodes {
 		for _, a := range n.All() {
 			w.nodeByAddr[a] = n
@@ -44,8 +47,10 @@ func newClusterSnapshot(q Question) *clusterSnapshot {
 			}
 			p := identity.Pod{Namespace: party.Namespace, Name: party.Pod, Labels: party.Labels}
 			if _, known := w.pods[p.Key()]; !known && w.hasNamespace(p.Namespace) {
+				p.Labels = w.withOmittedLabels(party)
 				w.pods[p.Key()] = p
 			}
+			w.addRecordedPorts(party, r.Protocol)
 		}
 	}
 	byNamespace := map[string][]identity.Pod{}
@@ -57,6 +62,9 @@ func newClusterSnapshot(q Question) *clusterSnapshot {
 	}
 	for _, wl := range w.workloads {
 		w.copyPortsToDeletedPods(wl)
+		if slices.Contains(w.partialNamespaces, wl.namespace) {
+			wl.narrowSelector()
+		}
 		for _, p := range wl.pods {
 			w.workloadByPod[p.Key()] = wl
 		}
@@ -96,6 +104,7 @@ type flowSample struct {
 	pods []identity.Pod
 	policy.Flow
 	dnsAnswers []policy.Answer
+	apiServer  []netip.AddrPort // the endpoints that the record marks as the API server
 }
 
 // decide evaluates a sample against the given policies.
@@ -104,6 +113,7 @@ func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Ver
 	c.Pods = s.pods
 	c.Policies = with
 	c.Answers = slices.Concat(cs.Answers, s.dnsAnswers)
+	c.APIServer = slices.Concat(cs.APIServer, s.apiServer)
 	return policy.Decide(c, s.Flow)
 }
 
@@ -167,7 +177,7 @@ func (cs *clusterSnapshot) isolatingPolicies(wl *workload, d policy.Direction) (
 
 func (cs *clusterSnapshot) namesInUse() map[policy.Name]bool {
 	names := map[policy.Name]bool{}
-	for _, p := range cs.Policies {
+	for _, p := range slices.Concat(cs.Policies, cs.Audited) {
 		names[p.Key()] = true
 	}
 	return names

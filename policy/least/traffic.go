@@ -14,13 +14,16 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// endpoint is one side of a connection as a rule would match it: a workload, a node IP, an external IP or a domain
-// name.
+// endpoint is one side of a connection as a rule would match it: a workload, the API server, a node IP, an external IP
+// or a domain name.
 type endpoint struct {
 	*workload
-	address netip.Addr
-	node    string
-	domain  policy.Domain
+	address      netip.Addr
+	network      netip.Prefix // valid if a traffic history has merged several IPs; address is then the first
+	node         string
+	domain       policy.Domain
+	apiServer    bool
+	unidentified bool // a traffic history has neither a workload nor an IP for it
 }
 
 // displayName returns a human-readable name for the endpoint.
@@ -28,6 +31,12 @@ func (e endpoint) displayName() string {
 	switch {
 	case e.workload != nil:
 		return e.workload.String()
+	case e.apiServer:
+		return "API server"
+	case e.unidentified:
+		return "unknown"
+	case e.network.IsValid():
+		return e.network.String()
 	case e.node != "":
 		return "node " + e.node
 	case e.domain != "":
@@ -70,8 +79,12 @@ type trafficGroup struct {
 	allowed, denied      [2]uint64 // number of connections, indexed by the policy.Direction in which they were recorded
 	denialReason         string    // reason of the last denial
 	unattributedReason   string    // why an endpoint matches no workload, node or external host; usually ""
+	recordedDomain       string    // a name that the source resolved to the destination, even if the rule cannot use it
 	maxDuration          time.Duration
 	answered, unanswered bool // whether at least one connection got a reply, and whether at least one got no reply
+	// longLived is set for a connection that is still open. The traffic history also sets it, and the other flags: see
+	// flow.Summary.
+	longLived, repeated, recent, scan bool
 }
 
 // sampleKey identifies a connection's endpoints by both pod and IP, because a pod can get a new IP and an IP can be
@@ -134,7 +147,16 @@ func (cs *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoin
 		return endpoint{workload: wl}
 	}
 	n, isNode := cs.nodeByAddr[p.Address]
-	if !isNode {
+	switch {
+	case p.Summary != nil && p.Summary.Unidentified:
+		return endpoint{unidentified: true}
+	case !cs.byAddress && (p.APIServer || at == policy.Ingress && slices.Contains(cs.APIServer, netip.AddrPortFrom(p.Address, p.Port))):
+		return endpoint{apiServer: true}
+	case p.Summary != nil && p.Summary.Name != "" && !p.Summary.CIDRs[0].IsSingleIP():
+		return endpoint{address: p.Address, network: p.Summary.CIDRs[0]}
+	case !isNode && p.Who != nil && p.Pod == "":
+		return endpoint{address: p.Address, node: p.Node} // the user may not read the Nodes, or the node was deleted
+	case !isNode:
 		return endpoint{address: p.Address}
 	}
 	ofFamily := func(a netip.Addr) bool { return a.Is4() == p.Address.Is4() }
@@ -147,7 +169,10 @@ func (cs *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoin
 // attributionProblem returns why p cannot be attributed to a workload, a node or an external host, or "".
 func (cs *clusterSnapshot) attributionProblem(p flow.Party) string {
 	key := podKeyOf(p)
-	if _, isNode := cs.nodeByAddr[p.Address]; key.Name == "" && cs.inPodCIDR(p.Address) && !isNode {
+	if p.Summary != nil && p.Summary.Unidentified {
+		return "the peer was a pod that its node did not know"
+	}
+	if _, isNode := cs.nodeByAddr[p.Address]; key.Name == "" && p.Summary == nil && cs.inPodCIDR(p.Address) && !isNode {
 		return fmt.Sprintf("no pod is known to have had the address %s", p.Address)
 	}
 	if key.Name != "" && cs.workloadByPod[key] == nil {
@@ -163,6 +188,7 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 	if r.End == flow.Egress {
 		at = policy.Egress
 	}
+	t.scan = t.scan || r.Summary != nil && r.Summary.Scan
 	if r.Verdict == flow.Denied {
 		t.denied[at] += count
 		if r.Why != nil {
@@ -171,10 +197,16 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 		return
 	}
 	t.allowed[at] += count
+	t.recordedDomain = cmp.Or(t.recordedDomain, r.Destination.Domain)
 	lasted := newest.Sub(r.Time) // if the record has no end event, assume that the connection is still open
 	if r.Ending != nil {
 		lasted = r.Duration
 		t.answered, t.unanswered = t.answered || r.Answered, t.unanswered || !r.Answered
+	}
+	t.longLived = t.longLived || r.IsLongLived()
+	if r.Summary != nil {
+		t.repeated, t.recent = t.repeated || r.Summary.Repeated, t.recent || r.Summary.Recent
+		return
 	}
 	t.maxDuration = max(t.maxDuration, lasted)
 }
@@ -189,6 +221,11 @@ func (cs *clusterSnapshot) newSample(r flow.Record) flowSample {
 		if pod, known := cs.pods[podKeyOf(p)]; known {
 			pod.Addresses = []netip.Addr{p.Address}
 			s.pods = append(s.pods, pod)
+		}
+	}
+	for _, p := range []flow.Party{r.Source, r.Destination} {
+		if p.APIServer {
+			s.apiServer = append(s.apiServer, netip.AddrPortFrom(p.Address, p.Port))
 		}
 	}
 	if name := r.Destination.Domain; name != "" && len(s.pods) > 0 {

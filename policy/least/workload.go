@@ -35,6 +35,28 @@ func (w *workload) shortName() string {
 	return name
 }
 
+// policyName returns shortName without the wildcard by which a traffic history replaces a generated suffix.
+func (w *workload) policyName() string {
+	kind, _, _ := strings.Cut(w.controllerNames[0], "/")
+	return cmp.Or(strings.TrimRight(w.shortName(), "-*"), strings.ToLower(kind))
+}
+
+// narrowSelector makes the selector use all conventional labels that the pods share, for a namespace whose other pods
+// are unknown.
+func (w *workload) narrowSelector() {
+	shared := commonStableLabels(w.pods)
+	if w.selector == nil || len(shared) == 0 {
+		return
+	}
+	chosen := labels.Set{}
+	for key, value := range shared {
+		if _, isUsed := w.selector.RequiresExactMatch(key); isUsed || slices.Contains(conventionalLabels(), key) {
+			chosen[key] = value
+		}
+	}
+	w.selector = labels.SelectorFromSet(chosen)
+}
+
 // describe lists the controllers whose pods the selector matches.
 func (w *workload) describe() string {
 	all := strings.Join(w.controllerNames, ", ")
@@ -115,6 +137,10 @@ var (
 
 // workloadName returns the kind/name of the workload to which p belongs.
 func workloadName(p identity.Pod) string {
+	if isSummarized(p) {
+		name, _, _ := strings.Cut(p.Name, " ")
+		return name
+	}
 	name := flow.Workload(p.Name, p.Labels)
 	if job, ok := strings.CutPrefix(name, "Job/"); ok && cronJobSuffix.MatchString(job) {
 		return "CronJob/" + cronJobSuffix.ReplaceAllString(job, "")
@@ -205,13 +231,18 @@ func isVolatileLabel(key string) bool {
 		func(word string) bool { return strings.Contains(name, word) })
 }
 
+// conventionalLabels returns the label keys that commonly identify a workload, in order of preference.
+func conventionalLabels() []string {
+	return []string{
+		"app.kubernetes.io/name", "app", "k8s-app", "run", "app.kubernetes.io/component", "component", "tier", "role",
+		"app.kubernetes.io/instance", "release", "name",
+	}
+}
+
 // compareLabelKeys sorts label keys with the conventional selector labels first.
 func compareLabelKeys(a, b string) int {
 	rank := func(key string) int {
-		usual := []string{
-			"app.kubernetes.io/name", "app", "k8s-app", "run", "app.kubernetes.io/component", "component", "tier", "role",
-			"app.kubernetes.io/instance", "release", "name",
-		}
+		usual := conventionalLabels()
 		if n := slices.Index(usual, key); n >= 0 {
 			return n
 		}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -52,6 +53,7 @@ type Gap struct {
 	Unresponsive bool `json:"unresponsive,omitempty"`
 
 	unverified bool // the namespace's history is missing, new or no longer maintained
+	lateStart  bool // the agent's records begin at Until
 }
 
 // String describes the gap in one line.
@@ -88,6 +90,37 @@ func (c Coverage) String() string {
 		return text + ", covering no period"
 	}
 	return fmt.Sprintf("%s, covering %s from %s to %s", text, formatDuration(c.Until.Sub(c.Since)), formatTime(c.Since), formatTime(c.Until))
+}
+
+// MaxListedGaps is the number of gaps of each severity that commands list by default.
+const MaxListedGaps = 5
+
+// Lines describes the sources, the period, and up to limit gaps of each severity.
+func (c Coverage) Lines(limit int) []string {
+	lines := []string{"Source: " + c.String()}
+	for _, severity := range []struct {
+		minor  bool
+		prefix string
+	}{{false, "Flow records are incomplete: "}, {true, "Minor gap: "}} {
+		gaps := slices.DeleteFunc(slices.Clone(c.Gaps), func(g Gap) bool { return g.Minor != severity.minor })
+		// The newest gaps decide which --since avoids them all.
+		slices.SortStableFunc(gaps, func(a, b Gap) int { return cmp.Or(a.Until, c.Until).Compare(cmp.Or(b.Until, c.Until)) })
+		for _, g := range gaps[max(0, len(gaps)-limit):] {
+			lines = append(lines, severity.prefix+g.String())
+		}
+		if len(gaps) > limit {
+			lines = append(lines, fmt.Sprintf("%s%d more", severity.prefix, len(gaps)-limit))
+		}
+	}
+	return lines
+}
+
+// UncheckedLines describes the result of Traffic.Unchecked.
+func UncheckedLines(unchecked []string) []string {
+	if len(unchecked) == 0 {
+		return nil
+	}
+	return []string{"Not checked, for lack of permission: " + strings.Join(unchecked, "; ")}
 }
 
 // Uses reports whether connections were read from the source.

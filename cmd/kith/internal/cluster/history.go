@@ -8,11 +8,13 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/kithnet/kith/identity"
@@ -98,8 +100,9 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 		h := histories[namespace]
 		covered := h.Coverage(now)
 		t.addHistoryCoverage(namespace, covered, q.Since)
-		if covered.Until.Equal(covered.Since) {
-			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: "the history is new, and no agent has verified it yet", unverified: true})
+		if !covered.Stale && !covered.Until.After(latest(covered.Since, q.Since)) {
+			reason := "no agent has verified the history for this period yet; the next check is due by " + formatTime(h.NextCheck)
+			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, unverified: true})
 		}
 		for name, n := range h.Namespaces {
 			t.NamespaceLabels[name] = n.Labels
@@ -188,7 +191,9 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 	r := flow.Record{
 		Time: e.LastSeen.Add(time.Duration(c.recordCount)), End: flow.End(e.Direction), Verdict: flow.Verdict(e.Verdict), Protocol: e.Protocol, Count: 1,
 		Summary: &flow.Summary{
-			First: e.FirstSeen, Repeated: e.Repeated, LongLived: e.LongLived, Scan: e.Scan, Recent: e.FirstSeen.Add(history.LongLivedAfter).After(verifiedUntil),
+			First: e.FirstSeen, Repeated: e.Repeated, LongLived: e.LongLived, Scan: e.Scan,
+			// Agents look for open connections every LongLivedAfter, and mark those that they find twice.
+			Recent: e.FirstSeen.Add(2 * history.LongLivedAfter).After(verifiedUntil),
 		},
 	}
 	if e.Repeated {
@@ -220,7 +225,7 @@ func (c *entryConverter) party(e history.Endpoint, peerCIDRs []netip.Prefix, at 
 	}
 	p := flow.Party{Address: flow.PlaceholderIP(network, at), Summary: &flow.PartySummary{CIDRs: c.podNetworks, OmittedLabels: e.OmittedLabels}}
 	if e.Kind == history.KindWorkload {
-		p.Who = &flow.Who{Namespace: e.Namespace, Pod: c.podName(e), Workload: e.Name, Labels: e.Labels}
+		p.Who = &flow.Who{Namespace: e.Namespace, Pod: c.podName(e), Workload: e.Name, Labels: knownLabels(e)}
 		return p
 	}
 	p.Summary = &flow.PartySummary{Name: e.Name, CIDRs: peerCIDRs, Unidentified: e.Kind == history.KindUnknown || len(peerCIDRs) == 0}
@@ -240,6 +245,21 @@ func (c *entryConverter) party(e history.Endpoint, peerCIDRs []netip.Prefix, at 
 		p.Summary.Name = "external hosts"
 	}
 	return p
+}
+
+// knownLabels returns the recorded labels of a workload, and the omitted ones that follow from the name of its Job.
+func knownLabels(e history.Endpoint) map[string]string {
+	job, isJob := strings.CutPrefix(e.Name, "Job/")
+	if !isJob || strings.Contains(job, history.Many) {
+		return e.Labels
+	}
+	all := labels.Merge(e.Labels, nil)
+	for _, key := range []string{"batch.kubernetes.io/job-name", "job-name"} {
+		if slices.Contains(e.OmittedLabels, key) {
+			all[key] = job
+		}
+	}
+	return all
 }
 
 // podName returns kind/name for the first label set of a workload, and adds a number for further ones.

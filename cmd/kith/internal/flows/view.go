@@ -27,6 +27,8 @@ type View struct {
 	// Totals, if not nil, receives the records instead of Out.
 	Totals   *flow.Totals
 	Out, Err io.Writer
+
+	collect func(flow.Record) // if not nil, receives the records instead of Totals and Out
 }
 
 // Local shows the records of the agent on this node.
@@ -78,7 +80,7 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 			complete = false
 		}
 	}
-	if len(all) == 0 && complete {
+	if len(all) == 0 && complete && v.collect == nil {
 		fmt.Fprintln(v.Err, "No matching flows found.")
 	}
 	return complete, nil
@@ -106,6 +108,10 @@ func (v View) selectAgents(all []cluster.Agent) ([]cluster.Agent, error) {
 }
 
 func (v View) print(r flow.Record) error {
+	if v.collect != nil {
+		v.collect(r)
+		return nil
+	}
 	if v.Totals != nil {
 		v.Totals.Add(r)
 		return nil
@@ -135,7 +141,11 @@ func PrintTop(out, notes io.Writer, t *flow.Totals, limit int, format output.For
 		w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 		output.Row(w, "COUNT", "FROM", "TO", "PROTOCOL", "LAST", "DECISION")
 		for _, sum := range all {
-			output.Row(w, sum.Count, sum.Source, sum.Destination, sum.Protocol, sum.Last.Local().Format(time.Stamp), sum.Decision)
+			count := fmt.Sprint(sum.Count)
+			if sum.AtLeast {
+				count += "+"
+			}
+			output.Row(w, count, sum.Source, sum.Destination, sum.Protocol, sum.Last.Local().Format(time.Stamp), sum.Decision)
 		}
 		if err := w.Flush(); err != nil {
 			return fmt.Errorf("write totals: %w", err)

@@ -2,17 +2,18 @@ package impact
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"io"
 	"slices"
+	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
-	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/diff"
-	"github.com/kithnet/kith/policy/flow"
 )
 
 // Proposal is a change to the cluster's policies.
@@ -21,10 +22,20 @@ type Proposal struct {
 	Delete []string        // NS/NAME, or the name of a ClusterNetworkPolicy
 }
 
-// DryRun evaluates a policy change against recorded flows. It returns warnings in Report.Notes instead of printing
-// them, so that both the CLI and the web UI can show them.
+// DryRun evaluates a policy change against recorded flows. It needs access only to the namespaces of the changed
+// NetworkPolicies, and sets flows.Namespaces and flows.Pods itself. It returns warnings in Report.Notes instead of
+// printing them, so that both the CLI and the web UI can show them.
 func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.FlowSource) (Report, error) {
-	snapshot, err := k.Snapshot(ctx)
+	var applied manifest.Manifests
+	var err error
+	if len(p.Apply.Paths) > 0 {
+		if applied, err = manifest.Read(p.Apply); err != nil {
+			return Report{}, err
+		}
+	}
+	changed := p.changedPolicies(applied)
+	flows.Namespaces = namespacesOf(changed)
+	snapshot, err := k.Snapshot(ctx, flows.Namespaces...)
 	if err != nil {
 		return Report{}, err
 	}
@@ -34,21 +45,69 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	if err != nil {
 		return Report{}, err
 	}
-	after, notes, err := p.applyTo(found)
+	after, notes, err := p.applyTo(found, applied)
 	if err != nil {
 		return Report{}, err
 	}
-	records, missing, err := flows.Records(ctx, k)
+	before := found.Cluster
+	flows.Pods = selectedPods(before, after, changed)
+	traffic, err := flows.Read(ctx, k)
 	if err != nil {
 		return Report{}, err
 	}
-	r := evaluateRecords(found.Cluster, after, records, missing)
-	r.Notes = notes
+	before.Namespaces = traffic.WithPeerNamespaces(snapshot, before.Namespaces)
+	after.Namespaces = before.Namespaces
+	e := evaluation{before: before, after: after, traffic: traffic, changed: changed, unchecked: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs()}
+	r := e.report()
+	r.Notes = append(notes, r.Notes...)
 	return r, nil
 }
 
+// changedPolicies returns the names of the policies that the proposal applies or deletes.
+func (p Proposal) changedPolicies(applied manifest.Manifests) (names []policy.Name) {
+	for _, one := range applied.Cluster.AllEnforced().Policies {
+		names = append(names, one.Key())
+	}
+	for _, text := range p.Delete {
+		name := policy.Name{Name: text}
+		if namespace, rest, found := strings.Cut(text, "/"); found {
+			name = policy.Name{Namespace: namespace, Name: rest}
+		}
+		names = append(names, name)
+	}
+	return names
+}
+
+// namespacesOf returns the namespaces that policies apply to, or nil if one is a ClusterNetworkPolicy.
+func namespacesOf(policies []policy.Name) (namespaces []string) {
+	for _, name := range policies {
+		if name.Namespace == "" {
+			return nil
+		}
+		namespaces = append(namespaces, name.Namespace)
+	}
+	slices.Sort(namespaces)
+	return slices.Compact(namespaces)
+}
+
+// selectedPods returns the pods that one of the changed policies selects before or after the change.
+func selectedPods(before, after policy.Cluster, changed []policy.Name) []identity.Pod {
+	policies := slices.DeleteFunc(slices.Concat(before.Policies, before.Audited, after.Policies, after.Audited), func(p policy.Policy) bool {
+		return !slices.Contains(changed, p.Key())
+	})
+	namespaceLabels := map[string]labels.Labels{}
+	for _, n := range before.Namespaces {
+		namespaceLabels[n.Name] = n.LabelSet()
+	}
+	return slices.DeleteFunc(slices.Clone(before.Pods), func(pod identity.Pod) bool {
+		return !slices.ContainsFunc(policies, func(p policy.Policy) bool {
+			return p.Selects(pod.Namespace, namespaceLabels[pod.Namespace], labels.Set(pod.Labels))
+		})
+	})
+}
+
 // applyTo returns the cluster after the change, and warnings about it.
-func (p Proposal) applyTo(found manifest.Manifests) (after policy.Cluster, notes []string, err error) {
+func (p Proposal) applyTo(found, applied manifest.Manifests) (after policy.Cluster, notes []string, err error) {
 	for _, existing := range found.Cluster.Policies {
 		if reason := found.Refused[existing.Key()]; reason != "" {
 			notes = append(notes, fmt.Sprintf("%s is not enforced as it is written: %s", existing.Key(), reason))
@@ -65,9 +124,8 @@ func (p Proposal) applyTo(found manifest.Manifests) (after policy.Cluster, notes
 	if len(p.Apply.Paths) == 0 {
 		return after.SetAside(time.Now()), notes, nil
 	}
-	applied, err := manifest.Read(p.Apply)
-	if err != nil {
-		return after, nil, err
+	if len(p.changedPolicies(applied)) == 0 {
+		return after, nil, errors.New("the files contain no NetworkPolicy or ClusterNetworkPolicy")
 	}
 	if len(applied.Ends)+len(applied.Hosts) > 0 {
 		notes = append(notes, "only policies are read from the files; pods, namespaces and nodes come from the cluster")
@@ -98,129 +156,4 @@ func auditNotes(c policy.Cluster) (notes []string) {
 		notes = append(notes, p.Key().String()+" is in audit mode and is not enforced")
 	}
 	return notes
-}
-
-// Report describes the effect that a policy change would have on recorded connections.
-type Report struct {
-	Seen    uint64       `json:"seen"` // number of recorded connections
-	Since   *time.Time   `json:"since,omitempty"`
-	Denied  []Connection `json:"denied"`  // connections that would become denied
-	Allowed []Connection `json:"allowed"` // connections that would become allowed
-	Changes []Change     `json:"changes"` // all changes, with or without recorded traffic
-	Unknown []Connection `json:"unsure,omitempty"`
-	Missing []string     `json:"missing,omitempty"` // reasons why the flow records are incomplete
-	Notes   []string     `json:"notes,omitempty"`   // warnings about the policies
-}
-
-// Connection aggregates the recorded connections between two workloads that use the same port and whose verdict changes
-// for the same reasons.
-type Connection struct {
-	From        string        `json:"from"`
-	To          string        `json:"to"`
-	Port        uint16        `json:"port,omitempty"`
-	Protocol    string        `json:"protocol"`
-	Count       uint64        `json:"count"`
-	Last        time.Time     `json:"last"`
-	Causes      []changeCause `json:"causes,omitempty"`
-	Uncertainty string        `json:"doubt,omitempty"`
-}
-
-func evaluateRecords(before, after policy.Cluster, records []flow.Record, missing []string) Report {
-	r := Report{Denied: []Connection{}, Allowed: []Connection{}, Missing: append(missing, lostRecordNotes(records)...)}
-	for _, x := range records {
-		if x.Lost == 0 && r.Since == nil {
-			r.Since = &x.Time
-		}
-	}
-	seen := diff.Judge(before, after, records)
-	for _, s := range seen {
-		r.Seen += s.Count
-		switch {
-		case s.Past:
-		case s.Doubt != "":
-			r.Unknown = mergeConnection(r.Unknown, s)
-		case s.Before && !s.After:
-			r.Denied = mergeConnection(r.Denied, s)
-		case !s.Before && s.After:
-			r.Allowed = mergeConnection(r.Allowed, s)
-		}
-	}
-	result := diff.Between(before, after)
-	used := slices.DeleteFunc(seen, func(s *diff.Seen) bool { return s.Past || s.Doubt == "" && s.Before == s.After })
-	r.Changes = DiffReport{result: result, lineUsage: result.Uses(used)}.changes()
-	for i := range r.Changes {
-		r.Changes[i].Incomplete = r.Seen == 0 || len(r.Missing) > 0
-	}
-	return r
-}
-
-// mergeConnection adds s to the entry in all with the same workloads, port and causes, or appends a new entry.
-func mergeConnection(all []Connection, s *diff.Seen) []Connection {
-	c := Connection{
-		From: output.EndpointName(s.Source), To: output.EndpointName(s.Destination), Port: s.Destination.Port, Protocol: s.Protocol,
-		Count: s.Count, Last: s.Last, Causes: changeCauses(s.Turns), Uncertainty: s.Doubt,
-	}
-	for i, known := range all {
-		if known.From == c.From && known.To == c.To && known.Port == c.Port && known.Protocol == c.Protocol && known.Uncertainty == c.Uncertainty && slices.Equal(known.Causes, c.Causes) {
-			all[i].Count += c.Count
-			return all // the entry's Last needs no update, because connections are merged newest first
-		}
-	}
-	return append(all, c)
-}
-
-// Print writes the report as text, without its notes.
-func (r Report) Print(w io.Writer) {
-	for _, some := range []struct {
-		title string
-		all   []Connection
-	}{{"Would be denied:", r.Denied}, {"Would be allowed:", r.Allowed}, {"Effect unknown:", r.Unknown}} {
-		if len(some.all) == 0 {
-			continue
-		}
-		fmt.Fprintln(w, some.title)
-		for _, c := range some.all {
-			fmt.Fprintln(w, "  "+c.String())
-			for _, line := range c.Details() {
-				fmt.Fprintln(w, "      "+line)
-			}
-		}
-		fmt.Fprintln(w)
-	}
-	if len(r.Changes) > 0 {
-		fmt.Fprintln(w, "All changes, including those without recorded traffic:")
-		printChanges(w, r.Changes)
-	}
-	fmt.Fprintln(w, r.Summary())
-	for _, text := range r.Missing {
-		fmt.Fprintln(w, "Flow records are incomplete: "+text)
-	}
-}
-
-// Summary counts the affected connections.
-func (r Report) Summary() string {
-	if r.Seen == 0 {
-		return "No connections were recorded, so usage is unknown."
-	}
-	return fmt.Sprintf("Connections since %s: %d. Of those, pairs that would be denied: %d, and allowed: %d",
-		r.Since.UTC().Format(time.RFC3339), r.Seen, len(r.Denied), len(r.Allowed))
-}
-
-func (c Connection) String() string {
-	port := c.Protocol
-	if c.Port != 0 {
-		port = fmt.Sprintf("%d/%s", c.Port, c.Protocol)
-	}
-	return fmt.Sprintf("%s → %s %s: %s, last at %s", c.From, c.To, port, formatOccurrenceCount(c.Count), c.Last.UTC().Format(time.RFC3339))
-}
-
-// Details explains the verdict, one line per cause.
-func (c Connection) Details() (lines []string) {
-	for _, cause := range c.Causes {
-		lines = append(lines, cause.String())
-	}
-	if c.Uncertainty != "" {
-		lines = append(lines, c.Uncertainty)
-	}
-	return lines
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 	corev1 "k8s.io/api/core/v1"
@@ -16,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/least"
 )
@@ -90,9 +92,7 @@ func commentedYAML(o any, p least.Policy) (*yaml.Node, error) {
 		if rules == nil {
 			continue
 		}
-		if direction == policy.Egress && p.Beside != "" {
-			root.HeadComment += "\nIts egress to domain names is allowed by the ClusterNetworkPolicy " + p.Beside + "."
-		} else if len(*rules) == 0 {
+		if len(*rules) == 0 {
 			root.HeadComment += map[policy.Direction]string{
 				policy.Ingress: "\nNo recorded ingress traffic needs a rule.", policy.Egress: "\nNo recorded egress traffic needs a rule.",
 			}[direction]
@@ -173,6 +173,11 @@ func toAPIPeers(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
 	for _, p := range r.Peers {
 		var peer networkingv1.NetworkPolicyPeer
 		switch {
+		case len(p.Domains) > 0:
+			all = append(all, toDomainPeers(p.Domains)...)
+			continue
+		case p.APIServer:
+			peer.PodSelector = peerkeys.APIServerSelector()
 		case p.Block != nil:
 			peer.IPBlock = &networkingv1.IPBlock{CIDR: p.Block.CIDR.String()}
 			for _, e := range p.Block.Except {
@@ -187,6 +192,25 @@ func toAPIPeers(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
 			}
 		}
 		all = append(all, peer)
+	}
+	return all
+}
+
+// toDomainPeers returns up to two peers: one for the exact names, and one for the names with a wildcard.
+func toDomainPeers(domains []policy.Domain) (all []networkingv1.NetworkPolicyPeer) {
+	var exact, parents []string
+	for _, d := range domains {
+		if parent, isWildcard := strings.CutPrefix(string(d), "*."); isWildcard {
+			parents = append(parents, parent)
+		} else {
+			exact = append(exact, string(d))
+		}
+	}
+	if len(exact) > 0 {
+		all = append(all, networkingv1.NetworkPolicyPeer{PodSelector: peerkeys.DomainSelector(exact...)})
+	}
+	if len(parents) > 0 {
+		all = append(all, networkingv1.NetworkPolicyPeer{PodSelector: peerkeys.SubdomainsSelector(parents...)})
 	}
 	return all
 }

@@ -6,19 +6,85 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
-	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/least"
 )
 
-// Generate returns the suggested policies and their manifests. As a safety check, it parses the generated manifests and
-// verifies that the parsed policies allow the recorded connections.
-func Generate(q least.Question, format output.Format) (least.Result, []byte, error) {
+// Input holds the objects and the connections from which policies are generated.
+type Input struct {
+	manifest.Manifests
+	Traffic cluster.Traffic
+
+	unchecked         []string // what the user may not read
+	partialNamespaces []string // the peers' namespaces whose pods the user may not read
+}
+
+// ReadCluster reads the cluster's objects and the connections of source.Namespaces. It needs access only to those
+// namespaces, unless there are none.
+func ReadCluster(ctx context.Context, k *cluster.Client, source cluster.FlowSource) (Input, error) {
+	snapshot, err := k.Snapshot(ctx, source.Namespaces...)
+	if err != nil {
+		return Input{}, err
+	}
+	found, err := manifest.Read(manifest.Live(snapshot.Manifests()))
+	if err != nil {
+		return Input{}, err
+	}
+	in, err := ReadTraffic(ctx, k, found, source)
+	if err != nil {
+		return Input{}, err
+	}
+	in.Cluster.Namespaces, in.unchecked = in.Traffic.WithPeerNamespaces(snapshot, in.Cluster.Namespaces), in.Traffic.Unchecked(snapshot)
+	for _, n := range in.Cluster.Namespaces {
+		if !snapshot.HasAllPods() && !slices.Contains(source.Namespaces, n.Name) {
+			in.partialNamespaces = append(in.partialNamespaces, n.Name)
+		}
+	}
+	return in, nil
+}
+
+// ReadTraffic reads the connections of source.Namespaces for the given objects. k may be nil if source.File is set.
+func ReadTraffic(ctx context.Context, k *cluster.Client, found manifest.Manifests, source cluster.FlowSource) (Input, error) {
+	source.Pods = slices.DeleteFunc(slices.Clone(found.Cluster.Pods), func(p identity.Pod) bool {
+		return len(source.Namespaces) > 0 && !slices.Contains(source.Namespaces, p.Namespace)
+	})
+	traffic, err := source.Read(ctx, k)
+	traffic.Gaps = slices.DeleteFunc(traffic.Gaps, func(g cluster.Gap) bool { return g.OnlyDenials })
+	return Input{Manifests: found, Traffic: traffic}, err
+}
+
+// CheckAgents returns an error if an agent did not respond and there is no history in its place. Policies generated
+// without that node's records would deny the traffic of its pods.
+func (in Input) CheckAgents() error {
+	var missing []string
+	for _, g := range in.Traffic.Gaps {
+		if g.Unresponsive {
+			missing = append(missing, g.String())
+		}
+	}
+	if len(missing) == 0 || in.Traffic.Uses(cluster.FromHistory) {
+		return nil
+	}
+	return fmt.Errorf("%s: no policies were generated, because they would deny the traffic of that node's pods", strings.Join(missing, "; "))
+}
+
+// HasGaps reports whether connections that the policies should allow may be missing from the records.
+func (in Input) HasGaps() bool {
+	return slices.ContainsFunc(in.Traffic.Gaps, func(g cluster.Gap) bool { return !g.Minor })
+}
+
+// Generate returns the policies for the targets and options in q, and their manifests. As a safety check, it parses the
+// generated manifests and verifies that the parsed policies allow the recorded connections.
+func (in Input) Generate(q least.Question, format output.Format) (least.Result, []byte, error) {
+	q.Cluster, q.Records = in.Cluster, in.Traffic.Records
+	q.PartialNamespaces, q.CoverageJudged = in.partialNamespaces, true
 	result, err := least.Suggest(q)
 	if err != nil {
 		return result, nil, err
@@ -34,34 +100,34 @@ func Generate(q least.Question, format output.Format) (least.Result, []byte, err
 	return result, text, result.Check(again.Cluster.Policies)
 }
 
-// CompleteRecords loads the flow records, and fails if any node does not respond. Policies generated without that
-// node's records would deny the traffic of its pods.
-func CompleteRecords(ctx context.Context, k *cluster.Client, source cluster.FlowSource) ([]flow.Record, error) {
-	records, missing, err := source.Records(ctx, k)
-	if err == nil && len(missing) > 0 {
-		err = fmt.Errorf("%s: no policies were generated, because they would deny the traffic of that node's pods", strings.Join(missing, "; "))
-	}
-	return records, err
-}
-
-// Explain writes a summary of the flows that the policies were generated from, and lists the flows that they do not
-// allow. Each line starts with prefix.
-func Explain(to io.Writer, prefix string, r least.Result) {
+// Explain lists the connections that the policies do not allow, and states which period they were generated from. Each
+// line starts with prefix.
+func (in Input) Explain(to io.Writer, prefix string, r least.Result) {
+	var lines []string
 	for _, note := range r.Notes {
-		fmt.Fprintln(to, prefix+"note: "+note)
+		lines = append(lines, "note: "+note)
 	}
 	if len(r.Left) > 0 {
-		fmt.Fprintln(to, prefix+"Recorded but not allowed:")
+		lines = append(lines, "Recorded but not allowed:")
 	}
 	for _, l := range r.Left {
-		fmt.Fprintln(to, prefix+"  "+l.String())
+		lines = append(lines, "  "+l.String())
 	}
 	switch {
 	case r.Seen == 0:
-		fmt.Fprintln(to, prefix+"No recorded connections are suitable for generating policies.")
+		lines = append(lines, "No recorded connections are suitable for generating policies.")
 	case len(r.Policies) == 0:
-		fmt.Fprintln(to, prefix+"No new policies are needed: the current ones isolate the workloads and allow their recorded connections.")
+		lines = append(lines, "No new policies are needed: the current ones isolate the workloads and allow their recorded connections.")
+	case in.Traffic.Uses(cluster.FromHistory):
+		lines = append(lines, fmt.Sprintf("Policies: %d", len(r.Policies)))
 	default:
-		fmt.Fprintf(to, "%sPolicies: %d, generated from connections since %s: %d\n", prefix, len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.Seen)
+		lines = append(lines, fmt.Sprintf("Policies: %d, generated from connections since %s: %d", len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.Seen))
+	}
+	lines = slices.Concat(lines, in.Traffic.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(in.unchecked))
+	if in.HasGaps() && len(r.Policies) > 0 {
+		lines = append(lines, "warning: the policies may deny connections that were not recorded")
+	}
+	for _, line := range lines {
+		fmt.Fprintln(to, prefix+output.OneLine(line))
 	}
 }

@@ -2,6 +2,7 @@ package uibackend
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -30,29 +31,24 @@ func (ba *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal
 // Suggest generates policies for one direction of a workload, like `kith policy suggest NS/WORKLOAD`. It returns them
 // as YAML, preceded by explanatory notes as YAML comments.
 func (ba *Backend) Suggest(ctx context.Context, workload string, end flow.End) (string, error) {
-	snapshot, err := ba.Snapshot(ctx)
-	if err != nil {
-		return "", err
-	}
-	found, err := manifest.Read(manifest.Live(snapshot.Manifests()))
-	if err != nil {
-		return "", err
-	}
-	records, err := suggest.CompleteRecords(ctx, ba.Client, cluster.FlowSource{})
-	if err != nil {
-		return "", err
-	}
-	q := least.Question{Cluster: found.Cluster, Records: records, Directions: []policy.Direction{policy.Ingress}, Targets: make([]least.Target, 1)}
+	q := least.Question{Directions: []policy.Direction{policy.Ingress}, Targets: make([]least.Target, 1)}
 	q.Targets[0].Namespace, q.Targets[0].Workload, _ = strings.Cut(workload, "/")
+	in, err := suggest.ReadCluster(ctx, ba.Client, cluster.FlowSource{Namespaces: []string{q.Targets[0].Namespace}})
+	if err == nil {
+		err = in.CheckAgents()
+	}
+	if err != nil {
+		return "", err
+	}
 	if end == flow.Egress {
 		q.Directions[0] = policy.Egress
 	}
-	result, text, err := suggest.Generate(q, "yaml")
+	result, text, err := in.Generate(q, "yaml")
 	if err != nil {
 		return "", err
 	}
 	var out strings.Builder
-	suggest.Explain(&out, "# ", result)
+	in.Explain(&out, "# ", result)
 	return out.String() + string(text), nil
 }
 
@@ -66,7 +62,11 @@ func describeDryRun(r impact.Report) ui.Rehearsal {
 	add("Would be denied", describeConnections(why.Stops, r.Denied))
 	add("Would be allowed", describeConnections(why.Passes, r.Allowed))
 	add("Effect unknown", describeConnections(why.Unclear, r.Unknown))
-	var changes []ui.Line
+	var unused, changes []ui.Line
+	for _, rule := range r.UnusedRules {
+		unused = append(unused, ui.Line{Verdict: why.Unclear, Says: rule.String()})
+	}
+	add("Rules that no recorded connection used", unused)
 	for _, c := range r.Changes {
 		line := ui.Line{Verdict: why.Stops, Says: strings.Join(c.Subjects, ", ") + " " + c.Peer() + ": " + c.Ports}
 		if c.Sign() == "+" {
@@ -81,9 +81,7 @@ func describeDryRun(r impact.Report) ui.Rehearsal {
 		changes = append(changes, line)
 	}
 	add("All changes, including those without recorded traffic", changes)
-	for _, text := range r.Missing {
-		out.Notes = append(out.Notes, "Flow records are incomplete: "+text)
-	}
+	out.Notes = slices.Concat(out.Notes, r.Coverage.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(r.Unchecked))
 	return out
 }
 

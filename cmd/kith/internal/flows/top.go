@@ -1,0 +1,114 @@
+package flows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// TopSource selects where `kith flows top` reads connections.
+type TopSource struct {
+	Only cluster.Source // empty for each source that the user may read
+	// Namespace is the namespace whose history is read if the user may not read all of them.
+	Namespace string
+}
+
+// Top adds the matching connections of the traffic histories and of the agents to v.Totals, and names the sources on
+// v.Err. It reports whether every node is currently represented.
+func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (complete bool, err error) {
+	if flags := v.agentOnlyFilters(); flags != "" {
+		if source.Only == cluster.FromHistory {
+			return false, fmt.Errorf("the traffic history cannot be filtered by %s", flags)
+		}
+		if complete, err = v.Cluster(ctx, k); apierrors.IsForbidden(err) {
+			err = fmt.Errorf("the traffic history cannot be filtered by %s, and you may not query the agents: %w", flags, err)
+		}
+		return complete, err
+	}
+	if source.Only == cluster.FromAgents {
+		return v.Cluster(ctx, k)
+	}
+	stored, scope, historyErr := v.readHistory(ctx, k, source.Namespace)
+	if historyErr != nil && !errors.Is(historyErr, cluster.ErrNoHistory) {
+		return false, historyErr
+	}
+	var agentsErr error
+	if source.Only == "" {
+		_, agentsErr = k.QueryableAgents(ctx)
+	}
+	useAgents := source.Only == "" && !apierrors.IsForbidden(agentsErr)
+	switch {
+	case historyErr != nil && !useAgents:
+		return false, cluster.ExplainNoHistory(historyErr, agentsErr)
+	case historyErr != nil:
+		fmt.Fprintln(v.Err, "Source: the agents' recent records")
+		return v.Cluster(ctx, k)
+	}
+	complete = !slices.ContainsFunc(stored.Gaps, func(g cluster.Gap) bool { return !g.From.IsZero() && g.Until.IsZero() })
+	var recent []flow.Record
+	if useAgents {
+		collector := v
+		collector.collect = func(r flow.Record) { recent = append(recent, r) }
+		if complete, err = collector.Cluster(ctx, k); err != nil {
+			return false, err
+		}
+		stored.Sources = append(stored.Sources, cluster.FromAgents)
+	}
+	v.addTotals(cluster.MergeRecords(stored.Records, recent), scope, stored.Coverage)
+	return complete, nil
+}
+
+func (v View) addTotals(records []flow.Record, scope string, c cluster.Coverage) {
+	for _, r := range records {
+		v.Totals.Add(r)
+	}
+	lines := c.Lines(cluster.MaxListedGaps)
+	if scope != "" {
+		lines = append(lines, "Only the history of namespace "+scope+" was read, so verdicts at the other end of a connection are missing.")
+	}
+	if len(records) == 0 {
+		lines = append(lines, "No matching flows found.")
+	}
+	fmt.Fprintln(v.Err, strings.Join(lines, "\n"))
+}
+
+// agentOnlyFilters names the selected filters that need details which a traffic history omits.
+func (v View) agentOnlyFilters() string {
+	var flags []string
+	for flag, isSet := range map[string]bool{"--node": len(v.Nodes) > 0, "--pod": v.Query.Pod != "", "--policy": v.Query.Policy != ""} {
+		if isSet {
+			flags = append(flags, flag)
+		}
+	}
+	slices.Sort(flags)
+	return strings.Join(flags, " or ")
+}
+
+// readHistory returns the matching records of all histories or, if RBAC forbids that, of one namespace. scope is then
+// the name of that namespace.
+func (v View) readHistory(ctx context.Context, k *cluster.Client, namespace string) (t cluster.Traffic, scope string, err error) {
+	q := v.Query
+	t, err = k.ReadHistory(ctx, cluster.HistoryQuery{Since: q.Since})
+	if apierrors.IsForbidden(err) {
+		scope = namespace
+		t, err = k.ReadHistory(ctx, cluster.HistoryQuery{Namespaces: []string{namespace}, Since: q.Since})
+	}
+	if err != nil {
+		return t, scope, err
+	}
+	q.Since = time.Time{} // ReadHistory has applied it, allowing for the imprecise times of a history
+	matches, err := q.Matcher()
+	if err != nil {
+		return t, scope, err
+	}
+	t.Records = slices.DeleteFunc(t.Records, func(r flow.Record) bool { return !matches(&r) })
+	return t, scope, nil
+}

@@ -1,0 +1,239 @@
+package diff
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+const (
+	// unrecordedValue represents a label value that no selector names. It is not a valid label value.
+	unrecordedValue = "?"
+	// maxVariants limits the combinations of labels and IPs that are tried for one summarized flow.
+	maxVariants = 4096
+)
+
+// variants returns copies of s with each combination of the label values and IPs that a traffic history omits, as far
+// as the policies can distinguish them. A flow that an agent recorded is its own only variant. The result is nil if
+// there are more than maxVariants.
+func (s *Seen) variants(evaluators ...*flowEvaluator) (all []*Seen) {
+	if s.Source.Summary == nil && s.Destination.Summary == nil {
+		return []*Seen{s}
+	}
+	sources, destinations := labelVariants(s.Source, evaluators), labelVariants(s.Destination, evaluators)
+	sources, destinations = addressVariants(sources, destinations, evaluators), addressVariants(destinations, sources, evaluators)
+	if len(sources)*len(destinations) > maxVariants {
+		return nil
+	}
+	for _, source := range sources {
+		for _, destination := range destinations {
+			variant := *s
+			variant.Source, variant.Destination = source, destination
+			all = append(all, &variant)
+		}
+	}
+	return all
+}
+
+// labelVariants returns p with values for its omitted labels: first with values that no selector names, and then with
+// those that change the result of a selector.
+func labelVariants(p flow.Party, evaluators []*flowEvaluator) []flow.Party {
+	if p.Summary == nil || podName(p) == "" || len(p.Summary.OmittedLabels) == 0 {
+		return []flow.Party{p}
+	}
+	base := labels.Merge(p.Labels, nil)
+	for _, key := range p.Summary.OmittedLabels {
+		if key != "*" && p.OmitsLabel(key) {
+			base[key] = unrecordedValue
+		}
+	}
+	sets := map[string]labels.Set{}
+	for _, e := range evaluators {
+		for key, selectors := range e.selectorsByKey() {
+			if !p.OmitsLabel(key) {
+				continue
+			}
+			for _, selector := range selectors {
+				for _, set := range distinguishingLabels(p, base, selector) {
+					sets[set.String()] = set
+				}
+			}
+		}
+	}
+	withLabels := func(set labels.Set) flow.Party {
+		variant, who := p, *p.Who
+		who.Labels, variant.Who = set, &who
+		return variant
+	}
+	all := []flow.Party{withLabels(base)}
+	for _, key := range slices.Sorted(maps.Keys(sets)) {
+		all = append(all, withLabels(sets[key]))
+	}
+	return all
+}
+
+// distinguishingLabels returns a label set for p that the selector matches, and one for each of its negative
+// requirements that it does not match. It returns nil if p's recorded labels already rule out a match.
+func distinguishingLabels(p flow.Party, base labels.Set, selector labels.Selector) (all []labels.Set) {
+	requirements, _ := selector.Requirements()
+	matching, violations := maps.Clone(base), labels.Set{}
+	for _, r := range requirements {
+		value := append(slices.Sorted(slices.Values(r.ValuesUnsorted())), unrecordedValue)[0]
+		switch op := r.Operator(); {
+		case !p.OmitsLabel(r.Key()):
+			if !r.Matches(base) {
+				return nil
+			}
+		case op == selection.NotIn || op == selection.NotEquals || op == selection.DoesNotExist:
+			violations[r.Key()] = value
+		case op != selection.Exists || !matching.Has(r.Key()):
+			matching[r.Key()] = value
+		}
+	}
+	for key, value := range violations {
+		all = append(all, labels.Merge(matching, labels.Set{key: value}))
+	}
+	return append(all, matching)
+}
+
+// selectorsByKey returns the pod selectors of all policies, by each label key that they use.
+func (e *flowEvaluator) selectorsByKey() map[string][]labels.Selector {
+	if e.selectorCache != nil {
+		return e.selectorCache
+	}
+	e.selectorCache = map[string][]labels.Selector{}
+	for _, p := range e.cluster.Policies {
+		selectors := []labels.Selector{p.Subject}
+		for _, peer := range peersOf(p) {
+			selectors = append(selectors, peer.Pods)
+		}
+		for _, selector := range selectors {
+			if selector == nil {
+				continue
+			}
+			requirements, _ := selector.Requirements()
+			for _, r := range requirements {
+				e.selectorCache[r.Key()] = append(e.selectorCache[r.Key()], selector)
+			}
+		}
+	}
+	return e.selectorCache
+}
+
+func peersOf(p policy.Policy) (all []policy.Peer) {
+	for _, rules := range []*policy.Rules{p.Ingress, p.Egress} {
+		if rules == nil {
+			continue
+		}
+		for _, r := range *rules {
+			all = append(all, r.Peers...)
+		}
+	}
+	return all
+}
+
+// addressVariants returns the variants of one party, and copies of them with an IP on each side of every CIDR boundary
+// that lies within the party's possible IPs. others are the variants of the other party, whose policies have the CIDRs.
+func addressVariants(parties, others []flow.Party, evaluators []*flowEvaluator) []flow.Party {
+	p := parties[0]
+	if p.Summary == nil {
+		return parties
+	}
+	var addresses []netip.Addr
+	for _, boundary := range blockPrefixes(others, evaluators) {
+		for _, a := range []netip.Addr{boundary.Addr(), addrAfter(boundary)} {
+			isPossible := slices.ContainsFunc(p.Summary.CIDRs, func(c netip.Prefix) bool {
+				return c.Contains(p.Address) && c.Contains(a) && c.Overlaps(boundary) && c.Bits() < boundary.Bits()
+			})
+			// The widened CIDR of external hosts may include the pod network, where they cannot be.
+			inPodNetwork := others[0].Summary != nil && slices.ContainsFunc(others[0].Summary.CIDRs, func(c netip.Prefix) bool { return c.Contains(a) })
+			if isPossible && (podName(p) != "" || !inPodNetwork) && !slices.Contains(addresses, a) {
+				addresses = append(addresses, a)
+			}
+		}
+	}
+	all := slices.Clone(parties)
+	for _, a := range addresses {
+		for _, variant := range parties {
+			variant.Address = a
+			all = append(all, variant)
+		}
+	}
+	return all
+}
+
+// blockPrefixes returns the CIDRs and exceptions in the policies that select any of the parties.
+func blockPrefixes(parties []flow.Party, evaluators []*flowEvaluator) (all []netip.Prefix) {
+	if podName(parties[0]) == "" {
+		return nil
+	}
+	for _, e := range evaluators {
+		var indexes []int
+		for _, p := range parties {
+			indexes = append(indexes, e.policyIndexes(e.reconstructPod(p))...)
+		}
+		slices.Sort(indexes)
+		for _, i := range slices.Compact(indexes) {
+			for _, peer := range peersOf(e.cluster.Policies[i]) {
+				if peer.Block != nil {
+					all = append(append(all, peer.Block.CIDR), peer.Block.Except...)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// addrAfter returns the first IP after a CIDR. It is invalid if there is none.
+func addrAfter(p netip.Prefix) netip.Addr {
+	bytes := p.Addr().AsSlice()
+	for bit := p.Bits(); bit < len(bytes)*8; bit++ {
+		bytes[bit/8] |= 0x80 >> (bit % 8)
+	}
+	last, _ := netip.AddrFromSlice(bytes)
+	return last.Next()
+}
+
+// summaryKey distinguishes summarized records that have the same first IP, such as those of a /32 and of a /24.
+func summaryKey(r flow.Record) (cidrs []netip.Prefix) {
+	for _, p := range []flow.Party{r.Source, r.Destination} {
+		if p.Summary != nil {
+			cidrs = append(cidrs, p.Summary.CIDRs...)
+		}
+	}
+	return cidrs
+}
+
+// recordedPorts returns the names that a traffic history recorded for the destination port.
+func recordedPorts(p flow.Party) (all []identity.NamedPort) {
+	if p.Summary == nil {
+		return nil
+	}
+	for _, name := range p.Summary.PortNames {
+		for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
+			all = append(all, identity.NamedPort{Name: name, Protocol: protocol, Number: p.Port})
+		}
+	}
+	return all
+}
+
+// doubtReason names the details that a flow with the given number of variants lacks.
+func doubtReason(variants int) string {
+	if variants != 1 {
+		return "the verdict depends on a label value or an IP that the traffic history omits"
+	}
+	return "the flow record lacks the domain name that the pod resolved or the name of the port"
+}
+
+// mayCutOpenConnection reports whether s has a long-lived connection that only a domain rule allows after the change. A
+// domain rule knows only the IPs of recent DNS responses, and the pod may have resolved the name long ago.
+func (s *Seen) mayCutOpenConnection(evaluators [numVersions]*flowEvaluator) bool {
+	return s.LongLived && s.Destination.Domain != "" && evaluators[0].decide(s, flowGuess{}).Allowed && !evaluators[1].decide(s, flowGuess{}).Allowed
+}
