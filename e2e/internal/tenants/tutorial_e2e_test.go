@@ -1,0 +1,257 @@
+//go:build e2e
+
+package tenants
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
+)
+
+// tutorialDatabase accepts a single connection, and stores what it receives. Its arguments are the image and the node.
+const tutorialDatabase = `
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: db, namespace: orders-data}
+spec:
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      nodeName: %[2]s
+      terminationGracePeriodSeconds: 1
+      containers: [{name: main, image: %[1]s, command: [sh, -c, "sleep 9999 | nc -l -p 5432 > /received"]}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: db, namespace: orders-data}
+spec: {selector: {app: db}, ports: [{port: 5432}]}
+`
+
+// tutorialApplication logs the result of each request that it makes. Its arguments are the image, the node of the API
+// server, and another node.
+const tutorialApplication = `
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web, namespace: orders}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      nodeName: %[3]s
+      terminationGracePeriodSeconds: 1
+      containers:
+      - name: main
+        image: %[1]s
+        ports: [{name: http, containerPort: 8080}]
+        command:
+        - sh
+        - -c
+        - |
+          httpd -p 8080 -h /etc
+          while :; do (while sleep 1; do echo query || exit; done) | nc db.orders-data 5432; done &
+          while sleep 1; do
+            timeout 30 wget -O /dev/null http://kubernetes.default:443/ 2>&1 | grep -q 400 && echo ok api || echo FAILED api
+            timeout 30 wget -qO /dev/null http://pay.example.com.:8080/ && echo ok domain || echo FAILED domain
+          done
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web, namespace: orders}
+spec: {selector: {app: web}, ports: [{port: 80, targetPort: http}]}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: frontend, namespace: orders}
+spec:
+  selector: {matchLabels: {app: frontend}}
+  template:
+    metadata: {labels: {app: frontend}}
+    spec:
+      nodeName: %[2]s
+      terminationGracePeriodSeconds: 1
+      containers:
+      - name: main
+        image: %[1]s
+        command: [sh, -c, "while sleep 1; do timeout 30 wget -qO /dev/null http://web/hostname && echo ok web || echo FAILED web; done"]
+`
+
+// tutorial runs the commands of docs/policy/tutorial.md as the admin of the namespace orders.
+type tutorial struct {
+	admin user
+	dir   string
+	steps map[int]string // the shell commands of each numbered section
+}
+
+// TestTutorialEnforcesDefaultDenyWithoutBreakingConnections follows the manual's tutorial with only the admin role in
+// one namespace. All agents restart after the application has opened its only connection to the database.
+func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
+	addresses := serveExternalDomains(t, "pay.example.com", "tracker.example.com")
+	startTutorialApplication(t)
+	tu := tutorial{admin: namespaceUser(t, "orders", "admin"), dir: t.TempDir(), steps: readTutorialSteps(t)}
+	failuresAtStart := awaitTutorialRequests(t)
+
+	tu.run(t, 1)
+	tu.awaitTop(t, []string{"--verdict", "allowed"}, "pay.example.com:8080", "API server:", "orders-data/Deployment/db:5432", "orders/Deployment/web:8080")
+	restartAgents(t)
+	tu.awaitHistoryVerified(t, time.Now())
+	checkContains(t, tu.run(t, 2), "Source: the traffic history, covering", "pay.example.com:8080")
+	checkAgentsAloneReportRestart(t)
+
+	tu.run(t, 3)
+	suggested, err := os.ReadFile(filepath.Join(tu.dir, "policies", "allow.yaml"))
+	fixture.Must(t, err)
+	t.Logf("allow.yaml:\n%s", suggested)
+	checkContains(t, string(suggested), "kith.network/peer: api-server", "kith.network/domain: pay.example.com", "port: 5432")
+	if strings.Contains(string(suggested), "ipBlock") {
+		t.Error("the policies contain an IP")
+	}
+	denyOnly := namespaceUser(t, "orders", "view").runKith(t, 1, "policy", "dry-run", "-f", filepath.Join(tu.dir, "policies", "default-deny.yaml"))
+	checkContains(t, denyOnly, "Would be denied:", "orders/web → orders-data/db 5432/TCP", "orders/web → pay.example.com 8080/TCP")
+	checkContains(t, tu.run(t, 4), "No recorded connection is affected.", "Minor gap: orders on", "Not checked, for lack of permission")
+
+	tu.run(t, 5)
+	awaitTutorialDenial(t, "orders", "web", "http://tracker.example.com.:8080/")
+	awaitTutorialDenial(t, "orders", "frontend", fmt.Sprintf("http://%s:8080/", addresses["pay.example.com"]))
+	awaitTutorialDenial(t, "orders-data", "db", "http://web.orders/hostname")
+	tu.awaitTop(t, nil, "tracker.example.com:8080", "orders-data/Deployment/db")
+	checkContains(t, tu.run(t, 6), "PolicyDenied", "denied at ingress")
+	if failures := awaitTutorialRequests(t); failures != failuresAtStart {
+		t.Errorf("%d wanted requests failed:\n%s", failures-failuresAtStart, tutorialLogs(t))
+	}
+}
+
+func startTutorialApplication(t *testing.T) {
+	t.Helper()
+	createNamespace(t, "orders")
+	createNamespace(t, "orders-data")
+	controlPlane, worker := shared.Members[0].Name, shared.Members[1].Name
+	apply(t, fmt.Sprintf(tutorialDatabase, artifacts.BusyboxImage, controlPlane))
+	awaitPods(t, "orders-data")
+	apply(t, fmt.Sprintf(tutorialApplication, artifacts.BusyboxImage, controlPlane, worker))
+	kubectl(t, "-n", "orders", "wait", "--for=condition=Available", "deployments", "--all", fmt.Sprint("--timeout=", waitTimeout))
+}
+
+func readTutorialSteps(t *testing.T) map[int]string {
+	t.Helper()
+	page, err := os.ReadFile(filepath.Join(shared.repoRoot, "docs", "policy", "tutorial.md"))
+	fixture.Must(t, err)
+	steps, commandBlock := map[int]string{}, regexp.MustCompile("(?s)```sh\n(.*?)```")
+	for _, section := range strings.Split(string(page), "\n## ")[1:] {
+		number, _, _ := strings.Cut(section, ".")
+		step, err := strconv.Atoi(number)
+		fixture.Must(t, err)
+		for _, block := range commandBlock.FindAllStringSubmatch(section, -1) {
+			steps[step] += block[1]
+		}
+	}
+	if len(steps) != 6 {
+		t.Fatalf("the tutorial has commands in %d steps, but this test runs 6", len(steps))
+	}
+	return steps
+}
+
+// run runs the commands of one step, which must all succeed, and returns their output.
+func (tu tutorial) run(t *testing.T, step int) string {
+	t.Helper()
+	const prelude = `kith() { "$KITH" --request-timeout=1m "$@"; }; kubectl() { "$KUBECTL" "$@"; }` + "\n"
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", prelude+tu.steps[step])
+	cmd.Dir = tu.dir
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+tu.admin.kubeconfig, "KITH="+shared.cliPath, "KUBECTL="+shared.Set.Bin("kubectl"))
+	out, err := cmd.CombinedOutput()
+	t.Logf("step %d:\n%s", step, out)
+	if err != nil {
+		stored, _ := tu.admin.kubectl(t, "get", "traffichistory", "kith", "-o", "yaml")
+		t.Fatalf("step %d: %v\n%s", step, err, stored)
+	}
+	return string(out)
+}
+
+// awaitTop waits until the output of `kith flows top` contains all the texts.
+func (tu tutorial) awaitTop(t *testing.T, flags []string, texts ...string) {
+	t.Helper()
+	fixture.Poller{Timeout: waitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
+		out, _ := tu.admin.tryKith(t, append([]string{"flows", "top", "--limit", "0"}, flags...)...)
+		for _, text := range texts {
+			if !strings.Contains(out, text) {
+				return fmt.Errorf("%q is missing from:\n%s", text, out)
+			}
+		}
+		return nil
+	})
+}
+
+func (tu tutorial) awaitHistoryVerified(t *testing.T, until time.Time) {
+	t.Helper()
+	const checkInterval = 5 * time.Minute
+	fixture.Poller{Timeout: checkInterval + waitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
+		text, err := tu.admin.kubectl(t, "get", "traffichistory", "kith", "-o", "jsonpath={.completeUntil}")
+		if verified, _ := time.Parse(time.RFC3339, strings.TrimSpace(text)); err == nil && !verified.After(until) {
+			err = fmt.Errorf("the history is verified until %q, want after %s", text, until)
+		}
+		return err
+	})
+}
+
+// checkAgentsAloneReportRestart checks the commands without the history. They must include the open connection to the
+// database, and must not report success.
+func checkAgentsAloneReportRestart(t *testing.T) {
+	t.Helper()
+	const gap = "so earlier connections of orders/web are missing"
+	checkContains(t, clusterAdmin().runKith(t, 1, "policy", "suggest", "orders/web", "--egress", "--source", "agents"), "port: 5432", gap)
+	checkContains(t, clusterAdmin().runKith(t, 2, "policy", "dry-run", "--delete", "orders/record-domains", "--source", "agents"), gap)
+	out, _ := clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress", "--source", "agents", "--since", "1s")
+	checkContains(t, out, "port: 5432")
+	out, _ = clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress")
+	checkContains(t, out, "port: 5432", "Source: the traffic history and the agents' recent records")
+}
+
+func tutorialLogs(t *testing.T) string {
+	t.Helper()
+	return kubectl(t, "-n", "orders", "logs", "--timestamps", "deployment/web") + "\n" + kubectl(t, "-n", "orders", "logs", "--timestamps", "deployment/frontend")
+}
+
+// awaitTutorialRequests waits until each kind of request has succeeded twice more, and the database has received more
+// on its only connection. It returns the number of failed requests so far.
+func awaitTutorialRequests(t *testing.T) (failures int) {
+	t.Helper()
+	progress := func() string {
+		return tutorialLogs(t) + kubectl(t, "-n", "orders-data", "exec", "deployment/db", "--", "cat", "/received")
+	}
+	before := progress()
+	fixture.Poller{Timeout: waitTimeout, Interval: 2 * time.Second}.Require(t, func() error {
+		now := progress()
+		for _, success := range []string{"ok api", "ok domain", "ok web", "query"} {
+			if strings.Count(now, success) < strings.Count(before, success)+2 {
+				return fmt.Errorf("no further %q in:\n%s", success, now)
+			}
+		}
+		failures = strings.Count(now, "FAILED")
+		return nil
+	})
+	return failures
+}
+
+// awaitTutorialDenial waits until a request from a Deployment's pod times out.
+func awaitTutorialDenial(t *testing.T, namespace, deployment, url string) {
+	t.Helper()
+	eventually(t, func() error {
+		const terminated = "143"
+		out := kubectl(t, "-n", namespace, "exec", "deployment/"+deployment, "--", "sh", "-c", "timeout 5 wget -qO /dev/null "+url+"; echo $?")
+		if !strings.Contains(out, terminated) {
+			return errors.New(url + " did not time out: exit code " + out)
+		}
+		return nil
+	})
+}
