@@ -34,6 +34,7 @@ Without access to the agents, the UI shows the traffic history of your namespace
 	}
 	cmd.Flags().Uint16Var(&port, "port", 0, "Local `port` to listen on (0 for any free port)")
 	cluster.addNamespaceFlag(cmd)
+	cmd.Flag("namespace").Usage = "Namespace to show first, and the default for policies in a dry run"
 	addIncludeTestsFlag(cmd, &backend.IncludeTests)
 	return cmd
 }

@@ -54,7 +54,7 @@ func TestUIServesHistoryToUserOfOneNamespace(t *testing.T) {
 	kubeconfig := fakeAPIServer(t, http.StatusForbidden, responses)
 	url := startUI(t, "--kubeconfig", kubeconfig, "-n", "shop")
 	for path, want := range map[string][]string{
-		"inventory":               {`"namespace":"shop","unchecked":[`, `"noLiveFlows":"Live flows need`},
+		"inventory":               {`"namespace":"shop","defaultNamespace":"shop","unchecked":[`, `"noLiveFlows":"Live flows need`},
 		"history?namespace=shop":  {`"apiServer":true`, `"domain":`, `"target":"shop/Deployment/web"`, `"cause":"no agent maintained the history"`},
 		"history?namespace=other": {`"unavailable":"no traffic history can be read (missing RBAC permission`},
 		"history?namespace=../x":  {"is not the name of a namespace"},

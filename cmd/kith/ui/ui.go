@@ -66,6 +66,8 @@ type Inventory struct {
 	// Namespaces are the choices of the namespace picker, and Namespace is the initial one, or empty for all.
 	Namespaces []string `json:"namespaces,omitempty"`
 	Namespace  string   `json:"namespace,omitempty"`
+	// DefaultNamespace is the namespace of the policies in a dry run that specify none.
+	DefaultNamespace string `json:"defaultNamespace,omitempty"`
 	// Unchecked describes the objects that the user may not read. If it is not empty, Pods and Policies are incomplete.
 	Unchecked []string `json:"unchecked,omitempty"`
 	// NoLiveFlows explains why the agents cannot be queried. If it is set, the page shows only the traffic history.

@@ -46,6 +46,7 @@ func (ba *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
 		return ui.Inventory{}, err
 	}
 	out := buildInventory(ba.Name, world)
+	out.DefaultNamespace = ba.DefaultNamespace
 	out.Unchecked, out.NoLiveFlows = snapshot.Unchecked, ba.noLiveFlows
 	if ba.SelectNamespace || ba.noLiveFlows != "" {
 		out.Namespace = ba.DefaultNamespace

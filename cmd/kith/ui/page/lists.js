@@ -160,11 +160,11 @@ function Today({ denials, error, act }) {
 }
 
 // Try says what policies would do, before anybody applies them.
-export function Try({ state, act }) {
+export function Try({ model, state, act }) {
   const { result, error } = state.rehearsal || {}, go = () => act.rehearse(state.manifests);
   return html`<div class="two even"><div><h2><label for="manifests">Policy manifests (YAML or JSON)</label></h2>
       <textarea id="manifests" spellcheck="false" value=${state.manifests} onInput=${(e) => act.write(e.target.value)} onKeyDown=${(e) => e.key === "Enter" && e.ctrlKey && go()}></textarea>
-      <p class="tools"><button disabled=${!state.manifests.trim()} aria-keyshortcuts="Control+Enter" onClick=${go}>Evaluate</button><span class="muted">Nothing is applied.</span></p></div>
+      <p class="tools"><button disabled=${!state.manifests.trim()} aria-keyshortcuts="Control+Enter" onClick=${go}>Evaluate</button><span class="muted">Nothing is applied.${model.defaultNamespace && ` The default namespace is ${model.defaultNamespace}.`}</span></p></div>
     <div>${error && html`<p class="error" role="alert">${error}</p>`}
       ${!result && !error && html`<p class="muted" role="status">${state.rehearsal ? "Reading the recorded flows …" : "Enter policies to see their effect on the recorded flows."}</p>`}
       ${result && html`<p class="verdict" role="status">${result.says}</p>${result.parts.map((p) => html`<section key=${p.title}><h3>${p.title}</h3>

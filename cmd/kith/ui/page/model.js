@@ -11,6 +11,7 @@ export class Model {
   rehearses = false; // kith can say what policies would do
   pods = new Map(); // namespace/name → pod
   policies = [];
+  defaultNamespace = "";
   unchecked = []; // what the user may not read
   noLiveFlows = ""; // why the agents cannot be queried, if they cannot
   items = new Map(); // what the map shows, by key
@@ -24,7 +25,8 @@ export class Model {
   hides = () => false; // whether a namespace belonged to a finished kith test
 
   // inventory takes the lists anew. What only records know stays.
-  inventory({ cluster, pods, policies, rehearses, hiddenWhenEmpty, unchecked = [], noLiveFlows = "" }) {
+  inventory({ cluster, pods, policies, rehearses, hiddenWhenEmpty, unchecked = [], noLiveFlows = "", defaultNamespace = "" }) {
+    this.defaultNamespace = defaultNamespace;
     this.unchecked = unchecked;
     this.noLiveFlows = noLiveFlows;
     this.rehearses = rehearses;
