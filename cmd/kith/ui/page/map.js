@@ -10,6 +10,9 @@ import { routeLines } from "./route.js";
 // mostLines is up to how many lines each is drawn. Of more, only the denied ones are, and the others as one between two namespaces.
 const mostLines = 120;
 
+// scrollbarSize is always left free, so that a scrollbar moves no box. CSS's scrollbar-gutter would repaint on every scroll step.
+const scrollbarSize = 16;
+
 let arranged = { key: "", rank: new Map() };
 
 // move is the workload in a direction, for the arrow keys.
@@ -51,7 +54,7 @@ function routes(at, kind, lines) {
 export function ClusterMap({ model, view, state, act, matches }) {
   const area = useRef(), [size, measure] = useState(null), [near, setNear] = useState(null);
   useLayoutEffect(() => {
-    const look = () => measure({ width: area.current.clientWidth, height: area.current.offsetHeight }); // a horizontal scrollbar must not move the boxes
+    const look = () => measure({ width: area.current.offsetWidth - scrollbarSize, height: area.current.offsetHeight - scrollbarSize });
     const watch = new ResizeObserver(look);
     watch.observe(area.current);
     look();
