@@ -2,6 +2,7 @@ package observe
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/kithnet/kith/policy/flow"
@@ -15,6 +16,7 @@ type backlog struct {
 	maxPending     int
 	pending        []flow.Sight          // queued events, without duplicates
 	occurrences    map[flow.Sight]uint64 // number of occurrences of each pending event, by dedupKey
+	countBySource  map[netip.Addr]int    // length of pending, by source IP
 	connectionEnds []connectionEnd
 	lostByCause    map[string]uint64    // number of lost records, by cause
 	lastLossReport map[string]time.Time // when a loss was last recorded, by cause
@@ -29,7 +31,7 @@ type connectionEnd struct {
 }
 
 func newBacklog(v flow.Verdict, maxPending, memory int) *backlog {
-	return &backlog{verdict: v, maxPending: maxPending, occurrences: map[flow.Sight]uint64{}, lostByCause: map[string]uint64{}, lastLossReport: map[string]time.Time{}, ring: flow.NewRing(memory)}
+	return &backlog{verdict: v, maxPending: maxPending, occurrences: map[flow.Sight]uint64{}, countBySource: map[netip.Addr]int{}, lostByCause: map[string]uint64{}, lastLossReport: map[string]time.Time{}, ring: flow.NewRing(memory)}
 }
 
 // dedupKey returns s without the fields that differ between retries of one connection: the time and the source port.
@@ -43,12 +45,37 @@ func (b *backlog) add(s flow.Sight) {
 	switch _, isPending := b.occurrences[k]; {
 	case isPending:
 		b.occurrences[k]++
-	case len(b.pending) == b.maxPending:
+	case len(b.pending) == b.maxPending && !b.makeRoomFor(s.Source.Addr()):
 		b.lostByCause[causeRateLimit]++
 	default:
 		b.pending = append(b.pending, s)
 		b.occurrences[k] = 1
+		b.countBySource[s.Source.Addr()]++
 	}
+}
+
+// makeRoomFor drops a denial of the source that has the most, if that is at least two more than the given source has,
+// so that one client's flood does not hide another's denial. It reports whether it dropped one. Allowed connections
+// are too frequent to pay for this search.
+func (b *backlog) makeRoomFor(source netip.Addr) bool {
+	if b.verdict != flow.Denied {
+		return false
+	}
+	victim, most := -1, b.countBySource[source]+1
+	for i, s := range slices.Backward(b.pending) {
+		if n := b.countBySource[s.Source.Addr()]; n > most {
+			victim, most = i, n
+		}
+	}
+	if victim < 0 {
+		return false
+	}
+	k := dedupKey(b.pending[victim])
+	b.lostByCause[causeRateLimit] += b.occurrences[k]
+	delete(b.occurrences, k)
+	b.countBySource[k.Source.Addr()]--
+	b.pending = slices.Delete(b.pending, victim, victim+1)
+	return true
 }
 
 // addConnectionEnd queues a conntrack destroy event for the next batch, by which time the connection's record exists.
@@ -70,6 +97,7 @@ type eventBatch struct {
 func (b *backlog) takeBatch() eventBatch {
 	t := eventBatch{b.pending, b.occurrences, b.connectionEnds}
 	b.pending = nil
+	clear(b.countBySource)
 	b.occurrences = map[flow.Sight]uint64{}
 	b.connectionEnds = make([]connectionEnd, 0, len(b.connectionEnds))
 	return t

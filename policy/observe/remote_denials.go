@@ -35,13 +35,21 @@ type denialNotice struct {
 }
 
 // notifySourceNodes sends a denial notice for each connection from a remote pod that this node denied at ingress. The
-// notice goes to the source pod's node. Notices beyond the per-batch limits are dropped.
+// notice goes to the source pod's node. Notices beyond the per-batch limits are dropped, so the pods with the
+// fewest denials come first.
 func (o *Observer) notifySourceNodes(sights []flow.Sight, records []flow.Record) {
 	if o.Tell == nil {
 		return
 	}
+	order, deniedByPod := make([]int, len(sights)), map[netip.Addr]int{}
+	for i, s := range sights {
+		order[i] = i
+		deniedByPod[s.Source.Addr()]++
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return deniedByPod[sights[a].Source.Addr()] - deniedByPod[sights[b].Source.Addr()] })
 	sent, sentByPod := 0, map[netip.Addr]int{}
-	for i, r := range records {
+	for _, i := range order {
+		r := records[i]
 		if r.Verdict != flow.Denied || r.End != flow.Ingress || r.Why == nil || r.Source.Who == nil || r.Source.Pod == "" || r.Source.Node == o.Node {
 			continue
 		}
