@@ -135,7 +135,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/preflight":     {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "config", "internal/nodetask", "internal/problems", "overlay", "overlay/kube"}},
 	"cmd/kith/internal/install":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/status", "config", "deploy", "internal/nodetask", "overlay", "overlay/claim"}},
 	"cmd/kith/internal/migrate":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/install", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/preflight", "cmd/kith/internal/status", "internal/nodetask", "internal/problems", "overlay/kube"}},
-	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy"}},
+	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/peerkeys", "policy"}},
 
 	"cmd/kith-agent/internal/agent":         {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "internal/problems", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
 	"cmd/kith-agent/internal/installrecord": {imports: []string{"config", "internal/atomicfile"}},

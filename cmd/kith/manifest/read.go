@@ -86,9 +86,20 @@ func (r *reader) addErrorAtLine(at objectLocation, line int, field, problem stri
 
 // readDocument reads an object or a list of objects. It skips an empty document.
 func (r *reader) readDocument(at objectLocation, preset metav1.TypeMeta) {
-	if at.node.Tag != "!!null" || preset.APIVersion != "" {
+	switch {
+	case r.intercept != nil && isBareList(at.node):
+		r.readList(at, at.node, preset)
+	case at.node.Tag != "!!null" || preset.APIVersion != "":
 		r.readObject(at, preset)
 	}
+}
+
+// isBareList reports whether node is a YAML list of objects. calicoctl accepts such a document, but kubectl does not,
+// so it is read only for a caller that handles other plugins' objects.
+func isBareList(node *yaml.Node) bool {
+	return node.Kind == yaml.SequenceNode && slices.ContainsFunc(node.Content, func(item *yaml.Node) bool {
+		return item.Kind == yaml.MappingNode && (stringField(item, "apiVersion") != "" || strings.HasSuffix(stringField(item, "kind"), "NetworkPolicy"))
+	})
 }
 
 // readObject reads one object or list. preset is the item type of the enclosing list, if any, and applies if the object
@@ -143,7 +154,7 @@ func kindAndName(node *yaml.Node, kind string) string {
 // explicitly or the document looks like a policy. Otherwise it only causes a note, because repositories also contain
 // patches and Helm values.
 func (r *reader) rejectNonManifest(at objectLocation, field, problem string) {
-	policy := strings.Contains(stringField(at.node, "apiVersion"), "networking.k8s.io") || strings.HasSuffix(stringField(at.node, "kind"), "NetworkPolicy")
+	policy := policyGroup.MatchString(stringField(at.node, "apiVersion")) || strings.HasSuffix(stringField(at.node, "kind"), "NetworkPolicy")
 	if !at.inDirectory || policy || isPolicyKind(stringField(at.node, "kind")) {
 		r.addFieldError(at, field, problem)
 		return

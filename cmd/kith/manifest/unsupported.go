@@ -31,6 +31,9 @@ func isForeignPolicy(group, kind string) bool {
 	return !strings.HasSuffix(group, "networking.k8s.io") && (strings.HasSuffix(kind, "NetworkPolicy") || kind == "EgressFirewall")
 }
 
+// policyGroup matches the API groups that contain policies.
+var policyGroup = regexp.MustCompile(`networking\.k8s\.io|cilium\.io|projectcalico\.org`)
+
 // describe returns the object's kind and name, with its file and line.
 func (l objectLocation) describe(kind string) string {
 	return fmt.Sprintf("%s (%s:%d)", kindAndName(l.node, kind), l.file, l.lineOffset+l.node.Line)

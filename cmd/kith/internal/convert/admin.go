@@ -1,6 +1,8 @@
 package convert
 
 import (
+	"strings"
+
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
@@ -24,7 +26,7 @@ func parseAdminPolicy(root field) {
 			if !known {
 				f.lookup("action").reject("unknown action")
 			}
-			r := parsedRule{policy.Rule{Name: f.lookup("name").scalarText(), Action: action, AllPorts: !f.lookup("ports").present()}, f}
+			r := parsedRule{Rule: policy.Rule{Name: f.lookup("name").scalarText(), Action: action, AllPorts: !f.lookup("ports").present()}, origin: f}
 			for _, peer := range f.lookup(peerKey(d)).items() {
 				r.Peers = append(r.Peers, parseAdminPeers(peer)...)
 			}
@@ -57,8 +59,12 @@ func parseAdminPeers(peer field) (out []policy.Peer) {
 	case "networks":
 		return ipBlockPeers(parseNetworks(f.items()...), nil)
 	case "domainNames":
-		for _, name := range f.scalarTexts() {
-			out = append(out, policy.Peer{Domains: []policy.Domain{policy.MakeDomain(name)}})
+		for _, item := range f.items() {
+			name := policy.MakeDomain(item.scalarText())
+			if !domainName.MatchString(strings.TrimPrefix(string(name), "*.")) {
+				item.reject(item.withVariableHint("is not a domain name of two or more labels"))
+			}
+			out = append(out, policy.Peer{Domains: []policy.Domain{name}})
 		}
 	}
 	return out

@@ -1,13 +1,12 @@
 package convert
 
 import (
-	"fmt"
+	"cmp"
 	"math"
-	"regexp"
+	"net/netip"
 	"slices"
 	"strings"
 
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -17,30 +16,65 @@ const calicoOrderOfK8sPolicies = 1000
 // parseCalicoPolicy parses a Calico NetworkPolicy or GlobalNetworkPolicy, and stores its rules in root.input. In
 // Calico, the first matching rule across all policies decides, and a selected pod's traffic that matches no rule is
 // denied.
-func parseCalicoPolicy(root field) {
+func (p *parser) parseCalicoPolicy(root field) {
 	s, spec := root.input, root.allowOnlyKeys("apiVersion", "kind", "metadata", "spec", "status").lookup("spec").required()
 	forHosts := []string{"doNotTrack", "preDNAT", "applyOnForward"}
-	spec.allowOnlyKeys(append(forHosts, "tier", "order", "selector", "namespaceSelector", "types", "ingress", "egress", "performanceHints")...)
+	spec.allowOnlyKeys(append(forHosts, "tier", "order", "selector", "namespaceSelector", "serviceAccountSelector", "types", "ingress", "egress", "performanceHints")...)
 	for _, key := range forHosts {
 		if valueOr(spec.lookup(key), false) {
 			spec.lookup(key).reject("host endpoint policies have no equivalent")
 		}
 	}
-	if valueOr(spec.lookup("tier"), "default") != "default" {
-		spec.lookup("tier").reject("only the default tier is supported")
+	if tier := spec.lookup("tier"); tier.scalarText() != "" && tier.scalarText() != "default" {
+		tier.reject("only the default tier is supported")
 	}
-	s.name, s.order = strings.TrimPrefix(s.name, "default."), valueOr(spec.lookup("order"), math.Inf(1))
+	if accounts := spec.lookup("serviceAccountSelector"); accounts.scalarText() != "" {
+		accounts.reject("service accounts cannot be selected")
+	}
+	s.order = valueOr(spec.lookup("order"), math.Inf(1))
+	subjects := calicoPods(spec, parseCalicoSelectors(spec))
 	for _, d := range calicoPolicyTypes(spec) {
-		var rules []parsedRule
+		var rules []calicoRule
 		for _, f := range spec.lookup(d.String()).items() {
-			if r := parseCalicoRule(f, d); r.matchesAnyTraffic() {
+			if r := p.parseCalicoRule(f, d); r.matchesAnyTraffic() {
 				rules = append(rules, r)
 			}
 		}
-		for _, subject := range parseCalicoPodSelectors(spec) {
-			s.sections = append(s.sections, ruleSection{spec.lookup("selector"), subject.inNamespace(s.namespace), d, true, slices.Clone(rules)})
+		for i, subject := range subjects {
+			whole := ruleSection{origin: spec.lookup("selector"), subject: subject.inNamespace(s.namespace), direction: d, isolates: true, alternative: i}
+			s.sections = append(s.sections, splitByLocalPods(whole, rules)...)
 		}
 	}
+}
+
+// calicoRule is a rule that applies only to those pods of its policy that match one of localPods.
+type calicoRule struct {
+	parsedRule
+	localPods []podSelector
+}
+
+// splitByLocalPods returns sections with the rules in their order, starting with the empty section whole. A rule that
+// applies to only some of its pods gets separate sections.
+func splitByLocalPods(whole ruleSection, rules []calicoRule) []ruleSection {
+	out := []ruleSection{whole}
+	add := func(subject podSelector, r calicoRule) {
+		if last := out[len(out)-1].subject; !last.contains(subject) || !subject.contains(last) {
+			next := whole
+			next.subject, next.isolates = subject, false
+			out = append(out, next)
+		}
+		out[len(out)-1].rules = append(out[len(out)-1].rules, r.parsedRule)
+	}
+	for _, r := range rules {
+		if slices.ContainsFunc(r.localPods, func(pods podSelector) bool { return pods.contains(whole.subject) }) {
+			add(whole.subject, r)
+			continue
+		}
+		for _, pods := range r.localPods {
+			add(podSelector{intersect(whole.subject.namespaces, pods.namespaces), intersect(whole.subject.labels, pods.labels)}, r)
+		}
+	}
+	return out
 }
 
 func calicoPolicyTypes(spec field) (out []policy.Direction) {
@@ -65,113 +99,102 @@ func calicoPolicyTypes(spec field) (out []policy.Direction) {
 	return bothDirections()
 }
 
-func parseCalicoRule(f field, d policy.Direction) (r parsedRule) {
+func (p *parser) parseCalicoRule(f field, d policy.Direction) (r calicoRule) {
 	switch action := f.lookup("action"); action.scalarText() {
 	case "Allow":
 		f.omitted = new(bool)
 	case "Deny":
 		r.Action = policy.Deny
 	case "Log":
-		action.addFinding(Exact, "warning: Log rules are omitted; use kith flows")
+		action.warn("Log rules are omitted; use kith flows")
 		return r
 	default:
 		action.reject("only Allow, Deny and Log are supported")
 	}
 	r.origin = f
-	unsupported := []string{"notProtocol", "icmp", "notICMP", "ipVersion", "http"}
-	f.allowOnlyKeys(append(unsupported, "action", "metadata", "protocol", "source", "destination")...).markUnsupportedKeys(unsupported...)
+	unsupported := []string{"notProtocol", "icmp", "notICMP"}
+	f.allowOnlyKeys(append(unsupported, "action", "metadata", "protocol", "source", "destination", "ipVersion", "http")...).markUnsupportedKeys(unsupported...)
+	if http := f.lookup("http"); http.present() && r.Action == policy.Deny {
+		f.markUnsupportedKeys("http")
+	} else if http.present() {
+		http.widen(Layer7, "Kith cannot filter requests, and can only allow the whole port")
+	}
 	peer, local := f.lookup("source"), f.lookup("destination")
 	if d == policy.Egress {
 		peer, local = local, peer
 	}
-	addressing := []string{"selector", "namespaceSelector", "nets", "notNets"}
-	unsupported = []string{"notSelector", "notPorts", "serviceAccounts", "services", "domains"}
-	known := slices.Concat(addressing, unsupported, []string{"ports"})
+	unsupported = []string{"notSelector", "notPorts", "serviceAccounts", "domains"}
+	known := append(unsupported, "selector", "namespaceSelector", "nets", "notNets", "services", "ports")
 	peer.allowOnlyKeys(known...).markUnsupportedKeys(unsupported...)
-	local.allowOnlyKeys(known...).markUnsupportedKeys(append(unsupported, addressing...)...)
+	local.allowOnlyKeys(known...).markUnsupportedKeys(append(unsupported, "nets", "notNets", "services")...)
 	f.lookup("source").markUnsupportedKeys("ports")
-	r.Peers, r.AllPeers = parseCalicoPeers(peer)
-	ports := f.lookup("destination").lookup("ports").items()
-	if r.AllPorts = !f.lookup("protocol").present() && len(ports) == 0; r.AllPorts {
-		return r
+	r.localPods = calicoPods(local, parseCalicoSelectors(local))
+	r.Peers, r.AllPeers = p.parseCalicoPeers(peer)
+	r.Ports, r.AllPorts = parseCalicoPorts(f)
+	if service := peer.lookup("services"); service.present() {
+		r.parsedRule = p.calicoServiceRule(r.parsedRule, service, d)
 	}
-	protocol := f.lookup("protocol").required().parseProtocol()
+	if version := f.lookup("ipVersion"); version.present() {
+		r.parsedRule = restrictToIPVersion(r.parsedRule, version)
+	}
+	return r
+}
+
+func parseCalicoPorts(rule field) (out []policy.Port, all bool) {
+	ports := rule.lookup("destination").lookup("ports").items()
+	if !rule.lookup("protocol").present() && len(ports) == 0 {
+		return nil, true
+	}
+	protocol := rule.lookup("protocol").required().parseProtocol()
 	for _, p := range ports {
 		first, last, isRange := strings.Cut(p.scalarText(), ":")
 		if !isRange {
 			last = first
 		}
-		r.Ports = append(r.Ports, p.parsePort(protocol, first, last))
+		out = append(out, p.parsePort(protocol, first, last))
 	}
 	if len(ports) == 0 {
-		r.Ports = []policy.Port{{Protocol: protocol, First: 1, Last: math.MaxUint16}}
+		out = []policy.Port{{Protocol: protocol, First: 1, Last: math.MaxUint16}}
+	}
+	return out, false
+}
+
+// calicoServiceRule converts a rule whose peer is a Service. As a source, it matches the addresses of the Service's
+// endpoints. As a destination, it also limits the ports to theirs. The api-server peer does the same for the Service
+// default/kubernetes.
+func (p *parser) calicoServiceRule(r parsedRule, ref field, d policy.Direction) parsedRule {
+	name, namespace := ref.allowOnlyKeys("name", "namespace").lookup("name").scalarText(), ref.lookup("namespace").scalarText()
+	i := slices.IndexFunc(p.services, func(s service) bool { return s.name == name && s.namespace == cmp.Or(namespace, ref.input.namespace) })
+	switch {
+	case r.Action != policy.Accept || !r.AllPeers || d == policy.Egress && r.origin.lookup("destination").lookup("ports").present():
+		ref.markUnsupported("a Service has an equivalent only in an Allow rule, without other conditions on that peer")
+	case name == "kubernetes" && namespace == "default":
+		if d == policy.Egress && !r.hasTCPPort(apiServicePort) {
+			return parsedRule{}
+		}
+		return r.withSpecialPeer(apiServerPeer)
+	case i < 0:
+		ref.markUnsupported(ref.withVariableHint("the input has no such Service"))
+	default:
+		ref.warn("selects the pods of the Service in the input, and does not follow changes to it")
+		r = r.withPeers([]policy.Peer{p.services[i].backendsFor(ref)})
+		if d == policy.Egress {
+			otherProtocol := func(port policy.Port) bool { return !r.AllPorts && port.Protocol != r.Ports[0].Protocol }
+			r.Ports, r.AllPorts = slices.DeleteFunc(slices.Clone(p.services[i].targetPorts), otherProtocol), false
+		}
 	}
 	return r
 }
 
-func parseCalicoPeers(f field) (peers []policy.Peer, all bool) {
-	nets, except := parseNetworks(f.lookup("nets").items()...), parseNetworks(f.lookup("notNets").items()...)
-	byLabel := f.lookup("selector").scalarText()+f.lookup("namespaceSelector").scalarText() != ""
+func restrictToIPVersion(r parsedRule, version field) parsedRule {
+	family, known := map[string]netip.Prefix{"4": allNetworks()[0], "6": allNetworks()[1]}[version.scalarText()]
 	switch {
-	case byLabel && len(nets)+len(except) > 0:
-		f.markUnsupported("selectors cannot be combined with networks")
-	case byLabel:
-		for _, p := range parseCalicoPodSelectors(f) {
-			if f.lookup("namespaceSelector").scalarText() == "" {
-				p = p.inNamespace(f.input.namespace)
-			}
-			peers = append(peers, p.peer())
-		}
-	case len(nets) > 0:
-		return ipBlockPeers(nets, except), false
-	case len(except) > 0: // with notNets alone, the rule applies only to the IP families that notNets mentions
-		return slices.DeleteFunc(ipBlockPeers(allNetworks(), except), func(p policy.Peer) bool { return len(p.Block.Except) == 0 }), false
-	default:
-		return nil, true
+	case !known:
+		version.reject("must be 4 or 6")
+	case r.AllPeers:
+		return r.withPeers(ipBlockPeers([]netip.Prefix{family}, nil))
+	case r.specialPeer != noSpecialPeer || slices.ContainsFunc(r.Peers, policy.Peer.OfPods):
+		version.markUnsupported("only networks can be limited to an IP family")
 	}
-	return peers, false
-}
-
-// calicoOnlyLabel matches the labels that only Calico sets.
-var calicoOnlyLabel = regexp.MustCompile(`^(projectcalico\.org/|pcns\.|pcsa\.)`)
-
-// parseCalicoPodSelectors converts the selector and namespaceSelector in f. Kubernetes selectors have no OR, so it
-// returns one podSelector for each alternative.
-func parseCalicoPodSelectors(f field) (out []podSelector) {
-	// split separates the terms on nameKey, Calico's label for a namespace's name, from the other terms. It rewrites
-	// nameKey to the equivalent Kubernetes label.
-	split := func(terms []labelTerm, nameKey string) (name, others []labelTerm) {
-		for _, t := range terms {
-			switch {
-			case t.key == nameKey:
-				name = append(name, labelTerm{identity.NameLabel, t.operator, t.values})
-			case calicoOnlyLabel.MatchString(t.key):
-				f.markUnsupported(fmt.Sprintf("the label %q exists only in Calico", t.key))
-			default:
-				others = append(others, t)
-			}
-		}
-		return name, others
-	}
-	namespaces, selectors := f.lookup("namespaceSelector").calicoSelector(), f.lookup("selector").calicoSelector()
-	if len(namespaces)*len(selectors) > maxAlternatives {
-		f.markUnsupported(errTooComplex.Error())
-		return nil
-	}
-	for _, namespace := range namespaces {
-		for _, selector := range selectors {
-			name, ofNamespace := split(namespace, "projectcalico.org/name")
-			podNamespace, ofPod := split(selector, "projectcalico.org/namespace")
-			out = append(out, podSelector{f.buildSelector(slices.Concat(name, podNamespace, ofNamespace)), f.buildSelector(ofPod)})
-		}
-	}
-	return out
-}
-
-func (f field) calicoSelector() dnfSelector {
-	out, err := parseSelector(f.scalarText())
-	if err != nil {
-		f.markUnsupported(err.Error())
-	}
-	return out
+	return r.filterPeers(func(p policy.Peer) bool { return p.Block != nil && p.Block.CIDR.Overlaps(family) })
 }

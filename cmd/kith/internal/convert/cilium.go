@@ -3,7 +3,6 @@ package convert
 import (
 	"cmp"
 	"fmt"
-	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,35 +13,57 @@ import (
 
 // parseCiliumPolicy parses a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy, and stores its rules in
 // root.input. In Cilium, deny rules take precedence over all allow rules.
-func (o Options) parseCiliumPolicy(root field) {
+func (p *parser) parseCiliumPolicy(root field) {
 	s, specs := root.input, root.allowOnlyKeys("apiVersion", "kind", "metadata", "spec", "specs", "status").lookup("specs").items()
 	if root.lookup("spec").present() || len(specs) == 0 {
 		specs = append(specs, root.lookup("spec"))
 	}
 	for _, spec := range specs {
-		spec.allowOnlyKeys("endpointSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels")
+		if nodes := spec.lookup("nodeSelector"); nodes.present() {
+			nodes.reject("host policies have no equivalent")
+			continue
+		}
+		spec.allowOnlyKeys("endpointSelector", "nodeSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels", "log")
+		if log := spec.lookup("log"); len(log.keys()) > 0 {
+			log.warn("decides no traffic, and is omitted; kith flows names the policy of each flow")
+		}
 		at := spec.lookup("endpointSelector").required()
 		subject := parseCiliumPodSelector(at)
 		if s.namespace != "" && !subject.includesNamespace(s.namespace) {
-			at.reject("a namespaced policy must select its own namespace")
+			at.reject("a namespaced policy must select its own namespace, which is " + s.namespace)
 		}
 		for _, d := range bothDirections() {
-			part := ruleSection{origin: at, subject: subject.inNamespace(s.namespace), direction: d}
-			for _, f := range spec.lookup(d.String() + "Deny").items() {
-				part.rules = append(part.rules, o.parseCiliumRule(f, d, policy.Deny))
-			}
-			for _, f := range spec.lookup(d.String()).items() {
-				f.omitted = new(bool)
-				part.rules = append(part.rules, o.parseCiliumRule(f, d, policy.Accept))
-			}
-			isolates := spec.lookup("enableDefaultDeny").allowOnlyKeys("ingress", "egress").lookup(d.String())
-			if part.isolates = valueOr(isolates, len(part.rules) > 0); part.isolates && len(part.rules) == 0 {
-				isolates.addFinding(Narrower, "denies all traffic of this direction, although Cilium may ignore it without rules")
-			}
-			part.rules = slices.DeleteFunc(part.rules, func(r parsedRule) bool { return !r.matchesAnyTraffic() })
-			s.sections = append(s.sections, part)
+			section := p.parseCiliumSection(spec, d)
+			section.origin = at
+			section.subject = subject.inNamespace(s.namespace)
+			s.sections = append(s.sections, section)
 		}
 	}
+}
+
+func (p *parser) parseCiliumSection(spec field, d policy.Direction) ruleSection {
+	var rules []*ciliumRule
+	for _, f := range spec.lookup(d.String() + "Deny").items() {
+		rules = append(rules, p.parseCiliumRule(f, d, policy.Deny))
+	}
+	for _, f := range spec.lookup(d.String()).items() {
+		f.omitted = new(bool)
+		rules = append(rules, p.parseCiliumRule(f, d, policy.Accept))
+	}
+	isolates := spec.lookup("enableDefaultDeny").allowOnlyKeys("ingress", "egress").lookup(d.String())
+	section := ruleSection{direction: d, isolates: valueOr(isolates, len(rules) > 0)}
+	if section.isolates && len(rules) == 0 {
+		isolates.addFinding(Narrower, "denies all traffic of this direction, although Cilium may ignore it without rules")
+	}
+	for _, r := range rules {
+		p.allowForwardedClients(r, rules)
+		section.rules = append(section.rules, r.parsedRule, r.apiServerRule())
+		if r.includesOwnNode && !r.includesNodes && d == policy.Egress {
+			section.rules = append(section.rules, r.withSpecialPeer(ownNodePeer))
+		}
+	}
+	section.rules = slices.DeleteFunc(section.rules, func(r parsedRule) bool { return !r.matchesAnyTraffic() })
+	return section
 }
 
 // ciliumSpecialLabel matches the labels that only Cilium sets, and the pod labels that Cilium excludes from its
@@ -50,14 +71,24 @@ func (o Options) parseCiliumPolicy(root field) {
 var ciliumSpecialLabel = regexp.MustCompile(`:|^(io\.cilium\.|io\.kubernetes|kubernetes\.io|k8s\.io|annotation|etcd_node|pod-template-|controller-(uid|revision-hash))|` +
 	`(beta|statefulset|apps|topology)\.kubernetes\.io|^batch\.kubernetes\.io/(controller-uid|job-completion-index)`)
 
+const ciliumNamespaceLabel = "io.kubernetes.pod.namespace"
+
+// ciliumTerms parses a Cilium selector, and removes the prefixes that denote Kubernetes labels from its keys.
+func (f field) ciliumTerms() []labelTerm {
+	terms := f.selectorTerms()
+	for i, t := range terms {
+		terms[i].key = strings.TrimPrefix(strings.TrimPrefix(t.key, "k8s:"), "any:")
+	}
+	return terms
+}
+
 func parseCiliumPodSelector(f field) podSelector {
 	var namespace, pod []labelTerm
-	for _, t := range f.selectorTerms() {
-		t.key = strings.TrimPrefix(strings.TrimPrefix(t.key, "k8s:"), "any:")
+	for _, t := range f.ciliumTerms() {
 		switch key, ofNamespace := strings.CutPrefix(t.key, "io.cilium.k8s.namespace.labels."); {
 		case ofNamespace:
 			namespace = append(namespace, labelTerm{key, t.operator, t.values})
-		case key == "io.kubernetes.pod.namespace":
+		case key == ciliumNamespaceLabel:
 			namespace = append(namespace, labelTerm{identity.NameLabel, t.operator, t.values})
 		case ciliumSpecialLabel.MatchString(key):
 			f.markUnsupported(fmt.Sprintf("Cilium does not treat %q as an ordinary pod label", key))
@@ -68,8 +99,9 @@ func parseCiliumPodSelector(f field) podSelector {
 	return podSelector{f.buildSelector(namespace), f.buildSelector(pod)}
 }
 
-func (o Options) parseCiliumRule(f field, d policy.Direction, action policy.Action) parsedRule {
-	r, known, selectors := parsedRule{policy.Rule{Action: action}, f}, []string{"toPorts", "icmps"}, 0
+func (p *parser) parseCiliumRule(f field, d policy.Direction, action policy.Action) *ciliumRule {
+	r := &ciliumRule{parsedRule: parsedRule{Rule: policy.Rule{Action: action}, origin: f}, direction: d}
+	known, selectors := []string{"toPorts", "icmps"}, 0
 	kinds := []string{"Endpoints", "CIDR", "CIDRSet", "Entities", "Nodes", "Groups"}
 	if d == policy.Egress {
 		kinds = append(kinds, "Services", "FQDNs")
@@ -86,17 +118,22 @@ func (o Options) parseCiliumRule(f field, d policy.Direction, action policy.Acti
 			list.markUnsupported("the meaning of an empty list depends on the Cilium version")
 		}
 		for _, item := range list.items() {
-			if item = item.withOwnOmittedFlag(); kind == "Entities" && item.scalarText() == "all" {
-				r.AllPeers = true
-			} else if peers := o.parseCiliumPeers(kind, item); item.notOmitted() {
+			item = item.withOwnOmittedFlag()
+			if peers := p.parseCiliumPeers(r, kind, item); item.notOmitted() {
 				r.Peers = append(r.Peers, peers...)
 			}
 		}
 	}
-	f.allowOnlyKeys(known...).markUnsupportedKeys("icmps")
+	r.checkNodeDenial()
+	if icmp := f.allowOnlyKeys(known...).lookup("icmps"); len(icmp.items()) > 0 {
+		icmp.markUnsupported("only TCP, UDP and SCTP can be selected")
+	}
 	r.AllPorts = len(f.lookup("toPorts").items()) == 0
 	for _, item := range f.lookup("toPorts").items() {
 		r.Ports = append(r.Ports, parseCiliumPorts(item.withOwnOmittedFlag())...)
+	}
+	if r.NamesDomains() { // only pods have named ports
+		r.Ports = slices.DeleteFunc(r.Ports, isNamedPort)
 	}
 	// A rule with only ports matches all peers, but an empty rule matches nothing.
 	if r.AllPeers || selectors == 0 && !r.AllPorts {
@@ -105,102 +142,9 @@ func (o Options) parseCiliumRule(f field, d policy.Direction, action policy.Acti
 	return r
 }
 
-func (o Options) parseCiliumPeers(kind string, f field) []policy.Peer {
-	switch kind {
-	case "Endpoints":
-		p := parseCiliumPodSelector(f)
-		if p.namespaces.Empty() {
-			p = p.inNamespace(f.input.namespace)
-		}
-		return []policy.Peer{p.peer()}
-	case "CIDR":
-		return o.externalPeers(f, parseNetworks(f), nil)
-	case "CIDRSet":
-		if f.allowOnlyKeys("cidr", "except", "cidrGroupRef", "cidrGroupSelector").markUnsupportedKeys("cidrGroupRef", "cidrGroupSelector"); !f.notOmitted() {
-			return nil
-		}
-		return o.externalPeers(f, parseNetworks(f.lookup("cidr")), parseNetworks(f.lookup("except").items()...))
-	case "Entities":
-		return o.entityPeers(f)
-	case "FQDNs":
-		return o.fqdnPeers(f)
-	}
-	f.markUnsupported("has no equivalent")
-	return nil
-}
-
-// externalPeers returns ipBlock peers for cidrs, minus the networks in except and minus the cluster's pod and node
-// ranges. Unlike an ipBlock, a Cilium CIDR rule does not match pods or nodes.
-func (o Options) externalPeers(f field, cidrs, except []netip.Prefix) []policy.Peer {
-	if len(o.Pods) == 0 || len(o.Nodes) == 0 {
-		f.markUnsupported("needs --pod-cidr and --node-cidr, because an ipBlock also matches pods and nodes")
-	}
-	return ipBlockPeers(cidrs, slices.Concat(except, o.Pods, o.Nodes))
-}
-
-func (o Options) entityPeers(f field) []policy.Peer {
-	given := func(cidrs []netip.Prefix, flag string) []policy.Peer {
-		if len(cidrs) == 0 {
-			f.withOwnOmittedFlag().markUnsupported("needs " + flag)
-		} else if strings.Contains(f.path, "fromEntities") {
-			f.addFinding(Exact, "warning: NodePort and LoadBalancer clients can also arrive from a node's IP (SNAT)")
-		}
-		return ipBlockPeers(cidrs, o.Pods)
-	}
-	switch name := f.scalarText(); {
-	case name == "world":
-		return o.externalPeers(f, allNetworks(), nil)
-	case name == "world-ipv4":
-		return o.externalPeers(f, allNetworks()[:1], nil)
-	case name == "world-ipv6":
-		return o.externalPeers(f, allNetworks()[1:], nil)
-	case name == "kube-apiserver":
-		return given(o.APIServers, "--api-server")
-	case name == "cluster":
-		return slices.Concat(given(o.Nodes, "--node-cidr"), given(o.APIServers, "--api-server"), []policy.Peer{allPods().peer()})
-	case name == "remote-node":
-		if f.omitted == nil {
-			f.addFinding(Narrower, "also denies the pod's own node")
-		}
-		return given(o.Nodes, "--node-cidr")
-	// An allow rule for "host" needs no peer, because a NetworkPolicy always allows traffic with the pod's own node.
-	case name == "host" && f.omitted != nil:
-		if f.input.namespace == "" && strings.Contains(f.path, "toEntities") {
-			f.addFinding(Narrower, "a cluster-wide default deny also applies to the pod's own node")
-		}
-	default:
-		f.markUnsupported(fmt.Sprintf("the entity %q has no equivalent", name))
-	}
-	return nil
-}
-
-func (o Options) fqdnPeers(selector field) []policy.Peer {
-	key, f := selector.oneOf("matchName", "matchPattern")
-	name, subdomains := strings.CutPrefix(f.scalarText(), "**.")
-	switch {
-	case strings.Contains(name, "*") || subdomains && key == "matchName":
-		f.markUnsupported("the only equivalent wildcard is a leading **., which matches subdomains at any depth")
-	case !o.AdminAccept:
-		f.markUnsupported("domain names need an Admin-tier Accept rule, which overrides NetworkPolicies (permit it with --admin-accept)")
-	default:
-		f.addFinding(Exact, "warning: becomes an Admin-tier Accept rule, which overrides NetworkPolicies and the Baseline tier, even if the name resolves to a cluster IP")
-	}
-	if subdomains {
-		name = "*." + name
-	}
-	return []policy.Peer{{Domains: []policy.Domain{policy.MakeDomain(name)}}}
-}
-
 func parseCiliumPorts(f field) (out []policy.Port) {
-	proxied := []string{"serverNames", "terminatingTLS", "originatingTLS", "listener"}
-	f.allowOnlyKeys(append(proxied, "ports", "rules")...).markUnsupportedKeys(proxied...)
-	rules := f.lookup("rules").allowOnlyKeys("dns", "http", "kafka", "l7", "l7proto")
-	anyName := slices.ContainsFunc(rules.lookup("dns").items(), func(f field) bool {
-		return f.allowOnlyKeys("matchName", "matchPattern").lookup("matchPattern").scalarText() == "*"
-	})
-	if n := len(rules.keys()); n > 1 || n == 1 && !anyName {
-		rules.markUnsupported("layer 7 rules have no equivalent")
-	}
+	f.allowOnlyKeys("serverNames", "terminatingTLS", "originatingTLS", "listener", "ports", "rules")
+	checkCiliumProxyRules(f)
 	if len(f.lookup("ports").items()) == 0 {
 		f.markUnsupported("has no ports")
 	}
@@ -224,4 +168,25 @@ func parseCiliumPorts(f field) (out []policy.Port) {
 		return nil
 	}
 	return out
+}
+
+// checkCiliumProxyRules reports the parts of an item of toPorts that need Cilium's proxies.
+func checkCiliumProxyRules(f field) {
+	// These fields change the traffic, so the peer may not understand it without them.
+	f.markUnsupportedKeys("terminatingTLS", "originatingTLS", "listener")
+	if names := f.lookup("serverNames"); len(names.items()) > 0 {
+		names.widen(Layer7, "Kith cannot filter TLS server names, and can only allow the whole port")
+	}
+	rules := f.lookup("rules").allowOnlyKeys("dns", "http", "kafka", "l7", "l7proto")
+	matchesAllNames := func(f field) bool {
+		return matchAllPattern.MatchString(f.allowOnlyKeys("matchName", "matchPattern").lookup("matchPattern").scalarText())
+	}
+	for _, key := range rules.keys() {
+		switch value := rules.lookup(key); {
+		case key != "dns":
+			value.widen(Layer7, "Kith cannot filter requests, and can only allow the whole port")
+		case !slices.ContainsFunc(value.items(), matchesAllNames):
+			value.widen(DNSNames, "Kith cannot filter DNS queries, and can only allow all names")
+		}
+	}
 }

@@ -1,14 +1,19 @@
 // Package convert translates Cilium and Calico policies, AdminNetworkPolicy and BaselineAdminNetworkPolicy into
 // NetworkPolicy and ClusterNetworkPolicy.
 //
-// Input: the manifests of all policies of a cluster, and the cluster's address ranges. Output: manifests, and a Report
-// for each policy.
+// Input: the manifests of all policies of a cluster, the objects that they refer to, and the cluster's address ranges.
+// Output: manifests, and a Report for each policy.
 //
-// Invariant: the output never allows more than the input without saying so in a finding or a note. An allow rule that
-// has no equivalent is omitted, which makes its policy narrower. A policy is not convertible if it has an unknown
-// field, or if a deny rule or its pod selector has no equivalent.
+// Conversion has four steps: readInput collects the objects, a parser turns each policy into ruleSections, the
+// tierAssigner distributes their rules over the tiers, and render validates the result.
 //
-// Out of scope: host policies, layer 7, and non-default enforcement modes of the other plugins.
+// Invariants:
+//   - A policy that allows more than the original is reported as Wider, and is generated only if Options.AllowWider
+//     lists the cause. Differences that apply to all policies, such as traffic with a pod's own node, are notes.
+//   - An allow rule that has no equivalent is omitted, which makes its policy narrower.
+//   - A policy is not convertible if it has an unknown field, or if a deny rule or its pod selector has no equivalent.
+//
+// Out of scope: host policies, and non-default enforcement modes of the other plugins.
 package convert
 
 import (
@@ -16,8 +21,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -27,40 +30,6 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Options hold the cluster's address ranges, and the conversions that the user has permitted.
-type Options struct {
-	Pods, Nodes, APIServers []netip.Prefix
-	// AdminAccept permits Admin-tier Accept rules for domain names.
-	AdminAccept bool
-}
-
-// Status indicates how closely the converted policy matches the original.
-type Status uint8
-
-// The statuses, from best to worst.
-const (
-	Exact Status = iota
-	Narrower
-	NotConvertible
-)
-
-func (s Status) String() string { return [...]string{"exact", "narrower", "not convertible"}[s] }
-
-// Report is the result of converting one policy.
-type Report struct {
-	Policy   string // identifies the input policy by file, line, kind and name
-	Status   Status
-	Findings []string // warnings and errors, each starting with the file, line and field path
-}
-
-// Result is the result of converting all policies.
-type Result struct {
-	Reports   []Report
-	Status    Status // the worst Status in Reports
-	Notes     []string
-	Manifests []byte // YAML for all policies that could be converted
-}
-
 // The families of input policies, by the API that defines them. A family's name is also the prefix of the names of the
 // policies generated from it.
 const (
@@ -69,12 +38,17 @@ const (
 	familyAdmin  = "anp"
 )
 
-// inputPolicy is one policy to convert, with its parsed rules, its report and its output.
-type inputPolicy struct {
+// inputObject is a policy to convert, with its parsed rules, its report and its output. It is also used for objects
+// that policies refer to, which have no rules.
+type inputObject struct {
 	Report
 	object                  manifest.Object
 	family, namespace, name string
-	order                   float64 // Calico's order, or the priority of an AdminNetworkPolicy
+	// namespaceAssumed is true if neither the object nor the user specified its namespace. Tools such as kustomize may
+	// set another one after the conversion.
+	namespaceAssumed bool
+	allowWider       []Widening
+	order            float64 // Calico's order, or the priority of an AdminNetworkPolicy
 	// the ClusterNetworkPolicy tier in which the rules of an AdminNetworkPolicy or BaselineAdminNetworkPolicy are
 	// placed
 	tier     policy.Tier
@@ -82,7 +56,7 @@ type inputPolicy struct {
 	output   []policy.Policy
 }
 
-// ruleSection holds a policy's rules for one direction and one set of pods.
+// ruleSection holds consecutive rules of a policy for one direction and one set of pods.
 type ruleSection struct {
 	// origin is the YAML field to which findings about the section refer.
 	origin    field
@@ -90,124 +64,139 @@ type ruleSection struct {
 	direction policy.Direction
 	// isolates is true if the selected pods' traffic that no rule allows is denied.
 	isolates bool
-	rules    []parsedRule
+	// alternative numbers the operands of || in a Calico policy's selector. Each has its own copy of all rules.
+	alternative int
+	rules       []parsedRule
 }
 
 type parsedRule struct {
 	policy.Rule
 	origin field
+	// specialPeer, if set, is the rule's only peer.
+	specialPeer specialPeer
+	// precedesDeny is true for a Calico Allow that is evaluated before a Deny for the same traffic.
+	precedesDeny bool
 }
 
-// Convert reads manifests and converts the policies among them. It ignores other objects.
-func Convert(from manifest.Source, o Options) (Result, error) {
-	var sources []*inputPolicy
-	ignored := map[string]bool{}
-	from.Intercept = func(object manifest.Object) bool {
-		if s := parseObject(object, cmp.Or(from.Namespace, "default"), o); s != nil {
-			sources = append(sources, s)
-			return true
-		}
-		if strings.HasSuffix(object.Kind, "NetworkPolicy") || object.Kind == "Kustomization" {
-			return false
-		}
-		ignored[stripUnprintable(object.Kind)] = true
-		return true
+// specialPeer is a peer that a NetworkPolicy can allow, but a ClusterNetworkPolicy cannot name.
+type specialPeer uint8
+
+const (
+	noSpecialPeer specialPeer = iota
+	apiServerPeer
+	// ownNodePeer needs no rule, because a NetworkPolicy always allows traffic with the pod's own node.
+	ownNodePeer
+)
+
+// parser holds what is needed to parse a policy, besides the policy itself.
+type parser struct {
+	Options
+	addressSets []addressSet
+	services    []service
+	notes       []string
+}
+
+func (p *parser) addNote(note string) {
+	if !slices.Contains(p.notes, note) {
+		p.notes = append(p.notes, note)
 	}
-	native, err := manifest.Read(from)
+}
+
+// Convert reads manifests and converts the policies among them.
+func Convert(from manifest.Source, o Options) (Result, error) {
+	if err := o.validate(); err != nil {
+		return Result{}, err
+	}
+	in, err := readInput(from, o.AllowWider)
 	if err != nil {
 		return Result{}, err
 	}
-	if len(sources) == 0 {
+	if len(in.policies) == 0 {
 		return Result{}, errors.New("the input contains no Cilium, Calico or AdminNetworkPolicy objects")
 	}
-	slices.SortStableFunc(sources, func(a, b *inputPolicy) int {
-		return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.order, b.order), cmp.Compare(a.name, b.name), cmp.Compare(a.namespace, b.namespace))
-	})
-	assignTiers(sources, native.Cluster)
-	r := Result{Notes: append(native.Omissions, assumptionNotes(sources)...)}
-	if len(ignored) > 0 {
-		r.Notes = append(r.Notes, "ignored kinds: "+strings.Join(slices.Sorted(maps.Keys(ignored)), ", "))
+	p := parser{Options: o, addressSets: in.addressSets, services: in.services}
+	for _, s := range in.policies {
+		p.parsePolicy(s)
 	}
-	for _, s := range sources {
-		r.Manifests = append(r.Manifests, s.render()...)
-		r.Reports, r.Status = append(r.Reports, s.Report), max(r.Status, s.Status)
+	slices.SortStableFunc(in.policies, func(a, b *inputObject) int {
+		return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.order, b.order), cmp.Compare(a.tieBreaker(), b.tieBreaker()))
+	})
+	assignTiers(in, o)
+	r := Result{Notes: slices.Concat(in.notes(), assumptionNotes(in.policies), p.notes), Manifests: render(in.policies)}
+	for _, s := range in.policies {
+		r.Reports = append(r.Reports, s.Report)
+		r.Status |= s.Status
 	}
 	return r, nil
 }
 
-// parseObject parses a policy of another plugin. It returns nil for an object that needs no conversion.
-func parseObject(object manifest.Object, namespace string, o Options) *inputPolicy {
-	s := &inputPolicy{object: object, tier: policy.Admin}
-	var parse func(field)
-	switch kind := strings.TrimPrefix(object.APIVersion, "crd.") + " " + object.Kind; kind {
-	case "cilium.io/v2 CiliumNetworkPolicy", "cilium.io/v2 CiliumClusterwideNetworkPolicy":
-		s.family, parse = familyCilium, o.parseCiliumPolicy
-	case "projectcalico.org/v3 NetworkPolicy", "projectcalico.org/v3 GlobalNetworkPolicy", "projectcalico.org/v1 NetworkPolicy", "projectcalico.org/v1 GlobalNetworkPolicy":
-		s.family, parse = familyCalico, parseCalicoPolicy
-	case "policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy", "policy.networking.k8s.io/v1alpha1 BaselineAdminNetworkPolicy":
-		s.family, parse = familyAdmin, parseAdminPolicy
+func (p *parser) parsePolicy(s *inputObject) {
+	switch root := s.root(); {
+	case s.Status == NotConvertible:
+	case s.family == familyCilium:
+		p.parseCiliumPolicy(root)
+	case s.family == familyCalico && strings.HasPrefix(s.object.Kind, "Staged"):
+		root.lookup("kind").warn("a staged policy decides no traffic, and is omitted")
+	case s.family == familyCalico:
+		p.parseCalicoPolicy(root)
+	case s.family == familyAdmin:
+		parseAdminPolicy(root)
 	default:
-		if !object.IsForeignPolicy() && !slices.Contains([]string{"NetworkSet", "GlobalNetworkSet", "HostEndpoint"}, object.Kind) {
-			return nil
-		}
-		parse = func(root field) { root.reject("this type affects policy and has no equivalent") }
+		root.reject("this type affects policy and has no equivalent")
 	}
-	root := s.root()
-	s.name = root.lookup("metadata").lookup("name").required().scalarText()
-	if object.Kind == "CiliumNetworkPolicy" || object.Kind == "NetworkPolicy" {
-		s.namespace = cmp.Or(root.lookup("metadata").lookup("namespace").scalarText(), namespace)
-	}
-	s.Policy = stripUnprintable(fmt.Sprintf("%s: %s %s", root.position(), object.Kind, policy.Name{Namespace: s.namespace, Name: s.name}))
-	// decoding fails on cyclic or excessive YAML aliases, which the parsers would follow
-	if err := object.Node.Decode(new(any)); err != nil {
-		root.reject(err.Error())
-	} else {
-		parse(root)
-	}
-	return s
 }
 
-// render returns the converted policies as YAML, after validating them as `kith policy matrix` would.
-func (p *inputPolicy) render() []byte {
-	if p.Status == NotConvertible || len(p.output) == 0 {
-		return nil
+// render returns the converted policies as YAML, after validating them as `kith policy matrix` would. It rejects each
+// policy whose output is invalid. Validation has a high fixed cost, so it bisects only after a failure.
+func render(sources []*inputObject) []byte {
+	var out []byte
+	var problems []error
+	for _, s := range sources {
+		if s.Status != NotConvertible && len(s.output) > 0 {
+			text, err := suggest.Manifests(s.output, fmt.Sprintf("Converted from %s (%s)", s.Policy, s.Status))
+			out, problems = append(append(out, "---\n"...), text...), append(problems, err)
+		}
 	}
-	text, err := suggest.Manifests(p.output, fmt.Sprintf("Converted from %s (%s)", p.Policy, p.Status))
-	if err == nil {
-		_, err = manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "output"})
+	_, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(out)})
+	switch err = errors.Join(append(problems, err)...); {
+	case err == nil:
+		return out
+	case len(sources) > 1:
+		return append(render(sources[:len(sources)/2]), render(sources[len(sources)/2:])...)
 	}
-	if err != nil {
-		p.root().reject("the converted policy would be invalid: " + err.Error())
-		return nil
+	reason := err.Error()
+	if mistake, ok := errors.AsType[*manifest.Mistake](err); ok {
+		// Omit the line number, which refers to text that is never printed.
+		reason = mistake.Field + ": " + mistake.Problem
 	}
-	return append([]byte("---\n"), text...)
+	sources[0].root().reject("the converted policy would be invalid: " + reason)
+	return nil
 }
 
 // assumptionNotes returns notes about the assumptions and semantic differences that apply to all converted Cilium or
 // Calico policies, rather than to one policy.
-func assumptionNotes(sources []*inputPolicy) (out []string) {
+func assumptionNotes(sources []*inputObject) (out []string) {
 	has := func(family string) bool {
-		return slices.ContainsFunc(sources, func(s *inputPolicy) bool { return s.family == family })
+		return slices.ContainsFunc(sources, func(s *inputObject) bool { return s.family == family })
 	}
 	if has(familyCilium) || has(familyCalico) {
 		out = append(out, "the result assumes that the input contains all policies of the cluster, because policies affect each other",
 			"unlike the original policies, a NetworkPolicy never denies traffic between a pod and its own node")
 	}
 	if has(familyCalico) {
-		out = append(out, "Calico selectors are assumed to match only pods; include any NetworkSets and HostEndpoints in the input")
+		out = append(out, "Calico selectors are assumed to match only pods, and the NetworkSets and HostEndpoints in the input")
 	}
 	return out
 }
 
-// Explain writes the reports and the notes.
-func (r Result) Explain(w io.Writer) {
-	for _, report := range r.Reports {
-		fmt.Fprintf(w, "%s: %s\n", report.Policy, report.Status)
-		for _, finding := range report.Findings {
-			fmt.Fprintln(w, "  "+finding)
-		}
+// hasFamilyOf reports whether one of ranges has the same IP family as cidr.
+func hasFamilyOf(ranges []netip.Prefix, cidr netip.Prefix) bool {
+	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is4() == cidr.Addr().Is4() })
+}
+
+func familyName(cidr netip.Prefix) string {
+	if cidr.Addr().Is4() {
+		return "IPv4"
 	}
-	for _, note := range r.Notes {
-		fmt.Fprintln(w, "note: "+note)
-	}
+	return "IPv6"
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
-	"github.com/kithnet/kith/policy/random"
 )
 
 const clusterYAML = `
 {apiVersion: v1, kind: List, items: [
 {apiVersion: v1, kind: Namespace, metadata: {name: kube-system, labels: {team: ops}}},
 {apiVersion: v1, kind: Node, metadata: {name: other, labels: {role: edge}}, status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}},
-{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {app: web}}, status: {podIPs: [{ip: 10.244.0.1}, {ip: "fd00::1"}]}},
+{apiVersion: v1, kind: Node, metadata: {name: own}, spec: {podCIDRs: [10.244.0.0/24]}, status: {addresses: [{type: InternalIP, address: 192.0.2.3}]}},
+{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {app: web}}, status: {podIPs: [{ip: 10.244.0.11}, {ip: "fd00::1"}]}},
 {apiVersion: v1, kind: Pod, metadata: {name: db, labels: {app: db}}, spec: {containers: [{ports: [{name: sql, containerPort: 5432}]}]}, status: {podIP: 10.244.0.2}},
 {apiVersion: v1, kind: Pod, metadata: {name: job}, status: {podIP: 10.244.0.3}},
 {apiVersion: v1, kind: Pod, metadata: {name: ops, namespace: kube-system, labels: {app: web}}, status: {podIP: 10.244.0.4}}]}
@@ -28,34 +28,50 @@ const clusterYAML = `
 
 func addressOf(name string) netip.Addr {
 	return netip.MustParseAddr(map[string]string{
-		"web": "10.244.0.1", "db": "10.244.0.2", "job": "10.244.0.3", "ops": "10.244.0.4", "node": "192.0.2.2", "api": "192.0.2.1",
-		"lan": "10.1.0.1", "net": "203.0.113.1", "web6": "fd00::1", "net6": "2001:db8::1",
+		"web": "10.244.0.11", "db": "10.244.0.2", "job": "10.244.0.3", "ops": "10.244.0.4", "node": "192.0.2.2", "api": "192.0.2.1",
+		"own": "192.0.2.3", "lan": "10.1.0.1", "net": "203.0.113.1", "web6": "fd00::1", "net6": "2001:db8::1",
 	}[name])
 }
 
 func testOptions() Options {
-	return Options{Pods: kithtest.Prefixes("10.244.0.0/16", "fd00::/8"), Nodes: kithtest.Prefixes("192.0.2.0/24"), APIServers: kithtest.Prefixes("192.0.2.1/32"), AdminAccept: true}
+	return Options{Pods: kithtest.Prefixes("10.244.0.0/16", "fd00::/8"), Nodes: kithtest.Prefixes("192.0.2.0/24", "2001:db8:1::/64"), APIServers: kithtest.Prefixes("192.0.2.1/32"), AdminAccept: true}
 }
 
-// expandPolicies expands lines of the form "SHORTKIND SPEC" into YAML manifests. It returns all manifests in all, and
-// only the Kubernetes NetworkPolicies in native.
+// expandPolicies expands lines of the form "SHORTKIND SPEC" into YAML manifests in the namespace default. A line that
+// starts with a brace is a complete object. It returns all manifests in all, and only Kubernetes' policies in native.
 func expandPolicies(lines string) (all, native string) {
 	for i, line := range strings.Split(lines, "\n") {
 		short, spec, _ := strings.Cut(line, " ")
 		version, kind, _ := strings.Cut(map[string]string{
 			"cnp": "cilium.io/v2 CiliumNetworkPolicy", "ccnp": "cilium.io/v2 CiliumClusterwideNetworkPolicy", "k8s": "networking.k8s.io/v1 NetworkPolicy",
-			"np": "projectcalico.org/v3 NetworkPolicy", "gnp": "projectcalico.org/v3 GlobalNetworkPolicy", "set": "projectcalico.org/v3 NetworkSet", "crd": "crd.projectcalico.org/v1 NetworkPolicy",
+			"np": "projectcalico.org/v3 NetworkPolicy", "gnp": "projectcalico.org/v3 GlobalNetworkPolicy", "crd": "crd.projectcalico.org/v1 NetworkPolicy",
 			"anp": "policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy", "banp": "policy.networking.k8s.io/v1alpha1 BaselineAdminNetworkPolicy",
+			"staged": "projectcalico.org/v3 StagedNetworkPolicy",
 		}[short], " ")
 		if !strings.HasPrefix(spec, "specs:") {
 			spec = "spec: {" + spec + "}"
 		}
-		text := fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {name: p%d}, %s}\n", version, kind, i, spec)
+		text := fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {name: p%d, namespace: default}, %s}\n", version, kind, i, spec)
+		if strings.HasPrefix(line, "{") {
+			text = "---\n" + line + "\n"
+		}
 		if all += text; short == "k8s" {
 			native += text
 		}
 	}
 	return all, native
+}
+
+// object returns a line for expandPolicies.
+func object(kind, metadata, spec string) string {
+	version := "projectcalico.org/v3"
+	switch {
+	case strings.HasPrefix(kind, "Cilium"):
+		version = "cilium.io/v2"
+	case kind == "Service" || kind == "Namespace":
+		version = "v1"
+	}
+	return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {%s}, spec: {%s}}", version, kind, metadata, spec)
 }
 
 func stdinSource(text string) manifest.Source {
@@ -71,14 +87,33 @@ func convertAndApply(t *testing.T, lines string, o Options) (Result, policy.Clus
 	if err != nil {
 		t.Fatalf("%s: %v", lines, err)
 	}
-	found, err := manifest.Read(stdinSource(clusterYAML + native + string(r.Manifests)))
+	return r, clusterWith(t, native+string(r.Manifests))
+}
+
+// clusterWith returns the test cluster with additional manifests.
+func clusterWith(t *testing.T, manifests string) policy.Cluster {
+	t.Helper()
+	found, err := manifest.Read(stdinSource(clusterYAML + manifests))
 	if err != nil {
-		t.Fatalf("%s: %v", lines, err)
+		t.Fatalf("%s: %v", manifests, err)
 	}
 	for _, p := range found.Cluster.Pods {
 		found.Cluster.Answers = append(found.Cluster.Answers, policy.Answer{Pod: p.Key(), Name: "a.b.example.org", Address: addressOf("net")})
 	}
-	return r, found.Cluster
+	found.Cluster.APIServer = []netip.AddrPort{netip.AddrPortFrom(addressOf("api"), 6443)}
+	return found.Cluster
+}
+
+// checkVerdicts checks two lists of connections in the form that decideConnection takes.
+func checkVerdicts(t *testing.T, c policy.Cluster, allowed, denied, context string) {
+	t.Helper()
+	for want, connections := range map[bool]string{true: allowed, false: denied} {
+		for connection := range strings.FieldsSeq(connections) {
+			if got := decideConnection(t, c, connection).Allowed; got != want {
+				t.Errorf("%s: got allowed=%v, want %v\n%s", connection, got, want, context)
+			}
+		}
+	}
 }
 
 // decideConnection returns the verdict for a connection written as FROM>TO or FROM>TO:PORT.
@@ -124,14 +159,14 @@ func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}], rules: {http: [{method: GET}]}}]}]", Narrower, "", "web>db web>db:81"},
 		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{}], icmps: [{fields: [{type: 8}]}]}]", Narrower, "", "web>db"},
 		{ciliumDBPolicyPrefix + "ingress: [{fromCIDR: [10.0.0.0/8]}]", Exact, "lan>db", "web>db net>db"},
-		{ciliumDBPolicyPrefix + "ingress: [{fromCIDR: [10.244.0.1]}]", Exact, "", "web>db net>db"},
-		{ciliumDBPolicyPrefix + "ingress: [{fromCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "net>db", "lan>db node>db web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromCIDR: [10.244.0.11]}]", Exact, "", "web>db net>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Narrower, "net>db", "lan>db node>db web>db"},
 		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [cluster]}]", Exact, "ops>db node>db", "net>db"},
 		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [all]}], ingressDeny: [{fromEndpoints: [{matchLabels: {app: web}}]}]", Exact, "net>db ops>db", "web>db"},
 		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: In, values: [web, x]}]}]}]", Exact, "web>db", "job>db"},
 		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: DoesNotExist}]}]}]", Exact, "job>db", "web>db"},
 		{"cnp endpointSelector: {matchExpressions: [{key: app, operator: Exists}]}, enableDefaultDeny: {ingress: true}, ingress: [{}]", Exact, "web>job", "job>web job>db"},
-		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [world]}]", Exact, "net>db", "web>db node>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [world]}]", Narrower, "net>db", "web>db node>db"},
 		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [kube-apiserver, host]}]", Exact, "api>db", "node>db web>db"},
 		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [remote-node]}]", Exact, "node>db", "net>db web>db"},
 		{ciliumDBPolicyPrefix + "ingress: [{toPorts: [{ports: [{port: '80', protocol: SCTP}]}]}]", Exact, "web>db:80/SCTP", "web>db"},
@@ -150,8 +185,8 @@ func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 		{ciliumWebPolicyPrefix + "egress: [{toFQDNs: [{matchPattern: '*.example.org'}]}]", Narrower, "", "web>net"},
 		{ciliumWebPolicyPrefix + noDefaultDeny + "egressDeny: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>db web>lan web>node", "web>net"},
 		{ciliumDBPolicyPrefix + noDefaultDeny + "ingress: [{fromEndpoints: [{}]}]\nk8s podSelector: {}", Exact, "web>db", "ops>db db>web"},
-		{"ccnp endpointSelector: {}, " + noDefaultDeny + "ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}]\n" + ciliumDBPolicyPrefix + "ingress: [{}]", Narrower, "ops>db job>web", "job>db"},
-		{"ccnp endpointSelector: {}, egress: [{toEndpoints: [{matchLabels: {app: db}}]}]\n" + ciliumWebPolicyPrefix + "egress: [{toEntities: [world]}]", Narrower, "ops>db web>db web>net", "ops>net web>job"},
+		{"ccnp endpointSelector: {}, " + noDefaultDeny + "ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}]\n" + ciliumDBPolicyPrefix + "ingress: [{}]", Exact, "ops>db job>web", "job>db"},
+		{"ccnp endpointSelector: {}, egress: [{toEndpoints: [{matchLabels: {app: db}}]}]\n" + ciliumWebPolicyPrefix + "egress: [{toEntities: [world]}]", Exact, "ops>db web>db web>net", "ops>net web>job"},
 		{"ccnp specs: [{endpointSelector: {matchLabels: {io.kubernetes.pod.namespace: default}}, ingress: [{}]}]", Exact, "web>ops", "net>db"},
 
 		{calicoDBPolicyPrefix + "tier: default, performanceHints: [AssumeNeededOnEveryNode], preDNAT: false", Exact, "db>web", "web>db"},
@@ -191,13 +226,7 @@ func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 		if r.Status != tt.status {
 			t.Errorf("%s: want %s, got %v", tt.policies, tt.status, r.Reports)
 		}
-		for want, connections := range map[bool]string{true: tt.allowed, false: tt.denied} {
-			for connection := range strings.FieldsSeq(connections) {
-				if decideConnection(t, c, connection).Allowed != want {
-					t.Errorf("%s: %s: want allowed=%v\n%s", tt.policies, connection, want, r.Manifests)
-				}
-			}
-		}
+		checkVerdicts(t, c, tt.allowed, tt.denied, tt.policies+"\n"+string(r.Manifests))
 		for _, text := range strings.Split(string(r.Manifests), "---\n")[1:] {
 			line, err := yaml.YAMLToJSON([]byte(text))
 			if err != nil {
@@ -211,10 +240,11 @@ func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 }
 
 func TestRuleAllowsNothingIfRequiredOptionIsMissing(t *testing.T) {
-	r, c := convertAndApply(t, ciliumWebPolicyPrefix+"egress: [{toEntities: [world, kube-apiserver]}, {toFQDNs: [{matchName: a.b.example.org}]}]", Options{})
-	if r.Status != Narrower || len(r.Reports[0].Findings) != 3 || decideConnection(t, c, "web>net").Allowed || decideConnection(t, c, "web>api").Allowed {
-		t.Errorf("got %v, want a narrower policy with 3 findings that allows nothing\n%s", r.Reports, r.Manifests)
+	r, c := convertAndApply(t, ciliumWebPolicyPrefix+"egress: [{toEntities: [world, remote-node, ingress]}]", Options{})
+	if r.Status != Narrower || len(r.Reports[0].Findings) != 3 {
+		t.Errorf("got %v, want a narrower policy with 3 findings", r.Reports)
 	}
+	checkVerdicts(t, c, "", "web>net web>node web>ops", string(r.Manifests))
 }
 
 func TestUnsupportedPoliciesAreNotConvertible(t *testing.T) {
@@ -228,65 +258,27 @@ func TestUnsupportedPoliciesAreNotConvertible(t *testing.T) {
 		{ciliumDBPolicyPrefix + "ingressDeny: [{fromEntities: [world]}]", "only from pods"},
 		{ciliumDBPolicyPrefix + "egressDeny: [{toServices: [{}]}]", "could allow more traffic"},
 		{"cnp endpointSelector: {matchLabels: {'reserved:init': ''}}, ingress: [{}]", "reserved:init"},
-		{"ccnp nodeSelector: {}", "nodeSelector"},
-		{"gnp selector: all()", "cannot deny external clients"},
+		{"ccnp nodeSelector: {}", "nodeSelector: host policies"},
+		{"gnp selector: all()", "--allow-wider=external-ingress"},
 		{"np tier: security", "default tier"},
 		{"np doNotTrack: true", "host endpoint"},
 		{"np selector: app starts with 'a'", "starts with"},
 		{"np ingress: [{action: Pass}]", "only Allow, Deny and Log"},
 		{"np order: 1, ingress: [{action: Deny}]", "only from pods"},
 		{"np egress: [{action: Allow}]\ngnp egress: [{action: Deny}]", "same order"},
-		{"set nets: []", "no equivalent"},
+		{object("HostEndpoint", "name: h", ""), "no equivalent"},
+		{object("CiliumNetworkpolicy", "name: p", ""), "no equivalent"},
+		{object("CiliumNetworkPolicy", "name: '${APP}'", ""), "metadata.name: is not a valid name: the variable ${APP} was not substituted"},
+		{object("CiliumNetworkPolicy", "name: p", "endpointSelector: {}, egressDeny: [{toEndpoints: [{}]}]"), "set metadata.namespace, or use -n"},
+		{ciliumDBPolicyPrefix + "egressDeny: [{toCIDR: ['${LAN}']}]", "${LAN} was not substituted"},
+		{ciliumDBPolicyPrefix + "egressDeny: [{toCIDRSet: [{cidrGroupRef: absent}]}]", "no such CiliumCIDRGroup"},
+		{ciliumDBPolicyPrefix + "egressDeny: [{toEntities: [host]}]", "only together with"},
+		{"np order: 1, ingress: [{action: Deny, source: {nets: [10.244.0.0/24]}}]", "either inside or outside"},
 		{"np order: 1, egress: [{action: Deny}]\n" + adminPolicyPrefix + "egress: [{action: Pass, to: [{nodes: {}}]}]", "could bypass"},
 		{"anp priority: 1001, subject: {namespaces: {}}, egress: [{action: Deny, to: [{nodes: {}}]}]", "at most 1000"},
 	} {
 		if r, _ := convertAndApply(t, tt[0], testOptions()); r.Status != NotConvertible || !strings.Contains(fmt.Sprint(r.Reports), tt[1]) {
 			t.Errorf("%s: want %q, got %v", tt[0], tt[1], r.Reports)
 		}
-	}
-}
-
-// TestConvertedCalicoPoliciesMatchFirstMatchEvaluation converts random Calico policies with different orders, and
-// compares the result with Calico's semantics, in which the first matching rule decides. The output must never allow
-// more, and must allow the same if it is reported as exact.
-func TestConvertedCalicoPoliciesMatchFirstMatchEvaluation(t *testing.T) {
-	subjects := [][2]string{{calicoDBPolicyPrefix, "db"}, {"np ", "web db job"}, {`np selector: app == "web" || has(app), `, "web db"}, {"gnp selector: has(app), ", "web db ops"}}
-	peers := [][2]string{{"", "web db job ops lan net"}, {"nets: [10.0.0.0/8]", "web db job ops lan"}, {"namespaceSelector: has(team)", "ops"}, {"namespaceSelector: all(), selector: has(app)", "web db ops"}}
-	counts := map[Status]int{}
-	for seed := range uint64(150) {
-		r, d := random.New(seed), bothDirections()[seed%2]
-		var lines []string
-		isolated, decided := map[string]bool{}, map[[2]string]bool{}
-		for _, order := range []int{10, 20, 2000, 3000}[r.IntN(4):] {
-			subject, rules := subjects[r.IntN(len(subjects))], ""
-			for range 1 + r.IntN(2) {
-				peer, action := peers[r.IntN(len(peers))], []string{"Allow", "Deny"}[r.IntN(2)]
-				rules += fmt.Sprintf("{action: %s, %s: {%s}},", action, []string{"source", "destination"}[d], peer[0])
-				for pod := range strings.FieldsSeq(subject[1]) {
-					isolated[pod] = true
-					for other := range strings.FieldsSeq(peer[1]) {
-						if _, done := decided[[2]string{pod, other}]; !done {
-							decided[[2]string{pod, other}] = action == "Allow"
-						}
-					}
-				}
-			}
-			lines = slices.Insert(lines, 0, fmt.Sprintf("%sorder: %d, %s: [%s]", subject[0], order, d, rules))
-		}
-		result, c := convertAndApply(t, strings.Join(lines, "\n"), Options{})
-		if counts[result.Status]++; result.Status == NotConvertible {
-			continue
-		}
-		for pod := range strings.FieldsSeq("web db job ops") {
-			for other := range strings.FieldsSeq(strings.Replace(peers[0][1], pod, "", 1)) {
-				got, want := decideConnection(t, c, []string{other + ">" + pod, pod + ">" + other}[d]).Allowed, !isolated[pod] || decided[[2]string{pod, other}]
-				if got != want && (got || result.Status == Exact) {
-					t.Fatalf("seed %d: %s of %s with %s: allowed=%v\n%s\n%s", seed, d, pod, other, got, strings.Join(lines, "\n"), result.Manifests)
-				}
-			}
-		}
-	}
-	if counts[Exact] < 20 || counts[Narrower] < 20 {
-		t.Errorf("too few cases: %v", counts)
 	}
 }

@@ -2,6 +2,7 @@ package convert
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,7 +13,7 @@ import (
 // field is a possibly absent YAML value in an input policy. Reading it as the wrong type marks the policy as not
 // convertible.
 type field struct {
-	input *inputPolicy
+	input *inputObject
 	node  *yaml.Node
 	path  string
 	line  int
@@ -21,8 +22,8 @@ type field struct {
 	omitted *bool
 }
 
-func (p *inputPolicy) root() field {
-	return field{input: p, node: p.object.Node, line: p.object.Node.Line}
+func (s *inputObject) root() field {
+	return field{input: s, node: s.object.Node, line: s.object.Node.Line}
 }
 
 func (f field) position() string {
@@ -38,19 +39,58 @@ func stripUnprintable(text string) string {
 	}, text)
 }
 
-// maxFindings is the maximum number of findings that are reported for one policy.
+// maxFindings is the number of findings per policy after which only those that change its status are reported.
 const maxFindings = 100
 
 func (f field) addFinding(status Status, reason string) {
 	s := f.input
-	s.Status = max(s.Status, status)
-	text := stripUnprintable(f.position() + ": " + strings.TrimPrefix(f.path+": "+reason, ": "))
-	if len(s.Findings) < maxFindings && !slices.Contains(s.Findings, text) {
-		s.Findings = append(s.Findings, text)
+	finding := Finding{File: s.object.File, Line: s.object.LineOffset + f.line, Field: f.path, Status: status, Message: reason}
+	if (len(s.Findings) < maxFindings || s.Status|status != s.Status) && !slices.Contains(s.Findings, finding) {
+		s.Findings = append(s.Findings, finding)
 	}
+	s.Status |= status
 }
 
+func (f field) warn(reason string)   { f.addFinding(Exact, reason) }
 func (f field) reject(reason string) { f.addFinding(NotConvertible, reason) }
+
+// widen reports whether the user permits a conversion of f that allows more traffic, and marks the policy as wider if
+// so. Otherwise it calls markUnsupported on f.
+func (f field) widen(kind Widening, reason string) bool {
+	permitted := slices.Contains(f.input.allowWider, kind)
+	if permitted {
+		f.addFinding(Wider, reason)
+	} else {
+		f.markUnsupported(fmt.Sprintf("%s (accept that with --allow-wider=%s)", reason, kind))
+	}
+	return permitted
+}
+
+// variable matches the placeholders of Flux, envsubst, kustomize and Go templates.
+var variable = regexp.MustCompile(`\$\{[^}]*\}|\$\([^)]*\)|\$\w+|\{\{.*\}\}`)
+
+// withVariableHint adds to the reason why f is invalid that it contains a variable, if it does.
+func (f field) withVariableHint(reason string) string {
+	if name := firstVariable(f.node); name != "" {
+		return fmt.Sprintf("%s: the variable %s was not substituted", reason, name)
+	}
+	return reason
+}
+
+func firstVariable(node *yaml.Node) string {
+	switch {
+	case node == nil:
+		return ""
+	case node.Kind == yaml.MappingNode && len(node.Content) > 0 && node.Content[0].Kind == yaml.MappingNode:
+		return "{{ … }}" // YAML parses an unquoted template expression as a mapping whose key is a mapping
+	}
+	for _, child := range node.Content {
+		if name := firstVariable(child); name != "" {
+			return name
+		}
+	}
+	return variable.FindString(node.Value)
+}
 
 // markUnsupported records that f cannot be converted. Inside an allow rule, the enclosing part of the rule is omitted.
 // Anywhere else, the policy is rejected.
@@ -87,7 +127,7 @@ func (f field) present() bool { return f.node != nil && f.node.Tag != "!!null" }
 
 func (f field) expectKind(kind yaml.Kind, name string) bool {
 	if f.present() && f.node.Kind != kind {
-		f.reject("must be " + name)
+		f.reject(f.withVariableHint("must be " + name))
 	}
 	return f.present() && f.node.Kind == kind
 }
@@ -170,7 +210,7 @@ func (f field) scalarTexts() (out []string) {
 // valueOr decodes f, or returns value if f is absent.
 func valueOr[T any](f field, value T) T {
 	if f.present() && f.node.Decode(&value) != nil {
-		f.reject(fmt.Sprintf("%q is not valid here", f.node.Value))
+		f.reject(f.withVariableHint(fmt.Sprintf("%q is not valid here", f.node.Value)))
 	}
 	return value
 }

@@ -9,8 +9,10 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -35,17 +37,30 @@ func (f field) selectorTerms() (out []labelTerm) {
 	return out
 }
 
+// allTermsMatch reports whether a set of labels satisfies all terms.
+func allTermsMatch(terms []labelTerm, set labels.Set) bool {
+	return !slices.ContainsFunc(terms, func(t labelTerm) bool {
+		value, exists := set[t.key]
+		return t.operator == "" || t.isNegative() == (exists && (len(t.values) == 0 || slices.Contains(t.values, value)))
+	})
+}
+
 func (f field) buildSelector(terms []labelTerm) labels.Selector {
 	var all []labels.Requirement
 	for _, t := range terms {
-		if r, err := labels.NewRequirement(t.key, t.operator, t.values); err != nil {
-			f.markUnsupported(fmt.Sprintf("the requirement on %q is not a valid Kubernetes label selector", t.key))
-		} else {
+		switch r, err := labels.NewRequirement(t.key, t.operator, t.values); {
+		case err != nil:
+			f.markUnsupported(f.withVariableHint(fmt.Sprintf("the requirement on %q is not a valid Kubernetes label selector", t.key)))
+		case usesReservedKey(*r):
+			f.markUnsupported(fmt.Sprintf("Kith does not treat %q as a label", t.key))
+		default:
 			all = append(all, *r)
 		}
 	}
 	return labels.NewSelector().Add(all...)
 }
+
+func usesReservedKey(r labels.Requirement) bool { return peerkeys.IsReserved(r.Key()) }
 
 func requirements(s labels.Selector) labels.Requirements {
 	all, _ := s.Requirements()
@@ -59,10 +74,18 @@ func allPods() podSelector { return podSelector{labels.Everything(), labels.Ever
 
 func (p podSelector) peer() policy.Peer { return policy.Peer{Namespaces: p.namespaces, Pods: p.labels} }
 
+// peerInOwnNamespace returns a peer for the pods in a policy's namespace, or in all namespaces if that is empty. In a
+// NetworkPolicy, the peer does not name the namespace, so it stays correct if the policy is applied to another one.
+func (p podSelector) peerInOwnNamespace(namespace string) policy.Peer {
+	peer := p.inNamespace(namespace).peer()
+	peer.OwnNamespace = namespace != ""
+	return peer
+}
+
 // inNamespace restricts the selector to a namespace. An empty namespace leaves it unchanged.
 func (p podSelector) inNamespace(namespace string) podSelector {
 	if namespace != "" {
-		p.namespaces = p.namespaces.Add(requirements(labels.SelectorFromValidatedSet(labels.Set{identity.NameLabel: namespace}))...)
+		p.namespaces = intersect(p.namespaces, labels.SelectorFromValidatedSet(labels.Set{identity.NameLabel: namespace}))
 	}
 	return p
 }
@@ -70,6 +93,11 @@ func (p podSelector) inNamespace(namespace string) podSelector {
 // usesOnlyNamespaceName reports whether the namespace selector depends on no label other than the namespace's name.
 func (p podSelector) usesOnlyNamespaceName() bool {
 	return !slices.ContainsFunc(requirements(p.namespaces), func(r labels.Requirement) bool { return r.Key() != identity.NameLabel })
+}
+
+// isWholeNamespacesByName reports whether p selects all pods of some namespaces, and depends only on their names.
+func (p podSelector) isWholeNamespacesByName() bool {
+	return p.labels.Empty() && p.usesOnlyNamespaceName()
 }
 
 // includesNamespace reports whether p is certain to select the named namespace, whatever labels that namespace has.
@@ -87,34 +115,10 @@ func (p podSelector) fixedNamespaces() ([]string, bool) {
 	return nil, false
 }
 
-// mayOverlap reports whether a pod might match both selectors. It returns false only if that is impossible.
-func (p podSelector) mayOverlap(q podSelector) bool {
-	return !areDisjoint(p.namespaces, q.namespaces) && !areDisjoint(p.labels, q.labels)
-}
-
-func areDisjoint(a, b labels.Selector) bool {
-	return slices.ContainsFunc(requirements(b), func(r labels.Requirement) bool {
-		value, known := a.RequiresExactMatch(r.Key())
-		return known && !r.Matches(labels.Set{r.Key(): value})
-	})
-}
-
-// ParseNetwork parses a CIDR or a single IP.
-func ParseNetwork(text string) (netip.Prefix, error) {
-	if a, err := netip.ParseAddr(text); err == nil {
-		return netip.PrefixFrom(a, a.BitLen()), nil
-	}
-	p, err := netip.ParsePrefix(text)
-	if err != nil {
-		return p, fmt.Errorf("%q is not a CIDR or an IP", text)
-	}
-	return p.Masked(), nil
-}
-
 func parseNetworks(items ...field) (out []netip.Prefix) {
 	for _, f := range items {
 		if p, err := ParseNetwork(f.scalarText()); err != nil {
-			f.reject(err.Error())
+			f.markUnsupported(f.withVariableHint(err.Error()))
 		} else {
 			out = append(out, p)
 		}
@@ -122,15 +126,24 @@ func parseNetworks(items ...field) (out []netip.Prefix) {
 	return out
 }
 
+// isInside reports whether one of ranges contains all of cidr.
+func isInside(cidr netip.Prefix, ranges []netip.Prefix) bool {
+	return slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Overlaps(cidr) && r.Bits() <= cidr.Bits() })
+}
+
 func allNetworks() []netip.Prefix {
 	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+}
+
+func linkLocalNetworks() []netip.Prefix {
+	return []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
 }
 
 // ipBlockPeers returns an ipBlock peer for each of cidrs, minus the networks in except.
 func ipBlockPeers(cidrs, except []netip.Prefix) (out []policy.Peer) {
 	for _, cidr := range cidrs {
 		holes := slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(cidr) })
-		if !slices.ContainsFunc(holes, func(e netip.Prefix) bool { return e.Bits() <= cidr.Bits() }) {
+		if !isInside(cidr, holes) {
 			out = append(out, policy.Peer{Block: &policy.Block{CIDR: cidr, Except: holes}})
 		}
 	}
@@ -164,19 +177,22 @@ func (f field) parseProtocol() identity.Protocol {
 			return p
 		}
 	}
-	f.markUnsupported("only TCP, UDP and SCTP can be selected")
+	f.markUnsupported(f.withVariableHint("only TCP, UDP and SCTP can be selected"))
 	return identity.TCP
 }
 
 // parsePort returns the range of ports from first to last, or a named port if both are the same name.
 func (f field) parsePort(protocol identity.Protocol, first, last string) policy.Port {
 	if first == last && strings.Trim(first, "0123456789") != "" {
+		if len(validation.IsValidPortName(first)) > 0 {
+			f.markUnsupported(f.withVariableHint(fmt.Sprintf("%q is not a port number or name", first)))
+		}
 		return policy.Port{Protocol: protocol, Name: first}
 	}
 	low, lowErr := strconv.ParseUint(first, 10, 16)
 	high, highErr := strconv.ParseUint(last, 10, 16)
 	if lowErr != nil || highErr != nil || first[0] == '0' || low > high {
-		f.reject("ports must be from 1 to 65535, in ascending order")
+		f.reject(f.withVariableHint("ports must be from 1 to 65535, in ascending order"))
 	}
 	return policy.Port{Protocol: protocol, First: uint16(low), Last: uint16(high)}
 }
@@ -191,15 +207,30 @@ func peerKey(d policy.Direction) string {
 
 // matchesAnyTraffic reports whether the rule was not omitted, and has at least one peer and one port.
 func (r parsedRule) matchesAnyTraffic() bool {
-	return r.origin.notOmitted() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
+	return r.origin.notOmitted() && (r.AllPeers || len(r.Peers) > 0 || r.specialPeer != noSpecialPeer) && (r.AllPorts || len(r.Ports) > 0)
 }
 
-func (r parsedRule) hasNamedPort() bool {
-	return slices.ContainsFunc(r.Ports, func(p policy.Port) bool { return p.Name != "" })
+func isNamedPort(p policy.Port) bool { return p.Name != "" }
+
+func (r parsedRule) hasTCPPort(number uint16) bool {
+	return r.coversPortsOf(parsedRule{Rule: policy.Rule{Ports: []policy.Port{{Protocol: identity.TCP, First: number, Last: number}}}})
 }
 
-// filterPeers returns a copy of the rule with only the peers for which keep returns true.
+// filterPeers returns a copy of the rule with only the listed peers for which keep returns true.
 func (r parsedRule) filterPeers(keep func(policy.Peer) bool) parsedRule {
-	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p policy.Peer) bool { return !keep(p) })
+	return r.withPeers(slices.DeleteFunc(slices.Clone(r.Peers), func(p policy.Peer) bool { return !keep(p) }))
+}
+
+// withPeers returns a copy of the rule that matches only the given peers.
+func (r parsedRule) withPeers(peers []policy.Peer) parsedRule {
+	r.AllPeers, r.Peers = false, peers
+	r.specialPeer = noSpecialPeer
+	return r
+}
+
+// withSpecialPeer returns a copy of the rule that matches only the given peer.
+func (r parsedRule) withSpecialPeer(peer specialPeer) parsedRule {
+	r = r.withPeers(nil)
+	r.specialPeer = peer
 	return r
 }

@@ -1,92 +1,132 @@
 package convert
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/kithnet/kith/policy"
 )
 
-// emitOrderedRules emits ClusterNetworkPolicies for the rules whose precedence matters.
-func (a *tierAssigner) emitOrderedRules(sections []ruleSection) {
-	rejectAmbiguousOrder(sections)
-	dropRedundantDenies(sections)
-	// the priority for the next converted Calico policy, indexed by direction
-	next := [2]int32{denyPriority, denyPriority}
-	for i, s := range sections {
-		switch from := s.origin.input; from.family {
-		case familyAdmin:
-			a.emitClusterPolicies(s, from.tier, int32(from.order), s.rules)
-		case familyCilium:
-			a.emitClusterPolicies(s, policy.Admin, denyPriority, s.rulesWithAction(policy.Deny))
-			a.emitClusterPolicies(s, policy.Admin, lastPriority, slices.DeleteFunc(s.rulesWithAction(policy.Accept), func(r parsedRule) bool { return !r.NamesDomains() }))
-		case familyCalico:
-			if rules := calicoAdminRules(sections[i:]); len(rules) > 0 {
-				a.emitClusterPolicies(s, policy.Admin, next[s.direction], rules)
-				next[s.direction]++
+// tieBreaker returns the text by which Calico 3.32 sorts policies of the same order (PolKVLess in felix/calc).
+func (s *inputObject) tieBreaker() string {
+	return s.name + "/" + s.namespace + "/" + s.object.Kind
+}
+
+// tieBreakers returns the text by which each version of Calico sorts policies of the same order. Recent versions keep a
+// name as written, and older ones always start it with the namespace and the tier.
+func (s *inputObject) tieBreakers() [2]string {
+	written := s.root().lookup("metadata").lookup("name").scalarText()
+	return [2]string{written + "/" + s.namespace + "/" + s.object.Kind, policy.Name{Namespace: s.namespace, Name: "default." + s.name}.String()}
+}
+
+// rejectAmbiguousOrder rejects a Calico policy with a Deny rule if a policy of the same order may allow the same
+// traffic, and Calico's versions disagree on which of them comes first.
+func (a *tierAssigner) rejectAmbiguousOrder() {
+	for i, s := range a.sections {
+		first := s.origin.input
+		for _, t := range a.sections[i+1:] {
+			second := t.origin.input
+			if first.family != familyCalico || second.family != familyCalico || first.order != second.order {
+				break
 			}
+			if first == second || !s.mayShareSubjects(t) {
+				continue
+			}
+			x, y := first.tieBreakers(), second.tieBreakers()
+			if x[0] < y[0] && x[1] < y[1] && first.namespaceAssumed == second.namespaceAssumed {
+				continue
+			}
+			a.rejectConflictingDenies(s, t)
+			a.rejectConflictingDenies(t, s)
 		}
 	}
 }
 
-// rejectAmbiguousOrder rejects a Calico policy with Deny rules if a policy with Allow rules has the same order, may
-// select the same pods, and is in another namespace or global. Calico breaks such ties by name, but does not document
-// how the namespace affects that comparison.
-func rejectAmbiguousOrder(sections []ruleSection) {
-	for _, s := range sections {
-		from, denies := s.origin.input, s.rulesWithAction(policy.Deny)
-		if from.family != familyCalico || len(denies) == 0 {
-			continue
-		}
-		for _, t := range sections {
-			other := t.origin.input
-			tied := other.family == familyCalico && other.order == from.order && other.namespace != from.namespace && t.direction == s.direction
-			if tied && len(t.rulesWithAction(policy.Accept)) > 0 && s.subject.mayOverlap(t.subject) {
-				denies[0].origin.reject("has the same order as " + other.Policy + "; give the policies different orders")
-			}
+func (a *tierAssigner) rejectConflictingDenies(s, other ruleSection) {
+	for _, deny := range s.rulesWithAction(policy.Deny) {
+		if slices.ContainsFunc(other.rulesWithAction(policy.Accept), func(r parsedRule) bool { return a.mayShareTraffic(deny, r) }) {
+			deny.origin.reject("has the same order as " + other.origin.input.Policy + ", and Calico's version decides which comes first; give the policies different orders")
 		}
 	}
 }
 
-// isFollowedByAction reports whether a rule with the given action is evaluated after rule n of sections[0], and may
-// apply to the same pods.
-func isFollowedByAction(sections []ruleSection, n int, action policy.Action) bool {
-	s := sections[0]
-	has := func(r parsedRule) bool { return r.Action == action }
-	return slices.ContainsFunc(s.rules[n+1:], has) || slices.ContainsFunc(sections[1:], func(later ruleSection) bool {
-		return later.origin.input != s.origin.input && later.direction == s.direction && slices.ContainsFunc(later.rules, has) && s.subject.mayOverlap(later.subject)
-	})
+// precedes reports whether Calico may evaluate section s and then the later section t for the same pod. The
+// alternatives of one policy are not ordered, because they are copies of the same rules.
+func (s ruleSection) precedes(t ruleSection) bool {
+	a, b := s.origin.input, t.origin.input
+	return a.family == familyCalico && b.family == familyCalico && (a != b || s.alternative == t.alternative) && s.mayShareSubjects(t)
 }
 
-// dropRedundantDenies removes each Calico Deny rule after which no Allow rule is evaluated. The default deny has the
-// same effect as such a rule.
-func dropRedundantDenies(sections []ruleSection) {
-	for i := range sections {
-		s := &sections[i]
+// isFollowedBy reports whether Calico evaluates a rule with the given action after rule n of section i, and both may
+// match the same traffic.
+func (a *tierAssigner) isFollowedBy(i, n int, action policy.Action) bool {
+	s := a.sections[i]
+	conflicts := func(r parsedRule) bool { return r.Action == action && a.mayShareTraffic(s.rules[n], r) }
+	return s.origin.input.family == familyCalico && (slices.ContainsFunc(s.rules[n+1:], conflicts) ||
+		slices.ContainsFunc(a.sections[i+1:], func(later ruleSection) bool { return s.precedes(later) && slices.ContainsFunc(later.rules, conflicts) }))
+}
+
+// dropRedundantDenies removes each Calico Deny rule that follows Kubernetes' NetworkPolicies and precedes no Allow for
+// the same traffic, because the default deny has the same effect. That is not true for egress to the pod's own node,
+// which a NetworkPolicy always allows.
+func (a *tierAssigner) dropRedundantDenies() {
+	for i := range a.sections {
+		s := &a.sections[i]
 		if from := s.origin.input; from.family != familyCalico || from.order <= calicoOrderOfK8sPolicies {
 			continue
 		}
-		for n := len(s.rules) - 1; n >= 0 && s.rules[n].Action == policy.Deny && !isFollowedByAction(sections[i:], n, policy.Accept); n-- {
-			s.rules = s.rules[:n]
+		for n := len(s.rules) - 1; n >= 0; n-- {
+			r := s.rules[n]
+			switch {
+			case r.Action != policy.Deny || a.isFollowedBy(i, n, policy.Accept):
+				continue
+			case s.direction == policy.Ingress || !a.mayMatchNodes(r):
+			case r.AllPeers && r.AllPorts:
+				r.origin.warn("becomes the default deny, which may not apply to the pod's own node; to deny nodes, list them in nets")
+			default:
+				continue
+			}
+			s.rules = slices.Delete(s.rules, n, n+1)
 		}
 	}
 }
 
-// calicoAdminRules returns the rules of sections[0] that must go into the Admin tier: every Deny, and every Allow that
-// precedes a Deny. Such an Allow becomes a Pass, which skips the later Deny. The traffic is then allowed by the
-// generated NetworkPolicy, which also contains that Allow rule.
-func calicoAdminRules(sections []ruleSection) (out []parsedRule) {
-	for n, r := range sections[0].rules {
-		switch {
-		case r.Action == policy.Deny:
-			if r.origin.input.order >= calicoOrderOfK8sPolicies {
-				r.origin.addFinding(Narrower, "now takes precedence over Kubernetes NetworkPolicies, which Calico evaluates at order 1000")
-			}
-		case isFollowedByAction(sections, n, policy.Deny):
-			r.Action = policy.Pass
-		default:
-			continue
-		}
-		out = append(out, r)
+// mayMatchNodes reports whether a rule may match an address of a node, which includes link-local ones.
+func (a *tierAssigner) mayMatchNodes(r parsedRule) bool {
+	return r.AllPeers || slices.ContainsFunc(r.Peers, func(p policy.Peer) bool {
+		return p.Block != nil && (!hasFamilyOf(a.Nodes, p.Block.CIDR) || slices.ContainsFunc(slices.Concat(a.Nodes, a.Pods, linkLocalNetworks()), p.Block.CIDR.Overlaps))
+	})
+}
+
+// placedSection is a Calico section whose rules are in the Admin tier.
+type placedSection struct {
+	ruleSection
+	priority int32
+}
+
+// emitAdminRules emits a section's rules for the Admin tier, and returns placed with that section added. A Calico
+// section gets the lowest priority that follows all placed sections that may treat the same traffic differently.
+func (a *tierAssigner) emitAdminRules(s ruleSection, rules []parsedRule, placed []placedSection) []placedSection {
+	s.rules = rules
+	if s.origin.input.family == familyCilium {
+		a.emitClusterPolicies(s, policy.Admin, denyPriority, s.rulesWithAction(policy.Deny))
+		a.emitClusterPolicies(s, policy.Admin, lastPriority, s.rulesWithAction(policy.Accept))
+		return placed
 	}
-	return out
+	if !slices.ContainsFunc(rules, func(r parsedRule) bool { return r.Action != policy.Accept || r.precedesDeny }) {
+		a.emitClusterPolicies(s, policy.Admin, lastPriority, rules)
+		return placed
+	}
+	priority := int32(denyPriority)
+	for _, earlier := range placed {
+		if earlier.priority >= priority && earlier.precedes(s) && anyPair(earlier.rules, rules, func(r, q parsedRule) bool { return r.Action != q.Action }) {
+			priority = earlier.priority + 1
+		}
+	}
+	if priority >= lastPriority {
+		s.origin.reject(fmt.Sprintf("follows %d policies that may select the same pods, and the Admin tier has no priority left; merge some of them", lastPriority-denyPriority))
+		return placed
+	}
+	a.emitClusterPolicies(s, policy.Admin, priority, rules)
+	return append(placed, placedSection{s, priority})
 }

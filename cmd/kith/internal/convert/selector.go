@@ -25,7 +25,7 @@ var (
 	labelToken    = regexp.MustCompile(`^[\w./-]+$`)
 )
 
-// parseSelector parses a Calico selector. Substring operators and global() have no equivalent and are errors.
+// parseSelector parses a Calico selector. Substring operators have no equivalent and are errors.
 func parseSelector(text string) (dnfSelector, error) {
 	if len(text) > maxSelectorBytes {
 		return nil, errTooComplex

@@ -3,223 +3,253 @@ package convert
 import (
 	"fmt"
 	"slices"
-	"strings"
-
-	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/policy"
 )
 
 // The priorities of generated ClusterNetworkPolicies.
 const (
-	// deny rules in the Admin tier; Calico policies get consecutive priorities starting at this value
-	denyPriority           = 500
-	baselineAcceptPriority = 800
-	baselineDenyPriority   = 900
-	// lowest precedence: Admin-tier rules for domain names, and a converted BaselineAdminNetworkPolicy
+	// deny rules in the Admin tier; Calico policies that must follow each other get ascending priorities from here
+	denyPriority         = 500
+	baselineDenyPriority = 900
+	// lowest precedence: Admin-tier Accept rules that precede no Deny, and a converted BaselineAdminNetworkPolicy
 	lastPriority = 1000
 )
 
-// maxListLength is the maximum length of any list (rules, peers, ports) in a ClusterNetworkPolicy.
-const maxListLength = 25
-
-// tierAssigner distributes the input rules over the policy tiers. Allow rules and default denies become
-// NetworkPolicies, and explicit deny rules become ClusterNetworkPolicies in the Admin tier.
+// tierAssigner distributes the input rules over the policy tiers:
+//   - Deny rules go into the Admin tier.
+//   - The allow rules and the default deny of a section with a fixed list of namespaces become NetworkPolicies.
+//   - The allow rules of any other section become Admin-tier Accept rules, which follow the deny rules. Like the
+//     originals, they apply whichever policy isolates a pod, and isolate none. The section's default deny goes into the
+//     Baseline tier, and what a ClusterNetworkPolicy cannot express is copied into each namespace that needs it.
 type tierAssigner struct {
-	isolatingPolicies []policy.Policy // the NetworkPolicies in the input and those generated so far
-	baselineIsolates  bool            // whether a generated Baseline policy isolates any pods
-	usedNames         map[policy.Name]bool
+	Options
+	sections  []ruleSection // in Calico's order of evaluation
+	native    []policy.Policy
+	isolators [2][]isolator // indexed by direction
+	// names of the input's Namespace objects
+	declaredNamespaces []string
+	// the result of namespacesNeedingCopies, indexed by direction
+	copyNamespaces [2][]string
+	usedNames      map[policy.Name]bool
 }
 
-// assignTiers generates the output policies of each of sources, which must be sorted by family and order.
-func assignTiers(sources []*inputPolicy, native policy.Cluster) {
-	p := tierAssigner{usedNames: map[policy.Name]bool{}}
-	for _, existing := range native.AllEnforced().Policies {
-		p.usedNames[existing.Key()] = true
+// assignTiers generates the output policies of each input policy. They must be sorted by family and order.
+func assignTiers(in *input, o Options) {
+	a := tierAssigner{Options: o, native: in.native.Cluster.Policies, declaredNamespaces: in.namespaces, usedNames: map[policy.Name]bool{}}
+	for _, existing := range in.native.Cluster.AllEnforced().Policies {
+		a.usedNames[existing.Key()] = true
 	}
-	p.isolatingPolicies = slices.DeleteFunc(slices.Clone(native.Policies), func(q policy.Policy) bool { return q.Tier != policy.NetworkPolicy })
-	sources = slices.DeleteFunc(slices.Clone(sources), func(s *inputPolicy) bool { return s.Status == NotConvertible })
-	var sections []ruleSection
-	for _, s := range sources {
-		sections = append(sections, s.sections...)
-	}
-	p.emitOrderedRules(sections)
-	var additive []ruleSection
-	for _, s := range sections {
-		if s.origin.input.family != familyAdmin && !p.emitDefaultDeny(s) {
-			additive = append(additive, s)
+	for _, s := range in.policies {
+		checkIngressDefaultDeny(s)
+		switch {
+		case s.Status == NotConvertible:
+		case s.family == familyAdmin:
+			for _, section := range s.sections {
+				a.emitClusterPolicies(section, s.tier, int32(s.order), section.rules)
+			}
+		default:
+			a.sections = append(a.sections, s.sections...)
 		}
 	}
-	for _, s := range additive {
-		p.emitAllowRules(s)
+	a.collectIsolators()
+	a.rejectAmbiguousOrder()
+	a.dropRedundantDenies()
+	var placed []placedSection
+	var remaining []remainingRules
+	for i, s := range a.sections {
+		adminRules, rest := a.splitRules(i)
+		placed, remaining = a.emitAdminRules(s, adminRules, placed), append(remaining, rest)
 	}
-	rejectMixedTiers(sources, native)
+	for _, d := range bothDirections() {
+		a.copyNamespaces[d] = a.namespacesNeedingCopies(d, remaining)
+	}
+	for i, s := range a.sections {
+		if namespaces, fixed := s.subject.fixedNamespaces(); fixed && s.isolates {
+			for _, namespace := range namespaces {
+				a.emitNetworkPolicy(s, namespace, s.subject.labels, remaining[i].rules)
+			}
+			continue
+		}
+		a.emitAdditiveRules(s, remaining[i])
+		if s.isolates {
+			a.emitClusterDefaultDeny(i, remaining[i])
+		}
+	}
+	a.checkSharedTiers(in.policies)
+}
+
+// checkIngressDefaultDeny requires the user's consent for a default deny of ingress in an open-ended set of namespaces.
+func checkIngressDefaultDeny(s *inputObject) {
+	for _, section := range s.sections {
+		if _, fixed := section.subject.fixedNamespaces(); !fixed && section.isolates && section.direction == policy.Ingress && s.Status != NotConvertible {
+			reason := "a cluster-wide default deny for ingress cannot deny external clients or nodes, unless a NetworkPolicy also isolates the pod"
+			if section.subject.isWholeNamespacesByName() {
+				reason = "a cluster-wide default deny for ingress can deny external clients and nodes only in namespaces whose Namespace object is in the input"
+			}
+			section.origin.widen(ExternalIngress, reason)
+		}
+	}
 }
 
 func (s ruleSection) rulesWithAction(action policy.Action) []parsedRule {
 	return slices.DeleteFunc(slices.Clone(s.rules), func(r parsedRule) bool { return r.Action != action })
 }
 
-func hasDomains(p policy.Peer) bool { return len(p.Domains) > 0 }
-
-// allowRules returns the section's allow rules that a NetworkPolicy can express.
-func (s ruleSection) allowRules() (out []parsedRule) {
-	for _, r := range s.rulesWithAction(policy.Accept) {
-		if r = r.filterPeers(func(p policy.Peer) bool { return !hasDomains(p) }); r.matchesAnyTraffic() {
-			out = append(out, r)
-		}
-	}
-	return out
+// remainingRules are the allow rules of a section that NetworkPolicies must express.
+type remainingRules struct {
+	rules []parsedRule
+	// deniable is true if a ClusterNetworkPolicy can deny some of the rules' traffic. It cannot deny ingress from
+	// sources other than pods.
+	deniable bool
 }
 
-// emitDefaultDeny emits the policies that make the section's pods deny traffic by default, if the section requires
-// that. It reports whether the emitted policies already include the section's allow rules.
-func (a *tierAssigner) emitDefaultDeny(s ruleSection) bool {
-	switch namespaces, fixed := s.subject.fixedNamespaces(); {
-	case !s.isolates:
-	case fixed:
-		for _, namespace := range namespaces {
-			a.isolatingPolicies = append(a.isolatingPolicies, a.emitNetworkPolicy(s, namespace, s.subject.labels))
-		}
-		return true
-	case s.direction == policy.Ingress:
-		s.origin.reject("a cluster-wide default deny for ingress has no equivalent, because a ClusterNetworkPolicy cannot deny external clients; list the namespaces by name")
-	default:
-		a.baselineIsolates = true
-		a.emitClusterPolicies(s, policy.Baseline, baselineDenyPriority, []parsedRule{{policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}, s.origin}})
-	}
-	return false
-}
-
-// emitAllowRules emits the allow rules of a section that must not isolate any pod. A NetworkPolicy isolates every pod
-// that it selects, so the emitted policies select only pods that other policies already isolate.
-func (a *tierAssigner) emitAllowRules(s ruleSection) {
-	if len(s.allowRules()) == 0 {
-		return
-	}
-	candidates := slices.DeleteFunc(slices.Clone(a.isolatingPolicies), func(q policy.Policy) bool {
-		return q.In(s.direction) == nil || !s.subject.includesNamespace(q.Namespace) || areDisjoint(q.Subject, s.subject.labels)
-	})
-	covered := map[string]bool{}
-	for _, q := range candidates {
-		if !covered[q.Namespace] && (q.Subject.Empty() || q.Subject.String() == s.subject.labels.String()) {
-			covered[q.Namespace] = true
-			a.emitNetworkPolicy(s, q.Namespace, s.subject.labels)
-		}
-	}
-	if namespaces, fixed := s.subject.fixedNamespaces(); fixed && len(covered) == len(namespaces) {
-		return
-	}
-	for _, q := range candidates {
-		if !covered[q.Namespace] {
-			a.emitNetworkPolicy(s, q.Namespace, s.subject.labels.Add(requirements(q.Subject)...))
-		}
-	}
-	if a.baselineIsolates && s.direction == policy.Egress {
-		a.emitClusterPolicies(s, policy.Baseline, baselineAcceptPriority, s.allowRules())
-	}
-	reason := "the %s allow rules do not extend to pods that a NetworkPolicy outside the input isolates"
-	if !s.subject.usesOnlyNamespaceName() {
-		reason = "the %s allow rules do not extend to pods that a NetworkPolicy isolates; select the namespaces by name"
-	}
-	s.origin.addFinding(Narrower, fmt.Sprintf(reason, s.direction))
-}
-
-func (a *tierAssigner) emitNetworkPolicy(s ruleSection, namespace string, subject labels.Selector) policy.Policy {
-	rules := policy.Rules{}
-	for _, r := range s.allowRules() {
-		rules = append(rules, r.Rule)
-	}
-	return a.emit(s, policy.Policy{Namespace: namespace, Subject: subject}, rules)
-}
-
-// emitClusterPolicies emits the rules as ClusterNetworkPolicies, split into as many policies as maxListLength requires.
-// The rules keep their order, because the policies get ascending names, and Kith evaluates policies of equal priority
-// by name.
-func (a *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, priority int32, rules []parsedRule) {
-	var all policy.Rules
-	for _, r := range rules {
-		if r = r.forClusterPolicy(s.direction); !r.matchesAnyTraffic() {
+// splitRules divides the rules of section i between the Admin tier and NetworkPolicies. A Calico Allow that precedes a
+// Deny is in both: in the Admin tier, it is a Pass that skips the Deny.
+func (a *tierAssigner) splitRules(i int) (admin []parsedRule, remaining remainingRules) {
+	s := a.sections[i]
+	accepts := a.needsAdminAccept(s)
+	for n, r := range s.rules {
+		if r.Action == policy.Deny {
+			admin = append(admin, a.denyRule(s, r))
 			continue
 		}
-		ports := slices.Collect(slices.Chunk(r.Ports, maxListLength))
-		if r.AllPorts {
-			ports = [][]policy.Port{nil}
+		r.precedesDeny = a.isFollowedBy(i, n, policy.Deny)
+		expressible, rest := a.splitByClusterSupport(r, s.direction)
+		if r.precedesDeny && rest.deniable {
+			r.origin.addFinding(Narrower, "later Deny rules take precedence, because a ClusterNetworkPolicy cannot exempt a named port, the API server, or a part of the pod range at ingress")
 		}
-		for peers := range slices.Chunk(expandExcepts(r.Peers), maxListLength) {
-			for _, chunk := range ports {
-				all = append(all, policy.Rule{Name: r.Name, Action: r.Action, Peers: peers, Ports: chunk, AllPorts: r.AllPorts})
+		switch {
+		case accepts:
+			if r.NamesDomains() && !a.AdminAccept {
+				r.origin.warn("cluster-wide domain names are allowed even if they resolve to a pod or a node")
 			}
+			admin = append(admin, expressible)
+		case a.AdminAccept && r.NamesDomains():
+			admin = append(admin, expressible.filterPeers(hasDomains))
+			rest = remainingRules{[]parsedRule{r.filterPeers(func(p policy.Peer) bool { return !hasDomains(p) })}, true}
+		default:
+			if expressible.Action = policy.Pass; r.precedesDeny {
+				admin = append(admin, expressible)
+			}
+			rest = remainingRules{[]parsedRule{r}, rest.deniable || expressible.matchesAnyTraffic()}
 		}
+		remaining.rules = append(remaining.rules, rest.rules...)
+		remaining.deniable = remaining.deniable || rest.deniable
 	}
-	for chunk := range slices.Chunk(all, maxListLength) {
-		a.emit(s, policy.Policy{Tier: tier, Priority: priority, Namespaces: s.subject.namespaces, Subject: s.subject.labels}, chunk)
-	}
+	matchesNothing := func(r parsedRule) bool { return !r.matchesAnyTraffic() }
+	remaining.rules = slices.DeleteFunc(remaining.rules, matchesNothing)
+	return slices.DeleteFunc(admin, matchesNothing), remaining
 }
 
-// forClusterPolicy adapts the rule to what a ClusterNetworkPolicy can match.
-func (r parsedRule) forClusterPolicy(d policy.Direction) parsedRule {
-	if r.origin.input.family == familyAdmin {
-		return r
+// splitByClusterSupport divides an allow rule into the part that a ClusterNetworkPolicy can match, and the rest. A
+// named port is in the rest, because it has no protocol there.
+func (a *tierAssigner) splitByClusterSupport(r parsedRule, d policy.Direction) (expressible parsedRule, rest remainingRules) {
+	if r.specialPeer != noSpecialPeer {
+		return parsedRule{}, remainingRules{[]parsedRule{r}, d == policy.Egress}
 	}
-	if r.hasNamedPort() {
-		r.origin.addFinding(Narrower, "a ClusterNetworkPolicy cannot limit a named port to one protocol; use the port number")
-		if r.Action != policy.Deny {
-			r.Ports = slices.DeleteFunc(slices.Clone(r.Ports), func(p policy.Port) bool { return p.Name != "" })
-		}
+	if slices.ContainsFunc(r.Ports, isNamedPort) {
+		named := r
+		named.Ports = slices.DeleteFunc(slices.Clone(r.Ports), func(p policy.Port) bool { return !isNamedPort(p) })
+		r.Ports = slices.DeleteFunc(slices.Clone(r.Ports), isNamedPort)
+		rest = remainingRules{[]parsedRule{named}, true}
 	}
 	if d == policy.Egress {
-		if r.AllPeers {
-			r.Peers = ipBlockPeers(allNetworks(), nil)
-		}
-		return r
+		return r.withExplicitNetworks(), rest
 	}
-	ofPods := r.filterPeers(policy.Peer.OfPods)
-	switch lost := len(ofPods.Peers) < len(r.Peers); {
-	case r.Action == policy.Deny && (lost || r.AllPeers):
-		r.origin.reject("a ClusterNetworkPolicy can deny ingress only from pods, so another policy could allow the other sources")
-	case lost:
-		r.origin.addFinding(Narrower, "later Deny rules take precedence for pods in these networks")
+	expressible, others, coverage := a.splitIngressPeers(r)
+	return expressible, remainingRules{append(rest.rules, others), rest.deniable || coverage == somePods}
+}
+
+// withExplicitNetworks returns an egress rule that lists all networks if r matches all peers, which a
+// ClusterNetworkPolicy cannot express otherwise.
+func (r parsedRule) withExplicitNetworks() parsedRule {
+	if r.AllPeers {
+		return r.withPeers(ipBlockPeers(allNetworks(), nil))
+	}
+	return r
+}
+
+// splitIngressPeers divides a rule into one that selects pods and one for its networks. If the networks contain the
+// whole pod range, the first rule selects all pods.
+func (a *tierAssigner) splitIngressPeers(r parsedRule) (pods, networks parsedRule, coverage podCoverage) {
+	pods, networks = r.filterPeers(policy.Peer.OfPods), r.filterPeers(func(p policy.Peer) bool { return !p.OfPods() })
+	switch {
 	case r.AllPeers:
-		ofPods.Peers = []policy.Peer{allPods().peer()}
+		networks, coverage = r, everyPod
+	case r.origin.input.family == familyCalico: // Cilium's CIDRs and entities never match pods by address
+		coverage = a.podsInBlocks(networks.Peers)
 	}
-	return ofPods
+	if coverage == everyPod {
+		pods.Peers = []policy.Peer{allPods().peer()}
+	}
+	return pods, networks, coverage
 }
 
-// emit adds a policy to the output under an unused name.
-func (a *tierAssigner) emit(s ruleSection, out policy.Policy, rules policy.Rules) policy.Policy {
-	from := s.origin.input
-	parts := []string{from.family, from.name, s.direction.String()}
-	if out.Namespace == "" && from.namespace != "" {
-		parts = slices.Insert(parts, 1, from.namespace)
+// denyRule adapts a deny rule to what a ClusterNetworkPolicy can match.
+func (a *tierAssigner) denyRule(s ruleSection, r parsedRule) parsedRule {
+	if slices.ContainsFunc(r.Ports, isNamedPort) {
+		r.origin.addFinding(Narrower, "a ClusterNetworkPolicy cannot limit a named port to one protocol; use the port number")
 	}
-	base := strings.Join(parts, "-")
-	out.Name = base
-	for n := 2; a.usedNames[out.Key()]; n++ {
-		out.Name = fmt.Sprintf("%s-%04d", base, n)
+	if from := s.origin.input; from.family == familyCalico && from.order >= calicoOrderOfK8sPolicies {
+		status := Exact
+		if a.nativePolicyMayAllow(s) {
+			status = Narrower
+		}
+		r.origin.addFinding(status, "now takes precedence over Kubernetes NetworkPolicies, which Calico evaluates at order 1000")
 	}
-	a.usedNames[out.Key()] = true
-	if s.direction == policy.Ingress {
-		out.Ingress = &rules
-	} else {
-		out.Egress = &rules
+	if s.direction == policy.Egress {
+		return r.withExplicitNetworks()
 	}
-	from.output = append(from.output, out)
-	return out
+	pods, networks, coverage := a.splitIngressPeers(r)
+	if coverage == somePods {
+		r.origin.reject("a ClusterNetworkPolicy can deny ingress only from pods that it selects by label; --pod-cidr must be either inside or outside these networks")
+	} else if networks.matchesAnyTraffic() {
+		r.origin.widen(ExternalIngress, "a ClusterNetworkPolicy can deny ingress only from pods, so any policy can allow the other sources")
+	}
+	return pods
 }
 
-// rejectMixedTiers rejects a Cilium or Calico policy whose generated ClusterNetworkPolicies would share a tier with
-// policies of another family, or with existing ClusterNetworkPolicies. An Accept or Pass rule in one could then bypass
-// a Deny rule in the other.
-func rejectMixedTiers(sources []*inputPolicy, native policy.Cluster) {
-	for _, tier := range []policy.Tier{policy.Admin, policy.Baseline} {
-		inTier := func(p policy.Policy) bool { return p.Tier == tier }
-		users := slices.DeleteFunc(slices.Clone(sources), func(s *inputPolicy) bool { return !slices.ContainsFunc(s.output, inTier) })
-		mixed := slices.ContainsFunc(native.Policies, inTier) || len(users) > 0 && users[0].family != users[len(users)-1].family
-		for _, s := range users {
-			if mixed && s.family != familyAdmin {
-				s.root().reject(fmt.Sprintf("needs the %s tier, where policies of another type could bypass its rules or be bypassed by them", tier))
+// nativePolicyMayAllow reports whether a NetworkPolicy in the input has rules for the section's direction, and may
+// select its pods.
+func (a *tierAssigner) nativePolicyMayAllow(s ruleSection) bool {
+	return slices.ContainsFunc(a.native, func(p policy.Policy) bool {
+		rules := p.In(s.direction)
+		return p.Tier == policy.NetworkPolicy && rules != nil && len(*rules) > 0 && s.subject.mayOverlap(subjectOf(p))
+	})
+}
+
+// checkSharedTiers finds the Cilium and Calico policies whose ClusterNetworkPolicies share a tier with policies of
+// another family, or with existing ClusterNetworkPolicies. An Accept or Pass rule in one could bypass a rule in the
+// other.
+func (a *tierAssigner) checkSharedTiers(sources []*inputObject) {
+	byFamily := map[string][]policy.Policy{}
+	for _, family := range []string{familyCilium, familyCalico} {
+		byFamily[family] = slices.Clone(a.native)
+		for _, s := range sources {
+			if s.family != family {
+				byFamily[family] = append(byFamily[family], s.output...)
+			}
+		}
+		byFamily[family] = slices.DeleteFunc(byFamily[family], func(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy })
+	}
+	for _, s := range sources {
+		for _, own := range s.output {
+			for _, other := range byFamily[s.family] {
+				switch finalAccept := own.Tier == policy.Admin && own.Priority == lastPriority; {
+				case own.Tier != other.Tier:
+				case !finalAccept || other.Priority == lastPriority && hasAction(other, policy.Deny):
+					s.root().reject(fmt.Sprintf("needs the %s tier, where policies of another type could bypass its rules or be bypassed by them", own.Tier))
+				case hasAction(other, policy.Pass):
+					s.root().addFinding(Narrower, "needs Admin-tier Accept rules, which the Pass rules of "+other.Name+" can skip")
+				}
 			}
 		}
 	}
+}
+
+func hasAction(p policy.Policy, action policy.Action) bool {
+	return slices.ContainsFunc([]*policy.Rules{p.Ingress, p.Egress}, func(rules *policy.Rules) bool {
+		return rules != nil && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return r.Action == action })
+	})
 }

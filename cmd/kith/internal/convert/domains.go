@@ -1,0 +1,61 @@
+package convert
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/kithnet/kith/policy"
+)
+
+var (
+	// matchAllPattern matches the Cilium patterns that match every domain name.
+	matchAllPattern = regexp.MustCompile(`^\*+\.?$`)
+	// subdomainsPattern matches the Cilium patterns that match subdomains at any depth.
+	subdomainsPattern = regexp.MustCompile(`^\*{2,}\.[^*]+$`)
+	// domainName matches the lower-case names that a ClusterNetworkPolicy accepts after its optional wildcard.
+	domainName = regexp.MustCompile(`^([a-z0-9]([-\w]*[a-z0-9])?\.)+[a-z0-9]([-\w]*[a-z0-9])?$`)
+)
+
+// fqdnPeers converts an item of Cilium's toFQDNs. In its patterns, * matches within one label.
+func (p *parser) fqdnPeers(r *ciliumRule, selector field) []policy.Peer {
+	key, f := selector.oneOf("matchName", "matchPattern")
+	pattern := string(policy.MakeDomain(strings.TrimSpace(f.scalarText())))
+	// suffix is the whole pattern if it has no wildcard, and otherwise the labels that follow the last wildcard.
+	suffix, wildcard := pattern, strings.LastIndex(pattern, "*")
+	if wildcard >= 0 && key == "matchPattern" {
+		_, suffix, _ = strings.Cut(pattern[wildcard:], ".")
+	}
+	switch {
+	case r.Action == policy.Deny:
+		f.markUnsupported("domain names cannot be denied")
+	case key == "matchPattern" && matchAllPattern.MatchString(pattern):
+		if f.widen(Wildcards, "all domain names can only be allowed as all external addresses") {
+			return p.externalPeers(r, f, allNetworks(), nil)
+		}
+	case suffix != pattern && !strings.Contains(suffix, "."):
+		f.markUnsupported(f.withVariableHint("a wildcard must be followed by at least two fixed labels"))
+	case !domainName.MatchString(suffix) || len(suffix) > 251:
+		f.markUnsupported(f.withVariableHint(fmt.Sprintf("%q is not a domain name of two or more labels", f.scalarText())))
+	case subdomainsPattern.MatchString(pattern):
+		f.warn("matches subdomains at any depth, as in Cilium 1.19; earlier versions match one label")
+		return p.domainPeers(f, "*."+suffix)
+	case suffix == pattern:
+		return p.domainPeers(f, pattern)
+	case f.widen(Wildcards, fmt.Sprintf("%q can only be allowed as all subdomains of %s, at any depth", pattern, suffix)):
+		return p.domainPeers(f, "*."+suffix)
+	}
+	return nil
+}
+
+func (p *parser) domainPeers(f field, name string) []policy.Peer {
+	p.addNote("domain names are allowed even if no Cilium rule inspected the pod's DNS traffic, without which Cilium allows none")
+	if strings.HasSuffix(name, ".cluster.local") {
+		f.markUnsupported("a name in the cluster's domain resolves to Services or pods, which toFQDNs does not match; select the pods instead")
+	} else if p.AdminAccept {
+		f.warn("becomes an Admin-tier Accept rule, which overrides NetworkPolicies and the Baseline tier, even if the name resolves to a cluster IP")
+	}
+	return []policy.Peer{{Domains: []policy.Domain{policy.Domain(name)}}}
+}
+
+func hasDomains(p policy.Peer) bool { return len(p.Domains) > 0 }

@@ -1,0 +1,184 @@
+package convert
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/policy"
+)
+
+// input holds the objects of the manifests that affect the conversion.
+type input struct {
+	policies    []*inputObject
+	addressSets []addressSet
+	services    []service
+	namespaces  []string // names of the Namespace objects
+	native      manifest.Manifests
+
+	givenNamespace string // the user's namespace for objects that specify none, if any
+	allowWider     []Widening
+	definitions    map[string]*inputObject // by kind, namespace and name
+	conflicts      []error
+	assumedCount   int // number of objects whose namespace is assumed
+	duplicateCount int
+	ignoredKinds   map[string]bool
+}
+
+func readInput(from manifest.Source, allowWider []Widening) (*input, error) {
+	in := &input{givenNamespace: from.Namespace, allowWider: allowWider, definitions: map[string]*inputObject{}, ignoredKinds: map[string]bool{}}
+	from.Intercept = in.addObject
+	var err error
+	in.native, err = manifest.Read(from)
+	slices.Sort(in.namespaces)
+	in.namespaces = slices.Compact(in.namespaces)
+	return in, errors.Join(append(in.conflicts, err)...)
+}
+
+// policyFamily returns the family of a type that can be converted, and "" for any other type.
+func policyFamily(object manifest.Object) string {
+	switch kind := strings.TrimPrefix(object.Kind, "Staged"); object.APIVersion {
+	case "cilium.io/v2":
+		if object.Kind == "CiliumNetworkPolicy" || object.Kind == "CiliumClusterwideNetworkPolicy" {
+			return familyCilium
+		}
+	case "projectcalico.org/v3", "crd.projectcalico.org/v1":
+		if kind == "NetworkPolicy" || kind == "GlobalNetworkPolicy" || object.Kind == "StagedKubernetesNetworkPolicy" {
+			return familyCalico
+		}
+	case "policy.networking.k8s.io/v1alpha1":
+		if object.Kind == "AdminNetworkPolicy" || object.Kind == "BaselineAdminNetworkPolicy" {
+			return familyAdmin
+		}
+	}
+	return ""
+}
+
+// affectsPolicy reports whether an object is another plugin's policy, or changes what such policies match.
+func affectsPolicy(object manifest.Object) bool {
+	mistyped := strings.Contains(strings.ToLower(object.Kind), "networkpolic") &&
+		(strings.Contains(object.APIVersion, "cilium") || strings.Contains(object.APIVersion, "calico"))
+	return mistyped || object.IsForeignPolicy() || policyFamily(object) != "" || object.Kind == "HostEndpoint" || object.Kind == "GlobalThreatFeed"
+}
+
+// addObject stores an object. It returns false for the objects that the manifest reader must handle.
+func (in *input) addObject(object manifest.Object) bool {
+	isSet := slices.Contains([]string{"NetworkSet", "GlobalNetworkSet", "HostEndpoint", "CiliumCIDRGroup"}, object.Kind)
+	switch s := in.newObject(object); {
+	case isSet || affectsPolicy(object):
+		if in.isRedefinition(s) {
+			break
+		}
+		if isSet {
+			in.addressSets = append(in.addressSets, parseAddressSet(in.newObject(object)))
+		}
+		if affectsPolicy(object) {
+			in.policies = append(in.policies, s)
+		}
+		in.countAssumedNamespace(s)
+	case object.APIVersion == "v1" && object.Kind == "Namespace" && s.Status == Exact:
+		in.namespaces = append(in.namespaces, s.name)
+	case object.APIVersion == "v1" && object.Kind == "Service":
+		in.services = append(in.services, parseService(s))
+	case strings.HasSuffix(strings.ToLower(object.Kind), "networkpolicy") || object.Kind == "Kustomization":
+		in.countAssumedNamespace(s)
+		return false
+	default:
+		in.ignoredKinds[stripUnprintable(object.Kind)] = true
+	}
+	return true
+}
+
+func (in *input) countAssumedNamespace(s *inputObject) {
+	if s.namespaceAssumed {
+		in.assumedCount++
+	}
+}
+
+// newObject reads an object's metadata. It marks the object as not convertible if that is invalid.
+func (in *input) newObject(object manifest.Object) *inputObject {
+	s := &inputObject{object: object, family: policyFamily(object), allowWider: in.allowWider, tier: policy.Admin}
+	meta := s.root().lookup("metadata")
+	name := meta.lookup("name").required()
+	if s.name = name.scalarText(); name.present() && len(validation.IsDNS1123Subdomain(s.name)) > 0 {
+		name.reject(name.withVariableHint("is not a valid name"))
+	}
+	namespaced := []string{"CiliumNetworkPolicy", "NetworkPolicy", "StagedNetworkPolicy", "StagedKubernetesNetworkPolicy", "NetworkSet", "Service"}
+	if namespace := meta.lookup("namespace"); slices.Contains(namespaced, object.Kind) {
+		s.namespace = cmp.Or(namespace.scalarText(), in.givenNamespace, "default")
+		s.namespaceAssumed = namespace.scalarText()+in.givenNamespace == ""
+		if len(validation.IsDNS1123Label(s.namespace)) > 0 {
+			namespace.reject(namespace.withVariableHint(fmt.Sprintf("%q is not a valid namespace", s.namespace)))
+		}
+	}
+	s.Policy = stripUnprintable(fmt.Sprintf("%s: %s", s.root().position(), s.kindAndName()))
+	if s.family == familyCalico {
+		s.name = strings.TrimPrefix(s.name, "default.") // Calico's CRDs have the tier as a prefix
+	}
+	return s
+}
+
+func (s *inputObject) kindAndName() string {
+	return fmt.Sprintf("%s %s", s.object.Kind, policy.Name{Namespace: s.namespace, Name: s.name})
+}
+
+// definition returns the parts of the object that affect traffic. Decoding fails on cyclic or excessive YAML aliases,
+// which the parsers would follow.
+func (s *inputObject) definition() (any, error) {
+	var fields map[string]any
+	if err := s.object.Node.Decode(&fields); err != nil {
+		return nil, err
+	}
+	parts := []any{fields["spec"], fields["specs"]}
+	if meta, ok := fields["metadata"].(map[string]any); ok && s.family == "" {
+		parts = append(parts, meta["labels"])
+	}
+	return parts, nil
+}
+
+// isRedefinition reports whether an object of the same kind and name was read before. It records an error if the two
+// differ, because a cluster can have only one of them, and both together would allow more than either.
+func (in *input) isRedefinition(s *inputObject) bool {
+	definition, err := s.definition()
+	if err != nil {
+		s.root().reject(s.root().withVariableHint(err.Error()))
+	}
+	key := strings.TrimPrefix(s.object.GroupVersionKind().Group, "crd.") + " " + s.kindAndName()
+	first, exists := in.definitions[key]
+	if !exists || s.name == "" {
+		in.definitions[key] = s
+		return false
+	}
+	if firstDefinition, _ := first.definition(); reflect.DeepEqual(definition, firstDefinition) {
+		in.duplicateCount++
+		return true
+	}
+	problem := "is already defined at " + first.root().position()
+	if s.namespaceAssumed || first.namespaceAssumed {
+		problem += "; if they belong to different namespaces, render the manifests first, or convert each namespace with -n"
+	}
+	in.conflicts = append(in.conflicts, &manifest.Mistake{File: s.object.File, Line: s.object.LineOffset + s.object.Node.Line, Object: s.kindAndName(), Problem: problem})
+	return true
+}
+
+// notes describes the input that was ignored or completed.
+func (in *input) notes() []string {
+	out := slices.Clone(in.native.Omissions)
+	if in.assumedCount > 0 {
+		out = append(out, fmt.Sprintf("objects without metadata.namespace, assigned to namespace default (change with -n): %d", in.assumedCount))
+	}
+	if in.duplicateCount > 0 {
+		out = append(out, fmt.Sprintf("ignored identical duplicates of objects: %d", in.duplicateCount))
+	}
+	if len(in.ignoredKinds) > 0 {
+		out = append(out, "ignored kinds: "+strings.Join(slices.Sorted(maps.Keys(in.ignoredKinds)), ", "))
+	}
+	return out
+}
