@@ -143,6 +143,9 @@ type Flows struct {
 	Export Export
 	// MemoryMiB limits the agent's memory for flow records. Zero disables recording.
 	MemoryMiB int
+	// History stores each namespace's distinct connections in a TrafficHistory object. It implies RecordAll and a
+	// nonzero MemoryMiB.
+	History bool
 }
 
 // CNI specifies the directories where the container runtime looks for plugins and network configurations.

@@ -55,6 +55,7 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"holdSigningKeys":          boolDecoder(&c.HoldSigningKeys),
 		"connections.newPerSecond": connectionRateDecoder(&c.Connections.NewPerSecond),
 		"flows.record":             enumDecoder(&c.Flows.Record, RecordAll, RecordDenied),
+		"flows.history":            boolDecoder(&c.Flows.History),
 		"flows.memoryMiB":          flowMemoryDecoder(&c.Flows.MemoryMiB),
 		"flows.events":             boolDecoder(&c.Flows.Events),
 		"flows.export":             enumDecoder(&c.Flows.Export, ExportOff, ExportDenied, ExportAll),

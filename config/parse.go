@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -81,6 +82,9 @@ func Parse(file string, data []byte) (Config, error) {
 	p.decoders = p.config.decoders()
 	if root != nil {
 		p.parseSection("", root)
+	}
+	if flows := &p.config.Flows; flows.History {
+		flows.Record, flows.MemoryMiB = RecordAll, cmp.Or(flows.MemoryMiB, Default().Flows.MemoryMiB)
 	}
 	p.checkConflicts()
 	if err := errors.Join(p.errs...); err != nil {

@@ -1,5 +1,5 @@
 # Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found
-# Keeps the ClusterNetworkPolicy CRD, all policies, the namespace and the gossip key. See docs/install/uninstall.md.
+# Keeps the CRDs, all policies and traffic histories, the namespace and the gossip key. See docs/install/uninstall.md.
 # Generated from the chart helm/kith by `make generate`. Do not edit.
 apiVersion: apps/v1
 kind: DaemonSet
@@ -22,6 +22,16 @@ metadata:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
+  name: kith-history
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-history
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
   name: kith-status
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -68,6 +78,11 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: kith-node
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kith-history-reader
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -131,7 +131,7 @@ func TestNamespaceOverrideReplacesReleaseNamespace(t *testing.T) {
 // starting with the DaemonSets.
 func TestUninstallManifestIsTheChartsObjectList(t *testing.T) {
 	const header = "# Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found\n" +
-		"# Keeps the ClusterNetworkPolicy CRD, all policies, the namespace and the gossip key. See docs/install/uninstall.md.\n" +
+		"# Keeps the CRDs, all policies and traffic histories, the namespace and the gossip key. See docs/install/uninstall.md.\n" +
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 	var documents []string
 	for _, text := range slices.Backward(strings.Split(renderManifest(t, nil), "\n---\n")) {

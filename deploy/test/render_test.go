@@ -354,7 +354,7 @@ func TestManifestRequestsOnlyExpectedPrivileges(t *testing.T) {
 			written = append(written, m[1]+": "+m[2])
 		}
 	}
-	if want := []string{"clusternetworkpolicies/status: patch", "nodes: get, list, watch, patch", "nodes/status: patch", "events: create", "secrets: create", "leases: list, watch, create, update"}; !slices.Equal(written, want) {
+	if want := []string{"clusternetworkpolicies/status: patch", "nodes: get, list, watch, patch", "nodes/status: patch", "events: create", "traffichistories: get, create, update", "secrets: create", "leases: list, watch, create, update"}; !slices.Equal(written, want) {
 		t.Errorf("got write permissions %q, want %q", written, want)
 	}
 	if bytes.Contains([]byte(text), []byte("\t")) {

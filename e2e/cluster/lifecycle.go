@@ -159,6 +159,12 @@ func (c *Cluster) Install(ctx context.Context, imageArchive, manifest string) er
 
 // InstallWithNodeEncryption is Install with encryptNodes turned on in a copy of the manifest.
 func (c *Cluster) InstallWithNodeEncryption(ctx context.Context, imageArchive, manifest string) error {
+	return c.InstallWithConfig(ctx, imageArchive, manifest, "encryptNodes: true")
+}
+
+// InstallWithConfig is Install with settings added to a copy of the manifest. Each is one line of YAML, such as
+// "flows: {history: true}".
+func (c *Cluster) InstallWithConfig(ctx context.Context, imageArchive, manifest string, settings ...string) error {
 	text, err := os.ReadFile(manifest)
 	if err != nil {
 		return err
@@ -168,7 +174,7 @@ func (c *Cluster) InstallWithNodeEncryption(ctx context.Context, imageArchive, m
 		return fmt.Errorf("%s does not list encryptNodes", manifest)
 	}
 	edited := filepath.Join(c.dir, "kith.yaml")
-	if err := os.WriteFile(edited, []byte(before+"encryptNodes: true"+after), 0o644); err != nil {
+	if err := os.WriteFile(edited, []byte(before+strings.Join(settings, "\n    ")+after), 0o644); err != nil {
 		return err
 	}
 	return c.Install(ctx, imageArchive, edited)

@@ -3,3 +3,5 @@ image:
   repository: registry.example.com/kithnet/kith
 config:
   encryptNodes: true
+  flows:
+    history: true

@@ -27,6 +27,7 @@ func (a admissionPolicy) riskIfMissing() string {
 		"kith-annotations": "any user who can patch Nodes can impersonate any node",
 		"kith-pod-cidrs":   "a kubelet can request any pod CIDR",
 		"kith-secret":      "an agent can create Secrets with any name",
+		"kith-history":     "an agent can create any number of TrafficHistory objects, and block the deletion of namespaces",
 		"kith-status":      "an agent can forge the status and the signing key that another agent publishes",
 	}[a.policy.Name]
 }

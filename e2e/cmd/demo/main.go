@@ -67,7 +67,7 @@ func run(ctx context.Context) error {
 	c, err := cluster.Up(ctx, dir, spec, set, os.Stdout)
 	if err == nil {
 		err = runWithCapture(ctx, c, builder, func() error {
-			return c.InstallWithNodeEncryption(ctx, archive, filepath.Join(filepath.Dir(builder.Module), "deploy", "kith.yaml"))
+			return c.InstallWithConfig(ctx, archive, filepath.Join(filepath.Dir(builder.Module), "deploy", "kith.yaml"), "encryptNodes: true", "flows: {history: true}")
 		})
 	}
 	if c == nil {

@@ -92,7 +92,7 @@ func startCluster(ctx context.Context) (err error) {
 	if shared.Cluster, err = cluster.Up(ctx, filepath.Join(shared.builder.Cache, "run"), spec, set, os.Stderr); err != nil {
 		return err
 	}
-	return shared.Install(ctx, archive, filepath.Join(shared.repoRoot, "deploy", "kith.yaml"))
+	return shared.InstallWithConfig(ctx, archive, filepath.Join(shared.repoRoot, "deploy", "kith.yaml"), "flows: {history: true}")
 }
 
 func eventually(t *testing.T, check func() error) {

@@ -20,9 +20,9 @@ import (
 	"github.com/kithnet/kith/internal/nodetask"
 )
 
-// Uninstall deletes Kith's objects, except for the namespace, the gossip key and the CRD with the users' policies. It
-// turns node encryption off first, and keeps what the tunnels between sites need. It returns an error that names the
-// nodes on which it could not finish.
+// Uninstall deletes Kith's objects, except for the namespace, the gossip key and the CRDs with the users' policies and
+// traffic histories. It turns node encryption off first, and keeps what the tunnels between sites need. It returns an
+// error that names the nodes on which it could not finish.
 func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 	nodes, err := i.LinuxNodes(ctx)
 	if err != nil {
@@ -60,12 +60,12 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 		return fmt.Errorf("deleted Kith's objects, but did not finish on %d of %d nodes\n%s\n"+
 			"a kubelet stops its agent when it is back; then run the command again to verify, or add --cleanup", len(unfinished), len(nodes), unfinished)
 	}
-	i.Printf("Removed the agents. Kept your policies, the ClusterNetworkPolicy CRD and the namespace %s.", Namespace)
+	i.Printf("Removed the agents. Kept your policies, the traffic histories, their CRDs and the namespace %s.", Namespace)
 	i.Printf("Kith's keys, rules and CNI configuration are still on the nodes. To remove them, run: kith uninstall --cleanup")
 	return nil
 }
 
-// deleteObjects deletes the objects of the manifest, except for the namespace, the CRD and those of keptKinds.
+// deleteObjects deletes the objects of the manifest, except for the namespace, the CRDs and those of keptKinds.
 func (i Installer) deleteObjects(ctx context.Context, keptKinds ...string) error {
 	objects, err := Render(Settings{})
 	if err != nil {

@@ -98,6 +98,9 @@
   #export: off
   # Memory for each agent's records in MiB: 8 to 1024, or `off` to disable recording. The oldest records are dropped first.
   #memoryMiB: 16
+  # Keep 30 days of each namespace's distinct connections in a TrafficHistory object, which the role `view` can read. This
+  # overrides `record: denied` and `memoryMiB: off`.
+  #history: false
 
 # CIDRs that contain the pod CIDRs of all nodes. A Node's pod CIDR outside them is rejected. If empty, kubeadm's `podSubnet` is
 # used when available. Pod CIDRs that overlap node, Service or link-local addresses are always rejected.

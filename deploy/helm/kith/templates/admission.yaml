@@ -287,3 +287,50 @@ metadata:
 spec:
   policyName: kith-status
   validationActions: [Deny]
+---
+# Agents write one TrafficHistory per namespace. Without this policy, an agent could create any number of them, block the
+# deletion of a namespace with a finalizer, or overwrite a newer format.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-history
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [kith.network]
+        apiVersions: [v1alpha1]
+        operations: [CREATE, UPDATE]
+        resources: [traffichistories]
+  matchConditions:
+    - name: is-kith
+      expression: request.userInfo.username == 'system:serviceaccount:{{ $namespace }}:kith'
+  variables:
+    - name: oldMetadata
+      expression: "oldObject == null ? dyn({}) : dyn(oldObject).metadata"
+    - name: newMetadata
+      expression: dyn(object).metadata
+  validations:
+    - expression: object.metadata.?name.orValue('') == 'kith'
+      message: a Kith agent may only write the TrafficHistory named kith
+      reason: Forbidden
+    - expression: >-
+        ['labels', 'annotations', 'finalizers', 'ownerReferences'].all(k, (k in variables.newMetadata) == (k in variables.oldMetadata)
+        && (!(k in variables.newMetadata) || variables.newMetadata[k] == variables.oldMetadata[k]))
+      message: a Kith agent may not change the labels, annotations, finalizers or owners of a TrafficHistory
+      reason: Forbidden
+    - expression: oldObject == null || dyn(object).formatVersion >= dyn(oldObject).formatVersion
+      message: a Kith agent may not replace a TrafficHistory with an older format
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-history
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  policyName: kith-history
+  validationActions: [Deny]

@@ -49,10 +49,14 @@ rules:
     # An Event is created in the namespace of the affected object.
     resources: [events]
     verbs: [create]
+  - apiGroups: [kith.network]
+    resources: [traffichistories]
+    # Used only with flows.history. The admission policy kith-history narrows writes to one object per namespace.
+    verbs: [get, create, update]
   - apiGroups: [admissionregistration.k8s.io]
     # Agents report admission policies that are missing or have been weakened.
     resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
-    resourceNames: [kith-node, kith-annotations, kith-pod-cidrs, kith-secret, kith-status]
+    resourceNames: [kith-node, kith-annotations, kith-pod-cidrs, kith-secret, kith-status, kith-history]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -154,3 +158,21 @@ rules:
   - apiGroups: [policy.networking.k8s.io]
     resources: [clusternetworkpolicies]
     verbs: [get, list]
+  - apiGroups: [kith.network]
+    resources: [traffichistories]
+    verbs: [get, list]
+---
+# Lets the built-in roles view, edit and admin read the traffic history of their namespace.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kith-history-reader
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  - apiGroups: [kith.network]
+    resources: [traffichistories]
+    verbs: [get, list, watch]
