@@ -28,6 +28,8 @@ const (
 	CodeFlowRecordingFailed Code = "FlowRecordingFailed"
 	// CodeFlowExportStalled means that flows.export is set, but the records are not being written.
 	CodeFlowExportStalled Code = "FlowExportStalled"
+	// CodeHistoryWriteFailed means that the agent cannot write the traffic history of a namespace.
+	CodeHistoryWriteFailed Code = "HistoryWriteFailed"
 )
 
 // ProblemTexts formats each problem with Problem.String.

@@ -52,6 +52,9 @@ var (
 
 	auditVerdictChangesDesc = newDesc("kith_policy_audits_total", "Connections and denied packets whose verdict would change if audit-mode policies were enforced.", "verdict")
 	flowsSampledDesc        = newDesc("kith_flows_sampled_total", "Times that flow records were skipped because the connection rate was too high.")
+	historyEntriesDesc      = newDesc("kith_history_entries", "Distinct connections that the agent holds for the traffic history.")
+	historyRequestsDesc     = newDesc("kith_history_requests_total", "API requests for the traffic history.", "result")
+	historyGapsDesc         = newDesc("kith_history_gaps_total", "Gaps in the traffic history that the agent started or extended for its node.")
 	verdictMismatchesDesc   = newDesc("kith_policy_disagreements_total", "Connections for which the kernel's verdict differed from the policies.")
 	tableRepairsDesc        = newDesc("kith_policy_table_undone_total", "Times that the agent repaired its nftables table after another process changed it.")
 
@@ -234,6 +237,13 @@ func (s metricSink) emitNodeMetrics(v agentSnapshot) {
 	s.counter(auditVerdictChangesDesc, float64(r.Audit.Denied), "denied")
 	s.counter(auditVerdictChangesDesc, float64(r.Audit.Allowed), "allowed")
 	s.counter(flowsSampledDesc, float64(r.Sampled))
+	if h := r.History; h != nil {
+		s.gauge(historyEntriesDesc, float64(h.Entries))
+		s.counter(historyGapsDesc, float64(h.Gaps))
+		for result, count := range map[string]uint64{"read": h.Reads, "written": h.Writes, "conflict": h.Conflicts, "error": h.Errors} {
+			s.counter(historyRequestsDesc, float64(count), result)
+		}
+	}
 	s.gauge(policySelectedPodsDesc, float64(r.Subjects))
 	s.gauge(attachmentsDesc, float64(r.Attachments))
 	s.gauge(tableElementsDesc, float64(r.Elements))

@@ -42,8 +42,9 @@ func sampleReport() agentapi.Report {
 			{Node: "n2", Via: "n3", NodeTrafficEncrypted: true, PresharedKey: "agreed", LastHandshake: at, Lanes: []agentapi.Traffic{{RxBytes: 10, TxBytes: 20}, {RxBytes: 30, TxBytes: 40}}},
 			{Node: "n3", Lanes: make([]agentapi.Traffic, 2)},
 		},
-		Ways: []agentapi.Way{{Node: "n2", RoundTrip: 1500 * time.Microsecond, MTU: 1420}, {Node: "n3", Loss: 1, SilentSince: at}},
-		Keys: agentapi.Keys{Generation: 7, Settled: 6}, Identities: 11, Policies: 12, Audit: agentapi.Audit{Policies: 4, Denied: 21, Allowed: 1}, Subjects: 13, Attachments: 14, SelfCheck: agentapi.SelfCheck{Disagreements: 3, Undone: 2}, Elements: 15,
+		Ways:    []agentapi.Way{{Node: "n2", RoundTrip: 1500 * time.Microsecond, MTU: 1420}, {Node: "n3", Loss: 1, SilentSince: at}},
+		History: &agentapi.History{Entries: 31, Reads: 32, Writes: 33, Conflicts: 34, Errors: 35, Gaps: 36},
+		Keys:    agentapi.Keys{Generation: 7, Settled: 6}, Identities: 11, Policies: 12, Audit: agentapi.Audit{Policies: 4, Denied: 21, Allowed: 1}, Subjects: 13, Attachments: 14, SelfCheck: agentapi.SelfCheck{Disagreements: 3, Undone: 2}, Elements: 15,
 	}
 }
 

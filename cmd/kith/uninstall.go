@@ -25,7 +25,7 @@ func (c console) uninstallCommand(flags *clusterFlags) *cobra.Command {
 		Use:   "uninstall",
 		Short: "Remove Kith from a cluster",
 		Long: `Turn node encryption off and delete the agents, after asking for confirmation. Your policies, the
-ClusterNetworkPolicy CRD and the namespace stay. Each node enforces its last rules until it reboots.
+traffic histories, the CRDs and the namespace stay. Each node enforces its last rules until it reboots.
 
 With --cleanup, a privileged pod on each node also removes Kith's interfaces, routes, rules and files. Policy
 enforcement then ends, and running pods lose their network. If Helm or kubectl has deleted the agents, pass

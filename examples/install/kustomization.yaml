@@ -1,4 +1,4 @@
-# A custom registry and node encryption: kubectl apply -k examples/install
+# A custom registry, node encryption and the traffic history: kubectl apply -k examples/install
 # Set newTag to the tag that `make image-index` printed. values.yaml is the Helm equivalent. Unlike Helm, kustomize does not
 # restart the agents when the configuration changes: kubectl -n kith-system rollout restart daemonset/kith
 apiVersion: kustomize.config.k8s.io/v1beta1
@@ -19,3 +19,5 @@ patches:
       data:
         kith.yaml: |
           encryptNodes: true
+          flows:
+            history: true

@@ -455,4 +455,10 @@ var policyProblems = []Entry{
 		Effect:  "Log collectors receive no flow records of this node.",
 		Remedy:  "Check the container named flows in the agent's pod, and the disk that holds the node's container logs.",
 	},
+	{
+		Code: agentapi.CodeHistoryWriteFailed, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent cannot write a namespace's TrafficHistory object.",
+		Effect:  "The history lacks this node's new connections, and gets a gap if this lasts.",
+		Remedy:  "If the CRD or a permission is missing, apply Kith's manifest or chart again. Otherwise remove the quota or webhook that the message names, or upgrade the agent if the object has a newer format.",
+	},
 }

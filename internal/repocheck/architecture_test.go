@@ -143,6 +143,8 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/flowexport":    {edge: true, imports: []string{"agentapi", "internal/problems", "policy/flow", "task"}},
 	"cmd/kith-agent/internal/podsocket":     {edge: true, imports: []string{"cni", "policy/flow"}},
 	"cmd/kith-agent/internal/servicenames":  {edge: true, imports: []string{"internal/paging"}},
+	"cmd/kith-agent/internal/traffic":       {imports: []string{"agentapi", "identity", "internal/history", "internal/problems", "policy", "policy/flow", "policy/observe", "task"}},
+	"cmd/kith-agent/internal/traffic/kube":  {imports: []string{"cmd/kith-agent/internal/traffic", "internal/history"}},
 	"cmd/kith-agent/internal/gateway":       {edge: true, imports: []string{"cni"}},
 	"cmd/kith-agent/internal/statuslease":   {edge: true, imports: []string{"agentapi", "task"}},
 	"cmd/kith-agent/internal/hostport":      {edge: true, imports: []string{"cmd/kith-agent/internal/localpod"}},

@@ -172,12 +172,12 @@ func TestUnreadableAdmissionPoliciesAreReported(t *testing.T) {
 	})
 	c := newPolicyCheck(client, shipped)
 	apiErr = apierrors.NewForbidden(admission1.Resource("validatingadmissionpolicies"), "x", nil)
-	if err := c.comparePolicies(t.Context()); err != nil || len(c.Problems()) != 5 {
-		t.Errorf("got problems %q and error %v, want five problems", c.Problems(), err)
+	if err := c.comparePolicies(t.Context()); err != nil || len(c.Problems()) != 6 {
+		t.Errorf("got problems %q and error %v, want six problems", c.Problems(), err)
 	}
 	apiErr = errors.New("away")
-	if err := c.comparePolicies(t.Context()); err == nil || len(c.Problems()) != 5 {
-		t.Errorf("got problems %q and error %v, want five problems", c.Problems(), err)
+	if err := c.comparePolicies(t.Context()); err == nil || len(c.Problems()) != 6 {
+		t.Errorf("got problems %q and error %v, want six problems", c.Problems(), err)
 	}
 	role, err := os.ReadFile("../../deploy/helm/kith/templates/rbac.yaml")
 	if err != nil {

@@ -71,6 +71,9 @@ type Record struct {
 	// verdict differs.
 	Audit *Audit `json:"audit,omitempty"`
 	Count uint64 `json:"count,omitempty"`
+	// AlreadyOpen is true if the connection was opened before the agent started. Time is then when the agent found it,
+	// and the record represents all open connections that differ only in source port.
+	AlreadyOpen bool `json:"alreadyOpen,omitempty"`
 	*Ending
 
 	// Open is true if one of the connections is still open. It is set only in response to [Query.Coverage].

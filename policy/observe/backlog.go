@@ -91,11 +91,12 @@ type eventBatch struct {
 	events         []flow.Sight
 	occurrences    map[flow.Sight]uint64
 	connectionEnds []connectionEnd
+	hasLosses      bool
 }
 
 // takeBatch removes and returns the pending events.
 func (b *backlog) takeBatch() eventBatch {
-	t := eventBatch{b.pending, b.occurrences, b.connectionEnds}
+	t := eventBatch{b.pending, b.occurrences, b.connectionEnds, len(b.lostByCause) > 0}
 	b.pending = nil
 	clear(b.countBySource)
 	b.occurrences = map[flow.Sight]uint64{}

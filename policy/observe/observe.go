@@ -63,6 +63,12 @@ type Options struct {
 	// Connections calls take with conntrack events and the number of gaps in the event stream. If Connections is nil,
 	// allowed traffic is not recorded.
 	Connections func(ctx context.Context, take func(all []flow.Event, missed uint64)) error
+	// Tracked, if set, calls take for each conntrack entry. The connections that are open once AwaitEnforcing returns
+	// are then recorded too. AwaitEnforcing blocks until the compiler knows all pods and policies.
+	Tracked        func(take func(flow.Tracked)) error
+	AwaitEnforcing func(context.Context) error
+	// Sink, if set, receives each new connection, denial and loss.
+	Sink Sink
 	// Ask runs a function on the goroutine that owns the compiler.
 	Ask func(ctx context.Context, question func(*compile.Compiler)) error
 	// Differs, if set, is called for each flow whose kernel verdict differs from the policies. It must not block.
@@ -89,8 +95,9 @@ type Observer struct {
 	pendingNotices      []denialNotice
 	recentServices      recentServices
 	errorByStream       map[string]string // last error, by event stream name
-	podCIDRs            []netip.Prefix    // this node's pod CIDRs
-	nodeIPs             []netip.Addr      // this node's IPs
+	nodes               []policy.Node
+	podCIDRs            []netip.Prefix // this node's pod CIDRs
+	nodeIPs             []netip.Addr   // this node's IPs
 	countByAuditVerdict map[flow.Verdict]uint64
 	samplingGaps        uint64
 
@@ -120,6 +127,7 @@ func (o *Observer) backlogs() []*backlog {
 func (o *Observer) SetNetwork(n compile.Network) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.nodes = n.Nodes
 	for _, node := range n.Nodes {
 		if node.Name == o.Node {
 			o.podCIDRs, o.nodeIPs = node.PodCIDRs, node.All()
@@ -185,14 +193,17 @@ func (o *Observer) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { o.recordLoop(ctx); return nil })
 	g.Go(func() error {
-		o.listenWithRetry(ctx, "denied packets", func(onReceive func()) error {
+		o.listenWithRetry(ctx, flow.Denied, func(onReceive func()) error {
 			return o.Denied(ctx, func(all []flow.Sight, lost uint64) { onReceive(); o.enqueueDenied(all, lost) })
 		})
 		return nil
 	})
+	if o.Tracked != nil {
+		g.Go(func() error { o.recordOpenConnections(ctx); return nil })
+	}
 	if o.Connections != nil {
 		g.Go(func() error {
-			o.listenWithRetry(ctx, "connections", func(onReceive func()) error {
+			o.listenWithRetry(ctx, flow.Allowed, func(onReceive func()) error {
 				return o.Connections(ctx, func(all []flow.Event, missed uint64) { onReceive(); o.enqueueConntrackEvents(all, missed) })
 			})
 			return nil
@@ -203,7 +214,8 @@ func (o *Observer) Run(ctx context.Context) error {
 
 // listenWithRetry runs listen until ctx is canceled, and restarts it with backoff when it fails. listen must call
 // onReceive whenever it receives events, which resets the backoff and clears the stream's error.
-func (o *Observer) listenWithRetry(ctx context.Context, stream string, listen func(onReceive func()) error) {
+func (o *Observer) listenWithRetry(ctx context.Context, verdict flow.Verdict, listen func(onReceive func()) error) {
+	stream := map[flow.Verdict]string{flow.Allowed: "connections", flow.Denied: "denied packets"}[verdict]
 	var backoff task.Backoff
 	for ctx.Err() == nil {
 		err := listen(func() { backoff.Reset(); o.setStreamError(stream, nil) })
@@ -214,6 +226,9 @@ func (o *Observer) listenWithRetry(ctx context.Context, stream string, listen fu
 			err = errors.New("the kernel's event stream ended")
 		}
 		o.setStreamError(stream, err)
+		if o.Sink != nil {
+			o.Sink.Lost(verdict)
+		}
 		o.Log.Warn("failed to receive flow events from the kernel; retrying", "of", stream, "error", err)
 		select {
 		case <-ctx.Done():
@@ -337,6 +352,7 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 			}
 		}
 		o.notifySourceNodes(batches[i].events, records)
+		o.notifySink(b.verdict, batches[i], records, parts[i])
 		o.mu.Lock()
 		for j, r := range records {
 			if r.Audit != nil {

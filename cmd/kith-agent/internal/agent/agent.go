@@ -153,6 +153,7 @@ func (a *agent) wireComponents() {
 		validatedNodes:  a.mesh.validatedNodes,
 		meshJoined:      a.mesh.joined.Done(),
 		conditionWriter: a.mesh.conditionWriter,
+		liveNodes:       a.mesh.liveNodes,
 		sendToNode:      a.mesh.sendToNode,
 		sendToNodeOfPod: a.mesh.sendToNodeOfPod,
 		propagateNodes:  a.propagateNodes,

@@ -19,6 +19,21 @@ func (mc *meshComponent) conditionWriter() string {
 	return writer
 }
 
+// liveNodes returns this node and the live members, or nothing until this node has joined the mesh.
+func (mc *meshComponent) liveNodes() []string {
+	m := mc.joined.Get()
+	if m == nil {
+		return nil
+	}
+	live := []string{mc.node}
+	for _, member := range m.gossip.Members() {
+		if member.Alive && member.Name != mc.node {
+			live = append(live, member.Name)
+		}
+	}
+	return live
+}
+
 // isFirstAlive reports whether node's name sorts before those of all other live members. The agent on the first node is
 // the leader, which reports cluster-wide problems.
 func isFirstAlive(node string, members []overlay.Member) bool {

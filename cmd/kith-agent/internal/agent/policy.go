@@ -6,6 +6,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/traffic"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
@@ -44,6 +45,7 @@ type policyComponent struct {
 	policyWatch        *policykube.Watch
 	clusterPolicyWatch *policykube.ClusterWatch
 	dnsServerWatch     *policykube.NameServers
+	history            *traffic.Recorder // nil unless flows.history is set
 
 	// Set by wire.
 	fqdnTracker      *fqdn.Tracker
@@ -70,6 +72,7 @@ type policyDeps struct {
 	validatedNodes  *engine.Nodes
 	meshJoined      <-chan struct{} // closed once the node has joined gossip
 	conditionWriter func() string   // returns the node whose agent writes the policies' conditions
+	liveNodes       func() []string
 	sendToNode      func(node string, message []byte)
 	sendToNodeOfPod func(pod netip.Addr, message []byte)
 	propagateNodes  func()
@@ -94,10 +97,11 @@ func newPolicyComponent(env *environment) (*policyComponent, error) {
 func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 	// pc.input does not exist yet, because wire creates it from these watches, so the callbacks must be closures
 	// instead of method values.
-	pc.identityWatch = identitykube.New(api.typed, identitykube.Sink{
+	pc.history = pc.newHistoryRecorder(api)
+	pc.identityWatch = identitykube.New(api.typed, pc.withHistory(identitykube.Sink{
 		Pods:       func(c identity.PodChange) { pc.input.Pods(c) },
 		Namespaces: func(c identity.NamespaceChange) { pc.input.Namespaces(c) },
-	})
+	}))
 	if pc.policyWatch, err = policykube.New(api.typed, api.metadata, pc.onPolicyChange); err != nil {
 		return err
 	}
@@ -142,6 +146,7 @@ func (pc *policyComponent) tasks() map[string]task.Func {
 		"limit conntrack usage":  pc.limitConnections,
 		"keep firewalls open":    pc.keepFirewallsOpen,
 		"record flows":           pc.flowRecorder.Run,
+		"record history":         pc.recordHistory,
 		"check the kernel":       pc.selfCheck.Run,
 		"publish enforced":       pc.publishPolicyDigest,
 		"write conditions":       pc.writeConditions,
@@ -173,9 +178,10 @@ func (pc *policyComponent) setNetwork(n compile.Network, fits func(netip.Prefix)
 	pc.input.Network(n, fits)
 }
 
-// onPeerMessage dispatches a message from another agent: a policy digest, or else a message for the flow recorder.
+// onPeerMessage dispatches a message from another agent: a policy digest, a message about the traffic history, or else
+// a message for the flow recorder.
 func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
-	if !pc.digestExchange.Receive(from.Name, message) {
+	if !pc.digestExchange.Receive(from.Name, message) && (pc.history == nil || !pc.history.Receive(from.Name, message)) {
 		pc.flowRecorder.Hear(from.Name, from.CIDRs, message)
 	}
 }
@@ -229,5 +235,6 @@ func (pc *policyComponent) diagnostics() []agentapi.Problem {
 	return slices.Concat(
 		pc.input.Diagnostics(), pc.conntrackLimiter.Diagnostics(), pc.fqdnTracker.Diagnostics(), pc.flowRecorder.Diagnostics(), pc.selfCheck.Diagnostics(), pc.enforcer.Diagnostics(),
 		pc.flowOutputs.diagnostics(),
+		pc.historyDiagnostics(),
 	)
 }

@@ -29,6 +29,10 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 	}
 	if pc.cfg.Flows.Record == config.RecordAll {
 		o.Connections = hear.Connections
+		o.Tracked, o.AwaitEnforcing = hear.Tracked, pc.awaitEnforcing
+	}
+	if pc.history != nil {
+		o.Sink = pc.history
 	}
 	return observe.New(o), checker
 }

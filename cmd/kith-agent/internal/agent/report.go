@@ -66,6 +66,9 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r.Audit.Denied, r.Audit.Allowed = a.policy.flowRecorder.Audited()
 	r.Audit.Terms, r.Audit.Clock = e.Terms, time.Now()
 	r.Sampled = a.policy.flowRecorder.Sampled()
+	if a.policy.history != nil {
+		r.History = new(a.policy.history.Status())
+	}
 	a.mesh.addTrustToReport(&r)
 	public, _ := a.mesh.keys.Public()
 	r.Device = agentapi.Device{

@@ -27,12 +27,13 @@ const (
 )
 
 var (
-	signingKeyPattern    = regexp.MustCompile(`^[A-Za-z0-9+/]{43}=\s*$`)
-	wireGuardKeysPattern = regexp.MustCompile(`^[0-9]+(\n[A-Za-z0-9+/]{43}=){2}\n?$`)
-	stateHeaderPattern   = regexp.MustCompile(`^kith [a-z-]+ [0-9]+ [0-9a-f]{64}\n`)
-	journalHeaderPattern = regexp.MustCompile(`^[0-9a-f]{8} \{"op":"kith-ipam"`)
-	emptyPattern         = regexp.MustCompile(`^$`)
-	pendingDELPattern    = regexp.MustCompile(`^\.?[0-9a-f]{64}\.json(\.tmp-[0-9]+)?$`)
+	signingKeyPattern      = regexp.MustCompile(`^[A-Za-z0-9+/]{43}=\s*$`)
+	wireGuardKeysPattern   = regexp.MustCompile(`^[0-9]+(\n[A-Za-z0-9+/]{43}=){2}\n?$`)
+	stateHeaderPattern     = regexp.MustCompile(`^kith [a-z-]+ [0-9]+ [0-9a-f]{64}\n`)
+	journalHeaderPattern   = regexp.MustCompile(`^[0-9a-f]{8} \{"op":"kith-ipam"`)
+	historyProgressPattern = regexp.MustCompile(`^\{"version":[0-9]+,"saved":`)
+	emptyPattern           = regexp.MustCompile(`^$`)
+	pendingDELPattern      = regexp.MustCompile(`^\.?[0-9a-f]{64}\.json(\.tmp-[0-9]+)?$`)
 )
 
 // stateFile is a file in the state directory, and the pattern that the start of its content matches.
@@ -44,7 +45,7 @@ type stateFile struct {
 // genericStateFiles could be another program's, judging by name and content. They count as Kith's only next to one of
 // the distinctiveStateFiles.
 func genericStateFiles() []stateFile {
-	return []stateFile{{signingKeyFile, signingKeyPattern}, {"ipam/lock", emptyPattern}}
+	return []stateFile{{signingKeyFile, signingKeyPattern}, {"ipam/lock", emptyPattern}, {"history-progress.json", historyProgressPattern}}
 }
 
 func distinctiveStateFiles() []stateFile {

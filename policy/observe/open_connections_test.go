@@ -1,0 +1,82 @@
+package observe
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// newObserverWithTable returns an Observer on the node of shop/web whose conntrack table has the given connections.
+func newObserverWithTable(table ...flow.Tracked) *Observer {
+	c := newShopCompiler()
+	o := New(Options{
+		Log: slog.New(slog.DiscardHandler), Node: "one", Memory: 16 << 20, Able: func() error { return nil }, Denied: make(fakeNFLOG).listen,
+		Ask:            func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
+		AwaitEnforcing: func(context.Context) error { return nil },
+		Tracked: func(take func(flow.Tracked)) error {
+			for _, entry := range table {
+				take(entry)
+			}
+			return nil
+		},
+	})
+	o.SetNetwork(compile.Network{Nodes: []policy.Node{
+		{Name: "one", PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), Addresses: kithtest.Addrs("172.18.0.1")}, {Name: "two", PodCIDRs: kithtest.Prefixes("10.244.2.0/24")},
+	}})
+	return o
+}
+
+func openConnection(source, destination string) flow.Tracked {
+	return flow.Tracked{Connection: deniedPacket(flow.Egress, source, destination).Connection, Answered: true, Open: true}
+}
+
+func TestConnectionsThatPrecedeTheAgentAreRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		closed := openConnection("10.244.1.5:4000", "198.51.100.1:80")
+		closed.Open = false
+		o := newObserverWithTable(
+			openConnection("10.244.1.5:4002", "10.244.2.7:5432"), openConnection("10.244.1.5:4001", "10.244.2.7:5432"), closed,
+			openConnection("10.244.1.5:4000", "192.0.2.1:80"),     // denied by now
+			openConnection("172.18.0.1:4000", "10.244.1.5:80"),    // from the pod's node
+			openConnection("10.244.1.99:4000", "198.51.100.1:80"), // of no pod
+		)
+		go func() { _ = o.Run(t.Context()) }()
+		time.Sleep(time.Second)
+		var got []flow.Record
+		if err := o.Read(t.Context(), flow.Query{}, func(all []flow.Record) error { got = all; return nil }); err != nil {
+			t.Fatal(err)
+		}
+		if len(got) != 1 || !got[0].AlreadyOpen || got[0].Source.Port != 4001 || got[0].Destination.Pod != "db-0" {
+			t.Errorf("got %+v, want one open connection to db-0", got)
+		}
+	})
+}
+
+func TestScanSummarizesExternalClientsButListsAllPods(t *testing.T) {
+	var table []flow.Tracked
+	for i := range 200 {
+		table = append(table, openConnection(fmt.Sprintf("203.0.%d.1:4000", i), "10.244.1.5:80"))
+	}
+	var pods, external int
+	err := newObserverWithTable(append(table, openConnection("10.244.2.7:4000", "10.244.1.5:80"))...).ScanOpen(t.Context(), func(all []Observation) {
+		for _, o := range all {
+			if o.Source.Who != nil {
+				pods++
+			} else if o.OtherClients == netip.MustParsePrefix("203.0.0.0/16") {
+				external++
+			}
+		}
+	})
+	if err != nil || pods != 1 || external != maxExternalClients {
+		t.Errorf("got %d pods, %d external clients and the error %v", pods, external, err)
+	}
+}
