@@ -72,6 +72,7 @@ func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error
 			if r.AlreadyOpen = true; r.Specified != "" || r.Why == nil { // without Why, the local pod is unknown
 				continue
 			}
+			o.nameService(&r)
 			open := Observation{Record: r, Connection: c.Connection, Cluster: parts[i], Answered: c.Answered}
 			if key.End == flow.Ingress && r.Source.Who == nil {
 				open.OtherClients = scan.external[c.Destination].others

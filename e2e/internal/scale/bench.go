@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"time"
 
 	"k8s.io/client-go/kubernetes"
@@ -46,13 +47,20 @@ func PhaseNames() (names []string) {
 	for _, p := range phases() {
 		names = append(names, p.name)
 	}
-	return names
+	return append(names, historyPhase)
+}
+
+// needsAgents reports whether a selected phase measures real agents.
+func (o Options) needsAgents() bool {
+	return slices.ContainsFunc(phases(), func(p phase) bool { return regexp.MustCompile(o.Phases).MatchString(p.name) })
 }
 
 func (b *bench) run(ctx context.Context) error {
-	for _, step := range []phase{
-		{"network", (*bench).startNetwork}, {"control plane", (*bench).startControlPlane}, {"objects", (*bench).populate}, {"agents", (*bench).startAgents},
-	} {
+	setup := []phase{{"network", (*bench).startNetwork}, {"control plane", (*bench).startControlPlane}}
+	if b.needsAgents() {
+		setup = append(setup, phase{"objects", (*bench).populate}, phase{"agents", (*bench).startAgents})
+	}
+	for _, step := range setup {
 		if err := step.measure(b, ctx); err != nil {
 			return fmt.Errorf("set up %s: %w", step.name, err)
 		}
@@ -70,7 +78,11 @@ func (b *bench) run(ctx context.Context) error {
 		}
 		b.logStep(p.name)
 	}
-	return nil
+	if !regexp.MustCompile(b.Phases).MatchString(historyPhase) {
+		return nil
+	}
+	defer b.logStep(historyPhase)
+	return b.measureHistory(ctx) // last, because its namespaces would affect the other phases
 }
 
 func (b *bench) logStep(step string) {

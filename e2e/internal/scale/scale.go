@@ -88,7 +88,10 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 		return err
 	}
 	builder.Say("building Kith")
-	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./cmd/kith", "./cmd/kith-agent", "./cmd/kith-wireguard", "./cmd/kith-cni", "./overlay/internal/fakeclaims")
+	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./cmd/kith-agent/internal/traffic/simulate")
+	if o.needsAgents() {
+		build.Args = append(build.Args, "./cmd/kith", "./cmd/kith-agent", "./cmd/kith-wireguard", "./cmd/kith-cni", "./overlay/internal/fakeclaims")
+	}
 	build.Dir, build.Stderr = root, os.Stderr
 	if err := build.Run(); err != nil {
 		return fmt.Errorf("build Kith: %w", err)

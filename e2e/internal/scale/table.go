@@ -58,7 +58,8 @@ func allRows() []rowTitle {
 	}
 	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime)
 	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
-		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowNamespaceBytes, rowNamespaceServerCPU, rowPodSize, rowNodeSize)
+		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowNamespaceBytes, rowNamespaceServerCPU, rowPodSize, rowNodeSize,
+		rowHistoryWrites, rowHistoryReads, rowHistorySize, rowHistoryMemory)
 }
 
 // results holds the samples of each row for one cluster size.

@@ -110,7 +110,8 @@ func (g *generalizer) generalizeWorkload(p history.Endpoint) history.Endpoint {
 	if !g.exceeds(p.String(), p.Key(), maxLabelSets) {
 		return p
 	}
-	// A workload keeps its name through rollouts, so a new label value is a version. Pod/* and Job/* are expected to differ.
+	// A workload keeps its name through rollouts, so a new label value is a version. Pod/* and Job/* are expected to
+	// differ.
 	if limit := maxGeneralLabelSets / 2; strings.HasSuffix(p.Name, "/"+history.Many) && !g.exceeds(p.String(), p.Key(), limit) {
 		return p
 	}

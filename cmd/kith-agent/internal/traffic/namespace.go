@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// maxLocalEntries limits the entries of all namespaces. A namespace with fewer than guaranteedEntries may exceed it,
-	// so that the others cannot crowd it out.
+	// maxLocalEntries limits the entries of all namespaces. A namespace with fewer than guaranteedEntries may exceed
+	// it, so that the others cannot crowd it out.
 	maxLocalEntries, guaranteedEntries = 2000, 32
 	// lossUncertainty is the time by which a loss may precede its report.
 	lossUncertainty = flow.Window + time.Second
@@ -111,7 +111,8 @@ func (r *Recorder) record(e history.Entry, from origin) {
 	}
 }
 
-// hasCapacity reports whether e may become a new local entry. Denied and unanswered entries get three quarters of the capacity.
+// hasCapacity reports whether e may become a new local entry. Denied and unanswered entries get three quarters of the
+// capacity.
 func (r *Recorder) hasCapacity(n *namespaceState, e history.Entry) bool {
 	perNamespace, perNode := history.MaxEntries, maxLocalEntries
 	if !e.Answered {

@@ -6,10 +6,10 @@
 //	                                         report (report.go) ─► coordinator (coordinator.go)
 //
 // Every agent stores the entries and the gaps of its own node. It reads an object only if it has something that may be
-// new, and writes only if that is so. It also reports its progress, through the tunnel, to the first live nodes by name.
-// One of them is the coordinator. It knows from the pod watch which nodes ran each namespace's pods, records a gap for
-// those that do not report, and advances CompleteUntil. No agent watches the objects, so the number of writes follows
-// the numbers of namespaces and of new kinds of connections, not of nodes or pods.
+// new, and writes only if that is so. It also reports its progress, through the tunnel, to the first live nodes by
+// name. One of them is the coordinator. It knows from the pod watch which nodes ran each namespace's pods, records a
+// gap for those that do not report, and advances CompleteUntil. No agent watches the objects, so the number of writes
+// follows the numbers of namespaces and of new kinds of connections, not of nodes or pods.
 //
 // Invariants:
 //   - An observation that is dropped, for any reason, becomes a gap.

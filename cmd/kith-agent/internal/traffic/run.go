@@ -47,7 +47,8 @@ func (r *Recorder) Start(progress []byte) {
 	r.started = r.Now()
 	r.downtime = r.started.Sub(saved.Saved)
 	for name, until := range saved.StoredUntil {
-		r.namespace(name).unrecordedSince = earliest(until, r.started.Add(-time.Second)) // the clock may have been set back
+		// the clock may have been set back
+		r.namespace(name).unrecordedSince = earliest(until, r.started.Add(-time.Second))
 	}
 	for _, n := range r.namespaces {
 		if until := r.started.Truncate(time.Second); !n.unrecordedSince.IsZero() && n.unrecordedSince.Before(until) {

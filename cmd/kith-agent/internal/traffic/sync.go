@@ -14,8 +14,8 @@ import (
 
 const (
 	requestTimeout = 15 * time.Second
-	// maxBackdating limits how long before its creation an object claims to start. The object may replace a deleted one,
-	// whose older entries are lost.
+	// maxBackdating limits how long before its creation an object claims to start. The object may replace a deleted
+	// one, whose older entries are lost.
 	maxBackdating = 2 * time.Minute
 )
 
@@ -60,7 +60,8 @@ type syncJob struct {
 	entries map[string]localEntry
 	labels  map[string]history.Namespace
 	gaps    []history.Gap
-	// storedLastSeen is the result: for each key of entries, the LastSeen of the entry that represents it in the object.
+	// storedLastSeen is the result: for each key of entries, the LastSeen of the entry that represents it in the
+	// object.
 	storedLastSeen map[string]time.Time
 }
 
@@ -161,23 +162,12 @@ func (j *syncJob) mergeInto(stored history.History, now time.Time) (history.Hist
 	}
 	before := indexEntries(stored.Entries)
 	update, storedKeys := j.asUpdate(stored, before)
-	merged := history.Merge(stored, update, now)
-	after, changed := indexEntries(merged.Entries), isNew
-	for _, e := range update.Entries {
-		key := e.Key()
-		old, wasStored := before[key]
-		if current, isStored := after[key]; isStored {
-			changed = changed || !wasStored || !sameDetails(old, current) || current.LastSeen.Sub(old.LastSeen) > history.RefreshInterval
+	after, changed := before, false
+	// The first test only saves the merge in the usual case. The second one ignores what did not fit or has expired.
+	if isNew || addsTo(stored, before, update) {
+		if merged := history.Merge(stored, update, now); isNew || addsTo(stored, before, merged) {
+			stored, after, changed = merged, indexEntries(merged.Entries), true
 		}
-	}
-	for name, n := range merged.Namespaces {
-		changed = changed || !maps.Equal(n.Labels, stored.Namespaces[name].Labels)
-	}
-	changed = changed || slices.ContainsFunc(merged.Gaps, func(g history.Gap) bool {
-		return !slices.ContainsFunc(stored.Gaps, func(s history.Gap) bool { return s.Contains(g) })
-	})
-	if !changed {
-		after = before
 	}
 	j.storedLastSeen = map[string]time.Time{}
 	for key, e := range j.entries {
@@ -186,7 +176,22 @@ func (j *syncJob) mergeInto(stored history.History, now time.Time) (history.Hist
 			j.storedLastSeen[key] = current.LastSeen
 		}
 	}
-	return merged, changed
+	return stored, changed
+}
+
+// addsTo reports whether update has anything that justifies a write of stored, whose entries are in byKey.
+func addsTo(stored history.History, byKey map[string]history.Entry, update history.History) bool {
+	for name, n := range update.Namespaces {
+		if old, isStored := stored.Namespaces[name]; !isStored || !maps.Equal(n.Labels, old.Labels) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(update.Gaps, func(g history.Gap) bool {
+		return !slices.ContainsFunc(stored.Gaps, func(s history.Gap) bool { return s.Contains(g) })
+	}) || slices.ContainsFunc(update.Entries, func(e history.Entry) bool {
+		old, isStored := byKey[e.Key()]
+		return !isStored || !sameDetails(old, old.Merge(e)) || e.LastSeen.Sub(old.LastSeen) > history.RefreshInterval
+	})
 }
 
 // asUpdate returns the job's content, generalized to suit the stored history. It also returns the key that each local
