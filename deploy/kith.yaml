@@ -2709,10 +2709,14 @@ rules:
     # An Event is created in the namespace of the affected object.
     resources: [events]
     verbs: [create]
+  - apiGroups: [kith.network]
+    resources: [traffichistories]
+    # Used only with flows.history. The admission policy kith-history narrows writes to one object per namespace.
+    verbs: [get, create, update]
   - apiGroups: [admissionregistration.k8s.io]
     # Agents report admission policies that are missing or have been weakened.
     resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
-    resourceNames: [kith-node, kith-annotations, kith-pod-cidrs, kith-secret, kith-status]
+    resourceNames: [kith-node, kith-annotations, kith-pod-cidrs, kith-secret, kith-status, kith-history]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -2887,6 +2891,28 @@ rules:
   - apiGroups: [policy.networking.k8s.io]
     resources: [clusternetworkpolicies]
     verbs: [get, list]
+  - apiGroups: [kith.network]
+    resources: [traffichistories]
+    verbs: [get, list]
+---
+# Lets the built-in roles view, edit and admin read the traffic history of their namespace.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kith-history-reader
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  - apiGroups: [kith.network]
+    resources: [traffichistories]
+    verbs: [get, list, watch]
 ---
 # An agent publishes its signing key and claim as annotations of the Node that its token names. This is the mesh's root of
 # trust: without this policy, a compromised node could replace another node's signing key and act as that node. An agent may
@@ -3217,6 +3243,61 @@ spec:
   policyName: kith-status
   validationActions: [Deny]
 ---
+# Agents write one TrafficHistory per namespace. Without this policy, an agent could create any number of them, block the
+# deletion of a namespace with a finalizer, or overwrite a newer format.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-history
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [kith.network]
+        apiVersions: [v1alpha1]
+        operations: [CREATE, UPDATE]
+        resources: [traffichistories]
+  matchConditions:
+    - name: is-kith
+      expression: request.userInfo.username == 'system:serviceaccount:kith-system:kith'
+  variables:
+    - name: oldMetadata
+      expression: "oldObject == null ? dyn({}) : dyn(oldObject).metadata"
+    - name: newMetadata
+      expression: dyn(object).metadata
+  validations:
+    - expression: object.metadata.?name.orValue('') == 'kith'
+      message: a Kith agent may only write the TrafficHistory named kith
+      reason: Forbidden
+    - expression: >-
+        ['labels', 'annotations', 'finalizers', 'ownerReferences'].all(k, (k in variables.newMetadata) == (k in variables.oldMetadata)
+        && (!(k in variables.newMetadata) || variables.newMetadata[k] == variables.oldMetadata[k]))
+      message: a Kith agent may not change the labels, annotations, finalizers or owners of a TrafficHistory
+      reason: Forbidden
+    - expression: oldObject == null || dyn(object).formatVersion >= dyn(oldObject).formatVersion
+      message: a Kith agent may not replace a TrafficHistory with an older format
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-history
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-history
+  validationActions: [Deny]
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -3330,6 +3411,9 @@ data:
       #export: off
       # Memory for each agent's records in MiB: 8 to 1024, or `off` to disable recording. The oldest records are dropped first.
       #memoryMiB: 16
+      # Keep 30 days of each namespace's distinct connections in a TrafficHistory object, which the role `view` can read. This
+      # overrides `record: denied` and `memoryMiB: off`.
+      #history: false
 
     # CIDRs that contain the pod CIDRs of all nodes. A Node's pod CIDR outside them is rejected. If empty, kubeadm's `podSubnet` is
     # used when available. Pod CIDRs that overlap node, Service or link-local addresses are always rejected.
@@ -3408,7 +3492,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: d6fb53d7916f963d1494c38b34403ce8de484248dd8dc583eb0479fa8831d79d
+        checksum/config: 097ad1839a6ae91491bf8ba9ac355f943433c40e0a03931b4554cc3dc9d24fcd
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -3503,7 +3587,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: d6fb53d7916f963d1494c38b34403ce8de484248dd8dc583eb0479fa8831d79d
+        checksum/config: 097ad1839a6ae91491bf8ba9ac355f943433c40e0a03931b4554cc3dc9d24fcd
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

@@ -222,7 +222,7 @@ func (r *Recorder) verify(name string, stored Object) verification {
 // unrecorded and ended in that time. nextCheck is the history's.
 func (r *Recorder) unobservedGap(from, nextCheck time.Time) []history.Gap {
 	now, c := r.Now(), &r.coordinator
-	observedSince := latest(r.started, now.Add(-r.placementRetention())).Truncate(time.Second)
+	observedSince := latest(r.started, time.Unix(int64(r.placements.prunedUntil), 0)).Truncate(time.Second)
 	doesNotReport := func(node string) bool { return c.nodes[node] == nil || c.nodes[node].silent }
 	if observedSince.After(nextCheck) || r.downtime > maxUnnoticedDowntime ||
 		now.Sub(c.collectingSince) > reportTimeout && slices.ContainsFunc(c.liveNodes, doesNotReport) {

@@ -2,7 +2,6 @@ package traffic
 
 import (
 	"hash/maphash"
-	"maps"
 	"time"
 	"unique"
 
@@ -16,6 +15,7 @@ type placements struct {
 	byNamespace map[string]map[unique.Handle[string]]placement
 	pods        map[uint64]podLocation // by hash of the pod's namespace and name
 	seed        maphash.Seed
+	prunedUntil uint32 // the latest end of a pruned placement
 }
 
 type podLocation struct{ namespace, node unique.Handle[string] }
@@ -125,9 +125,12 @@ func (p *placements) remove(key uint64, now time.Time) {
 // prune forgets the placements that ended before the given time.
 func (p *placements) prune(before time.Time) {
 	for name, nodes := range p.byNamespace {
-		maps.DeleteFunc(nodes, func(_ unique.Handle[string], at placement) bool {
-			return at.pods == 0 && int64(at.until) < before.Unix()
-		})
+		for node, at := range nodes {
+			if at.pods == 0 && int64(at.until) < before.Unix() {
+				p.prunedUntil = max(p.prunedUntil, at.until)
+				delete(nodes, node)
+			}
+		}
 		if len(nodes) == 0 {
 			delete(p.byNamespace, name)
 		}

@@ -54,7 +54,7 @@ func TestSteadyTrafficCausesOnlyChecksAndRefreshes(t *testing.T) {
 		}
 		c.run(30 * time.Minute)
 	}
-	if e := c.entry(5432); !e.LongLived || e.Repeated || !e.LastSeen.After(opened) || c.now.Sub(e.LastSeen) > history.RefreshInterval {
+	if e := c.entry(5432); !e.LongLived || e.Repeated || !e.LastSeen.After(opened) || c.now.Sub(e.LastSeen) > history.RefreshInterval+history.LongLivedAfter {
 		t.Errorf("got %+v at %v, want a refreshed long-lived connection", e, c.now)
 	}
 	var writes uint64
