@@ -36,8 +36,11 @@ type PartySummary struct {
 	Unidentified bool
 }
 
-// IsLongLived reports whether r represents a connection that is still open, or that a history marks as long-lived.
-func (r Record) IsLongLived() bool { return r.Open || r.Summary != nil && r.Summary.LongLived }
+// IsLongLived reports whether r represents a connection that is still open, that is older than its agent, or that a
+// history marks as long-lived.
+func (r Record) IsLongLived() bool {
+	return r.Open || r.AlreadyOpen || r.Summary != nil && r.Summary.LongLived
+}
 
 // OmitsLabel reports whether the party's pods may have had a label with this key whose value was not recorded.
 func (p Party) OmitsLabel(key string) bool {

@@ -4,6 +4,8 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: traffichistories.kith.network
+  labels:
+    {{- include "kith.labels" . | nindent 4 }}
   annotations:
     {{- include "kith.keep" . | nindent 4 }}
 spec:
