@@ -60,23 +60,6 @@ func (f *clusterFlags) completeNamespaces(cmd *cobra.Command, _ []string, _ stri
 	return f.completionResolver(cmd).Namespaces(cmd.Context()), cobra.ShellCompDirectiveNoFileComp
 }
 
-// completePods completes NS/POD in two steps: first the namespace, then the pod.
-func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	namespace, _, hasNamespace := strings.Cut(prefix, "/")
-	if !hasNamespace {
-		all, directive := f.completeResource(cmd, cluster.Namespaces)
-		for i := range all {
-			all[i] += "/"
-		}
-		return all, directive | cobra.ShellCompDirectiveNoSpace
-	}
-	all, directive := f.completeResource(cmd, cluster.Pods.In(namespace))
-	for i := range all {
-		all[i] = namespace + "/" + all[i]
-	}
-	return all, directive
-}
-
 // completeName returns the completion of a name in syntax s.
 func (f *clusterFlags) completeName(s names.Syntax) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {

@@ -12,7 +12,7 @@ func TestShellCompletionOffersExpectedCandidates(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"sta", "status\t"},
 		{"policy check --from s", "shop/\nsts/\nsvc/\n:6\n"},
-		{"policy matrix --to shop/", "shop/api\n:4\n"},
+		{"policy matrix --to shop/a", "shop/api\n:4\n"},
 		{"policy matrix -n ", "den\nshop\n:4\n"},
 		{"policy matrix -o ", "table\nlist\njson\nyaml\n:4\n"},
 		{"why de", "den/\ndeploy/\n:6\n"},

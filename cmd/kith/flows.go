@@ -9,19 +9,25 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/flows"
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy/flow"
 )
 
 // flowsFlags are the flags of `kith flows` and `kith flows top`.
 type flowsFlags struct {
-	cluster      *clusterFlags
-	node         nodeFlags
-	nodes        []string
-	query        flow.Query
-	since        time.Duration
-	onlyDenied   bool
-	includeTests bool
+	cluster       *clusterFlags
+	node          nodeFlags
+	nodes         []string
+	query         flow.Query
+	since         time.Duration
+	sinceTime     time.Time
+	labelSelector string
+	allNamespaces bool
+	onlyDenied    bool
+	includeTests  bool
 	// relayQuery is the JSON query that a remote CLI passes in the hidden flag --asked when it runs this command in the
 	// agent's container.
 	relayQuery string
@@ -42,11 +48,12 @@ func (c console) flowsCommand(cluster *clusterFlags) *cobra.Command {
 		Long: `Show the most recent flow records of all nodes in chronological order, with the policy that allowed or denied
 each connection. The exit code is 1 if an agent does not respond.
 
-A selector is a namespace, NS/NAME, LABELS, NS/LABELS, an IP address or a CIDR.
-Names may contain the wildcard *.`,
+A name is a namespace, NS/POD, deploy/NAME (or another workload), svc/NAME, NS/KIND/NAME, LABELS, NS/LABELS, node/NAME,
+an IP address, a CIDR or a domain, and may contain the wildcard *. KIND/NAME is in the namespace of -n or the kubeconfig.
+The exit code is 2 if a name is neither in the cluster nor in any record.`,
 		Example: c.examples(
 			"flows --denied -n shop              # denied flows to and from a namespace",
-			"flows --follow --to data/app=db     # stream new flows",
+			"flows -f --to data/svc/db           # stream new flows",
 			"flows --audit --since 1h            # verdicts that policies in audit mode would change",
 			"flows --since 10m --policy shop/default-deny --output json",
 		),
@@ -60,7 +67,7 @@ Names may contain the wildcard *.`,
 		},
 	}
 	flags, q := cmd.Flags(), &f.query
-	flags.BoolVar(&q.Follow, "follow", false, "Stream new records until interrupted; shows no earlier records without --last or --since")
+	flags.BoolVarP(&q.Follow, "follow", "f", false, "Stream new records until interrupted; shows no earlier records without --last or --since")
 	flags.IntVar(&q.Last, "last", defaultLastRecords, "Maximum `number` of recent records to show (0 for no limit, the default with --since or -o json)")
 	flags.StringVar(&f.relayQuery, "asked", "", "")
 	_ = flags.MarkHidden("asked") // fails only if the flag does not exist
@@ -73,25 +80,30 @@ Names may contain the wildcard *.`,
 // addFilterFlags registers the flags that filter flow records.
 func (f *flowsFlags) addFilterFlags(cmd *cobra.Command) {
 	flags, q := cmd.Flags(), &f.query
-	flags.DurationVar(&f.since, "since", 0, "Show only records newer than this `duration`, such as 10m")
+	addSinceFlags(cmd, &f.since, &f.sinceTime)
 	flags.StringVar((*string)(&q.Verdict), "verdict", "", "Filter by `verdict`: allowed or denied")
 	flags.BoolVar(&f.onlyDenied, "denied", false, "Show only denied flows (same as --verdict denied)")
 	flags.BoolVar(&q.Audit, "audit", false, "Show only flows whose verdict would change if the policies in audit mode were enforced")
 	flags.StringVarP(&q.Namespace, "namespace", "n", "", "Filter by source or destination `namespace`")
-	flags.StringVar(&q.Pod, "pod", "", "Filter by source or destination `pod`: NAME or NS/NAME")
-	flags.StringVar(&q.Workload, "workload", "", "Filter by source or destination `workload`: NAME or KIND/NAME, such as Deployment/web")
-	flags.StringArrayVar(&q.From, "from", nil, "Filter by source `selector` (repeatable)")
-	flags.StringArrayVar(&q.To, "to", nil, "Filter by destination `selector` (repeatable)")
+	flags.BoolVarP(&f.allNamespaces, "all-namespaces", "A", false, "Match names such as deploy/web in all namespaces")
+	flags.StringVarP(&f.labelSelector, "selector", "l", "", "Filter by the `labels` of the source or destination pod")
+	flags.StringVar(&q.Pod, "pod", "", "Filter by source or destination `pod`: POD, NS/POD, or another name such as svc/db")
+	flags.StringVar(&q.Workload, "workload", "", "Filter by source or destination `workload`: NAME, KIND/NAME or NS/KIND/NAME, such as deploy/web")
+	flags.StringArrayVar(&q.From, "from", nil, "Filter by source `name` (repeatable)")
+	flags.StringArrayVar(&q.To, "to", nil, "Filter by destination `name` (repeatable)")
 	flags.Var((*portNumber)(&q.Port), "port", "Filter by the destination `port` of the pod or Service")
 	flags.StringVar(&q.Protocol, "protocol", "", "Filter by `protocol`: TCP, UDP, SCTP, ICMP, ICMPv6 or a number")
 	flags.StringVar(&q.Policy, "policy", "", "Filter by `policy`: NAME or NS/NAME")
-	flags.BoolVar(&q.Not, "not", false, "Invert the combined filter of --namespace, --pod, --workload, --from, --to, --port, --protocol and --policy")
+	flags.BoolVar(&q.Not, "not", false, "Invert the combined filter of --namespace, --pod, --workload, --selector, --from, --to, --port, --protocol and --policy")
 	flags.StringSliceVar(&f.nodes, "node", nil, "Query only this `node` (repeatable)")
 	addIncludeTestsFlag(cmd, &f.includeTests)
 	f.node.register(cmd)
 	completeFlag(cmd, "verdict", cobra.FixedCompletions([]string{string(flow.Allowed), string(flow.Denied)}, cobra.ShellCompDirectiveNoFileComp))
 	completeFlag(cmd, "namespace", f.cluster.completeNamespaces)
-	completeFlag(cmd, "pod", f.cluster.completePods)
+	completeFlag(cmd, "pod", f.cluster.completeName(names.Syntax{Word: names.Pod}))
+	completeFlag(cmd, "workload", f.cluster.completeName(names.Syntax{Word: names.Workload, Qualified: names.Workload}))
+	completeFlag(cmd, "from", f.cluster.completeName(names.Syntax{Word: names.Namespace}))
+	completeFlag(cmd, "to", f.cluster.completeName(names.Syntax{Word: names.Namespace}))
 	completeFlag(cmd, "node", func(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		return f.cluster.completeNodes(cmd, nil, prefix)
 	})
@@ -130,24 +142,40 @@ func (f *flowsFlags) defaultRecordLimit() int {
 
 // buildQuery applies --since and --denied to the query.
 func (f *flowsFlags) buildQuery() {
-	if f.since > 0 {
-		f.query.Since = time.Now().Add(-f.since)
-	}
-	if f.onlyDenied {
+	f.query.Since = cluster.FlowSource{Since: f.since, SinceTime: f.sinceTime}.Start()
+	if f.onlyDenied && f.query.Verdict == "" {
 		f.query.Verdict = flow.Denied
 	}
 }
 
-// validate rejects flag values that no record can match.
+// validate rejects conflicting flags, and values that no record can match.
 func (f *flowsFlags) validate() error {
-	if v := f.query.Verdict; v != "" && v != flow.Allowed && v != flow.Denied {
+	switch v := f.query.Verdict; {
+	case v != "" && v != flow.Allowed && v != flow.Denied:
 		return fmt.Errorf("--verdict %s: must be %s or %s", v, flow.Allowed, flow.Denied)
-	}
-	if f.since < 0 {
+	case f.onlyDenied && v == flow.Allowed:
+		return errors.New("--denied and --verdict allowed conflict: use one of them")
+	case f.since < 0:
 		return fmt.Errorf("--since %s: must be a positive duration such as 10m", f.since)
+	case f.allNamespaces && f.query.Namespace != "":
+		return errors.New("-A and -n conflict: use one of them")
+	case f.node.local && len(f.nodes) > 0:
+		return errors.New("--local and --node conflict: --local queries only the agent on this machine")
 	}
-	_, err := f.query.Matcher()
-	return err
+	return nil
+}
+
+// nameResolver connects to the cluster, unless --local is set, and returns the resolver for the filters' names.
+func (f *flowsFlags) nameResolver(ctx context.Context) (r lookup.Resolver, err error) {
+	r.Namespace = f.query.Namespace
+	if f.node.local {
+		r.IsRecordedNamespace = func(name string) bool { return flows.HasLocalRecord(ctx, f.node.socket, name) }
+		return r, nil
+	}
+	if r.Client, err = f.cluster.connect(); err == nil && r.Namespace == "" && !f.allNamespaces {
+		r.Namespace, err = f.cluster.namespace()
+	}
+	return r, err
 }
 
 func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
@@ -157,11 +185,18 @@ func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
 	if err := f.validate(); err != nil {
 		return err
 	}
-	if !f.node.local && f.node.hasOnlyLocalAgent(f.cluster) {
+	if !f.node.local && len(f.nodes) == 0 && f.node.hasOnlyLocalAgent(f.cluster) {
 		fmt.Fprintf(c.err, "No kubeconfig found: showing the flows of this node only.\n")
 		f.node.local = true
 	}
-	v := flows.View{Query: f.query, Nodes: f.nodes, Format: f.output.Format, IncludeTests: f.includeTests, Totals: f.totals, Out: c.out, Err: c.err}
+	v := flows.View{Query: f.query, Labels: f.labelSelector, Nodes: f.nodes, Format: f.output.Format, IncludeTests: f.includeTests, Totals: f.totals, Out: c.out, Err: c.err}
+	resolver, err := f.nameResolver(ctx)
+	if err != nil {
+		return err
+	}
+	if err := v.Resolve(ctx, resolver); err != nil {
+		return err
+	}
 	if f.node.local {
 		err := v.Local(ctx, f.node.socket)
 		if err != nil && ctx.Err() == nil {
@@ -169,15 +204,11 @@ func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
 		}
 		return nil
 	}
-	k, err := f.cluster.connect()
-	if err != nil {
-		return err
-	}
 	var complete bool
 	if f.totals != nil {
-		complete, err = f.countInCluster(ctx, v, k)
+		complete, err = f.countInCluster(ctx, v, resolver.Client)
 	} else {
-		complete, err = v.Cluster(ctx, k)
+		complete, err = v.Cluster(ctx, resolver.Client)
 	}
 	if err == nil && !complete {
 		return exitError{code: exitNotReady}

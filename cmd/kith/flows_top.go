@@ -39,6 +39,9 @@ namespace is enough. The exit code is 1 if an agent does not respond or does not
 				return errors.New("--local reads the agent on this node, so it cannot be combined with --source history")
 			}
 			err := c.runFlows(cmd.Context(), &f)
+			if _, hasResult := errors.AsType[exitError](err); err != nil && !hasResult {
+				return err
+			}
 			if printErr := flows.PrintTop(c.out, c.err, f.totals, limit, f.output.Format); printErr != nil {
 				return printErr
 			}

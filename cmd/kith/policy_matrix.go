@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kithnet/kith/cmd/kith/internal/reach"
+	"github.com/kithnet/kith/internal/names"
 )
 
 type matrixFlags struct {
@@ -38,8 +39,8 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 	cmd.Flags().Var(&f.Ports, "ports", "Destination `ports`, such as 80/TCP,53/UDP (default: the ports in the policies)")
 	cmd.Flags().StringVar(&f.Expect, "expect", "", "Compare with a `file` of at most 32 MiB: the output of -o list or -o json, or lines FROM TO PORT allow|deny, "+
 		"where * is a wildcard and the last matching line applies")
-	completeFlag(cmd, "from", cluster.completePods)
-	completeFlag(cmd, "to", cluster.completePods)
+	completeFlag(cmd, "from", cluster.completeName(names.Syntax{Word: names.Namespace}))
+	completeFlag(cmd, "to", cluster.completeName(names.Syntax{Word: names.Namespace}))
 	return cmd
 }
 
@@ -64,4 +65,4 @@ func (c console) runPolicyMatrix(ctx context.Context, f *matrixFlags) error {
 	return err
 }
 
-const selectorHelp = "`pods`: NS, NS/NAME (* is a wildcard), LABELS, NS/LABELS, or an IP; repeatable or comma-separated"
+const selectorHelp = "`pods`: NS, NS/POD, NS/KIND/NAME (* is a wildcard), LABELS, NS/LABELS, or an IP; repeatable or comma-separated"

@@ -1,18 +1,22 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/netip"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/trace"
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy/why"
 )
 
@@ -42,7 +46,7 @@ func (c console) whyCommand(cluster *clusterFlags) *cobra.Command {
 on the path check interfaces, routes, NAT rules, firewalls, the tunnel and the listening socket. Each step is marked
 ✓ (verified), ✗ (blocks the connection) or ? (could not be verified, with the reason).
 
-SRC and DST are NS/POD, deploy/NAME (or another workload), svc/NAME, node/NAME, an IP address or a domain name.
+SRC and DST are NS/POD, deploy/NAME (or another workload), svc/NAME, NS/KIND/NAME, node/NAME, an IP address or a domain name.
 PORT is a number, a port name or icmp.
 
 With --probe, the source's agent also attempts a real connection from the source's network namespace: a TCP handshake,
@@ -87,6 +91,9 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 	if err != nil {
 		return err
 	}
+	if f.node.local && f.suggest {
+		return errors.New("--local and --suggest conflict: suggestions need the cluster's policies")
+	}
 	if f.node.local {
 		return c.localWhy(ctx, f, q)
 	}
@@ -98,7 +105,9 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 		return err
 	}
 	report, err := trace.Run(ctx, k, q)
-	if err != nil {
+	if errors.Is(err, why.ErrNobody) {
+		return explainNotFound(ctx, lookup.Resolver{Client: k}, q, err)
+	} else if err != nil {
 		return err
 	}
 	if f.probe {
@@ -113,6 +122,24 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 		trace.Print(w, report.Result)
 		return trace.PrintSuggestions(w, report.Suggested)
 	})
+}
+
+// explainNotFound replaces the error for an end of q that was not found, if a namespace is missing or a similar name
+// exists.
+func explainNotFound(ctx context.Context, r lookup.Resolver, q why.Question, notFound error) error {
+	for _, t := range []why.Target{q.From, q.To} {
+		n := names.Name{Kind: cmp.Or(names.Kind(t.Kind), names.Host), Name: t.Name}.In(t.Namespace)
+		if t.Address.IsValid() || n.Kind == names.Host && strings.Contains(n.Name, ".") {
+			continue
+		}
+		if e, missing := errors.AsType[*names.NotFoundError](r.Check(ctx, n)); missing {
+			if len(e.Similar) == 0 && e.Missing.Kind != names.Namespace {
+				break
+			}
+			return fmt.Errorf("%s: %w", t.Text, e)
+		}
+	}
+	return notFound
 }
 
 // localWhy asks the agent on this node how its kernel handles a flow between two IP addresses.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -45,7 +44,9 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		_, agentsErr = k.QueryableAgents(ctx)
 	}
 	useAgents := source.Only == "" && !apierrors.IsForbidden(agentsErr)
-	switch {
+	switch missing := v.filter.missingNames(); {
+	case missing != nil && !useAgents:
+		return false, missing
 	case historyErr != nil && !useAgents:
 		return false, cluster.ExplainNoHistory(historyErr, agentsErr)
 	case historyErr != nil:
@@ -74,16 +75,16 @@ func (v View) addTotals(records []flow.Record, scope string, c cluster.Coverage)
 	if scope != "" {
 		lines = append(lines, "Only the history of namespace "+scope+" was read, so verdicts at the other end of a connection are missing.")
 	}
-	if len(records) == 0 {
-		lines = append(lines, "No matching flows found.")
-	}
 	fmt.Fprintln(v.Err, strings.Join(lines, "\n"))
+	if len(records) == 0 {
+		v.reportNoFlows()
+	}
 }
 
 // agentOnlyFilters names the selected filters that need details which a traffic history omits.
 func (v View) agentOnlyFilters() string {
-	var flags []string
-	for flag, isSet := range map[string]bool{"--node": len(v.Nodes) > 0, "--pod": v.Query.Pod != "", "--policy": v.Query.Policy != ""} {
+	flags := slices.Clone(v.filter.podFlags)
+	for flag, isSet := range map[string]bool{"--node": len(v.Nodes) > 0, "--policy": v.Query.Policy != ""} {
 		if isSet {
 			flags = append(flags, flag)
 		}
@@ -104,11 +105,7 @@ func (v View) readHistory(ctx context.Context, k *cluster.Client, namespace stri
 	if err != nil {
 		return t, scope, err
 	}
-	q.Since = time.Time{} // ReadHistory has applied it, allowing for the imprecise times of a history
-	matches, err := q.Matcher()
-	if err != nil {
-		return t, scope, err
-	}
-	t.Records = slices.DeleteFunc(t.Records, func(r flow.Record) bool { return !matches(&r) })
+	v.filter.confirm(t.Records)
+	t.Records = slices.DeleteFunc(t.Records, func(r flow.Record) bool { return !v.filter.matches(r) })
 	return t, scope, nil
 }

@@ -4,6 +4,7 @@ package flows
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -12,14 +13,18 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
 )
 
-// View selects flow records and prints them.
+// View selects flow records and prints them. Call Resolve before any other method.
 type View struct {
-	Query  flow.Query
+	Query  flow.Query // its pod, workload, sources and destinations may be any names
+	Labels string     // a label selector for the source or destination
+	filter *filter
 	Nodes  []string // node names or glob patterns; empty for all nodes
 	Format output.Format
 	// IncludeTests also shows the flows of deleted `kith test` namespaces.
@@ -31,9 +36,122 @@ type View struct {
 	collect func(flow.Record) // if not nil, receives the records instead of Totals and Out
 }
 
-// Local shows the records of the agent on this node.
+// Resolve parses the view's names and looks them up.
+func (v *View) Resolve(ctx context.Context, r lookup.Resolver) (err error) {
+	if v.filter, err = v.newFilter(ctx, r); err != nil {
+		return err
+	}
+	v.filter.warnOfUnreadServices(v.Err)
+	return nil
+}
+
+// Local shows the records of the agent on this node. It streams them, because it may run within the agent's memory
+// limit.
 func (v View) Local(ctx context.Context, socket string) error {
-	return stream.Read(ctx, socket, v.Query, v.print)
+	found := false
+	err := v.streamSelected(func(q flow.Query, take func(flow.Record) error) error { return stream.Read(ctx, socket, q, take) },
+		func(r flow.Record) error {
+			found = true
+			return v.print(r)
+		})
+	if err == nil && !found && !v.Query.Follow {
+		v.reportNoFlows()
+	}
+	return err
+}
+
+// HasLocalRecord reports whether the agent on this node responds with a record of a namespace.
+func HasLocalRecord(ctx context.Context, socket, namespace string) (found bool) {
+	// Local reports an agent that does not respond.
+	_ = stream.Read(ctx, socket, flow.Query{Last: 1, Filter: flow.Filter{Namespace: namespace}}, func(r flow.Record) error {
+		found = found || r.Lost == 0
+		return nil
+	})
+	return found
+}
+
+// streamSelected passes the selected records to take. If agents cannot evaluate the filter, they cannot apply --last
+// either, so it then requests the past records separately.
+func (v View) streamSelected(read func(flow.Query, func(flow.Record) error) error, take func(flow.Record) error) error {
+	q := v.filter.agentQuery
+	if !v.filter.isExact && v.Query.Last > 0 {
+		var past []flow.Record
+		start := time.Now()
+		q.Follow = false
+		if err := read(q, v.ifSelected(func(r flow.Record) error { past = append(past, r); return nil })); err != nil {
+			return err
+		}
+		flow.Sort(past)
+		if v.Query.Follow {
+			past = slices.DeleteFunc(past, func(r flow.Record) bool { return !r.Time.Before(start) })
+		}
+		if err := each(v.Query.Newest(past), take); err != nil || !v.Query.Follow {
+			return err
+		}
+		q.Follow, q.Since = true, start
+	}
+	return read(q, v.ifSelected(take))
+}
+
+func (v View) ifSelected(take func(flow.Record) error) func(flow.Record) error {
+	return func(r flow.Record) error {
+		if !v.filter.matches(r) {
+			return nil
+		}
+		return take(r)
+	}
+}
+
+func each(records []flow.Record, take func(flow.Record) error) error {
+	for _, r := range records {
+		if err := take(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (v View) reportNoFlows() {
+	fmt.Fprintln(v.Err, "No matching flows found.")
+	v.filter.noteUncheckedNames(v.Err)
+}
+
+// follow shows the agents' new records until ctx is done.
+func (v View) follow(ctx context.Context, k *cluster.Client, agents []cluster.Agent) error {
+	if err := v.filter.prepareToFollow(v.Err); err != nil {
+		return err
+	}
+	hidden := v.newHiddenRecordMatcher(ctx, k)
+	return v.streamSelected(func(q flow.Query, take func(flow.Record) error) error {
+		if q.Follow {
+			return k.Follow(ctx, agents, q, cluster.Follower{OnRecord: take, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
+		}
+		past, _ := k.AllRecords(ctx, agents, q) // Follow reports the agents that do not respond
+		return each(past, take)
+	}, func(r flow.Record) error {
+		if hidden(r) {
+			return nil
+		}
+		return v.print(r)
+	})
+}
+
+// readSelected returns the agents' selected records, and each agent's error.
+func (v View) readSelected(ctx context.Context, k *cluster.Client, agents []cluster.Agent) (all []flow.Record, failed []error) {
+	hidden, q := v.newHiddenRecordMatcher(ctx, k), v.filter.agentQuery
+	all, failed = k.AllRecords(ctx, agents, q)
+	if q.Last > 0 && slices.ContainsFunc(all, hidden) {
+		// Hidden records counted toward --last and may have displaced visible ones, so query again without a limit.
+		q.Last = 0
+		all, failed = k.AllRecords(ctx, agents, q)
+	}
+	v.filter.confirm(all)
+	all = slices.DeleteFunc(all, func(r flow.Record) bool { return !v.filter.matches(r) })
+	if slices.ContainsFunc(all, hidden) {
+		all = slices.DeleteFunc(all, hidden)
+		fmt.Fprintln(v.Err, "note: flows of deleted 'kith test' namespaces are hidden; --include-tests shows them")
+	}
+	return all, failed
 }
 
 // Cluster shows the records of the selected nodes, and reports whether all of them responded.
@@ -45,43 +163,33 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	if agents, err = v.selectAgents(agents); err != nil {
 		return false, err
 	}
-	hidden := v.newHiddenRecordMatcher(ctx, k)
 	if v.Query.Follow {
-		take := func(r flow.Record) error {
-			if hidden(r) {
-				return nil
-			}
-			return v.print(r)
-		}
-		return true, k.Follow(ctx, agents, v.Query, cluster.Follower{OnRecord: take, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
+		return true, v.follow(ctx, k, agents)
 	}
-	all, failed := k.AllRecords(ctx, agents, v.Query)
-	if slices.ContainsFunc(all, hidden) {
-		// Hidden records counted toward --last and may have displaced visible ones, so query again without a limit.
-		if q := v.Query; q.Last > 0 {
-			q.Last = 0
-			all, failed = k.AllRecords(ctx, agents, q)
-		}
-		all = slices.DeleteFunc(all, hidden)
-		fmt.Fprintln(v.Err, "note: flows of deleted 'kith test' namespaces are hidden; --include-tests shows them")
-	}
+	all, failed := v.readSelected(ctx, k, agents)
+	complete = errors.Join(failed...) == nil
+	v.filter.confirmBySearch(func(q flow.Query) []flow.Record {
+		records, _ := k.AllRecords(ctx, agents, q)
+		return records
+	})
 	if ctx.Err() != nil {
 		return true, nil
 	}
-	for _, r := range v.Query.Newest(all) {
-		if err := v.print(r); err != nil {
-			return false, err
-		}
+	if err := v.filter.missingNames(); err != nil && complete {
+		return false, err
+	} else if err != nil {
+		fmt.Fprintf(v.Err, "warning: %v\n", err) // the name may be in the records of a node that did not respond
 	}
-	complete = true
+	if err := each(v.Query.Newest(all), v.print); err != nil {
+		return false, err
+	}
 	for i, err := range failed {
 		if err != nil {
 			fmt.Fprintf(v.Err, "%s is not responding: %v\n", agents[i].Node, err)
-			complete = false
 		}
 	}
 	if len(all) == 0 && complete && v.collect == nil {
-		fmt.Fprintln(v.Err, "No matching flows found.")
+		v.reportNoFlows()
 	}
 	return complete, nil
 }
@@ -93,14 +201,19 @@ func (v View) selectAgents(all []cluster.Agent) ([]cluster.Agent, error) {
 	}
 	var chosen []cluster.Agent
 	for _, name := range v.Nodes {
+		if kind, rest, ok := strings.Cut(name, "/"); ok && names.ParseKind(kind) == names.Node {
+			name = rest
+		}
 		matches, before := flow.Glob(name), len(chosen)
+		var known []string
 		for _, a := range all {
+			known = append(known, a.Node)
 			if matches(a.Node) {
 				chosen = append(chosen, a)
 			}
 		}
 		if len(chosen) == before {
-			return nil, fmt.Errorf("there is no node %s with an agent", name)
+			return nil, fmt.Errorf("there is no node %s with an agent%s", name, names.DidYouMean(names.Similar(name, known)))
 		}
 	}
 	slices.SortFunc(chosen, func(a, b cluster.Agent) int { return strings.Compare(a.Node, b.Node) })

@@ -26,6 +26,8 @@ type Resolver struct {
 	Client *cluster.Client
 	// Namespace is the default for names that have none. It is empty for all namespaces.
 	Namespace string
+	// IsRecordedNamespace, if not nil, reports whether flow records show that a namespace exists.
+	IsRecordedNamespace func(string) bool
 }
 
 // ErrOffline is the result of a lookup without a cluster.
@@ -40,7 +42,9 @@ func IsMissing(err error) bool {
 // Parse parses a name without applying the default namespace. A namespace that is spelled like a kind takes precedence
 // over the kind if it is in known or in the cluster.
 func (r Resolver) Parse(ctx context.Context, text string, s names.Syntax, known names.Catalog) (names.Name, error) {
-	s.IsNamespace = func(name string) bool { return known.HasNamespace(name) || r.getNamespace(ctx, name) == nil }
+	s.IsNamespace = func(name string) bool {
+		return known.HasNamespace(name) || r.getNamespace(ctx, name) == nil || r.IsRecordedNamespace != nil && r.IsRecordedNamespace(name)
+	}
 	n, err := names.Parse(text, s)
 	if err != nil {
 		return n, fmt.Errorf("%s: %w", text, err)
