@@ -220,7 +220,7 @@ func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 		e.Services = []string{o.ServiceName}
 	}
 	if e.Peer.Kind != history.KindWorkload && e.Peer.Kind != history.KindUnknown {
-		e.PeerCIDRs = []netip.Prefix{netip.PrefixFrom(peer.Address, peer.Address.BitLen())}
+		e.PeerCIDRs = []netip.Prefix{netip.PrefixFrom(ipBlockAddress(peer.Address, o.Cluster), peer.Address.BitLen())}
 	}
 	if e.Peer.Kind == history.KindExternal && o.End == flow.Ingress {
 		if e.Peer.Name = history.Many; o.OtherClients.IsValid() {
@@ -258,6 +258,17 @@ func endpointOf(p flow.Party, cluster policy.Cluster) history.Endpoint {
 		return history.Endpoint{Kind: history.KindDomain, Name: p.Domain}
 	}
 	return history.Endpoint{Kind: history.KindExternal, Name: p.Address.String()}
+}
+
+// ipBlockAddress returns the IP that an ipBlock is compared with: the node's IP if a is a mesh IP, and otherwise a. A
+// reader without access to the Nodes could not translate it.
+func ipBlockAddress(a netip.Addr, cluster policy.Cluster) netip.Addr {
+	for _, n := range cluster.Nodes {
+		if slices.Contains(n.Mesh, a) {
+			return n.Behind(a, policy.Accept)
+		}
+	}
+	return a
 }
 
 // portNames returns the names that the server pod gives to the connection's port.
