@@ -100,6 +100,7 @@ type Observer struct {
 	nodeIPs             []netip.Addr   // this node's IPs
 	countByAuditVerdict map[flow.Verdict]uint64
 	samplingGaps        uint64
+	startedAt           time.Time // when recording started
 
 	builder recordBuilder // used only by the goroutine of recordLoop
 }
@@ -190,6 +191,9 @@ func (o *Observer) Run(ctx context.Context) error {
 		}
 		return nil
 	}
+	o.mu.Lock()
+	o.startedAt = time.Now()
+	o.mu.Unlock()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { o.recordLoop(ctx); return nil })
 	g.Go(func() error {

@@ -27,6 +27,9 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	defer o.recordsAdded.Unsubscribe(changed)
 	positions := o.startPositions(q, matches)
 	records := q.Newest(o.readFrom(o.backlogs(), positions, matches))
+	if q.Coverage {
+		records = o.withCoverage(ctx, records, matches)
+	}
 	for {
 		if err := send(records); err != nil || !q.Follow {
 			return err
