@@ -143,7 +143,9 @@ func (m *attachmentManager) markAffected(changes identity.Changes, changedPolici
 // mayBeAffected reports whether one of the changed policies applies or applied to an attachment's pod. It may return
 // false positives.
 func (m *attachmentManager) mayBeAffected(a *attachmentState, changed []policy.Name) bool {
-	if len(changed) > maxChangedPoliciesToCheck {
+	// A scheduled policy can cause a switchover without being in any of the pod's chains, as when a NetworkPolicy
+	// overrides it. Its expiry must still remove the switchover.
+	if len(changed) > maxChangedPoliciesToCheck || len(changed) > 0 && len(a.switchovers) > 0 {
 		return true
 	}
 	subject := m.identities.Match(a.Pod, a.UID)
