@@ -20,6 +20,8 @@ const (
 	CodeConntrackNearlyFull Code = "ConntrackNearlyFull"
 	// CodeKernelFeatureMissing means that the agent runs without an optional kernel feature.
 	CodeKernelFeatureMissing Code = "KernelFeatureMissing"
+	// CodeAPIServerEndpointsUnknown means that the agent cannot follow the EndpointSlice default/kubernetes.
+	CodeAPIServerEndpointsUnknown Code = "APIServerEndpointsUnknown"
 	// CodeDNSServerUntrusted means that a pod with an FQDN policy uses a DNS server whose responses the agent ignores.
 	CodeDNSServerUntrusted Code = "DNSServerUntrusted"
 	// CodeDNSRateExceeded means that a pod receives DNS responses faster than the agent inspects them.

@@ -2847,10 +2847,10 @@ metadata:
     app.kubernetes.io/part-of: kith
 rules:
   - apiGroups: [discovery.k8s.io]
-    # The API server's addresses, which no pod CIDR may contain.
+    # The API server's addresses, which policies can name and no pod CIDR may contain.
     resources: [endpointslices]
     resourceNames: [kubernetes]
-    verbs: [get]
+    verbs: [get, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -422,6 +422,12 @@ var policyProblems = []Entry{
 		Remedy:  "Recreate the pod if it predates Kith or its node's pod CIDR. Otherwise, check who writes its status.",
 	},
 	{
+		Code: agentapi.CodeAPIServerEndpointsUnknown, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent cannot get or watch the EndpointSlice default/kubernetes, or has never seen an endpoint in it.",
+		Effect:  "The policy peer kith.network/peer=api-server matches the last known endpoints, if any.",
+		Remedy:  "Apply the manifest or chart of this version, whose Role in namespace default allows both, and check that the slice has endpoints.",
+	},
+	{
 		Code: agentapi.CodeDNSServerUntrusted, Severity: agentapi.SeverityWarning,
 		Meaning: "A pod uses a DNS server whose responses the agent ignores.",
 		Effect:  "FQDN policies do not allow the IPs that this server returns.",

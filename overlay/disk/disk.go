@@ -1,5 +1,5 @@
 // Package disk stores the mesh state that must survive a restart: the node's signing key, its last claim, its preshared
-// keys, a pending key rotation request, and a cache of all Nodes.
+// keys, a pending key rotation request, a cache of all Nodes, and the API server's endpoints.
 //
 // The files have mode 0600 and live in the state directory. The signing key is base64 text. The other files are JSON,
 // preceded by a header line with the file's name, format version and checksum.

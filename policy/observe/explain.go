@@ -62,6 +62,9 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		Source: d.Source.Addr(), Destination: d.Destination.Addr(), Protocol: identity.Protocol(d.Protocol), Port: d.Destination.Port(),
 		Hairpin: d.ViaService(),
 	}
+	r.Destination.APIServer = part.IsToAPIServer(f)
+	r.Source.APIServer = d.End == flow.Ingress && (r.Source.Who == nil || r.Source.Pod == "") && slices.Contains(part.APIServerSources(), f.Source)
+	part = withResolvedDomain(part, f, r)
 	v := policy.Decide(part, f)
 	subject, decided := d.Destination.Addr(), v.Ingress
 	if d.End == flow.Egress {
@@ -83,6 +86,23 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		}
 	}
 	return r
+}
+
+// withResolvedDomain adds the DNS answer for the domain of the egress record r to part, so that a domain name rule can
+// explain the verdict or the audit verdict. It leaves the answer out if that contradicts the kernel, which may not have
+// learned the IP.
+func withResolvedDomain(part policy.Cluster, f policy.Flow, r flow.Record) policy.Cluster {
+	if r.Destination.Domain == "" || r.Source.Who == nil {
+		return part
+	}
+	resolved := part
+	resolved.Answers = []policy.Answer{{
+		Pod: identity.PodKey{Namespace: r.Source.Namespace, Name: r.Source.Pod}, Name: policy.Domain(r.Destination.Domain), Address: f.Destination,
+	}}
+	if verdictOf(policy.Decide(resolved, f).Egress) != r.Verdict {
+		return part
+	}
+	return resolved
 }
 
 func verdictOf(d policy.Decision) flow.Verdict {

@@ -57,5 +57,6 @@ func (a *agent) currentEvents() []events.Event {
 // may affect only one pair of nodes.
 func isClusterWide(p agentapi.Problem) bool {
 	return p.Code == agentapi.CodeAdmissionPolicyIneffective || p.Code == agentapi.CodePodIPUntrusted || p.Code == agentapi.CodePolicyModeInvalid ||
+		p.Code == agentapi.CodeAPIServerEndpointsUnknown ||
 		p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ")
 }

@@ -61,6 +61,7 @@ func (a *agent) propagateNodes() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
+	n.APIServer = a.policy.apiServerWatch.Endpoints()
 	n.Resets = a.policy.conntrackLimiter.CanReset()
 	n.Reports = a.policy.flowRecorder.Reports()
 	n.Exceptions = a.mesh.guardExceptions(nodes)

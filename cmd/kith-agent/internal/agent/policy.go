@@ -46,6 +46,7 @@ type policyComponent struct {
 	clusterPolicyWatch *policykube.ClusterWatch
 	dnsServerWatch     *policykube.NameServers
 	history            *traffic.Recorder // nil unless flows.history is set
+	apiServerWatch     *policykube.APIServerWatch
 
 	// Set by wire.
 	fqdnTracker      *fqdn.Tracker
@@ -93,7 +94,7 @@ func newPolicyComponent(env *environment) (*policyComponent, error) {
 	return pc, nil
 }
 
-// prepareWatches prepares the watches of pods, namespaces, policies and DNS servers.
+// prepareWatches prepares the watches of pods, namespaces, policies, DNS servers and the API server's endpoints.
 func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 	// pc.input does not exist yet, because wire creates it from these watches, so the callbacks must be closures
 	// instead of method values.
@@ -105,6 +106,7 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 	if pc.policyWatch, err = policykube.New(api.typed, api.metadata, pc.onPolicyChange); err != nil {
 		return err
 	}
+	pc.prepareAPIServerWatch(api)
 	pc.policyWatch.Stays = pc.identityWatch.Stays
 	if pc.clusterPolicyWatch, err = policykube.NewCluster(api.dynamic, pc.log, pc.onPolicyChange); err != nil {
 		return err
@@ -141,6 +143,7 @@ func (pc *policyComponent) tasks() map[string]task.Func {
 		"watch policies":         pc.policyWatch.Run,
 		"watch cluster policies": pc.clusterPolicyWatch.Run,
 		"watch DNS servers":      pc.dnsServerWatch.Run,
+		"watch the API server":   pc.apiServerWatch.Run,
 		"order changes":          pc.input.Run,
 		"track DNS names":        pc.fqdnTracker.Run,
 		"limit conntrack usage":  pc.limitConnections,
@@ -159,9 +162,10 @@ func (pc *policyComponent) close() {
 	}
 }
 
-// hasSynced reports whether the initial lists of pods, namespaces and policies have arrived.
+// hasSynced reports whether the initial lists of pods, namespaces and policies have arrived, and the API
+// server's endpoints are known or unavailable.
 func (pc *policyComponent) hasSynced() bool {
-	return pc.identityWatch.HasSynced() && pc.policyWatch.HasSynced() && pc.clusterPolicyWatch.HasSynced()
+	return pc.identityWatch.HasSynced() && pc.policyWatch.HasSynced() && pc.clusterPolicyWatch.HasSynced() && pc.apiServerWatch.HasSynced()
 }
 
 // newGate returns the cni.Gate, which makes a CNI ADD wait until the pod's policies are applied, and announces the
@@ -236,5 +240,6 @@ func (pc *policyComponent) diagnostics() []agentapi.Problem {
 		pc.input.Diagnostics(), pc.conntrackLimiter.Diagnostics(), pc.fqdnTracker.Diagnostics(), pc.flowRecorder.Diagnostics(), pc.selfCheck.Diagnostics(), pc.enforcer.Diagnostics(),
 		pc.flowOutputs.diagnostics(),
 		pc.historyDiagnostics(),
+		pc.apiServerDiagnostics(),
 	)
 }

@@ -52,6 +52,7 @@ func distinctiveStateFiles() []stateFile {
 	return []stateFile{
 		{"ipam/addresses", journalHeaderPattern}, {"claim", stateHeaderPattern}, {"mesh", stateHeaderPattern},
 		{"preshared", stateHeaderPattern}, {"rotation-request", stateHeaderPattern}, {wireguard.KeyFile, wireGuardKeysPattern},
+		{"api-server", stateHeaderPattern},
 	}
 }
 

@@ -114,10 +114,10 @@ rules:
   {{- end }}
   {{- if eq . "default" }}
   - apiGroups: [discovery.k8s.io]
-    # The API server's addresses, which no pod CIDR may contain.
+    # The API server's addresses, which policies can name and no pod CIDR may contain.
     resources: [endpointslices]
     resourceNames: [kubernetes]
-    verbs: [get]
+    verbs: [get, watch]
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

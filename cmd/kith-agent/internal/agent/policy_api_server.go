@@ -1,0 +1,45 @@
+package agent
+
+import (
+	"sync"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/overlay/disk"
+	policykube "github.com/kithnet/kith/policy/kube"
+)
+
+// prepareAPIServerWatch prepares the watch of the API server's endpoints, which starts with those of the previous
+// agent.
+func (pc *policyComponent) prepareAPIServerWatch(api apiClients) {
+	stateDir := disk.Folder(pc.cfg.StateDir)
+	stored, err := stateDir.LoadAPIServer()
+	if err != nil {
+		pc.log.Warn("ignoring the stored endpoints of the API server", "error", err)
+	}
+	var saving sync.Mutex // makes the newest endpoints the last to be saved
+	pc.apiServerWatch = policykube.NewAPIServerWatch(api.typed.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault), stored, func() {
+		// If the Nodes are not listed yet, awaitInitialSync propagates the endpoints with them.
+		if pc.nodeWatch.HasSynced() {
+			pc.propagateNodes()
+		}
+		saving.Lock()
+		defer saving.Unlock()
+		endpoints := pc.apiServerWatch.Endpoints()
+		pc.log.Info("the API server's endpoints have changed", "endpoints", endpoints)
+		if err := stateDir.SaveAPIServer(endpoints); err != nil {
+			pc.log.Warn("failed to store the API server's endpoints", "error", err)
+		}
+	})
+}
+
+// apiServerDiagnostics reports that the API server's endpoints cannot be followed.
+func (pc *policyComponent) apiServerDiagnostics() []agentapi.Problem {
+	err := pc.apiServerWatch.Failure()
+	if err == nil {
+		return nil
+	}
+	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeAPIServerEndpointsUnknown, Detail: err.Error()})}
+}

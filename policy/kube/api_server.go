@@ -1,0 +1,222 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/kithnet/kith/task"
+)
+
+// apiServerSliceName is the name of the EndpointSlice in namespace default that the API servers maintain. Other slices
+// of the Service are ignored, because any controller or user that may create a slice in that namespace can add one.
+const apiServerSliceName = "kubernetes"
+
+// endpointDrainTime is how long an endpoint remains after it has left the slice. An API server that shuts down removes
+// itself first, and then finishes its requests. If policies dropped those connections, a client would notice only by a
+// timeout, and a controller would lose its leader election lease meanwhile.
+const endpointDrainTime = 90 * time.Second
+
+// APIServerEndpoints returns the sorted TCP endpoints of an EndpointSlice. It includes endpoints that are not ready,
+// because they may still have open connections.
+func APIServerEndpoints(slice *discoveryv1.EndpointSlice) (all []netip.AddrPort) {
+	for _, port := range slice.Ports {
+		if port.Port == nil || *port.Port < 1 || *port.Port > 65535 || port.Protocol != nil && *port.Protocol != corev1.ProtocolTCP {
+			continue
+		}
+		for _, endpoint := range slice.Endpoints {
+			for _, text := range endpoint.Addresses {
+				if a, err := netip.ParseAddr(text); err == nil {
+					all = append(all, netip.AddrPortFrom(a.Unmap().WithZone(""), uint16(*port.Port)))
+				}
+			}
+		}
+	}
+	slices.SortFunc(all, netip.AddrPort.Compare)
+	return slices.Compact(all)
+}
+
+// EndpointSliceClient reads the EndpointSlices of namespace default.
+type EndpointSliceClient interface {
+	Get(ctx context.Context, name string, o metav1.GetOptions) (*discoveryv1.EndpointSlice, error)
+	Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error)
+}
+
+// APIServerWatch tracks the endpoints of the API server. It keeps the last ones while the EndpointSlice is empty,
+// deleted or unreadable.
+//
+// It uses get and watch instead of an informer, which needs list. If the agent's Role allows only get, as in earlier
+// charts, each retry of the watch therefore still reads the current endpoints.
+type APIServerWatch struct {
+	slices   EndpointSliceClient
+	onChange func()
+	draining task.Signal // signaled when an endpoint has left the slice
+
+	mu        sync.Mutex
+	current   []netip.AddrPort
+	removedAt map[netip.AddrPort]time.Time // endpoints that left the slice less than endpointDrainTime ago
+	synced    bool
+	failure   error
+}
+
+// NewAPIServerWatch returns a watch that starts with the endpoints in stored, which may be empty. It calls changed
+// after each change of Endpoints, and before HasSynced reports the first response.
+func NewAPIServerWatch(client EndpointSliceClient, stored []netip.AddrPort, changed func()) *APIServerWatch {
+	return &APIServerWatch{
+		slices: client, onChange: changed,
+		current: stored, removedAt: map[netip.AddrPort]time.Time{}, synced: len(stored) > 0,
+	}
+}
+
+// Endpoints returns the sorted endpoints that policies allow: the current ones, and those that were removed recently.
+func (w *APIServerWatch) Endpoints() []netip.AddrPort {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	all := slices.AppendSeq(slices.Clone(w.current), maps.Keys(w.removedAt))
+	slices.SortFunc(all, netip.AddrPort.Compare)
+	return all
+}
+
+// HasSynced reports whether stored endpoints exist or the API server has responded, even with an error. A missing
+// permission therefore never keeps policies from being enforced.
+func (w *APIServerWatch) HasSynced() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.synced
+}
+
+// Failure returns why the endpoints are unknown or may be outdated, or nil. It does not report a temporary outage of
+// the API server, which affects all watches.
+func (w *APIServerWatch) Failure() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.failure
+}
+
+// Run watches until ctx is canceled.
+func (w *APIServerWatch) Run(ctx context.Context) error {
+	var expiry sync.WaitGroup
+	defer expiry.Wait()
+	draining := w.draining.Subscribe()
+	expiry.Go(func() { w.expireRemovedEndpoints(ctx, draining) })
+	backoff := task.Backoff{First: time.Second, Last: 16 * time.Second}
+	for {
+		started := time.Now()
+		w.recordError(w.getAndWatch(ctx))
+		if time.Since(started) > backoff.Last {
+			backoff.Reset()
+		}
+		delay := backoff.Next()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(delay/2 + rand.N(delay/2)):
+		}
+	}
+}
+
+// getAndWatch reads the slice, and then follows it until the watch ends.
+func (w *APIServerWatch) getAndWatch(ctx context.Context) error {
+	slice, err := w.slices.Get(ctx, apiServerSliceName, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		slice, err = &discoveryv1.EndpointSlice{}, nil
+	}
+	if err != nil {
+		return fmt.Errorf("get EndpointSlice default/%s: %w", apiServerSliceName, err)
+	}
+	w.replace(APIServerEndpoints(slice))
+	// Without a resource version, the watch starts with the current object, so no change since the get is missed.
+	events, err := w.slices.Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + apiServerSliceName, TimeoutSeconds: new(300 + rand.Int64N(300))})
+	if err != nil {
+		return fmt.Errorf("watch EndpointSlice default/%s: %w", apiServerSliceName, err)
+	}
+	defer events.Stop()
+	for {
+		w.recordError(nil)
+		select {
+		case <-ctx.Done():
+			return nil
+		case event, open := <-events.ResultChan():
+			slice, isSlice := event.Object.(*discoveryv1.EndpointSlice)
+			if !open || !isSlice {
+				return nil
+			}
+			if event.Type == watch.Added || event.Type == watch.Modified {
+				w.replace(APIServerEndpoints(slice))
+			}
+		}
+	}
+}
+
+// recordError updates HasSynced and Failure with the result of a request. err is nil after a success.
+func (w *APIServerWatch) recordError(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var status apierrors.APIStatus
+	switch {
+	case err != nil && !errors.As(err, &status):
+		return // the API server did not respond
+	case apierrors.IsForbidden(err), err != nil && len(w.current) == 0:
+		w.failure = err
+	case len(w.current) == 0:
+		w.failure = fmt.Errorf("EndpointSlice default/%s is missing or has no TCP endpoint", apiServerSliceName)
+	case err == nil:
+		w.failure = nil
+	}
+	w.synced = true
+}
+
+// replace makes endpoints the current ones, unless there are none.
+func (w *APIServerWatch) replace(endpoints []netip.AddrPort) {
+	w.mu.Lock()
+	if len(endpoints) == 0 || slices.Equal(endpoints, w.current) {
+		w.mu.Unlock()
+		return
+	}
+	for _, e := range w.current {
+		w.removedAt[e] = time.Now()
+	}
+	for _, e := range endpoints {
+		delete(w.removedAt, e)
+	}
+	w.current = endpoints
+	w.mu.Unlock()
+	w.draining.Notify()
+	w.onChange()
+}
+
+// expireRemovedEndpoints drops each removed endpoint after endpointDrainTime, until ctx is canceled.
+func (w *APIServerWatch) expireRemovedEndpoints(ctx context.Context, draining <-chan struct{}) {
+	var nextExpiry <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-draining:
+		case <-nextExpiry:
+		}
+		w.mu.Lock()
+		before := len(w.removedAt)
+		maps.DeleteFunc(w.removedAt, func(_ netip.AddrPort, at time.Time) bool { return time.Since(at) >= endpointDrainTime })
+		remaining := slices.SortedFunc(maps.Values(w.removedAt), time.Time.Compare)
+		w.mu.Unlock()
+		if nextExpiry = nil; len(remaining) > 0 {
+			nextExpiry = time.After(time.Until(remaining[0].Add(endpointDrainTime)))
+		}
+		if len(remaining) < before {
+			w.onChange()
+		}
+	}
+}
