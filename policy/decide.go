@@ -143,7 +143,7 @@ func (c Cluster) evaluateClusterTier(d Decision, t Tier, e flowSide, f Flow) Dec
 			}
 			if !matches {
 				if c.couldMatchByDomain(rule, e, f) {
-					d.Reason += describeRule(p, n, rule, e.direction) + " accepts only IPs that its domain names resolved to, "
+					d.Reason += describeRule(p, n, rule, e.direction) + onlyResolvedIPs
 				}
 				continue
 			}
@@ -177,15 +177,19 @@ func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, e flowS
 		// allowed, regardless of the IP address of the Pod or the node."
 		return d.allowWithReason(d.Reason + "a pod may always reach its own node")
 	}
+	unresolved := ""
 	for _, p := range isolating {
 		for n, rule := range *p.In(e.direction) {
 			if c.matchRule(p, rule, e, f) {
 				d.Policy, d.Rule = p.Key(), n
 				return d.allowWithReason(d.Reason + describeRule(p, n, rule, e.direction))
 			}
+			if unresolved == "" && c.couldMatchByDomain(rule, e, f) && !c.peerIsInCluster(e) {
+				unresolved = describeRule(p, n, rule, e.direction) + onlyResolvedIPs
+			}
 		}
 	}
-	d.Reason += fmt.Sprintf("%s is isolated for %s by %s and no rule allows it", e.subject.Key(), e.direction, joinPolicyNames(isolating))
+	d.Reason += unresolved + fmt.Sprintf("%s is isolated for %s by %s and no rule allows it", e.subject.Key(), e.direction, joinPolicyNames(isolating))
 	return d
 }
 
@@ -263,6 +267,9 @@ func (c Cluster) matchRule(p Policy, r Rule, e flowSide, f Flow) bool {
 	port := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) })
 	return peer && port
 }
+
+// onlyResolvedIPs follows the description of a rule for which couldMatchByDomain is true.
+const onlyResolvedIPs = " accepts only IPs that its domain names resolved to, "
 
 // couldMatchByDomain reports whether r, which does not match f, would match if the subject had resolved one of the
 // rule's domain names to the peer's IP.

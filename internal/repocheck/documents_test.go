@@ -253,6 +253,7 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 		// the kubelet's port, and the boundaries of source port ranges
 		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"},
 		"docs/install/sites.md":            {"6443"},
+		"docs/policy/network-policy.md":    {"6443", "9443"},
 		// an alternative WireGuard port, because Talos's KubeSpan uses 51820
 		"docs/install/talos.md":           {"51830"},
 		"docs/reference/configuration.md": {"7951"}, // the example for metrics.address

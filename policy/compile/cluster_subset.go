@@ -8,8 +8,8 @@ import (
 )
 
 // Part returns the subset of the cluster that policy.Decide needs for a flow between the given IPs: the pods with those
-// IPs, their namespaces, the policies that select them, all nodes and the API server. It contains no DNS answers. The caller must not
-// modify the result.
+// IPs, their namespaces, the policies that select them, all nodes and the API server. It contains no DNS answers. The
+// caller must not modify the result.
 func (c *Compiler) Part(between ...netip.Addr) policy.Cluster {
 	part := policy.Cluster{Nodes: c.network.current.Nodes, APIServer: c.network.current.APIServer}
 	taken := map[policy.Name]struct{}{}

@@ -19,7 +19,7 @@ func TestClusterSubsetGivesSameVerdictAsWholeCluster(t *testing.T) {
 		cluster := random.Cluster(r)
 		cluster.Answers = nil
 		c := CompilerOf(Input{
-			Pods: cluster.Pods, Namespaces: cluster.Namespaces, Policies: cluster.Policies, Network: Network{Node: "node1", Nodes: cluster.Nodes},
+			Pods: cluster.Pods, Namespaces: cluster.Namespaces, Policies: cluster.Policies, Network: Network{Node: "node1", Nodes: cluster.Nodes, APIServer: cluster.APIServer},
 		})
 		for _, from := range cluster.Pods {
 			for _, to := range cluster.Pods {

@@ -40,7 +40,7 @@ func firstNodeAttachments(c policy.Cluster) []Attachment {
 func firstNodeInput(c policy.Cluster) Input {
 	return Input{
 		Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: firstNodeAttachments(c),
-		Network: Network{Node: c.Nodes[0].Name, Nodes: c.Nodes},
+		Network: Network{Node: c.Nodes[0].Name, Nodes: c.Nodes, APIServer: c.APIServer},
 	}
 }
 

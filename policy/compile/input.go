@@ -30,11 +30,12 @@ type Attachment struct {
 
 // Network holds the node addresses and settings from which the anti-spoofing, anti-leak and NAT chains are built.
 type Network struct {
-	Node         string // name of the local node in Nodes
-	Nodes        []policy.Node
-	APIServer    []netip.AddrPort // endpoints of the Service default/kubernetes
-	Vacated      []netip.Prefix   // pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
-	NoMasquerade []netip.Prefix   // external destinations that pods reach without SNAT
+	Node      string // name of the local node in Nodes
+	Nodes     []policy.Node
+	APIServer []netip.AddrPort // endpoints of the Service default/kubernetes
+	// pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
+	Vacated      []netip.Prefix
+	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports
 	Resets       bool // the kernel can reject with a TCP RST; used for connections that lost their conntrack entry
 	Reports      bool // packets that policies deny are logged to NFLOG

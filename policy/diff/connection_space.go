@@ -2,6 +2,7 @@ package diff
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -22,10 +23,11 @@ const (
 	varPeerNamespace
 	varPeerLabels
 	varPeerNodeLabels
-	varPeerDomain  // index into connectionSpace.domains; higher values represent all other names
-	varPeerNetwork // index into connectionSpace.networks
-	varPortNumber  // protocol and port, encoded as protocolSlot<<16 | port (see numProtocolSlots)
-	varPortNames   // one variable per port name, which is 1 if the destination port has that name
+	varPeerIsAPIServer // 1 if the peer is the API server; at egress, only on an endpoint's port
+	varPeerDomain      // index into connectionSpace.domains; higher values represent all other names
+	varPeerNetwork     // index into connectionSpace.networks
+	varPortNumber      // protocol and port, encoded as protocolSlot<<16 | port (see numProtocolSlots)
+	varPortNames       // one variable per port name, which is 1 if the destination port has that name
 )
 
 func (v diagramVar) group() diagramVar { return v >> 24 << 24 }
@@ -71,6 +73,7 @@ type connectionSpace struct {
 	// labelKeys numbers the label keys and port names; labelValues numbers the label values
 	labelKeys, labelValues *stringTable
 	networks, domains      []*End
+	apiServerEndpoints     [numVersions][]netip.AddrPort
 	// declaredLabels holds the namespaces' labels in both versions, indexed by label key and then by namespace name. If
 	// neither version sets a key on a namespace, the analysis assumes that the label may have any value, because the
 	// namespace may also get labels from outside the compared manifests.
@@ -85,6 +88,7 @@ func newConnectionSpace(clusters [numVersions]policy.Cluster) *connectionSpace {
 	d.collectDomains()
 	s.domains = d.endpoints[len(s.networks):]
 	for v, c := range clusters {
+		s.apiServerEndpoints[v] = c.APIServer
 		for _, ns := range c.Namespaces {
 			for key := range ns.Labels {
 				if s.declaredLabels[key] == nil {
@@ -165,8 +169,8 @@ func (s *connectionSpace) subjectRegion(p policy.Policy, version int) region {
 }
 
 // peerRegions returns the connections that match the peers of rule r: one region for each selector, one region for all
-// CIDRs, and one region for all domain names.
-func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, version int) (out []region) {
+// CIDRs, and one region for all domain names. It omits the API server at egress; see apiServerEgressRegion.
+func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, direction policy.Direction, version int) (out []region) {
 	if r.AllPeers {
 		return []region{fullRegion}
 	}
@@ -176,6 +180,10 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, version in
 		case len(peer.Domains) > 0:
 			for _, d := range peer.Domains {
 				domains = append(domains, indexSpansOfMatches(s.domains, func(e *End) bool { return d.Matches(sampleName(policy.Domain(e.Name))) })...)
+			}
+		case peer.APIServer:
+			if direction == policy.Ingress {
+				out = append(out, s.apiServerRegion())
 			}
 		case peer.Block != nil:
 			networks = append(networks, indexSpansOfMatches(s.networks, func(e *End) bool { return peer.Block.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())]) })...)
@@ -189,7 +197,11 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, version in
 			out = append(out, s.podPeerRegion(peer, p.Namespace, version))
 		}
 	}
-	return append(out, s.where(varPeerNetwork, networks...), s.where(varPeerDomain, domains...))
+	resolved := s.where(varPeerDomain, domains...)
+	if p.Tier == policy.NetworkPolicy {
+		resolved = s.and(resolved, s.where(varPeerType, singleValueSpan(peerExternal), singleValueSpan(peerLinkLocal)))
+	}
+	return append(out, s.where(varPeerNetwork, networks...), resolved)
 }
 
 // indexSpansOfMatches returns the indexes of the endpoints that satisfy matches, each as a one-value span.

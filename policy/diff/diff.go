@@ -29,19 +29,23 @@ type Sort uint8
 
 // The endpoint types.
 const (
-	Pod     Sort = iota
-	Node         // one IP of a node
-	Network      // a CIDR outside the cluster
-	Domain       // the IPs that a domain name resolves to for the source pod
+	Pod       Sort = iota
+	Node           // one IP of a node
+	Network        // a CIDR outside the cluster
+	Domain         // the IPs that a domain name resolves to for the source pod
+	APIServer      // one IP of the API server that belongs to no node; only if a policy names the API server
 )
 
-// End is a traffic endpoint (pod, node IP, external CIDR or domain name) in both versions of the cluster.
+// End is a traffic endpoint (pod, node IP, external CIDR, domain name or API server IP) in both versions of the
+// cluster.
 type End struct {
-	Sort        Sort
-	Name        string            // pod namespace/name, node name, CIDR or domain name
-	Labels      map[string]string // pod labels after the change
-	Address     netip.Addr        // node IP
-	sampleAddrs [2]netip.Addr     // for a CIDR or domain name, a representative IP for each IP family
+	Sort    Sort
+	Name    string            // pod namespace/name, node name, CIDR or domain name
+	Labels  map[string]string // pod labels after the change
+	Address netip.Addr        // IP of a node or of the API server
+	// nonzero if Address is an endpoint of the API server, and a policy names the API server
+	apiServerPort uint16
+	sampleAddrs   [2]netip.Addr // for a CIDR or domain name, a representative IP for each IP family
 	// the CIDR of a Network endpoint; the endpoint represents this CIDR minus the CIDRs in subnets
 	prefix       netip.Prefix
 	subnets      []*End // the Network endpoints whose CIDRs lie directly within prefix
@@ -142,6 +146,7 @@ func newDiffer(before, after policy.Cluster) *differ {
 func (d *differ) run() Result {
 	slices.SortFunc(d.endpoints, func(a, b *End) int { return strings.Compare(a.Name, b.Name) })
 	d.collectNodes()
+	d.collectAPIServer()
 	d.collectNetworks()
 	d.collectDomains()
 	d.groupEndpoints()

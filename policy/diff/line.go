@@ -68,10 +68,14 @@ func (l Line) Holds(f Flow) bool {
 	return ok && l.matchesPlace(subject, other)
 }
 
-// Outside returns the narrowest external CIDR endpoint that contains a, or nil.
+// Outside returns the narrowest external CIDR endpoint that contains a, or nil. For an IP of the API server, it
+// returns the endpoint of type APIServer, if there is one.
 func (r Result) Outside(a netip.Addr) *End {
 	var found *End
 	for _, e := range r.Ends {
+		if e.Sort == APIServer && e.Address == a {
+			return e
+		}
 		if e.Sort == Network && e.prefix.Contains(a) && (found == nil || found.prefix.Bits() < e.prefix.Bits()) {
 			found = e
 		}

@@ -130,6 +130,9 @@ func (d *differ) collectClusterAddrs() clusterAddrs {
 		for a := range w.podByAddr {
 			t.addrs[a] = true
 		}
+		for _, endpoint := range w.cluster.APIServer {
+			t.addrs[endpoint.Addr()] = t.addrs[endpoint.Addr()] || w.refs.namesAPIServer
+		}
 		for _, n := range w.cluster.Nodes {
 			t.podCIDRs = append(t.podCIDRs, n.PodCIDRs...)
 			for _, a := range n.All() {

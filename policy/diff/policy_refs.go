@@ -14,11 +14,12 @@ import (
 
 // policyRefs lists the label keys, named ports, CIDRs and peers that the policies of one cluster snapshot refer to.
 type policyRefs struct {
-	labelKeys  []string // pod label keys used in selectors
-	namedPorts []policy.Port
-	blocks     []policy.Block
-	peers      []scopedPeer
-	peerIDs    [2][][]int32 // indexes into peers, by direction and policy
+	labelKeys      []string // pod label keys used in selectors
+	namedPorts     []policy.Port
+	blocks         []policy.Block
+	peers          []scopedPeer
+	peerIDs        [2][][]int32 // indexes into peers, by direction and policy
+	namesAPIServer bool
 }
 
 // scopedPeer is a rule's peer together with its policy's namespace, which is needed to evaluate Peer.OwnNamespace.
@@ -40,6 +41,7 @@ func newPolicyRefs(policies []policy.Policy) policyRefs {
 	}
 	for i, p := range policies {
 		add(p.Subject)
+		t.namesAPIServer = t.namesAPIServer || p.NamesAPIServer()
 		for d := range t.peerIDs {
 			rules := p.In(policy.Direction(d))
 			if rules == nil {
@@ -65,7 +67,7 @@ func newPolicyRefs(policies []policy.Policy) policyRefs {
 
 // internPeer returns the index of p in r.peers, and adds p unless an identical peer is there.
 func (r *policyRefs) internPeer(p scopedPeer, known map[string]int32) int32 {
-	key := fmt.Sprint(selectorKey(p.Namespaces), selectorKey(p.Pods), selectorKey(p.Nodes), p.Domains)
+	key := fmt.Sprint(selectorKey(p.Namespaces), selectorKey(p.Pods), selectorKey(p.Nodes), p.Domains, p.APIServer)
 	if p.OwnNamespace {
 		key = p.namespace + "/" + key
 	}

@@ -180,6 +180,9 @@ func (sn *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
 		for _, p := range s.peerIDs {
 			key = append(key, l.peerMatches[p])
 		}
+		if d == policy.Egress {
+			key = append(append(key, byte(len(l.apiServerPorts))), l.apiServerPorts...)
+		}
 		if d == policy.Egress && len(s.namedPorts) > 0 {
 			key = append(key, l.namedPorts...)
 		}
@@ -205,6 +208,7 @@ type pairQuery struct {
 func (sn *snapshot) evaluatePair(q pairQuery) int32 {
 	s := sn.policySets[q.direction][q.subject.policySetIDs[q.direction]]
 	c, f := q.minimalCluster(s)
+	c.APIServer = sn.cluster.APIServer
 	c.Namespaces = append(c.Namespaces, sn.namespaces[q.subject.pod.Namespace])
 	if q.peer.pod != nil {
 		c.Namespaces = append(c.Namespaces, sn.namespaces[q.peer.pod.Namespace])

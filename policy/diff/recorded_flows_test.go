@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
@@ -94,5 +96,22 @@ func TestRecordedFlowVerdictsMatchReferenceEvaluator(t *testing.T) {
 	}
 	if certain < 4000 || changed < 500 || uncertain == 0 || uncertain > certain/10 {
 		t.Errorf("got %d certain results, %d changes and %d uncertain ones, want at least 4000, at least 500, and between 1 and 10%%", certain, changed, uncertain)
+	}
+}
+
+func TestJudgeRecognizesMarkedAPIServerDespitePlaceholderEndpoints(t *testing.T) {
+	before := policy.Cluster{Namespaces: []identity.Namespace{{Name: "shop"}}, APIServer: policy.PlaceholderAPIServer()}
+	after, rules := before, &policy.Rules{{Peers: []policy.Peer{{APIServer: true}}, AllPorts: true}}
+	after.Policies = []policy.Policy{{Namespace: "shop", Name: "p", Subject: labels.Everything(), Ingress: rules, Egress: rules}}
+	pod := flow.Party{Address: netip.MustParseAddr("10.244.1.2"), Port: 9443, Who: &flow.Who{Namespace: "shop", Pod: "web"}}
+	for _, marked := range []bool{true, false} {
+		server := flow.Party{Address: netip.MustParseAddr("172.18.0.2"), Port: 8443, APIServer: marked}
+		seen := Judge(before, after, []flow.Record{
+			{End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Source: pod, Destination: server},
+			{End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: server, Destination: pod},
+		})
+		if len(seen) != 2 || seen[0].After != marked || seen[1].After != marked {
+			t.Errorf("marked: %t: got %+v and %+v, want both allowed only if marked", marked, seen[0], seen[len(seen)-1])
+		}
 	}
 }

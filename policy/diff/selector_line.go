@@ -20,6 +20,7 @@ type SelectorLine struct {
 
 	subjectFilter, peerFilter podFilter
 	externalPeers             []*End // the CIDR or domain name endpoints among the peers
+	onlyAPIServer             bool   // the API server is the only peer
 	byPortName                bool   // the line depends on named ports, whose numbers differ between pods
 }
 
@@ -52,6 +53,9 @@ func (s SelectorLine) duplicates(l Line) bool {
 	}
 	if !s.byPortName && !slices.Equal(l.Ports, s.Ports) {
 		return false
+	}
+	if s.onlyAPIServer {
+		return has(l.Others, (*End).isAPIServer)
 	}
 	if s.externalPeers == nil {
 		return has(l.Others, s.peerFilter.matches)
@@ -121,6 +125,9 @@ func (d *regionDescriber) constrainedVars(group diagramVar) (out []diagramVar) {
 func (d *regionDescriber) addPeers(l *SelectorLine) {
 	types := d.includeVar(varPeerType)
 	switch domains := d.valuesByVar[varPeerDomain]; {
+	case slices.Equal(d.valuesByVar[varPeerIsAPIServer], spanSet{singleValueSpan(1)}):
+		d.includeVar(varPeerIsAPIServer)
+		l.Peers, l.onlyAPIServer = []string{apiServerName}, true
 	case domains != nil && !domains.contains(endOfValues-1):
 		l.externalPeers = endpointsInSpans(d.domains, d.includeVar(varPeerDomain))
 		for _, e := range l.externalPeers {

@@ -108,7 +108,10 @@ func (e *symbolicEvaluation) evaluateTier(tier []policy.Policy) {
 		for n, rule := range *p.In(e.direction) {
 			cause := Cause{Allowed: rule.Action == policy.Accept, Tier: p.Tier.String(), Policy: p.Key(), Rule: n}
 			ports := e.portRegions(rule, e.direction)
-			for _, peer := range e.peerRegions(p, rule, e.version) {
+			if e.direction == policy.Egress && rule.NamesAPIServer() {
+				e.recordDecision(e.and(subjects, e.apiServerEgressRegion(rule, e.version)), cause, p.Namespace)
+			}
+			for _, peer := range e.peerRegions(p, rule, e.direction, e.version) {
 				for _, port := range ports {
 					if matched := e.and(subjects, e.and(peer, port)); rule.Action == policy.Pass {
 						passed = e.or(passed, e.takeUndecided(matched))

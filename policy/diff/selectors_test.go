@@ -58,12 +58,13 @@ func TestSelectorLinesCoverEveryChangedDecision(t *testing.T) {
 	var unchanged, changes int
 	for seed := range seeds {
 		r := random.New(uint64(seed))
-		before := random.Cluster(r).Policies
+		first := random.Cluster(r)
+		before := first.Policies
 		if len(before) == 0 {
 			continue
 		}
 		after := randomEdit(r, before)
-		result := Compare(policy.Cluster{Policies: before}, policy.Cluster{Policies: after})
+		result := Compare(policy.Cluster{Policies: before, APIServer: first.APIServer}, policy.Cluster{Policies: after, APIServer: first.APIServer})
 		if result.TooComplex {
 			t.Fatalf("seed %d: too complex", seed)
 		}
@@ -72,6 +73,7 @@ func TestSelectorLinesCoverEveryChangedDecision(t *testing.T) {
 		}
 		for range 15 {
 			old := random.Cluster(r)
+			old.APIServer = first.APIServer
 			later := old
 			old.Policies, later.Policies = before, after
 			for range 30 {

@@ -14,19 +14,20 @@ import (
 
 // snapshot is one version of the cluster, with its IPs divided into equivalence classes.
 type snapshot struct {
-	cluster         policy.Cluster
-	profileTable    *profileTable
-	namespaces      map[string]identity.Namespace
-	namespaceLabels map[string]identity.Labels // labels by namespace name
-	podByAddr       map[netip.Addr]*identity.Pod
-	refs            policyRefs
-	classes         []*addrClass
-	podClassCache   map[string]int32 // cache of pod classes, keyed by the properties that policies refer to
-	classByKey      map[string]int32 // class index, keyed by which policies and peers match the class
-	policySets      [2][]*policySet  // indexed by direction
-	policySetIDs    [2]map[string]int32
-	profileRows     map[profileRowKey][]int32
-	candidateCache  map[string][]int // indexes of the policies that may select pods, by namespace
+	cluster          policy.Cluster
+	profileTable     *profileTable
+	namespaces       map[string]identity.Namespace
+	namespaceLabels  map[string]identity.Labels // labels by namespace name
+	podByAddr        map[netip.Addr]*identity.Pod
+	refs             policyRefs
+	apiServerSources []netip.Addr
+	classes          []*addrClass
+	podClassCache    map[string]int32 // cache of pod classes, keyed by the properties that policies refer to
+	classByKey       map[string]int32 // class index, keyed by which policies and peers match the class
+	policySets       [2][]*policySet  // indexed by direction
+	policySetIDs     [2]map[string]int32
+	profileRows      map[profileRowKey][]int32
+	candidateCache   map[string][]int // indexes of the policies that may select pods, by namespace
 }
 
 // addrClass is an equivalence class of IPs that the snapshot's policies treat alike. Its fields describe one
@@ -34,15 +35,16 @@ type snapshot struct {
 type addrClass struct {
 	endpointType Sort
 	// for a node IP, flags for the kind of IP (see nodeClass); for an external CIDR, 1 if the CIDR is link-local
-	roleFlags    uint8
-	pod          *identity.Pod // set for a pod
-	node         *policy.Node  // set for a node
-	domain       policy.Domain // set for a domain: a name that matches it
-	address      netip.Addr
-	peerMatches  []uint8  // result of peerMatchBits for each peer in the policies
-	policySetIDs [2]int32 // index of the pod's policySet, by direction
-	namedPorts   string   // map key for the port numbers that the policies' named ports resolve to on the pod
-	profileRows  [2][numNodeRelations][]int32
+	roleFlags      uint8
+	pod            *identity.Pod // set for a pod
+	node           *policy.Node  // set for a node
+	domain         policy.Domain // set for a domain: a name that matches it
+	address        netip.Addr
+	peerMatches    []uint8  // result of peerMatchBits for each peer in the policies
+	policySetIDs   [2]int32 // index of the pod's policySet, by direction
+	namedPorts     string   // map key for the port numbers that the policies' named ports resolve to on the pod
+	apiServerPorts string   // map key for the ports on which the API server listens at address
+	profileRows    [2][numNodeRelations][]int32
 }
 
 func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
@@ -60,7 +62,7 @@ func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
 			}
 		}
 	}
-	w.refs = newPolicyRefs(c.Policies)
+	w.refs, w.apiServerSources = newPolicyRefs(c.Policies), c.APIServerSources()
 	return w
 }
 
@@ -141,7 +143,8 @@ func (sn *snapshot) internClass(l *addrClass) int32 {
 	for i, p := range sn.refs.peers {
 		l.peerMatches[i] = sn.peerMatchBits(p, l)
 	}
-	key := fmt.Sprint(l.endpointType, l.roleFlags, l.policySetIDs, familyIndex(l.address), l.namedPorts, "\n") + string(l.peerMatches)
+	l.apiServerPorts = sn.apiServerPortsKey(l.address)
+	key := fmt.Sprint(l.endpointType, l.roleFlags, l.policySetIDs, familyIndex(l.address), l.namedPorts, "\n") + string(l.peerMatches) + l.apiServerPorts
 	id, known := sn.classByKey[key]
 	if !known {
 		id = int32(len(sn.classes))
@@ -163,6 +166,11 @@ func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (bits uint8) {
 	switch {
 	case len(p.Domains) > 0:
 		setBitIf(1, l.domain != "" && slices.ContainsFunc(p.Domains, func(d policy.Domain) bool { return d.Matches(l.domain) }))
+	case p.APIServer:
+		setBitIf(1, slices.Contains(sn.apiServerSources, l.address))
+		if l.node != nil { // a node's traffic to a pod on another node has its mesh IP as the source
+			setBitIf(2, slices.ContainsFunc(l.node.Mesh, func(a netip.Addr) bool { return slices.Contains(sn.apiServerSources, a) }))
+		}
 	case p.Block != nil:
 		setBitIf(1, p.Block.Contains(l.address))
 		if l.node != nil {
@@ -236,6 +244,7 @@ func (sn *snapshot) newPolicySet(policyIndexes []int, d policy.Direction) *polic
 		s.peerIDs = append(s.peerIDs, sn.refs.peerIDs[d][i]...)
 		for _, r := range *q.In(d) {
 			s.addPorts(r.Ports)
+			s.addPorts(apiServerPorts(r, sn.cluster.APIServer))
 		}
 		if d == policy.Egress {
 			q.Ingress = nil

@@ -19,6 +19,7 @@ type Names struct {
 	countsByGroup   map[int32][]workloadCount
 	addrCountByNode map[string]int // number of IPs of each node
 	totalNodeAddrs  int            // total number of node IPs
+	apiServerAddrs  [2]int         // number of IPs of the API server by family, including those of nodes
 }
 
 // workload is the pods of one controller, named namespace/name. A pod without a controller is its own workload.
@@ -35,6 +36,9 @@ func (r Result) Names() Names {
 	n := Names{countsByGroup: map[int32][]workloadCount{}, addrCountByNode: map[string]int{}}
 	known := map[string]*workload{}
 	for _, e := range r.Ends {
+		if e.isAPIServer() {
+			n.apiServerAddrs[familyIndex(e.Address)]++
+		}
 		switch e.Sort {
 		case Pod:
 			name := workloadOf(e)
@@ -91,7 +95,7 @@ func (n Names) Of(l Line) (subjects, others []string) {
 
 func (n Names) groupNames(groups []Group) []string {
 	var out, domains []string
-	var networks []*End
+	var networks, apiServerAddrs []*End
 	chosen := podSelection{groupIDs: map[int32]bool{}, countByWorkload: make([]int, len(n.workloads))}
 	nodes := map[string]int{}
 	addresses := 0
@@ -109,6 +113,8 @@ func (n Names) groupNames(groups []Group) []string {
 			}
 		case Network:
 			networks = append(networks, g...)
+		case APIServer:
+			apiServerAddrs = append(apiServerAddrs, g...)
 		case Domain:
 			for _, e := range g {
 				domains = append(domains, e.Name)
@@ -120,9 +126,24 @@ func (n Names) groupNames(groups []Group) []string {
 	} else {
 		out = append(out, n.nodeNames(nodes, groups)...)
 	}
-	out = append(append(out, n.podNames(chosen)...), domains...)
+	out = slices.Concat(out, n.apiServerNames(apiServerAddrs), n.podNames(chosen), domains)
 	slices.SortFunc(networks, func(a, b *End) int { return a.prefix.Addr().Compare(b.prefix.Addr()) })
 	return append(out, formatCIDRs(networks)...)
+}
+
+// apiServerNames returns the name of the API server. It adds each IP if ends has only some of its family.
+func (n Names) apiServerNames(ends []*End) (out []string) {
+	missing := n.apiServerAddrs
+	for _, e := range ends {
+		missing[familyIndex(e.Address)]--
+	}
+	if len(ends) > 0 && !slices.ContainsFunc(ends, func(e *End) bool { return missing[familyIndex(e.Address)] > 0 }) {
+		return []string{apiServerName}
+	}
+	for _, e := range ends {
+		out = append(out, fmt.Sprintf("%s (%s)", apiServerName, e.Address))
+	}
+	return out
 }
 
 // formatCIDRs formats network endpoints as CIDRs with exceptions.

@@ -33,6 +33,9 @@ func (r Result) Uses(seen []*Seen) []Use {
 			continue
 		}
 		f := Flow{from, to, identity.Protocol(number), s.Destination.Port, familyName(familyIndex(s.Destination.Address))}
+		if to == r.apiServerEndFor(s.Destination) {
+			f.Port = to.apiServerPort
+		}
 		named := f
 		named.To = cmp.Or(findDomainEndpoint(s.Destination.Domain, ends), to)
 		var about []int
@@ -56,7 +59,7 @@ func (r Result) Uses(seen []*Seen) []Use {
 // there is none.
 func (r Result) findEndpoint(p flow.Party, ends map[string]*End) *End {
 	if podName(p) == "" {
-		return cmp.Or(ends[p.Address.String()], r.Outside(p.Address))
+		return cmp.Or(r.apiServerEndFor(p), ends[p.Address.String()], r.Outside(p.Address))
 	}
 	workload := workloadBaseName(cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels)))
 	return cmp.Or(ends[podName(p)], ends[p.Namespace+"/"+workload])

@@ -26,6 +26,9 @@ func (m *Matrix) Groups(ends, others []End) []Group {
 	var out []Group
 	for _, e := range ends {
 		key := e.Namespace + " " + identity.MakeLabels(e.Labels).String()
+		if e.IsAPIServer() || e.IsDomain() {
+			key += " " + e.Name
+		}
 		for _, a := range e.Addresses {
 			s := m.lookupAddr(a)
 			key += " " + familyName(a) + strconv.Itoa(s.classID)

@@ -6,7 +6,7 @@
 // pods therefore cost little more than their few hundred classes.
 //
 // Out of scope: policy semantics (package policy), rendering, and DNS. Cluster.Answers is ignored, so domain name rules
-// match nothing.
+// match only a DomainEnd.
 package matrix
 
 import (
@@ -28,6 +28,9 @@ type End struct {
 	// Twin holds the IPs of a second replica, if the endpoint represents several pods. Traffic from the endpoint to
 	// itself is evaluated between the two replicas.
 	Twin []netip.Addr
+
+	apiServer []netip.AddrPort // set by APIServerEnd
+	domain    policy.Domain    // set by DomainEnd
 }
 
 // Cell is the verdict for one pair of endpoints and one port.
@@ -137,7 +140,12 @@ func (m *Matrix) Between(from, to *End, p Port) []Cell {
 		if src == dst {
 			src, dst = distinctReplicas(from, to, src)
 		}
-		cells = append(cells, m.newCell(from, to, policy.Flow{Source: src, Destination: dst, Protocol: p.Protocol, Port: p.Number}))
+		f := policy.Flow{Source: src, Destination: dst, Protocol: p.Protocol, Port: p.Number}
+		if from.IsAPIServer() || to.IsAPIServer() {
+			cells = append(cells, m.apiServerCell(from, to, f))
+			continue
+		}
+		cells = append(cells, m.newCell(from, to, f))
 	}
 	if len(cells) < 2 || cells[0].Allowed == cells[1].Allowed {
 		return cells[:min(1, len(cells))]
@@ -192,6 +200,6 @@ func familyName(a netip.Addr) string {
 
 func (m *Matrix) newCell(from, to *End, f policy.Flow) Cell {
 	src, dst := m.lookupAddr(f.Source), m.lookupAddr(f.Destination)
-	v := m.cachedVerdict(src, dst, f)
+	v := m.cachedVerdict(src, dst, f, to.domain)
 	return Cell{From: from, To: to, Flow: f, Allowed: v.Allowed, verdict: v, srcPodName: src.podName(), dstPodName: dst.podName()}
 }

@@ -13,6 +13,7 @@ type verdictKey struct {
 	fromNode, toNode   int
 	samePod, hairpin   bool
 	port               Port
+	resolved           policy.Domain
 }
 
 // maxCachedVerdicts limits the cache to about 100 MB. The cache has one entry per source class, destination class and
@@ -33,12 +34,14 @@ func (m *Matrix) needsFullCluster(src, dst *addrInfo) bool {
 	return m.podHasNodeAddr && (src.isNodeAddr || dst.isNodeAddr)
 }
 
-func (m *Matrix) cachedVerdict(src, dst *addrInfo, f policy.Flow) *policy.Verdict {
+// cachedVerdict returns the verdict for f. resolved is the name that the source has resolved to the destination, if
+// any.
+func (m *Matrix) cachedVerdict(src, dst *addrInfo, f policy.Flow, resolved policy.Domain) *policy.Verdict {
 	if m.needsFullCluster(src, dst) {
 		v := policy.Decide(m.cluster, f)
 		return &v
 	}
-	q := verdictKey{srcClass: src.classID, dstClass: dst.classID, fromNode: -1, toNode: -1, port: Port{f.Protocol, f.Port}}
+	q := verdictKey{srcClass: src.classID, dstClass: dst.classID, fromNode: -1, toNode: -1, port: Port{f.Protocol, f.Port}, resolved: resolved}
 	q.samePod, q.hairpin = src.pod != nil && src.pod == dst.pod, f.Hairpin
 	// The verdict between two pods does not depend on their nodes, so leave the nodes out of the key.
 	betweenPods := src.pod != nil && dst.pod != nil
@@ -50,7 +53,10 @@ func (m *Matrix) cachedVerdict(src, dst *addrInfo, f policy.Flow) *policy.Verdic
 	}
 	c := m.minimalCluster(src, dst, f)
 	if !betweenPods {
-		c.Nodes = m.relevantNodes(f)
+		c.Nodes, c.APIServer = m.relevantNodes(f), m.cluster.APIServer
+	}
+	if resolved != "" && src.pod != nil {
+		c.Answers = []policy.Answer{{Pod: c.Pods[0].Key(), Name: resolved, Address: f.Destination}}
 	}
 	v := policy.Decide(c, f)
 	if len(m.verdictCache) >= m.maxCacheEntries {

@@ -38,7 +38,7 @@ func TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset(t *testing.T) {
 		compiler := compile.CompilerOf(in)
 		want := compiler.Ruleset()
 		nfttest.Reconcile(t, table, want)
-		network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes}
+		network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes, APIServer: c.APIServer}
 		for range 60 {
 			f := random.Flow(r, c)
 			passes, _, err := sim.Local(network, in.Attachments, sim.Whole(want)).Passes(f)
@@ -110,7 +110,7 @@ func BenchmarkLook(b *testing.B) {
 	if err := table.Apply(context.Background(), ruleset.Diff(nfttest.MustRead(b, table), want)); err != nil {
 		b.Fatal(err)
 	}
-	network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes}
+	network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes, APIServer: c.APIServer}
 	flow := policy.Flow{Source: in.Attachments[0].Addresses[0], Destination: c.Nodes[1].Mesh[0], Protocol: 6, Port: 80}
 	b.ReportAllocs()
 	for b.Loop() {

@@ -21,6 +21,8 @@ func (c *connectionPath) sourceHop(h agentResponses) Station {
 		}
 	}
 	switch a := h.first(); {
+	case c.from.isAPIServerPlaceholder():
+		s.markUnclear(s.addNote(apiServerUnknownNote))
 	case c.from.isPlaceholder():
 		s.markUnclear(s.addNote("you may not read namespace %s, so its pods and egress policies were not checked", c.from.pod.Namespace))
 	case c.from.node == "":
@@ -129,6 +131,9 @@ func (c *connectionPath) verifyDNATNode(s *Station, h agentResponses) {
 func (c *connectionPath) destinationHop(h agentResponses) Station {
 	s := Station{Kind: Destination, Node: c.to.node, Verdict: Passes, Says: c.to.String()}
 	switch {
+	case c.to.isAPIServerPlaceholder():
+		s.markUnclear(s.addNote(apiServerUnknownNote))
+		return s
 	case c.to.isPlaceholder():
 		s.markUnclear(s.addNote("you may not read namespace %s, so its pods and ingress policies were not checked", c.to.pod.Namespace))
 		return s

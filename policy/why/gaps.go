@@ -24,9 +24,12 @@ func (g Gaps) mayBeUnreadable(p endpoint) bool {
 	return g.Addresses && p.pod == nil && (p.node != "" || p.unassignedKind != "" || p.address.IsPrivate() || shared.Contains(p.address))
 }
 
-// WithUnreadable adds a placeholder for a pod or workload in a namespace that the user may not read, so that the other
-// endpoint's policies can still be evaluated. It returns the target that refers to the placeholder.
+// WithUnreadable adds a placeholder for a pod, a workload or the API server in a namespace that the user may not read,
+// so that the other endpoint's policies can still be evaluated. It returns the target that refers to the placeholder.
 func (w World) WithUnreadable(t Target) (World, Target) {
+	if t.IsAPIServer() {
+		return w.withAPIService(), t.AsAPIServer()
+	}
 	dummies := []netip.Addr{netip.MustParseAddr("192.0.0.8"), netip.MustParseAddr("100::1")}
 	w.Pods = append(slices.Clip(w.Pods), Pod{PodKey: identity.PodKey{Namespace: t.Namespace, Name: t.Name}, Addresses: dummies, placeholder: true})
 	t.Kind = kindPod

@@ -28,7 +28,7 @@ func (c *connectionPath) policyHop(kind Kind, h agentResponses) Station {
 		return s
 	}
 	switch p := a.Passage; {
-	case p == nil, f.Source == f.Destination && !f.Hairpin:
+	case p == nil, c.hasAPIServerPlaceholder(), f.Source == f.Destination && !f.Hairpin:
 	case !p.Passes && c.awaitsDNS(kind, h):
 		s.Kernel = &Kernel{DroppedBy: p.DroppedBy}
 		s.addNote("the kernel will allow %s once %s has received it in a DNS response", c.to.address, c.from.pod)
@@ -58,7 +58,11 @@ func (c *connectionPath) hopFromDecision(d policy.Decision, f policy.Flow) Stati
 		s.Policy.Nearest = nil
 		s.Says = fmt.Sprintf("the %s rules depend on the labels or IP of a pod that you may not read", d.Direction)
 		s.markUnclear(s.Says)
-	case !d.Allowed && (c.from.isPlaceholder() || c.to.isPlaceholder()):
+	case c.dependsOnUnknownAPIServer(d, f):
+		s.Policy.Nearest = nil
+		s.Says = fmt.Sprintf("the %s rules depend on the API server's IP or port", d.Direction)
+		s.markUnclear(s.addNote(apiServerUnknownNote))
+	case !d.Allowed && (c.from.isPlaceholder() || c.to.isPlaceholder() || c.hasAPIServerPlaceholder()):
 		s.Verdict, s.Policy.Nearest = Stops, nil
 	case !d.Allowed:
 		s.Verdict = Stops

@@ -31,7 +31,7 @@ func (j Journey) ProbeRequest() (Ask, error) {
 	switch c := j.path; {
 	case j.fallbackProbe != nil:
 		return *j.fallbackProbe, nil
-	case c == nil || c.from.isPlaceholder() || c.to.isPlaceholder():
+	case c == nil || c.from.isPlaceholder() || c.to.isPlaceholder() || c.hasAPIServerPlaceholder():
 		return Ask{}, errors.New("the source or destination has no known IP address")
 	case c.from.node == "":
 		return Ask{}, errors.New("the source is outside the cluster")

@@ -16,9 +16,12 @@ type Suggestion struct {
 	Pod       identity.PodKey   // the pod that the policy applies to
 	Labels    map[string]string // labels for the policy's pod selector
 	// Peer and PeerLabels identify the other endpoint if it can be selected by label. Otherwise Block holds its IP.
+	// If APIServer or Domain is set too, it identifies the endpoint better than the IP does.
 	Peer       identity.PodKey
 	PeerLabels map[string]string
 	Block      netip.Prefix
+	APIServer  bool
+	Domain     policy.Domain
 	Protocol   identity.Protocol
 	Port       uint16 // 0 for a protocol without ports, which needs a rule for all ports
 }
@@ -59,6 +62,10 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 			s.Peer = end.peer.PodKey
 			s.PeerLabels = identity.WorkloadLabels(end.peer.Labels)
 			s.Block = netip.Prefix{}
+		}
+		s.APIServer = j.peerIsAPIServer(end.Direction, end.Flow)
+		if end.Direction == policy.Egress && len(j.query.To.Resolved) > 0 && c.to.node == "" && c.to.pod == nil {
+			s.Domain = policy.MakeDomain(j.query.To.Name)
 		}
 		all = append(all, s)
 	}

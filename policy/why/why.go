@@ -130,6 +130,8 @@ func (e endpoint) String() string {
 	switch {
 	case e.unassignedKind != "":
 		return fmt.Sprintf("%s, which belongs to no %s", e.address, e.unassignedKind)
+	case e.isAPIServerPlaceholder():
+		return fmt.Sprintf("the API server (placeholder IP %s)", e.address)
 	case e.isPlaceholder():
 		return e.pod.String()
 	case e.pod != nil:
@@ -193,6 +195,8 @@ func (w World) resolveTarget(t Target) (all []endpoint, reason string, err error
 			all = append(all, w.endpointAt(a))
 		}
 		return all, "", nil
+	case t.IsAPIServer() && len(w.Cluster.APIServer) > 0:
+		return w.apiServerEndpoints(), "", nil
 	case t.Kind == kindService:
 		s, err := w.findService(t)
 		if err != nil {

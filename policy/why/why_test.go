@@ -292,7 +292,7 @@ func TestResultIdentifiesFailingHopAndReason(t *testing.T) {
 	}{
 		{"deploy/web", "api-0:http", ": ", nil},
 		{"deploy/web", "api-0:9090", "ingress: shop/api-0 is isolated for ingress by shop/web-only and no rule allows it: the port is 9090/TCP, but the rule allows 8080/TCP", nil},
-		{"shy-0", "api-0:9090", "egress: shop/shy-0 is isolated for egress by shop/example-only and no rule allows it: shop/shy-0 has not resolved example.com to 10.244.2.7", nil},
+		{"shy-0", "api-0:9090", "egress: shop/shy-0 is isolated for egress by shop/example-only and no rule allows it: 10.244.2.7 is in the cluster, and the rule's domain names match only external IPs", nil},
 		{"deploy/web", "svc/lone", "service: Service shop/lone has no endpoint: no pod in namespace shop has the labels app=none", nil},
 		{"deploy/web", "10.244.2.99:80", "to: no pod has the address 10.244.2.99", nil},
 		{"deploy/web", "api-0:http", "to: shop/api-0 (10.244.2.7) does not listen on 8080/TCP: its container c waits: CrashLoopBackOff", func(a []Answer) { *a[1].Passage.Listening = false }},
@@ -340,9 +340,9 @@ func TestRecentFlowsAreSortedAndExcludeFormerPods(t *testing.T) {
 func TestSuggestedPolicySelectsPeerByLabelsOrIP(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
 		{"deploy/web", "api-0:8080", "[]"},
-		{"den/thief-0", "svc/api", "[{ingress shop/api-0 map[app:api] den/thief-0 map[app:thief] invalid Prefix TCP 8080}]"},
-		{"shy-0", "api-0:9090", "[{egress shop/shy-0 map[app:shy] shop/api-0 map[app:api] invalid Prefix TCP 9090} {ingress shop/api-0 map[app:api] shop/shy-0 map[app:shy] invalid Prefix TCP 9090}]"},
-		{"203.0.113.7", "node/n-1:30080", "[{ingress shop/api-0 map[app:api] / map[] 192.0.2.1/32 TCP 8080}]"},
+		{"den/thief-0", "svc/api", "[{ingress shop/api-0 map[app:api] den/thief-0 map[app:thief] invalid Prefix false  TCP 8080}]"},
+		{"shy-0", "api-0:9090", "[{egress shop/shy-0 map[app:shy] shop/api-0 map[app:api] invalid Prefix false  TCP 9090} {ingress shop/api-0 map[app:api] shop/shy-0 map[app:shy] invalid Prefix false  TCP 9090}]"},
+		{"203.0.113.7", "node/n-1:30080", "[{ingress shop/api-0 map[app:api] / map[] 192.0.2.1/32 false  TCP 8080}]"},
 	} {
 		j, err := planTrace(t, shopCluster(), tt.from, tt.to)
 		if err != nil {

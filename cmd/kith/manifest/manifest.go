@@ -12,7 +12,7 @@
 //
 // What the manifests lack is filled in, with a note: namespaces that only pods refer to, IPs for pods that have none
 // yet, and a representative pod for each workload (such as a Deployment) whose pods are not in the input. A replicated
-// workload gets two.
+// workload gets two. Without the EndpointSlice default/kubernetes, the API server gets placeholder endpoints.
 //
 // Out of scope: evaluating the policies (policy, policy/matrix), and rendering templates.
 package manifest

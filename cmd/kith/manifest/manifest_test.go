@@ -259,7 +259,7 @@ func TestOrderOfFilesDoesNotMatter(t *testing.T) {
 		}
 		same := cmp.Options{
 			cmp.Comparer(func(a, b labels.Selector) bool { return fmt.Sprint(a) == fmt.Sprint(b) }),
-			cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}),
+			cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{}), cmp.AllowUnexported(matrix.End{}),
 		}
 		if diff := cmp.Diff(want, got, same); diff != "" {
 			t.Fatalf("(-want +got):\n%s", diff)

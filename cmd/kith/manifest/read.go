@@ -210,6 +210,8 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 		r.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
 	case t.APIVersion == "v1" && t.Kind == "Service":
 		r.readService(at)
+	case t.APIVersion == "discovery.k8s.io/v1" && t.Kind == "EndpointSlice":
+		r.readEndpointSlice(at)
 	case group == "autoscaling" && t.Kind == "HorizontalPodAutoscaler":
 		r.readAutoscaler(at)
 	case isWorkload(t):

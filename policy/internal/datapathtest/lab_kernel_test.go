@@ -336,6 +336,7 @@ func (l *lab) cluster() policy.Cluster {
 func (l *lab) enforce(c policy.Cluster, attachments []compile.Attachment) {
 	l.Helper()
 	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: attachments, Network: l.network()}
+	in.Network.APIServer = c.APIServer
 	if l.hasLearnedIPs {
 		// apply a ruleset without policies first, to delete the IPs learned from the previous DNS answers
 		nfttest.Reconcile(l, l.table, compile.Compile(in))

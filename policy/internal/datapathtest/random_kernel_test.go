@@ -39,8 +39,8 @@ func (c *verdictCounts) needMoreClusters(checked, minClusters int) bool {
 
 func pickRandom[T any](r randomGenerator, from ...T) T { return from[r.IntN(len(from))] }
 
-// cluster returns the lab's cluster with random labels, named ports, policies and DNS answers. It omits some remote
-// pods, as if their events had not arrived yet.
+// cluster returns the lab's cluster with random labels, named ports, policies, DNS answers and API server endpoints. It
+// omits some remote pods, as if their events had not arrived yet.
 func (r randomGenerator) cluster(l *lab) policy.Cluster {
 	c := l.cluster()
 	c.Pods = slices.DeleteFunc(c.Pods, func(p identity.Pod) bool { return !l.isLocalPodIP(p.Addresses[0]) && r.withPercentChance(20) })
@@ -60,6 +60,10 @@ func (r randomGenerator) cluster(l *lab) policy.Cluster {
 	for range r.IntN(30) {
 		e := pickRandom(r, l.endpoints()...)
 		c.Answers = append(c.Answers, policy.Answer{Pod: pickRandom(r, c.Pods...).Key(), Name: pickRandom[policy.Domain](r, "a.example", "b.a.example"), Address: pickRandom(r, e.addresses...)})
+	}
+	for range r.IntN(12) {
+		host := pickRandom(r, l.mesh.endpoint, l.outside.endpoint)
+		c.APIServer = append(c.APIServer, netip.AddrPortFrom(pickRandom(r, slices.Concat(host.addresses, remoteNodeIPs)...), pickRandom(r, echoPorts...)))
 	}
 	return c
 }
@@ -94,8 +98,12 @@ func (r randomGenerator) rules(t policy.Tier, d policy.Direction) *policy.Rules 
 			rule.Peers = append(rule.Peers, r.peer(t))
 			rule.Ports = append(rule.Ports, r.port())
 		}
-		if rule.Action == policy.Accept && d == policy.Egress && t != policy.NetworkPolicy && r.withPercentChance(50) {
+		if rule.Action == policy.Accept && d == policy.Egress && r.withPercentChance(50) {
 			rule.Peers = append(rule.Peers, policy.Peer{Domains: []policy.Domain{pickRandom[policy.Domain](r, "a.example", "*.a.example", "*.example")}})
+		}
+		if t == policy.NetworkPolicy && r.withPercentChance(40) {
+			rule.Peers = append(rule.Peers, policy.Peer{APIServer: true})
+			rule.Ports = append(rule.Ports, pickRandom(r, r.port(), policy.Port{Protocol: identity.TCP, First: policy.APIServicePort, Last: policy.APIServicePort}))
 		}
 		r.maybeEnlargeRule(&rule)
 		rules = append(rules, rule)

@@ -18,13 +18,16 @@ type Snapshot struct {
 	Namespaces, Nodes, Pods                 []byte
 	NetworkPolicies, ClusterNetworkPolicies []byte
 	Services, EndpointSlices, ServiceCIDRs  []byte
+	// APIServerSlice is the EndpointSlice default/kubernetes. It is nil if it does not exist or the user may not read
+	// it.
+	APIServerSlice []byte
 	// Unchecked describes each resource that the user may not read, with the missing permission.
 	Unchecked []string
 }
 
 // Manifests returns the objects on which policies depend, as input for manifest.Live.
 func (s Snapshot) Manifests() io.Reader {
-	return bytes.NewReader(bytes.Join([][]byte{s.Namespaces, s.Nodes, s.Pods, s.NetworkPolicies, s.ClusterNetworkPolicies}, []byte("\n")))
+	return bytes.NewReader(bytes.Join([][]byte{s.Namespaces, s.Nodes, s.Pods, s.NetworkPolicies, s.ClusterNetworkPolicies, s.APIServerSlice}, []byte("\n")))
 }
 
 // Snapshot reads the objects on which policies depend.
@@ -89,7 +92,10 @@ func (c *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []strin
 			}
 		})
 	}
+	var sliceErr error
+	s.APIServerSlice, sliceErr = c.APIServerSlice(ctx)
 	group.Wait()
+	errs = append(errs, sliceErr)
 	s.Unchecked = slices.DeleteFunc(notes, func(note string) bool { return note == "" })
 	for _, err := range errs {
 		if err != nil && !apierrors.IsForbidden(err) {
@@ -121,4 +127,20 @@ func (c *Client) getNamespaces(ctx context.Context, r Resource, names []string) 
 		}
 	}
 	return list.bytes(), nil
+}
+
+// APIServerSlice returns a list with the EndpointSlice default/kubernetes. It returns nil if the slice does not exist
+// or the user may not read it, because package manifest then assumes placeholder endpoints and reports that.
+func (c *Client) APIServerSlice(ctx context.Context) ([]byte, error) {
+	r := EndpointSlices.In(metav1.NamespaceDefault)
+	u, err := c.Dynamic(r).Get(ctx, "kubernetes", metav1.GetOptions{})
+	switch {
+	case apierrors.IsForbidden(err), apierrors.IsNotFound(err):
+		return nil, nil
+	case err != nil:
+		return nil, RequestError("get", r, err)
+	}
+	var list jsonList
+	err = list.add(u)
+	return list.bytes(), err
 }

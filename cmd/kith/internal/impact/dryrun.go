@@ -59,7 +59,7 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	after.Namespaces = before.Namespaces
 	e := evaluation{before: before, after: after, traffic: traffic, changed: changed, unchecked: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs()}
 	r := e.report()
-	r.Notes = append(notes, r.Notes...)
+	r.Notes = slices.Concat(notes, manifest.APIServerNotes(after), r.Notes)
 	return r, nil
 }
 

@@ -5,13 +5,10 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"slices"
-	"strings"
 
 	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
@@ -36,16 +33,14 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 		return fmt.Errorf("--to %w", err)
 	}
 	switch pairs := len(from) * len(to); {
-	case from[0].domain != "":
+	case from[0].IsDomain():
 		return fmt.Errorf("--from %s: there is no such pod or Service, and policies cannot match a source by its domain", f.From)
 	case pairs > maxPairs:
 		return fmt.Errorf("%s and %s make %d pairs of pods, and the limit is %d: name a single pod at one end", f.From, f.To, pairs, maxPairs)
-	case to[0].domain != "":
-		fmt.Fprintf(p.Notes, "note: %s is treated as a domain with a placeholder IP; to evaluate ipBlock rules, specify its real IP\n", to[0].Name)
-		found.Cluster = withDNSAnswers(found.Cluster, from, to[0])
 	case pairs > 1:
 		fmt.Fprintf(p.Notes, "note: evaluated %d sources and %d destinations; showing one pair for each distinct result\n", len(from), len(to))
 	}
+	p.noteNamedPeers(found.Cluster, []matrix.End{from[0].End, to[0].End})
 	cells, err := f.distinctCells(found.Cluster, from, to)
 	if err != nil {
 		return err
@@ -65,18 +60,6 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 
 // maxPairs limits the time that Check takes.
 const maxPairs = 10000
-
-// withDNSAnswers returns c after the source pods have resolved the destination's domain.
-func withDNSAnswers(c policy.Cluster, from []namedEnd, to namedEnd) policy.Cluster {
-	c.Answers = slices.Clone(c.Answers)
-	for _, e := range from {
-		pod := identity.PodKey{Namespace: e.Namespace, Name: strings.TrimPrefix(e.Name, e.Namespace+"/")}
-		for _, a := range to.Addresses {
-			c.Answers = append(c.Answers, policy.Answer{Pod: pod, Name: to.domain, Address: a})
-		}
-	}
-	return c
-}
 
 // distinctCells evaluates all pairs of endpoints, and returns the first cell of each port and result.
 func (pa Pair) distinctCells(c policy.Cluster, from, to []namedEnd) (cells []matrix.Cell, err error) {
@@ -160,7 +143,7 @@ func printDecision(w io.Writer, d policy.Decision) {
 func (pa Pair) Namespaces(ctx context.Context) (all []string) {
 	for _, text := range []string{pa.From, pa.To} {
 		n, err := pa.Resolver.Parse(ctx, text, PairSyntax(), names.Catalog{})
-		if namespace := n.In(pa.Resolver.Namespace).SingleNamespace(); err == nil && namespace != "" {
+		if namespace := n.In(pa.Resolver.Namespace).SingleNamespace(); err == nil && namespace != "" && (namespace == pa.Resolver.Namespace || !namesAPIServer(n, names.Catalog{})) {
 			all = append(all, namespace)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,7 +23,6 @@ func PairSyntax() names.Syntax { return names.Syntax{Word: names.Host} }
 type namedEnd struct {
 	matrix.End
 	service *names.ServiceSpec // set if the name is that of a Service with this backend
-	domain  policy.Domain      // set if the name is a domain, for which End has placeholder IPs
 }
 
 // resolveEnds returns the endpoints that a name refers to. There is at least one.
@@ -33,8 +31,11 @@ func resolveEnds(ctx context.Context, r lookup.Resolver, text string, found mani
 	if err != nil {
 		return nil, err
 	}
+	if n = n.In(r.Namespace); namesAPIServer(n, found.Catalog) {
+		return []namedEnd{{End: matrix.APIServerEnd(found.Cluster)}}, nil
+	}
 	var all []namedEnd
-	switch n = n.In(r.Namespace); n.Kind {
+	switch n.Kind {
 	case names.IP:
 		e, err := endpointForIP(n.Addr, found)
 		return []namedEnd{{End: e}}, err
@@ -75,15 +76,13 @@ func hostEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manife
 	return domainEnd(n.Name)
 }
 
-// domainEnd returns an external endpoint with documentation addresses (RFC 5737, RFC 3849), so that no DNS lookup is
-// needed.
+// domainEnd returns an external endpoint with placeholder IPs, so that no DNS lookup is needed.
 func domainEnd(text string) ([]namedEnd, error) {
 	n, err := names.ParseDomain(text)
 	if err == nil && n.HasWildcard() {
 		err = errors.New("specify one domain, without a wildcard")
 	}
-	placeholders := []netip.Addr{netip.MustParseAddr("192.0.2.254"), netip.MustParseAddr("2001:db8::fe")}
-	return []namedEnd{{End: matrix.End{Name: n.Name, Addresses: placeholders}, domain: policy.Domain(n.Name)}}, err
+	return []namedEnd{{End: matrix.DomainEnd(policy.Domain(n.Name))}}, err
 }
 
 func podEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) (all []namedEnd, err error) {

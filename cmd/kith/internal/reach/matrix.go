@@ -97,8 +97,12 @@ func (p Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expe
 	if q.to, err = f.To.endpoints(found); err != nil {
 		return q, fmt.Errorf("--to %w", err)
 	}
+	if i := slices.IndexFunc(q.from, matrix.End.IsDomain); i >= 0 {
+		return q, fmt.Errorf("--from %s: policies cannot match a source by its domain", q.from[i].Name)
+	}
+	p.noteNamedPeers(found.Cluster, slices.Concat(q.from, q.to))
 	if len(q.ports) == 0 {
-		q.ports = p.defaultPorts(found.Cluster, expected)
+		q.ports = p.defaultPorts(found.Cluster, expected, q.to)
 	}
 	return q, nil
 }
@@ -117,12 +121,15 @@ func (q *Query) applyNamespace(found manifest.Manifests) error {
 }
 
 // defaultPorts returns the ports to evaluate if --ports is not set: those in the --expect file, or else those in the
-// policies, or else TCP port 80. Unless they come from the file, it prints a note that lists them.
-func (p Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Ports {
+// policies and that of the API server if it is in to, or else TCP port 80. Unless they come from the file, it prints a note that lists them.
+func (p Printer) defaultPorts(cluster policy.Cluster, expected *expectation, to []matrix.End) Ports {
 	if expected != nil && len(expected.ports) > 0 {
 		return expected.ports
 	}
 	ports := Ports(matrix.Ports(cluster))
+	if https := (matrix.Port{Protocol: identity.TCP, Number: policy.APIServicePort}); slices.ContainsFunc(to, matrix.End.IsAPIServer) && !slices.Contains(ports, https) {
+		ports = append(ports, https)
+	}
 	if len(ports) == 0 {
 		ports = Ports{{Protocol: identity.TCP, Number: 80}}
 	}

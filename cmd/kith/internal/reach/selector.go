@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/internal/names"
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 )
 
@@ -68,10 +69,14 @@ func selectEndpoints(text string, found manifest.Manifests) ([]matrix.End, error
 	case n.Kind == names.IP:
 		e, err := endpointForIP(n.Addr, found)
 		return []matrix.End{e}, err
-	case n.Kind == names.Domain && n.HasWildcard():
+	case namesAPIServer(n, found.Catalog):
+		return []matrix.End{matrix.APIServerEnd(found.Cluster)}, nil
+	case n.Kind == names.Domain && !n.HasWildcard():
+		return []matrix.End{matrix.DomainEnd(policy.Domain(n.Name))}, nil
+	case n.Kind == names.Domain:
 		n = names.Name{Kind: names.Pod, Name: text}
 	case n.Kind != names.Namespace && !n.Kind.IsNamespaced():
-		return nil, fmt.Errorf("%s: a matrix shows only pods and IP addresses", text)
+		return nil, fmt.Errorf("%s: a matrix shows only pods, IP addresses, domains and the API server", text)
 	}
 	pods, err := found.Catalog.Pods(n)
 	if err != nil {
@@ -152,7 +157,8 @@ func (po *Ports) Set(s string) error {
 func (q *Query) Namespaces() (all []string) {
 	for _, text := range slices.Concat(q.From, q.To) {
 		namespace, _, _ := strings.Cut(text, "/")
-		if len(validation.IsDNS1123Label(namespace)) == 0 {
+		n, _ := names.Parse(text, names.Syntax{Word: names.Namespace}) // selectEndpoints reports an invalid name
+		if len(validation.IsDNS1123Label(namespace)) == 0 && !namesAPIServer(n, names.Catalog{}) {
 			all = append(all, namespace)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/least"
 	"github.com/kithnet/kith/policy/why"
@@ -20,7 +21,15 @@ func ForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 		Pods: labels.SelectorFromSet(s.PeerLabels), OwnNamespace: s.Peer.Namespace == s.Pod.Namespace,
 		Namespaces: labels.SelectorFromSet(labels.Set{corev1.LabelMetadataName: s.Peer.Namespace}),
 	}
-	if s.Block.IsValid() {
+	switch {
+	case s.APIServer:
+		name, peer = peerkeys.APIServer, policy.Peer{APIServer: true}
+		if s.Direction == policy.Egress {
+			s.Port = policy.APIServicePort
+		}
+	case peerkeys.CheckName(string(s.Domain)) == nil:
+		name, peer = strings.NewReplacer(".", "-", "_", "-").Replace(string(s.Domain)), policy.Peer{Domains: []policy.Domain{s.Domain}}
+	case s.Block.IsValid():
 		name = strings.Trim(strings.ReplaceAll(s.Block.Addr().String(), ":", "-"), "-")
 		peer = policy.Peer{Block: &policy.Block{CIDR: s.Block}}
 	}

@@ -12,15 +12,23 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy/why"
 )
 
 // planPath computes the path of a connection from the API objects. It first tries to read only the objects that the
 // connection depends on. If RBAC forbids one of those requests, it instead reads all objects that the user may list.
+// The name api-server means the API server, unless a pod or Service has that name.
 func planPath(ctx context.Context, k *cluster.Client, q why.Question) (cluster.Snapshot, why.Journey, error) {
 	s, j, err := planFromSelectedObjects(ctx, k, q)
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
-		return planFromPermittedObjects(ctx, k, q)
+		s, j, err = planFromPermittedObjects(ctx, k, q)
+	}
+	for _, t := range []*why.Target{&q.From, &q.To} {
+		if errors.Is(err, why.ErrNobody) && t.Kind == "" && t.Name == peerkeys.APIServer {
+			*t = t.AsAPIServer()
+			return planPath(ctx, k, q)
+		}
 	}
 	return s, j, err
 }
@@ -73,6 +81,11 @@ func planFromPermittedObjects(ctx context.Context, k *cluster.Client, q why.Ques
 // readPermitted reads the cluster's objects, or at least those in the namespaces of both endpoints. If the user may
 // read only one of the two namespaces, it reads that namespace and also returns the endpoint in the other one.
 func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (cluster.Snapshot, *why.Target, error) {
+	for _, t := range []*why.Target{&q.From, &q.To} {
+		if t.IsAPIServer() {
+			*t = t.AsAPIServer() // kubernetes.default has the default namespace of the command until now
+		}
+	}
 	ends := slices.DeleteFunc([]*why.Target{&q.From, &q.To}, func(t *why.Target) bool { return t.Address.IsValid() || t.Kind == "Node" })
 	if len(ends) == 0 {
 		// neither endpoint is in a namespace, so use the default namespace, which q.From.Namespace holds
@@ -84,7 +97,7 @@ func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (clu
 	}
 	for i, other := range ends {
 		domain := other.Kind == "" && strings.Contains(other.Name, ".")
-		if other == &q.To && !domain && (other.Kind == "Service" || q.Port.Name != "" || q.Port == why.Port{}) {
+		if other == &q.To && !domain && !other.IsAPIServer() && (other.Kind == "Service" || q.Port.Name != "" || q.Port == why.Port{}) {
 			continue // the destination's port cannot be resolved without reading the destination's namespace
 		}
 		s, err := k.SnapshotWithServices(ctx, ends[1-i].Namespace)

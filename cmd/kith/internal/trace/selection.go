@@ -222,6 +222,9 @@ func (s *objectSelection) snapshot(ctx context.Context) (out cluster.Snapshot, e
 	if out.NetworkPolicies, err = s.client.List(ctx, policies...); err != nil {
 		return out, err
 	}
+	if out.APIServerSlice, err = s.client.APIServerSlice(ctx); err != nil {
+		return out, err
+	}
 	r, served, err := s.client.ServedClusterPolicies(ctx)
 	if served {
 		out.ClusterNetworkPolicies, err = s.client.List(ctx, r)

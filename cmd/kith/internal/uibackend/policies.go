@@ -89,6 +89,8 @@ func describePeer(p policy.Policy, peer policy.Peer) string {
 		return peer.Block.CIDR.String()
 	case peer.Nodes != nil:
 		return "nodes" + selectorSuffix(peer.Nodes)
+	case peer.APIServer:
+		return "the API server"
 	case len(peer.Domains) > 0:
 		return strings.Trim(fmt.Sprint(peer.Domains), "[]")
 	case peer.OwnNamespace:

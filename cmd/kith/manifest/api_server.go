@@ -1,0 +1,91 @@
+package manifest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/policy"
+	policykube "github.com/kithnet/kith/policy/kube"
+)
+
+// readEndpointSlice reads the EndpointSlice default/kubernetes, and ignores all others.
+func (r *reader) readEndpointSlice(at objectLocation) {
+	name := kindAndName(at.node, "EndpointSlice")
+	if name != "EndpointSlice default/kubernetes" && (name != "EndpointSlice kubernetes" || r.defaultNamespace != "default") {
+		r.ignoredKinds["EndpointSlice"]++
+		return
+	}
+	var o discoveryv1.EndpointSlice
+	if r.decodeObject(&at, "EndpointSlice", &o) {
+		r.cluster.APIServer = policykube.APIServerEndpoints(&o)
+	}
+}
+
+// addMissingAPIServer gives the cluster the API server endpoints of the other version of the manifests, or else
+// placeholders, unless it has its own.
+func (r *reader) addMissingAPIServer(other *reader) {
+	if len(r.cluster.APIServer) == 0 {
+		r.cluster.APIServer = other.cluster.APIServer
+	}
+	if len(r.cluster.APIServer) == 0 {
+		r.cluster.APIServer = policy.PlaceholderAPIServer()
+	}
+}
+
+// PlaceholderAPIServerNote describes the endpoints that Read assumes if its input lacks those of the API server.
+func PlaceholderAPIServerNote() string {
+	endpoints := policy.PlaceholderAPIServer()
+	return fmt.Sprintf("the EndpointSlice default/kubernetes was not read, so the API server has the placeholder endpoints %s and %s "+
+		"(results may differ in the cluster for an ipBlock, and for a rule that names its port instead of 443)", endpoints[0], endpoints[1])
+}
+
+// APIServerNotes returns PlaceholderAPIServerNote if a policy of c names an API server whose endpoints are
+// placeholders.
+func APIServerNotes(c policy.Cluster) []string {
+	if !c.APIServerIsPlaceholder() || !slices.ContainsFunc(c.AllEnforced().Policies, policy.Policy.NamesAPIServer) {
+		return nil
+	}
+	return []string{PlaceholderAPIServerNote()}
+}
+
+// misspelledKeysNote introduces the result of misspelledReservedKeys.
+const misspelledKeysNote = "peers that select pods by an ordinary label, because its key is none of " + peerkeys.Peer + ", " + peerkeys.Domain + " and " + peerkeys.SubdomainsOf
+
+// misspelledReservedKeys lists the policies that have a peer with a key that resembles a reserved key.
+func (r *reader) misspelledReservedKeys() (found []string) {
+	for _, p := range r.cluster.AllEnforced().Policies {
+		for _, key := range peerLabelKeys(p) {
+			prefix, name, _ := strings.Cut(strings.ToLower(key), "/")
+			resembles := func(word string) bool { return strings.Contains(name, word) }
+			if strings.HasPrefix(prefix, "kith") && slices.ContainsFunc([]string{"peer", "domain", "fqdn", "api"}, resembles) {
+				found = append(found, fmt.Sprintf("%s (%s)", p.Key(), key))
+			}
+		}
+	}
+	return slices.Compact(found)
+}
+
+// peerLabelKeys returns the keys in the pod selectors of the policy's peers.
+func peerLabelKeys(p policy.Policy) (keys []string) {
+	for _, rules := range []*policy.Rules{p.Ingress, p.Egress} {
+		if rules == nil {
+			continue
+		}
+		for _, rule := range *rules {
+			for _, peer := range rule.Peers {
+				if peer.Pods == nil {
+					continue
+				}
+				requirements, _ := peer.Pods.Requirements()
+				for _, requirement := range requirements {
+					keys = append(keys, requirement.Key())
+				}
+			}
+		}
+	}
+	return keys
+}
