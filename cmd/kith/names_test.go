@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -149,4 +150,37 @@ func TestNamesAreCompletedInEachCommand(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestNamespaceUserCanNameWorkloads(t *testing.T) {
+	user := " -n shop --kubeconfig " + startTenantCluster(t, new(shopHistory()))
+	checkOutput(t, "flows top --verdict allowed --from cronjob/backup"+user, exitReady, "shop/CronJob/backup", "!Deployment/web")
+	checkOutput(t, "flows top --verdict allowed --pod deploy/web --to *.example.com"+user, exitReady, "pay.example.com:443", "!API server")
+	checkOutput(t, "flows top --verdict allowed -l app=web --to data/sts/db"+user, exitReady, "data/StatefulSet/db:5432", "!backup")
+	checkOutput(t, "flows top --to elsewhere/deploy/api"+user, exitReady, "not checked whether it exists", "!there is no")
+	checkOutput(t, "flows top --from shop/web-5d9f-x7"+user, exitUsage, "cannot be filtered by --from shop/web-5d9f-x7")
+	checkOutput(t, "policy suggest deploy/web"+user, exitReady, "app: web", "!name: backup")
+	checkOutput(t, "policy matrix --from deploy/web --to deploy/web --ports 80 -o list"+user, exitReady, "shop/web-5d9f-x7")
+	checkOutput(t, "policy check --from deploy/wbe --to deploy/web --port 80"+user, exitUsage, "may not exist", "did you mean shop/deploy/web?")
+}
+
+func TestWhySuggestsSimilarNames(t *testing.T) {
+	pod := `{"metadata": {"namespace": "shop", "name": "api"}, "status": {"podIP": "10.244.1.3"}}`
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		items := map[string]string{"/api/v1/namespaces/shop/pods": pod, "/api/v1/namespaces": `{"metadata": {"name": "shop"}}`}[r.URL.Path]
+		switch {
+		case r.URL.Path == "/api/v1/namespaces/shpo":
+			http.NotFound(w, r)
+		case strings.Contains(r.Header.Get("Accept"), "PartialObjectMetadataList"):
+			fmt.Fprintf(w, `{"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadataList", "items": [%s]}`, items)
+		case strings.HasSuffix(r.URL.Path, "/networkpolicies"):
+			fmt.Fprint(w, `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicyList", "items": []}`)
+		default:
+			fmt.Fprintf(w, `{"items": [%s]}`, items)
+		}
+	}))
+	defer server.Close()
+	checkOutput(t, "why shop/api shop/aip:80 --server "+server.URL, exitUsage, "pod shop/aip: not found: did you mean shop/api?")
+	checkOutput(t, "why shop/api shpo/deploy/web:80 --server "+server.URL, exitUsage, "there is no namespace shpo: did you mean shop?")
 }

@@ -48,9 +48,17 @@ func (c console) runPolicyMatrix(ctx context.Context, f *matrixFlags) error {
 	if f.Expect != "" && f.output.Format == "list" {
 		return errors.New("--expect does not support -o list: use -o table, json or yaml")
 	}
-	if f.usesCluster() && !f.allNamespaces {
-		var err error
-		if f.Namespace, err = f.namespace(); err != nil {
+	var services []names.ServiceSpec
+	if f.usesCluster() {
+		r, err := f.nameResolver()
+		if err != nil {
+			return err
+		}
+		if f.allNamespaces {
+			r.Namespace = ""
+		}
+		f.Namespace = r.Namespace
+		if services, err = f.LookUpNames(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -58,6 +66,7 @@ func (c console) runPolicyMatrix(ctx context.Context, f *matrixFlags) error {
 	if err != nil {
 		return err
 	}
+	found.Catalog.Services = append(found.Catalog.Services, services...)
 	different, err := reach.Printer{Out: c.out, Notes: c.err, Format: f.output.Format}.Matrix(found, f.Query)
 	if err == nil && different {
 		return exitError{code: exitDifferent}

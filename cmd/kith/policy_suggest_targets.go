@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -99,7 +100,11 @@ func (f *suggestTargetFlags) parseNames(ctx context.Context, known names.Catalog
 // resolveTargets sets targets to the selected workloads, which must have current or recorded pods.
 func (f *suggestTargetFlags) resolveTargets(ctx context.Context, found manifest.Manifests, records []flow.Record) error {
 	r := suggest.NewTargetResolver(f.resolver, found, records)
-	all, err := f.parseNames(ctx, r.Known)
+	known := r.Known
+	if f.resolver.Client != nil {
+		known = names.Catalog{} // each name must keep the namespace for which the records were read
+	}
+	all, err := f.parseNames(ctx, known)
 	if err != nil {
 		return err
 	}
@@ -107,6 +112,13 @@ func (f *suggestTargetFlags) resolveTargets(ctx context.Context, found manifest.
 		targets, err := r.Resolve(ctx, n)
 		if err != nil {
 			return err
+		}
+		if f.resolver.Client != nil && n.SingleNamespace() == "" {
+			// The records may include deleted namespaces, whose policies could not be applied.
+			targets = slices.DeleteFunc(targets, func(t least.Target) bool { return !found.Catalog.HasNamespace(t.Namespace) })
+			if len(targets) == 0 {
+				return fmt.Errorf("%s matches only pods of deleted namespaces", n)
+			}
 		}
 		f.targets = append(f.targets, targets...)
 	}

@@ -124,19 +124,20 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 	})
 }
 
-// explainNotFound replaces the error for an end of q that was not found, if a namespace is missing or a similar name
-// exists.
+// explainNotFound extends the error for an end of q that was not found with a missing namespace or a similar name,
+// unless it already asks the user about one.
 func explainNotFound(ctx context.Context, r lookup.Resolver, q why.Question, notFound error) error {
+	message, _, _ := strings.Cut(notFound.Error(), "\n") // further lines list what could not be read
 	for _, t := range []why.Target{q.From, q.To} {
 		n := names.Name{Kind: cmp.Or(names.Kind(t.Kind), names.Host), Name: t.Name}.In(t.Namespace)
-		if t.Address.IsValid() || n.Kind == names.Host && strings.Contains(n.Name, ".") {
+		if t.Address.IsValid() || strings.HasSuffix(message, "?") || !strings.Contains(message, strings.TrimPrefix(n.Namespace+"/"+n.Name+":", "/")) {
 			continue
 		}
-		if e, missing := errors.AsType[*names.NotFoundError](r.Check(ctx, n)); missing {
-			if len(e.Similar) == 0 && e.Missing.Kind != names.Namespace {
-				break
-			}
-			return fmt.Errorf("%s: %w", t.Text, e)
+		switch e, missing := errors.AsType[*names.NotFoundError](r.Check(ctx, n)); {
+		case missing && e.Missing.Kind == names.Namespace:
+			return fmt.Errorf("%s: %w", message, e)
+		case missing:
+			return errors.New(message + names.DidYouMean(e.Similar))
 		}
 	}
 	return notFound

@@ -70,6 +70,7 @@ func TestAllCommandsAcceptTheSameNames(t *testing.T) {
 	checkContains(t, admin.runKith(t, 0, append([]string{"flows", "top"}, pair...)...), "names/Deployment/web")
 	checkContains(t, admin.runKith(t, 0, "flows", "-A", "-l", "app=web", "--to", "svc/db", "--last", "1"), oldPod)
 	checkContains(t, admin.runKith(t, 0, "policy", "suggest", "--allow-gaps", "--rare", "--egress", "-n", "names", "deploy/web"), "app: web")
+	checkContains(t, tenant.runKith(t, 0, "policy", "matrix", "--from", "deploy/web", "--to", "svc/db", "--ports", "8080", "-o", "list"), oldPod+" names/store 8080/TCP deny")
 	checkContains(t, tenant.runKith(t, 0, "__complete", "flows", "--to", "svc/"), "svc/db")
 	for _, args := range []string{
 		"why names/deploy/wbe names/svc/db", "flows --from names/deploy/wbe", "flows top -n names --workload deploy/wbe",

@@ -2,6 +2,7 @@ package lookup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -23,13 +24,18 @@ func (r Resolver) WithServices(ctx context.Context, n names.Name, known names.Ca
 // pods without an IP and whatever the user may not read, so only the cluster can confirm that n does not exist.
 func (r Resolver) Pods(ctx context.Context, n names.Name, known names.Catalog) ([]names.Object, error) {
 	pods, err := known.Pods(n)
-	if r.Client == nil || !IsMissing(err) {
+	e, missing := errors.AsType[*names.NotFoundError](err)
+	if r.Client == nil || !missing {
 		return pods, err
 	}
-	if err := r.Check(ctx, n); err != nil {
+	switch err := r.Check(ctx, n); {
+	case err == nil:
+		return nil, fmt.Errorf("%s has no running pods", n)
+	case !IsMissing(err) && n.Kind.IsWorkload():
+		return nil, fmt.Errorf("%s has no running pods, and may not exist (%w)%s", n, err, names.DidYouMean(e.Similar))
+	default:
 		return nil, err
 	}
-	return nil, fmt.Errorf("%s has no running pods", n)
 }
 
 // RecordedPod returns the pod at one end of a flow. It returns false if that end is not a known pod.

@@ -1,6 +1,8 @@
 package reach
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -8,6 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/internal/names"
@@ -166,4 +169,27 @@ func (q *Query) Namespaces() (all []string) {
 		return []string{q.Namespace}
 	}
 	return all
+}
+
+// LookUpNames gives each KIND/NAME in a query of a cluster the default namespace, and returns the Services among the
+// names, which a snapshot does not include.
+func (q *Query) LookUpNames(ctx context.Context, r lookup.Resolver) (all []names.ServiceSpec, err error) {
+	for _, selectors := range []Selectors{q.From, q.To} {
+		for i, text := range selectors {
+			n, err := r.Parse(ctx, text, names.Syntax{Word: names.Namespace}, names.Catalog{})
+			if err != nil {
+				return nil, err
+			}
+			if n.Kind.IsNamespaced() && n.Kind != names.Labels && n.Namespace == "" {
+				n = n.In(cmp.Or(r.Namespace, "*"))
+				selectors[i] = n.String()
+			}
+			known, err := r.WithServices(ctx, n, names.Catalog{})
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", text, err)
+			}
+			all = append(all, known.Services...)
+		}
+	}
+	return all, nil
 }
