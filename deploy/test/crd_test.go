@@ -81,3 +81,18 @@ func TestChartUpgradesOnlyItsOwnOlderCRD(t *testing.T) {
 		}
 	}
 }
+
+// TestChartSkipsAHistoryCRDThatItDoesNotOwn checks that Helm can install Kith after another tool has uninstalled it.
+func TestChartSkipsAHistoryCRDThatItDoesNotOwn(t *testing.T) {
+	for release, want := range map[string]bool{"kith": true, "": false} {
+		live := &unstructured.Unstructured{Object: map[string]any{"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}}
+		live.SetName("traffichistories.kith.network")
+		live.SetAnnotations(map[string]string{"meta.helm.sh/release-name": release, "meta.helm.sh/release-namespace": defaultNamespace})
+		client := fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{{Version: "v1", Resource: "pods"}: "PodList"}, live)
+		chart, all := loadChart(t, defaultNamespace, nil)
+		files, err := engine.RenderWithClientProvider(chart, all, fakeLookupProvider{client})
+		if got := strings.Contains(files["kith/templates/history-crd.yaml"], "helm.sh/resource-policy: keep"); err != nil || got != want {
+			t.Errorf("release %q: rendered %t, want %t: %v", release, got, want, err)
+		}
+	}
+}

@@ -1,3 +1,6 @@
+{{- /* Helm refuses to adopt a CRD that another installation has left, so such a CRD is used as it is. */ -}}
+{{- $live := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "traffichistories.kith.network" | default dict -}}
+{{- if or (not $live) (include "kith.owns" (list . $live)) -}}
 # The traffic history of each namespace, which agents write if flows.history is set. The CRD outlives the release, because
 # deleting it deletes the histories.
 apiVersion: apiextensions.k8s.io/v1
@@ -65,3 +68,4 @@ spec:
               maxProperties: 1001
               x-kubernetes-map-type: atomic
               x-kubernetes-preserve-unknown-fields: true
+{{- end }}
