@@ -50,6 +50,9 @@ func (s Store) Put(ctx context.Context, namespace string, o traffic.Object) (str
 		request, metadata = s.Client.Post().AbsPath(history.CollectionPath(namespace)), json.RawMessage(`{"name":"`+history.ObjectName+`"}`)
 	}
 	body, err := history.Encode(o.History, metadata)
+	if err == nil {
+		_, err = history.Decode(body) // the next writer would replace a malformed object, and lose its entries
+	}
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", traffic.ErrNamespaceRefuses, err)
 	}
