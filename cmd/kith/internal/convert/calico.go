@@ -31,7 +31,9 @@ func (p *parser) parseCalicoPolicy(root field) {
 	if accounts := spec.lookup("serviceAccountSelector"); accounts.scalarText() != "" {
 		accounts.reject("service accounts cannot be selected")
 	}
-	s.order = valueOr(spec.lookup("order"), math.Inf(1))
+	if s.order = valueOr(spec.lookup("order"), math.Inf(1)); math.IsNaN(s.order) {
+		spec.lookup("order").reject("must be a number")
+	}
 	subjects := calicoPods(spec, parseCalicoSelectors(spec))
 	for _, d := range calicoPolicyTypes(spec) {
 		var rules []calicoRule
@@ -90,7 +92,7 @@ func calicoPolicyTypes(spec field) (out []policy.Direction) {
 	case len(out) > 0:
 		return out
 	case strings.HasPrefix(spec.input.object.APIVersion, "crd."):
-		spec.lookup("types").addFinding(Narrower, "is missing, and Calico's API did not set its default; both directions are isolated")
+		spec.lookup("types").warn("is missing, so both directions are isolated, as in Calico for an object that was not created through its API")
 	case len(spec.lookup("egress").items()) == 0:
 		return []policy.Direction{policy.Ingress}
 	case len(spec.lookup("ingress").items()) == 0:

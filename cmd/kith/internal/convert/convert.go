@@ -91,7 +91,7 @@ const (
 // parser holds what is needed to parse a policy, besides the policy itself.
 type parser struct {
 	Options
-	addressSets []addressSet
+	addressSets []*addressSet
 	services    []service
 	notes       []string
 }

@@ -191,7 +191,7 @@ func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 
 		{calicoDBPolicyPrefix + "tier: default, performanceHints: [AssumeNeededOnEveryNode], preDNAT: false", Exact, "db>web", "web>db"},
 		{calicoDBPolicyPrefix + "types: [Egress], ingress: [{action: Deny}]", Exact, "web>db", "db>web"},
-		{`crd selector: app == "db"`, Narrower, "web>job", "web>db db>web"},
+		{`crd selector: app == "db"`, Exact, "web>job", "web>db db>web"},
 		{calicoDBPolicyPrefix + "ingress: [{action: Log}, {action: Allow, metadata: {}, source: {selector: has(app)}}, {action: Deny}]", Exact, "web>db", "job>db ops>db net>db"},
 		{calicoDBPolicyPrefix + `ingress: [{action: Allow, source: {namespaceSelector: team == "ops"}}]`, Exact, "ops>db", "web>db"},
 		{calicoDBPolicyPrefix + `ingress: [{action: Allow, source: {selector: app == "db" && app == "web"}}]`, Exact, "", "web>db"},

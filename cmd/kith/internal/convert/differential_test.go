@@ -183,3 +183,21 @@ func (m *modelPolicies) firstUnreportedDifference(t *testing.T, c policy.Cluster
 	}
 	return ""
 }
+
+// FuzzConvert checks that no input causes a panic, and that nothing is wider without permission.
+func FuzzConvert(f *testing.F) {
+	for seed := range uint64(2) {
+		for _, m := range []modelPolicies{randomCiliumPolicies(random.New(seed), policy.Egress), randomCalicoPolicies(random.New(seed), policy.Ingress)} {
+			all, _ := expandPolicies(lines(m.lines...))
+			f.Add(all)
+		}
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		r, _ := Convert(stdinSource(text), peerOptions())
+		for _, report := range r.Reports {
+			if report.Status != NotConvertible && report.Status&Wider != 0 {
+				t.Errorf("got %v without permission", report)
+			}
+		}
+	})
+}

@@ -15,6 +15,8 @@ var (
 	subdomainsPattern = regexp.MustCompile(`^\*{2,}\.[^*]+$`)
 	// domainName matches the lower-case names that a ClusterNetworkPolicy accepts after its optional wildcard.
 	domainName = regexp.MustCompile(`^([a-z0-9]([-\w]*[a-z0-9])?\.)+[a-z0-9]([-\w]*[a-z0-9])?$`)
+	// numericSuffix matches a name whose last label is a number, such as an IPv4 address.
+	numericSuffix = regexp.MustCompile(`\.[0-9]+$`)
 )
 
 // fqdnPeers converts an item of Cilium's toFQDNs. In its patterns, * matches within one label.
@@ -37,6 +39,8 @@ func (p *parser) fqdnPeers(r *ciliumRule, selector field) []policy.Peer {
 		f.markUnsupported(f.withVariableHint("a wildcard must be followed by at least two fixed labels"))
 	case !domainName.MatchString(suffix) || len(suffix) > 251:
 		f.markUnsupported(f.withVariableHint(fmt.Sprintf("%q is not a domain name of two or more labels", f.scalarText())))
+	case numericSuffix.MatchString(suffix):
+		f.markUnsupported(fmt.Sprintf("%q is not a domain name; use toCIDR for an IP", f.scalarText()))
 	case subdomainsPattern.MatchString(pattern):
 		f.warn("matches subdomains at any depth, as in Cilium 1.19; earlier versions match one label")
 		return p.domainPeers(f, "*."+suffix)

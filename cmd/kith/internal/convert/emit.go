@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/internal/peerkeys"
@@ -18,42 +17,35 @@ const maxListLength = 25
 func (a *tierAssigner) emitNetworkPolicy(s ruleSection, namespace string, subject labels.Selector, rules []parsedRule) {
 	out := policy.Rules{}
 	for _, r := range rules {
-		if r = r.withReservedSelectors(); r.AllPeers || len(r.Peers) > 0 {
+		if r = a.withNetworkPolicyPeers(r, namespace); r.AllPeers || len(r.Peers) > 0 {
 			out = append(out, r.Rule)
 		}
 	}
 	a.emit(s, policy.Policy{Namespace: namespace, Subject: subject}, out)
 }
 
-// withReservedSelectors returns a copy of the rule in which pod selectors with the reserved keys replace the API server
-// and domain names.
-func (r parsedRule) withReservedSelectors() parsedRule {
-	var selectors []*metav1.LabelSelector
+// withNetworkPolicyPeers returns a copy of the rule with its peers in the form that a NetworkPolicy in the namespace
+// accepts. It omits the domain names that are too long, or that exceed the namespace's limit.
+func (a *tierAssigner) withNetworkPolicyPeers(r parsedRule, namespace string) parsedRule {
 	if r.specialPeer == apiServerPeer {
-		selectors = append(selectors, peerkeys.APIServerSelector())
+		return r.withPeers([]policy.Peer{{APIServer: true}})
 	}
-	var names, parents []string
+	var domains []policy.Domain
 	for _, peer := range r.filterPeers(hasDomains).Peers {
-		name, subdomains := strings.CutPrefix(string(peer.Domains[0]), "*.")
-		switch err := peerkeys.CheckName(name); {
-		case err != nil:
-			r.origin.addFinding(Narrower, err.Error()+"; it is allowed only with --admin-accept")
-		case subdomains:
-			parents = append(parents, name)
+		switch domain := peer.Domains[0]; {
+		case slices.Contains(domains, domain):
+		case peerkeys.CheckName(strings.TrimPrefix(string(domain), "*.")) != nil:
+			r.origin.addFinding(Narrower, fmt.Sprintf("%q is too long for a NetworkPolicy, and is allowed only with --admin-accept", domain))
+		case a.domainCounts[namespace] >= policy.MaxNamespaceDomains:
+			r.origin.addFinding(Narrower, fmt.Sprintf("%q exceeds the limit of %d domain names in the namespace %s, and is allowed only with --admin-accept", domain, policy.MaxNamespaceDomains, namespace))
 		default:
-			names = append(names, name)
+			a.domainCounts[namespace]++
+			domains = append(domains, domain)
 		}
 	}
-	if len(names) > 0 {
-		selectors = append(selectors, peerkeys.DomainSelector(names...))
-	}
-	if len(parents) > 0 {
-		selectors = append(selectors, peerkeys.SubdomainsSelector(parents...))
-	}
 	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), hasDomains)
-	for _, selector := range selectors {
-		pods, _ := metav1.LabelSelectorAsSelector(selector) // the names were checked
-		r.Peers = append(r.Peers, policy.Peer{OwnNamespace: true, Pods: pods})
+	if len(domains) > 0 {
+		r.Peers = append(r.Peers, policy.Peer{Domains: domains})
 	}
 	return r
 }

@@ -86,6 +86,19 @@ func TestInvalidDomainIsOmittedFromAdminAcceptRule(t *testing.T) {
 	conversionCase{policies, Narrower, "standard input:2: spec.egress[0].toFQDNs[1].matchName", "web>net", "web>lan"}.check(t, testOptions())
 }
 
+func TestDomainsBeyondNamespaceLimitAreOmitted(t *testing.T) {
+	policyWith := func(names int, last string) string {
+		var list string
+		for i := range names - 1 {
+			list += fmt.Sprintf("{matchName: host%d.example.com}, ", i)
+		}
+		return ciliumWebPolicyPrefix + "egress: [{toFQDNs: [" + list + "{matchName: " + last + "}]}]"
+	}
+	first := policyWith(policy.MaxNamespaceDomains-1, "example.com")
+	conversionCase{lines(first, policyWith(1, "a.b.example.org")), Exact, "", "web>net", ""}.check(t, peerOptions())
+	conversionCase{lines(first, policyWith(2, "a.b.example.org")), Narrower, "exceeds the limit", "", "web>net"}.check(t, peerOptions())
+}
+
 func TestCalicoFindingsMatchVerdicts(t *testing.T) {
 	const web, db = calicoWebPolicyPrefix, calicoDBPolicyPrefix
 	set := object("NetworkSet", "name: lan, namespace: default, labels: {zone: lan}", "nets: [10.1.0.0/16]")
@@ -104,6 +117,9 @@ func TestCalicoFindingsMatchVerdicts(t *testing.T) {
 		{lines(web+"egress: [{action: Allow, destination: {namespaceSelector: has(team)}}]", set), Narrower, "depending on the labels of its namespace", "", "web>lan"},
 		{lines(web+denyZone, strings.Replace(set, "10.1.0.0/16", "'${LAN}'", 1)), NotConvertible, "which cannot be read", "", ""},
 		{lines(web+denyZone, strings.Replace(set, "namespace: default, ", "", 1)), NotConvertible, "namespace that is not specified", "", ""},
+		{lines(web+denyZone, strings.Replace(set, "zone: lan", "zone: 'lan '", 1)), NotConvertible, "labels.zone: is not a valid label", "", ""},
+		{lines(web+denyZone, strings.Replace(set, "zone: lan", "zone: LAN", 1)), Exact, "selected by no rule: NetworkSet default/lan", "web>lan", ""},
+		{web + "order: .nan", NotConvertible, "must be a number", "", ""},
 		{lines(tied("out", allow), tied("out-except", denyLAN)), NotConvertible, "has the same order", "", ""},
 		{lines(tied("b", allow), tied("a", denyLAN)), Exact, "", "web>net", "web>lan"},
 		{lines(tied("a", allow), tied("b", denyLAN)), Exact, "", "web>net web>lan", ""},

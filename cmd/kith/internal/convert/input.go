@@ -18,7 +18,7 @@ import (
 // input holds the objects of the manifests that affect the conversion.
 type input struct {
 	policies    []*inputObject
-	addressSets []addressSet
+	addressSets []*addressSet
 	services    []service
 	namespaces  []string // names of the Namespace objects
 	native      manifest.Manifests
@@ -78,8 +78,9 @@ func (in *input) addObject(object manifest.Object) bool {
 		}
 		if isSet {
 			in.addressSets = append(in.addressSets, parseAddressSet(in.newObject(object)))
+			s.root().lookup("metadata").lookup("labels").rejectInvalidLabels()
 		}
-		if affectsPolicy(object) {
+		if affectsPolicy(object) || s.Status != Exact {
 			in.policies = append(in.policies, s)
 		}
 		in.countAssumedNamespace(s)
@@ -176,6 +177,15 @@ func (in *input) notes() []string {
 	}
 	if in.duplicateCount > 0 {
 		out = append(out, fmt.Sprintf("ignored identical duplicates of objects: %d", in.duplicateCount))
+	}
+	var unused []string
+	for _, set := range in.addressSets {
+		if !set.selected {
+			unused = append(unused, stripUnprintable(set.kindAndName()))
+		}
+	}
+	if len(unused) > 0 {
+		out = append(out, "selected by no rule: "+strings.Join(unused, ", "))
 	}
 	if len(in.ignoredKinds) > 0 {
 		out = append(out, "ignored kinds: "+strings.Join(slices.Sorted(maps.Keys(in.ignoredKinds)), ", "))

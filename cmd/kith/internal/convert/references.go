@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
@@ -18,9 +19,10 @@ type addressSet struct {
 	*inputObject
 	labels   labels.Set
 	networks []netip.Prefix
+	selected bool // whether any rule selects the set
 }
 
-func parseAddressSet(s *inputObject) addressSet {
+func parseAddressSet(s *inputObject) *addressSet {
 	spec := s.root().lookup("spec")
 	var networks field
 	switch s.object.Kind {
@@ -31,14 +33,14 @@ func parseAddressSet(s *inputObject) addressSet {
 	default:
 		networks = spec.allowOnlyKeys("nets").lookup("nets")
 	}
-	return addressSet{s, s.root().lookup("metadata").lookup("labels").labelSet(), parseNetworks(networks.items()...)}
+	return &addressSet{inputObject: s, labels: s.root().lookup("metadata").lookup("labels").labelSet(), networks: parseNetworks(networks.items()...)}
 }
 
-func (s addressSet) isCIDRGroup() bool { return s.object.Kind == "CiliumCIDRGroup" }
+func (s *addressSet) isCIDRGroup() bool { return s.object.Kind == "CiliumCIDRGroup" }
 
 // networksFor returns the set's networks for the peer f. It marks f as unsupported if the set has an error.
-func (s addressSet) networksFor(f field) []netip.Prefix {
-	if s.Status != Exact {
+func (s *addressSet) networksFor(f field) []netip.Prefix {
+	if s.selected = true; s.Status != Exact {
 		f.markUnsupported(fmt.Sprintf("selects %s, which cannot be read (%s)", s.kindAndName(), s.Findings[0]))
 	}
 	return s.networks
@@ -75,6 +77,15 @@ func (s service) backendsFor(f field) policy.Peer {
 		f.markUnsupported(s.Policy + " has no namespace (set it with -n)")
 	}
 	return podSelector{labels.Everything(), pods}.inNamespace(s.namespace).peer()
+}
+
+// rejectInvalidLabels checks the labels of an address set. A deny rule would silently miss a set with a mistyped label.
+func (f field) rejectInvalidLabels() {
+	for _, key := range f.keys() {
+		if label := f.lookup(key); len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(label.scalarText())) > 0 {
+			label.reject(label.withVariableHint("is not a valid label, so the rules that select this object are unknown"))
+		}
+	}
 }
 
 func (f field) labelSet() labels.Set {

@@ -31,14 +31,21 @@ type tierAssigner struct {
 	declaredNamespaces []string
 	// the result of namespacesNeedingCopies, indexed by direction
 	copyNamespaces [2][]string
-	usedNames      map[policy.Name]bool
+	// the number of domain names in the NetworkPolicies of each namespace
+	domainCounts map[string]int
+	usedNames    map[policy.Name]bool
 }
 
 // assignTiers generates the output policies of each input policy. They must be sorted by family and order.
 func assignTiers(in *input, o Options) {
-	a := tierAssigner{Options: o, native: in.native.Cluster.Policies, declaredNamespaces: in.namespaces, usedNames: map[policy.Name]bool{}}
+	a := tierAssigner{Options: o, native: in.native.Cluster.Policies, declaredNamespaces: in.namespaces, usedNames: map[policy.Name]bool{}, domainCounts: map[string]int{}}
 	for _, existing := range in.native.Cluster.AllEnforced().Policies {
 		a.usedNames[existing.Key()] = true
+		if existing.Egress != nil {
+			for _, r := range *existing.Egress {
+				a.domainCounts[existing.Namespace] += r.DomainCount()
+			}
+		}
 	}
 	for _, s := range in.policies {
 		checkIngressDefaultDeny(s)
