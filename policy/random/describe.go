@@ -15,6 +15,7 @@ func Describe(c policy.Cluster) string {
 	for _, n := range c.Nodes {
 		fmt.Fprintf(&b, "node %s %v %v stated %v mesh %v\n", n.Name, n.Labels, n.Addresses, n.Stated, n.Mesh)
 	}
+	fmt.Fprintf(&b, "API server %v\n", c.APIServer)
 	for _, n := range c.Namespaces {
 		fmt.Fprintf(&b, "namespace %s %v\n", n.Name, n.Labels)
 	}
@@ -51,6 +52,8 @@ func describeRules(b *strings.Builder, rules policy.Rules) {
 				peers = append(peers, fmt.Sprintf("%s except %v", p.Block.CIDR, p.Block.Except))
 			case len(p.Domains) > 0:
 				peers = append(peers, fmt.Sprintf("domains %v", p.Domains))
+			case p.APIServer:
+				peers = append(peers, "the API server")
 			case p.Nodes != nil:
 				peers = append(peers, "nodes "+describeSelector(p.Nodes))
 			case p.OwnNamespace:

@@ -40,6 +40,8 @@ func Cluster(r *rand.Rand) policy.Cluster {
 	for range s.IntN(12) {
 		c.Answers = append(c.Answers, policy.Answer{Pod: pickRandom(s, c.Pods).Key(), Name: pickRandom(s, queriedNames()), Address: s.randomAddr(c)})
 	}
+	c.Answers = append(c.Answers, s.answersForNetworkPolicies(c)...)
+	c.APIServer = s.randomAPIServer(c)
 	return c
 }
 
@@ -74,7 +76,7 @@ func Flow(r *rand.Rand, c policy.Cluster) policy.Flow {
 			f.Protocol = 1
 		}
 	}
-	return f
+	return s.aimAtNamedPeer(c, f)
 }
 
 // isRealisticFlow reports whether f could occur in a real cluster. At least one endpoint must be a known pod. If the
@@ -206,11 +208,14 @@ func (g generator) randomRules(t policy.Tier, d policy.Direction) *policy.Rules 
 		for range 1 + g.IntN(3) {
 			r.Peers = append(r.Peers, g.randomPeer(t))
 		}
-		if d == policy.Egress && r.Action == policy.Accept && t != policy.NetworkPolicy && g.IntN(2) == 0 {
+		if d == policy.Egress && r.Action == policy.Accept && g.IntN(2) == 0 {
 			r.Peers = append(r.Peers, policy.Peer{Domains: []policy.Domain{pickRandom(g, ruleDomains()), pickRandom(g, ruleDomains())}})
 		}
 		for range 1 + g.IntN(3) {
 			r.Ports = append(r.Ports, g.randomPort())
+		}
+		if t == policy.NetworkPolicy {
+			g.maybeAddAPIServerPeer(&r)
 		}
 		g.maybeEnlargeRule(&r)
 		if r.AllPeers {
