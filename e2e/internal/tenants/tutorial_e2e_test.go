@@ -30,7 +30,7 @@ spec:
     spec:
       nodeName: %[2]s
       terminationGracePeriodSeconds: 1
-      containers: [{name: main, image: %[1]s, command: [sh, -c, "sleep 9999 | nc -l -p 5432 > /received"]}]
+      containers: [{name: main, image: %[1]s, command: [sh, -c, "sleep 9999 | busybox nc -l -p 5432 > /received"]}]
 ---
 apiVersion: v1
 kind: Service
@@ -60,9 +60,10 @@ spec:
         - -c
         - |
           httpd -p 8080 -h /etc
-          while :; do (while sleep 1; do echo query || exit; done) | nc db.orders-data 5432; done &
+          while :; do (while sleep 1; do echo query || exit; done) | busybox nc db.orders-data 5432; done &
           while sleep 1; do
             timeout 30 wget -O /dev/null http://kubernetes.default:443/ 2>&1 | grep -q 400 && echo ok api || echo FAILED api
+            [ -e /skip-domain ] && continue
             timeout 30 wget -qO /dev/null http://pay.example.com.:8080/ && echo ok domain || echo FAILED domain
           done
 ---
@@ -104,8 +105,12 @@ func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 
 	tu.run(t, 1)
 	tu.awaitTop(t, []string{"--verdict", "allowed"}, "pay.example.com:8080", "API server:", "orders-data/Deployment/db:5432", "orders/Deployment/web:8080")
+	// A starting agent takes any open connection for a long-lived one, which for a domain makes the dry run inconclusive.
+	kubectl(t, "-n", "orders", "exec", "deployment/web", "--", "busybox", "touch", "/skip-domain")
 	restartAgents(t)
 	tu.awaitHistoryVerified(t, time.Now())
+	kubectl(t, "-n", "orders", "exec", "deployment/web", "--", "busybox", "rm", "/skip-domain")
+	awaitTutorialRequests(t)
 	checkContains(t, tu.run(t, 2), "Source: the traffic history, covering", "pay.example.com:8080")
 	checkAgentsAloneReportRestart(t)
 
@@ -165,15 +170,15 @@ func readTutorialSteps(t *testing.T) map[int]string {
 // run runs the commands of one step, which must all succeed, and returns their output.
 func (tu tutorial) run(t *testing.T, step int) string {
 	t.Helper()
-	const prelude = `kith() { "$KITH" --request-timeout=1m "$@"; }; kubectl() { "$KUBECTL" "$@"; }` + "\n"
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", prelude+tu.steps[step])
+	const prelude = `code=0; kith() { "$KITH" --request-timeout=1m "$@" || code=$?; }; kubectl() { "$KUBECTL" "$@" || code=$?; }` + "\n"
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", prelude+tu.steps[step]+"exit $code")
 	cmd.Dir = tu.dir
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+tu.admin.kubeconfig, "KITH="+shared.cliPath, "KUBECTL="+shared.Set.Bin("kubectl"))
 	out, err := cmd.CombinedOutput()
 	t.Logf("step %d:\n%s", step, out)
 	if err != nil {
 		stored, _ := tu.admin.kubectl(t, "get", "traffichistory", "kith", "-o", "yaml")
-		t.Fatalf("step %d: %v\n%s", step, err, stored)
+		t.Errorf("step %d: %v\n%s", step, err, stored)
 	}
 	return string(out)
 }
@@ -209,9 +214,14 @@ func (tu tutorial) awaitHistoryVerified(t *testing.T, until time.Time) {
 func checkAgentsAloneReportRestart(t *testing.T) {
 	t.Helper()
 	const gap = "so earlier connections of orders/web are missing"
-	checkContains(t, clusterAdmin().runKith(t, 1, "policy", "suggest", "orders/web", "--egress", "--source", "agents"), "port: 5432", gap)
-	checkContains(t, clusterAdmin().runKith(t, 2, "policy", "dry-run", "--delete", "orders/record-domains", "--source", "agents"), gap)
-	out, _ := clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress", "--source", "agents", "--since", "1s")
+	out, suggestCode := clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress", "--source", "agents")
+	checkContains(t, out, "port: 5432", gap)
+	out, dryRunCode := clusterAdmin().tryKith(t, "policy", "dry-run", "--delete", "orders/record-domains", "--source", "agents")
+	checkContains(t, out, gap)
+	if suggestCode != 1 || dryRunCode != 2 {
+		t.Errorf("got exit codes %d from suggest and %d from dry-run, want 1 and 2", suggestCode, dryRunCode)
+	}
+	out, _ = clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress", "--source", "agents", "--since", "1s")
 	checkContains(t, out, "port: 5432")
 	out, _ = clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress")
 	checkContains(t, out, "port: 5432", "Source: the traffic history and the agents' recent records")
@@ -234,7 +244,7 @@ func awaitTutorialRequests(t *testing.T) (failures int) {
 		now := progress()
 		for _, success := range []string{"ok api", "ok domain", "ok web", "query"} {
 			if strings.Count(now, success) < strings.Count(before, success)+2 {
-				return fmt.Errorf("no further %q in:\n%s", success, now)
+				return fmt.Errorf("no further %q; the logs are:\n%s", success, now)
 			}
 		}
 		failures = strings.Count(now, "FAILED")
