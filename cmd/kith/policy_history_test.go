@@ -62,7 +62,8 @@ func startTenantCluster(t *testing.T, h *history.History) string {
 		"/apis/" + group + "/v1beta1": json.RawMessage(`{"kind": "APIResourceList", "apiVersion": "v1", "resources": [{"name": "clusternetworkpolicies"}]}`),
 		"/api/v1/namespaces/shop":     json.RawMessage(`{"kind": "Namespace", "apiVersion": "v1", "metadata": {"name": "shop"}}`),
 		"/api/v1/namespaces/shop/pods": json.RawMessage(`{"kind": "PodList", "apiVersion": "v1", "items": [{
-			"metadata": {"namespace": "shop", "name": "web-5d9f-x7", "labels": {"app": "web", "version": "v2", "pod-template-hash": "5d9f"}},
+			"metadata": {"namespace": "shop", "name": "web-5d9f-x7", "creationTimestamp": "` + time.Now().Format(time.RFC3339) + `",
+				"labels": {"app": "web", "version": "v2", "pod-template-hash": "5d9f"}},
 			"spec": {"nodeName": "n1", "containers": [{"name": "web", "ports": [{"name": "metrics", "containerPort": 9090}]}]},
 			"status": {"podIP": "10.42.1.5", "hostIP": "192.0.2.11"}}]}`),
 		"/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies": json.RawMessage(`{"kind": "NetworkPolicyList", "apiVersion": "networking.k8s.io/v1", "items": []}`),
@@ -174,6 +175,7 @@ func TestGapsInHistoryDecideExitCodes(t *testing.T) {
 		{"dead node", withGap(history.CauseNotReporting, 7*24*time.Hour), "", false, "shop on n1, since"},
 		{"not maintained", func(h *history.History) { h.NextCheck = h.CompleteUntil }, "", false, "no agent maintained the history"},
 		{"period not verified", func(h *history.History) { h.CompleteUntil = h.Since.Add(time.Hour) }, " --since 100h", false, "covering no period"},
+		{"new workload", func(h *history.History) { h.Entries = h.Entries[6:7] }, "", false, "Deployment/web started after the last check"},
 		{"not verified", func(h *history.History) { h.CompleteUntil = time.Time{} }, "", false, "no agent has verified the history"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -214,4 +216,10 @@ func TestNamespaceUserWithoutHistoryIsToldTheSetting(t *testing.T) {
 	for _, command := range []string{"flows top", "policy suggest", "policy dry-run -f " + writeShopPolicies(t, "", defaultDenySpec)} {
 		checkOutput(t, command+user, exitUsage, `set "flows.history: true"`)
 	}
+}
+
+func TestHistoryOfNewerFormatIsNotMistakenForNone(t *testing.T) {
+	kubeconfig := fakeAPIServer(t, http.StatusForbidden, map[string]any{history.Path("shop"): json.RawMessage(
+		`{"apiVersion": "kith.network/v1alpha1", "kind": "TrafficHistory", "metadata": {"namespace": "shop", "name": "kith"}, "formatVersion": 99}`)})
+	checkOutput(t, "flows top -n shop --kubeconfig "+kubeconfig, exitUsage, "written by a newer version", "!flows.history")
 }

@@ -52,8 +52,9 @@ type Gap struct {
 	// Unresponsive reports that the node's agent could not be queried. Reason is then the error.
 	Unresponsive bool `json:"unresponsive,omitempty"`
 
-	unverified bool // the namespace's history is missing, new or no longer maintained
-	lateStart  bool // the agent's records begin at Until
+	unverified    bool // the namespace's history is missing, new or no longer maintained
+	onlyInHistory bool // the agents' records include what is missing
+	lateStart     bool // the agent's records begin at Until
 }
 
 // String describes the gap in one line.

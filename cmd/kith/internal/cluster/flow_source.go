@@ -65,6 +65,10 @@ func (f FlowSource) readCluster(ctx context.Context, k *Client, since time.Time)
 		return stored, ExplainNoHistory(historyErr, err)
 	case err != nil || historyErr != nil:
 		return recent, err
+	case !since.IsZero() && !recent.Since.After(since) && len(recent.Gaps) == 0:
+		// The agents cover the whole period, and the history's imprecise times would add older connections.
+		recent.NamespaceLabels = stored.NamespaceLabels
+		return recent, nil
 	}
 	return Traffic{
 		Records: MergeRecords(stored.Records, recent.Records), Coverage: f.mergeCoverage(stored.Coverage, recent.Coverage), NamespaceLabels: stored.NamespaceLabels,
@@ -95,7 +99,9 @@ func (f FlowSource) mergeCoverage(stored, recent Coverage) Coverage {
 			unverified[g.Namespace], g.Minor = true, true
 			c.Since = latest(c.Since, recent.Since)
 		}
-		c.Gaps = append(c.Gaps, g)
+		if !g.onlyInHistory {
+			c.Gaps = append(c.Gaps, g)
+		}
 	}
 	for _, g := range recent.Gaps {
 		hasUnverifiedPod := slices.ContainsFunc(f.Pods, func(p identity.Pod) bool { return p.Node == g.Node && unverified[p.Namespace] })

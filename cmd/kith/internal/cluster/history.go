@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/history"
 	"github.com/kithnet/kith/policy/flow"
@@ -47,37 +48,43 @@ type HistoryQuery struct {
 // connection has one record for each end that is in one of the namespaces. If there is no history to read, the error
 // wraps ErrNoHistory, and also the API server's error if RBAC forbids the request.
 func (c *Client) ReadHistory(ctx context.Context, q HistoryQuery) (Traffic, error) {
-	histories, err := c.readHistories(ctx, q.Namespaces)
+	histories, unreadable, err := c.readHistories(ctx, q.Namespaces)
 	switch {
 	case apierrors.IsForbidden(err):
 		return Traffic{}, fmt.Errorf("%w can be read (%w)", ErrNoHistory, err)
 	case err != nil:
 		return Traffic{}, err
+	case len(histories) == 0 && len(unreadable) > 0:
+		return Traffic{}, fmt.Errorf("%s; --source agents reads the agents' records instead", unreadable[0])
 	case len(histories) == 0:
 		return Traffic{}, fmt.Errorf("%w exists for %s", ErrNoHistory, describeNamespaces(q.Namespaces))
 	}
-	return q.traffic(histories, time.Now()), nil
+	t := q.traffic(histories, time.Now())
+	t.Gaps = append(t.Gaps, unreadable...)
+	return t, nil
 }
 
-// readHistories returns the histories that exist, by namespace.
-func (c *Client) readHistories(ctx context.Context, namespaces []string) (map[string]history.History, error) {
-	histories := map[string]history.History{}
+// readHistories returns the histories that exist, by namespace, and a gap for each that cannot be decoded.
+func (c *Client) readHistories(ctx context.Context, namespaces []string) (histories map[string]history.History, unreadable []Gap, err error) {
+	histories = map[string]history.History{}
 	add := func(u *unstructured.Unstructured) error {
 		if u.GetName() != history.ObjectName {
 			return nil
 		}
 		text, err := u.MarshalJSON()
-		if err == nil {
-			histories[u.GetNamespace()], err = history.Decode(text)
-		}
 		if err != nil {
-			return fmt.Errorf("namespace %s: %w", u.GetNamespace(), err)
+			return err
+		}
+		if h, err := history.Decode(text); err != nil {
+			unreadable = append(unreadable, Gap{Namespace: u.GetNamespace(), Reason: err.Error(), unverified: true})
+		} else {
+			histories[u.GetNamespace()] = h
 		}
 		return nil
 	}
 	if len(namespaces) == 0 {
 		if err := c.Each(ctx, TrafficHistories, add); err != nil && !apierrors.IsNotFound(err) {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	for _, namespace := range namespaces {
@@ -86,10 +93,10 @@ func (c *Client) readHistories(ctx context.Context, namespaces []string) (map[st
 			err = add(u)
 		}
 		if err != nil && !apierrors.IsNotFound(err) {
-			return nil, RequestError("get", TrafficHistories.In(namespace), err)
+			return nil, nil, RequestError("get", TrafficHistories.In(namespace), err)
 		}
 	}
-	return histories, nil
+	return histories, unreadable, nil
 }
 
 // traffic converts histories to records and coverage.
@@ -104,6 +111,10 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 			reason := "no agent has verified the history for this period yet; the next check is due by " + formatTime(h.NextCheck)
 			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, unverified: true})
 		}
+		if names := q.newWorkloads(namespace, h); names != "" {
+			reason := fmt.Sprintf("%s started after the last check of the history, and no connection is stored yet; the next check is due by %s", names, formatTime(h.NextCheck))
+			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, onlyInHistory: true})
+		}
 		for name, n := range h.Namespaces {
 			t.NamespaceLabels[name] = n.Labels
 		}
@@ -115,11 +126,29 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 	}
 	for _, namespace := range q.expectedNamespaces() {
 		if _, exists := histories[namespace]; !exists {
-			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: "the namespace has no traffic history", unverified: true})
+			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: "the namespace has no readable traffic history", unverified: true})
 		}
 	}
 	flow.Sort(t.Records)
 	return t
+}
+
+// newWorkloads lists the workloads of q.Pods about which the history of a namespace proves nothing: all their pods are
+// newer than its last check, and it has no entry for them.
+func (q HistoryQuery) newWorkloads(namespace string, h history.History) string {
+	isNew := map[string]bool{}
+	for _, p := range q.Pods {
+		if p.Namespace == namespace {
+			name := history.WorkloadName(p.Name, flow.Workload(p.Name, p.Labels))
+			wasNew, isKnown := isNew[name]
+			isNew[name] = (wasNew || !isKnown) && !h.CompleteUntil.IsZero() && p.Created.After(h.CompleteUntil)
+		}
+	}
+	for _, e := range h.Entries {
+		delete(isNew, e.Subject.Name)
+	}
+	maps.DeleteFunc(isNew, func(_ string, isNew bool) bool { return !isNew })
+	return output.Abbreviate(slices.Sorted(maps.Keys(isNew)))
 }
 
 // expectedNamespaces returns the selected namespaces that have pods.
@@ -146,7 +175,7 @@ func (c *Coverage) addHistoryCoverage(namespace string, covered history.Coverage
 		}
 		gap := Gap{
 			Namespace: namespace, Node: g.Node, From: g.From, Reason: g.Cause.Description(), OnlyDenials: !g.Cause.AffectsAllowed(),
-			Minor: g.Cause == history.CauseAgentDown && !g.Ongoing && g.Until.Sub(g.From) <= maxBriefGap, unverified: g.Cause == history.CauseStopped,
+			Minor: g.Cause == history.CauseAgentDown && !g.Ongoing && g.Until.Sub(g.From) <= maxBriefGap, unverified: g.Cause == history.CauseStopped && g.Ongoing,
 		}
 		if !g.Ongoing {
 			gap.Until = g.Until

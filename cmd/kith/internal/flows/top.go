@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -20,6 +21,8 @@ type TopSource struct {
 	Namespace string
 }
 
+const agentsAsSource = "Source: the agents' recent records"
+
 // Top adds the matching connections of the traffic histories and of the agents to v.Totals, and names the sources on
 // v.Err. It reports whether every node is currently represented.
 func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (complete bool, err error) {
@@ -29,10 +32,13 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		}
 		if complete, err = v.Cluster(ctx, k); apierrors.IsForbidden(err) {
 			err = fmt.Errorf("the traffic history cannot be filtered by %s, and you may not query the agents: %w", flags, err)
+		} else if err == nil {
+			fmt.Fprintln(v.Err, agentsAsSource)
 		}
 		return complete, err
 	}
 	if source.Only == cluster.FromAgents {
+		fmt.Fprintln(v.Err, agentsAsSource)
 		return v.Cluster(ctx, k)
 	}
 	stored, scope, historyErr := v.readHistory(ctx, k, source.Namespace)
@@ -50,7 +56,7 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 	case historyErr != nil && !useAgents:
 		return false, cluster.ExplainNoHistory(historyErr, agentsErr)
 	case historyErr != nil:
-		fmt.Fprintln(v.Err, "Source: the agents' recent records")
+		fmt.Fprintln(v.Err, agentsAsSource)
 		return v.Cluster(ctx, k)
 	}
 	complete = !slices.ContainsFunc(stored.Gaps, func(g cluster.Gap) bool { return !g.From.IsZero() && g.Until.IsZero() })
@@ -61,6 +67,9 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		if complete, err = collector.Cluster(ctx, k); err != nil {
 			return false, err
 		}
+		// The agents' times are exact, so an entry that only may have been used since then would be misleading.
+		stored.Records = slices.DeleteFunc(stored.Records, func(r flow.Record) bool { return r.Time.Before(v.Query.Since) })
+		stored.Until = time.Now()
 		stored.Sources = append(stored.Sources, cluster.FromAgents)
 	}
 	v.addTotals(cluster.MergeRecords(stored.Records, recent), scope, stored.Coverage)
@@ -72,6 +81,9 @@ func (v View) addTotals(records []flow.Record, scope string, c cluster.Coverage)
 		v.Totals.Add(r)
 	}
 	lines := c.Lines(cluster.MaxListedGaps)
+	if slices.ContainsFunc(records, func(r flow.Record) bool { return r.Time.Before(v.Query.Since) }) {
+		lines = append(lines, "The history updates times only every six hours, so older rows may have recurred in this period.")
+	}
 	if scope != "" {
 		lines = append(lines, "Only the history of namespace "+scope+" was read, so verdicts at the other end of a connection are missing.")
 	}
