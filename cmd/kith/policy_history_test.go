@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/netip"
 	"os"
@@ -201,6 +202,16 @@ func TestNewSingleConnectionIsKeptUntilHistoryKnowsItsLength(t *testing.T) {
 	checkOutput(t, "policy suggest shop/web --kubeconfig "+startTenantCluster(t, &h), exitReady, "only one connection", "!port: 5432")
 	pool.FirstSeen, pool.LastSeen = h.CompleteUntil, h.CompleteUntil
 	checkOutput(t, "policy suggest shop/web --kubeconfig "+startTenantCluster(t, &h), exitReady, "whether that connection is still open", "port: 5432")
+}
+
+func TestSuggestionMustFitTheNamespacesDomainLimit(t *testing.T) {
+	h := shopHistory()
+	for i := range 256 {
+		e := h.Entries[2]
+		e.Peer.Name = fmt.Sprintf("host-%d.example.com", i)
+		h.Entries = append(h.Entries, e)
+	}
+	checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, &h), exitUsage, "more than the 256 domain names", "!kind: NetworkPolicy")
 }
 
 func TestFlowsTopReadsHistoryOfOneNamespace(t *testing.T) {

@@ -59,7 +59,10 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	after.Namespaces = before.Namespaces
 	e := evaluation{before: before, after: after, traffic: traffic, changed: changed, unchecked: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs()}
 	r := e.report()
-	r.Notes = slices.Concat(notes, manifest.APIServerNotes(after), r.Notes)
+	if !traffic.Uses(cluster.FromHistory) { // a history marks the API server, so its real endpoints are not needed
+		notes = append(notes, manifest.APIServerNotes(after)...)
+	}
+	r.Notes = append(notes, r.Notes...)
 	return r, nil
 }
 
