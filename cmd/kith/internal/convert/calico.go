@@ -125,8 +125,13 @@ func (p *parser) parseCalicoRule(f field, d policy.Direction) (r calicoRule) {
 	if d == policy.Egress {
 		peer, local = local, peer
 	}
-	unsupported = []string{"notSelector", "notPorts", "serviceAccounts", "domains"}
-	known := append(unsupported, "selector", "namespaceSelector", "nets", "notNets", "services", "ports")
+	unsupported = []string{"notSelector", "notPorts", "serviceAccounts"}
+	for _, end := range []field{peer, local} {
+		if domains := end.lookup("domains"); domains.present() {
+			domains.markUnsupported("Calico Enterprise's domains are not converted; write them as kith.network/domain peers")
+		}
+	}
+	known := append(unsupported, "domains", "selector", "namespaceSelector", "nets", "notNets", "services", "ports")
 	peer.allowOnlyKeys(known...).markUnsupportedKeys(unsupported...)
 	local.allowOnlyKeys(known...).markUnsupportedKeys(append(unsupported, "nets", "notNets", "services")...)
 	f.lookup("source").markUnsupportedKeys("ports")
