@@ -37,6 +37,8 @@ func TestPolicyCheckAcceptsAllNames(t *testing.T) {
 		{"app!=db", "db", 0, "deny: shop/api"},
 		{"node/n1", "shop/svc/api", 0, " 8080/TCP"},
 		{"deploy/api", "example.com", 0, "→ example.com"},
+		{"deploy/web", "db-0.db.shop.svc.cluster.local", 0, "deny: shop/web-5d9-x1 (10.244.1.1) → shop/db-0"},
+		{"deploy/web", "10-244-1-2.shop.pod.cluster.local", 2, "specify the pod or the Service"},
 		{"example.com", "deploy/api", 2, "cannot match a source by its domain"},
 		{"10.0.0.0/8", "deploy/api", 2, "specify one of them"},
 		{"deploy/wbe", "svc/db", 2, "did you mean shop/deploy/web?"},
@@ -157,6 +159,10 @@ func TestNamespaceUserCanNameWorkloads(t *testing.T) {
 	checkOutput(t, "flows top --verdict allowed --from cronjob/backup"+user, exitReady, "shop/CronJob/backup", "!Deployment/web")
 	checkOutput(t, "flows top --verdict allowed --pod deploy/web --to *.example.com"+user, exitReady, "pay.example.com:443", "!API server")
 	checkOutput(t, "flows top --verdict allowed -l app=web --to data/sts/db"+user, exitReady, "data/StatefulSet/db:5432", "!backup")
+	for _, name := range []string{"api-server", "default/svc/kubernetes", "kith.network/peer=api-server"} {
+		checkOutput(t, "flows top --verdict allowed --to "+name+user, exitReady, "API server", "!pay.example.com", "!not checked")
+	}
+	checkOutput(t, "flows"+user, exitUsage, "use kith flows top")
 	checkOutput(t, "flows top --to elsewhere/deploy/api"+user, exitReady, "not checked whether it exists", "!there is no")
 	checkOutput(t, "flows top --from shop/web-5d9f-x7"+user, exitUsage, "cannot be filtered by --from shop/web-5d9f-x7")
 	checkOutput(t, "policy suggest deploy/web"+user, exitReady, "app: web", "!name: backup")

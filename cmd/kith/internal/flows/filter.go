@@ -195,6 +195,9 @@ func (f *filter) resolve(ctx context.Context, r lookup.Resolver, flag string, n 
 	} else {
 		u.problem = r.Check(ctx, n)
 	}
+	if lookup.MeansAPIServer(n) {
+		return end // it exists, even if the user may not read namespace default
+	}
 	u.matches, u.searches = end.matchesEither, []flow.Query{{}}
 	if wider := end.agentSelectors(); wider != nil && flag != "--workload" {
 		u.searches = []flow.Query{{Filter: flow.Filter{From: wider}}, {Filter: flow.Filter{To: wider}}}

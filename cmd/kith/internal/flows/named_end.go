@@ -54,7 +54,7 @@ func isFrontend(s names.ServiceSpec, a netip.AddrPort) bool {
 func canonicalDomain(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 
 func (n namedEnd) matchesParty(p flow.Party) bool {
-	if n.literal != nil && n.literal(&flow.Record{Source: p}) {
+	if n.literal != nil && n.literal(&flow.Record{Source: p}) || p.APIServer && lookup.MeansAPIServer(n.Name) {
 		return true
 	}
 	pod, isPod := lookup.RecordedPod(p)
@@ -80,6 +80,8 @@ func (n namedEnd) matchesParty(p flow.Party) bool {
 func (n namedEnd) agentSelectors() (all []string) {
 	namespace := cmp.Or(n.Namespace, "*")
 	switch {
+	case lookup.MeansAPIServer(n.Name):
+		return nil
 	case n.Kind == names.IP || n.Kind == names.CIDR || n.Kind == names.Namespace:
 		return []string{n.String()}
 	case n.Kind == names.Labels && strings.ContainsAny(n.Selector.String(), "=!,"):

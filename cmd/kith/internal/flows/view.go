@@ -12,6 +12,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
@@ -157,6 +159,9 @@ func (v View) readSelected(ctx context.Context, k *cluster.Client, agents []clus
 // Cluster shows the records of the selected nodes, and reports whether all of them responded.
 func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, err error) {
 	agents, err := k.Agents(ctx)
+	if apierrors.IsForbidden(err) && v.collect == nil && v.Totals == nil {
+		return false, fmt.Errorf("%w; with access to one namespace, use kith flows top -n NAMESPACE, or see the pods' PolicyDenied Events", err)
+	}
 	if err != nil {
 		return false, err
 	}

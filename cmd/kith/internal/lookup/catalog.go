@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/internal/names"
+	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -29,6 +30,8 @@ func (r Resolver) Pods(ctx context.Context, n names.Name, known names.Catalog) (
 		return pods, err
 	}
 	switch err := r.Check(ctx, n); {
+	case err == nil && n.Kind.IsWorkload():
+		return nil, fmt.Errorf("%s has no running pods: to evaluate its pod template, pass its manifest and the policies to kith policy check -f", n)
 	case err == nil:
 		return nil, fmt.Errorf("%s has no running pods", n)
 	case !IsMissing(err) && n.Kind.IsWorkload():
@@ -36,6 +39,20 @@ func (r Resolver) Pods(ctx context.Context, n names.Name, known names.Catalog) (
 	default:
 		return nil, err
 	}
+}
+
+// MeansAPIServer reports whether n is a name of the API server: the Service default/kubernetes, the selector of the API
+// server peer, or the word api-server. That word may also be the name of a pod, Service or namespace.
+func MeansAPIServer(n names.Name) bool {
+	switch n.Kind {
+	case names.Service:
+		return n.Namespace == "default" && n.Name == "kubernetes"
+	case names.Labels:
+		return n.Selector.String() == peerkeys.Peer+"="+peerkeys.APIServer
+	case names.Host, names.Namespace, names.Domain:
+		return n.Text == peerkeys.APIServer || n.Text == "kubernetes.default"
+	}
+	return false
 }
 
 // RecordedPod returns the pod at one end of a flow. It returns false if that end is not a known pod.

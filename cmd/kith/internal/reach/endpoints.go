@@ -73,6 +73,15 @@ func hostEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manife
 	if !dotted {
 		return podEnds(ctx, r, pod, found)
 	}
+	// Cluster DNS names resolve to pods, which no domain rule matches. POD.SERVICE.NAMESPACE.svc is a pod of a headless
+	// Service.
+	if parts := strings.Split(n.Name, "."); len(parts) > 3 && parts[3] == "svc" {
+		pod.Name, pod.Namespace = parts[0], parts[2]
+		return podEnds(ctx, r, pod, found)
+	}
+	if strings.HasSuffix(strings.TrimSuffix(n.Name, "."), ".cluster.local") {
+		return nil, errors.New("a name in the cluster's domain is not an external host: specify the pod or the Service")
+	}
 	return domainEnd(n.Name)
 }
 

@@ -4,25 +4,17 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/internal/names"
-	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// namesAPIServer reports whether n is the Service default/kubernetes, the selector of the API server peer, or the word
-// api-server while no object in known has that name. It needs no access to namespace default.
+// namesAPIServer reports whether n means the API server, and is not a word that names an object in known. It needs no
+// access to namespace default.
 func namesAPIServer(n names.Name, known names.Catalog) bool {
-	switch n.Kind {
-	case names.Service:
-		return n.Namespace == "default" && n.Name == "kubernetes"
-	case names.Labels:
-		return n.Selector.String() == peerkeys.Peer+"="+peerkeys.APIServer
-	case names.Host, names.Namespace, names.Domain:
-		return (n.Text == peerkeys.APIServer || n.Text == "kubernetes.default") && known.Check(n) != nil
-	}
-	return false
+	return lookup.MeansAPIServer(n) && (n.Kind == names.Service || n.Kind == names.Labels || known.Check(n) != nil)
 }
 
 // noteNamedPeers prints what was assumed about the API server and the domains among ends.
