@@ -1,0 +1,250 @@
+//go:build e2e
+
+package tenants
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+const apiPeerNamespace = "api-peer"
+
+// apiPeerPod is a pod that serves HTTP on port 8080. Its arguments are the name, labels, node and image.
+const apiPeerPod = `
+apiVersion: v1
+kind: Pod
+metadata: {name: %s, namespace: api-peer, labels: {%s}}
+spec:
+  nodeName: %s
+  terminationGracePeriodSeconds: 0
+  containers: [{name: main, image: %q, args: [netexec, --http-port=8080, --udp-port=-1]}]
+`
+
+// apiPeerPolicy allows only traffic between the pod operator and the API server. Its argument is the egress peer's
+// value.
+const apiPeerPolicy = `
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: operator, namespace: api-peer}
+spec:
+  podSelector: {matchLabels: {app: operator}}
+  policyTypes: [Ingress, Egress]
+  egress: [{to: [{podSelector: {matchLabels: {kith.network/peer: %s}}}]}]
+  ingress: [{from: [{podSelector: {matchLabels: {kith.network/peer: api-server}}}], ports: [{port: 8080}]}]
+`
+
+// apiPeerScenario has two pods on a worker node: operator, which the policy selects, and impostor, which has the
+// reserved key as a label. Its other fields are IP:PORT.
+type apiPeerScenario struct {
+	tenant             user
+	endpoint           netip.AddrPort
+	service, kubelet   string
+	operator, impostor string
+}
+
+func TestNetworkPolicyAllowsAPIServer(t *testing.T) {
+	s := newAPIPeerScenario(t)
+	awaitConnects(t, "operator", s.service, s.kubelet, s.impostor)
+	awaitConnects(t, "impostor", s.operator)
+	apply(t, fmt.Sprintf(apiPeerPolicy, "api-server"))
+	s.awaitEnforced(t)
+	t.Run("CLI", s.checkCLI)
+	t.Run("ChangedEndpoint", s.checkChangedEndpoint)
+	t.Run("MisuseIsReported", s.checkMisuse)
+	t.Run("RestartWithoutPermission", s.checkRestartWithoutPermission)
+	t.Run("OlderAgentFailsClosed", s.checkOlderAgent)
+}
+
+func newAPIPeerScenario(t *testing.T) apiPeerScenario {
+	createNamespace(t, apiPeerNamespace)
+	worker := shared.Members[len(shared.Members)-1].Name
+	apply(t, fmt.Sprintf(apiPeerPod, "operator", "app: operator", worker, artifacts.AgnhostImage))
+	apply(t, fmt.Sprintf(apiPeerPod, "impostor", "kith.network/peer: api-server", worker, artifacts.AgnhostImage))
+	awaitPods(t, apiPeerNamespace)
+	field := func(namespace, object, path string) string {
+		return kubectl(t, "-n", namespace, "get", object, "-o", "jsonpath={"+path+"}")
+	}
+	endpointIP := field("default", "endpointslice/kubernetes", ".endpoints[0].addresses[0]")
+	return apiPeerScenario{
+		tenant:   namespaceUser(t, apiPeerNamespace, "admin"),
+		endpoint: netip.MustParseAddrPort(net.JoinHostPort(endpointIP, field("default", "endpointslice/kubernetes", ".ports[0].port"))),
+		service:  net.JoinHostPort(field("default", "service/kubernetes", ".spec.clusterIP"), "443"),
+		kubelet:  net.JoinHostPort(endpointIP, "10250"),
+		operator: net.JoinHostPort(field(apiPeerNamespace, "pod/operator", ".status.podIP"), "8080"),
+		impostor: net.JoinHostPort(field(apiPeerNamespace, "pod/impostor", ".status.podIP"), "8080"),
+	}
+}
+
+func connectFromAPIPeerPod(t *testing.T, pod, address string) error {
+	_, err := shared.Kubectl(t.Context(), "-n", apiPeerNamespace, "exec", pod, "--", "/agnhost", "connect", address, "--timeout=3s")
+	return err
+}
+
+func awaitConnects(t *testing.T, pod string, addresses ...string) {
+	t.Helper()
+	for _, address := range addresses {
+		eventually(t, func() error { return connectFromAPIPeerPod(t, pod, address) })
+	}
+}
+
+func awaitTimesOut(t *testing.T, pod string, addresses ...string) {
+	t.Helper()
+	for _, address := range addresses {
+		eventually(t, func() error {
+			if err := connectFromAPIPeerPod(t, pod, address); err == nil || !strings.Contains(err.Error(), "TIMEOUT") {
+				return fmt.Errorf("%s to %s: got %v, want a timeout", pod, address, err)
+			}
+			return nil
+		})
+	}
+}
+
+// awaitEnforced waits until the operator and the API server reach each other, and nothing else passes.
+func (s apiPeerScenario) awaitEnforced(t *testing.T) {
+	t.Helper()
+	awaitTimesOut(t, "operator", s.kubelet, s.impostor)
+	awaitTimesOut(t, "impostor", s.operator)
+	awaitConnects(t, "operator", s.service, s.endpoint.String())
+	// The proxy subresource makes the API server connect to the pod, as it does to a webhook.
+	eventually(t, func() error {
+		_, err := shared.Kubectl(t.Context(), "get", "--request-timeout=10s", "--raw", "/api/v1/namespaces/api-peer/pods/operator:8080/proxy/hostname")
+		return err
+	})
+}
+
+func (s apiPeerScenario) checkCLI(t *testing.T) {
+	const placeholderNote, rule = "placeholder endpoints", "egress rule 0 of api-peer/operator"
+	check := []string{"policy", "check", "-n", apiPeerNamespace, "--from", "operator", "--to", "api-server", "--port", "443"}
+	checkContains(t, s.tenant.runKith(t, 0, check...), "allow: ", rule, placeholderNote)
+	out := clusterAdmin().runKith(t, 0, check...)
+	if checkContains(t, out, "allow: ", rule, s.endpoint.Addr().String()); strings.Contains(out, placeholderNote) {
+		t.Error("the cluster's administrator got placeholder endpoints")
+	}
+	out, _ = s.tenant.tryKith(t, "why", "operator", "api-server")
+	checkContains(t, out, rule+" allows it", "placeholder IP")
+	t.Log(out)
+	checkContains(t, clusterAdmin().runKith(t, 0, "why", "-n", apiPeerNamespace, "operator", "api-server"), rule+" allows it")
+	checkContains(t, clusterAdmin().runKith(t, 0, "why", "-n", apiPeerNamespace, "api-server", "operator:8080"), "ingress rule 0 of api-peer/operator")
+	out, _ = clusterAdmin().tryKith(t, "why", "-n", apiPeerNamespace, "operator", s.kubelet)
+	checkContains(t, out, "the API server's port")
+	s.awaitMarkedRecords(t)
+}
+
+// awaitMarkedRecords waits for the records of connections to and from the API server, which the policy must explain.
+func (s apiPeerScenario) awaitMarkedRecords(t *testing.T) {
+	eventually(t, func() error {
+		out, _ := clusterAdmin().tryKith(t, "flows", "-n", apiPeerNamespace, "-o", "json")
+		seen := map[string]bool{}
+		for line := range strings.Lines(out) {
+			marked := strings.Contains(line, `"apiServer":true`)
+			if marked && strings.Contains(line, `"port":10250`) {
+				t.Fatalf("the kubelet is marked as the API server: %s", line)
+			}
+			for _, end := range []string{"egress", "ingress"} {
+				seen[end] = seen[end] || marked && strings.Contains(line, `"end":"`+end+`"`) && strings.Contains(line, `"policy":"api-peer/operator"`)
+			}
+		}
+		if !seen["egress"] || !seen["ingress"] {
+			return fmt.Errorf("got marked records %v, want both directions:\n%s", seen, out)
+		}
+		return nil
+	})
+}
+
+// checkChangedEndpoint adds the external host to the EndpointSlice. The endpoint is not ready, so kube-proxy sends it
+// no requests. The API server's reconciler removes it again within ten seconds, and the agent after its drain time.
+func (s apiPeerScenario) checkChangedEndpoint(t *testing.T) {
+	added := netip.AddrPortFrom(shared.OutsideAddresses()[0], s.endpoint.Port())
+	var listener net.Listener
+	fixture.Must(t, nsenter.Path(fmt.Sprintf("/proc/%d/ns/net", shared.Host.PID), func() (err error) {
+		listener, err = net.Listen("tcp", added.String())
+		return err
+	}))
+	defer listener.Close()
+	awaitConnects(t, "impostor", added.String())
+	awaitTimesOut(t, "operator", added.String())
+	kubectl(t, "-n", "default", "patch", "endpointslice/kubernetes", "--type=json", "--patch",
+		fmt.Sprintf(`[{"op": "add", "path": "/endpoints/-", "value": {"addresses": [%q], "conditions": {"ready": false}}}]`, added.Addr()))
+	awaitConnects(t, "operator", added.String())
+	awaitTimesOut(t, "operator", netip.AddrPortFrom(added.Addr(), externalHTTPPort).String(), added.String())
+	awaitConnects(t, "impostor", added.String())
+	awaitConnects(t, "operator", s.service)
+}
+
+func (s apiPeerScenario) checkMisuse(t *testing.T) {
+	const field, fix = "spec.egress[0].to[0].podSelector.matchLabels.kith.network/peer", "use api-server"
+	file := filepath.Join(t.TempDir(), "policy.yaml")
+	fixture.Must(t, os.WriteFile(file, fmt.Appendf(nil, apiPeerPolicy, "apiserver"), 0o600))
+	out, code := s.tenant.tryKith(t, "policy", "matrix", "-f", file)
+	if checkContains(t, out, field, fix); code == 0 {
+		t.Error("the CLI accepts the invalid policy")
+	}
+	t.Cleanup(func() { fixture.Must(t, shared.Apply(context.Background(), fmt.Sprintf(apiPeerPolicy, "api-server"))) })
+	_, err := s.tenant.kubectl(t, "apply", "-f", file)
+	fixture.Must(t, err)
+	awaitTimesOut(t, "operator", s.service)
+	eventually(t, func() error {
+		out, err := s.tenant.kubectl(t, "events", "--for", "networkpolicy/operator")
+		if !strings.Contains(out, "PolicyRefused") || !strings.Contains(out, field) || !strings.Contains(out, fix) {
+			return fmt.Errorf("the tenant sees no Event with the field and the fix (%v):\n%s", err, out)
+		}
+		return nil
+	})
+}
+
+// checkRestartWithoutPermission restarts the agents while they may not read the EndpointSlice.
+func (s apiPeerScenario) checkRestartWithoutPermission(t *testing.T) {
+	const code = "APIServerEndpointsUnknown"
+	awaitStatus := func(wantProblem bool) {
+		eventually(t, func() error {
+			if out, _ := clusterAdmin().tryKith(t, "status"); strings.Contains(out, code) != wantProblem || !strings.Contains(out, shared.Members[0].Name) {
+				return fmt.Errorf("want %s: %t, got:\n%s", code, wantProblem, out)
+			}
+			return nil
+		})
+	}
+	setRules := func(rules string) error {
+		_, err := shared.Kubectl(context.Background(), "-n", "default", "patch", "role/kith", "--type=merge", "--patch", `{"rules": `+rules+`}`)
+		return err
+	}
+	original := kubectl(t, "-n", "default", "get", "role/kith", "-o", "jsonpath={.rules}")
+	t.Cleanup(func() { fixture.Must(t, setRules(original)) })
+	fixture.Must(t, setRules("[]"))
+	restartAgents(t)
+	awaitStatus(true)
+	s.awaitEnforced(t)
+	fixture.Must(t, setRules(original))
+	awaitStatus(false)
+}
+
+// checkOlderAgent rolls back to the latest release, which reads the reserved key as an ordinary label.
+func (s apiPeerScenario) checkOlderAgent(t *testing.T) {
+	releases, dir := artifacts.Releases(), t.TempDir()
+	release := releases[len(releases)-1]
+	image, err := shared.builder.ReleaseImage(t.Context(), release)
+	fixture.Must(t, err)
+	fixture.Must(t, shared.builder.Export(t.Context(), release.Commit, dir, "deploy/kith.yaml"))
+	t.Cleanup(func() {
+		for _, args := range [][]string{
+			{"apply", "-f", filepath.Join(shared.repoRoot, "deploy", "kith.yaml")},
+			{"-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", fmt.Sprint("--timeout=", waitTimeout)},
+			{"-n", "kith-system", "rollout", "status", "daemonset/kith", fmt.Sprint("--timeout=", waitTimeout)},
+		} {
+			_, err := shared.Kubectl(context.Background(), args...)
+			fixture.Must(t, err)
+		}
+	})
+	fixture.Must(t, shared.Install(t.Context(), image, filepath.Join(dir, "deploy", "kith.yaml")))
+	awaitConnects(t, "impostor", s.service, s.kubelet)
+	awaitTimesOut(t, "operator", s.service, s.endpoint.String(), s.kubelet)
+}
