@@ -15,6 +15,8 @@ const (
 // it.
 func (c *connectionPath) encryption(h agentResponses) Encryption {
 	switch {
+	case c.hasAPIServerPlaceholder():
+		return EncryptionUnknown
 	case c.from.node == "" || c.to.node == "":
 		return Unencrypted
 	case c.from.node == c.to.node && (c.dnatNode == "" || c.dnatNode == c.from.node):

@@ -14,6 +14,7 @@ func TestNamespaceAdminTracesAPIServerWithPlaceholderEndpoints(t *testing.T) {
 	const allow = "egress: [{to: [{podSelector: {matchLabels: {kith.network/peer: api-server}}}]}]"
 	for _, tt := range []struct{ rules, from, to, sign, want, suggested string }{
 		{allow, "deploy/web", "api-server", "?", "egress rule 0 of shop/egress allows it", ""},
+		{allow, "deploy/web", "kith.network/peer=api-server:443", "?", "Encrypted: unknown", ""},
 		{allow, "deploy/web", "kubernetes.default:443", "?", "the API server (placeholder IP 192.0.0.11)", ""},
 		{allow, "deploy/web", "203.0.113.7:6443", "?", "the egress rules depend on the API server's IP or port", ""},
 		{allow, "deploy/web", "203.0.113.7:53/UDP", "✗", "no rule allows it", "203.0.113.7/32"},
