@@ -38,11 +38,15 @@ func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
 	clusters := intFromEnv(t, "KITH_CLUSTERS", 8)
 	var counts verdictCounts
+	var named namedPeerCounts
 	for i := 0; counts.needMoreClusters(i, clusters); i++ {
 		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}
-		c := r.cluster(l)
+		c, flows := r.cluster(l), r.flows(l, flowsEach)
+		if (seed+i)%4 == 0 {
+			c = r.withNamedPeersFor(c, flows)
+		}
 		l.enforce(c, l.attachments())
-		flows := r.flows(l, flowsEach)
+		named.count(l, c, flows)
 		mismatched := l.findMismatches(flows, func(f testFlow) bool { return l.referenceAllows(c, f) })
 		for _, f := range flows {
 			counts.count(l.referenceAllows(c, f))
@@ -59,6 +63,7 @@ func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 		}
 	}
 	t.Logf("%d flows are allowed, %d are denied, from seed %d", counts.allowed, counts.denied, seed)
+	t.Logf("allowed only by a NetworkPolicy's API server or domain peer: %+v", named)
 }
 
 // referenceAllows reports whether policy.Decide allows a flow in the directions that this node enforces. The other node
