@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
+	policykube "github.com/kithnet/kith/policy/kube"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -50,6 +51,7 @@ func newTestAgent() *agent {
 		pods:        &podComponent{environment: env},
 	}
 	a.policy.propagateNodes = a.propagateNodes
+	a.policy.apiServerWatch = policykube.NewAPIServerWatch(nil, nil, nil)
 	return a
 }
 
