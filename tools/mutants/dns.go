@@ -52,3 +52,30 @@ func dnsMutants() []mutant {
 		},
 	}
 }
+
+// dnsNamespaceMutants returns faults that let one namespace's domain rules or DNS responses affect another's.
+func dnsNamespaceMutants() []mutant {
+	const dir, pkg = "policy/dns/tap/", "./policy/dns/tap"
+	return []mutant{
+		{
+			name: "DNS responses above a namespace's rate use the node's", file: dir + "rules.go", tags: kernelTag,
+			right: "t.logMissed(prefixRateLimited), []expr.Any{accept()})", wrong: "t.logMissed(prefixRateLimited))",
+			pkg: pkg, test: "TestNamespaceCannotUseUpNodeRate",
+		},
+		{
+			name: "DNS responses wait in a pod's qdisc", file: dir + "sender.go", tags: kernelTag,
+			right: "unix.PACKET_QDISC_BYPASS, 1)", wrong: "unix.PACKET_QDISC_BYPASS, 0)",
+			pkg: pkg, test: "TestShapedPodDoesNotBlockResponsesToOthers", failsByTimeout: true,
+		},
+		{
+			name: "namespaces are not charged for DNS inspection", file: dir + "queue.go",
+			right: "usedTime += elapsed", wrong: "usedTime += min(elapsed, 1)",
+			pkg: pkg, test: "TestNamespacesGetEqualTime",
+		},
+		{
+			name: "namespaces share the sets of a domain", file: "policy/compile/fqdn_rules.go",
+			right: `kind += d.namespace + "/"`, wrong: "",
+			pkg: "./policy/compile", test: "TestNamespacesShareNoDomainObjects",
+		},
+	}
+}

@@ -58,7 +58,7 @@ func allMutants() []mutant {
 		forgedICMPMTUMutants(), meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),
 		namespaceDeletionMutants(), setSizeAndHashMutants(), unknownPodMutants(), portDispatchAndPolicyLimitMutants(),
 		antiSpoofingMutants(), underlayLeakMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(),
-		meshPortMutants(), nodeHardeningMutants(), dnsMutants(), conntrackLimitMutants(), conntrackFairShareMutants(),
+		meshPortMutants(), nodeHardeningMutants(), dnsMutants(), dnsNamespaceMutants(), conntrackLimitMutants(), conntrackFairShareMutants(),
 		pathMTUMutants(), vethRepairMutants(), driftWatchMutants(), mtuConfirmationMutants(), selfCheckMutants(),
 		auditModeMutants(), directDigestMutants(), fastPathMutants(), podDetachMutants(), nodeReportingMutants(),
 		scaleMutants(), inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(),

@@ -340,7 +340,9 @@ func TestNftToolCanPrintTapTable(t *testing.T) {
 	l := newTestNetwork(t)
 	tap := l.openTap(nil)
 	defer tap.Close()
-	must(t, tap.Listen(bothPodsFilter()))
+	filter := bothPodsFilter()
+	filter.Namespaces = map[netip.Addr]string{filter.Pods[0]: "0-shop"}
+	must(t, tap.Listen(filter))
 	must(t, tap.table.renewHeartbeat())
 	kithtest.Inside(t, l.node, func() {
 		out, err := exec.Command("nft", "list", "table", "inet", tableName).CombinedOutput()
@@ -350,6 +352,7 @@ func TestNftToolCanPrintTapTable(t *testing.T) {
 		for _, want := range []string{
 			"elements = { 10.244.1.5, 10.244.1.6 }", "elements = { fd00:96::10 }", "log group 7953 drop", "log prefix \"stranger\" group 7954 snaplen 60",
 			"update @paced { oif limit rate over 100/second burst 200 packets }", "ct state untracked", "ip saddr 169.254.0.0/16 goto heard",
+			"10.244.1.5 : jump namespace_0-shop", "limit rate over 500/second burst 1000 packets goto busy",
 		} {
 			if !strings.Contains(string(out), want) {
 				t.Errorf("nft does not print %q:\n%s", want, out)

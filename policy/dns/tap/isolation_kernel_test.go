@@ -90,8 +90,9 @@ func TestNamespaceCannotUseUpNodeRate(t *testing.T) {
 // TestShapedPodDoesNotBlockResponsesToOthers limits a pod's bandwidth as its annotation would. Responses that waited in
 // its qdisc would fill the buffer of the socket through which the tap sends all responses.
 func TestShapedPodDoesNotBlockResponsesToOthers(t *testing.T) {
+	const responses, bytesPerSecond = 100, 400 // the qdisc would take over three minutes
 	l, neighbour := newTwoPodNetwork(t)
-	inspected := make(chan struct{}, 2*podBurst)
+	inspected := make(chan struct{}, 2*responses)
 	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { inspected <- struct{}{} })
 	// the minimum, so that it fills at once
 	must(t, unix.SetsockoptInt(tap.sender.socket, unix.SOL_SOCKET, unix.SO_SNDBUF, 1))
@@ -101,14 +102,18 @@ func TestShapedPodDoesNotBlockResponsesToOthers(t *testing.T) {
 		link, err := netlink.LinkByName("kith-0000000001")
 		must(t, err)
 		attrs := netlink.QdiscAttrs{LinkIndex: link.Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT}
-		must(t, netlink.QdiscAdd(&netlink.Tbf{QdiscAttrs: attrs, Rate: 10, Limit: 1 << 30, Buffer: netlink.Xmittime(10, 1600)}))
+		must(t, netlink.QdiscAdd(&netlink.Tbf{QdiscAttrs: attrs, Rate: bytesPerSecond, Limit: 1 << 30, Buffer: netlink.Xmittime(bytesPerSecond, 1600)}))
 		// unblocks a failed tap
 		t.Cleanup(func() { kithtest.Inside(t, l.node, func() { must(t, netlink.LinkDel(link)) }) })
 	})
-	const responses = 40
 	sendResponses([]*testNetwork{l}, serverAddresses[1], 50, responses)
-	for range responses {
-		receive(t, inspected)
+	timeout := time.After(30 * time.Second)
+	for i := range responses {
+		select {
+		case <-inspected:
+		case <-timeout:
+			t.Fatalf("the tap is blocked after %d responses", i)
+		}
 	}
 	l.serveDNS(serverAddresses[0], 0)
 	neighbour.resolveOnce(serverAddresses[0])

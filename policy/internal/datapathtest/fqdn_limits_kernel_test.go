@@ -4,6 +4,7 @@ package datapathtest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -50,6 +51,49 @@ func TestManyDomainRulesOnOnePodAreApplied(t *testing.T) {
 	}
 	if mismatched := l.findMismatches([]testFlow{denied}, func(testFlow) bool { return false }); len(mismatched) > 0 {
 		t.Errorf("%s is allowed, want it denied", denied)
+	}
+}
+
+// TestRuleOverDomainLimitIsClosedInKernel checks that the kernel allows a name in the policy that fits, denies one in
+// the policy that does not, and still allows that name to another namespace.
+func TestRuleOverDomainLimitIsClosedInKernel(t *testing.T) {
+	l := newLab(t)
+	l.startEchoServers()
+	c := l.cluster()
+	c.Policies = policy.LimitDomains([]policy.Policy{
+		domainPolicy("even", "first", 1, 40), domainPolicy("even", "second", 1, policy.MaxNamespaceDomains), domainPolicy("odd", "second", 1, 1),
+	})
+	cases := []struct {
+		pod, family int
+		name        policy.Domain
+		allowed     bool
+	}{{0, 0, "first-0-39.example", true}, {0, 1, "first-0-0.example", true}, {2, 0, "second-0-0.example", false}, {1, 0, "second-0-0.example", true}}
+	for _, tt := range cases {
+		name := l.pods[tt.pod].name
+		c.Answers = append(c.Answers, policy.Answer{Pod: identity.PodKey{Namespace: namespaceOf(name), Name: name}, Name: tt.name, Address: l.outside.addresses[tt.family]})
+	}
+	l.enforce(c, l.attachments())
+	for _, tt := range cases {
+		f := l.newFlow(l.pods[tt.pod].endpoint, l.outside.endpoint, tt.family, identity.TCP, echoPorts[0])
+		if mismatched := l.findMismatches([]testFlow{f}, func(testFlow) bool { return tt.allowed }); len(mismatched) > 0 {
+			t.Errorf("%s for %s: got allowed %t, want the opposite", f, tt.name, !tt.allowed)
+		}
+	}
+}
+
+// TestDomainSetsAreNotPreallocated checks that Kith gives the sets of a domain no size, for which the kernel would
+// allocate 2 MiB each, and that the kernel still limits the sets that it adds to. The nft tool must be able to load
+// their names.
+func TestDomainSetsAreNotPreallocated(t *testing.T) {
+	l := newLab(t)
+	l.createUnownedTable()
+	l.enforcePolicies(domainPolicy("even", "n", 1, 1))
+	listing := nfttest.ListAndReload(t, l.router.ns)
+	for set, wantSize := range map[string]bool{"dns4_even/n-0-0.example": false, "active4_even/n-0-0.example": true} {
+		_, spec, found := strings.Cut(listing, "set "+set+" {")
+		if spec, _, _ = strings.Cut(spec, "}"); !found || strings.Contains(spec, "size 65535") != wantSize {
+			t.Errorf("set %s: got %q, want a size: %t", set, spec, wantSize)
+		}
 	}
 }
 
