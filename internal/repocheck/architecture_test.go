@@ -103,7 +103,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/output", "identity", "internal/history", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/conntest":      {imports: []string{"cmd/kith/connectivity", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/internal/trace"}},
 	"cmd/kith/internal/flows":         {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "internal/names", "policy/flow", "policy/flow/stream"}},
-	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "policy", "policy/diff", "policy/flow", "policy/matrix"}},
+	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "policy", "policy/diff", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith/internal/input":         {imports: []string{"policy/flow"}},
 	"cmd/kith/internal/keys":          {imports: []string{"agentapi", "cmd/kith/internal/cluster"}},
 	"cmd/kith/internal/lookup":        {imports: []string{"cmd/kith/internal/cluster", "internal/names", "internal/peerkeys", "policy/flow"}},

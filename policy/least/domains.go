@@ -1,6 +1,7 @@
 package least
 
 import (
+	"fmt"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -75,6 +76,18 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 		r.addNote("rules for %s have external IPs for which no domain name was recorded; names are recorded only for pods with a domain rule, which may be in audit mode",
 			joinNames(unnamed))
 	}
+}
+
+// checkDomainLimit returns an error if a rule of the added policies would fail closed, because its namespace has too
+// many domain names.
+func checkDomainLimit(existing, added []policy.Policy) error {
+	for _, p := range policy.LimitDomains(slices.Concat(existing, added))[len(existing):] {
+		if p.Egress != nil && slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.OverDomainLimit != nil }) {
+			return fmt.Errorf("with %s, the namespace's NetworkPolicies would exceed their limit of %d domain names: "+
+				"replace names in existing policies with %s, or use --addresses", p.Key(), policy.MaxNamespaceDomains, peerkeys.SubdomainsOf)
+		}
+	}
+	return nil
 }
 
 // domainRule returns one rule for domain names that need the same ports.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -52,5 +53,21 @@ func TestSuggestedRulesUseDomainNamesWhenSafe(t *testing.T) {
 				t.Error("another port is allowed")
 			}
 		})
+	}
+}
+
+func TestSuggestRefusesToExceedDomainLimit(t *testing.T) {
+	s := newScenario(t, webAndDBSpec+"shop/web > 203.0.113.7:443 30")
+	for i := range s.records {
+		if d := &s.records[i].Destination; strings.HasPrefix(d.Address.String(), "203.") {
+			d.Domain = "api.example.com"
+		}
+	}
+	s.Policies = []policy.Policy{{Namespace: "shop", Name: "full", Created: time.Unix(1, 0), Subject: labels.Nothing(), Egress: &policy.Rules{
+		{Peers: []policy.Peer{{Domains: slices.Repeat([]policy.Domain{"other.example"}, policy.MaxNamespaceDomains)}}, AllPorts: true},
+	}}}
+	_, err := Suggest(Question{Cluster: s.Cluster, Records: s.records, Targets: []Target{{"shop", ""}}, Directions: []policy.Direction{policy.Egress}})
+	if err == nil || !strings.Contains(err.Error(), "would exceed their limit of 256 domain names") {
+		t.Errorf("got %v, want an error about the limit of domain names", err)
 	}
 }

@@ -134,6 +134,9 @@ func Suggest(q Question) (Result, error) {
 // to allow.
 func (r Result) Check(added []policy.Policy) error {
 	with := slices.Concat(r.snapshot.Policies, added)
+	if err := checkDomainLimit(slices.Concat(r.snapshot.Policies, r.snapshot.Audited), added); err != nil {
+		return err
+	}
 	for _, t := range r.allowedTraffic {
 		for _, s := range t.samples {
 			v := r.snapshot.decide(s, with)

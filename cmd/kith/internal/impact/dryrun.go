@@ -50,7 +50,9 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 		return Report{}, err
 	}
 	before := found.Cluster
-	flows.Pods = selectedPods(before, after, changed)
+	affected, limitNotes := domainLimitEffects(before, after)
+	notes = append(notes, limitNotes...)
+	flows.Pods = selectedPods(before, after, slices.Concat(changed, affected))
 	traffic, err := flows.Read(ctx, k)
 	if err != nil {
 		return Report{}, err
@@ -143,7 +145,11 @@ func (p Proposal) applyTo(found, applied manifest.Manifests) (after policy.Clust
 func applyPolicies(to, applied policy.Cluster) policy.Cluster {
 	to = to.AllEnforced()
 	for _, p := range applied.AllEnforced().Policies {
-		to.Policies = slices.DeleteFunc(to.Policies, func(q policy.Policy) bool { return q.Key() == p.Key() })
+		p.Created = time.Time{} // the API server ignores the manifest's, and an update keeps the existing one
+		if i := slices.IndexFunc(to.Policies, func(q policy.Policy) bool { return q.Key() == p.Key() }); i >= 0 {
+			p.Created = to.Policies[i].Created
+			to.Policies = slices.Delete(to.Policies, i, i+1)
+		}
 		to.Policies = append(to.Policies, p)
 	}
 	return to.SetAside(time.Now())

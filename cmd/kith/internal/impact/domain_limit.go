@@ -1,0 +1,29 @@
+package impact
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/kithnet/kith/policy"
+	policykube "github.com/kithnet/kith/policy/kube"
+)
+
+// domainLimitEffects returns the policies in which a change closes or opens rules through their namespace's limit of
+// domain names, and a note for each that is closed afterward. They need not be among the changed policies.
+func domainLimitEffects(before, after policy.Cluster) (affected []policy.Name, notes []string) {
+	was := map[policy.Name][]policykube.Problem{}
+	for _, p := range before.AllEnforced().Policies {
+		was[p.Key()] = policykube.DomainLimitProblems(p)
+	}
+	for _, p := range after.AllEnforced().Policies {
+		problems := policykube.DomainLimitProblems(p)
+		if slices.Equal(problems, was[p.Key()]) {
+			continue
+		}
+		affected = append(affected, p.Key())
+		for _, problem := range problems {
+			notes = append(notes, fmt.Sprintf("%s would not be enforced as it is written: %s: %s; %s", p.Key(), problem.Field, problem.Message, problem.Fix))
+		}
+	}
+	return affected, notes
+}
