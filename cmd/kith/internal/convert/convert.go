@@ -114,6 +114,17 @@ func Convert(from manifest.Source, o Options) (Result, error) {
 	if len(in.policies) == 0 {
 		return Result{}, errors.New("the input contains no Cilium, Calico or AdminNetworkPolicy objects")
 	}
+	notes := in.convertPolicies(o)
+	r := Result{Notes: slices.Concat(in.notes(), assumptionNotes(in.policies), notes), Manifests: render(in.policies)}
+	for _, s := range in.policies {
+		r.Reports = append(r.Reports, s.Report)
+		r.Status |= s.Status
+	}
+	return r, nil
+}
+
+// convertPolicies sorts the policies and sets their output. It returns notes about the conversion.
+func (in *input) convertPolicies(o Options) []string {
 	p := parser{Options: o, addressSets: in.addressSets, services: in.services}
 	for _, s := range in.policies {
 		p.parsePolicy(s)
@@ -122,12 +133,7 @@ func Convert(from manifest.Source, o Options) (Result, error) {
 		return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.order, b.order), cmp.Compare(a.tieBreaker(), b.tieBreaker()))
 	})
 	assignTiers(in, o)
-	r := Result{Notes: slices.Concat(in.notes(), assumptionNotes(in.policies), p.notes), Manifests: render(in.policies)}
-	for _, s := range in.policies {
-		r.Reports = append(r.Reports, s.Report)
-		r.Status |= s.Status
-	}
-	return r, nil
+	return p.notes
 }
 
 func (p *parser) parsePolicy(s *inputObject) {
@@ -142,7 +148,7 @@ func (p *parser) parsePolicy(s *inputObject) {
 	case s.family == familyAdmin:
 		parseAdminPolicy(root)
 	default:
-		root.reject("this type affects policy and has no equivalent")
+		root.reject("this type may affect policy, and is misspelled or has no equivalent")
 	}
 }
 

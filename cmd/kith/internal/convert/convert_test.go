@@ -267,6 +267,8 @@ func TestUnsupportedPoliciesAreNotConvertible(t *testing.T) {
 		{"np order: 1, ingress: [{action: Deny}]", "only from pods"},
 		{"np egress: [{action: Allow}]\ngnp egress: [{action: Deny}]", "same order"},
 		{object("HostEndpoint", "name: h", ""), "no equivalent"},
+		{object("NETWORKSET", "name: s", ""), "misspelled"},
+		{object("Tier.", "name: s", ""), "misspelled"},
 		{object("CiliumNetworkpolicy", "name: p", ""), "no equivalent"},
 		{object("CiliumNetworkPolicy", "name: '${APP}'", ""), "metadata.name: is not a valid name: the variable ${APP} was not substituted"},
 		{object("CiliumNetworkPolicy", "name: p", "endpointSelector: {}, egressDeny: [{toEndpoints: [{}]}]"), "set metadata.namespace, or use -n"},

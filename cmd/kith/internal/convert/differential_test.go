@@ -135,6 +135,7 @@ func randomCalicoPolicies(r *rand.Rand, d policy.Direction) (m modelPolicies) {
 // TestConvertedPoliciesMatchModel converts random policies. The output may deny what the model allows only if it is
 // reported as narrower, and may allow more only if it is reported as wider, and then only for sources other than pods.
 func TestConvertedPoliciesMatchModel(t *testing.T) {
+	c := clusterWith(t, "")
 	for family, generate := range map[string]func(*rand.Rand, policy.Direction) modelPolicies{familyCilium: randomCiliumPolicies, familyCalico: randomCalicoPolicies} {
 		counts := map[Status]int{}
 		for seed := range uint64(modelSeeds) {
@@ -143,12 +144,17 @@ func TestConvertedPoliciesMatchModel(t *testing.T) {
 			if r.IntN(2) == 0 {
 				m.lines = append(m.lines, object("Namespace", "name: default", ""), object("Namespace", "name: kube-system", ""))
 			}
-			result, c := convertAndApply(t, lines(m.lines...), peerOptions(ExternalIngress, ForwardedClients))
-			if counts[result.Status]++; result.Status == NotConvertible {
+			in := convertWithoutRendering(t, lines(m.lines...), peerOptions(ExternalIngress, ForwardedClients))
+			c.Policies = slices.Clone(in.native.Cluster.Policies)
+			var status Status
+			for _, s := range in.policies {
+				c.Policies, status = append(c.Policies, s.output...), status|s.Status
+			}
+			if counts[status]++; status == NotConvertible {
 				continue
 			}
-			if problem := m.firstUnreportedDifference(t, c, d, result.Status); problem != "" {
-				t.Fatalf("%s, seed %d: %s\n%s\n%v\n%s", family, seed, problem, lines(m.lines...), result.Reports, result.Manifests)
+			if problem := m.firstUnreportedDifference(t, c, d, status); problem != "" {
+				t.Fatalf("%s, seed %d: %s\n%s\n%s", family, seed, problem, lines(m.lines...), render(in.policies))
 			}
 		}
 		if counts[Exact] < modelSeeds/10 || counts[Wider] == 0 || counts[Narrower] == 0 {
@@ -157,7 +163,7 @@ func TestConvertedPoliciesMatchModel(t *testing.T) {
 	}
 }
 
-const modelSeeds = 60
+const modelSeeds = 120
 
 func (m *modelPolicies) firstUnreportedDifference(t *testing.T, c policy.Cluster, d policy.Direction, status Status) string {
 	for pod := range strings.FieldsSeq(modelPods) {

@@ -63,7 +63,11 @@ func (a *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, prio
 		if r.AllPorts {
 			ports = [][]policy.Port{nil}
 		}
-		for peers := range slices.Chunk(expandExcepts(r.Peers), maxListLength) {
+		expanded := expandExcepts(r.Peers)
+		for i := range expanded {
+			expanded[i].OwnNamespace = false // a ClusterNetworkPolicy has none, and uses the peer's namespace selector
+		}
+		for peers := range slices.Chunk(expanded, maxListLength) {
 			for _, chunk := range ports {
 				all = append(all, policy.Rule{Name: r.Name, Action: r.Action, Peers: peers, Ports: chunk, AllPorts: r.AllPorts})
 			}

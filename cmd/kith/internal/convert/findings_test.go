@@ -251,19 +251,16 @@ func TestPodAndNodeRangesMustHaveSameFamilies(t *testing.T) {
 	}
 }
 
-// assignedTiers converts policies without rendering them, which takes most of the time.
-func assignedTiers(t *testing.T, text string) []*inputObject {
+// convertWithoutRendering converts policies, but does not write and validate their YAML, which takes most of the time.
+func convertWithoutRendering(t *testing.T, text string, o Options) *input {
 	t.Helper()
 	all, _ := expandPolicies(text)
-	in, err := readInput(stdinSource(all), nil)
+	in, err := readInput(stdinSource(all), o.AllowWider)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range in.policies {
-		new(parser).parsePolicy(s)
-	}
-	assignTiers(in, Options{})
-	return in.policies
+	in.convertPolicies(o)
+	return in
 }
 
 func TestPoliciesOfDifferentNamespacesSharePriority(t *testing.T) {
@@ -273,7 +270,7 @@ func TestPoliciesOfDifferentNamespacesSharePriority(t *testing.T) {
 		teams = append(teams, object("NetworkPolicy", fmt.Sprintf("name: p, namespace: team-%d", i), rules))
 	}
 	c := clusterWith(t, "")
-	for _, s := range assignedTiers(t, lines(append(teams, "np "+rules)...)) {
+	for _, s := range convertWithoutRendering(t, lines(append(teams, "np "+rules)...), Options{}).policies {
 		if s.Status != Exact || s.output[0].Priority != denyPriority {
 			t.Fatalf("got %v at priority %d, want exact at %d", s.Report, s.output[0].Priority, denyPriority)
 		}
@@ -287,7 +284,7 @@ func TestClusterWideRulesDoNotGrowWithNamespaces(t *testing.T) {
 	for i := range 20 {
 		policies = append(policies, object("CiliumNetworkPolicy", fmt.Sprintf("name: p, namespace: team-%d", i), "endpointSelector: {}, ingress: [{}], egress: [{}]"))
 	}
-	if s := assignedTiers(t, lines(policies...))[0]; s.Status != Exact || len(s.output) != 2 {
+	if s := convertWithoutRendering(t, lines(policies...), Options{}).policies[0]; s.Status != Exact || len(s.output) != 2 {
 		t.Errorf("got %v with %d objects, want exact with one for each direction", s.Report, len(s.output))
 	}
 }

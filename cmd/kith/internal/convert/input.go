@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -61,26 +62,36 @@ func policyFamily(object manifest.Object) string {
 	return ""
 }
 
-// affectsPolicy reports whether an object is another plugin's policy, or changes what such policies match.
-func affectsPolicy(object manifest.Object) bool {
-	mistyped := strings.Contains(strings.ToLower(object.Kind), "networkpolic") &&
-		(strings.Contains(object.APIVersion, "cilium") || strings.Contains(object.APIVersion, "calico"))
-	return mistyped || object.IsForeignPolicy() || policyFamily(object) != "" || object.Kind == "HostEndpoint" || object.Kind == "GlobalThreatFeed"
+// policyRelatedKind matches the kinds of Cilium and Calico that policies depend on, even if misspelled, and any text
+// that cannot be a kind.
+var policyRelatedKind = regexp.MustCompile(`(?i:networkpolic|networkset|cidrgroup|hostendpoint|threatfeed)|[^A-Za-z0-9]`)
+
+// needsReport reports whether an object is another plugin's policy, or may change what such policies match in a way
+// that cannot be converted.
+func needsReport(object manifest.Object) bool {
+	if isAddressSet(object) {
+		return object.Kind == "HostEndpoint"
+	}
+	ofPlugin := strings.Contains(object.APIVersion, "cilium") || strings.Contains(object.APIVersion, "calico")
+	return ofPlugin && policyRelatedKind.MatchString(object.Kind) || object.IsForeignPolicy() || policyFamily(object) != ""
+}
+
+func isAddressSet(object manifest.Object) bool {
+	return slices.Contains([]string{"NetworkSet", "GlobalNetworkSet", "HostEndpoint", "CiliumCIDRGroup"}, object.Kind)
 }
 
 // addObject stores an object. It returns false for the objects that the manifest reader must handle.
 func (in *input) addObject(object manifest.Object) bool {
-	isSet := slices.Contains([]string{"NetworkSet", "GlobalNetworkSet", "HostEndpoint", "CiliumCIDRGroup"}, object.Kind)
 	switch s := in.newObject(object); {
-	case isSet || affectsPolicy(object):
+	case isAddressSet(object) || needsReport(object):
 		if in.isRedefinition(s) {
 			break
 		}
-		if isSet {
+		if isAddressSet(object) {
 			in.addressSets = append(in.addressSets, parseAddressSet(in.newObject(object)))
 			s.root().lookup("metadata").lookup("labels").rejectInvalidLabels()
 		}
-		if affectsPolicy(object) || s.Status != Exact {
+		if needsReport(object) || s.Status != Exact {
 			in.policies = append(in.policies, s)
 		}
 		in.countAssumedNamespace(s)
