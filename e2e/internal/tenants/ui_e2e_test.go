@@ -17,7 +17,8 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// uiManifest has a client and a server on different nodes. Its arguments are the image and the two nodes.
+// uiManifest has a client and a server. Its arguments are the image, the client's node and the server's node. The
+// client must not run on the API server's node, because traffic to a pod's own node is not recorded.
 const uiManifest = `
 apiVersion: v1
 kind: Pod
@@ -32,7 +33,7 @@ spec: {nodeName: %[2]s, terminationGracePeriodSeconds: 1, containers: [{name: ma
 
 func TestUIShowsHistoryToViewerOfOneNamespace(t *testing.T) {
 	createNamespace(t, "ui")
-	apply(t, fmt.Sprintf(uiManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
+	apply(t, fmt.Sprintf(uiManifest, artifacts.AgnhostImage, shared.Members[1].Name, shared.Members[0].Name))
 	url := serveUI(t, namespaceUser(t, "ui", "view"))
 	awaitPods(t, "ui")
 	serverIP := kubectl(t, "-n", "ui", "get", "pod", "db", "-o", "jsonpath={.status.podIP}")
