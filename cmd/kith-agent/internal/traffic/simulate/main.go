@@ -132,9 +132,10 @@ func (s *store) verify(start, now time.Time) (kB float64, err error) {
 	if s.err != nil {
 		return 0, s.err
 	}
+	start = start.Add(-time.Minute) // a check verifies a history only up to the nodes' latest reports
 	for name, h := range s.objects {
 		if c := h.Coverage(now); len(h.Entries) != entriesPerNamespace || len(c.Gaps) > 0 || c.Until.Before(start) {
-			return 0, fmt.Errorf("namespace %s has %d entries instead of %d, or is incomplete: %+v", name, len(h.Entries), entriesPerNamespace, c)
+			return 0, fmt.Errorf("namespace %s has %d of %d entries, and must be complete until %v: %+v", name, len(h.Entries), entriesPerNamespace, start, c)
 		}
 		text, err := history.Encode(h, json.RawMessage("{}"))
 		if err != nil {
