@@ -123,6 +123,18 @@ func TestNamespaceUserGetsSuggestionThatPassesDryRun(t *testing.T) {
 	checkOutput(t, "policy suggest shop/web --addresses"+user, exitReady, "203.0.113.7/32", "2001:db8::7/128", "192.0.2.10/32", "!kith.network/")
 }
 
+func TestClientThatOutlivesItsDNSAnswerNeedsAnIPRule(t *testing.T) {
+	h := shopHistory()
+	byName := checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, &h), exitReady, "!203.0.113.7")
+	late := h.Entries[2]
+	late.DomainExpired = true
+	h.Entries = append(h.Entries, late)
+	user := " --kubeconfig " + startTenantCluster(t, &h)
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, byName, defaultDenySpec)+user, exitDifferent, "pay.example.com (after the DNS answer expired) 443/TCP")
+	suggested := checkOutput(t, "policy suggest shop"+user, exitReady, "203.0.113.7/32", "kith.network/domain: pay.example.com", "DNS answer for pay.example.com has expired")
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitReady, "No recorded connection is affected.")
+}
+
 func TestDryRunEvaluatesSummarizedConnections(t *testing.T) {
 	user := " --kubeconfig " + startTenantCluster(t, new(shopHistory()))
 	const ingress, external = "{podSelector: {}, ingress: [", "{from: [{ipBlock: {cidr: 198.51.0.0/16}}]}"

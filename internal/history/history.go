@@ -145,6 +145,8 @@ type Entry struct {
 	Audit Verdict `json:"audit,omitempty"`
 	// Scan marks an entry that represents denied or unanswered attempts on many ports or peers.
 	Scan bool `json:"scan,omitempty"`
+	// DomainExpired marks connections to a KindDomain peer that started after the DNS answer had expired.
+	DomainExpired bool `json:"domainExpired,omitempty"`
 
 	// PeerCIDRs contain all IPs of a peer that is not a workload. They are single IPs until there are more than
 	// MaxPeerCIDRs, and are then widened, so they may also contain IPs that never were peers.
@@ -173,6 +175,7 @@ type Entry struct {
 func (e Entry) Key() string {
 	return strings.Join([]string{
 		e.Subject.Key(), string(e.Direction), e.Peer.Key(), e.Protocol, strconv.Itoa(int(e.Port)), string(e.Verdict), string(e.Audit), strconv.FormatBool(e.Scan),
+		strconv.FormatBool(e.DomainExpired),
 	}, "\t")
 }
 

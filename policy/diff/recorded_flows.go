@@ -53,7 +53,8 @@ func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 	known := map[string]*Seen{}
 	for r := range flow.Once(flow.SplitByCIDR(records)) {
 		hairpin := r.Service.IsValid() && r.Source.Address == r.Destination.Address
-		key := fmt.Sprint(podName(r.Source), r.Source.Address, podName(r.Destination), r.Destination.Address, r.Destination.Domain, r.Destination.Port, r.Protocol, hairpin, summaryKey(r))
+		key := fmt.Sprint(podName(r.Source), r.Source.Address, podName(r.Destination), r.Destination.Address, r.Destination.Domain, r.Destination.DomainExpired,
+			r.Destination.Port, r.Protocol, hairpin, summaryKey(r))
 		s := known[key]
 		if s == nil {
 			s = &Seen{Protocol: r.Protocol, lastVerdicts: map[flow.End]flow.Verdict{}, countByDirection: map[flow.End]uint64{}, everAllowed: map[flow.End]bool{}, hairpin: hairpin}
@@ -244,6 +245,9 @@ func protocolNumber(name string) int {
 
 // candidateGuesses returns the plausible combinations of domain name and port name for the flow.
 func (s *Seen) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGuess {
+	if s.Destination.DomainExpired {
+		return []flowGuess{{}}
+	}
 	if known := (flowGuess{domain: policy.Domain(s.Destination.Domain)}); known.domain != "" && s.matchesRecord(evaluators[0].decide(s, known)) {
 		return []flowGuess{known}
 	}

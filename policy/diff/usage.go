@@ -37,7 +37,9 @@ func (r Result) Uses(seen []*Seen) []Use {
 			f.Port = to.apiServerPort
 		}
 		named := f
-		named.To = cmp.Or(findDomainEndpoint(s.Destination.Domain, ends), to)
+		if !s.Destination.DomainExpired {
+			named.To = cmp.Or(findDomainEndpoint(s.Destination.Domain, ends), to)
+		}
 		var about []int
 		for _, e := range []*End{from, to} {
 			about = append(about, bySubject[e.groupID]...)

@@ -99,6 +99,9 @@ type Party struct {
 	// Domain is the DNS name that the source pod most recently resolved to Address. The pod may have connected to the
 	// IP for another reason.
 	Domain string `json:"domain,omitempty"`
+	// DomainExpired is true if the connection started after the DNS answer for Domain had expired. The client then
+	// caches IPs beyond their TTL, and no domain rule allows the connection.
+	DomainExpired bool `json:"domainExpired,omitempty"`
 	*Who
 	// Summary is set if the record comes from a traffic history instead of an agent.
 	Summary *PartySummary `json:"-"`

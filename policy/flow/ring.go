@@ -41,6 +41,7 @@ type repeatKey struct {
 	source                 netip.Addr
 	destination, service   netip.AddrPort
 	domain                 string
+	domainExpired          bool
 	policyReason           *Why
 	audit                  *Audit
 }
@@ -61,7 +62,7 @@ func NewRing(bytes int) *Ring {
 // Add stores the record of one connection or packet, or merges it if it repeats a recent one.
 func (r *Ring) Add(x Record) {
 	x.Count = 1
-	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Destination.Domain, x.Why, x.Audit}
+	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Destination.Domain, x.Destination.DomainExpired, x.Why, x.Audit}
 	before := r.repeatGroups[g]
 	if before != nil && x.Time.Before(before.windowEnd) {
 		before.add(x)

@@ -112,6 +112,8 @@ func (p Party) wideString() string {
 		s = netip.AddrPortFrom(p.Address, p.Port).String()
 	}
 	switch {
+	case p.Who == nil && p.DomainExpired:
+		return fmt.Sprintf("%s (outside; expired DNS answer for %s)", s, p.Domain)
 	case p.Who == nil && p.Domain != "":
 		return fmt.Sprintf("%s (outside; resolved from %s)", s, p.Domain)
 	case p.Who == nil:

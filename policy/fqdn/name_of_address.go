@@ -4,7 +4,9 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/dns"
 )
 
@@ -49,4 +51,17 @@ func (t *Tracker) NameOf(pod, address netip.Addr) string {
 		return cache.queriedNames[address]
 	}
 	return ""
+}
+
+// AnswerExpired reports whether, at the given time, domain rules had stopped allowing new connections from a local pod
+// to an IP that it had resolved a name to. It returns false if the answer is no longer stored.
+func (t *Tracker) AnswerExpired(pod netip.Addr, name string, address netip.Addr, at time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	listener, listens := t.monitoredPods[pod]
+	if cache := t.podCaches[listener.Interface]; listens && cache != nil {
+		expiry, known := cache.recentAnswers[resolvedName{policy.Domain(name), address}]
+		return known && at.After(expiry)
+	}
+	return false
 }

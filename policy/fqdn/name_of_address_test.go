@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -47,5 +48,23 @@ func TestIPMapsToNameThatPodLastQueried(t *testing.T) {
 	l.Listen(map[netip.Addr]compile.Listener{})
 	if got := l.NameOf(pod, address); got != "" {
 		t.Errorf("pod no longer monitored: NameOf = %q, want none", got)
+	}
+}
+
+func TestAnswerExpiresAfterTTLAndGracePeriod(t *testing.T) {
+	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
+	l.Listen(dualStackMonitoredPod("example.com"))
+	pod, address, before := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7"), time.Now()
+	answer := dns.Telling{Name: "api.example.org", Address: address}
+	l.handleResponse(t.Context(), pod, []dns.Telling{answer})
+	late := time.Now().Add(lifetimeOf(answer) + time.Second)
+	if l.AnswerExpired(pod, "api.example.org", address, before.Add(ttlGrace)) {
+		t.Error("the answer expired within the grace period")
+	}
+	if !l.AnswerExpired(pod, "api.example.org", address, late) {
+		t.Error("the answer has not expired after its lifetime")
+	}
+	if l.AnswerExpired(pod, "www.example.org", address, late) {
+		t.Error("an unknown answer has expired")
 	}
 }

@@ -13,10 +13,11 @@ import (
 )
 
 // destinationFor returns the endpoint that a rule should use as the destination of r. That is the domain name that the
-// source resolved, if the destination is external and the source may use domain rules. Otherwise it is the endpoint to.
+// source resolved, if the destination is external, the DNS answer had not expired, and the source may use domain rules.
+// Otherwise it is the endpoint to.
 func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpoint {
 	name := r.Destination.Domain
-	if name == "" || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) || peerkeys.CheckName(name) != nil {
+	if name == "" || r.Destination.DomainExpired || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) || peerkeys.CheckName(name) != nil {
 		return to
 	}
 	return endpoint{domain: policy.Domain(name)}
@@ -66,6 +67,8 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 			reason := "a Baseline policy denies some of its egress, which a domain rule could override"
 			if err := peerkeys.CheckName(t.recordedDomain); err != nil {
 				reason = err.Error()
+			} else if t.domainExpired {
+				reason = "it connects after its DNS answer for " + t.recordedDomain + " has expired; make it resolve the name again, or the rule fails when the IP changes"
 			}
 			r.addNote("%s is allowed to reach %s by IP instead of by name: %s", t.from.workload, t.to.displayName(), reason)
 		case !slices.Contains(unnamed, t.from.displayName()):

@@ -80,6 +80,7 @@ type trafficGroup struct {
 	denialReason         string    // reason of the last denial
 	unattributedReason   string    // why an endpoint matches no workload, node or external host; usually ""
 	recordedDomain       string    // a name that the source resolved to the destination, even if the rule cannot use it
+	domainExpired        bool      // a connection started after the DNS answer for recordedDomain had expired
 	maxDuration          time.Duration
 	answered, unanswered bool // whether at least one connection got a reply, and whether at least one got no reply
 	// longLived is set for a connection that is still open. The traffic history also sets it, and the other flags: see
@@ -197,7 +198,7 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 		return
 	}
 	t.allowed[at] += count
-	t.recordedDomain = cmp.Or(t.recordedDomain, r.Destination.Domain)
+	t.recordedDomain, t.domainExpired = cmp.Or(t.recordedDomain, r.Destination.Domain), t.domainExpired || r.Destination.DomainExpired
 	lasted := newest.Sub(r.Time) // if the record has no end event, assume that the connection is still open
 	if r.Ending != nil {
 		lasted = r.Duration
@@ -228,7 +229,7 @@ func (cs *clusterSnapshot) newSample(r flow.Record) flowSample {
 			s.apiServer = append(s.apiServer, netip.AddrPortFrom(p.Address, p.Port))
 		}
 	}
-	if name := r.Destination.Domain; name != "" && len(s.pods) > 0 {
+	if name := r.Destination.Domain; name != "" && !r.Destination.DomainExpired && len(s.pods) > 0 {
 		s.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination}}
 	}
 	return cs.withInferredDNSAnswer(s)

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
@@ -20,10 +21,11 @@ type recordBuilder struct {
 	// remote reasons cannot displace local ones.
 	remoteReasonPool internPool[flow.Why]
 	resolvedDomainOf func(pod, address netip.Addr) string
+	answerExpired    func(pod netip.Addr, name string, address netip.Addr, at time.Time) bool // may be nil
 }
 
 func newRecordBuilder(node string, nameOf func(pod, address netip.Addr) string) recordBuilder {
-	return recordBuilder{node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Why]{}, nameOf}
+	return recordBuilder{node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Why]{}, nameOf, nil}
 }
 
 // internPool deduplicates the values that records point to. This saves memory, and lets records be compared by pointer.
@@ -57,6 +59,9 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 	}
 	if d.End == flow.Egress && r.Destination.Who == nil && b.resolvedDomainOf != nil {
 		r.Destination.Domain = b.resolvedDomainOf(d.Source.Addr(), d.Destination.Addr())
+	}
+	if r.Destination.Domain != "" && b.answerExpired != nil {
+		r.Destination.DomainExpired = b.answerExpired(d.Source.Addr(), r.Destination.Domain, d.Destination.Addr(), d.At)
 	}
 	f := policy.Flow{
 		Source: d.Source.Addr(), Destination: d.Destination.Addr(), Protocol: identity.Protocol(d.Protocol), Port: d.Destination.Port(),
@@ -92,7 +97,7 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 // explain the verdict or the audit verdict. It leaves the answer out if that contradicts the kernel, which may not have
 // learned the IP.
 func withResolvedDomain(part policy.Cluster, f policy.Flow, r flow.Record) policy.Cluster {
-	if r.Destination.Domain == "" || r.Source.Who == nil {
+	if r.Destination.Domain == "" || r.Destination.DomainExpired || r.Source.Who == nil {
 		return part
 	}
 	resolved := part

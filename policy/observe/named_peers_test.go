@@ -3,6 +3,7 @@ package observe
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -38,6 +39,7 @@ func TestRecordsMarkAPIServerAndNameTheDomainRule(t *testing.T) {
 		{"to a domain", enforced, pod, external, "a.example.org", flow.Allowed, "shop/p", false, false},
 		{"to a domain that the kernel has not learned", enforced, pod, external, "a.example.org", flow.Denied, "", false, false},
 		{"audited domain", audited, pod, external, "a.example.org", flow.Allowed, "", false, false},
+		{"audited domain after its answer expired", audited, pod, external, "expired.example.org", flow.Allowed, "", false, true},
 		{"audited other domain", audited, pod, external, "example.com", flow.Allowed, "", false, true},
 		{"audited API server", audited, pod, "172.18.0.2:6443", "", flow.Allowed, "", true, false},
 	} {
@@ -45,7 +47,9 @@ func TestRecordsMarkAPIServerAndNameTheDomainRule(t *testing.T) {
 		if tt.to == pod {
 			sight.End = flow.Ingress
 		}
-		r := newRecordBuilder("worker", func(_, _ netip.Addr) string { return tt.domain }).build(tt.verdict, sight, tt.part)
+		builder := newRecordBuilder("worker", func(_, _ netip.Addr) string { return tt.domain })
+		builder.answerExpired = func(_ netip.Addr, name string, _ netip.Addr, _ time.Time) bool { return name == "expired.example.org" }
+		r := builder.build(tt.verdict, sight, tt.part)
 		if r.Why == nil || r.Policy != tt.policy || (r.Source.APIServer || r.Destination.APIServer) != tt.marked || (r.Audit != nil) != tt.audits {
 			t.Errorf("%s: got %+v with the reason %+v", tt.name, r, r.Why)
 		}

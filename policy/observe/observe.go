@@ -75,6 +75,8 @@ type Options struct {
 	Differs func(flow.Sight, flow.Record)
 	// NameOf, if set, returns the domain name that a pod resolved to address, or "".
 	NameOf func(pod, address netip.Addr) string
+	// AnswerExpired, if set, reports whether the answer behind a result of NameOf had expired at a given time.
+	AnswerExpired func(pod netip.Addr, name string, address netip.Addr, at time.Time) bool
 	// ServiceName, if set, returns the namespace/name of the Service that has an original destination, or "".
 	ServiceName func(protocol string, destination netip.AddrPort) string
 	// Tell, if set, sends note, a notice that this node denied a connection, to the node that hosts the source pod. The
@@ -108,6 +110,7 @@ type Observer struct {
 // New returns an Observer. Run starts it.
 func New(o Options) *Observer {
 	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.Able), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o.Node, o.NameOf)}
+	out.builder.answerExpired = o.AnswerExpired
 	denied := o.Memory / 2
 	if denied > 2*remoteDenialBytes {
 		denied -= remoteDenialBytes

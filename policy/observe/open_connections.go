@@ -55,6 +55,7 @@ func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error
 		return err
 	}
 	builder := o.builder.withOwnPools()
+	builder.answerExpired = nil // an open connection may be older than the expiry
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(scan.found)), maxAllowedPerBatch) {
 		parts := make([]policy.Cluster, len(keys))
 		err := o.Ask(ctx, func(c *compile.Compiler) {

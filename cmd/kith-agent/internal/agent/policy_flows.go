@@ -21,7 +21,8 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 	})
 	o := observe.Options{
 		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take, NameOf: pc.fqdnTracker.NameOf,
-		Tell: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
+		AnswerExpired: pc.fqdnTracker.AnswerExpired,
+		Tell:          pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
 		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {
 			sockets := podsocket.Resolver{Attachments: pc.attachments}
 			return hear.Denied(ctx, ruleset.LogGroup, func(all []flow.Sight, lost uint64) { sockets.Complete(all); take(all, lost) })

@@ -96,6 +96,7 @@ func (g *generalizer) generalize(e history.Entry) (history.Entry, bool) {
 }
 
 func asScan(e history.Entry) history.Entry {
+	e.DomainExpired = false
 	e.Scan, e.Port, e.PortNames, e.Services, e.LongLived = true, 0, nil, nil, false
 	return e
 }

@@ -240,6 +240,7 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 	client, server := e.Endpoints()
 	r.Source, r.Destination = c.party(client, e.PeerCIDRs, flow.Egress), c.party(server, e.PeerCIDRs, flow.Ingress)
 	r.Destination.Port, r.Destination.Summary.PortNames = e.Port, e.PortNames
+	r.Destination.DomainExpired = e.DomainExpired && r.Destination.Domain != ""
 	if client.Key() == server.Key() {
 		r.Destination.Pod += " (another)"
 	}

@@ -37,6 +37,8 @@ func partyKey(p flow.Party) string {
 		return "API server"
 	case p.Who != nil:
 		return "node " + p.Node
+	case p.DomainExpired:
+		return p.Domain + " expired"
 	case p.Domain != "":
 		return p.Domain
 	case p.Summary != nil && (len(p.Summary.CIDRs) != 1 || !p.Summary.CIDRs[0].IsSingleIP()):
@@ -88,13 +90,13 @@ func inferDomains(records []flow.Record) {
 		}
 		return all
 	}
-	domains := map[destination]string{}
+	domains, expired := map[destination]string{}, map[destination]bool{}
 	for _, r := range records {
 		if r.Destination.Domain == "" {
 			continue
 		}
 		for _, d := range destinationsOf(r) {
-			domains[d] = r.Destination.Domain
+			domains[d], expired[d] = r.Destination.Domain, expired[d] || r.Destination.DomainExpired
 		}
 	}
 	for i, r := range records {
@@ -103,7 +105,7 @@ func inferDomains(records []flow.Record) {
 			continue
 		}
 		if all := destinationsOf(r); len(all) == 1 {
-			records[i].Destination.Domain = domains[all[0]]
+			records[i].Destination.Domain, records[i].Destination.DomainExpired = domains[all[0]], expired[all[0]]
 		}
 	}
 }

@@ -87,6 +87,9 @@ func mergeConnection(all []Connection, s *diff.Seen) []Connection {
 	if s.Destination.APIServer {
 		c.To = "API server"
 	}
+	if s.Destination.DomainExpired {
+		c.To += " (after the DNS answer expired)"
+	}
 	if c.FromHistory {
 		c.Last = c.Last.Truncate(time.Second)
 	}
