@@ -163,7 +163,7 @@ type Entry struct {
 	// Repeated reports that there was more than one connection.
 	Repeated bool `json:"repeated,omitempty"`
 	// LongLived reports that a connection was open for LongLivedAfter, or was already established when an agent
-	// started.
+	// or the inspection of DNS responses started.
 	LongLived bool `json:"longLived,omitempty"`
 
 	FirstSeen time.Time `json:"firstSeen"`

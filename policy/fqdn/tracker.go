@@ -58,6 +58,7 @@ type Tracker struct {
 	uninspectedResponses *missedResponses
 	trimNeeded           task.Signal // signals Run that a count in newIPsBySet has reached trimInterval
 	tapNeeded            task.Signal // signals Run that a tap may need to be opened
+	podAdded             task.Signal // signaled when a pod becomes monitored
 
 	mu              sync.Mutex
 	monitoredPods   map[netip.Addr]compile.Listener
@@ -97,7 +98,16 @@ func (t *Tracker) Listen(pods map[netip.Addr]compile.Listener) {
 	t.monitoredPods = pods
 	t.replayAnswers(before)
 	t.syncTap()
+	for a := range pods {
+		if _, monitored := before[a]; !monitored {
+			t.podAdded.Notify()
+			break
+		}
+	}
 }
+
+// InspectionStarted returns a new channel that receives a value after a pod has become monitored.
+func (t *Tracker) InspectionStarted() <-chan struct{} { return t.podAdded.Subscribe() }
 
 // syncTap opens, updates or closes the tap to match the monitored pods and trusted servers. t.mu must be held.
 func (t *Tracker) syncTap() {

@@ -21,6 +21,7 @@ import (
 func TestStartupWiresAllComponents(t *testing.T) {
 	a := &agent{environment: newTestAgent().environment}
 	a.cfg.StateDir, a.cfg.RunDir = t.TempDir(), t.TempDir()
+	a.cfg.Flows.History = true
 	a.cfg.WireGuard.Implementation = config.ImplementationUserspace
 	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
 		defer a.close()

@@ -64,6 +64,7 @@ func (pc *policyComponent) recordHistory(ctx context.Context) error {
 		return nil
 	}
 	progress, _ := os.ReadFile(filepath.Join(pc.cfg.StateDir, historyProgressFile)) // without it, the gap is only longer
+	pc.history.InspectionStarted = pc.fqdnTracker.InspectionStarted()
 	pc.history.Start(progress)
 	pc.history.Run(ctx)
 	return nil

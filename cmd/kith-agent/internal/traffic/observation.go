@@ -202,10 +202,10 @@ func subjectAndPeer(record flow.Record) (subject, peer flow.Party) {
 }
 
 // entryOf converts an observation, and notes the labels of its namespaces. It returns false if the local IP belongs to
-// no pod, or if the pod is its own peer.
+// no pod, if the pod is its own peer, or for a late DNS reply.
 func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 	subject, peer := subjectAndPeer(o.Record)
-	if subject.Who == nil || subject.Pod == "" || subject.Address == peer.Address {
+	if subject.Who == nil || subject.Pod == "" || subject.Address == peer.Address || isLateDNSReply(o.Record) {
 		return history.Entry{}, false
 	}
 	e := history.Entry{
@@ -239,6 +239,13 @@ func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 		r.noteLabels(n, namespace.Name, namespace.Labels)
 	}
 	return e, true
+}
+
+// isLateDNSReply reports whether r is a DNS reply that arrived after conntrack had forgotten its query, as happens
+// after an outage. conntrack takes it for a connection from the server to the client's ephemeral port.
+func isLateDNSReply(r flow.Record) bool {
+	const dnsPort, firstEphemeralPort = 53, 32768
+	return r.Protocol == "UDP" && r.Source.Port == dnsPort && r.Destination.Port >= firstEphemeralPort
 }
 
 func endpointOf(p flow.Party, cluster policy.Cluster) history.Endpoint {

@@ -71,6 +71,8 @@ type Options struct {
 	// ScanOpen and Tracked are observe.Observer.ScanOpen and observe.Options.Tracked.
 	ScanOpen func(context.Context, func([]observe.Observation)) error
 	Tracked  func(func(flow.Tracked)) error
+	// InspectionStarted, if not nil, receives a value when the agent starts to inspect a pod's DNS responses.
+	InspectionStarted <-chan struct{}
 	// SaveProgress stores the argument for Start in the next process.
 	SaveProgress func([]byte) error
 }
