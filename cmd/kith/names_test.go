@@ -162,6 +162,7 @@ func TestNamespaceUserCanNameWorkloads(t *testing.T) {
 	for _, name := range []string{"api-server", "default/svc/kubernetes", "kith.network/peer=api-server"} {
 		checkOutput(t, "flows top --verdict allowed --to "+name+user, exitReady, "API server", "!pay.example.com", "!not checked")
 	}
+	checkOutput(t, "policy dry-run --delete default-deny"+user, exitUsage, "use NS/default-deny")
 	checkOutput(t, "flows"+user, exitUsage, "use kith flows top")
 	checkOutput(t, "flows top --to elsewhere/deploy/api"+user, exitReady, "not checked whether it exists", "!there is no")
 	checkOutput(t, "flows top --from shop/web-5d9f-x7"+user, exitUsage, "cannot be filtered by --from shop/web-5d9f-x7")

@@ -135,6 +135,17 @@ func TestClientThatOutlivesItsDNSAnswerNeedsAnIPRule(t *testing.T) {
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitReady, "No recorded connection is affected.")
 }
 
+func TestOnlyAllowedConnectionOfUnknownPodMakesDryRunInconclusive(t *testing.T) {
+	policies := writeShopPolicies(t, "", "{podSelector: {}, ingress: [{}]}")
+	for verdict, want := range map[history.Verdict]int{history.Denied: exitReady, history.Allowed: exitUsage} {
+		h := shopHistory()
+		e := h.Entries[4]
+		e.Peer, e.Verdict = history.Endpoint{Kind: history.KindUnknown}, verdict
+		h.Entries = append(h.Entries[:1], e)
+		checkOutput(t, "policy dry-run -f "+policies+" --kubeconfig "+startTenantCluster(t, &h), want)
+	}
+}
+
 func TestDryRunEvaluatesSummarizedConnections(t *testing.T) {
 	user := " --kubeconfig " + startTenantCluster(t, new(shopHistory()))
 	const ingress, external = "{podSelector: {}, ingress: [", "{from: [{ipBlock: {cidr: 198.51.0.0/16}}]}"
@@ -223,7 +234,7 @@ func TestSuggestionMustFitTheNamespacesDomainLimit(t *testing.T) {
 		e.Peer.Name = fmt.Sprintf("host-%d.example.com", i)
 		h.Entries = append(h.Entries, e)
 	}
-	checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, &h), exitUsage, "more than the 256 domain names", "!kind: NetworkPolicy")
+	checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, &h), exitUsage, "limit of 256 domain names", "!kind: NetworkPolicy")
 }
 
 func TestFlowsTopReadsHistoryOfOneNamespace(t *testing.T) {

@@ -117,6 +117,10 @@ func (v View) readHistory(ctx context.Context, k *cluster.Client, namespace stri
 	if err != nil {
 		return t, scope, err
 	}
+	if q.Namespace != "" && !q.Not {
+		matches := flow.Glob(q.Namespace)
+		t.Gaps = slices.DeleteFunc(t.Gaps, func(g cluster.Gap) bool { return g.Namespace != "" && !matches(g.Namespace) })
+	}
 	v.filter.confirm(t.Records)
 	t.Records = slices.DeleteFunc(t.Records, func(r flow.Record) bool { return !v.filter.matches(r) })
 	return t, scope, nil

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -36,6 +37,9 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	changed := p.changedPolicies(applied)
 	flows.Namespaces = namespacesOf(changed)
 	snapshot, err := k.Snapshot(ctx, flows.Namespaces...)
+	if i := slices.IndexFunc(p.Delete, func(name string) bool { return !strings.Contains(name, "/") }); i >= 0 && apierrors.IsForbidden(err) {
+		return Report{}, fmt.Errorf("--delete %[1]s names a ClusterNetworkPolicy, which needs access to the whole cluster: for a NetworkPolicy, use NS/%[1]s", p.Delete[i])
+	}
 	if err != nil {
 		return Report{}, err
 	}

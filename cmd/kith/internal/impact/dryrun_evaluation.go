@@ -74,9 +74,13 @@ func (e evaluation) isAffected(s *diff.Seen) bool {
 		return false
 	case s.Doubt == "" && s.Before && len(e.unchecked) > 0 && s.AlwaysDenied():
 		return false // the connection has never worked, probably because of a policy that the user may not read
+	case s.AlwaysDenied() && slices.ContainsFunc([]flow.Party{s.Source, s.Destination}, isUnidentified):
+		return false // usually the last packets of a deleted pod; nothing that works can break
 	}
 	return s.Doubt != "" || s.Before != s.After
 }
+
+func isUnidentified(p flow.Party) bool { return p.Summary != nil && p.Summary.Unidentified }
 
 // mergeConnection adds s to the entry in all with the same workloads, port and causes, or appends a new entry.
 func mergeConnection(all []Connection, s *diff.Seen) []Connection {
