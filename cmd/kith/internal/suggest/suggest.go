@@ -14,8 +14,6 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/peerkeys"
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/least"
 )
 
@@ -88,9 +86,6 @@ func (in Input) Generate(q least.Question, format output.Format) (least.Result, 
 	q.Cluster, q.Records = in.Cluster, in.Traffic.Records
 	q.PartialNamespaces, q.CoverageJudged = in.partialNamespaces, true
 	result, err := least.Suggest(q)
-	if err == nil {
-		err = checkDomainLimit(in.Cluster.Policies, result.Policies)
-	}
 	if err != nil {
 		return result, nil, err
 	}
@@ -103,29 +98,6 @@ func (in Input) Generate(q least.Question, format output.Format) (least.Result, 
 		return result, nil, fmt.Errorf("read what would be suggested: %w", err)
 	}
 	return result, text, result.Check(again.Cluster.Policies)
-}
-
-// checkDomainLimit returns an error if the suggested policies, together with the enforced ones, have more domain names
-// than a namespace may have. The rules beyond the limit would allow nothing.
-func checkDomainLimit(enforced []policy.Policy, suggested []least.Policy) error {
-	counts := map[string]int{}
-	add := func(p policy.Policy) {
-		if p.NamesDomains() {
-			for _, r := range *p.Egress {
-				counts[p.Namespace] += r.DomainCount()
-			}
-		}
-	}
-	for _, p := range enforced {
-		add(p)
-	}
-	for _, p := range suggested {
-		if add(p.Policy); p.NamesDomains() && counts[p.Namespace] > policy.MaxNamespaceDomains {
-			return fmt.Errorf("namespace %s would need more than the %d domain names that its NetworkPolicies may have: use --addresses, "+
-				"or first allow some of the names with %s", p.Namespace, policy.MaxNamespaceDomains, peerkeys.SubdomainsOf)
-		}
-	}
-	return nil
 }
 
 // Explain lists the connections that the policies do not allow, and states which period they were generated from. Each
