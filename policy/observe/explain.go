@@ -162,7 +162,13 @@ func (b recordBuilder) resolveEndpoint(a netip.AddrPort, part policy.Cluster) fl
 
 // nameService sets the name of the Service that r went through, if any.
 func (o *Observer) nameService(r *flow.Record) {
-	if r.Service.IsValid() && o.ServiceName != nil {
+	switch {
+	case o.ServiceName == nil:
+	case r.Service.IsValid():
 		r.ServiceName = o.ServiceName(r.Protocol, r.Service)
+	case r.Verdict == flow.Denied && r.Destination.Who == nil:
+		// kube-proxy does not translate a Service without endpoints. Without a port, only a ClusterIP matches, and an
+		// external host's port is not taken for a NodePort.
+		r.ServiceName = o.ServiceName(r.Protocol, netip.AddrPortFrom(r.Destination.Address, 0))
 	}
 }

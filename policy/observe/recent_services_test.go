@@ -19,12 +19,14 @@ func TestRecordsNameTheirService(t *testing.T) {
 		o, k := startObserver(t, c)
 		o.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
 		o.ServiceName = func(protocol string, destination netip.AddrPort) string {
-			return map[string]string{"TCP 10.96.0.9:80": "shop/web"}[protocol+" "+destination.String()]
+			return map[string]string{"TCP 10.96.0.9:80": "shop/web", "TCP 10.96.0.9:0": "shop/web"}[protocol+" "+destination.String()]
 		}
 		denied := deniedPacket(flow.Egress, "10.244.2.7:3000", "192.0.2.9:443")
 		viaService := deniedPacket(flow.Egress, "10.244.2.7:4000", "10.244.1.5:8080").Connection
 		denied.Service, viaService.Service = service, service
 		k.sendDenied(denied)
+		time.Sleep(time.Second)
+		k.sendDenied(deniedPacket(flow.Egress, "10.244.2.7:3001", service.String())) // a Service without endpoints
 		for _, connection := range []flow.Connection{viaService, deniedPacket(flow.Egress, "10.244.2.7:4001", "10.244.1.5:8080").Connection} {
 			time.Sleep(time.Second)
 			o.enqueueConntrackEvents([]flow.Event{{At: time.Now(), Connection: connection}}, 0)
@@ -33,6 +35,7 @@ func TestRecordsNameTheirService(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		want := `data/db-0 → 192.0.2.9:443 TCP  denied at egress by no-outside, via Service shop/web
+data/db-0 → 10.96.0.9:80 TCP  denied at egress, via Service shop/web, allowed by the current policies
 data/db-0 → shop/web-6f9c7-abcde:8080 TCP  allowed at egress, via Service shop/web
 data/db-0 → shop/web-6f9c7-abcde:8080 TCP  denied at ingress, via Service shop/web, reported by one
 data/db-0 → shop/web-6f9c7-abcde:8080 TCP  allowed at egress

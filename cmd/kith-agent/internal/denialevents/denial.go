@@ -108,6 +108,9 @@ func peerKey(p flow.Party) string {
 // clientReason explains a denial to the client. It does not name the policies that apply to a pod of another namespace,
 // because the client's users may not be allowed to read them.
 func clientReason(r flow.Record) string {
+	if r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Who == nil && r.Policy == "" {
+		return "policies match a Service's pods, but it was not forwarded to one; check that the Service has a ready endpoint"
+	}
 	if r.Destination.DomainExpired {
 		return reason(r.Why) + ", and domain rules do not apply because the pod's DNS answer has expired"
 	}

@@ -109,6 +109,12 @@ func TestDenialCreatesEventOnEachLocalPod(t *testing.T) {
 	}{
 		{"egress to a Service", deniedAt(flow.Egress, web, db, 5432), func(r *flow.Record) { r.ServiceName = "data/db" }, []string{
 			"uid-web-0: Connection to Deployment data/db on 5432/TCP via Service data/db was denied at egress: no rule of NetworkPolicy shop/closed allows it."}},
+		{"Service without endpoints", deniedAt(flow.Egress, web, external, 80), func(r *flow.Record) { r.ServiceName = "data/db" }, []string{
+			"uid-web-0: Connection to 192.0.2.1 on 80/TCP via Service data/db was denied at egress: " +
+				"policies match a Service's pods, but it was not forwarded to one; check that the Service has a ready endpoint."}},
+		{"expired DNS answer", deniedAt(flow.Egress, web, external, 443), func(r *flow.Record) { r.Destination.Domain, r.Destination.DomainExpired = "a.example", true }, []string{
+			"uid-web-0: Connection to a.example (192.0.2.1) on 443/TCP was denied at egress: no rule of NetworkPolicy shop/closed allows it, " +
+				"and domain rules do not apply because the pod's DNS answer has expired."}},
 		{"cluster policy and domain", deniedAt(flow.Egress, web, external, 443), func(r *flow.Record) {
 			r.Why, r.Destination.Domain = &flow.Why{Policy: "no-outside", Rule: new(2)}, "a\n.example"
 		}, []string{"uid-web-0: Connection to a?.example (192.0.2.1) on 443/TCP was denied at egress: rule 2 of ClusterNetworkPolicy no-outside denies it."}},
