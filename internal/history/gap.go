@@ -15,6 +15,7 @@ type Cause string
 // The causes of gaps. Description explains each.
 const (
 	CauseAgentDown    Cause = "AgentDown"
+	CauseAgentCrashed Cause = "AgentCrashed"
 	CauseNotReporting Cause = "NotReporting"
 	CauseEventsLost   Cause = "EventsLost"
 	CauseDenialsLost  Cause = "DenialsLost"
@@ -27,6 +28,8 @@ func (c Cause) Description() string {
 	switch c {
 	case CauseAgentDown:
 		return "the agent was restarting, down or not recording"
+	case CauseAgentCrashed:
+		return "the agent or its node stopped before the latest connections were stored"
 	case CauseNotReporting:
 		return "the node did not report: it was down or unreachable, or its agent was older, had the history turned off or could not write"
 	case CauseEventsLost:

@@ -83,6 +83,7 @@ type Recorder struct {
 
 	mu         sync.Mutex
 	started    time.Time     // zero before Start
+	stopped    bool          // flush has been called
 	downtime   time.Duration // between the previous process's last progress and started
 	placements placements
 	namespaces map[string]*namespaceState // those that have or recently had local pods

@@ -98,9 +98,20 @@ func TestCrashCoversUnstoredConnectionsWithAGap(t *testing.T) {
 	c.kill("b")
 	c.start("b")
 	c.run(time.Minute)
-	if g := c.checkGaps("b AgentDown")[0]; g.From.After(opened) {
+	if g := c.checkGaps("b AgentCrashed")[0]; g.From.After(opened) {
 		t.Errorf("got %+v, want a gap that contains %v", g, opened)
 	}
+}
+
+func TestStopThatCannotStoreConnectionsCountsAsCrash(t *testing.T) {
+	c := newTestCluster(t)
+	c.connect("b", c.egress("192.0.2.1:80"), answered())
+	c.now, c.err = c.now.Add(5*time.Second), errors.New("connection refused")
+	c.stop("b")
+	c.err = nil
+	c.start("b")
+	c.run(time.Minute)
+	c.checkGaps("b AgentCrashed")
 }
 
 func TestDeadNodeHasAnOngoingGapUntilItsPodsAreDeleted(t *testing.T) {
@@ -290,7 +301,7 @@ func TestProgressOfVersion1StartsTheGap(t *testing.T) {
 	}
 	c.start("b")
 	c.run(time.Minute)
-	if g := c.checkGaps("b AgentDown")[0]; g.From.Second() != 42 {
+	if g := c.checkGaps("b AgentCrashed")[0]; g.From.Second() != 42 {
 		t.Errorf("got %+v, want the gap to start at the saved time", g)
 	}
 }

@@ -32,6 +32,20 @@ type savedProgress struct {
 	Saved   time.Time `json:"saved"`
 	// StoredUntil has, by namespace, the time before which all observations were stored.
 	StoredUntil map[string]time.Time `json:"storedUntil"`
+	// Stopped is true if the process saved this after its last observation.
+	Stopped bool `json:"stopped,omitempty"`
+}
+
+// causeOfGap returns the cause of a namespace's gap since the process that saved p. It is history.CauseAgentCrashed if
+// that process may have observed connections that it did not store.
+func (p savedProgress) causeOfGap(namespace string) history.Cause {
+	if p.Version == 0 {
+		return history.CauseAgentDown
+	}
+	if until, known := p.StoredUntil[namespace]; !p.Stopped || known && p.Saved.Sub(until) > pipelineDelay {
+		return history.CauseAgentCrashed
+	}
+	return history.CauseAgentDown
 }
 
 // Start starts the recorded period, and records the time since the previous process as a gap. Call it once the
@@ -50,9 +64,9 @@ func (r *Recorder) Start(progress []byte) {
 		// the clock may have been set back
 		r.namespace(name).unrecordedSince = earliest(until, r.started.Add(-time.Second))
 	}
-	for _, n := range r.namespaces {
+	for name, n := range r.namespaces {
 		if until := r.started.Truncate(time.Second); !n.unrecordedSince.IsZero() && n.unrecordedSince.Before(until) {
-			r.addGap(n, history.Gap{Node: r.Node, Cause: history.CauseAgentDown, From: n.unrecordedSince, Until: until})
+			r.addGap(n, history.Gap{Node: r.Node, Cause: saved.causeOfGap(name), From: n.unrecordedSince, Until: until})
 			r.markPending(n, n.unrecordedSince)
 		}
 	}
@@ -119,10 +133,13 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// flush writes all pending observations. What it cannot write becomes part of the next process's gap.
+// flush writes all pending observations at shutdown. What it cannot write becomes part of the next process's gap.
 func (r *Recorder) flush(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
+	r.mu.Lock()
+	r.stopped = true
+	r.mu.Unlock()
 	r.ResolveReplies(0)
 	for range 2 { // a second time after a conflict
 		var group errgroup.Group
@@ -140,7 +157,7 @@ func (r *Recorder) saveProgress(now time.Time) {
 	for _, name := range r.placements.on(r.Node, now) {
 		r.namespace(name)
 	}
-	saved := savedProgress{Version: progressVersion, Saved: now, StoredUntil: r.storedUntil(now)}
+	saved := savedProgress{Version: progressVersion, Saved: now, StoredUntil: r.storedUntil(now), Stopped: r.stopped}
 	r.mu.Unlock()
 	text, err := json.Marshal(saved)
 	if err == nil {
