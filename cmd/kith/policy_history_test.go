@@ -135,15 +135,28 @@ func TestClientThatOutlivesItsDNSAnswerNeedsAnIPRule(t *testing.T) {
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitReady, "No recorded connection is affected.")
 }
 
-func TestOnlyAllowedConnectionOfUnknownPodMakesDryRunInconclusive(t *testing.T) {
+func TestOnlyWorkingConnectionOfUnknownPodMakesDryRunInconclusive(t *testing.T) {
 	policies := writeShopPolicies(t, "", "{podSelector: {}, ingress: [{}]}")
-	for verdict, want := range map[history.Verdict]int{history.Denied: exitReady, history.Allowed: exitUsage} {
+	for _, tt := range []struct {
+		verdict  history.Verdict
+		answered bool
+		want     int
+	}{{history.Denied, false, exitReady}, {history.Allowed, false, exitReady}, {history.Allowed, true, exitUsage}} {
 		h := shopHistory()
 		e := h.Entries[4]
-		e.Peer, e.Verdict = history.Endpoint{Kind: history.KindUnknown}, verdict
+		e.Peer, e.Verdict = history.Endpoint{Kind: history.KindUnknown}, tt.verdict
+		e.Answered, e.Unanswered = tt.answered, !tt.answered
 		h.Entries = append(h.Entries[:1], e)
-		checkOutput(t, "policy dry-run -f "+policies+" --kubeconfig "+startTenantCluster(t, &h), want)
+		checkOutput(t, "policy dry-run -f "+policies+" --kubeconfig "+startTenantCluster(t, &h), tt.want)
 	}
+}
+
+func TestDomainThatAFormerPolicyDeniedHasAKnownEffect(t *testing.T) {
+	h := shopHistory()
+	h.Entries = h.Entries[2:3]
+	h.Entries[0].Verdict = history.Denied
+	policies := writeShopPolicies(t, "", "{podSelector: {}, egress: [{to: [{podSelector: {matchLabels: {kith.network/domain: example.org}}}]}]}")
+	checkOutput(t, "policy dry-run -f "+policies+" --kubeconfig "+startTenantCluster(t, &h), exitReady, "!Effect unknown")
 }
 
 func TestDryRunEvaluatesSummarizedConnections(t *testing.T) {
@@ -191,6 +204,7 @@ func TestGapsInHistoryDecideExitCodes(t *testing.T) {
 		want     string
 	}{
 		{"restart", withGap(history.CauseAgentDown, 9*time.Second), "", true, "Minor gap: shop on n1, for 9 s from"},
+		{"reboot", withGap(history.CauseAgentCrashed, 35*time.Second), "", false, "Flow records are incomplete: shop on n1, for 35 s"},
 		{"long downtime", withGap(history.CauseAgentDown, 3*time.Hour), "", false, "Flow records are incomplete: shop on n1, for 3 hours"},
 		{"sampling", withGap(history.CauseEventsLost, time.Second), "", false, "sampled or lost"},
 		{"accepted", withGap(history.CauseEventsLost, time.Second), " --allow-gaps", true, "sampled or lost"},

@@ -248,7 +248,8 @@ func (s *Seen) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGu
 	if s.Destination.DomainExpired {
 		return []flowGuess{{}}
 	}
-	if known := (flowGuess{domain: policy.Domain(s.Destination.Domain)}); known.domain != "" && s.matchesRecord(evaluators[0].decide(s, known)) {
+	known := flowGuess{domain: policy.Domain(s.Destination.Domain)}
+	if known.domain != "" && s.matchesRecord(evaluators[0].decide(s, known)) {
 		return []flowGuess{known}
 	}
 	out := []flowGuess{{}}
@@ -258,6 +259,9 @@ func (s *Seen) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGu
 				out = append(out, flowGuess{domain: sampleName(d)})
 			}
 		}
+	}
+	if known.domain != "" && !slices.ContainsFunc(out, func(g flowGuess) bool { return s.matchesRecord(evaluators[0].decide(s, g)) }) {
+		return []flowGuess{known} // the policies have changed since, so the record does not contradict its name
 	}
 	if podName(s.Destination) != "" && evaluators[0].livePod(s.Destination) == nil && len(recordedPorts(s.Destination)) == 0 {
 		for _, g := range slices.Clone(out) {

@@ -31,7 +31,7 @@ func (e evaluation) report() Report {
 	if scans := len(e.traffic.Records) - len(records); scans > 0 {
 		r.Notes = append(r.Notes, fmt.Sprintf("not evaluated: %d series of denied or unanswered attempts on many ports or peers", scans))
 	}
-	if len(records) > 0 {
+	if records = slices.DeleteFunc(records, isFailedWithUnknownPod); len(records) > 0 {
 		r.Since = &records[0].Time
 	}
 	seen := diff.Judge(e.before, e.after, records)
@@ -74,13 +74,16 @@ func (e evaluation) isAffected(s *diff.Seen) bool {
 		return false
 	case s.Doubt == "" && s.Before && len(e.unchecked) > 0 && s.AlwaysDenied():
 		return false // the connection has never worked, probably because of a policy that the user may not read
-	case s.AlwaysDenied() && slices.ContainsFunc([]flow.Party{s.Source, s.Destination}, isUnidentified):
-		return false // usually the last packets of a deleted pod; nothing that works can break
 	}
 	return s.Doubt != "" || s.Before != s.After
 }
 
-func isUnidentified(p flow.Party) bool { return p.Summary != nil && p.Summary.Unidentified }
+// isFailedWithUnknownPod reports whether r is a denied or unanswered connection with a pod that could not be
+// identified, usually because it had just been deleted. No change can break such a connection.
+func isFailedWithUnknownPod(r flow.Record) bool {
+	isUnidentified := func(p flow.Party) bool { return p.Summary != nil && p.Summary.Unidentified }
+	return (isUnidentified(r.Source) || isUnidentified(r.Destination)) && (r.Verdict == flow.Denied || r.Ending != nil && !r.Answered)
+}
 
 // mergeConnection adds s to the entry in all with the same workloads, port and causes, or appends a new entry.
 func mergeConnection(all []Connection, s *diff.Seen) []Connection {
