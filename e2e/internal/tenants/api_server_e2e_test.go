@@ -235,14 +235,9 @@ func (s apiPeerScenario) checkOlderAgent(t *testing.T) {
 	fixture.Must(t, err)
 	fixture.Must(t, shared.builder.Export(t.Context(), release.Commit, dir, "deploy/kith.yaml"))
 	t.Cleanup(func() {
-		for _, args := range [][]string{
-			{"apply", "-f", filepath.Join(shared.repoRoot, "deploy", "kith.yaml")},
-			{"-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", fmt.Sprint("--timeout=", waitTimeout)},
-			{"-n", "kith-system", "rollout", "status", "daemonset/kith", fmt.Sprint("--timeout=", waitTimeout)},
-		} {
-			_, err := shared.Kubectl(context.Background(), args...)
-			fixture.Must(t, err)
-		}
+		fixture.Must(t, installKith(context.Background()))
+		_, err := shared.Kubectl(context.Background(), "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", fmt.Sprint("--timeout=", waitTimeout))
+		fixture.Must(t, err)
 	})
 	fixture.Must(t, shared.Install(t.Context(), image, filepath.Join(dir, "deploy", "kith.yaml")))
 	awaitConnects(t, "impostor", s.service, s.kubelet)

@@ -30,9 +30,10 @@ const waitTimeout = 4 * time.Minute
 // shared is the cluster that all tests of this package use. TestMain sets it before the first test.
 var shared struct {
 	*cluster.Cluster
-	builder  *artifacts.Builder
-	repoRoot string
-	cliPath  string
+	builder      *artifacts.Builder
+	repoRoot     string
+	cliPath      string
+	imageArchive string
 }
 
 func TestMain(m *testing.M) {
@@ -82,17 +83,21 @@ func startCluster(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	archive, err := shared.builder.Kith(ctx)
-	if err != nil {
+	if shared.imageArchive, err = shared.builder.Kith(ctx); err != nil {
 		return err
 	}
-	shared.cliPath = filepath.Join(filepath.Dir(archive), "image", "kith")
+	shared.cliPath = filepath.Join(filepath.Dir(shared.imageArchive), "image", "kith")
 	spec := cluster.Spec{Name: cmp.Or(os.Getenv("KITH_E2E_NAME"), "tenants"), Nodes: nodes, CNI: cluster.Kith, Owner: cluster.Self(),
 		Stack: cmp.Or(cluster.Stack(os.Getenv("KITH_E2E_STACK")), cluster.IPv4)}
 	if shared.Cluster, err = cluster.Up(ctx, filepath.Join(shared.builder.Cache, "run"), spec, set, os.Stderr); err != nil {
 		return err
 	}
-	return shared.InstallWithConfig(ctx, archive, filepath.Join(shared.repoRoot, "deploy", "kith.yaml"), "flows: {history: true}")
+	return installKith(ctx)
+}
+
+// installKith installs this checkout's Kith with the configuration that all tests expect.
+func installKith(ctx context.Context) error {
+	return shared.InstallWithConfig(ctx, shared.imageArchive, filepath.Join(shared.repoRoot, "deploy", "kith.yaml"), "flows: {history: true}")
 }
 
 func eventually(t *testing.T, check func() error) {

@@ -54,6 +54,7 @@ type storedEntry struct {
 	Port                      int
 	PortNames                 []string
 	Answered, LongLived, Scan bool
+	DomainExpired             bool
 }
 
 // hasConnection reports whether both ends of an answered connection from web to db are stored.
