@@ -53,6 +53,12 @@ func newEventStore() *eventStore {
 	return s
 }
 
+func (s *eventStore) requestCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.requests
+}
+
 // lines returns "UID: MESSAGE" for each Event that contains the given text.
 func (s *eventStore) lines(text string) (all []string) {
 	s.mu.Lock()
@@ -209,9 +215,8 @@ func TestLimitsHoldAcrossNodes(t *testing.T) {
 			last.enqueue(records)
 		}
 		time.Sleep(10 * time.Second)
-		synctest.Wait()
-		if s.requests > 1000 {
-			t.Errorf("got %d requests in ten seconds, want at most 1000", s.requests)
+		if got := s.requestCount(); got > 1000 {
+			t.Errorf("got %d requests in ten seconds, want at most 1000", got)
 		}
 		time.Sleep(time.Minute)
 		web, db := replica("shop", "web", nodes-1), replica("data", "db", nodes-1)
@@ -222,8 +227,8 @@ func TestLimitsHoldAcrossNodes(t *testing.T) {
 				t.Errorf("got %d Events with %q, want %d", len(got), text, want)
 			}
 		}
-		if want := nodes*2*namesPerDenial + 6; s.requests > want {
-			t.Errorf("got %d requests in all, want at most %d", s.requests, want)
+		if got, want := s.requestCount(), nodes*2*namesPerDenial+6; got > want {
+			t.Errorf("got %d requests in all, want at most %d", got, want)
 		}
 	})
 }
@@ -243,8 +248,8 @@ func TestEventIsRetriedOnlyIfAPIServerIsUnreachable(t *testing.T) {
 		w := s.startNode(t, 2, web, full)
 		w.enqueue([]flow.Record{deniedAt(flow.Egress, full, db, 80), deniedAt(flow.Egress, web, db, 80)})
 		time.Sleep(2 * time.Minute)
-		if got := w.Counts(); got != (Counts{Created: 1, Failed: 1}) || s.requests > 6 {
-			t.Errorf("got %+v after %d requests, want 1 created and 1 failed after at most 6", got, s.requests)
+		if got := w.Counts(); got != (Counts{Created: 1, Failed: 1}) || s.requestCount() > 6 {
+			t.Errorf("got %+v after %d requests, want 1 created and 1 failed after at most 6", got, s.requestCount())
 		}
 	})
 }
