@@ -57,6 +57,7 @@ func TestLocalFlowsCommandAppliesFiltersAndValidatesFlags(t *testing.T) {
 		{"", 0, "shop/web → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it\n", "No kubeconfig found"},
 		{"--local", 0, "n1: 3 records of denied traffic are missing: c\n", ""},
 		{"--local --denied -n shop --from shop --to data/db-* --port 5432 --protocol tcp --policy default-deny --pod web", 0, "→", ""},
+		{"--local --port 1", 0, "n1: 3 records of denied traffic are missing: c\n", "No matching flows found."},
 		{"--local -o json", 0, `"isolatedBy":["data/default-deny"],"count":1}` + "\n", ""},
 		{"--local -o wide", 0, "; recorded by n1\n", ""},
 		{`--asked {"last":5}`, 0, "\n{", ""},

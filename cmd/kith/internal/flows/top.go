@@ -88,7 +88,7 @@ func (v View) addTotals(records []flow.Record, scope string, c cluster.Coverage)
 		lines = append(lines, "Only the history of namespace "+scope+" was read, so verdicts at the other end of a connection are missing.")
 	}
 	fmt.Fprintln(v.Err, strings.Join(lines, "\n"))
-	if len(records) == 0 {
+	if !slices.ContainsFunc(records, isConnection) {
 		v.reportNoFlows()
 	}
 }

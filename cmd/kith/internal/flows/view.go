@@ -53,7 +53,7 @@ func (v View) Local(ctx context.Context, socket string) error {
 	found := false
 	err := v.streamSelected(func(q flow.Query, take func(flow.Record) error) error { return stream.Read(ctx, socket, q, take) },
 		func(r flow.Record) error {
-			found = true
+			found = found || isConnection(r)
 			return v.print(r)
 		})
 	if err == nil && !found && !v.Query.Follow {
@@ -66,7 +66,7 @@ func (v View) Local(ctx context.Context, socket string) error {
 func HasLocalRecord(ctx context.Context, socket, namespace string) (found bool) {
 	// Local reports an agent that does not respond.
 	_ = stream.Read(ctx, socket, flow.Query{Last: 1, Filter: flow.Filter{Namespace: namespace}}, func(r flow.Record) error {
-		found = found || r.Lost == 0
+		found = found || isConnection(r)
 		return nil
 	})
 	return found
@@ -112,6 +112,9 @@ func each(records []flow.Record, take func(flow.Record) error) error {
 	}
 	return nil
 }
+
+// isConnection reports whether r describes traffic, and not records that were lost.
+func isConnection(r flow.Record) bool { return r.Lost == 0 }
 
 func (v View) reportNoFlows() {
 	fmt.Fprintln(v.Err, "No matching flows found.")
@@ -193,7 +196,7 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 			fmt.Fprintf(v.Err, "%s is not responding: %v\n", agents[i].Node, err)
 		}
 	}
-	if len(all) == 0 && complete && v.collect == nil {
+	if !slices.ContainsFunc(all, isConnection) && complete && v.collect == nil {
 		v.reportNoFlows()
 	}
 	return complete, nil
