@@ -6,7 +6,7 @@ func auditModeMutants() []mutant {
 		{
 			name: "a policy in audit mode is enforced", file: "policy/compile/policy_store.go",
 			right: "if p.InAudit(s.auditPolicies.namespaceModes[p.Namespace]) {", wrong: "if p.InAudit(s.auditPolicies.namespaceModes[p.Namespace]) && false {",
-			pkg: "./policy/compile", test: "TestAuditedPoliciesStayOutOfRuleset", says: "of them audited",
+			pkg: "./policy/compile", test: "TestAuditedPoliciesStayOutOfRuleset", says: "enforced policies only",
 		},
 		{
 			name: "an unknown mode is treated as audit mode", file: "policy/audit.go",
