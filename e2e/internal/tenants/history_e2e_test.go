@@ -138,11 +138,12 @@ func (s historyScene) testWriteAccess(t *testing.T) {
 	}
 	// The namespace has no pods, so the agents leave its object alone.
 	createNamespace(t, "history-empty")
+	const agentUser = "--as=system:serviceaccount:kith-system:kith"
 	writeAsAgent := func(verb, name, metadata string, version int) error {
 		path := filepath.Join(t.TempDir(), "object.yaml")
 		fixture.Must(t, os.WriteFile(path, fmt.Appendf(nil, `{apiVersion: kith.network/v1alpha1, kind: TrafficHistory, formatVersion: %d,
   since: "2026-01-01T00:00:00Z", metadata: {namespace: history-empty, name: %s, %s}}`, version, name, metadata), 0o600))
-		_, err := shared.Kubectl(t.Context(), "--as=system:serviceaccount:kith-system:kith", verb, "--validate=false", "-f", path)
+		_, err := shared.Kubectl(t.Context(), agentUser, verb, "--validate=false", "-f", path)
 		return err
 	}
 	refused := func(want string, err error) {
@@ -156,7 +157,8 @@ func (s historyScene) testWriteAccess(t *testing.T) {
 	fixture.Must(t, writeAsAgent("create", "kith", "", 2))
 	refused("annotations", writeAsAgent("replace", "kith", "annotations: {a: b}", 2))
 	refused("older format", writeAsAgent("replace", "kith", "", 1))
-	refused("cannot delete", writeAsAgent("delete", "kith", "", 2))
+	_, err := shared.Kubectl(t.Context(), agentUser, "-n", "history-empty", "delete", "traffichistory", "kith")
+	refused("cannot delete", err)
 	kubectl(t, "-n", "history-empty", "delete", "traffichistory", "kith")
 }
 
