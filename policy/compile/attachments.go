@@ -112,6 +112,15 @@ func (m *attachmentManager) isLocalPod(k identity.PodKey) bool {
 	return false
 }
 
+func (m *attachmentManager) hasLocalPodIn(namespace string) bool {
+	for _, a := range m.byInterface {
+		if a.Pod.Namespace == namespace {
+			return true
+		}
+	}
+	return false
+}
+
 // ownsAddress reports whether attachment a is the owner of addr, which must be one of a's IPs. An IP has only one
 // owner, even if several attachments are configured with it.
 func (m *attachmentManager) ownsAddress(a *attachmentState, addr netip.Addr) bool {

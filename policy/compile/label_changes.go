@@ -45,19 +45,33 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 	return Stake{slices.Sorted(maps.Keys(namespaces))}, mayWiden
 }
 
-// NamespaceStake reports whether updating a namespace to n could widen access, by changing its labels or by switching
-// its policies to audit mode. It also returns the policies that must be synced before the update.
+// NamespaceStake reports whether updating a namespace to n could widen access, by changing the result of a selector that
+// applies on this node or by switching the namespace's policies to audit mode. It also returns the policies that must be
+// synced before the update.
 func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
-	startsAuditing := policy.Audits(n.Mode) && !policy.Audits(c.policies.auditPolicies.namespaceModes[n.Name])
-	if c.identities.SameNamespace(n) && !startsAuditing {
+	ownPolicies := policy.Audits(n.Mode) && !policy.Audits(c.policies.auditPolicies.namespaceModes[n.Name])
+	sameLabels := c.identities.SameNamespace(n)
+	if sameLabels && !ownPolicies {
 		return Stake{}, false
 	}
 	c.recomputeChains()
+	var affected []*policyChain
+	switch before, known := c.identities.KnownNamespace(n.Name); {
+	case sameLabels:
+	case known:
+		affected = c.peers.chainsThatNamespaceMayWiden(before.LabelSet(), n.LabelSet())
+		ownPolicies = ownPolicies || c.attachments.hasLocalPodIn(n.Name) && c.policies.subjectsDiffer(before.LabelSet(), n.LabelSet())
+	default:
+		affected = slices.Collect(maps.Values(c.chains.byName)) // the namespace's pods get their first identity
+	}
 	namespaces := map[string]struct{}{}
-	for _, ch := range c.chains.byName {
+	if ownPolicies {
+		namespaces[n.Name] = struct{}{}
+	}
+	for _, ch := range affected {
 		ch.addPolicyNamespaces(namespaces)
 	}
-	return Stake{slices.Sorted(maps.Keys(namespaces))}, len(c.chains.byName) > 0
+	return Stake{slices.Sorted(maps.Keys(namespaces))}, len(affected) > 0 || ownPolicies && len(c.chains.byName) > 0
 }
 
 // SameLabels reports whether the pod is already known with the same labels and named ports.
@@ -115,6 +129,37 @@ func (pi *peerIndex) chainsThatMayWiden(oldID, newID *identity.Identity) map[*po
 	add(before, now, policy.Accept) // leaving the set of an Accept rule cannot widen access
 	add(now, before, policy.Deny)   // joining the set of a Deny rule cannot widen access
 	return out
+}
+
+// chainsThatNamespaceMayWiden returns the chains that may allow more traffic for the pods of a namespace whose labels
+// change. It ignores pod selectors, so that the result also holds for pods whose own changes are still deferred.
+func (pi *peerIndex) chainsThatNamespaceMayWiden(before, after identity.Labels) (chains []*policyChain) {
+	for _, s := range pi.byName {
+		selected := selectorMatches(s.namespaceSelector, after)
+		if s.namespace != "" || selected == selectorMatches(s.namespaceSelector, before) {
+			continue
+		}
+		ignored := policy.Accept
+		if selected {
+			ignored = policy.Deny
+		}
+		for ch := range s.refsByChain {
+			if ch.usesSetWithOtherAction(s, ignored) {
+				chains = append(chains, ch)
+			}
+		}
+	}
+	return chains
+}
+
+// subjectsDiffer reports whether a ClusterNetworkPolicy's subject matches only one of two sets of namespace labels.
+func (s *policyStore) subjectsDiffer(before, after identity.Labels) bool {
+	for name := range s.byNamespace[""] {
+		if selector := s.enforced[name].Namespaces; selectorMatches(selector, before) != selectorMatches(selector, after) {
+			return true
+		}
+	}
+	return false
 }
 
 // usesSetWithOtherAction reports whether the chain uses s in a rule group whose action differs from the ignored action.

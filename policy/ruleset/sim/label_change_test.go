@@ -142,3 +142,51 @@ func TestUpdateWithUnchangedLabelsIsNeverDeferred(t *testing.T) {
 		}
 	}
 }
+
+func TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges(t *testing.T) {
+	selector := func(key string) labels.Selector { return labels.SelectorFromSet(labels.Set{key: "1"}) }
+	from := func(action policy.Action, key string) *policy.Rules {
+		return &policy.Rules{{Action: action, Peers: []policy.Peer{{Namespaces: selector(key), Pods: labels.Everything()}}, AllPorts: true}}
+	}
+	node := policy.Node{Name: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}}
+	for _, tt := range []struct {
+		name, namespace, before, after string
+		deferred                       bool
+		policiesOf                     []string
+	}{
+		{"unused label", "remote", "revision", "release", false, nil},
+		{"unused label with local pods", "shop", "revision", "release", false, nil},
+		{"joins an Accept rule", "remote", "revision", "allowed", true, []string{"shop"}},
+		{"leaves an Accept rule", "remote", "allowed", "revision", false, nil},
+		{"joins a Deny rule", "remote", "revision", "denied", false, nil},
+		{"leaves a Deny rule", "remote", "denied", "revision", true, nil},
+		{"leaves a subject", "data", "locked", "revision", true, []string{"data"}},
+		{"leaves a subject without local pods", "remote", "locked", "revision", false, nil},
+	} {
+		c := policy.Cluster{
+			Nodes: []policy.Node{node},
+			Pods: []identity.Pod{
+				{Namespace: "shop", Name: "web", UID: "1", Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.7")}},
+				{Namespace: "data", Name: "db", UID: "2", Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.8")}},
+				{Namespace: "remote", Name: "peer", UID: "3"},
+			},
+			Policies: []policy.Policy{
+				{Namespace: "shop", Name: "allow", Subject: labels.Everything(), Ingress: from(policy.Accept, "allowed")},
+				{Namespace: "data", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}},
+				{Tier: policy.Admin, Name: "deny", Namespaces: labels.Everything(), Subject: labels.Everything(), Ingress: from(policy.Deny, "denied")},
+				{Tier: policy.Admin, Name: "lock", Namespaces: selector("locked"), Subject: labels.Everything(), Egress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}}},
+			},
+		}
+		for _, name := range []string{"shop", "data", "remote"} {
+			n := identity.Namespace{Name: name}
+			if name == tt.namespace {
+				n.Labels = map[string]string{tt.before: "1"}
+			}
+			c.Namespaces = append(c.Namespaces, n)
+		}
+		stake, deferred := compile.CompilerOf(Input(c, node.Name)).NamespaceStake(identity.Namespace{Name: tt.namespace, Labels: map[string]string{tt.after: "1"}})
+		if deferred != tt.deferred || !slices.Equal(stake.Namespaces, tt.policiesOf) {
+			t.Errorf("%s: got deferred %t until the policies of %q arrive, want %t and %q", tt.name, deferred, stake.Namespaces, tt.deferred, tt.policiesOf)
+		}
+	}
+}
