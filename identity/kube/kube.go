@@ -80,21 +80,24 @@ func (w *Watch) Synced(ctx context.Context) <-chan struct{} {
 // It does not wait for an object that does not exist.
 func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error {
-		options := listByName(k.Name)
-		// skip a finished pod: the watch excludes it, so waiting for it would block forever
-		options.FieldSelector += "," + unfinishedPodSelector
-		list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, options)
-		if err != nil {
-			return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
-		}
-		for i := range list.Items {
-			err = errors.Join(err, w.pods.delivered.wait(ctx, list.Items[i].ResourceVersion))
-		}
-		return err
-	})
+	g.Go(func() error { return w.CatchUpPod(ctx, k) })
 	g.Go(func() error { return w.CatchUpNamespace(ctx, k.Namespace) })
 	return g.Wait()
+}
+
+// CatchUpPod blocks until the sink has received at least the API server's current version of a pod, if it exists.
+func (w *Watch) CatchUpPod(ctx context.Context, k identity.PodKey) error {
+	options := listByName(k.Name)
+	// skip a finished pod: the watch excludes it, so waiting for it would block forever
+	options.FieldSelector += "," + unfinishedPodSelector
+	list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, options)
+	if err != nil {
+		return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
+	}
+	for i := range list.Items {
+		err = errors.Join(err, w.pods.delivered.wait(ctx, list.Items[i].ResourceVersion))
+	}
+	return err
 }
 
 // CatchUpNamespace blocks until the sink has received at least the API server's current version of a namespace.

@@ -26,8 +26,8 @@ type announcingGate struct {
 }
 
 // NewGate returns the cni.Gate through which CNI operations unblock and block pod traffic. It unblocks an attachment
-// once the sources have delivered everything that the API server had when Prepare was called, and then announces the
-// attachment's IPs to other nodes.
+// once the given sources and the Sources of in have delivered everything that the API server had when Prepare was
+// called, and then announces the attachment's IPs to other nodes.
 func NewGate(in *Input, a Announcer, sources ...Source) cni.Gate {
 	return announcingGate{gate{in.enforcer, sources, in.barrier}, in.enforcer.log, a}
 }

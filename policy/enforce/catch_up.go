@@ -50,21 +50,27 @@ const (
 	// startupCatchUpTimeout is the timeout for each attempt, at startup, to wait until the watches have caught up.
 	startupCatchUpTimeout = 30 * time.Second
 	// maxPerNamespaceQueries is the most namespaces that are queried individually. For more namespaces, one
-	// cluster-wide query is used instead.
+	// cluster-wide query is used instead, unless it would list more than policiesPerQuery policies for each of them.
 	maxPerNamespaceQueries = 8
-	// delayPerQuery and delayPerNode set the pause after each round of queries, which is proportional to the number of
-	// queries or of nodes. A node thus sends at most 20 queries per second, and all nodes together start at most 500
-	// rounds per second.
-	delayPerQuery   = 50 * time.Millisecond
-	delayPerNode    = 2 * time.Millisecond
+	// policiesPerQuery is the number of listed policies that cost the API server about as much as one request.
+	policiesPerQuery = 100
+	// delayPerQuery and delayPerNode set the cost of a round of queries, which is proportional to the number of
+	// queries or of nodes. On average, a node thus sends at most 20 queries per second, and all nodes together start
+	// at most 500 rounds per second.
+	delayPerQuery = 50 * time.Millisecond
+	delayPerNode  = 2 * time.Millisecond
+	// burstRounds is the number of rounds of queriesPerRound queries that may start without a pause after a quiet period.
+	burstRounds     = 5
+	queriesPerRound = 3
 	queryRetryDelay = 200 * time.Millisecond
 )
 
 // run processes the deferred label changes until ctx is done. Each round queries the API server to confirm that the
-// watches have caught up, and is followed by a pause. Changes that are deferred during the pause are handled together
-// in the next round.
+// watches have caught up. A token bucket limits the rate of rounds, and changes that are deferred while it is empty are
+// handled together in the next round.
 func (b *labelBarrier) run(ctx context.Context) error {
 	var running errgroup.Group
+	var refilled time.Time // when the bucket is full again
 	deferred := b.changeDeferred.Subscribe()
 	for {
 		select {
@@ -73,14 +79,23 @@ func (b *labelBarrier) run(ctx context.Context) error {
 		case <-deferred:
 		}
 		round := b.planRound(b.takeQueued())
+		if len(round.groups) == 0 {
+			continue
+		}
 		for _, g := range round.groups {
 			running.Go(func() error { b.awaitAndRelease(ctx, g); return nil })
 		}
+		refilled = time.Now().Add(max(time.Until(refilled), 0) + b.roundCost(len(round.queries)))
 		select {
 		case <-ctx.Done():
-		case <-time.After(max(time.Duration(len(round.queries))*delayPerQuery, time.Duration(b.nodeCount())*delayPerNode)):
+		case <-time.After(time.Until(refilled) - (burstRounds-1)*b.roundCost(queriesPerRound)):
 		}
 	}
+}
+
+// roundCost returns the time in which the token bucket regains what a round takes from it.
+func (b *labelBarrier) roundCost(queries int) time.Duration {
+	return max(time.Duration(queries)*delayPerQuery, time.Duration(b.nodeCount())*delayPerNode)
 }
 
 // queryRound is one round of queries that confirm that the watches have caught up with the API server. Each query runs
@@ -134,7 +149,7 @@ func (b *labelBarrier) addNamespaceQuery(r *queryRound, name string, allNamespac
 }
 
 func (b *labelBarrier) addPolicyQuery(r *queryRound, namespace string, allNamespaces map[string]bool) string {
-	if len(allNamespaces) > maxPerNamespaceQueries {
+	if len(allNamespaces) > max(maxPerNamespaceQueries, b.enforcer.Enforcement().Counts.Policies/policiesPerQuery) {
 		return r.addQuery("network policies", b.sources.Policies.CatchUpAll)
 	}
 	return r.addQuery("network policies of "+namespace, func(ctx context.Context) error { return b.sources.Policies.CatchUpIn(ctx, namespace) })

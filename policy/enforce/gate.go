@@ -20,6 +20,12 @@ type Source interface {
 	CatchUp(context.Context, identity.PodKey) error
 }
 
+// SourceFunc adapts a function to a Source.
+type SourceFunc func(context.Context, identity.PodKey) error
+
+// CatchUp calls f.
+func (f SourceFunc) CatchUp(ctx context.Context, pod identity.PodKey) error { return f(ctx, pod) }
+
 // closeTimeout limits how long a CNI DEL waits for the kernel. The runtime retries after a timeout.
 const closeTimeout = 20 * time.Second
 
@@ -76,11 +82,25 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 }
 
 func (g gate) catchUp(ctx context.Context, pod identity.PodKey) error {
-	group, ctx := errgroup.WithContext(ctx)
+	group, queryCtx := errgroup.WithContext(ctx)
 	for _, s := range g.sources {
-		group.Go(func() error { return s.CatchUp(ctx, pod) })
+		group.Go(func() error { return s.CatchUp(queryCtx, pod) })
 	}
-	return group.Wait()
+	if g.barrier == nil {
+		return group.Wait()
+	}
+	group.Go(func() error { return g.barrier.catchUpFor(queryCtx, pod) })
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	// A change that arrived during the queries may be newer than their results, so it needs queries of its own. Any
+	// later change waits for the barrier's rate limit.
+	var late atomic.Bool
+	err := g.enforcer.Await(ctx, func(*compile.Compiler) { late.Store(len(g.barrier.queuedChangesOf(pod)) > 0) }, func(*compile.Compiler) bool { return true })
+	if err != nil || !late.Load() {
+		return nil // open reports an enforcer that does not respond
+	}
+	return g.barrier.catchUpFor(ctx, pod)
 }
 
 // Close returns once the attachment's traffic is blocked. Before the watches have synced it returns immediately,

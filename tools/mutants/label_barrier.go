@@ -21,8 +21,13 @@ func labelBarrierMutants() []mutant {
 		},
 		{
 			name: "every label change causes an API query", file: "policy/enforce/catch_up.go",
-			right: "time.Duration(len(round.queries))*delayPerQuery", wrong: "0*delayPerQuery",
+			right: "time.Duration(queries)*delayPerQuery", wrong: "0*delayPerQuery",
 			pkg: pkg, test: "TestLabelChurnCausesFewQueries",
+		},
+		{
+			name: "a pod start applies labels that are newer than its queries", file: "policy/enforce/pod_start.go",
+			right: "!queued || !latest.defersSameFields(c)", wrong: "_ = c; !queued",
+			pkg: pkg, test: "TestADDConfirmsOnlyLabelsThatPrecedeItsQueries",
 		},
 		{
 			name: "a constantly changing pod is deferred forever", file: "policy/enforce/label_barrier.go",
@@ -69,8 +74,13 @@ func labelChangeMutants() []mutant {
 		},
 		{
 			name: "a namespace's label change does not wait for policies", file: "policy/compile/label_changes.go",
-			right: "len(c.chains.byName) > 0", wrong: "false",
-			pkg: "./policy/ruleset/sim", test: "TestUndeferredLabelChangesNeverWidenAccess",
+			right: "len(affected) > 0 || ownPolicies", wrong: "ownPolicies",
+			pkg: "./policy/ruleset/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
+		},
+		{
+			name: "a namespace that leaves a cluster policy's subject does not wait for policies", file: "policy/compile/label_changes.go",
+			right: "c.attachments.hasLocalPodIn(n.Name) &&", wrong: "false &&",
+			pkg: "./policy/ruleset/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
 		},
 	}
 }

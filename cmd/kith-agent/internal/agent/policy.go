@@ -171,7 +171,7 @@ func (pc *policyComponent) hasSynced() bool {
 // newGate returns the cni.Gate, which makes a CNI ADD wait until the pod's policies are applied, and announces the
 // pod's IPs to other nodes.
 func (pc *policyComponent) newGate(announcer *announce.Announcer) cni.Gate {
-	return enforce.NewGate(pc.input, announcer, pc.identityWatch, pc.policyWatch, pc.clusterPolicyWatch)
+	return enforce.NewGate(pc.input, announcer, enforce.SourceFunc(pc.identityWatch.CatchUpPod))
 }
 
 // setNetwork applies a new list of nodes. fits reports whether a pod CIDR avoids all reserved IP ranges.

@@ -1,0 +1,80 @@
+package enforce
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+// catchUpFor returns once the enforcer has received the current policies and Namespace of a starting pod. The same
+// queries confirm the deferred label changes of the pod and its namespace, so a pod start never waits for the rate limit
+// of run. The changes stay queued meanwhile, and run applies them as usual if a query fails or hangs.
+func (b *labelBarrier) catchUpFor(ctx context.Context, pod identity.PodKey) error {
+	if b.sources == (Sources{}) {
+		return nil
+	}
+	deferred := b.queuedChangesOf(pod)
+	changes := map[objectKey]deferredChange{
+		{Namespace: pod.Namespace, Name: podStartKeyName}: {mustSync: compile.Stake{Namespaces: []string{pod.Namespace}}},
+	}
+	maps.Copy(changes, deferred)
+	queries, queryCtx := errgroup.WithContext(ctx)
+	for _, q := range b.planRound(changes).queries {
+		queries.Go(func() error { return q.catchUp(queryCtx) })
+	}
+	if err := queries.Wait(); err != nil {
+		return err
+	}
+	if len(deferred) > 0 {
+		b.enforcer.Update(func(r *compile.Compiler) { b.applyConfirmed(deferred, r) })
+	}
+	return nil
+}
+
+// podStartKeyName is a placeholder for objectKey.Name that cannot be a pod name. The key represents the queries that
+// every pod start needs.
+const podStartKeyName = "pod start"
+
+// queuedChangesOf returns the changes of a pod and of its namespace for which no query has started yet.
+func (b *labelBarrier) queuedChangesOf(pod identity.PodKey) map[objectKey]deferredChange {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	changes := map[objectKey]deferredChange{}
+	for _, k := range []objectKey{pod, {Namespace: pod.Namespace}} {
+		if c, ok := b.queued[k]; ok {
+			changes[k] = c
+		}
+	}
+	return changes
+}
+
+// defersSameFields reports whether two changes of one pod or namespace agree in all fields that the barrier defers.
+func (c deferredChange) defersSameFields(o deferredChange) bool {
+	if c.namespace != nil {
+		return c.namespace.Mode == o.namespace.Mode && maps.Equal(c.namespace.Labels, o.namespace.Labels)
+	}
+	return c.pod.UID == o.pod.UID && maps.Equal(c.pod.Labels, o.pod.Labels) && slices.Equal(c.pod.Ports, o.pod.Ports)
+}
+
+// applyConfirmed applies the latest state of each object whose deferred fields still equal those in confirmed.
+func (b *labelBarrier) applyConfirmed(confirmed map[objectKey]deferredChange, r *compile.Compiler) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for k, c := range confirmed {
+		latest, queued := b.queued[k]
+		if !queued || !latest.defersSameFields(c) {
+			continue
+		}
+		b.discard(k)
+		if latest.namespace != nil {
+			r.PutNamespace(*latest.namespace)
+		} else {
+			b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{*latest.pod}}, r)
+		}
+	}
+}
