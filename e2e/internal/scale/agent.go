@@ -1,6 +1,7 @@
 package scale
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -86,7 +87,11 @@ func (a *agent) writeFiles(ctx context.Context) error {
 	}
 	secrets := filepath.Join(a.dir, "run/secrets/kubernetes.io/serviceaccount")
 	config := fmt.Sprintf("stateDir: %[1]s/state\ncni: {confDir: %[1]s/cni}\nmetrics: {pprof: %[2]t}\n", a.dir, a.bench.Output != "")
-	if a.bench.Agent == "" { // only for the checkout's agent: a build given with -agent may not support this key
+	program, err := os.ReadFile(a.bench.agentPath())
+	if err != nil {
+		return err
+	}
+	if bytes.Contains(program, []byte("policy.directDigests")) { // a build given with -agent may reject this key
 		config += "policy: {directDigests: true}\n"
 	}
 	ca, err := os.ReadFile(a.bench.config.CAFile)
@@ -108,10 +113,12 @@ func (a *agent) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
+func (b *bench) agentPath() string { return cmp.Or(b.Agent, filepath.Join(b.Bin, "kith-agent")) }
+
 // run starts kith-agent with the chart's memory limit, and waits until it is ready.
-func (a *agent) run(ctx context.Context, env ...string) (err error) {
-	cmd := a.command(cmp.Or(a.bench.Agent, filepath.Join(a.bench.Bin, "kith-agent")), "-config", filepath.Join(a.dir, "kith.yaml"))
-	cmd.Env = append(append(cmd.Env, env...), "NODE_NAME="+nodeName(a.nodeIndex), fmt.Sprint("KITH_MEMORY_LIMIT=", 2<<30),
+func (a *agent) run(ctx context.Context) (err error) {
+	cmd := a.command(a.bench.agentPath(), "-config", filepath.Join(a.dir, "kith.yaml"))
+	cmd.Env = append(cmd.Env, "NODE_NAME="+nodeName(a.nodeIndex), fmt.Sprint("KITH_MEMORY_LIMIT=", 2<<30),
 		"KUBERNETES_SERVICE_HOST="+apiHost, fmt.Sprint("KUBERNETES_SERVICE_PORT=", apiPort))
 	if a.process, err = a.bench.startProcess(nodeName(a.nodeIndex), cmd); err != nil {
 		return err
@@ -200,26 +207,28 @@ func (b *bench) podNetnsPath(pod *corev1.Pod) string {
 	return filepath.Join(b.Dir, "netns", string(pod.UID))
 }
 
-// attachPod creates a pod's network namespace, runs CNI ADD, and returns the pod's IP.
-func (a *agent) attachPod(ctx context.Context, pod *corev1.Pod) (string, error) {
+// attachPod creates a pod's network namespace, runs CNI ADD, and records its duration and the pod's IP in p.
+func (a *agent) attachPod(ctx context.Context, p *runningPod) error {
 	ns, err := nsenter.New()
 	if err != nil {
-		return "", err
+		return err
 	}
-	path := a.bench.podNetnsPath(pod)
+	path := a.bench.podNetnsPath(p.pod)
 	if err := errors.Join(os.WriteFile(path, nil, 0o600), unix.Mount(netnsPath(ns), path, "", unix.MS_BIND, ""), ns.Close()); err != nil {
-		return "", fmt.Errorf("mount the network namespace of pod %s: %w", pod.Name, err)
+		return fmt.Errorf("mount the network namespace of pod %s: %w", p.pod.Name, err)
 	}
-	out, err := a.runCNI(ctx, "ADD", pod)
+	start := time.Now()
+	out, err := a.runCNI(ctx, "ADD", p.pod)
 	if err != nil {
-		return "", err
+		return err
 	}
+	p.addTime = time.Since(start)
 	var result struct{ IPs []struct{ Address string } }
 	if err := json.Unmarshal(out, &result); err != nil || len(result.IPs) == 0 {
-		return "", fmt.Errorf("CNI ADD returned no IP: %s", out)
+		return fmt.Errorf("CNI ADD returned no IP: %s", out)
 	}
-	address, _, _ := strings.Cut(result.IPs[0].Address, "/")
-	return address, nil
+	p.address, _, _ = strings.Cut(result.IPs[0].Address, "/")
+	return nil
 }
 
 func (a *agent) detachPod(ctx context.Context, pod *corev1.Pod) error {

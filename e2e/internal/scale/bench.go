@@ -35,9 +35,10 @@ type phase struct {
 func phases() []phase {
 	return []phase{
 		{"policy-edit", (*bench).measurePolicyEdits}, {"remote-pods", (*bench).measureRemotePods}, {"local-pods", (*bench).measureLocalPods},
+		{"remote-peers", (*bench).measureRemotePeers},
 		{"node-heartbeat", (*bench).measureNodeHeartbeats}, {"node-label", (*bench).measureNodeLabels}, {"idle", (*bench).measureIdle}, {"memory", (*bench).measureSteadyMemory},
 		{"namespace-label", (*bench).measureNamespaceLabel},
-		{"watchers", (*bench).measureWatchCost}, {"start-list", (*bench).measureStartWithList}, {"start-watchlist", (*bench).measureStartWithWatchList},
+		{"watchers", (*bench).measureWatchCost}, {"start", (*bench).measureRestart},
 		{"why", (*bench).measureWhy}, {"cluster-policy", (*bench).measureClusterPolicyEdit},
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/vishvananda/netlink/nl"
@@ -18,6 +19,7 @@ import (
 
 const (
 	editsPerRound = 150
+	peersPerBurst = 5 // the agent's burst of ordering checks
 	// quietTime is how long without a further nftables commit an edit counts as complete. One edit may take several
 	// commits.
 	quietTime     = 20 * time.Millisecond
@@ -85,7 +87,7 @@ func (b *bench) measurePolicyEdits(ctx context.Context) error {
 				return fmt.Errorf("patch policy: %w", err)
 			}
 			responded := time.Now()
-			committed, err := awaitPortCommit(commits, uint16(port))
+			committed, err := awaitElement(commits, binary.BigEndian.AppendUint16(nil, uint16(port)))
 			fromRequest = append(fromRequest, committed.Sub(sent).Seconds()*1000)
 			fromResponse = append(fromResponse, max(0, committed.Sub(responded).Seconds()*1000))
 			return err
@@ -103,9 +105,40 @@ func (b *bench) measurePolicyEdits(ctx context.Context) error {
 	return nil
 }
 
-// awaitPortCommit waits for the commit that adds port to a set, and then until no commit has followed for quietTime. It
+// measureRemotePeers starts pods on simulated nodes that a policy of the first node allows, each as soon as the previous
+// one is allowed. It records the time from the request that creates a pod until its IP is in the first node's nftables.
+func (b *bench) measureRemotePeers(ctx context.Context) error {
+	// Let the agent's rate limit recover from the earlier phases.
+	if err := sleep(ctx, max(settleTime, peersPerBurst*time.Duration(b.Nodes)*policyListDelayPerNode)); err != nil {
+		return err
+	}
+	socket, commits, err := watchCommits(b.agents[0].netns)
+	if err != nil {
+		return err
+	}
+	defer socket.Close()
+	var delays []float64
+	err = b.repeatEvent(2*peersPerBurst, func() error {
+		created := time.Now()
+		p, err := b.startPod(ctx, b.peerOfPolicy(0), b.simulatedNode())
+		if err != nil {
+			return err
+		}
+		committed, err := awaitElement(commits, netip.MustParseAddr(p.address).AsSlice())
+		delays = append(delays, committed.Sub(created).Seconds()*1000)
+		return errors.Join(err, b.stopPod(ctx, p))
+	})
+	if err != nil {
+		return err
+	}
+	b.results.add(rowPeerBurst, quantile(delays[:peersPerBurst], 0.5))
+	b.results.add(rowPeerSustained, quantile(delays[peersPerBurst:], 0.5))
+	return nil
+}
+
+// awaitElement waits for the commit that adds a key to a set, and then until no commit has followed for quietTime. It
 // returns the time of the last commit.
-func awaitPortCommit(commits <-chan nftCommit, port uint16) (last time.Time, err error) {
+func awaitElement(commits <-chan nftCommit, key []byte) (last time.Time, err error) {
 	timeout := time.After(commitTimeout)
 	for {
 		select {
@@ -113,12 +146,12 @@ func awaitPortCommit(commits <-chan nftCommit, port uint16) (last time.Time, err
 			if !ok {
 				return last, errors.New("lost nftables events")
 			}
-			if !last.IsZero() || bytes.Contains(c.newElements, binary.BigEndian.AppendUint16(nil, port)) {
+			if !last.IsZero() || bytes.Contains(c.newElements, key) {
 				last, timeout = c.at, time.After(quietTime)
 			}
 		case <-timeout:
 			if last.IsZero() {
-				err = fmt.Errorf("port %d did not reach nftables within %s", port, commitTimeout)
+				err = fmt.Errorf("the key %x did not reach nftables within %s", key, commitTimeout)
 			}
 			return last, err
 		}

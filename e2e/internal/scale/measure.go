@@ -22,8 +22,8 @@ const (
 	nodeUpdatesPerRound = 100
 	// nodeUpdateInterval spaces out Node updates, so that the agent does not batch them.
 	nodeUpdateInterval = 10 * time.Millisecond
-	// policyListDelayPerNode, times the number of nodes, is the agent's delay between two requests that list the
-	// policies.
+	// policyListDelayPerNode, times the number of nodes, is the agent's longest delay between two requests that list
+	// the policies.
 	policyListDelayPerNode = 2 * time.Millisecond
 
 	revisionPatch = `{"metadata": {"labels": {"example.com/revision": "%d"}}}`
@@ -108,8 +108,8 @@ func (b *bench) measureRemotePods(ctx context.Context) error {
 }
 
 func (b *bench) measureLocalPods(ctx context.Context) error {
+	var pods []*runningPod
 	all, err := b.measureCosts(ctx, func() error {
-		var pods []*runningPod
 		err := b.repeatEvent(localPodsPerRound, func() error {
 			p, err := b.startPod(ctx, b.workload(b.eventSeq*13), 0)
 			pods = append(pods, p)
@@ -120,10 +120,17 @@ func (b *bench) measureLocalPods(ctx context.Context) error {
 		}
 		return err
 	})
-	if err == nil {
-		b.results.add(rowLocalCPU, all[0].cpuSeconds)
+	if err != nil {
+		return err
 	}
-	return err
+	var adds []float64
+	for _, p := range pods {
+		adds = append(adds, p.addTime.Seconds()*1000)
+	}
+	b.results.add(rowAdd.withVariant("p50"), quantile(adds, 0.5))
+	b.results.add(rowAdd.withVariant("maximum"), quantile(adds, 1))
+	b.results.add(rowLocalCPU, all[0].cpuSeconds)
+	return nil
 }
 
 func (b *bench) patchNode(ctx context.Context, patch string, subresource ...string) error {
@@ -163,8 +170,8 @@ func (b *bench) measureNodeLabels(ctx context.Context) error {
 	return err
 }
 
-// measureNamespaceLabel measures the cost of relabeling a namespace that has pods. Such a change makes every agent list
-// the policies, to confirm that its policy watch is up to date.
+// measureNamespaceLabel measures the cost of relabeling a namespace that has pods. No selector uses the label. The phase
+// waits long enough to count a rate-limited list of the policies.
 func (b *bench) measureNamespaceLabel(ctx context.Context) error {
 	b.eventSeq++
 	patch := fmt.Appendf(nil, revisionPatch, b.eventSeq)
@@ -195,23 +202,15 @@ func (b *bench) measureSteadyMemory(ctx context.Context) error {
 	return sleep(ctx, settleTime)
 }
 
-func (b *bench) measureStartWithWatchList(ctx context.Context) error {
-	return b.measureRestart(ctx, "WatchList", "KUBE_FEATURE_WatchListClient=true")
-}
-
-func (b *bench) measureStartWithList(ctx context.Context) error {
-	return b.measureRestart(ctx, "no WatchList", "KUBE_FEATURE_WatchListClient=false")
-}
-
 // measureRestart restarts the first agent and records its startup cost. The node's pods, peers and rules stay in place.
-func (b *bench) measureRestart(ctx context.Context, mode, env string) error {
+func (b *bench) measureRestart(ctx context.Context) error {
 	a := b.agents[0]
 	if err := a.stop(); err != nil {
 		return fmt.Errorf("stop the agent: %w", err)
 	}
 	serverBefore, err := b.apiServer.cpuTime()
 	start := time.Now()
-	if err := errors.Join(err, a.run(ctx, env)); err != nil {
+	if err := errors.Join(err, a.run(ctx)); err != nil {
 		return err
 	}
 	elapsed := time.Since(start)
@@ -224,10 +223,10 @@ func (b *bench) measureRestart(ctx context.Context, mode, env string) error {
 	if err := errors.Join(errUsage, errPeak, a.verifyStatus(ctx)); err != nil {
 		return err
 	}
-	b.results.add(rowStartTime.withVariant(mode), elapsed.Seconds())
-	b.results.add(rowStartCPU.withVariant(mode), u.cpu.Seconds())
-	b.results.add(rowStartServerCPU.withVariant(mode), (serverAfter - serverBefore).Seconds())
-	b.results.add(rowStartRSS.withVariant(mode), peak)
-	b.results.add(rowStartBytes.withVariant(mode), float64(u.apiBytes)/1e6)
+	b.results.add(rowStartTime, elapsed.Seconds())
+	b.results.add(rowStartCPU, u.cpu.Seconds())
+	b.results.add(rowStartServerCPU, (serverAfter - serverBefore).Seconds())
+	b.results.add(rowStartRSS, peak)
+	b.results.add(rowStartBytes, float64(u.apiBytes)/1e6)
 	return nil
 }

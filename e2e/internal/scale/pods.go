@@ -3,6 +3,7 @@ package scale
 import (
 	"context"
 	"fmt"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -14,6 +15,7 @@ type runningPod struct {
 	pod     *corev1.Pod
 	node    int
 	address string
+	addTime time.Duration // of the CNI ADD, on a node with a real agent
 }
 
 // startPod creates and binds a pod, and writes its status three times, as a kubelet would. On a node with a real agent,
@@ -33,7 +35,7 @@ func (b *bench) startPod(ctx context.Context, w workload, node int) (*runningPod
 		return nil, err
 	}
 	if p.address = podIP(node, int(b.Pods)); node < b.Agents {
-		if p.address, err = b.agents[node].attachPod(ctx, pod); err != nil {
+		if err := b.agents[node].attachPod(ctx, p); err != nil {
 			return nil, err
 		}
 	}

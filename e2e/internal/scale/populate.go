@@ -124,8 +124,7 @@ func (b *bench) addPolicies(ctx context.Context, s *etcdWriter) error {
 		return fmt.Errorf("create policy: %w", err)
 	}
 	for n := range b.policyCount() {
-		layer := n / b.workloadCount()
-		p := newPolicy(fmt.Sprintf("policy-%d", n), b.workload(n), b.workload(n+(layer+1)*37), 8000+layer)
+		p := newPolicy(fmt.Sprintf("policy-%d", n), b.workload(n), b.peerOfPolicy(n), 8000+n/b.workloadCount())
 		copyServerMetadata(&p.ObjectMeta, template.ObjectMeta)
 		p.SetGroupVersionKind(networkingv1.SchemeGroupVersion.WithKind("NetworkPolicy"))
 		if err := s.put(ctx, "networkpolicies", p); err != nil {
@@ -134,6 +133,9 @@ func (b *bench) addPolicies(ctx context.Context, s *etcdWriter) error {
 	}
 	return nil
 }
+
+// peerOfPolicy returns the workload that the nth policy allows.
+func (b *bench) peerOfPolicy(n int) workload { return b.workload(n + (n/b.workloadCount()+1)*37) }
 
 // copyServerMetadata sets a new UID, and copies the other metadata that the API server would set from template.
 func copyServerMetadata(meta *metav1.ObjectMeta, template metav1.ObjectMeta) {

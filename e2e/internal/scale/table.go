@@ -25,11 +25,14 @@ const (
 	rowEditBytes          rowTitle = "Policy edit: API kB"
 	rowRSS                rowTitle = "Running: RSS MiB"
 	rowIdleCPU            rowTitle = "Idle: % of a core"
-	rowStartRSS           rowTitle = "Start, %s: peak RSS MiB"
-	rowStartTime          rowTitle = "Start, %s: s until ready"
-	rowStartCPU           rowTitle = "Start, %s: CPU s"
-	rowStartBytes         rowTitle = "Start, %s: API MB"
-	rowStartServerCPU     rowTitle = "Start, %s: API server CPU s"
+	rowAdd                rowTitle = "CNI ADD: %s ms"
+	rowPeerBurst          rowTitle = "Remote pod created → allowed, first five in a row: p50 ms"
+	rowPeerSustained      rowTitle = "Remote pod created → allowed, further pods: p50 ms"
+	rowStartRSS           rowTitle = "Start: peak RSS MiB"
+	rowStartTime          rowTitle = "Start: s until ready"
+	rowStartCPU           rowTitle = "Start: CPU s"
+	rowStartBytes         rowTitle = "Start: API MB"
+	rowStartServerCPU     rowTitle = "Start: API server CPU s"
 	rowLocalCPU           rowTitle = "Starting and stopping 20 local pods: CPU s"
 	rowPodCPU             rowTitle = "Remote pod lifetime: CPU ms"
 	rowPodBytes           rowTitle = "Remote pod lifetime: API kB"
@@ -53,9 +56,8 @@ func allRows() []rowTitle {
 	all := []rowTitle{
 		rowLatency.withVariant("p50"), rowLatency.withVariant("p99"), rowAgentLatency.withVariant("p50"), rowAgentLatency.withVariant("p99"), rowEditCPU, rowEditBytes, rowRSS, rowIdleCPU,
 	}
-	for _, mode := range []string{"WatchList", "no WatchList"} {
-		all = append(all, rowStartRSS.withVariant(mode), rowStartTime.withVariant(mode), rowStartCPU.withVariant(mode), rowStartBytes.withVariant(mode), rowStartServerCPU.withVariant(mode))
-	}
+	all = append(all, rowAdd.withVariant("p50"), rowAdd.withVariant("maximum"), rowPeerBurst, rowPeerSustained,
+		rowStartRSS, rowStartTime, rowStartCPU, rowStartBytes, rowStartServerCPU)
 	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime)
 	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
 		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowNamespaceBytes, rowNamespaceServerCPU, rowPodSize, rowNodeSize,

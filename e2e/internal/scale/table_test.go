@@ -37,12 +37,12 @@ func TestPolicyEditLatencyIsMeasuredToLastNftablesCommit(t *testing.T) {
 	commits <- nftCommit{at: time.Unix(1, 0), newElements: []byte{0, 80}}
 	commits <- nftCommit{at: time.Unix(2, 0), newElements: []byte{1, 187}}
 	commits <- nftCommit{at: time.Unix(3, 0)}
-	if at, err := awaitPortCommit(commits, 443); err != nil || at.Unix() != 3 {
+	if at, err := awaitElement(commits, []byte{1, 187}); err != nil || at.Unix() != 3 {
 		t.Errorf("the edit ends at %d (%v), want 3", at.Unix(), err)
 	}
 	commits <- nftCommit{at: time.Unix(4, 0), newElements: []byte{0, 80}}
 	close(commits)
-	if _, err := awaitPortCommit(commits, 443); err == nil {
+	if _, err := awaitElement(commits, []byte{1, 187}); err == nil {
 		t.Error("another change's commit was taken for the edit")
 	}
 }
