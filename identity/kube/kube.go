@@ -132,8 +132,8 @@ func listByName(name string) metav1.ListOptions {
 // Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
 	core, options := w.client.CoreV1(), cache.ReflectorOptions{Name: "identity"}
-	pods := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Pods(metav1.NamespaceAll), unfinishedPodSelector, w.pods.compact), &corev1.Pod{}, w.pods, options)
-	namespaces := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Namespaces(), "", w.namespaces.compact), &corev1.Namespace{}, w.namespaces, options)
+	pods := cache.NewReflectorWithOptions(paging.ListWatch(core.Pods(metav1.NamespaceAll), unfinishedPodSelector, w.pods.compact), &corev1.Pod{}, w.pods, options)
+	namespaces := cache.NewReflectorWithOptions(paging.ListWatch(core.Namespaces(), "", w.namespaces.compact), &corev1.Namespace{}, w.namespaces, options)
 	var g errgroup.Group
 	g.Go(func() error { pods.RunWithContext(ctx); return nil })
 	g.Go(func() error { namespaces.RunWithContext(ctx); return nil })

@@ -15,8 +15,6 @@ import (
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// TestPodsAreListedInPages checks that the initial list is paginated on API servers that lack the WatchList (streaming
-// list) feature.
 func TestPodsAreListedInPages(t *testing.T) {
 	client := fake.NewClientset()
 	var requests []metav1.ListOptions

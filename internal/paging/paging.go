@@ -5,7 +5,7 @@
 // Invariant: a list is complete and from a single resource version, or it fails. An expired continue token is an error,
 // after which a reflector lists again.
 //
-// Out of scope: WatchList, with which the reflector already receives and transforms one object at a time.
+// Out of scope: WatchList. The API server compresses pages but not watches, so it would send ten times the bytes.
 package paging
 
 import (
@@ -54,10 +54,11 @@ func Each[L List](ctx context.Context, r Resource[L], o metav1.ListOptions, visi
 
 // ListWatch lists and watches the objects that match a field selector. To save memory, it applies transform to the
 // objects of each page as the page arrives. transform must return a runtime.Object, and must accept an already
-// transformed object, because an informer applies it again. client is the clientset that r belongs to.
-func ListWatch[L List](client any, r Resource[L], selector string, transform cache.TransformFunc) cache.ListerWatcher {
+// transformed object, because an informer applies it again.
+func ListWatch[L List](r Resource[L], selector string, transform cache.TransformFunc) cache.ListerWatcher {
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {
+			ctx = context.WithValue(ctx, reflectorListKey{}, true)
 			var all internalversion.List
 			all.ResourceVersion, err = Each(ctx, r, metav1.ListOptions{FieldSelector: selector, Limit: PageSize}, func(full runtime.Object) error {
 				slimmed, err := transform(full)
@@ -75,5 +76,16 @@ func ListWatch[L List](client any, r Resource[L], selector string, transform cac
 			o.FieldSelector = selector
 			return r.Watch(ctx, o)
 		},
-	}, client)
+	}, noWatchList{})
 }
+
+type reflectorListKey struct{}
+
+// IsReflectorList reports whether ctx belongs to a list request of a ListWatch.
+func IsReflectorList(ctx context.Context) bool { return ctx.Value(reflectorListKey{}) != nil }
+
+// noWatchList makes a reflector call List, whatever client-go's feature gates say.
+type noWatchList struct{}
+
+// IsWatchListSemanticsUnSupported is the method that client-go looks for.
+func (noWatchList) IsWatchListSemanticsUnSupported() bool { return true }

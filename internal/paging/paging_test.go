@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/util/watchlist"
 )
 
 // threePageServer is a fake Resource that serves three pages of one pod each, and records the requests.
@@ -42,10 +43,16 @@ func (p *threePageServer) Watch(_ context.Context, o metav1.ListOptions) (watch.
 }
 
 func (p *threePageServer) listWatch() cache.ListerWatcherWithContext {
-	return cache.ToListerWatcherWithContext(ListWatch(nil, p, "x=y", func(obj any) (any, error) {
+	return cache.ToListerWatcherWithContext(ListWatch(p, "x=y", func(obj any) (any, error) {
 		p.callLog = append(p.callLog, "slim")
 		return NewCompact(obj.(*corev1.Pod), 0), nil
 	}))
+}
+
+func TestReflectorDoesNotUseWatchList(t *testing.T) {
+	if !watchlist.DoesClientNotSupportWatchListSemantics(ListWatch(&threePageServer{}, "", nil)) {
+		t.Error("got a ListerWatcher that allows WatchList, want one that lists in pages")
+	}
 }
 
 func TestListWatchTransformsEachPageBeforeFetchingNext(t *testing.T) {

@@ -48,7 +48,7 @@ type Nodes struct {
 // New returns a Node watcher that does nothing until Run is called. self is the local node's name.
 func New(client kubernetes.Interface, self string, log *slog.Logger) (*Nodes, error) {
 	n := &Nodes{client: client, self: self, log: log}
-	n.informer = cache.NewSharedIndexInformer(paging.ListWatch(client, client.CoreV1().Nodes(), "", n.stripNode), &corev1.Node{}, 0, nil)
+	n.informer = cache.NewSharedIndexInformer(paging.ListWatch(client.CoreV1().Nodes(), "", n.stripNode), &corev1.Node{}, 0, nil)
 	if err := n.informer.SetTransform(n.stripNode); err != nil {
 		return nil, fmt.Errorf("watch nodes: %w", err)
 	}

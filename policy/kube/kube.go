@@ -57,7 +57,7 @@ type Watch struct {
 // parameter names is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every
 // pod start could exhaust memory.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
-	policies := paging.ListWatch(client, client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", translateForCache)
+	policies := paging.ListWatch(client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", translateForCache)
 	w := &Watch{
 		metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), delivered: newDeliveredVersions(),
 		informer: cache.NewSharedIndexInformer(policies, &networkingv1.NetworkPolicy{}, 0, nil),

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"k8s.io/client-go/rest"
+
+	"github.com/kithnet/kith/internal/paging"
 )
 
 // firstRedialDelay and maxRedialDelay bound the exponential backoff of a watch that cannot connect. With jitter, each
@@ -35,9 +37,9 @@ func configureFastReconnect(config *rest.Config, log *slog.Logger) error {
 	return nil
 }
 
-// watchRedialer is an HTTP transport that retries watch requests that fail to connect, so that the backoff of
-// client-go's reflector does not grow during an outage. Failed dials put no load on the API server. HTTP responses,
-// including 429, are passed through, so the reflector still backs off from an overloaded server.
+// watchRedialer is an HTTP transport that retries watches, and the lists that precede them, if they fail to connect.
+// The backoff of client-go's reflector then does not grow during an outage. Failed dials put no load on the API server.
+// HTTP responses, including 429, are passed through, so the reflector still backs off from an overloaded server.
 type watchRedialer struct {
 	next http.RoundTripper
 	log  *slog.Logger
@@ -46,7 +48,7 @@ type watchRedialer struct {
 func (r watchRedialer) RoundTrip(request *http.Request) (*http.Response, error) {
 	for limit := firstRedialDelay; ; limit = min(2*limit, maxRedialDelay) {
 		response, err := r.next.RoundTrip(request)
-		if failure, ok := errors.AsType[*net.OpError](err); !ok || failure.Op != "dial" || request.URL.Query().Get("watch") != "true" {
+		if failure, ok := errors.AsType[*net.OpError](err); !ok || failure.Op != "dial" || !isFromReflector(request) {
 			return response, err
 		}
 		if limit == firstRedialDelay {
@@ -58,6 +60,10 @@ func (r watchRedialer) RoundTrip(request *http.Request) (*http.Response, error) 
 		case <-time.After(limit/2 + rand.N(limit/2)):
 		}
 	}
+}
+
+func isFromReflector(request *http.Request) bool {
+	return request.URL.Query().Get("watch") == "true" || paging.IsReflectorList(request.Context())
 }
 
 // WrappedRoundTripper lets client-go reach the transport, for example to close its idle connections.

@@ -59,7 +59,7 @@ func TestWatchResumesSoonAfterAPIOutage(t *testing.T) {
 	for outage := 10 * time.Second; outage <= 5*time.Minute; outage += 10 * time.Second {
 		synctest.Test(t, func(t *testing.T) {
 			client, api := clientDuringOutage(t, outage)
-			nodes := paging.ListWatch(client, client.CoreV1().Nodes(), "", func(node any) (any, error) { return node, nil })
+			nodes := paging.ListWatch(client.CoreV1().Nodes(), "", func(node any) (any, error) { return node, nil })
 			go cache.NewReflector(nodes, &corev1.Node{}, cache.NewStore(cache.MetaNamespaceKeyFunc), 0).RunWithContext(t.Context())
 			<-api.requestSeen
 			if got := time.Since(api.outageEnd); got > maxRedialDelay {
@@ -69,8 +69,8 @@ func TestWatchResumesSoonAfterAPIOutage(t *testing.T) {
 	}
 }
 
-// TestListFailsAtOnceDuringAPIOutage checks that only watches are redialed. Other requests must fail promptly, because
-// CNI ADD and the processing of label changes wait for them.
+// TestListFailsAtOnceDuringAPIOutage checks that only reflectors' requests are redialed. Others must fail promptly,
+// because CNI ADD and the processing of label changes wait for them.
 func TestListFailsAtOnceDuringAPIOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := clientDuringOutage(t, time.Hour)

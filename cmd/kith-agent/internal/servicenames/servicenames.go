@@ -52,7 +52,7 @@ type Index struct {
 func New(client kubernetes.Interface) *Index {
 	s := &store{}
 	s.reset()
-	source := paging.ListWatch(client, client.CoreV1().Services(metav1.NamespaceAll), "", compact)
+	source := paging.ListWatch(client.CoreV1().Services(metav1.NamespaceAll), "", compact)
 	return &Index{cache.NewReflectorWithOptions(source, &corev1.Service{}, s, cache.ReflectorOptions{Name: "services"}), s}
 }
 
