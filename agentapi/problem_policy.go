@@ -12,6 +12,8 @@ const (
 	// CodePolicyOrderUnconfirmed means that label changes were applied before the agent could confirm that it had all
 	// earlier policies.
 	CodePolicyOrderUnconfirmed Code = "PolicyOrderUnconfirmed"
+	// CodeDirectDigestsRecommended means that a large cluster reports policy digests in Node annotations.
+	CodeDirectDigestsRecommended Code = "DirectDigestsRecommended"
 	// CodePolicyModeInvalid means that a Namespace's policy mode is neither audit nor enforce.
 	CodePolicyModeInvalid Code = "PolicyModeInvalid"
 	// CodeConntrackPodLimited means that a pod exceeds its share of a nearly full conntrack table.

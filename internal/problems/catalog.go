@@ -405,6 +405,12 @@ var policyProblems = []Entry{
 		Remedy:  "Check the API server's health and this node's connection to it.",
 	},
 	{
+		Code: agentapi.CodeDirectDigestsRecommended, Severity: agentapi.SeverityWarning,
+		Meaning: "The cluster has more than 50 nodes, and [`policy.directDigests`](../policy/cluster-network-policy.md#how-nodes-report) is off.",
+		Effect:  "Each ClusterNetworkPolicy change updates every Node, and every agent receives all of these updates.",
+		Remedy:  "Run kith config set policy.directDigests=true, or set the key in the Helm values.",
+	},
+	{
 		Code: agentapi.CodePolicyTableModified, Severity: agentapi.SeverityWarning,
 		Meaning: "Another process changed `inet kith` in the last hour.",
 		Effect:  "Policies may not have been enforced until the agent repaired the table.",

@@ -33,6 +33,7 @@ const (
 	PreflightMTU                    agentapi.Code = "MTU"
 	PreflightPoliciesWillBeEnforced agentapi.Code = "PoliciesWillBeEnforced"
 	PreflightPoliciesWillBeIgnored  agentapi.Code = "PoliciesWillBeIgnored"
+	PreflightLargeCluster           agentapi.Code = "LargeCluster"
 )
 
 // preflightProblems is the source of the generated table in docs/install/preflight.md. The entries have no Remedy,
@@ -185,5 +186,10 @@ var preflightProblems = []Entry{
 		Code: PreflightPoliciesWillBeIgnored, Severity: agentapi.SeverityWarning,
 		Meaning: "There are Cilium, Calico, Antrea or AdminNetworkPolicy objects, which Kith does not enforce.",
 		Advice:  "[Convert them](../policy/convert.md).",
+	},
+	{
+		Code: PreflightLargeCluster, Severity: agentapi.SeverityWarning, AfterInstall: agentapi.CodeDirectDigestsRecommended,
+		Meaning: "The cluster has more than 50 nodes, and `policy.directDigests` is off.",
+		Advice:  "Turn it on, and [size the agent](sizing.md).",
 	},
 }

@@ -9,6 +9,10 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
+// MaxNodesWithoutDirectDigests is the cluster size above which the preflight and the agents recommend
+// policy.directDigests.
+const MaxNodesWithoutDirectDigests = 50
+
 // Entry defines one problem code.
 type Entry struct {
 	Code     agentapi.Code

@@ -40,6 +40,7 @@ func (c *clusterFacts) evaluate() Report {
 	c.checkPolicies(f, previous)
 	c.checkPolicyEngines(f)
 	c.checkLostFeatures(f)
+	c.checkSize(f)
 	for _, n := range c.nodes {
 		checkInspected(f, n)
 		if n.facts == nil {
@@ -57,6 +58,13 @@ func (c *clusterFacts) evaluate() Report {
 	r := Report{Nodes: len(c.nodes), Previous: previous, Problems: f.sorted()}
 	r.Passed = r.errorCount() == 0
 	return r
+}
+
+func (c *clusterFacts) checkSize(f findings) {
+	if len(c.nodes) > problems.MaxNodesWithoutDirectDigests && !c.cfg.Policy.DirectDigests {
+		f.addWarning(problems.PreflightLargeCluster, "", fmt.Sprintf("each ClusterNetworkPolicy change would update all %d Nodes", len(c.nodes)),
+			"Set policy.directDigests to true in the configuration, and see docs/install/sizing.md.")
+	}
 }
 
 // checkInspected checks what the Node's status shows, and reports why the node's own checks could not run.

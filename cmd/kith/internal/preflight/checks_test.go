@@ -43,6 +43,20 @@ func addFlannel(s *clusterFacts) {
 	}
 }
 
+func TestPreflightRecommendsDirectDigestsAbove50Nodes(t *testing.T) {
+	for _, tt := range []struct {
+		nodes    int
+		direct   bool
+		warnings int
+	}{{50, false, 0}, {51, false, 1}, {51, true, 0}} {
+		s, f := &clusterFacts{nodes: make([]*node, tt.nodes)}, findings{}
+		s.cfg.Policy.DirectDigests = tt.direct
+		if s.checkSize(f); len(f) != tt.warnings {
+			t.Errorf("%d nodes, directDigests %t: got %v, want %d warnings", tt.nodes, tt.direct, f.sorted(), tt.warnings)
+		}
+	}
+}
+
 func TestPreflightReportsProblemForEachFault(t *testing.T) {
 	const policies = "networkpolicies.networking.k8s.io"
 	for _, tt := range []struct {
