@@ -129,7 +129,12 @@ func probeTargets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overl
 		alive[m.Name] = m.Alive
 	}
 	var out []path.Destination
-	routes := mesh.PodRoutes()
+	routes := map[netip.Prefix]overlay.Route{}
+	for _, r := range slices.Backward(mesh.PodRoutes()) {
+		if r.Src.IsValid() {
+			routes[r.CIDR] = r
+		}
+	}
 	for _, p := range mesh.Lanes[0].Peers {
 		if route, ok := firstUsableRoute(routes, p.AllowedIPs); ok {
 			limit, hint := probeSizes(route.MTU, endpoints[p.Name], underlayMTU)
@@ -141,13 +146,11 @@ func probeTargets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overl
 	return out
 }
 
-// firstUsableRoute returns the route to the first of cidrs for which this node has a source IP.
-func firstUsableRoute(routes []overlay.Route, cidrs []netip.Prefix) (overlay.Route, bool) {
+// firstUsableRoute returns the route to the first of cidrs that has one.
+func firstUsableRoute(routes map[netip.Prefix]overlay.Route, cidrs []netip.Prefix) (overlay.Route, bool) {
 	for _, cidr := range cidrs {
-		for _, r := range routes {
-			if r.CIDR == cidr && r.Src.IsValid() {
-				return r, true
-			}
+		if r, ok := routes[cidr]; ok {
+			return r, true
 		}
 	}
 	return overlay.Route{}, false

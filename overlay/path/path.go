@@ -23,9 +23,11 @@ package path
 
 import (
 	"hash/fnv"
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -102,12 +104,17 @@ type Table struct {
 	config          Config
 	lastProbeNumber uint64
 	paths           map[string]*pathState
-	names           []string  // the keys of paths, sorted
-	nextScan        time.Time // Due does nothing before this time
+	sorted          []*pathState // the values of paths, by node name
+	nextScan        time.Time    // Due does nothing before this time
 }
 
-// minScanInterval limits how often Due iterates over all paths, however many responses arrive.
-const minScanInterval = 50 * time.Millisecond
+// Due iterates over all paths at most once per scanIntervalPerPath times their number, within these bounds, however many
+// responses arrive. With many paths, one wakeup then serves several of them.
+const (
+	minScanInterval     = 50 * time.Millisecond
+	maxScanInterval     = 250 * time.Millisecond
+	scanIntervalPerPath = time.Millisecond
+)
 
 // New returns a Table without targets.
 func New(config Config) *Table { return &Table{config: config, paths: map[string]*pathState{}} }
@@ -125,7 +132,7 @@ func (t *Table) Follow(now time.Time, targets []Target) {
 		w.updateTarget(now, target)
 	}
 	maps.DeleteFunc(t.paths, func(name string, _ *pathState) bool { return !named[name] })
-	t.names = slices.Sorted(maps.Keys(t.paths))
+	t.sorted = slices.SortedFunc(maps.Values(t.paths), func(a, b *pathState) int { return strings.Compare(a.target.Name, b.target.Name) })
 }
 
 // startOffset returns a delay, derived from the node's name, that spreads the probes to different nodes over the probe
@@ -144,27 +151,34 @@ func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 	if now.Before(t.nextScan) {
 		return nil, t.nextScan
 	}
-	t.nextScan = now.Add(minScanInterval)
+	t.nextScan = now.Add(min(max(time.Duration(len(t.paths))*scanIntervalPerPath, minScanInterval), maxScanInterval))
 	var probes []Probe
 	next := now.Add(t.config.Interval)
-	for _, name := range t.names {
-		w := t.paths[name]
-		for _, size := range w.dueSizes(now) {
-			t.lastProbeNumber++
-			s := sentProbe{size: size, sentAt: now, unfragmented: w.sendsUnfragmented(size)}
-			w.inFlight[t.lastProbeNumber] = s
-			if !w.shouldWithhold(s) {
-				probes = append(probes, Probe{Node: name, Number: t.lastProbeNumber, Size: size, Whole: s.unfragmented})
-			}
+	for _, w := range t.sorted {
+		if !now.Before(w.idleUntil) {
+			probes = t.appendDueProbes(probes, w, now)
+			w.idleUntil = w.nextDeadline()
 		}
-		if wake := w.nextDeadline(); wake.Before(next) {
-			next = wake
+		if w.idleUntil.Before(next) {
+			next = w.idleUntil
 		}
 	}
 	if next.Before(t.nextScan) {
 		next = t.nextScan
 	}
 	return probes, next
+}
+
+func (t *Table) appendDueProbes(probes []Probe, w *pathState, now time.Time) []Probe {
+	for _, size := range w.dueSizes(now) {
+		t.lastProbeNumber++
+		s := sentProbe{size: size, sentAt: now, unfragmented: w.sendsUnfragmented(size)}
+		w.inFlight[t.lastProbeNumber] = s
+		if !w.shouldWithhold(s) {
+			probes = append(probes, Probe{Node: w.target.Name, Number: t.lastProbeNumber, Size: size, Whole: s.unfragmented})
+		}
+	}
+	return probes
 }
 
 // Answer records a node's response to the probe with the given number. Unsolicited responses are ignored.
@@ -184,9 +198,9 @@ func (t *Table) Probed(now time.Time, node string) {
 // Remake returns the nodes whose WireGuard peers should be recreated now. It returns a node at most once per outage.
 func (t *Table) Remake(now time.Time) []string {
 	var out []string
-	for _, name := range t.names {
-		if t.paths[name].tryMarkForRecreation(now) {
-			out = append(out, name)
+	for _, w := range t.sorted {
+		if w.tryMarkForRecreation(now) {
+			out = append(out, w.target.Name)
 		}
 	}
 	return out
@@ -202,8 +216,19 @@ func (t *Table) Stalled(node string) bool {
 // Paths returns the state of every path, sorted by node name.
 func (t *Table) Paths() []Path {
 	out := make([]Path, 0, len(t.paths))
-	for _, name := range t.names {
-		out = append(out, t.paths[name].snapshot(name))
+	for _, w := range t.sorted {
+		out = append(out, w.snapshot(w.target.Name))
 	}
 	return out
+}
+
+// MTUs yields the name and MTU of each node whose path MTU is known. It is cheaper than Paths.
+func (t *Table) MTUs() iter.Seq2[string, int] {
+	return func(yield func(string, int) bool) {
+		for _, w := range t.sorted {
+			if w.search.mtu > 0 && !yield(w.target.Name, w.search.mtu) {
+				return
+			}
+		}
+	}
 }

@@ -30,6 +30,8 @@ type pathState struct {
 	target   Target
 	search   mtuSearch
 	inFlight map[uint64]sentProbe
+	// idleUntil caches nextDeadline, so that a scan skips this path. A new target or a response resets it.
+	idleUntil time.Time
 
 	nextSmallProbe    time.Time      // when the next small probe is due
 	recentOutcomes    []probeOutcome // outcomes of the most recent small probes
@@ -53,7 +55,7 @@ func newPathState(config *Config, start time.Time) *pathState {
 }
 
 func (ps *pathState) updateTarget(now time.Time, target Target) {
-	ps.lastUpdate = now
+	ps.lastUpdate, ps.idleUntil = now, time.Time{}
 	ps.idleUpdates++
 	if target.Received != ps.target.Received {
 		ps.lastTraffic, ps.idleUpdates = now, 0
@@ -133,6 +135,7 @@ func (ps *pathState) onResponse(now time.Time, number uint64) {
 		return
 	}
 	delete(ps.inFlight, number)
+	ps.idleUntil = time.Time{}
 	if !ps.unresponsiveSince.IsZero() {
 		// The path may have changed during the outage.
 		ps.search.restartSearch(now)
@@ -212,15 +215,15 @@ func (ps *pathState) isUnreachable() bool {
 // tryMarkForRecreation reports whether the node's WireGuard peer should be recreated now, and if so records the time,
 // so that it returns true only once per outage.
 func (ps *pathState) tryMarkForRecreation(now time.Time) bool {
+	if !ps.target.Alive || !ps.lastRecreated.Before(ps.unresponsiveSince) {
+		return false
+	}
 	timeout := ps.config.Patience
 	if ps.unresponsiveSince.IsZero() || now.Sub(ps.unresponsiveSince) < timeout {
 		return false
 	}
 	// Allow one Config.Timeout of tolerance, because the receive counter is not read at exact intervals.
 	if ps.idleTime() < timeout-ps.config.Timeout || now.Sub(ps.lastUpdate) > ps.config.Interval {
-		return false
-	}
-	if !ps.target.Alive || !ps.lastRecreated.Before(ps.unresponsiveSince) {
 		return false
 	}
 	ps.lastRecreated = now

@@ -134,9 +134,13 @@ func (p *Prober) sendDueProbes() time.Time {
 func (p *Prober) notifyIfChanged() {
 	stuck := p.table.Remake(time.Now())
 	p.stalledPeers = append(p.stalledPeers, stuck...)
-	sizes := p.mtusLocked()
-	if len(stuck) > 0 || !maps.Equal(sizes, p.lastMTUs) {
-		p.lastMTUs = sizes
+	known, changed := 0, false
+	for node, mtu := range p.table.MTUs() {
+		known++
+		changed = changed || p.lastMTUs[node] != mtu
+	}
+	if len(stuck) > 0 || changed || known != len(p.lastMTUs) {
+		p.lastMTUs = maps.Collect(p.table.MTUs())
 		notifyNonBlocking(p.changed)
 	}
 }
@@ -165,17 +169,7 @@ func (p *Prober) Changed() <-chan struct{} { return p.changed }
 func (p *Prober) MTUs() map[string]int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mtusLocked()
-}
-
-func (p *Prober) mtusLocked() map[string]int {
-	out := map[string]int{}
-	for _, state := range p.table.Paths() {
-		if state.MTU > 0 {
-			out[state.Node] = state.MTU
-		}
-	}
-	return out
+	return maps.Collect(p.table.MTUs())
 }
 
 // Paths returns the state of every path, sorted by node name.

@@ -113,27 +113,27 @@ func linkMTU(index int, addr netip.Addr, linkCache map[int]*net.Interface) int {
 
 // pathMTU returns the kernel's path MTU for endpoint: the route's MTU, or a lower one that any host has reported by
 // ICMP in the last ten minutes.
+//
+// It uses system calls instead of package net, which would triple their number for every peer in every pass.
 func pathMTU(endpoint netip.AddrPort) (int, error) {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(endpoint))
+	ip, port := endpoint.Addr().Unmap(), int(endpoint.Port())
+	family, level, option := unix.AF_INET6, unix.IPPROTO_IPV6, unix.IPV6_MTU
+	var to unix.Sockaddr = &unix.SockaddrInet6{Addr: ip.As16(), Port: port}
+	if ip.Is4() {
+		family, level, option = unix.AF_INET, unix.IPPROTO_IP, unix.IP_MTU
+		to = &unix.SockaddrInet4{Addr: ip.As4(), Port: port}
+	}
+	fd, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return 0, fmt.Errorf("find route to %s: %w", endpoint, err)
 	}
-	defer conn.Close()
-	raw, err := conn.SyscallConn()
+	defer func() { _ = unix.Close(fd) }() // nothing was sent
+	if err := unix.Connect(fd, to); err != nil {
+		return 0, fmt.Errorf("find route to %s: %w", endpoint, err)
+	}
+	mtu, err := unix.GetsockoptInt(fd, level, option)
 	if err != nil {
-		return 0, fmt.Errorf("find route to %s: %w", endpoint, err)
-	}
-	level, option := unix.IPPROTO_IP, unix.IP_MTU
-	if endpoint.Addr().Is6() {
-		level, option = unix.IPPROTO_IPV6, unix.IPV6_MTU
-	}
-	var mtu int
-	var failed error
-	if err := raw.Control(func(fd uintptr) { mtu, failed = unix.GetsockoptInt(int(fd), level, option) }); err != nil {
-		return 0, fmt.Errorf("find route to %s: %w", endpoint, err)
-	}
-	if failed != nil {
-		return 0, fmt.Errorf("read path MTU to %s: %w", endpoint, failed)
+		return 0, fmt.Errorf("read path MTU to %s: %w", endpoint, err)
 	}
 	return mtu, nil
 }
