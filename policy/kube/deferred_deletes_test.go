@@ -140,10 +140,10 @@ func TestCatchUpDoesNotWaitForDeletionsInTerminatingNamespace(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	done := make(chan struct{})
-	go func() { w.deletions.run(ctx); close(done) }()
+	go func() { w.store.deletions.run(ctx); close(done) }()
 	for _, name := range []string{"b", "c"} {
-		w.delivered.put("a", name, "7")
-		w.deletions.enqueue(policy.Name{Namespace: "a", Name: name})
+		w.store.delivered.put("a", name, "7")
+		w.store.deletions.enqueue(policy.Name{Namespace: "a", Name: name})
 		if err := w.CatchUpIn(ctx, "a"); err != nil {
 			t.Errorf("CatchUpIn with the deletion of %s deferred: %v", name, err)
 		}

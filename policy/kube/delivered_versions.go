@@ -52,6 +52,19 @@ func (v *deliveredVersions) delete(namespace, name string) {
 	v.notifyChanged()
 }
 
+// names returns the names of all delivered objects.
+func (v *deliveredVersions) names() map[policy.Name]struct{} {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	all := map[policy.Name]struct{}{}
+	for namespace, versions := range v.byNamespace {
+		for name := range versions {
+			all[policy.Name{Namespace: namespace, Name: name}] = struct{}{}
+		}
+	}
+	return all
+}
+
 func (v *deliveredVersions) notifyChanged() {
 	close(v.changed)
 	v.changed = make(chan struct{})

@@ -168,7 +168,7 @@ func TestCatchUpFailsOnTimeoutOrListError(t *testing.T) {
 	if err := w.CatchUp(ctx, pod); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("undelivered policy: got %v, want DeadlineExceeded", err)
 	}
-	w.delivered.put("a", "b", "7")
+	w.store.delivered.put("a", "b", "7")
 	if err := w.CatchUp(t.Context(), pod); err != nil {
 		t.Errorf("everything delivered: got %v, want nil", err)
 	}

@@ -12,7 +12,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/kithnet/kith/internal/paging"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -78,11 +77,11 @@ func TestOversizedDomainRuleNamesTheNamespaceLimit(t *testing.T) {
 
 func TestWatchedPolicyKeepsItsCreationTime(t *testing.T) {
 	created := time.Unix(1000, 0)
-	cached, err := translateForCache(&networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "p", CreationTimestamp: metav1.NewTime(created)}})
+	cached, err := new(forwardingStore).translate(&networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "p", CreationTimestamp: metav1.NewTime(created)}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := cached.(*paging.Compact[Change]).Value.Put.Created; !got.Equal(created) {
+	if got := cached.Value.Put.Created; !got.Equal(created) {
 		t.Errorf("got creation time %v, want %v", got, created)
 	}
 }

@@ -43,10 +43,8 @@ type Change struct {
 // Watch watches the NetworkPolicies of all namespaces and delivers their translations to a sink.
 type Watch struct {
 	metadataClient metadata.Getter // lists NetworkPolicy metadata
-	informer       cache.SharedIndexInformer
-	handler        cache.ResourceEventHandlerRegistration
-	delivered      *deliveredVersions
-	deletions      *deferredDeletes
+	reflector      *cache.Reflector
+	store          *forwardingStore
 	// Stays reports whether the namespace watch shows a namespace as present and not terminating. Set it before Run. If
 	// Stays is nil, every policy deletion is delayed until the API server confirms that the policy's namespace is not
 	// terminating.
@@ -57,50 +55,29 @@ type Watch struct {
 // parameter names is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every
 // pod start could exhaust memory.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
-	policies := paging.ListWatch(client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", translateForCache)
+	s := &forwardingStore{sink: sink, delivered: newDeliveredVersions()}
+	policies := paging.ListWatch(client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", func(obj any) (any, error) { return s.translate(obj) })
 	w := &Watch{
-		metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), delivered: newDeliveredVersions(),
-		informer: cache.NewSharedIndexInformer(policies, &networkingv1.NetworkPolicy{}, 0, nil),
+		metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), store: s,
+		reflector: cache.NewReflectorWithOptions(policies, &networkingv1.NetworkPolicy{}, s, cache.ReflectorOptions{Name: "policies"}),
 	}
-	if err := w.informer.SetTransform(translateForCache); err != nil {
-		return nil, fmt.Errorf("watch network policies: %w", err)
-	}
-	w.deletions = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, func(n policy.Name) {
+	s.deletions = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, func(n policy.Name) {
 		sink(Change{Name: n})
-		w.delivered.delete(n.Namespace, n.Name)
-	}, func(n policy.Name) { w.delivered.delete(n.Namespace, n.Name) })
-	put := func(obj any) {
-		if np, ok := obj.(*paging.Compact[Change]); ok {
-			w.deletions.cancelAndRun(np.Value.Name, func() { sink(np.Value) })
-			w.delivered.put(np.Namespace, np.Name, np.ResourceVersion)
-		}
-	}
-	handler, err := w.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    put,
-		UpdateFunc: func(_, obj any) { put(obj) },
-		DeleteFunc: func(obj any) {
-			if key, err := cache.DeletionHandlingObjectToName(obj); err == nil {
-				w.deletions.enqueue(policy.Name{Namespace: key.Namespace, Name: key.Name})
-			}
-		},
-	})
-	if err != nil {
-		return nil, fmt.Errorf("watch network policies: %w", err)
-	}
-	w.handler = handler
+		s.forget(n)
+	}, s.forget)
 	return w, nil
 }
 
 // Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
 	var g errgroup.Group
-	g.Go(func() error { w.deletions.run(ctx); return nil })
-	w.informer.RunWithContext(ctx)
+	g.Go(func() error { w.store.deletions.run(ctx); return nil })
+	w.reflector.RunWithContext(ctx)
 	return g.Wait()
 }
 
 // HasSynced reports whether the sink has received the initial list of policies.
-func (w *Watch) HasSynced() bool { return w.handler.HasSynced() }
+func (w *Watch) HasSynced() bool { return w.store.synced.Load() }
 
 // CatchUp calls CatchUpIn for the pod's namespace.
 func (w *Watch) CatchUp(ctx context.Context, pod identity.PodKey) error {
@@ -109,7 +86,7 @@ func (w *Watch) CatchUp(ctx context.Context, pod identity.PodKey) error {
 
 // CatchUpIn blocks until the sink has received the current version of every policy in namespace.
 func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
-	return w.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
+	return w.store.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
 		listed, err := w.listVersions(ctx, namespace)
 		if err == nil {
 			listed.byNamespace = map[string]namespaceListing{namespace: listed.forNamespace(namespace)}
@@ -120,7 +97,7 @@ func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
 
 // CatchUpAll blocks until the sink has received the current version of every NetworkPolicy.
 func (w *Watch) CatchUpAll(ctx context.Context) error {
-	return w.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
+	return w.store.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
 		listed, err := w.listVersions(ctx, metav1.NamespaceAll)
 		listed.allNamespaces = true
 		return listed, err
@@ -150,18 +127,6 @@ func (w *Watch) listVersions(ctx context.Context, namespace string) (listResult,
 		listed.byNamespace[name] = namespaceListing{space.versionByName, listed.listVersion}
 	}
 	return listed, nil
-}
-
-// translateForCache is the informer's transform. It replaces a policy with its translation, so that the cache and the
-// sink share one copy of the rules.
-func translateForCache(obj any) (any, error) {
-	obj, err := stripUnusedFields(obj)
-	np, ok := obj.(*networkingv1.NetworkPolicy)
-	if !ok {
-		return obj, err
-	}
-	p, problems := Translate(np)
-	return paging.NewCompact(np, Change{Name: p.Key(), UID: string(np.UID), Put: &p, Problems: problems}), nil
 }
 
 // stripUnusedFields returns a copy of a policy with only the fields that Translate reads. It truncates rule lists that

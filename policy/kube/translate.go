@@ -35,8 +35,10 @@ func (p Problem) Error() string {
 
 // Translate converts a NetworkPolicy to the policy model. Invalid parts fail closed: the result may allow less than the
 // author intended, but never more.
-func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
-	t := translator{policyName: policy.Name{Namespace: np.Namespace, Name: np.Name}}
+func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) { return translate(np, nil) }
+
+func translate(np *networkingv1.NetworkPolicy, selectors *selectorCache) (policy.Policy, []Problem) {
+	t := translator{policyName: policy.Name{Namespace: np.Namespace, Name: np.Name}, selectors: selectors}
 	p := policy.Policy{Namespace: np.Namespace, Name: np.Name, Subject: t.subjectSelector(np.Spec.PodSelector)}
 	ingress, egress := t.policyTypes(np.Spec)
 	scopeInvalid := len(t.problems) > 0
@@ -106,6 +108,7 @@ func allowNothing(directions ...*policy.Rules) {
 type translator struct {
 	policyName policy.Name
 	problems   []Problem
+	selectors  *selectorCache
 }
 
 func (t *translator) addProblem(field, fix, format string, args ...any) {
@@ -191,7 +194,7 @@ func (t *translator) parseSelector(field string, s *metav1.LabelSelector) (label
 	if t.rejectReservedKey(field, s) {
 		return nil, false
 	}
-	sel, err := metav1.LabelSelectorAsSelector(s)
+	sel, err := t.selectors.parse(s)
 	if err != nil {
 		t.addProblem(field+invalidSelectorPath(s), "correct the selector", "%v", err)
 		return nil, false

@@ -1,0 +1,94 @@
+package kube
+
+import (
+	"fmt"
+	"sync/atomic"
+	"unique"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/kithnet/kith/internal/paging"
+	"github.com/kithnet/kith/policy"
+)
+
+// forwardingStore is the store of the NetworkPolicy reflector. It passes each change to the sink and keeps only resource
+// versions, because the sink has its own copy of every policy.
+type forwardingStore struct {
+	sink      func(Change)
+	delivered *deliveredVersions
+	deletions *deferredDeletes
+	selectors selectorCache
+	synced    atomic.Bool
+}
+
+// translated is a policy that is ready for the sink.
+type translated = paging.Compact[Change]
+
+// translate replaces a NetworkPolicy with its translation. It accepts its own result.
+func (s *forwardingStore) translate(obj any) (*translated, error) {
+	if t, ok := obj.(*translated); ok {
+		return t, nil
+	}
+	stripped, err := stripUnusedFields(obj)
+	if err != nil {
+		return nil, err
+	}
+	np, ok := stripped.(*networkingv1.NetworkPolicy)
+	if !ok {
+		return nil, fmt.Errorf("translate network policy: unexpected type %T", obj)
+	}
+	np.Namespace = unique.Make(np.Namespace).Value()
+	p, problems := translate(np, &s.selectors)
+	return paging.NewCompact(np, Change{Name: p.Key(), UID: string(np.UID), Put: &p, Problems: problems}), nil
+}
+
+// Add forwards a new policy.
+func (s *forwardingStore) Add(obj any) error { return s.Update(obj) }
+
+// Update forwards a changed policy.
+func (s *forwardingStore) Update(obj any) error {
+	t, err := s.translate(obj)
+	if err != nil {
+		return err
+	}
+	s.deletions.cancelAndRun(t.Value.Name, func() { s.sink(t.Value) })
+	s.delivered.put(t.Namespace, t.Name, t.ResourceVersion)
+	return nil
+}
+
+// Delete forwards the deletion of a policy, once that is safe.
+func (s *forwardingStore) Delete(obj any) error {
+	t, err := s.translate(obj)
+	if err != nil {
+		return err
+	}
+	s.deletions.enqueue(t.Value.Name)
+	return nil
+}
+
+// Replace forwards a complete list, and then the deletion of each policy that is missing from it. In that order, a
+// pod whose policy was replaced by another stays isolated.
+func (s *forwardingStore) Replace(objects []any, _ string) error {
+	missing := s.delivered.names()
+	for _, obj := range objects {
+		t, err := s.translate(obj)
+		if err != nil {
+			return err
+		}
+		delete(missing, t.Value.Name)
+		if err := s.Update(t); err != nil {
+			return err
+		}
+	}
+	for name := range missing {
+		s.deletions.enqueue(name)
+	}
+	s.synced.Store(true)
+	return nil
+}
+
+// Resync does nothing, because the store keeps no objects.
+func (s *forwardingStore) Resync() error { return nil }
+
+// forget records that the sink no longer needs to receive a policy's deletion.
+func (s *forwardingStore) forget(n policy.Name) { s.delivered.delete(n.Namespace, n.Name) }
