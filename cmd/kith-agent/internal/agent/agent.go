@@ -177,9 +177,10 @@ func (a *agent) wireComponents() {
 // tasks returns the tasks that span several components, by name.
 func (a *agent) tasks() map[string]task.Func {
 	return map[string]task.Func{
-		"gather input": a.awaitInitialSync,
-		"follow nodes": a.followNodes,
-		"serve":        a.serveSocket,
+		"gather input":      a.awaitInitialSync,
+		"follow nodes":      a.followNodes,
+		"serve":             a.serveSocket,
+		"limit heap growth": limitHeapGrowth,
 		"answer probes": func(ctx context.Context) error {
 			return a.metrics.ServeLocal(ctx, a.cfg.Health.Port, a.notReadyReasons)
 		},
