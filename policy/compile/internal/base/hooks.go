@@ -85,7 +85,9 @@ func enforcementChains() []ruleset.Chain {
 	veths := VethPrefix + "*"
 	return []ruleset.Chain{
 		rule.BaseChain("forward_egress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityFilter}, []ruleset.Rule{
-			rule.New(ruleset.ClampMSS{}),
+			// Clamping costs a route lookup. Two local pods do not need it, because each announces an MSS that fits its veth.
+			rule.New(ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: veths}, ruleset.ClampMSS{}),
+			rule.New(ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: veths}, ruleset.ClampMSS{}),
 			rule.Jump(ruleset.ChainFastPath),
 			rule.Goto(chainEgressDispatch, ruleset.State{States: ruleset.StateEstablished}),
 			rule.Jump(chainRateLimits, ruleset.Unconfirmed{}),
