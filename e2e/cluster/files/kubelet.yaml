@@ -12,6 +12,7 @@ oomScoreAdj: 0
 resolvConf: {{.Etc}}/resolv.conf
 rotateCertificates: false
 nodeStatusUpdateFrequency: 5s
+nodeStatusReportFrequency: 5m # the default, unless the line above is set
 imageGCHighThresholdPercent: 100
 evictionHard: {nodefs.available: "0%", nodefs.inodesFree: "0%", imagefs.available: "0%"}
 crashLoopBackOff: {maxContainerRestartPeriod: 1s} # tests kill agents repeatedly
