@@ -77,6 +77,9 @@ func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
 // SameLabels reports whether the pod is already known with the same labels and named ports.
 func (c *Compiler) SameLabels(p identity.Pod) bool { return c.identities.SameLabels(p) }
 
+// Attached reports whether a pod has an interface on this node.
+func (c *Compiler) Attached(k identity.PodKey) bool { return c.attachments.isLocalPod(k) }
+
 // Known returns the stored version of a pod, without its IPs.
 func (c *Compiler) Known(k identity.PodKey) (identity.Pod, bool) { return c.identities.Known(k) }
 

@@ -57,7 +57,10 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 	// applied it yet.
 	var deferred, claimed atomic.Bool
 	err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
-		deferred.Store(g.barrier != nil && g.barrier.hasDeferred(pod))
+		if g.barrier != nil {
+			g.barrier.returnToQueue(pod)
+			deferred.Store(g.barrier.hasDeferred(pod))
+		}
 		// Wait while the API server still assigns one of the IPs to another pod. Other nodes would map the IP to that
 		// pod's identity, and grant this pod its access.
 		claimed.Store(c.Claimed(Attachment(a)))

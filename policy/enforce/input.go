@@ -84,6 +84,7 @@ func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 			in.releasedCIDRs.inherit(n.Unassigned(in.enforcer.startupRuleset), time.Now())
 		}
 		in.network, in.isValidCIDR = n, fits
+		in.barrier.setNode(n.Node)
 		in.setNetwork(r)
 		in.ipFilter.setNodes(n.Nodes, r)
 	})

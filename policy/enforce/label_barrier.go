@@ -30,6 +30,7 @@ type labelBarrier struct {
 
 	mu             sync.Mutex
 	enabled        bool
+	node           string                       // this node's name; empty until the first Network update
 	queued         map[objectKey]deferredChange // deferred changes for which no API query has started yet
 	inFlight       map[objectKey]deferredChange // deferred changes that are waiting for a running API query
 	lastQueryError string
@@ -48,6 +49,7 @@ type deferredChange struct {
 	pod       *identity.Pod
 	namespace *identity.Namespace
 	mustSync  compile.Stake
+	leftToADD bool // run skips the change, because the queries of the pod's CNI ADD will confirm it
 }
 
 func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sources, nodes func() int) *labelBarrier {
@@ -120,7 +122,7 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 			continue
 		}
 		latest := p
-		b.deferChange(p.Key(), deferredChange{pod: &latest, mustSync: stake})
+		b.deferChange(p.Key(), deferredChange{pod: &latest, mustSync: stake, leftToADD: b.canWaitForADD(p, stake, r)})
 		if before, known := r.Known(p.Key()); known && before.UID == p.UID {
 			p.Labels, p.Ports = before.Labels, before.Ports
 			immediate.Put = append(immediate.Put, p)
@@ -205,7 +207,7 @@ func (b *labelBarrier) takeQueued() map[objectKey]deferredChange {
 	defer b.mu.Unlock()
 	taken := map[objectKey]deferredChange{}
 	for k, c := range b.queued {
-		if _, waits := b.inFlight[k]; !waits {
+		if _, waits := b.inFlight[k]; !waits && !c.leftToADD {
 			taken[k], b.inFlight[k] = c, c
 			delete(b.queued, k)
 		}

@@ -13,7 +13,7 @@ import (
 
 // catchUpFor returns once the enforcer has received the current policies and Namespace of a starting pod. The same
 // queries confirm the deferred label changes of the pod and its namespace, so a pod start never waits for the rate limit
-// of run. The changes stay queued meanwhile, and run applies them as usual if a query fails or hangs.
+// of run. The changes stay queued meanwhile, so they are not lost if a query fails or hangs.
 func (b *labelBarrier) catchUpFor(ctx context.Context, pod identity.PodKey) error {
 	if b.sources == (Sources{}) {
 		return nil
@@ -34,6 +34,30 @@ func (b *labelBarrier) catchUpFor(ctx context.Context, pod identity.PodKey) erro
 		b.enforcer.Update(func(r *compile.Compiler) { b.applyConfirmed(deferred, r) })
 	}
 	return nil
+}
+
+// canWaitForADD reports whether a deferred pod needs no queries of its own yet: it is new, it has no IP through which
+// its labels could take effect, it is not bound to another node, and every CNI ADD makes the queries that it needs.
+func (b *labelBarrier) canWaitForADD(p identity.Pod, stake compile.Stake, r *compile.Compiler) bool {
+	_, known := r.Known(p.Key())
+	return b.node != "" && (p.Node == "" || p.Node == b.node) && !known && len(p.Addresses) == 0 && !r.Attached(p.Key()) &&
+		!slices.ContainsFunc(stake.Namespaces, func(n string) bool { return n != p.Namespace })
+}
+
+func (b *labelBarrier) setNode(name string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.node = name
+}
+
+// returnToQueue lets run handle a pod's change that arrived after the queries of its CNI ADD.
+func (b *labelBarrier) returnToQueue(pod identity.PodKey) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c := b.queued[pod]; c.leftToADD {
+		c.leftToADD = false
+		b.deferChange(pod, c)
+	}
 }
 
 // podStartKeyName is a placeholder for objectKey.Name that cannot be a pod name. The key represents the queries that

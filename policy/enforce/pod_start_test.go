@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
@@ -149,6 +152,78 @@ func TestManyPoliciesAreListedByNamespace(t *testing.T) {
 			time.Sleep(time.Second)
 			if got := log.take(); len(got) != want {
 				t.Errorf("%d policies: got the queries %q, want %d", policies, got, want)
+			}
+		})
+	}
+}
+
+// startNodeThatAllowsPeers returns the gate of node n1, on which a policy in the namespace shop allows all pods of that
+// namespace.
+func startNodeThatAllowsPeers(t *testing.T) (gate, *queryLog) {
+	log := &queryLog{}
+	b, e := startBarrier(t, Sources{log, log, log}, 1)
+	e.Update(func(c *compile.Compiler) {
+		putBaseInput(c)
+		c.PutPod(identity.Pod{Namespace: "shop", Name: "db", UID: "u0"})
+		c.PutAttachment(compile.Attachment{Pod: identity.PodKey{Namespace: "shop", Name: "db"}, Interface: "kith-db", Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.99")}})
+		rule := policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}, AllPorts: true}
+		c.PutPolicy(policy.Policy{Namespace: "shop", Name: "own", Subject: labels.Everything(), Ingress: &policy.Rules{rule}})
+		b.setNode("n1")
+		b.enable()
+	})
+	e.Complete()
+	return gate{enforcer: e, barrier: b}, log
+}
+
+func (g gate) deliverPod(node, version string, addresses ...netip.Addr) {
+	p := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Node: node, Addresses: addresses, Labels: map[string]string{"version": version}}
+	g.enforcer.Update(func(c *compile.Compiler) { g.barrier.applyPods(identity.PodChange{Put: []identity.Pod{p}}, c) })
+	time.Sleep(time.Second)
+}
+
+func TestNewPodIsCheckedOnce(t *testing.T) {
+	for name, start := range map[string]func(*testing.T, gate){
+		"remote":                 func(_ *testing.T, g gate) { g.deliverPod("n2", "1") },
+		"IP from another plugin": func(_ *testing.T, g gate) { g.deliverPod("n1", "1", netip.MustParseAddr("10.244.1.50")) },
+		"local": func(t *testing.T, g gate) {
+			g.deliverPod("n1", "1")
+			if err := g.Prepare(t.Context(), testAttachment.Pod)(testAttachment); err != nil {
+				t.Error(err)
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g, log := startNodeThatAllowsPeers(t)
+			g.deliverPod("", "1")
+			start(t, g)
+			got, want := log.take(), []string{"all", "namespace shop", "policies shop"}
+			if deferred := g.barrier.hasDeferred(identity.PodKey{Namespace: "shop", Name: "api"}); deferred || !slices.Equal(got, want) {
+				t.Errorf("%s: got deferred %t after the queries %q, want false after %q", name, deferred, got, want)
+			}
+		})
+	}
+}
+
+// TestADDFinishesIfPodArrivesAfterItsQueries covers a static pod, whose mirror pod may be created at any point of ADD.
+func TestADDFinishesIfPodArrivesAfterItsQueries(t *testing.T) {
+	for _, beforeOpen := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			g, _ := startNodeThatAllowsPeers(t)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			open := g.Prepare(ctx, testAttachment.Pod)
+			time.Sleep(time.Second)
+			if beforeOpen {
+				g.deliverPod("n1", "1")
+			}
+			opened := make(chan error)
+			go func() { opened <- open(testAttachment) }()
+			synctest.Wait()
+			if !beforeOpen {
+				g.deliverPod("n1", "1")
+			}
+			if err := <-opened; err != nil {
+				t.Errorf("pod arrives before the veth is ready %t: %v", beforeOpen, err)
 			}
 		})
 	}
