@@ -241,6 +241,6 @@ func (pc *policyComponent) diagnostics() []agentapi.Problem {
 		pc.flowOutputs.diagnostics(),
 		pc.historyDiagnostics(),
 		pc.apiServerDiagnostics(),
-		pc.digestExchange.Diagnostics(),
+		pc.digestExchange.Diagnostics(len(pc.validatedNodes.List())),
 	)
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // Diagnostics recommends Direct in a large cluster. Only the writer reports this, so that it appears once.
-func (e *Exchange) Diagnostics() []agentapi.Problem {
-	if e.Direct || len(e.Nodes.Enforced()) <= problems.MaxNodesWithoutDirectDigests || e.Writer() != e.Node {
+func (e *Exchange) Diagnostics(nodes int) []agentapi.Problem {
+	if e.Direct || nodes <= problems.MaxNodesWithoutDirectDigests || e.Writer() != e.Node {
 		return nil
 	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
