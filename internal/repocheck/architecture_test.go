@@ -117,7 +117,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/uibackend":     {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/flows", "cmd/kith/internal/impact", "cmd/kith/internal/output", "cmd/kith/internal/status", "cmd/kith/internal/suggest", "cmd/kith/internal/trace", "cmd/kith/manifest", "cmd/kith/ui", "internal/history", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/status":                 {imports: []string{"agentapi"}},
 	"cmd/kith-agent/config":           {imports: []string{"config"}},
-	"cmd/kith-agent/internal/digests": {imports: []string{"task"}},
+	"cmd/kith-agent/internal/digests": {imports: []string{"agentapi", "internal/problems", "task"}},
 	"cmd/kith-agent/internal/inspect": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "policy", "policy/compile", "policy/flow"}},
 	"cmd/kith-agent/internal/netwalk": {imports: []string{"agentapi", "internal/nfnetlink"}},
 	"overlay/internal/fakeclaims":     {imports: []string{"overlay", "overlay/claim"}},
