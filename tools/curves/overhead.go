@@ -18,6 +18,7 @@ import (
 var policyScenarios = [...]struct{ name, label string }{
 	{"free", "Without policies"},
 	{"isolated", "With policies"},
+	{"recorded", "With policies and flow records"},
 	{"evaluated", "With policies, fast path off"},
 }
 

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
@@ -33,6 +34,31 @@ func (l *lab) addKubeProxyChains() {
 	conn.AddChain(&nftables.Chain{Table: table, Name: "to_service", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityNATDest})
 	conn.AddChain(&nftables.Chain{Table: table, Name: "from_service", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource})
 	must(l, "add kube-proxy's chains", conn.Flush())
+}
+
+// subscribeToConntrack returns a socket that receives the conntrack events to which the agent subscribes.
+func (l *lab) subscribeToConntrack() (fd int) {
+	l.Helper()
+	var err error
+	kithtest.Inside(l, l.router.ns, func() {
+		fd, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
+	})
+	must(l, "open a netlink socket", err)
+	l.Cleanup(func() { unix.Close(fd) })
+	const groups = 1<<(unix.NFNLGRP_CONNTRACK_NEW-1) | 1<<(unix.NFNLGRP_CONNTRACK_DESTROY-1)
+	must(l, "subscribe to conntrack events", unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups}))
+	return fd
+}
+
+// discardMessages empties a socket's receive buffer, and returns the number of messages in it.
+func discardMessages(fd int) (n int) {
+	for {
+		if _, _, err := unix.Recvfrom(fd, make([]byte, 1), unix.MSG_DONTWAIT); err == nil {
+			n++
+		} else if err != unix.ENOBUFS && err != unix.EINTR {
+			return n
+		}
+	}
 }
 
 // benchPath is one configuration to benchmark: connections between two pods of a node under one ruleset, and the
@@ -161,17 +187,22 @@ func measureCPUTime(b *testing.B, do func()) time.Duration {
 	return threadCPUTime(b) - start
 }
 
-// BenchmarkWay compares the CPU cost of traffic between two pods of a node in four configurations, measured
-// alternately: without Kith, with no isolating policy, with both pods isolated, and with both pods isolated and the
-// fast path off. KITH_TABLE optionally names a file with a fifth table to compare, such as the output of "nft list
-// table inet kith" from an older agent.
+// BenchmarkWay compares the CPU cost of traffic between two pods of a node in five configurations, measured
+// alternately: without Kith, with no isolating policy, and with both pods isolated: as is, with the conntrack events
+// that flow records need, and with the fast path off. KITH_TABLE optionally names a file with another table to compare,
+// such as the output of "nft list table inet kith" from an older agent.
 func BenchmarkWay(b *testing.B) {
 	isolated := func(l *lab) {
 		ports := []policy.Port{singlePort(identity.UDP, 80), singlePort(identity.TCP, 80), singlePort(identity.TCP, 90)}
 		l.enforcePolicies(isolatingPolicy("pod0", policy.Ingress, allowPod("pod1", ports...)), isolatingPolicy("pod1", policy.Egress, allowPod("pod0", ports...)))
 	}
+	var events int
 	paths := []*benchPath{
 		newBenchPath(b, "none", func(*lab) {}), newBenchPath(b, "free", func(l *lab) { l.enforcePolicies() }), newBenchPath(b, "isolated", isolated),
+		newBenchPath(b, "recorded", func(l *lab) {
+			events = l.subscribeToConntrack()
+			isolated(l)
+		}),
 		newBenchPath(b, "evaluated", func(l *lab) {
 			l.fastPathOff = true
 			isolated(l)
@@ -188,6 +219,9 @@ func BenchmarkWay(b *testing.B) {
 			for name, measure := range measures {
 				r.timings[name] = append(r.timings[name], measure(r, b))
 			}
+		}
+		if discardMessages(events) == 0 {
+			b.Fatal("got no conntrack events, want one for each connection")
 		}
 	}
 	// Use the lower quartile: other load on the machine can only add time, so the faster samples are the least
