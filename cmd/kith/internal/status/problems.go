@@ -218,17 +218,36 @@ func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (al
 	return all
 }
 
-// PrintProblems writes each problem with its nodes, effect and remedy.
+// maxPrintedPerCode keeps a problem that concerns hundreds of nodes from hiding the others.
+const maxPrintedPerCode = 10
+
+// PrintProblems writes each problem with its nodes, effect and remedy. The problems must be sorted by severity and code.
+// Beyond maxPrintedPerCode of one kind, it only counts them.
 func PrintProblems(w io.Writer, all []Problem) {
-	for _, p := range all {
-		fmt.Fprintln(w)
-		printLine(w, "%s %s: %s", p.Severity, p.Code, agentapi.Problem{Object: p.Object, Detail: p.Detail})
-		printLine(w, "  Seen on: %s", output.Abbreviate(p.Nodes))
-		if p.Effect != "" {
-			printLine(w, "  Effect:  %s", p.Effect)
+	for len(all) > 0 {
+		first, n := all[0], 1
+		for n < len(all) && all[n].Severity == first.Severity && all[n].Code == first.Code {
+			n++
 		}
-		if p.Remedy != "" {
-			printLine(w, "  Remedy:  %s", p.Remedy)
+		for _, p := range all[:min(n, maxPrintedPerCode)] {
+			printProblem(w, p)
 		}
+		if n > maxPrintedPerCode {
+			fmt.Fprintln(w)
+			printLine(w, "%s %s: %d more; kith status -o json lists all", first.Severity, first.Code, n-maxPrintedPerCode)
+		}
+		all = all[n:]
+	}
+}
+
+func printProblem(w io.Writer, p Problem) {
+	fmt.Fprintln(w)
+	printLine(w, "%s %s: %s", p.Severity, p.Code, agentapi.Problem{Object: p.Object, Detail: p.Detail})
+	printLine(w, "  Seen on: %s", output.Abbreviate(p.Nodes))
+	if p.Effect != "" {
+		printLine(w, "  Effect:  %s", p.Effect)
+	}
+	if p.Remedy != "" {
+		printLine(w, "  Remedy:  %s", p.Remedy)
 	}
 }

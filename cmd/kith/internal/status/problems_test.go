@@ -112,3 +112,16 @@ func TestLastPublicationIsNeverHealthyAndItsTextCannotForgeLines(t *testing.T) {
 		t.Errorf("a node's text starts a line:\n%s", out)
 	}
 }
+
+func TestProblemOfManyNodesDoesNotHideOthers(t *testing.T) {
+	var all []Problem
+	for i := range 997 {
+		all = append(all, Problem{Problem: agentapi.Problem{Severity: agentapi.SeverityWarning, Code: "Common", Detail: fmt.Sprint("node ", i)}})
+	}
+	var out strings.Builder
+	PrintProblems(&out, append(all, Problem{Problem: agentapi.Problem{Severity: agentapi.SeverityWarning, Code: "Rare", Detail: "once"}}))
+	got := out.String()
+	if strings.Count(got, "Common: node") != maxPrintedPerCode || !strings.Contains(got, "Common: 987 more") || !strings.Contains(got, "Rare: once") {
+		t.Errorf("got:\n%s\nwant ten of the common problems, the number of the rest, and the rare one", got)
+	}
+}
