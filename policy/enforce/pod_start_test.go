@@ -31,9 +31,16 @@ type queryLog struct {
 func (l *queryLog) record(query string) error {
 	l.mu.Lock()
 	l.queries = append(l.queries, query)
+	err := l.err
 	l.mu.Unlock()
 	time.Sleep(queryTime)
-	return l.err
+	return err
+}
+
+func (l *queryLog) failWith(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.err = err
 }
 
 func (l *queryLog) take() []string {
@@ -114,7 +121,7 @@ func TestADDConfirmsOnlyLabelsThatPrecedeItsQueries(t *testing.T) {
 func TestFailedADDLeavesLabelsToBarrier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, log := startThrottledGate(t)
-		log.err = errors.New("connection refused")
+		log.failWith(errors.New("connection refused"))
 		pod := deferStartingPod(g.barrier, "1")
 		if err := g.Prepare(t.Context(), testAttachment.Pod)(testAttachment); !errors.Is(err, cni.ErrUnavailable) {
 			t.Errorf("ADD: got %v, want %v", err, cni.ErrUnavailable)
