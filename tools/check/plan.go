@@ -60,12 +60,12 @@ func standardPlan() []stageRound {
 			{"upgrade", "an upgrade from the latest release with a phase of mixed versions, the uninstall, and the oldest API server", e2eStage("", "./internal/upgrade")},
 			{"sites", "node encryption and relays behind NAT routers", e2eStage("", "-run", "^TestHubsRelayBetweenNATSites$", "./internal/sites")},
 			{"adopt", "kith install and uninstall, and the GitHub workflows", e2eStage("", "-run", "^(TestUninstallCleanupRestoresNodes|TestWorkflowsPassActionlint)$", "./internal/adopt")},
-			{"node", "a cluster with a node on Debian's kernel", e2eStage("", "./internal/distribution")},
 		},
 		stageQueue{
 			{"cluster", "every feature and invariant on a three-node cluster", e2eStage("", "-skip", "Upstream$|TestDeniedTrafficHasNoOpenWindowDuringClusterChanges/Upgrade", ".")},
 			{"netpol", "Kubernetes' NetworkPolicy suite", e2eStage("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyConformsToUpstream$", ".")},
 			{"faults", "seeded random faults on a flat cluster", e2eStage("KITH_FAULT_TOPOLOGY=flat", "./internal/faults")},
+			{"node", "a cluster with a node on Debian's kernel", e2eStage("", "./internal/distribution")},
 		},
 	}}
 }
