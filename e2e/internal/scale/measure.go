@@ -107,11 +107,13 @@ func (b *bench) measureRemotePods(ctx context.Context) error {
 	return b.measurePerEvent(ctx, rowPodCPU, rowPodBytes, remotePodsPerRound, func() error { return b.startAndStopRemotePod(ctx) })
 }
 
+// measureLocalPods starts and stops pods on the first node. That node's policies allow them as peers, which is the slow
+// case, because their labels must then wait for earlier policies.
 func (b *bench) measureLocalPods(ctx context.Context) error {
 	var pods []*runningPod
 	all, err := b.measureCosts(ctx, func() error {
 		err := b.repeatEvent(localPodsPerRound, func() error {
-			p, err := b.startPod(ctx, b.workload(b.eventSeq*13), 0)
+			p, err := b.startPod(ctx, b.peerOfPolicy(len(pods)), 0)
 			pods = append(pods, p)
 			return err
 		})
