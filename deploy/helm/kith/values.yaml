@@ -60,7 +60,7 @@ userspaceWireGuard:
 
 resources:
   # Resources of the agent. The requests fit about 200 nodes and 10,000 pods. For 1,000 nodes with 30,000 pods and as many
-  # policies, request 100m and 400Mi; see docs/performance.md. The Go heap is limited to 75% of the memory limit
+  # policies, request 100m and 256Mi; see docs/performance.md. The Go heap is limited to 75% of the memory limit
   # (`GOMEMLIMIT` overrides this), because kernel memory for the agent's rules also counts toward the limit.
   agent:
     requests: {cpu: 50m, memory: 128Mi}
