@@ -44,7 +44,9 @@ func TestAuditModeIsDeferredButEnforceModeIsNot(t *testing.T) {
 	putPod(c)
 	c.PutNamespace(namespace("", "a"))
 	c.PutAttachment(Attachment(testAttachment))
-	c.ReplacePolicies([]policy.Policy{{Namespace: "shop", Name: "deny", Subject: labels.Everything(), Ingress: &policy.Rules{}}})
+	// Labels are deferred only if they change a selector's result.
+	rule := policy.Rule{Peers: []policy.Peer{{Namespaces: labels.SelectorFromSet(labels.Set{"team": "c"}), Pods: labels.Everything()}}, AllPorts: true}
+	c.ReplacePolicies([]policy.Policy{{Namespace: "shop", Name: "teams", Subject: labels.Everything(), Ingress: &policy.Rules{rule}}})
 	o := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), Sources{}, func() int { return 1 })
 	o.enable()
 	put := func(n identity.Namespace) {
