@@ -114,7 +114,8 @@ func linkMTU(index int, addr netip.Addr, linkCache map[int]*net.Interface) int {
 // pathMTU returns the kernel's path MTU for endpoint: the route's MTU, or a lower one that any host has reported by
 // ICMP in the last ten minutes.
 //
-// It uses system calls instead of package net, which would triple their number for every peer in every pass.
+// It uses system calls instead of package net, which would also register a socket with the poller for
+// every peer in every pass.
 func pathMTU(endpoint netip.AddrPort) (int, error) {
 	ip, port := endpoint.Addr().Unmap(), int(endpoint.Port())
 	family, level, option := unix.AF_INET6, unix.IPPROTO_IPV6, unix.IPV6_MTU

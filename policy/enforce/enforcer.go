@@ -9,7 +9,8 @@
 //   - Until all watches have synced, the enforcer only preserves the table found at startup, or installs a deny-all
 //     table if there is none.
 //   - Await returns only after the change has been committed to the kernel.
-//   - A label change that could widen access waits, for at most five seconds, for earlier policy changes.
+//   - A label change that could widen access waits, for at most five seconds, for earlier policy changes. A new pod
+//     without an IP, whose labels have no effect yet, may instead wait until it is bound to another node or starts.
 //   - A pod's IPs are trusted only if they lie in its node's pod CIDRs.
 //   - An object that changes rapidly uses no memory per change, and delays no other source.
 //

@@ -84,6 +84,7 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 	return nil
 }
 
+// catchUp returns once the sources and the barrier's watches have delivered the API server's current state for a pod.
 func (g gate) catchUp(ctx context.Context, pod identity.PodKey) error {
 	group, queryCtx := errgroup.WithContext(ctx)
 	for _, s := range g.sources {

@@ -12,8 +12,8 @@ import (
 )
 
 // catchUpFor returns once the enforcer has received the current policies and Namespace of a starting pod. The same
-// queries confirm the deferred label changes of the pod and its namespace, so a pod start never waits for the rate limit
-// of run. The changes stay queued meanwhile, so they are not lost if a query fails or hangs.
+// queries confirm the deferred label changes of the pod and its namespace, without waiting for the rate limit of
+// labelBarrier.run. The changes stay queued meanwhile, so they are not lost if a query fails or hangs.
 func (b *labelBarrier) catchUpFor(ctx context.Context, pod identity.PodKey) error {
 	if b.sources == (Sources{}) {
 		return nil
@@ -50,7 +50,7 @@ func (b *labelBarrier) setNode(name string) {
 	b.node = name
 }
 
-// returnToQueue lets run handle a pod's change that arrived after the queries of its CNI ADD.
+// returnToQueue lets labelBarrier.run handle a pod's change that arrived after the queries of its CNI ADD.
 func (b *labelBarrier) returnToQueue(pod identity.PodKey) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
