@@ -50,13 +50,16 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 // synced before the update.
 func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
 	ownPolicies := policy.Audits(n.Mode) && !policy.Audits(c.policies.auditPolicies.namespaceModes[n.Name])
-	sameLabels := c.identities.SameNamespace(n)
+	before, known := c.identities.KnownNamespace(n.Name)
+	// A known namespace is compared even if it has no pods, because the caller may have deferred its first pod, with a
+	// Stake that holds only for the current labels.
+	sameLabels := known && slices.Equal(before.LabelSet(), n.LabelSet()) || !known && c.identities.SameNamespace(n)
 	if sameLabels && !ownPolicies {
 		return Stake{}, false
 	}
 	c.recomputeChains()
 	var affected []*policyChain
-	switch before, known := c.identities.KnownNamespace(n.Name); {
+	switch {
 	case sameLabels:
 	case known:
 		affected = c.peers.chainsThatNamespaceMayWiden(before.LabelSet(), n.LabelSet())

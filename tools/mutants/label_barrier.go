@@ -78,6 +78,11 @@ func labelChangeMutants() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
 		},
 		{
+			name: "a namespace whose first pod is deferred does not wait for policies", file: "policy/compile/label_changes.go",
+			right: "|| !known && c.identities.SameNamespace(n)", wrong: "|| c.identities.SameNamespace(n)",
+			pkg: "./policy/ruleset/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
+		},
+		{
 			name: "a namespace that leaves a cluster policy's subject does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "c.attachments.hasLocalPodIn(n.Name) &&", wrong: "false &&",
 			pkg: "./policy/ruleset/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",

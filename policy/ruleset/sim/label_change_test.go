@@ -157,6 +157,8 @@ func TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges(t *testing.T) {
 		{"unused label", "remote", "revision", "release", false, nil},
 		{"unused label with local pods", "shop", "revision", "release", false, nil},
 		{"joins an Accept rule", "remote", "revision", "allowed", true, []string{"shop"}},
+		{"joins an Accept rule while its first pod is deferred", "empty", "revision", "allowed", true, []string{"shop"}},
+		{"unused label without pods", "empty", "revision", "release", false, nil},
 		{"leaves an Accept rule", "remote", "allowed", "revision", false, nil},
 		{"joins a Deny rule", "remote", "revision", "denied", false, nil},
 		{"leaves a Deny rule", "remote", "denied", "revision", true, nil},
@@ -177,7 +179,7 @@ func TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges(t *testing.T) {
 				{Tier: policy.Admin, Name: "lock", Namespaces: selector("locked"), Subject: labels.Everything(), Egress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}}},
 			},
 		}
-		for _, name := range []string{"shop", "data", "remote"} {
+		for _, name := range []string{"shop", "data", "remote", "empty"} {
 			n := identity.Namespace{Name: name}
 			if name == tt.namespace {
 				n.Labels = map[string]string{tt.before: "1"}
