@@ -1,0 +1,47 @@
+package egress
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// Connection is a conntrack entry. Server is the destination after DNAT, and Source is the client's IP after SNAT.
+type Connection struct{ Client, Server, Source netip.Addr }
+
+// ConnectionCheck finds the conntrack entries whose SNAT contradicts the current rules. The kernel chooses a
+// connection's source IP once, so such a connection would hang, or keep an address that it is no longer entitled to.
+type ConnectionCheck struct {
+	State
+	Gateways     map[string]string // the result of Select
+	PodCIDRs     []netip.Prefix    // of this node
+	NodeIPs      []netip.Addr      // of all local interfaces
+	NoMasquerade []netip.Prefix
+	// WasSelected reports whether an object applied to a local pod's connection since the last check, and
+	// FormerAddresses holds the addresses that this node served in that time.
+	WasSelected     func(pod, destination netip.Addr) bool
+	FormerAddresses []netip.Addr
+}
+
+// IsStale reports whether the entry must be deleted.
+func (k ConnectionCheck) IsStale(c Connection) bool {
+	if contains(k.Internal, c.Server) || slices.Contains(k.NodeIPs, c.Server) {
+		return false
+	}
+	local := anyContains(k.PodCIDRs, c.Client)
+	o, selected := k.ObjectFor(c.Client, c.Server)
+	switch gateway := k.Gateways[o.Name]; {
+	case selected && local && gateway != "" && gateway != k.Node:
+		return c.Source != c.Client
+	case selected:
+		return !k.Serves(o) || !slices.Contains(o.Addresses, c.Source) || !slices.Contains(k.Local, c.Source)
+	case !local || !k.WasSelected(c.Client, c.Server):
+		return false
+	case c.Source == c.Client:
+		return !anyContains(k.NoMasquerade, c.Server)
+	}
+	return slices.Contains(k.FormerAddresses, c.Source) && !contains(k.Internal, c.Source)
+}
+
+func anyContains(prefixes []netip.Prefix, addr netip.Addr) bool {
+	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
+}
