@@ -153,7 +153,7 @@ func (b *meshBuilder) addRemoteNode(n *Node) {
 	for _, cidr := range n.PodCIDRs {
 		b.addPodRoute(n, cidr)
 	}
-	allowed := slices.Concat(n.PodCIDRs, b.addNodeIPRoutes(n), b.addRelayRoutes(n))
+	allowed := slices.Concat(n.PodCIDRs, b.addNodeIPRoutes(n), b.addRelayRoutes(n), b.addEgressRoutes(n))
 	addresses := b.usableUnderlayIPs(n)
 	keys, ok := b.peerKeys(n)
 	if !ok {

@@ -12,6 +12,7 @@
 // Invariants:
 //   - Allowed IPs and routes for pods come only from Node.PodCIDRs, which only Grant fills in. A claim supplies its own
 //     node's keys and endpoints, and cannot affect another node.
+//   - The destinations of EgressGateways are allowed IPs only of the gateway in Routing.Egress.
 //   - A node IP is an allowed IP only of the single node that lists it or, if several do, of the peer that already has
 //     it.
 //   - Routes do not depend on liveness, so an unresponsive peer never causes a fallback to cleartext.
@@ -77,6 +78,8 @@ type Node struct {
 	Endpoint     string // value of EndpointAnnotation
 	Hub          string // value of HubAnnotation
 	NATEndpoints string // value of NATEndpointsAnnotation
+
+	EgressAddresses string // value of EgressAddressesAnnotation
 }
 
 // maxAddresses limits how many IPs are used from each of a Node's address lists. This bounds the work that one Node can

@@ -73,6 +73,9 @@ type Routing struct {
 	// reject them as not being allowed IPs.
 	VirtualIPs []netip.Prefix
 	Migration  Migration
+	// Egress holds the destinations that marked packets reach through each egress gateway, by node name. They must be
+	// disjoint, and contain no pod CIDR, node IP or relay address.
+	Egress map[string][]netip.Prefix
 
 	// FirstForeignRule maps an IP family to the priority of the first routing rule that other software has between
 	// FirstOvertakenPriority and LastRulePriority. A family without such a rule has no entry.
@@ -209,10 +212,10 @@ func (m Mesh) PodRoutes() []Route {
 	return slices.DeleteFunc(slices.Clone(m.Routes), func(r Route) bool { return !r.isPodRoute() })
 }
 
-// PodCIDRs returns each peer's pod CIDRs by node name: its allowed IPs without node IPs and relay addresses. m must
-// come from Compute.
+// PodCIDRs returns each peer's pod CIDRs by node name: its allowed IPs without node IPs, relay addresses and egress
+// destinations. m must come from Compute.
 func (m Mesh) PodCIDRs() map[string][]netip.Prefix {
-	other := map[netip.Prefix]bool{}
+	other := m.egressCIDRs()
 	for _, addr := range m.NodeAddresses {
 		other[hostPrefix(addr)] = true
 	}
@@ -236,13 +239,17 @@ func (b *meshBuilder) addRules() {
 		uses := func(table int) bool {
 			return slices.ContainsFunc(b.mesh.Routes, func(r Route) bool { return r.Table == table && FamilyOf(r.CIDR.Addr()) == family })
 		}
-		nodes := uses(RemoteSiteTable) || uses(LocalSiteTable)
-		if !nodes && !uses(MeshTable) {
-			continue
+		var rules []Rule
+		nodes, shift := uses(RemoteSiteTable) || uses(LocalSiteTable), 0
+		if nodes || uses(MeshTable) {
+			rules = []Rule{{Priority: LastRulePriority, Table: MeshTable}}
 		}
-		rules, shift := []Rule{{Priority: LastRulePriority, Table: MeshTable}}, 0
 		if nodes {
 			rules, shift = slices.Concat(rules, b.exemptionRules(family), nodeLookupRules(family)), b.routing.rulePriorityShift(family)
+		}
+		if uses(EgressTable) {
+			// At the last priority, the rule also applies to packets for which an exemption rule has jumped there.
+			rules, shift = append(rules, Rule{Priority: LastRulePriority, MarkBits: EgressMark, Table: EgressTable}), b.routing.rulePriorityShift(family)
 		}
 		for _, r := range rules {
 			r.Family, r.Priority = family, r.Priority-shift

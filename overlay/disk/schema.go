@@ -48,6 +48,8 @@ type (
 		Endpoint     string `json:"Endpoint,omitempty"`
 		Hub          string `json:"Hub,omitempty"`
 		NATEndpoints string `json:"NATEndpoints,omitempty"`
+
+		EgressAddresses string `json:"EgressAddresses,omitempty"`
 	}
 )
 

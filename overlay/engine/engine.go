@@ -74,6 +74,8 @@ type Engine struct {
 	Changed func()
 	// Routing returns the configuration for traffic to node IPs and for migration. It may be nil.
 	Routing func() overlay.Routing
+	// Egress returns the value of overlay.Routing.Egress, given the one in the kernel. It may be nil, and needs Routing.
+	Egress func(nodes []overlay.Node, current map[string][]netip.Prefix) map[string][]netip.Prefix
 	// NATEndpoints returns the peers' public endpoints that this node observes if it is a hub (a relay between sites).
 	// Advertise is called when State.Advertisement has changed. Both may be nil.
 	NATEndpoints func() overlay.NATEndpoints
@@ -149,6 +151,9 @@ func (e *Engine) reconcile(ctx context.Context) error {
 	if e.Routing != nil {
 		e.Local.Routing = new(e.Routing())
 		e.Local.Routing.Current = o.deviceState
+	}
+	if e.Egress != nil && err == nil {
+		e.Local.Routing.Egress = e.Egress(nodes, o.deviceState.EgressRoutes(nodes))
 	}
 	want, problems := overlay.Compute(e.Local, nodes, claims, paths)
 	problems = e.dropTransientProblems(problems, o.now)

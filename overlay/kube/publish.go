@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -40,6 +41,12 @@ func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 // PublishEnforced writes the digest of the enforced policies to the local Node. It retries like Publish.
 func (n *Nodes) PublishEnforced(ctx context.Context, digest string) error {
 	return n.annotateWithRetry(ctx, map[string]string{EnforcedAnnotation: digest})
+}
+
+// PublishEgressAddresses writes the EgressGateway addresses that this node has to the local Node. It retries like
+// Publish.
+func (n *Nodes) PublishEgressAddresses(ctx context.Context, addresses []netip.Addr) error {
+	return n.annotateWithRetry(ctx, map[string]string{overlay.EgressAddressesAnnotation: overlay.FormatAddresses(addresses)})
 }
 
 func (n *Nodes) annotateWithRetry(ctx context.Context, want map[string]string) error {

@@ -49,7 +49,7 @@ func kithAnnotations(all map[string]string) map[string]string {
 	out := make(map[string]string, 4)
 	for _, name := range []string{
 		claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, EnforcedAnnotation,
-		overlay.NodeTrafficAnnotation, overlay.EndpointAnnotation, overlay.HubAnnotation, overlay.NATEndpointsAnnotation,
+		overlay.NodeTrafficAnnotation, overlay.EndpointAnnotation, overlay.HubAnnotation, overlay.NATEndpointsAnnotation, overlay.EgressAddressesAnnotation,
 	} {
 		if value, ok := all[name]; ok {
 			out[name] = value
@@ -84,6 +84,8 @@ func Node(node *corev1.Node) overlay.Node {
 		Endpoint:     node.Annotations[overlay.EndpointAnnotation],
 		Hub:          node.Annotations[overlay.HubAnnotation],
 		NATEndpoints: node.Annotations[overlay.NATEndpointsAnnotation],
+
+		EgressAddresses: node.Annotations[overlay.EgressAddressesAnnotation],
 	}
 	// Treat a malformed annotation as absent.
 	out.Own, _ = overlay.ParseAddresses(node.Annotations[overlay.AddressesAnnotation])

@@ -96,7 +96,9 @@ func (c *RouteCheck) linkName(index int) string {
 func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, error) {
 	cidrs := slices.Clone(mesh.Unreachable)
 	for _, r := range mesh.Routes {
-		cidrs = append(cidrs, r.CIDR)
+		if r.Table != overlay.EgressTable {
+			cidrs = append(cidrs, r.CIDR)
+		}
 	}
 	c.checkedCIDRs.Store(&cidrs)
 	var out []overlay.RouteConflict

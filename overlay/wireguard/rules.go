@@ -17,7 +17,7 @@ import (
 const fallbackMetric = 4096
 
 var errNoPolicyRouting = errors.New("the kernel has no policy routing (CONFIG_IP_MULTIPLE_TABLES, CONFIG_IPV6_MULTIPLE_TABLES), " +
-	"which encryptNodes, sites and migration need")
+	"which encryptNodes, sites, egress gateways and migration need")
 
 func fallbackRoute(f overlay.Fallback) *netlink.Route {
 	route := unreachableRoute(f.CIDR)

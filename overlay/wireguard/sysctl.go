@@ -14,16 +14,18 @@ type sysctls string
 
 // deviceSettings returns the sysctl values that a WireGuard device needs, by path below /proc/sys/net:
 //   - Reverse path filtering is relaxed, because packets can arrive on the device that is not used for sending.
+//   - That filter honors the packet mark, because only marked packets have a route to an egress gateway's destinations.
 //   - Forwarding is enabled per device, because toggling it for all devices overwrites the device's setting.
 //   - IPv6 autoconfiguration is off, to keep its traffic out of the tunnel.
 //
 // The files of a disabled IP family do not exist.
 func (s sysctls) deviceSettings(device string) map[string]string {
 	all := map[string]string{
-		filepath.Join("ipv4/conf", device, "rp_filter"):     s.desiredRPFilter(),
-		filepath.Join("ipv4/conf", device, "forwarding"):    "1",
-		filepath.Join("ipv6/conf", device, "addr_gen_mode"): "1",
-		filepath.Join("ipv6/conf", device, "accept_ra"):     "0",
+		filepath.Join("ipv4/conf", device, "rp_filter"):      s.desiredRPFilter(),
+		filepath.Join("ipv4/conf", device, "forwarding"):     "1",
+		filepath.Join("ipv4/conf", device, "src_valid_mark"): "1",
+		filepath.Join("ipv6/conf", device, "addr_gen_mode"):  "1",
+		filepath.Join("ipv6/conf", device, "accept_ra"):      "0",
 	}
 	if node, err := s.get("ipv6/conf/all/forwarding"); err == nil && node != "0" {
 		all[filepath.Join("ipv6/conf", device, "forwarding")] = node
