@@ -143,6 +143,7 @@ type testNode struct {
 	keys    *wireguard.Keyring
 	devices [claim.Lanes]string
 	paths   map[string]overlay.Path
+	routing *overlay.Routing
 	dev     *wireguard.Device
 	process *exec.Cmd
 	prober  *probe.Prober // nil if paths are not probed
@@ -338,6 +339,7 @@ func (n *testNode) computeMesh() overlay.Mesh {
 		ListenPort:  51820,
 		UnderlayMTU: n.network.mtu,
 		Keepalive:   25 * time.Second,
+		Routing:     n.routing,
 	}, nodes, claims, n.paths)
 	for _, p := range problems {
 		n.network.tb.Logf("%s: %s", n.object.Name, p)

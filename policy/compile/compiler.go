@@ -22,6 +22,7 @@ type Compiler struct {
 	lists       *listPool
 	sets        *setFiller
 	identityMap *identityMapper
+	gatewayPods *gatewayPodWriter
 	limits      *rateLimitWriter
 	pathMTUs    *pathMTUWriter
 	desired     *desiredRuleset
@@ -50,6 +51,7 @@ func newCompilerWithHash(hash nameHashFunc) *Compiler {
 	c.groups = &groupCompiler{identities: c.identities, peers: c.peers, lists: c.lists, network: c.network, hash: hash, cache: newRuleCache()}
 	c.chains = newChainManager(c.policies, c.groups, c.sets, c.desired)
 	c.attachments = newAttachmentManager(c.identities, c.policies, c.chains, newEntryChainPool(c.desired, hash), c.desired)
+	c.gatewayPods = &gatewayPodWriter{identities: c.identities, attachments: c.attachments, desired: c.desired}
 	c.limits = &rateLimitWriter{attachments: c.attachments, desired: c.desired}
 	c.pathMTUs = &pathMTUWriter{desired: c.desired}
 	c.desired.putFixedObjects()
@@ -71,6 +73,7 @@ func (c *Compiler) recompute() {
 	c.attachments.update()
 	c.chains.update(stale)
 	c.network.update()
+	c.gatewayPods.update(c.network.current.Egress, identityChanges)
 	c.lists.deleteUnused()
 	c.groups.cache = newRuleCache()
 

@@ -33,7 +33,9 @@
 //   - setFiller: the policy chains' sets of identities and named ports.
 //   - domainChainPool, through setFiller: the chains (domains_…, domainports_…) and dynamic sets of FQDN rules.
 //   - identityMapper: the maps from pod IP to identity number.
-//   - networkWriter: the sets of node addresses, exceptions to the guards, and the chains of node encryption.
+//   - networkWriter: the sets of node addresses, exceptions to the guards, and the chains of node encryption and of
+//     egress gateways.
+//   - gatewayPodWriter: the sets of pods that EgressGateways select (gatewaypods4…).
 //   - rateLimitWriter and pathMTUWriter: the chains limit_… and proved4_…, with their elements.
 //
 // Invariants:

@@ -29,13 +29,16 @@ const (
 	CutProbe     Cause = base.CutProbe     // another node's path MTU probe that arrived fragmented
 	NoConnection Cause = base.NoConnection // has no valid conntrack entry, so policies cannot evaluate it
 	Limited      Cause = "limited"         // a new connection that exceeds a pod's rate limit
+	NoGateway    Cause = "no-gateway"      // selected by an EgressGateway, but about to leave without one of its addresses
+	Unsolicited  Cause = "unsolicited"     // received from an egress gateway, but not a reply to a selected pod
 	OtherCause   Cause = "other"           // matched a rule that another process added to the table
 )
 
 // Causes returns all causes.
 func Causes() []Cause {
 	return []Cause{
-		LeavesInClear, ComesInClear, Untranslated, Spoofed, LinkLocal, NotOpen, NotHere, MeshPort, ICMPError, CutProbe, NoConnection, Limited, OtherCause,
+		LeavesInClear, ComesInClear, Untranslated, Spoofed, LinkLocal, NotOpen, NotHere, MeshPort, ICMPError, CutProbe, NoConnection, Limited,
+		NoGateway, Unsolicited, OtherCause,
 	}
 }
 
@@ -48,6 +51,10 @@ func CauseOf(chain string, sets []string) Cause {
 	switch {
 	case chain == chainNodeLeaving:
 		return LeavesInClear
+	case chain == chainGatewayReplies:
+		return Unsolicited
+	case strings.HasPrefix(chain, ruleset.GatewayChainPrefix):
+		return NoGateway
 	case strings.HasPrefix(chain, podLimitChainPrefix):
 		return Limited
 	case strings.HasPrefix(chain, ruleset.MapProved4), strings.HasPrefix(chain, ruleset.MapProved6):

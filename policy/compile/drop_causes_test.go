@@ -22,6 +22,7 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 	t.Helper()
 	in := clusterWithNodeLabels()
 	in.Network.Exceptions = allExceptions()
+	in.Network.Egress = gatewayRulesOf(gatewayFor("coffeeshop", "one", "0.0.0.0/0", "::/0"))
 	everyone := mustSelector(t, "*")
 	pods := policy.Peer{Namespaces: everyone, Pods: everyone}
 	podCIDRs := []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.0.0/16")}}, {Block: &policy.Block{CIDR: netip.MustParsePrefix("fd00::/16")}}}

@@ -41,6 +41,14 @@ type ipFamily struct {
 	tunneledSet, sameSiteSet, sameSitePodsSet, localNodeIPSet, cleartextSet string
 }
 
+// unspecified returns the family's unspecified address.
+func (f ipFamily) unspecified() netip.Addr {
+	if f.source == ruleset.IPSource {
+		return netip.IPv4Unspecified()
+	}
+	return netip.IPv6Unspecified()
+}
+
 func ipFamilies() []ipFamily {
 	return []ipFamily{
 		{

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -40,6 +41,7 @@ type Network struct {
 	Resets       bool // the kernel can reject with a TCP RST; used for connections that lost their conntrack entry
 	Reports      bool // packets that policies deny are logged to NFLOG
 	Exceptions   Exceptions
+	Egress       egress.Rules // the cluster's EgressGateways
 }
 
 // Ports are the ports on which every node listens for Kith's node-to-node traffic. Zero means unused.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -13,6 +14,9 @@ import (
 // ClusterNetworkPolicies.
 type Stake struct {
 	Namespaces []string // sorted
+	// EgressGateways is set if the change takes a local pod out of an EgressGateway. Those objects must be synced too,
+	// because a newer one may select the pod instead.
+	EgressGateways bool
 }
 
 // PodStake reports whether updating a pod to the labels and named ports of p could widen access, under the policies
@@ -42,7 +46,8 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 	if oldID != nil && c.attachments.isLocalPod(p.Key()) && c.policies.subjectMayGainAccess(oldID, newID) {
 		namespaces[p.Namespace], mayWiden = struct{}{}, true
 	}
-	return Stake{slices.Sorted(maps.Keys(namespaces))}, mayWiden
+	deselects := oldID != nil && mayDeselect(c.network.current.Egress.Objects, oldID, newID) && c.attachments.isLocalPod(p.Key())
+	return Stake{slices.Sorted(maps.Keys(namespaces)), deselects}, mayWiden || deselects
 }
 
 // NamespaceStake reports whether updating a namespace to n could widen access, by changing the result of a selector that
@@ -74,7 +79,10 @@ func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
 	for _, ch := range affected {
 		ch.addPolicyNamespaces(namespaces)
 	}
-	return Stake{slices.Sorted(maps.Keys(namespaces))}, len(affected) > 0 || ownPolicies && len(c.chains.byName) > 0
+	deselects := known && slices.ContainsFunc(c.network.current.Egress.Objects, func(o egress.Object) bool {
+		return o.SelectsNamespace(before.LabelSet()) && !o.SelectsNamespace(n.LabelSet())
+	}) && c.attachments.hasLocalPodIn(n.Name)
+	return Stake{slices.Sorted(maps.Keys(namespaces)), deselects}, deselects || len(affected) > 0 || ownPolicies && len(c.chains.byName) > 0
 }
 
 // SameLabels reports whether the pod is already known with the same labels and named ports.

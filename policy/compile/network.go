@@ -18,6 +18,8 @@ type networkWriter struct {
 	current        Network
 	dirty          bool     // the Network has changed since the last update
 	exceptionLists []string // names of the shared lists that the exception rules currently use
+	// cannotSetSource is set if the kernel refuses ruleset.SourceToServer.
+	cannotSetSource bool
 }
 
 // set replaces the Network, and marks the writer dirty only if the new value differs.
@@ -112,6 +114,7 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 	x := exceptionRules{writer: w, rulesByChain: map[string][]ruleset.Rule{}}
 	x.addRelayRules()
 	x.putNodeEncryptionRules()
+	x.putGatewayChains()
 	for _, f := range ipFamilies() {
 		x.addNodeTrafficRules(f)
 		x.addOwnNodePortRules(f)

@@ -8,9 +8,10 @@ import (
 )
 
 // Omit removes the rules that use an optional expression which the kernel does not support. The optional expressions
-// are ruleset.KeepWhole and ruleset.ClampMSS, which modify headers but affect no verdict. Other expressions in
-// unsupported are ignored.
+// are ruleset.KeepWhole, ruleset.ClampMSS and ruleset.SourceToServer, which modify headers but affect no verdict. Other
+// expressions in unsupported are ignored.
 func (c *Compiler) Omit(unsupported []ruleset.Expr) {
+	c.network.cannotSetSource = slices.Contains(unsupported, ruleset.Expr(ruleset.SourceToServer{Field: ruleset.IPSource}))
 	refused := func(e ruleset.Expr) bool {
 		switch e.(type) {
 		case ruleset.KeepWhole, ruleset.ClampMSS:

@@ -45,6 +45,8 @@ type Connection struct {
 	Offloaded bool
 	// RedirectedFrom is the original destination if DNAT changed it.
 	RedirectedFrom netip.AddrPort
+	// TranslatedSource is the client's IP after SNAT: the reply destination IP.
+	TranslatedSource netip.Addr
 }
 
 // Class identifies a group of connections that have the same conntrack timeout.

@@ -133,6 +133,9 @@ func (b *labelBarrier) planRound(changes map[objectKey]deferredChange) *queryRou
 		if c.namespace == nil {
 			needs = append(needs, b.addNamespaceQuery(r, k.Namespace, namespaces))
 		}
+		if c.mustSync.EgressGateways && b.egressGateways != nil {
+			needs = append(needs, r.addQuery("egress gateways", b.egressGateways.CatchUpAll))
+		}
 		for _, n := range c.mustSync.Namespaces {
 			needs = append(needs, b.addPolicyQuery(r, n, policies))
 		}
@@ -238,7 +241,7 @@ func (b *labelBarrier) recordQueryResult(changes int, err error) {
 func (b *labelBarrier) completeStartup(ctx context.Context) error {
 	b.enforcer.Update(func(*compile.Compiler) { b.enable() })
 	_, err := task.Retry(ctx, b.log, "all policies", func() (struct{}, error) {
-		err := b.sources.catchUp(ctx)
+		err := b.catchUpAll(ctx)
 		if errors.Is(err, policy.ErrBehind) && ctx.Err() == nil {
 			b.log.Warn("applying policies without confirmation that the watches are up to date", "after", startupCatchUpTimeout, "error", err)
 			err = nil
@@ -251,15 +254,19 @@ func (b *labelBarrier) completeStartup(ctx context.Context) error {
 	return task.IgnoreCanceled(ctx, err)
 }
 
-// catchUp returns once the enforcer has received all policies and namespaces that the API server has, so that a
-// starting agent does not combine current pods with older policies.
-func (s Sources) catchUp(ctx context.Context) error {
+// catchUpAll returns once the enforcer has received all policies, namespaces and EgressGateways that the API server
+// has, so that a starting agent does not combine current pods with older policies.
+func (b *labelBarrier) catchUpAll(ctx context.Context) error {
+	s := b.sources
 	ctx, cancel := context.WithTimeout(ctx, startupCatchUpTimeout)
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Policies.CatchUpAll(ctx) })
 	g.Go(func() error { return s.ClusterPolicies.CatchUpAll(ctx) })
 	g.Go(func() error { return s.Namespaces.CatchUpNamespaces(ctx) })
+	if b.egressGateways != nil {
+		g.Go(func() error { return b.egressGateways.CatchUpAll(ctx) })
+	}
 	if err := g.Wait(); err != nil {
 		return fmt.Errorf("catch up with the API server: %w", err)
 	}

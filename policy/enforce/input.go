@@ -38,6 +38,12 @@ func NewInput(log *slog.Logger, e *Enforcer, sources Sources, nodes func() int) 
 	return &Input{enforcer: e, ipFilter: s, barrier: newLabelBarrier(log, e, s, sources, nodes), hints: newHintQueue(e)}
 }
 
+// OrderAfterEgressGateways makes pod starts, the agent's startup and label changes that deselect a pod wait for the watch
+// of EgressGateways. Call it before Run.
+func (in *Input) OrderAfterEgressGateways(watch ClusterPolicySource) {
+	in.barrier.egressGateways = watch
+}
+
 // Run applies deferred label changes as the watches catch up, until ctx is done.
 func (in *Input) Run(ctx context.Context) error { return in.barrier.run(ctx) }
 

@@ -25,8 +25,9 @@ type labelBarrier struct {
 	enforcer       *Enforcer
 	ipFilter       *podIPFilter
 	sources        Sources
-	nodeCount      func() int  // number of nodes in the cluster, for rate limiting
-	changeDeferred task.Signal // signaled when a change is deferred
+	egressGateways ClusterPolicySource // may be nil
+	nodeCount      func() int          // number of nodes in the cluster, for rate limiting
+	changeDeferred task.Signal         // signaled when a change is deferred
 
 	mu             sync.Mutex
 	enabled        bool

@@ -20,7 +20,7 @@ func (b *labelBarrier) catchUpFor(ctx context.Context, pod identity.PodKey) erro
 	}
 	deferred := b.queuedChangesOf(pod)
 	changes := map[objectKey]deferredChange{
-		{Namespace: pod.Namespace, Name: podStartKeyName}: {mustSync: compile.Stake{Namespaces: []string{pod.Namespace}}},
+		{Namespace: pod.Namespace, Name: podStartKeyName}: {mustSync: compile.Stake{Namespaces: []string{pod.Namespace}, EgressGateways: true}},
 	}
 	maps.Copy(changes, deferred)
 	queries, queryCtx := errgroup.WithContext(ctx)

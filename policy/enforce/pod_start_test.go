@@ -235,3 +235,19 @@ func TestADDFinishesIfPodArrivesAfterItsQueries(t *testing.T) {
 		})
 	}
 }
+
+func TestADDWaitsForEgressGateways(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := startNodeThatAllowsPeers(t)
+		gateways := &queryLog{err: errors.New("the watch is behind")}
+		g.barrier.egressGateways = gateways
+		g.deliverPod("n1", "1")
+		if err := g.Prepare(t.Context(), testAttachment.Pod)(testAttachment); !errors.Is(err, cni.ErrUnavailable) {
+			t.Errorf("while the watch is behind: got %v, want %v", err, cni.ErrUnavailable)
+		}
+		gateways.failWith(nil)
+		if err := g.Prepare(t.Context(), testAttachment.Pod)(testAttachment); err != nil {
+			t.Errorf("after it has caught up: %v", err)
+		}
+	})
+}

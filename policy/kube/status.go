@@ -55,6 +55,9 @@ func (p *AppliedPolicies) Written() {
 // Changed returns a new channel that is signaled when the result of List or Digest changes.
 func (p *AppliedPolicies) Changed() <-chan struct{} { return p.changed.Subscribe() }
 
+// Republish makes Publish call its function again soon, for a caller that publishes more than the digest.
+func (p *AppliedPolicies) Republish() { p.changed.Notify() }
+
 // List returns the current policies, in no particular order.
 func (p *AppliedPolicies) List() []Object {
 	p.mu.Lock()

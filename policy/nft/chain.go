@@ -46,7 +46,7 @@ func encodeRule(chain *nftables.Chain, rule ruleset.Rule, specs map[string]rules
 	if len(rule.Comment) > maxCommentLen {
 		return nil, fmt.Errorf("add rule to chain %s: the comment has %d bytes; %d are allowed", chain.Name, len(rule.Comment), maxCommentLen)
 	}
-	out := &nftables.Rule{Table: chain.Table, Chain: chain, Exprs: withPlaceholderKeys(exprs)}
+	out := &nftables.Rule{Table: chain.Table, Chain: chain, Exprs: withPlaceholders(exprs)}
 	if rule.Comment != "" {
 		out.UserData = userdata.AppendString(nil, userdata.TypeComment, rule.Comment)
 	}

@@ -31,15 +31,15 @@
 //
 // These pull requests of github.com/google/nftables were merged after v0.3.0. A release that contains them would remove
 // the following workarounds:
-//   - 310 adds the conntrack keys NFT_CT_SRC_IP to NFT_CT_DST_IP6, and encodes their direction. It removes
-//     withPlaceholderKeys and the key replacement in patchConntrackExpr (fixup.go), and the constants ctSourceIP to
+//   - 310 adds the conntrack keys NFT_CT_SRC_IP to NFT_CT_DST_IP6, and encodes their direction. It removes the
+//     key replacement in withPlaceholders and patchConntrackExpr (fixup.go), and the constants ctSourceIP to
 //     ctDestinationIP6 (rule.go).
 //   - 317 encodes and decodes NFTA_CT_DIRECTION as one byte instead of four. It removes the rest of patchConntrackExpr
-//     and thus, together with 310, all of patchRuleMessage (fixup.go), as well as parseConntrackExpr (expr_read.go).
+//     (fixup.go), as well as parseConntrackExpr (expr_read.go).
 //   - 332 encodes table flags. It removes nothing in fixup.go, but the patching in ownership.patchFlags (owner.go). It
 //     takes the owner's port ID from the library's connection, which has no real socket here.
 //   - 336 stops requesting an ACK for every message. It removes nothing in fixup.go, but the clearing of the
 //     Acknowledge flags in socket.transact (send_batch.go), and so one of the reasons for a separate socket.
 //
-// None of them removes patchSetMessage (fixup.go).
+// None of them removes patchSetMessage or the checksum placeholder (fixup.go).
 package nft

@@ -97,9 +97,9 @@ func missingFeatureError(features string, cause error) error {
 // headers in a user namespace (rootless kind, LXC).
 func (t *Table) Unsupported() []ruleset.Expr {
 	var refused []ruleset.Expr
-	for _, e := range []ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}} {
+	for _, e := range []ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}, ruleset.SourceToServer{Field: ruleset.IPSource}} {
 		exprs, err := encodeExprs(ruleset.Rule{Exprs: []ruleset.Expr{e}}, nil)
-		if err != nil || t.readSocket.runProbes(ruleProbe(nftables.Chain{Name: "optional"}, exprs...)) != nil {
+		if err != nil || t.readSocket.runProbes(ruleProbe(nftables.Chain{Name: "optional"}, withPlaceholders(exprs)...)) != nil {
 			refused = append(refused, e)
 		}
 	}

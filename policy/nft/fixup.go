@@ -12,11 +12,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// google/nftables v0.3.0 cannot encode three things that Kith needs. For each, Kith has it encode a placeholder of the
+// google/nftables v0.3.0 cannot encode four things that Kith needs. For each, Kith has it encode a placeholder of the
 // same size, and patches the message before sending it. The package documentation lists the upstream fixes.
 //   - "ct original ip saddr": the library omits the direction of the family-specific address keys, which the kernel
 //     requires, and encodes the direction of other keys in four bytes instead of one. The placeholder is another key, with
 //     the real key in an unused byte of the direction.
+//   - "ip6 saddr set": the library omits the flag that updates the transport checksum, unless the IP header has a checksum
+//     too. The placeholder is a header checksum at offset 0.
 //   - The byte order of a map's data, without which the nft tool prints the values reversed. The placeholder is the
 //     byte order of the keys, which is irrelevant for addresses.
 //   - The "typeof" of a set with raw payload keys, without which the nft tool cannot load its own output. The
@@ -25,13 +27,18 @@ import (
 // placeholderKey is a conntrack key that no rule uses, and whose direction the library encodes.
 const placeholderKey = expr.CtKeySRC
 
-func withPlaceholderKeys(exprs []expr.Any) []expr.Any {
+func withPlaceholders(exprs []expr.Any) []expr.Any {
 	out := make([]expr.Any, len(exprs))
 	for i, e := range exprs {
 		out[i] = e
 		if ct, ok := e.(*expr.Ct); ok && ct.Key >= ctSourceIP && ct.Key <= ctDestinationIP6 {
 			placeholder := *ct
 			placeholder.Key, placeholder.Direction = placeholderKey, uint32(ct.Key)<<8|ct.Direction
+			out[i] = &placeholder
+		}
+		if write, ok := e.(*expr.Payload); ok && write.CsumFlags != 0 && write.CsumType == expr.CsumTypeNone {
+			placeholder := *write
+			placeholder.CsumType = expr.CsumTypeInet
 			out[i] = &placeholder
 		}
 	}
@@ -60,11 +67,14 @@ func patchSetMessage(a nfnetlink.Attributes) {
 	}
 }
 
-// patchRuleMessage patches the ct expressions of a rule, in place.
+// patchRuleMessage patches the ct and payload expressions of a rule, in place.
 func patchRuleMessage(a nfnetlink.Attributes) {
 	for _, e := range nfnetlink.ParseRule(a).Expressions {
 		if e.Name == "ct" {
 			patchConntrackExpr(e.Attributes)
+		}
+		if e.Name == "payload" && e.Attributes.Uint32(unix.NFTA_PAYLOAD_CSUM_OFFSET) == 0 {
+			clear(e.Attributes.Bytes(unix.NFTA_PAYLOAD_CSUM_TYPE))
 		}
 	}
 }

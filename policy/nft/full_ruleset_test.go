@@ -71,6 +71,7 @@ func addAllExprTypes(r ruleset.Ruleset) {
 	answer := f{ruleset.Priority, ruleset.L4Proto, ruleset.SourcePort}
 	putChain(r, "allowed", nil, exprList{ruleset.PriorityNone{}})
 	putChain(r, "empty", nil)
+	putChain(r, "rewrite", nil, exprList{ruleset.SourceToServer{Field: ruleset.IPSource}}, exprList{ruleset.SourceToServer{Field: ruleset.IP6Source}})
 	putChain(r, "names", nil,
 		exprList{ruleset.Lookup{Fields: f{ruleset.OriginalSource, ruleset.ReplySource}, Set: "dns4_www.example.com"},
 			ruleset.Update{Fields: f{ruleset.OriginalSource, ruleset.ReplySource}, Set: "dns4_www.example.com"}, goTo},

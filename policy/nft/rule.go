@@ -181,6 +181,8 @@ func (w *ruleWriter) addAction(e ruleset.Expr) error {
 		w.add(&expr.Masq{FullyRandom: true})
 	case ruleset.SourceNAT:
 		w.add(sourceNATExprs(e)...)
+	case ruleset.SourceToServer:
+		w.setSourceToServer(e)
 	case ruleset.KeepSource:
 		w.natToSelf(expr.NATTypeSourceNAT, e.Field)
 	case ruleset.KeepDestination:
@@ -332,6 +334,7 @@ func sourceNATExprs(e ruleset.SourceNAT) []expr.Any {
 	address := &expr.Immediate{Register: firstRegister, Data: e.To.AsSlice()}
 	nat := natExpr(expr.NATTypeSourceNAT, familyOfAddr(e.To))
 	if e.FirstPort == 0 {
+		nat.FullyRandom = e.RandomPort
 		return []expr.Any{address, nat}
 	}
 	nat.RegProtoMin = unix.NFT_REG_2

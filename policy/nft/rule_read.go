@@ -118,6 +118,9 @@ func (r *ruleReader) readExpr() ruleset.Expr {
 	if e, ok := r.readPathMTUExpr(); ok {
 		return e
 	}
+	if e, ok := r.readSourceToServer(); ok {
+		return e
+	}
 	if cmp, ok := r.peek(1).(*expr.Cmp); ok {
 		return r.readComparison(cmp)
 	}
@@ -143,7 +146,7 @@ func (r *ruleReader) readImmediate(e *expr.Immediate) ruleset.Expr {
 		r.skip(4)
 		return ruleset.SourceNAT{To: to, FirstPort: binary.BigEndian.Uint16(first.Data), LastPort: binary.BigEndian.Uint16(last.Data)}
 	}
-	_, nat := r.peek(1).(*expr.NAT)
+	translation, nat := r.peek(1).(*expr.NAT)
 	_, marks := r.peek(1).(*expr.Ct)
 	r.skip(2)
 	if marks && len(e.Data) == 4 {
@@ -153,7 +156,7 @@ func (r *ruleReader) readImmediate(e *expr.Immediate) ruleset.Expr {
 		return ruleset.AddConnLabel{Bit: labelFromBitmap(e.Data)}
 	}
 	if nat && isAddress {
-		return ruleset.SourceNAT{To: to}
+		return ruleset.SourceNAT{To: to, RandomPort: translation.FullyRandom}
 	}
 	if string(e.Data) == nativeEndian32(ruleset.Unknown) {
 		return ruleset.PriorityUnknown{}

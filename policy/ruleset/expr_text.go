@@ -127,6 +127,8 @@ func (n SourceNAT) String() string {
 	to := n.To.String()
 	if n.FirstPort != 0 {
 		to = fmt.Sprintf("%s-%d fully-random", netip.AddrPortFrom(n.To, n.FirstPort), n.LastPort)
+	} else if n.RandomPort {
+		to += " fully-random"
 	}
 	if n.To.Is6() {
 		return "snat ip6 to " + to

@@ -234,10 +234,12 @@ type (
 	KeepDestination struct{ Field Field }
 	// SourceNAT rewrites the source IP to To, which must be of the packet's family (nat chains only). Unlike a
 	// masqueraded connection, this one survives a change of the outgoing interface. If FirstPort and LastPort are set,
-	// the source port is chosen at random from that range, and the rule must match a Protocol first.
+	// the source port is chosen at random from that range, and the rule must match a Protocol first. Otherwise the port
+	// is kept if possible, or chosen like that of Masquerade if RandomPort is set.
 	SourceNAT struct {
 		To                  netip.Addr
 		FirstPort, LastPort uint16
+		RandomPort          bool
 	}
 )
 

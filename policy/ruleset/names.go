@@ -194,6 +194,9 @@ func SpecOf(name string) SetSpec {
 	if spec, ok := dynamicDomainSetSpec(name); ok {
 		return spec
 	}
+	if IsGatewayPodSet(name) {
+		return gatewayPodSetSpec(name)
+	}
 	if spec, ok := listSpec(name); ok {
 		return spec
 	}

@@ -7,7 +7,7 @@ func directDigestMutants() []mutant {
 	return []mutant{
 		{
 			name: "an outdated report confirms a restored digest", file: file,
-			right: "digest != previous && reported == previous", wrong: "digest != previous && reported == previous && false",
+			right: "policyDigest(reported) == previous", wrong: "policyDigest(reported) == previous && false",
 			pkg: pkg, test: "TestUnconfirmedNodeIsNotCountedAsEnforcing", says: "with the earlier digest again",
 		},
 		{

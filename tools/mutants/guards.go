@@ -60,7 +60,7 @@ func icmpErrorMutants() []mutant {
 	return []mutant{
 		{
 			name: "a pod can send ICMP errors about any connection", file: file, tags: kernelTag,
-			right: "rule.Goto(chainPodICMPErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(chainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
+			right: "rule.Goto(chainPodICMPErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(ChainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
 			pkg: pkg, test: test, says: "a pod to an isolated pod: passes true",
 		},
 		{
@@ -85,7 +85,7 @@ func icmpErrorMutants() []mutant {
 		},
 		{
 			name: "a node can send ICMP errors about other nodes' connections", file: file,
-			right: "rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(chainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
+			right: "rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(ChainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
 			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 	}

@@ -16,7 +16,7 @@ func labelBarrierMutants() []mutant {
 		},
 		{
 			name: "a starting agent writes rules before its policy watches catch up", file: "policy/enforce/catch_up.go",
-			right: "err := b.sources.catchUp(ctx)", wrong: "var err error",
+			right: "err := b.catchUpAll(ctx)", wrong: "var err error",
 			pkg: pkg, test: "TestStartupWaitsForPolicyWatches",
 		},
 		{

@@ -124,6 +124,11 @@ func (t Table) DeleteRedirected(reserved func(protocol uint8, destination netip.
 	})
 }
 
+// DeleteMatching deletes each entry for which matches returns true.
+func (t Table) DeleteMatching(matches func(conntrack.Connection) bool) error {
+	return t.deleteMatching(dumpAllRequest(), matches)
+}
+
 // deleteMatching runs the dump request req and deletes the entries that match. It collects at most maxDeleteBatch
 // entries per dump, and repeats the dump if it reached that limit.
 func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Connection) bool) error {

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -17,13 +20,28 @@ func (l *lab) compilerInput(c policy.Cluster) compile.Input {
 	return compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: l.attachments(), Network: l.network()}
 }
 
+// gatewayRules returns a dual-stack EgressGateway for all pods, which the lab's node serves.
+func gatewayRules() egress.Rules {
+	o := egress.Parse(egress.Spec{
+		Subject: egress.Subject{Namespaces: &metav1.LabelSelector{}}, Destinations: []string{"0.0.0.0/0", "::/0"},
+		Nodes: []string{"own"}, Addresses: []string{"192.0.2.10", "2001:db8::10"},
+	})
+	o.Name = "billing"
+	objects := egress.Resolve([]egress.Object{o})
+	return egress.Rules{Node: "own", Objects: objects, Local: o.Addresses, Routed: egress.RoutedRanges(objects, nil), Internal: egress.InternalRanges(localPodCIDRs), Mark: 0x4d000000}
+}
+
 func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {
 	l := newLab(t)
 	l.createUnownedTable()
 	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
 	for i := range intFromEnv(t, "KITH_CLUSTERS", 8) {
 		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 2))}
-		want := compile.Compile(l.compilerInput(r.cluster(l)))
+		in := l.compilerInput(r.cluster(l))
+		if (seed+i)%2 == 0 {
+			in.Network.Egress = gatewayRules()
+		}
+		want := compile.Compile(in)
 		nfttest.Reconcile(t, l.table, want)
 		nfttest.CheckRuleset(t, l.table, want)
 		shown := nfttest.ListAndReload(t, l.router.ns)

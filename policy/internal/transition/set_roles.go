@@ -22,6 +22,9 @@ const (
 	roleIdentityMap
 	// roleIdentitySet is for a policy chain's sets of identity numbers.
 	roleIdentitySet
+	// roleGatewayPods is for the sets of pod IPs that EgressGateways select. A packet reads several of them, so a pod
+	// that moves between two sets in place could be found in neither.
+	roleGatewayPods
 )
 
 func roleOf(set ruleset.SetSpec) setRole {
@@ -39,6 +42,8 @@ func roleOf(set ruleset.SetSpec) setRole {
 	switch {
 	case isPathMTUObject(set.Name):
 		return roleIndependent
+	case ruleset.IsGatewayPodSet(set.Name):
+		return roleGatewayPods
 	case isIdentityMap(set):
 		return roleIdentityMap
 	case isIdentitySet(set):

@@ -32,6 +32,7 @@ func (p *Planner) splitIntoPhases(tx ruleset.Transaction) phasedUpdate {
 	s.splitChains()
 	s.splitSets()
 	s.splitIdentities(s.splitElements())
+	s.checkGatewayPodMoves()
 	var earlier visibleChanges
 	for _, e := range p.undrainedUpdates {
 		earlier = earlier.union(e)
@@ -143,6 +144,28 @@ func (s *updateSplitter) splitElements() (changes identityChanges) {
 		}
 	}
 	return changes
+}
+
+// checkGatewayPodMoves keeps a packet from missing a pod that moves from one EgressGateway to another. A move within tx
+// goes through copies, and one that an earlier update began waits for a drain.
+func (s *updateSplitter) checkGatewayPodMoves() {
+	for _, e := range s.tx.AddElements {
+		if ruleset.IsGatewayPodSet(e.Set) {
+			if s.visible.gatewayPodsAdded == nil {
+				s.visible.gatewayPodsAdded = map[string]bool{}
+			}
+			s.visible.gatewayPodsAdded[e.Key.Low] = true
+		}
+	}
+	for _, e := range s.tx.DeleteElements {
+		if !ruleset.IsGatewayPodSet(e.Set) {
+			continue
+		}
+		s.needsCopies = s.needsCopies || s.visible.gatewayPodsAdded[e.Key.Low]
+		for _, earlier := range s.undrainedUpdates {
+			s.needsDrain = s.needsDrain || earlier.gatewayPodsAdded[e.Key.Low]
+		}
+	}
 }
 
 // isRetired reports whether the element, or its whole set, is still in the kernel awaiting deletion.

@@ -14,10 +14,11 @@ type visibleChanges struct {
 	entryChainsChanged bool              // a running pod is switched to another entry chain, and so to other policies
 	identitiesChanged  bool              // an IP gets an identity that changes its verdicts
 	editedObjects      map[objectID]bool // policy chains and their sets that are modified in place
+	gatewayPodsAdded   map[string]bool   // the keys that are added to the sets of EgressGateways
 }
 
 func (c visibleChanges) empty() bool {
-	return !c.attachmentsChanged && !c.entryChainsChanged && !c.identitiesChanged && len(c.editedObjects) == 0
+	return !c.attachmentsChanged && !c.entryChainsChanged && !c.identitiesChanged && len(c.editedObjects)+len(c.gatewayPodsAdded) == 0
 }
 
 func (c *visibleChanges) recordEdit(o objectID) {
@@ -37,7 +38,7 @@ func (c visibleChanges) editsRules() bool {
 }
 
 func (c visibleChanges) union(other visibleChanges) visibleChanges {
-	all := visibleChanges{c.attachmentsChanged || other.attachmentsChanged, c.entryChainsChanged || other.entryChainsChanged, c.identitiesChanged || other.identitiesChanged, map[objectID]bool{}}
+	all := visibleChanges{c.attachmentsChanged || other.attachmentsChanged, c.entryChainsChanged || other.entryChainsChanged, c.identitiesChanged || other.identitiesChanged, map[objectID]bool{}, nil}
 	maps.Copy(all.editedObjects, c.editedObjects)
 	maps.Copy(all.editedObjects, other.editedObjects)
 	return all

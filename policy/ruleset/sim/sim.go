@@ -69,6 +69,7 @@ type Result struct {
 	By         string // the chain and rule that dropped it
 	Masquerade bool
 	Priority   uint32 // the packet's final priority field, which the rules use as scratch space
+	Mark       uint32 // the bits of the packet mark that the rules set
 }
 
 // Hook evaluates a packet in all base chains of a hook, in the order of their priorities.
@@ -78,18 +79,24 @@ func Hook(r ruleset.Ruleset, hook string, p Packet) (Result, error) {
 
 // HookIn is Hook for a table that is read on demand.
 func HookIn(t Table, hook string, p Packet) (Result, error) {
+	result, _, err := evalHook(t, hook, p)
+	return result, err
+}
+
+// evalHook is HookIn that also returns the packet after SNAT.
+func evalHook(t Table, hook string, p Packet) (Result, Packet, error) {
 	bases := slices.DeleteFunc(t.Bases(), func(c ruleset.ChainSpec) bool { return c.Hook.Name != hook })
 	slices.SortFunc(bases, func(a, b ruleset.ChainSpec) int {
 		return cmp.Or(cmp.Compare(a.Hook.Priority, b.Hook.Priority), strings.Compare(a.Name, b.Name))
 	})
 	w := packetEvaluator{table: t, packet: p}
 	for _, c := range bases {
-		if c.Hook.Type == "nat" && (!w.hasConntrackEntry() || p.Conn.Direction == ruleset.Reply) {
+		if c.Hook.Type == "nat" && (!w.hasConntrackEntry() || p.Conn.Direction == ruleset.Reply || w.packet.Source != p.Source) {
 			continue
 		}
 		v, err := w.evalChain(c.Name, 0)
 		if err != nil {
-			return w.result, fmt.Errorf("walk %s: %w", c.Name, err)
+			return w.result, w.packet, fmt.Errorf("walk %s: %w", c.Name, err)
 		}
 		if v == ruleset.Drop {
 			w.result.Dropped = true
@@ -97,7 +104,7 @@ func HookIn(t Table, hook string, p Packet) (Result, error) {
 		}
 	}
 	w.result.Priority = w.priority
-	return w.result, nil
+	return w.result, w.packet, nil
 }
 
 type packetEvaluator struct {
@@ -244,7 +251,13 @@ func (pe *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
 		return true, nil
 	case ruleset.Mark, ruleset.ConnLabel, ruleset.SYNACK:
 		return false, nil // marks and labels only select a reply's route, which is not simulated
-	case ruleset.SetMark, ruleset.AddConnLabel, ruleset.Counter, ruleset.SetArrived, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
+	case ruleset.SetMark:
+		pe.result.Mark = pe.result.Mark&^e.Mask | e.Value
+		return true, nil
+	case ruleset.SourceToServer:
+		pe.packet.Source = pe.packet.Conn.Reply
+		return true, nil
+	case ruleset.AddConnLabel, ruleset.Counter, ruleset.SetArrived, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
 		return true, nil
 	case ruleset.KeepWhole, ruleset.NotWhole:
 		return false, nil // simulated packets are never fragmented, and have no ECN mark

@@ -117,7 +117,7 @@ func enforcementChains() []ruleset.Chain {
 		inputChain(),
 		rule.BaseChain("output", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityFilter}, []ruleset.Rule{
 			rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),
-			rule.Jump(chainICMPErrorTypes, rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}),
+			rule.Jump(ChainICMPErrorTypes, rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}),
 			rule.Accept(rule.OutInterface(veths), ruleset.ResetFlag{}),
 			rule.Goto(chainIPVSEgress, ruleset.Arrived{}),
 			// ICMP errors from the node itself always pass, because it may send them on behalf of any router.

@@ -15,7 +15,7 @@ const (
 	chainPodICMPErrors       = "pod_errors"     // errors from a local pod's veth
 	ChainMeshErrors          = "mesh_errors"    // errors from the WireGuard devices
 	chainExternalICMPErrors  = "outer_errors"   // errors from any other interface
-	chainICMPErrorTypes      = "error_kinds"    // drops all ICMP types except the errors that endpoints need
+	ChainICMPErrorTypes      = "error_kinds"    // drops all ICMP types except the errors that endpoints need
 	chainUntrackedICMPErrors = "unknown_errors" // errors from pods about connections without a conntrack entry
 )
 
@@ -42,8 +42,8 @@ func icmpErrorTypes() (needed, unneeded []ruleset.ICMPType) {
 func icmpErrorChains() []ruleset.Chain {
 	fromEndpoint := func(chain, set4, set6 string) ruleset.Chain {
 		return rule.RegularChain(chain, []ruleset.Rule{
-			rule.Goto(chainICMPErrorTypes, rule.InSet(set4, ruleset.IPSource, ruleset.OriginalSource)), rule.Goto(chainICMPErrorTypes, rule.InSet(set4, ruleset.IPSource, ruleset.ReplySource)),
-			rule.Goto(chainICMPErrorTypes, rule.InSet(set6, ruleset.IP6Source, ruleset.OriginalSource6)), rule.Goto(chainICMPErrorTypes, rule.InSet(set6, ruleset.IP6Source, ruleset.ReplySource6)),
+			rule.Goto(ChainICMPErrorTypes, rule.InSet(set4, ruleset.IPSource, ruleset.OriginalSource)), rule.Goto(ChainICMPErrorTypes, rule.InSet(set4, ruleset.IPSource, ruleset.ReplySource)),
+			rule.Goto(ChainICMPErrorTypes, rule.InSet(set6, ruleset.IP6Source, ruleset.OriginalSource6)), rule.Goto(ChainICMPErrorTypes, rule.InSet(set6, ruleset.IP6Source, ruleset.ReplySource6)),
 			rule.Drop(ICMPError),
 		})
 	}
@@ -70,9 +70,9 @@ func icmpErrorChains() []ruleset.Chain {
 		rule.RegularChain(chainExternalICMPErrors, []ruleset.Rule{
 			rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster4, ruleset.OriginalSource), rule.InSet(ruleset.SetCluster4, ruleset.ReplySource)),
 			rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster6, ruleset.OriginalSource6), rule.InSet(ruleset.SetCluster6, ruleset.ReplySource6)),
-			rule.Goto(chainICMPErrorTypes),
+			rule.Goto(ChainICMPErrorTypes),
 		}),
-		rule.RegularChain(chainICMPErrorTypes, append(kinds, rule.Drop(ICMPError, ruleset.Protocol{Number: 1}), rule.Drop(ICMPError, ruleset.Protocol{Number: 58}))),
+		rule.RegularChain(ChainICMPErrorTypes, append(kinds, rule.Drop(ICMPError, ruleset.Protocol{Number: 1}), rule.Drop(ICMPError, ruleset.Protocol{Number: 58}))),
 		rule.RegularChain(chainUntrackedICMPErrors, unknown),
 	}
 }

@@ -1,0 +1,160 @@
+package compile
+
+import (
+	"slices"
+
+	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/policy/compile/internal/base"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// The chains of egress gateways. The guard provides the guarantee; the others only make permitted traffic work.
+//
+//	prerouting  -300  from_mesh       → gateway_admit                      gateway: accept selected pods from the tunnel
+//	prerouting   -85  gateway_routing → gateway_steer, gateway_replies     source: mark requests, accept only replies
+//	postrouting   98  gateway_nat     → gateway_sources                    choose the source IP before all other SNAT
+//	postrouting  155  gateway_guard   → gateway_leaving, gateway_untracked drop any other source IP, after all SNAT
+//	                                  → gateway_errors                     gateway: get ICMP errors through the tunnel
+const (
+	chainGatewayAdmit     = ruleset.GatewayChainPrefix + "admit"
+	chainGatewayRouting   = ruleset.GatewayChainPrefix + "routing"
+	chainGatewaySteer     = ruleset.GatewayChainPrefix + "steer"
+	chainGatewayReplies   = ruleset.GatewayChainPrefix + "replies"
+	chainGatewayNAT       = ruleset.GatewayChainPrefix + "nat"
+	chainGatewaySources   = ruleset.GatewayChainPrefix + "sources"
+	chainGatewayGuard     = ruleset.GatewayChainPrefix + "guard"
+	chainGatewayLeaving   = ruleset.GatewayChainPrefix + "leaving"
+	chainGatewayUntracked = ruleset.GatewayChainPrefix + "untracked"
+	chainGatewayErrors    = ruleset.GatewayChainPrefix + "errors"
+
+	priorityGatewayRouting = -85
+	priorityGatewayNAT     = 98
+	priorityGatewayGuard   = 155
+)
+
+var gatewayChains = []ruleset.ChainSpec{
+	{Name: chainGatewayRouting, Hook: &ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityGatewayRouting}},
+	{Name: chainGatewayNAT, Hook: &ruleset.Hook{Type: "nat", Name: "postrouting", Priority: priorityGatewayNAT}},
+	{Name: chainGatewayGuard, Hook: &ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityGatewayGuard}},
+	{Name: chainGatewayAdmit}, {Name: chainGatewaySteer}, {Name: chainGatewayReplies}, {Name: chainGatewaySources},
+	{Name: chainGatewayLeaving}, {Name: chainGatewayUntracked}, {Name: chainGatewayErrors},
+}
+
+// gatewayRules builds the rules of egress gateways for one IP family.
+type gatewayRules struct {
+	*exceptionRules
+	egress.Rules
+	family         ipFamily
+	client, server ruleset.Field // the conntrack fields
+	icmp           ruleset.Protocol
+	selectedPods   string // name of the set of pods that any object selects
+	internal       string // name of the list of Rules.Internal
+}
+
+// putGatewayChains writes the chains of egress gateways, or deletes them if there are none.
+func (r *exceptionRules) putGatewayChains() {
+	rules := r.writer.current.Egress
+	if len(rules.Objects)+len(rules.Routed) == 0 {
+		for _, spec := range gatewayChains {
+			r.writer.desired.deleteChain(spec.Name)
+		}
+		return
+	}
+	for _, device := range Devices {
+		r.add(chainGatewayRouting, rule.Goto(chainGatewayReplies, rule.InInterface(device)))
+		r.add(chainGatewayGuard, rule.Goto(chainGatewayErrors, rule.OutInterface(device), ruleset.State{States: ruleset.StateRelated}), rule.Accept(rule.OutInterface(device)))
+	}
+	families := ipFamilies()
+	for _, g := range []gatewayRules{
+		{r, rules, families[0], ruleset.OriginalSource, ruleset.ReplySource, ruleset.Protocol{Number: protocolICMP}, ruleset.SetGatewayPods4, ""},
+		{r, rules, families[1], ruleset.OriginalSource6, ruleset.ReplySource6, ruleset.Protocol{Number: protocolICMPv6}, ruleset.SetGatewayPods6, ""},
+	} {
+		g.addFamily()
+	}
+	// One commit blocks a pod's veth and deselects the pod, so a packet in flight may have matched no rule above.
+	r.add(chainGatewayGuard, rule.Drop(string(NoGateway), rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetOpened)))
+	for _, spec := range gatewayChains {
+		r.writer.desired.putChain(ruleset.Chain{ChainSpec: spec, Rules: r.rulesByChain[spec.Name]})
+	}
+}
+
+func (g gatewayRules) addFamily() {
+	f := g.family
+	routed, hasRoutes := g.acquirePrefixList(f, g.Routed)
+	if !hasRoutes && !slices.ContainsFunc(g.Objects, func(o egress.Object) bool { return o.HasDestinationsLike(f.unspecified()) }) {
+		return
+	}
+	g.internal, _ = g.acquirePrefixList(f, g.Internal)
+	selected := rule.InSet(g.selectedPods, f.source)
+	g.add(chainGatewayRouting, rule.Goto(chainGatewaySteer, selected, rule.InInterface(VethPrefix+"*"), ruleset.Direction{Of: ruleset.Original}))
+	g.add(chainGatewayNAT, rule.Goto(chainGatewaySources, selected))
+	g.add(chainGatewayGuard,
+		rule.Jump(chainGatewayLeaving, rule.InSet(g.selectedPods, g.client), ruleset.Direction{Of: ruleset.Original}),
+		rule.Jump(chainGatewayUntracked, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}, selected))
+	for _, chain := range []string{chainGatewayAdmit, chainGatewaySteer, chainGatewaySources, chainGatewayLeaving, chainGatewayUntracked} {
+		g.add(chain, rule.Return(rule.InSet(g.internal, f.destination)))
+	}
+	g.add(chainGatewayErrors, rule.Accept(rule.InSet(g.internal, g.server)))
+	g.add(chainGatewayReplies, rule.Accept(rule.InSet(g.internal, f.source)))
+	for _, device := range Devices {
+		g.add(chainGatewaySources, rule.New(rule.OutInterface(device), ruleset.KeepSource{Field: f.source}))
+	}
+	for _, o := range g.Objects {
+		g.addObject(o)
+	}
+	if hasRoutes {
+		g.add(chainGatewayReplies, rule.Drop(string(Unsolicited), rule.InSet(routed, f.source)))
+		// gateway_replies has verified that such an error belongs to a connection through the gateway.
+		g.add(base.ChainMeshErrors, rule.Goto(base.ChainICMPErrorTypes, rule.InSet(routed, f.source), rule.NotInSet(f.source, g.internal)))
+	}
+	if slices.ContainsFunc(g.Objects, g.Serves) {
+		g.add(base.ChainFromMesh, rule.Jump(chainGatewayAdmit, selected))
+		for _, device := range Devices {
+			// Another table's DNAT, or a commit, can change whether an admitted packet is selected.
+			g.add(chainGatewayGuard, rule.Drop(string(NoGateway), rule.InInterface(device), rule.InSet(f.clusterSet, f.source), rule.NotInSet(f.destination, g.internal)))
+		}
+	}
+}
+
+// addObject appends an object's rules. Each chain ends at the first object that matches, which is the oldest.
+func (g gatewayRules) addObject(o egress.Object) {
+	f := g.family
+	destinations, ok := g.acquirePrefixList(f, o.Destinations)
+	if !ok {
+		return
+	}
+	pods := gatewayPodSet(o.Name, f.unspecified())
+	fromPod, ofPod := rule.InSet(pods, f.source), rule.InSet(pods, g.client)
+	toDestination, ofServer := rule.InSet(destinations, f.destination), rule.InSet(destinations, g.server)
+	reply, mark := ruleset.Direction{Of: ruleset.Reply}, ruleset.SetMark{Mask: g.Mark, Value: g.Mark}
+	add := func(chain string, r ruleset.Rule) {
+		r.Comment = o.Name[:min(len(o.Name), maxObjectNameInComment)]
+		g.add(chain, r)
+	}
+	if o.Accepted() {
+		add(chainGatewaySteer, rule.Accept(fromPod, toDestination, mark))
+		// Replies are marked for reverse path filtering, since this node may have no other route to the server.
+		add(chainGatewayReplies, rule.Accept(ofPod, ofServer, reply, mark))
+	} else {
+		add(chainGatewaySteer, rule.Accept(fromPod, toDestination))
+	}
+	if source := o.SourceLike(f.unspecified(), g.Local); source.IsValid() && g.Serves(o) {
+		permitted, _ := g.acquirePrefixList(f, hostPrefixes(o.Addresses))
+		add(chainGatewayAdmit, rule.Accept(fromPod, toDestination))
+		add(chainGatewaySources, rule.New(fromPod, toDestination, ruleset.SourceNAT{To: source, RandomPort: true}))
+		add(chainGatewayLeaving, rule.Accept(ofPod, toDestination, rule.InSet(permitted, f.source)))
+		// The source node accepts only the destinations from this peer, so an error from elsewhere needs a new source.
+		add(chainGatewayErrors, rule.Accept(ofPod, ofServer, rule.InSet(destinations, f.source), rule.NotInSet(f.source, g.internal)))
+		if !g.writer.cannotSetSource {
+			add(chainGatewayErrors, rule.Accept(ofPod, ofServer, reply, g.icmp, ruleset.SourceToServer{Field: f.source}))
+		}
+	} else if g.Serves(o) {
+		g.add(chainGatewayAdmit, rule.Drop(string(NoGateway), fromPod, toDestination))
+	}
+	g.add(chainGatewayLeaving, rule.Drop(string(NoGateway), ofPod, toDestination))
+	g.add(chainGatewayUntracked, rule.Drop(string(NoGateway), fromPod, toDestination))
+}
+
+// maxObjectNameInComment is the longest rule comment that the nft tool accepts.
+const maxObjectNameInComment = 127

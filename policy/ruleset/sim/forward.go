@@ -1,0 +1,39 @@
+package sim
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// withoutGatewayChains hides the base chains of egress gateways.
+type withoutGatewayChains struct{ Table }
+
+func (t withoutGatewayChains) Bases() []ruleset.ChainSpec {
+	return slices.DeleteFunc(t.Table.Bases(), func(c ruleset.ChainSpec) bool { return strings.HasPrefix(c.Name, ruleset.GatewayChainPrefix) })
+}
+
+// Forwarded is the outcome for a packet that a node routes.
+type Forwarded struct {
+	DroppedBy string     // the hook, chain and rule; empty if the packet leaves
+	Mark      uint32     // the bits of the mark that the route lookup sees
+	Source    netip.Addr // the source IP with which the packet leaves
+}
+
+// Forward simulates the prerouting and postrouting hooks for a packet that the node routes from p.In to p.Out. It skips
+// the forward hook, and with it the policies.
+func Forward(t Table, p Packet) (Forwarded, error) {
+	arriving := p
+	arriving.Out = ""
+	before, err := HookIn(t, "prerouting", arriving)
+	if err != nil || before.Dropped {
+		return Forwarded{DroppedBy: "prerouting " + before.By}, err
+	}
+	after, leaving, err := evalHook(t, "postrouting", p)
+	if err != nil || after.Dropped {
+		return Forwarded{DroppedBy: "postrouting " + after.By, Mark: before.Mark}, err
+	}
+	return Forwarded{Mark: before.Mark, Source: leaving.Source}, nil
+}

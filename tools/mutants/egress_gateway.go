@@ -1,0 +1,27 @@
+package main
+
+// egressGatewayMutants returns faults that let a selected pod use another source IP, or give a gateway too much.
+func egressGatewayMutants() []mutant {
+	return []mutant{
+		{
+			name: "a gateway may send from the cluster's addresses", file: "internal/egress/select.go",
+			right: "subtract(all, internal)", wrong: "subtract(all, nil)",
+			pkg: "./internal/egress", test: "TestRoutesAreDisjointAndAvoidTheCluster",
+		},
+		{
+			name: "a recovered egress gateway takes over", file: "internal/egress/select.go",
+			right: "prefer(func(node string) bool { return node == current })", wrong: "",
+			pkg: "./internal/egress", test: "TestSelectKeepsAWorkingGateway",
+		},
+		{
+			name: "a pod leaves an EgressGateway before newer ones have arrived", file: "policy/compile/label_changes.go",
+			right: "mayWiden || deselects", wrong: "mayWiden",
+			pkg: "./policy/compile", test: "TestLabelChangeThatLeavesAnEgressGatewayIsDeferred",
+		},
+		{
+			name: "a pod starts before its EgressGateway has arrived", file: "policy/enforce/pod_start.go",
+			right: "EgressGateways: true", wrong: "EgressGateways: false",
+			pkg: "./policy/enforce", test: "TestADDWaitsForEgressGateways",
+		},
+	}
+}
