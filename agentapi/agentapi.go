@@ -66,6 +66,8 @@ type Report struct {
 	Policies   int `json:"policies"`
 	// Audit describes the policies in audit mode, and the policies that are enforced only during a time window.
 	Audit Audit `json:"audit,omitzero"`
+	// EgressGateways is sorted by name.
+	EgressGateways []EgressGateway `json:"egressGateways,omitempty"`
 	// History is set if flows.history is on.
 	History *History `json:"history,omitempty"`
 	// Sampled counts the new connections that have no flow record because they exceeded the recording rate limit.

@@ -97,6 +97,8 @@ type Passage struct {
 	// Encrypted reports whether the kernel routes the flow into the tunnel. It is absent unless the destination is on
 	// another node.
 	Encrypted *bool `json:"encrypted,omitempty"`
+	// EgressGateway is set by the source pod's node and by the gateway, if an EgressGateway selects the flow.
+	EgressGateway *GatewayUse `json:"egressGateway,omitempty"`
 }
 
 // Check is one finding about a flow's path through a node.
@@ -117,6 +119,7 @@ const (
 	CheckFirewall    CheckKind = "firewall"
 	CheckConntrack   CheckKind = "conntrack"
 	CheckTunnel      CheckKind = "tunnel"
+	CheckGateway     CheckKind = "gateway"
 	CheckDestination CheckKind = "destination"
 )
 

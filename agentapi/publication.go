@@ -58,6 +58,8 @@ func (r Report) Publication() (string, error) {
 		switch {
 		case len(r.Audit.Terms) > MaxSummaryPeers:
 			r.Audit.Terms = r.Audit.Terms[:len(r.Audit.Terms)/2]
+		case len(r.EgressGateways) > MaxSummaryPeers:
+			r.EgressGateways = r.EgressGateways[:len(r.EgressGateways)/2]
 		case len(r.Diagnostics) > 1:
 			r.Diagnostics = r.Diagnostics[:len(r.Diagnostics)*3/4]
 		case len(r.Members)+len(r.Peers)+len(r.Ways)+len(r.Refused)+len(r.Audit.Terms) > 0:

@@ -62,6 +62,10 @@ var (
 	flowsExportedDesc   = newDesc("kith_flows_exported_total", "Flow records written to the export.")
 	flowsExportLostDesc = newDesc("kith_flows_export_lost_total", "Flow records missing from the export.")
 
+	gatewayAvailableDesc = newDesc("kith_egress_gateway_available", "1 if the node reaches a gateway that has an address of the EgressGateway.", "name")
+	gatewayPodsDesc      = newDesc("kith_egress_gateway_pods", "Pods of the node that the EgressGateway selects.", "name")
+	gatewaySwitchesDesc  = newDesc("kith_egress_gateway_switches_total", "Times that the node changed its gateway for the EgressGateway.", "name")
+
 	podIPsUsedDesc       = newDesc("kith_pod_addresses_used", "Pod IPs allocated on the node.", "family")
 	podIPsFreeDesc       = newDesc("kith_pod_addresses_free", "Unallocated pod IPs on the node.", "family")
 	conntrackEntriesDesc = newDesc("kith_conntrack_entries", "Entries in the node's conntrack table.")
@@ -123,6 +127,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	s.emitNodeMetrics(c.snapshot)
 	s.emitDiagnostics(c.snapshot.report.Diagnostics)
 	s.emitMeshTotals(c.snapshot.report)
+	s.emitEgressGateways(c.snapshot.report.EgressGateways)
 	s.emitRejectedClaims(c.snapshot.report.Refused)
 	s.emitGossipDrops(c.snapshot.report.Gossip)
 	if len(c.snapshot.report.Peers) <= maxPeersWithSeries {
@@ -131,6 +136,18 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	c.drops.collect(s)
 	if c.options.FlowOutputs != nil {
 		s.emitFlowOutputs(c.options.FlowOutputs())
+	}
+}
+
+func (s metricSink) emitEgressGateways(all []agentapi.EgressGateway) {
+	for _, g := range all {
+		available := 0.0
+		if g.Available {
+			available = 1
+		}
+		s.gauge(gatewayAvailableDesc, available, g.Name)
+		s.gauge(gatewayPodsDesc, float64(g.Pods), g.Name)
+		s.counter(gatewaySwitchesDesc, float64(g.Switches), g.Name)
 	}
 }
 

@@ -32,6 +32,7 @@ func sampleReport() agentapi.Report {
 			{Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Detail: "a"},
 			{Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Detail: "b"},
 		},
+		EgressGateways: []agentapi.EgressGateway{{Name: "billing", Accepted: true, Available: true, Pods: 2, Switches: 1}},
 		Gossip: agentapi.Gossip{Undecryptable: 4, Dropped: []agentapi.Dropped{
 			{Node: "n2", Cause: "too-many", Count: 2}, {Cause: "too-many", Count: 3}, {Cause: "socket-full", Count: 1},
 		}},

@@ -28,6 +28,7 @@ var catalog = []docSection{
 	{"Node traffic and sites", nodeTrafficProblems},
 	{"Gossip and keys", gossipProblems},
 	{"Policies and flows", policyProblems},
+	{"Egress gateways", egressProblems},
 }
 
 var agentProblems = []Entry{

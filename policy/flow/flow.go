@@ -66,6 +66,8 @@ type Record struct {
 	Service netip.AddrPort `json:"service,omitzero"`
 	// ServiceName is the Service that the client connected to, as namespace/name, if the node knew it.
 	ServiceName string `json:"serviceName,omitempty"`
+	// EgressGateway is set for an allowed connection that an EgressGateway selects.
+	EgressGateway *Gateway `json:"egressGateway,omitempty"`
 	*Why
 	// Audit is the verdict that the flow would get if the policies in audit mode were enforced. It is set only if that
 	// verdict differs.
@@ -86,6 +88,14 @@ type Record struct {
 	Summary *Summary `json:"-"`
 	// Coverage is set only in the first response to a query with [Query.Coverage], which describes no flow.
 	Coverage *Coverage `json:"coverage,omitempty"`
+}
+
+// Gateway identifies an EgressGateway, with the node and source IP that the recording node expected a connection to
+// use. Source is absent if no gateway was available.
+type Gateway struct {
+	Name   string     `json:"name"`
+	Node   string     `json:"node,omitempty"`
+	Source netip.Addr `json:"source,omitzero"`
 }
 
 // Party is an endpoint of a flow: its source or destination.

@@ -44,6 +44,7 @@ type repeatKey struct {
 	domainExpired          bool
 	policyReason           *Why
 	audit                  *Audit
+	gateway                *Gateway
 }
 
 // pendingRepeats accumulates the repeats of a stored record until its window ends.
@@ -62,7 +63,7 @@ func NewRing(bytes int) *Ring {
 // Add stores the record of one connection or packet, or merges it if it repeats a recent one.
 func (r *Ring) Add(x Record) {
 	x.Count = 1
-	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Destination.Domain, x.Destination.DomainExpired, x.Why, x.Audit}
+	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Destination.Domain, x.Destination.DomainExpired, x.Why, x.Audit, x.EgressGateway}
 	before := r.repeatGroups[g]
 	if before != nil && x.Time.Before(before.windowEnd) {
 		before.add(x)
@@ -187,9 +188,9 @@ func (r *Ring) dropOldest() {
 // sharedValue is a value that several records may point to, and whose size counts toward the memory limit only once.
 type sharedValue interface{ size() int }
 
-// sharedValues returns the record's pointers to endpoint details (Who), policy reason (Why) and audit verdict. Missing
-// values are nil.
-func (r *Record) sharedValues() (all [4]sharedValue) {
+// sharedValues returns the record's pointers to endpoint details (Who), policy reason (Why), audit verdict and egress
+// gateway. Missing values are nil.
+func (r *Record) sharedValues() (all [5]sharedValue) {
 	for i, w := range []*Who{r.Source.Who, r.Destination.Who} {
 		if w != nil {
 			all[i] = w
@@ -201,8 +202,13 @@ func (r *Record) sharedValues() (all [4]sharedValue) {
 	if r.Audit != nil {
 		all[3] = r.Audit
 	}
+	if r.EgressGateway != nil {
+		all[4] = r.EgressGateway
+	}
 	return all
 }
+
+func (g *Gateway) size() int { return sizeOfEndpointInfo + len(g.Name) + len(g.Node) }
 
 func (w *Who) size() int {
 	n := sizeOfEndpointInfo + len(w.Namespace) + len(w.Pod) + len(w.Workload) + len(w.Node)

@@ -25,6 +25,11 @@ func (r Record) String() string {
 	if r.ServiceName != "" {
 		b.WriteString(", via Service " + r.ServiceName)
 	}
+	if g := r.EgressGateway; g != nil && g.Source.IsValid() {
+		fmt.Fprintf(&b, ", via gateway %s from %s", g.Node, g.Source)
+	} else if g != nil {
+		fmt.Fprintf(&b, ", but dropped: EgressGateway %s is unavailable", g.Name)
+	}
 	if r.Ending != nil && !r.Answered {
 		b.WriteString(", no reply")
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -17,6 +18,7 @@ type recordBuilder struct {
 	endpointPool internPool[flow.Who]
 	reasonPool   internPool[flow.Why]
 	auditPool    internPool[flow.Audit]
+	gatewayPool  internPool[flow.Gateway]
 	// remoteReasonPool interns the policy reasons that other nodes report. It is separate from reasonPool so that
 	// remote reasons cannot displace local ones.
 	remoteReasonPool internPool[flow.Why]
@@ -25,7 +27,7 @@ type recordBuilder struct {
 }
 
 func newRecordBuilder(node string, nameOf func(pod, address netip.Addr) string) recordBuilder {
-	return recordBuilder{node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Why]{}, nameOf, nil}
+	return recordBuilder{node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Gateway]{}, internPool[flow.Why]{}, nameOf, nil}
 }
 
 // internPool deduplicates the values that records point to. This saves memory, and lets records be compared by pointer.
@@ -170,5 +172,12 @@ func (o *Observer) nameService(r *flow.Record) {
 		// kube-proxy does not translate a Service without endpoints. Without a port, only a ClusterIP matches, and an
 		// external host's port is not taken for a NodePort.
 		r.ServiceName = o.ServiceName(r.Protocol, netip.AddrPortFrom(r.Destination.Address, 0))
+	}
+}
+
+// nameGateway sets the egress gateway of an allowed connection. objects is keyed by source and destination.
+func (o *Observer) nameGateway(r *flow.Record, objects map[[2]netip.Addr]egress.Object) {
+	if object, selected := objects[[2]netip.Addr{r.Source.Address, r.Destination.Address}]; selected && r.Verdict == flow.Allowed && o.GatewayOf != nil {
+		r.EgressGateway = o.builder.gatewayPool.intern(o.GatewayOf(object, r.Source.Address, r.Destination.Address))
 	}
 }

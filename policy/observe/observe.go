@@ -26,6 +26,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -79,6 +80,8 @@ type Options struct {
 	AnswerExpired func(pod netip.Addr, name string, address netip.Addr, at time.Time) bool
 	// ServiceName, if set, returns the namespace/name of the Service that has an original destination, or "".
 	ServiceName func(protocol string, destination netip.AddrPort) string
+	// GatewayOf, if set, returns the path of a connection that the given EgressGateway selects.
+	GatewayOf func(o egress.Object, pod, destination netip.Addr) flow.Gateway
 	// Tell, if set, sends note, a notice that this node denied a connection, to the node that hosts the source pod. The
 	// receiving node passes the notice to [Observer.Hear]. Tell must not block.
 	Tell func(pod netip.Addr, note []byte)
@@ -326,7 +329,7 @@ func (o *Observer) recordLoop(ctx context.Context) {
 func (o *Observer) processBatch(ctx context.Context) (more bool) {
 	backlogs := o.backlogs()
 	batches, parts := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
-	eventCount := 0
+	eventCount, gateways := 0, map[[2]netip.Addr]egress.Object{}
 	o.mu.Lock()
 	for i, b := range backlogs {
 		batches[i] = b.takeBatch()
@@ -338,6 +341,9 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 			for i, t := range batches {
 				for _, s := range t.events {
 					parts[i] = append(parts[i], c.Part(s.Source.Addr(), s.Destination.Addr()))
+					if object, selected := c.EgressObjectFor(s.Source.Addr(), s.Destination.Addr()); selected {
+						gateways[[2]netip.Addr{s.Source.Addr(), s.Destination.Addr()}] = object
+					}
 				}
 			}
 		})
@@ -354,6 +360,7 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 		for j, part := range parts[i] {
 			records[j] = o.builder.build(b.verdict, batches[i].events[j], part)
 			o.nameService(&records[j])
+			o.nameGateway(&records[j], gateways)
 			if records[j].Specified != "" && o.Differs != nil {
 				o.Differs(batches[i].events[j], records[j])
 			}

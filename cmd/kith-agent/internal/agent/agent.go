@@ -1,10 +1,11 @@
-// Package agent assembles and runs the node agent. It has three components, each in the files with its prefix:
+// Package agent assembles and runs the node agent. It has four components, each in the files with its prefix:
 //
 //	meshComponent    mesh*.go    Nodes, gossip, keys, WireGuard devices, and messages between agents
 //	policyComponent  policy*.go  policy and identity watches, the nftables table, conntrack limits, flow records
 //	podComponent     pods*.go    IPAM, pod interfaces, host ports, the CNI configuration
+//	egressComponent  egress.go   EgressGateways: their watch, the selection of gateways, conditions
 //
-// Components do not refer to each other. Each declares what it needs in a struct (meshDeps, policyDeps, podDeps), which
+// Components do not refer to each other. Each declares what it needs in a struct (such as meshDeps), which
 // agent.wireComponents fills in. The agent type handles the work that involves several components: propagating the list
 // of nodes, readiness, status, Events and the Unix socket.
 //
@@ -54,12 +55,13 @@ type environment struct {
 	readyChanged task.Signal // notified when the node may have become ready
 }
 
-// agent wires the three components together, and runs the tasks that span several of them.
+// agent wires the components together, and runs the tasks that span several of them.
 type agent struct {
 	*environment
 	mesh   *meshComponent
 	policy *policyComponent
 	pods   *podComponent
+	egress *egressComponent
 
 	client       kubernetes.Interface
 	apiState     apiReachability
@@ -82,6 +84,7 @@ func Run(ctx context.Context, o Options) error {
 	maps.Copy(tasks, a.policy.tasks())
 	maps.Copy(tasks, a.policy.flowOutputTasks())
 	maps.Copy(tasks, a.pods.tasks())
+	maps.Copy(tasks, a.egress.tasks())
 	// The enforcer stops last, because other tasks need it to roll back unfinished work.
 	return task.Run(ctx, map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
 }
@@ -127,12 +130,15 @@ func (a *agent) openComponents(procSys string) (err error) {
 }
 
 // prepareWatches creates the components' API watches. It sends no requests.
-func (a *agent) prepareWatches(api apiClients) error {
+func (a *agent) prepareWatches(api apiClients) (err error) {
 	a.client = api.typed
 	if err := a.mesh.prepareWatches(api.typed); err != nil {
 		return err
 	}
 	if err := a.pods.prepareWatch(api.typed); err != nil {
+		return err
+	}
+	if a.egress, err = newEgressComponent(a.environment, api); err != nil {
 		return err
 	}
 	return a.policy.prepareWatches(api)
@@ -157,12 +163,15 @@ func (a *agent) wireComponents() {
 		sendToNode:      a.mesh.sendToNode,
 		sendToNodeOfPod: a.mesh.sendToNodeOfPod,
 		propagateNodes:  a.propagateNodes,
+		egress:          a.egress.controller,
+		egressWatch:     a.egress.watch,
 		traceFlows:      func(flows []policy.Flow) ([]agentapi.Passage, error) { return a.flowTracer().Pass(flows) },
 	})
 	a.mesh.wire(meshDeps{
 		enforcer:        a.policy.enforcer,
 		input:           a.policy.input,
 		onPeerMessage:   a.policy.onPeerMessage,
+		egress:          a.egress.controller,
 		propagateNodes:  a.propagateNodes,
 		notReadyReasons: a.notReadyReasons,
 	})
@@ -171,6 +180,17 @@ func (a *agent) wireComponents() {
 		firewalls:       a.policy.firewalls.keeper,
 		validatedNodes:  a.mesh.validatedNodes,
 		notReadyReasons: a.notReadyReasons,
+	}
+	a.egress.egressDeps = egressDeps{
+		enforcer:       a.policy.enforcer,
+		conntrack:      conntrack,
+		nodeWatch:      a.mesh.nodeWatch,
+		validatedNodes: a.mesh.validatedNodes,
+		clusterRanges:  a.serviceAndAPIServerRanges,
+		probes:         a.mesh.probePaths,
+		propagateNodes: a.propagateNodes,
+		conditions:     a.policy.gatewayConditionWriter(),
+		reportChanged:  a.policy.appliedPolicies.Republish,
 	}
 }
 

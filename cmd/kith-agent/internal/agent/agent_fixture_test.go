@@ -9,9 +9,11 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -49,7 +51,12 @@ func newTestAgent() *agent {
 		mesh:        &meshComponent{environment: env},
 		policy:      &policyComponent{environment: env},
 		pods:        &podComponent{environment: env},
+		egress:      &egressComponent{environment: env, watch: &policykube.GatewayWatch{}},
 	}
+	a.egress.controller = egressnode.New(egressnode.Options{
+		Objects: func() ([]egress.Object, bool) { return nil, true },
+	})
+	a.policy.egress = a.egress.controller
 	a.policy.propagateNodes = a.propagateNodes
 	a.policy.apiServerWatch = policykube.NewAPIServerWatch(nil, nil, nil)
 	return a

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/nft"
@@ -33,15 +34,15 @@ func (a *agent) flowTracer() passage.Node {
 
 // flowInspector returns the inspector that checks routes and other firewalls for a flow, and sends probes.
 func (a *agent) flowInspector() inspect.Node {
-	return inspect.Node{Network: a.currentNetwork, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full}
+	return inspect.Node{
+		Network: a.currentNetwork, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full,
+		Gateways: inspect.Gateways{Use: a.egress.gatewayUse, Look: withKernelTable, Mark: overlay.EgressMark},
+	}
 }
 
 func (a *agent) currentNetwork() compile.Network {
 	nodes := a.mesh.validatedNodes.List()
-	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
-	if !a.cfg.Masquerade {
-		n.NoMasquerade = allIPPrefixes()
-	}
+	n := compilerNetwork(a.node, nodes, a.noMasquerade())
 	n.Exceptions = a.mesh.guardExceptions(nodes)
 	return n
 }

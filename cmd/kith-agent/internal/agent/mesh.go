@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/deploy"
 	"github.com/kithnet/kith/identity/announce"
@@ -16,6 +17,7 @@ import (
 	"github.com/kithnet/kith/overlay/disk"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
+	"github.com/kithnet/kith/overlay/path"
 	"github.com/kithnet/kith/overlay/wireguard"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
@@ -58,6 +60,7 @@ type meshDeps struct {
 	enforcer        *enforce.Enforcer
 	input           *enforce.Input
 	onPeerMessage   func(from announce.Node, message []byte)
+	egress          *egressnode.Controller
 	propagateNodes  func()
 	notReadyReasons func() []string
 }
@@ -201,6 +204,14 @@ func (mc *meshComponent) discoverReservedRanges(ctx context.Context) error {
 	return mc.reservedRanges.Run(ctx, mc.nodeWatch, func(ctx context.Context) (overlay.ClusterAddresses, error) {
 		return overlaykube.ReadCluster(ctx, mc.client)
 	})
+}
+
+// probePaths returns the state of the tunnel probes, or nothing before the node has joined the mesh.
+func (mc *meshComponent) probePaths() []path.Path {
+	if m := mc.joined.Get(); m != nil {
+		return m.prober.Paths()
+	}
+	return nil
 }
 
 // podMTU returns the MTU for pod interfaces. It returns zero before the mesh is up, when no pod can be attached.

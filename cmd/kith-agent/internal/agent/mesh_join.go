@@ -114,8 +114,15 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 	})
 	m.engine = &engine.Engine{
 		Log: mc.log, Local: local, GossipPort: mc.cfg.Gossip.Port, Nodes: mc.validatedNodes, Members: members, Claims: mc.claims, Device: mc.device,
-		Paths: m.prober, Lanes: m.lanes, Guard: mc.awaitGuardRules, Changed: func() { mc.readyChanged.Notify(); mc.changed.Notify() },
+		Paths: m.prober, Lanes: m.lanes, Guard: mc.awaitGuardRules, Egress: mc.egress.Routes,
 		Routing: mc.routingWithKernelState, NATEndpoints: func() overlay.NATEndpoints { return m.lanes.Status().NATEndpoints }, Advertise: mc.nodeWatch.Touch,
+	}
+	m.engine.Changed = func() {
+		if m.engine.State().Up {
+			mc.egress.RoutesInstalled()
+		}
+		mc.readyChanged.Notify()
+		mc.changed.Notify()
 	}
 	m.routeMonitor = &engine.RouteMonitor{Log: mc.log, State: m.engine.State, StateChanged: mc.changed.Subscribe()}
 	return m

@@ -28,10 +28,11 @@ func (mc *meshComponent) routingConfig() overlay.Routing {
 // routingWithKernelState returns routingConfig, plus the kernel state on which the routes for node traffic depend.
 func (mc *meshComponent) routingWithKernelState() overlay.Routing {
 	r := mc.routingConfig()
-	if !r.AcceptsNodeTraffic(mc.node, mc.validatedNodes.List()) {
+	if r.AcceptsNodeTraffic(mc.node, mc.validatedNodes.List()) {
+		r.TunnelClosed = mc.isTunnelClosed()
+	} else if !mc.egress.Active() {
 		return r
 	}
-	r.TunnelClosed = mc.isTunnelClosed()
 	var err error
 	if r.FirstForeignRule, err = mc.device.FirstForeignRules(); err != nil {
 		mc.log.Warn("cannot check whether other routing rules precede Kith's", "error", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"runtime/debug"
+	"slices"
 
 	"k8s.io/client-go/tools/cache"
 
@@ -18,15 +19,17 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 		return nil
 	}
 	a.propagateNodes()
-	if !cache.WaitForCacheSync(ctx.Done(), a.policy.hasSynced, a.pods.podWatch.HasSynced) {
+	if !cache.WaitForCacheSync(ctx.Done(), a.policy.hasSynced, a.pods.podWatch.HasSynced, a.egress.watch.HasSynced) {
 		return nil
 	}
+	a.propagateNodes() // the initial list of EgressGateways causes no call
 	if err := a.policy.input.Complete(ctx); err != nil {
 		return err
 	}
 	// After the first write, the watches' initial lists are no longer needed. Return their memory to the OS now,
 	// because the Go runtime would keep it for minutes.
 	if a.policy.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
+		a.egress.controller.ObjectsChanged()
 		debug.FreeOSMemory()
 	}
 	return nil
@@ -60,7 +63,7 @@ func (a *agent) propagateNodes() {
 	for _, p := range a.mesh.validatedNodes.News() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
-	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
+	n := compilerNetwork(a.node, nodes, a.noMasquerade())
 	n.APIServer = a.policy.apiServerWatch.Endpoints()
 	n.Resets = a.policy.conntrackLimiter.CanReset()
 	n.Reports = a.policy.flowRecorder.Reports()
@@ -68,16 +71,27 @@ func (a *agent) propagateNodes() {
 	n.Ports = compile.Ports{
 		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
 	}
-	if !a.cfg.Masquerade {
-		n.NoMasquerade = allIPPrefixes()
-	}
+	n.Egress = a.egress.controller.Rules(nodes)
 	a.policy.setNetwork(n, func(cidr netip.Prefix) bool { return a.mesh.reservedRanges.Get().Fits(cidr, nodes) })
 	a.pods.setNetwork(n)
 	a.mesh.diskCache.Touch()
 }
 
-func allIPPrefixes() []netip.Prefix {
+// noMasquerade returns the external destinations that pods reach without SNAT.
+func (e *environment) noMasquerade() []netip.Prefix {
+	if e.cfg.Masquerade {
+		return e.cfg.NonMasqueradeCIDRs
+	}
 	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+}
+
+// serviceAndAPIServerRanges returns the Service CIDRs and the API server's IPs.
+func (a *agent) serviceAndAPIServerRanges() []netip.Prefix {
+	all := slices.Clone(a.mesh.reservedRanges.Get().Services)
+	for _, endpoint := range a.policy.apiServerWatch.Endpoints() {
+		all = append(all, netip.PrefixFrom(endpoint.Addr(), endpoint.Addr().BitLen()))
+	}
+	return all
 }
 
 // compilerNetwork converts nodes to the network description that the policy compiler takes.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/traffic"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
@@ -77,6 +78,8 @@ type policyDeps struct {
 	sendToNode      func(node string, message []byte)
 	sendToNodeOfPod func(pod netip.Addr, message []byte)
 	propagateNodes  func()
+	egress          *egressnode.Controller
+	egressWatch     *policykube.GatewayWatch
 	traceFlows      func([]policy.Flow) ([]agentapi.Passage, error) // evaluates flows against the kernel's table
 }
 
@@ -130,6 +133,7 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.wireFlowOutputs()
 	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
 	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return len(pc.validatedNodes.List()) })
+	pc.input.OrderAfterEgressGateways(pc.egressWatch)
 	pc.conntrackLimiter = limiter.New(pc.log, pc.conntrack, conntrackLimitRules{pc.enforcer}, pc.attachments)
 	pc.digestExchange = &digests.Exchange{
 		Node: pc.node, Nodes: pc.nodeWatch, Direct: pc.cfg.Policy.DirectDigests, Writer: pc.conditionWriter, Send: pc.sendToNode,
@@ -217,6 +221,7 @@ func (pc *policyComponent) applyPolicyChange(c policykube.Change) {
 func (pc *policyComponent) onRulesWritten() {
 	if pc.enforcer.Enforcement().Enforcing {
 		pc.appliedPolicies.Written()
+		pc.egress.RulesWritten()
 	}
 	pc.readyChanged.Notify()
 }

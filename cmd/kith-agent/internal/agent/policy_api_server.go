@@ -24,6 +24,7 @@ func (pc *policyComponent) prepareAPIServerWatch(api apiClients) {
 		// If the Nodes are not listed yet, awaitInitialSync propagates the endpoints with them.
 		if pc.nodeWatch.HasSynced() {
 			pc.propagateNodes()
+			pc.nodeWatch.Touch() // the routes to egress gateways exclude the endpoints
 		}
 		saving.Lock()
 		defer saving.Unlock()

@@ -4,16 +4,45 @@ import (
 	"context"
 	"sync"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
+	"github.com/kithnet/kith/overlay"
 	policykube "github.com/kithnet/kith/policy/kube"
 	"github.com/kithnet/kith/task"
 )
 
-// publishPolicyDigest publishes a digest of the ClusterNetworkPolicies that this node's kernel enforces.
+// publishPolicyDigest publishes a digest of the ClusterNetworkPolicies and EgressGateways that this node's kernel
+// enforces.
 func (pc *policyComponent) publishPolicyDigest(ctx context.Context) error {
 	if err := pc.nodeWatch.WaitSynced(ctx); err != nil {
 		return nil
 	}
-	return task.IgnoreCanceled(ctx, pc.appliedPolicies.Publish(ctx, pc.digestExchange.Publish))
+	return task.IgnoreCanceled(ctx, pc.appliedPolicies.Publish(ctx, func(ctx context.Context, digest string) error {
+		gateways, known := pc.egress.Report()
+		if !known {
+			return nil
+		}
+		return pc.digestExchange.Publish(ctx, digests.WithGateways(digest, gateways))
+	}))
+}
+
+// gatewayConditionWriter returns the inputs for the conditions of EgressGateways, which the writer of the policies'
+// conditions writes too.
+func (pc *policyComponent) gatewayConditionWriter() egressnode.ConditionWriter {
+	return egressnode.ConditionWriter{
+		IsWriter:       func() bool { return len(pc.liveNodes()) > 0 && pc.digestExchange.Writes() },
+		Live:           pc.liveNodes,
+		ReportsChanged: pc.digestExchange.Changed.Subscribe(),
+		Reports: func() map[string]string {
+			reports, migration := pc.digestExchange.GatewayReports(), overlay.Migration{Interfaces: pc.cfg.Migration.Interfaces, Nodes: pc.cfg.Migration.Nodes}
+			for _, n := range pc.validatedNodes.List() {
+				if migration.Pending(n) {
+					reports[n.Name] = "" // its pods run without an agent
+				}
+			}
+			return reports
+		},
+	}
 }
 
 // writeConditions keeps the status conditions of all ClusterNetworkPolicies up to date while this agent is the elected

@@ -2,9 +2,11 @@ package agent
 
 import (
 	"context"
+	"net/netip"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/podsocket"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/hear"
 	"github.com/kithnet/kith/policy/nft"
@@ -23,6 +25,10 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take, NameOf: pc.fqdnTracker.NameOf,
 		AnswerExpired: pc.fqdnTracker.AnswerExpired,
 		Tell:          pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
+		GatewayOf: func(o egress.Object, pod, destination netip.Addr) flow.Gateway {
+			use := pc.egress.Use(o, pod, destination)
+			return flow.Gateway{Name: use.Name, Node: use.Node, Source: use.Source}
+		},
 		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {
 			sockets := podsocket.Resolver{Attachments: pc.attachments}
 			return hear.Denied(ctx, ruleset.LogGroup, func(all []flow.Sight, lost uint64) { sockets.Complete(all); take(all, lost) })

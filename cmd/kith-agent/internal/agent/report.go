@@ -28,6 +28,8 @@ func (a *agent) notReadyReasons() []string {
 		reason := "policies are not loaded: waiting for the API server to list nodes, namespaces, pods and policies"
 		if e.Apply.Error != "" {
 			reason = "policies are not loaded: " + e.Apply.Error
+		} else if err := a.egress.watch.Forbidden(); err != nil && !a.egress.watch.HasSynced() {
+			reason = "policies are not loaded: " + err.Error()
 		}
 		reasons = append(reasons, reason)
 	}
@@ -61,6 +63,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	}
 	r.Ready = len(r.Reasons) == 0
 	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.Waiting()
+	r.EgressGateways = a.egress.controller.Status()
 	r.SelfCheck.Undone = e.Undone.Count
 	r.Audit.Policies = e.Counts.Audited
 	r.Audit.Denied, r.Audit.Allowed = a.policy.flowRecorder.Audited()

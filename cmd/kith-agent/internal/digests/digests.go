@@ -36,7 +36,11 @@ const (
 	// messagePrefix starts a message that carries a digest. It is not valid JSON, so an older agent discards the
 	// message.
 	messagePrefix = "cluster-policies "
-	maxDigestLen  = 64
+	// maxDigestLen has room for one byte per EgressGateway.
+	maxDigestLen = 640
+	// gatewaySeparator precedes the node's report about EgressGateways. Both are in one value, so that an older agent,
+	// which ignores those objects, erases the report when it replaces a newer one.
+	gatewaySeparator = "+"
 	// reportTimeout is how long the writer waits for a node's digest. Agents resend theirs every five seconds.
 	reportTimeout = 15 * time.Second
 	// jitterPerNode scales the random delay before a digest is sent, so that the agents' messages do not all reach the
@@ -90,6 +94,17 @@ func (e *Exchange) Publish(ctx context.Context, digest string) error {
 	return e.Nodes.PublishEnforced(ctx, markerPrefix+e.Node)
 }
 
+// WithGateways returns the value to publish for a digest and a report about EgressGateways, which may be empty.
+func WithGateways(digest, report string) string {
+	return strings.TrimSuffix(digest+gatewaySeparator+report, gatewaySeparator)
+}
+
+// policyDigest returns a published value without the report about EgressGateways.
+func policyDigest(value string) string {
+	digest, _, _ := strings.Cut(value, gatewaySeparator)
+	return digest
+}
+
 func isMarker(annotation string) bool { return strings.HasPrefix(annotation, markerPrefix) }
 
 // recordLocal records the local digest, and drops the reports of deleted Nodes. If the local digest changed, it also
@@ -98,9 +113,9 @@ func isMarker(annotation string) bool { return strings.HasPrefix(annotation, mar
 func (e *Exchange) recordLocal(digest string, annotations map[string]string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	previous := e.digestByNode[e.Node]
+	previous := policyDigest(e.digestByNode[e.Node])
 	maps.DeleteFunc(e.digestByNode, func(node, reported string) bool {
-		return node != e.Node && (annotations[node] == "" || digest != previous && reported == previous)
+		return node != e.Node && (annotations[node] == "" || policyDigest(digest) != previous && policyDigest(reported) == previous)
 	})
 	maps.DeleteFunc(e.reportedAt, func(node string, _ time.Time) bool { return annotations[node] == "" })
 	e.recordLocked(e.Node, digest)
@@ -130,6 +145,23 @@ func (e *Exchange) Receive(node string, message []byte) bool {
 
 // Digests returns the digest of each node that runs an agent, or the node's marker if it has not reported a digest.
 func (e *Exchange) Digests() map[string]string {
+	all := e.published()
+	for node, value := range all {
+		all[node] = policyDigest(value)
+	}
+	return all
+}
+
+// GatewayReports returns the report about EgressGateways of each node that runs an agent. It may be empty.
+func (e *Exchange) GatewayReports() map[string]string {
+	all := e.published()
+	for node, value := range all {
+		_, all[node], _ = strings.Cut(value, gatewaySeparator)
+	}
+	return all
+}
+
+func (e *Exchange) published() map[string]string {
 	all := e.Nodes.Enforced()
 	e.mu.Lock()
 	defer e.mu.Unlock()

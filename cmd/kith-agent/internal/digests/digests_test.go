@@ -306,7 +306,7 @@ func TestConditionsStayCorrectDuringUpgradeAndRollback(t *testing.T) {
 
 func TestReceiveIgnoresUnrelatedAndOversizedMessages(t *testing.T) {
 	var e Exchange
-	if e.Receive("a", []byte(`{"source":"10.0.0.1:80"}`)) || !e.Receive("a", append([]byte(messagePrefix), make([]byte, 500)...)) || len(e.digestByNode) > 0 {
+	if e.Receive("a", []byte(`{"source":"10.0.0.1:80"}`)) || !e.Receive("a", append([]byte(messagePrefix), make([]byte, maxDigestLen+1)...)) || len(e.digestByNode) > 0 {
 		t.Errorf("Receive misclassified a message or recorded a digest; got digests %q, want none", e.digestByNode)
 	}
 }

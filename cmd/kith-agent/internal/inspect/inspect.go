@@ -33,6 +33,7 @@ type Node struct {
 	CheckLink func(context.Context, cni.Attachment) error
 	// ConntrackFull returns a message if the conntrack table is full, and nil otherwise.
 	ConntrackFull func() []string
+	Gateways      Gateways
 }
 
 // location classifies an IP address relative to this node.
@@ -112,6 +113,9 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 	network := n.Network()
 	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
 	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
+	if n.inspectGateway(ctx, f, from, p) {
+		return
+	}
 	if keepsNodeIP(network.Exceptions.NodeGuard, f, from) {
 		from.interfaces, p.Source = compile.Devices[:], from.address
 	} else {

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
+	mathrand "math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -18,11 +18,14 @@ import (
 
 const pingInterval = 250 * time.Millisecond
 
-// ping sends echo requests from the calling thread's network namespace until one gets a reply or ctx ends.
-func ping(ctx context.Context, to netip.Addr) error {
+// ping is Ping with a random ID, so that conntrack sees a new connection.
+func ping(ctx context.Context, to netip.Addr) error { return Ping(ctx, to, uint16(mathrand.Uint32())) }
+
+// Ping sends echo requests from the calling thread's network namespace until one gets a reply or ctx ends.
+func Ping(ctx context.Context, to netip.Addr, id uint16) error {
 	token := make([]byte, 16)
 	_, _ = rand.Read(token) // crypto/rand.Read never fails
-	message := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: int(binary.BigEndian.Uint16(token)), Data: token}}
+	message := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: int(id), Data: token}}
 	network, replyType := "ip4:1", byte(ipv4.ICMPTypeEchoReply)
 	if to.Is6() {
 		network, message.Type, replyType = "ip6:58", ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply)

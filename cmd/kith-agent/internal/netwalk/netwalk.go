@@ -27,8 +27,11 @@ type Connection struct {
 	// Dialed is the destination before DNAT, and Target the one after it.
 	Dialed, Target netip.AddrPort
 	// Masquerade is set if the source is translated to the address of the outgoing interface.
-	Masquerade     bool
-	Client, Server Side
+	Masquerade bool
+	// SourceAfterSNAT, if valid, is the source that Kith's rules choose. Mark holds the bits that they set before routing.
+	SourceAfterSNAT netip.Addr
+	Mark            uint32
+	Client, Server  Side
 }
 
 // Side locates the client or the server of a connection. The zero value accepts whatever route the kernel selects.

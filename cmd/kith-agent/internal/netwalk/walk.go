@@ -120,7 +120,9 @@ func (w *walk) receive(from Side) error {
 		return newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "interface %s is down", back.link.name)
 	}
 	w.packet.in = back.link
-	return w.runHooks(hookIngress, unix.NF_INET_PRE_ROUTING)
+	err = w.runHooks(hookIngress, unix.NF_INET_PRE_ROUTING)
+	w.packet.mark |= w.Mark
+	return err
 }
 
 func (w *walk) currentRouteQuery() routeQuery {
@@ -233,6 +235,9 @@ func (w *walk) translateSource(hook uint32) error {
 	case hook != unix.NF_INET_POST_ROUTING && hook != unix.NF_INET_LOCAL_IN:
 	case w.packet.phase == phaseResponse:
 		w.packet.source = w.originalTuple.destination
+	case w.SourceAfterSNAT.IsValid() && hook == unix.NF_INET_POST_ROUTING:
+		w.packet.source = netip.AddrPortFrom(w.SourceAfterSNAT, clientPort)
+		w.replyTuple.destination = w.packet.source
 	case w.Masquerade && hook == unix.NF_INET_POST_ROUTING:
 		if r, err := w.kernel.routeTo(w.Target.Addr()); err == nil && r.source.IsValid() {
 			w.packet.source = netip.AddrPortFrom(r.source, clientPort)

@@ -53,6 +53,12 @@ rules:
     resources: [traffichistories]
     # Used only with flows.history. The admission policy kith-history narrows writes to one object per namespace.
     verbs: [get, create, update]
+  - apiGroups: [kith.network]
+    resources: [egressgateways]
+    verbs: [list, watch]
+  - apiGroups: [kith.network]
+    resources: [egressgateways/status]
+    verbs: [patch]
   - apiGroups: [admissionregistration.k8s.io]
     # Agents report admission policies that are missing or have been weakened.
     resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
@@ -159,7 +165,7 @@ rules:
     resources: [clusternetworkpolicies]
     verbs: [get, list]
   - apiGroups: [kith.network]
-    resources: [traffichistories]
+    resources: [egressgateways, traffichistories]
     verbs: [get, list]
 ---
 # Lets the built-in roles view, edit and admin read the traffic history of their namespace.

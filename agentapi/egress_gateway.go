@@ -1,0 +1,41 @@
+package agentapi
+
+import "net/netip"
+
+// Problems of egress gateways.
+const (
+	// CodeEgressGatewayRejected means that an EgressGateway is invalid, or conflicts with an older one.
+	CodeEgressGatewayRejected Code = "EgressGatewayRejected"
+	// CodeEgressGatewayUnavailable means that the node reaches no gateway that has one of an object's addresses.
+	CodeEgressGatewayUnavailable Code = "EgressGatewayUnavailable"
+	// CodeEgressGatewaysUnreadable means that the agent's RBAC role does not let it list EgressGateways.
+	CodeEgressGatewaysUnreadable Code = "EgressGatewaysUnreadable"
+	// CodeEgressGatewayNodeUnknown means that an EgressGateway lists a Node that does not exist, beside one that does.
+	CodeEgressGatewayNodeUnknown Code = "EgressGatewayNodeUnknown"
+	// CodeEgressDestinationIgnored means that a destination of an EgressGateway is never routed to a gateway.
+	CodeEgressDestinationIgnored Code = "EgressDestinationIgnored"
+)
+
+// EgressGateway is the state of one EgressGateway object on the reporting node.
+type EgressGateway struct {
+	Name     string `json:"name"`
+	Accepted bool   `json:"accepted"`
+	// Available is true if the selected gateway responds, and has an address in each IP family that needs one.
+	Available bool `json:"available"`
+	// Node is the selected gateway, and Sources are the IPs from which it sends.
+	Node    string       `json:"node,omitempty"`
+	Sources []netip.Addr `json:"sources,omitempty"`
+	// Pods counts the local pods that the object selects.
+	Pods int `json:"pods"`
+	// Switches counts the changes of Node since the agent started.
+	Switches uint64 `json:"switches,omitempty"`
+}
+
+// GatewayUse describes how a connection that an EgressGateway selects leaves the cluster.
+type GatewayUse struct {
+	Name string `json:"name"`           // of the object
+	Node string `json:"node,omitempty"` // the gateway
+	// Source is the IP that the destination sees. If there is none, Failure says why the connection is dropped.
+	Source  netip.Addr `json:"source,omitzero"`
+	Failure string     `json:"failure,omitempty"`
+}

@@ -1,0 +1,141 @@
+{{- define "kith.labelSelector" -}}
+{{- $key := "^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$" -}}
+type: object
+x-kubernetes-map-type: atomic
+properties:
+  matchLabels:
+    type: object
+    maxProperties: 64
+    additionalProperties: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+    x-kubernetes-validations:
+      - rule: self.all(key, key.matches('{{ $key }}'))
+        message: every key must be a valid label key, such as app or example.com/team
+  matchExpressions:
+    type: array
+    maxItems: 64
+    items:
+      type: object
+      required: [key, operator]
+      properties:
+        key: {type: string, maxLength: 317, pattern: '{{ $key }}'}
+        operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+        values:
+          type: array
+          maxItems: 256
+          items: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+      x-kubernetes-validations:
+        - rule: (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) > 0)
+          message: In and NotIn need values, and Exists and DoesNotExist take none
+{{- end -}}
+{{- /* Helm refuses to adopt a CRD that another installation has left, so such a CRD is used as it is. */ -}}
+{{- $live := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "egressgateways.kith.network" | default dict -}}
+{{- if or (not $live) (include "kith.owns" (list . $live)) -}}
+# The CRD outlives the release, because deleting it deletes every EgressGateway.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: egressgateways.kith.network
+  labels:
+    {{- include "kith.labels" . | nindent 4 }}
+  annotations:
+    {{- include "kith.keep" . | nindent 4 }}
+spec:
+  group: kith.network
+  scope: Cluster
+  names: {kind: EgressGateway, listKind: EgressGatewayList, plural: egressgateways, singular: egressgateway}
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources: {status: {}}
+      additionalPrinterColumns:
+        - {name: Accepted, type: string, jsonPath: '.status.conditions[?(@.type=="Accepted")].status'}
+        - {name: Enforced, type: string, jsonPath: '.status.conditions[?(@.type=="Enforced")].status'}
+        - {name: Available, type: string, jsonPath: '.status.conditions[?(@.type=="Available")].status'}
+        - {name: Gateways, type: string, jsonPath: .status.gateways}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+      schema:
+        openAPIV3Schema:
+          description: Selected pods reach the listed destinations from one of the listed addresses, or not at all.
+          type: object
+          required: [spec]
+          properties:
+            spec:
+              type: object
+              required: [subject, destinations, nodes, addresses]
+              properties:
+                subject:
+                  description: The pods, as in a ClusterNetworkPolicy. Pods with hostNetwork are never selected.
+                  type: object
+                  x-kubernetes-validations:
+                    - rule: has(self.namespaces) != has(self.pods)
+                      message: set either namespaces or pods
+                  properties:
+                    namespaces:
+                      description: Selects all pods in the namespaces with these labels.
+                      {{- include "kith.labelSelector" . | nindent 22 }}
+                    pods:
+                      type: object
+                      required: [namespaceSelector, podSelector]
+                      properties:
+                        namespaceSelector:
+                          description: Selects namespaces by their labels. An empty selector matches all.
+                          {{- include "kith.labelSelector" . | nindent 26 }}
+                        podSelector:
+                          description: Selects pods in those namespaces by their labels. An empty selector matches all.
+                          {{- include "kith.labelSelector" . | nindent 26 }}
+                destinations:
+                  description: CIDRs outside the cluster. Pod, node, Service and API server addresses never match.
+                  type: array
+                  minItems: 1
+                  maxItems: 1024
+                  items: {type: string, format: cidr, maxLength: 43}
+                except:
+                  description: CIDRs within the destinations to which this object does not apply.
+                  type: array
+                  maxItems: 1024
+                  items: {type: string, format: cidr, maxLength: 43}
+                nodes:
+                  description: Names of the gateway Nodes, in order of preference.
+                  type: array
+                  minItems: 1
+                  maxItems: 8
+                  items: {type: string, maxLength: 253, pattern: '^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$'}
+                  x-kubernetes-validations:
+                    - rule: self.all(a, self.exists_one(b, a == b))
+                      message: list each Node once
+                addresses:
+                  description: The permitted source IPs. A node serves while one of them is on an interface. Kith assigns none.
+                  type: array
+                  minItems: 1
+                  maxItems: 16
+                  items:
+                    type: string
+                    maxLength: 39
+                    x-kubernetes-validations:
+                      {{- $octet := "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])" }}
+                      - rule: self.matches('^({{ $octet }}([.]{{ $octet }}){3}|[0-9a-fA-F]{0,4}(:[0-9a-fA-F]{0,4}){2,7})$')
+                        message: must be an IP without a prefix length, such as 192.0.2.10 or 2001:db8::10
+            status:
+              type: object
+              properties:
+                gateways:
+                  description: The gateways in use, separated by commas.
+                  type: string
+                  maxLength: 2048
+                conditions:
+                  type: array
+                  maxItems: 16
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status, reason, message, lastTransitionTime]
+                    properties:
+                      type: {type: string, maxLength: 316}
+                      status: {type: string, enum: ["True", "False", Unknown]}
+                      reason: {type: string, maxLength: 1024}
+                      message: {type: string, maxLength: 32768}
+                      observedGeneration: {type: integer, format: int64}
+                      lastTransitionTime: {type: string, format: date-time}
+{{- end }}

@@ -1,0 +1,45 @@
+package problems
+
+import "github.com/kithnet/kith/agentapi"
+
+// CodeEgressGatewayNotEnforced is reported by the CLI for a node that lacks an EgressGateway which other nodes have.
+const CodeEgressGatewayNotEnforced agentapi.Code = "EgressGatewayNotEnforced"
+
+var egressProblems = []Entry{
+	{
+		Code: agentapi.CodeEgressGatewayRejected, Severity: agentapi.SeverityWarning, SeverityVaries: true,
+		Meaning: "An [EgressGateway](../policy/egress-gateway.md) is invalid, or conflicts with an older one. This is an error on a node with a selected pod.",
+		Effect:  "The selected pods' traffic to its destinations is dropped.",
+		Remedy:  "Correct or delete the object.",
+	},
+	{
+		Code: agentapi.CodeEgressGatewayUnavailable, Severity: agentapi.SeverityWarning, SeverityVaries: true,
+		Meaning: "No listed node both responds and has one of the object's addresses. This is an error on a node with a selected pod.",
+		Effect:  "The selected pods' traffic to its destinations is dropped, in the IP families without a working gateway.",
+		Remedy:  "Check that a node of spec.nodes is up, and that \"ip address\" on it shows an IP of spec.addresses in each IP family. Kith assigns no address.",
+	},
+	{
+		Code: CodeEgressGatewayNotEnforced, Severity: agentapi.SeverityError,
+		Meaning: "A node lacks an EgressGateway that other nodes have.",
+		Effect:  "Selected pods on this node may send from its own IP.",
+		Remedy:  "Unless the object was just created or deleted, upgrade the node's agent, and check that it reaches the API server.",
+	},
+	{
+		Code: agentapi.CodeEgressGatewaysUnreadable, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent may not list EgressGateways.",
+		Effect:  "The node keeps the objects that it last saw, and ignores changes.",
+		Remedy:  "Apply the manifest or chart of this version, whose ClusterRole allows it.",
+	},
+	{
+		Code: agentapi.CodeEgressGatewayNodeUnknown, Severity: agentapi.SeverityWarning,
+		Meaning: "An EgressGateway lists a Node that does not exist.",
+		Effect:  "There is one gateway fewer to fail over to.",
+		Remedy:  "Correct or remove the name in spec.nodes.",
+	},
+	{
+		Code: agentapi.CodeEgressDestinationIgnored, Severity: agentapi.SeverityWarning,
+		Meaning: "A destination contains only [addresses that never use a gateway](../policy/egress-gateway.md#what-is-routed).",
+		Effect:  "Pods reach it directly, without the object's source IP.",
+		Remedy:  "Remove it from spec.destinations.",
+	},
+}
