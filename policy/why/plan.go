@@ -232,6 +232,8 @@ type Answer struct {
 	Passage *agentapi.Passage
 	// Flows holds the node's latest flow records for the connection.
 	Flows []flow.Record
+	// Gateway is the response to [Journey.GatewayAsk], if there was such a request.
+	Gateway *Answer
 }
 
 // Asks returns the requests for the agents: one for each node on the path, in order.

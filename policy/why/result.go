@@ -27,6 +27,7 @@ const (
 	Source      Kind = "from"
 	Balancing   Kind = "service"
 	Egress      Kind = "egress"
+	Gateway     Kind = "gateway"
 	Tunnel      Kind = "tunnel"
 	Ingress     Kind = "ingress"
 	Destination Kind = "to"
@@ -45,8 +46,10 @@ type Result struct {
 	At         Kind       `json:"at,omitempty"`
 	Cause      string     `json:"cause,omitempty"`
 	Encryption Encryption `json:"encryption,omitempty"`
-	Others     string     `json:"others,omitempty"`
-	Stations   []Station  `json:"stations"`
+	// EgressGateway is set if an EgressGateway selects the connection.
+	EgressGateway *agentapi.GatewayUse `json:"egressGateway,omitempty"`
+	Others        string               `json:"others,omitempty"`
+	Stations      []Station            `json:"stations"`
 	// Seen holds the nodes' latest flow records for the connection, as "kith flows" shows them.
 	Seen []flow.Record `json:"seen,omitempty"`
 	// Unchecked lists what the user may not read, each entry with the missing permission.
@@ -118,6 +121,10 @@ func (j Journey) Arrive(answers []Answer, now time.Time) Result {
 		}
 		h := agentResponses{requests: j.Asks(), responses: answers, now: now, nodeConditions: j.nodeConditions, gaps: j.gaps}
 		r.Stations, r.Encryption = c.buildHops(h), c.encryption(h)
+		if c.gatewayUse(h.first()) != nil {
+			_, use := c.gatewayHop(h)
+			r.EgressGateway = &use
+		}
 		r.Seen = c.recentFlows(answers)
 	}
 	r.Verdict, r.At, r.Cause = overallVerdict(r.Stations)
@@ -131,6 +138,10 @@ func (c *connectionPath) buildHops(h agentResponses) []Station {
 	}
 	if c.from.node != "" {
 		all = append(all, c.policyHop(Egress, h))
+	}
+	if c.gatewayUse(h.first()) != nil {
+		hop, _ := c.gatewayHop(h)
+		all = append(all, hop)
 	}
 	if c.usesTunnel() || c.sendingNode == c.from.node && c.encryption(h) == Encrypted {
 		all = append(all, c.tunnelHop(h))

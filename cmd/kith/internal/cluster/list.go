@@ -39,6 +39,13 @@ func NewResource(group, name string) Resource {
 	return Resource{GroupVersionResource: schema.GroupVersionResource{Group: group, Version: "v1", Resource: name}}
 }
 
+// EgressGateways returns the EgressGateway resource. The installations of older releases lack its CRD.
+func EgressGateways() Resource {
+	r := NewResource("kith.network", "egressgateways")
+	r.Version = "v1alpha1"
+	return r
+}
+
 // ClusterNetworkPolicies returns the ClusterNetworkPolicy resource in the given API version.
 func ClusterNetworkPolicies(version string) Resource {
 	r := NewResource("policy.networking.k8s.io", "clusternetworkpolicies")

@@ -60,7 +60,7 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 		return fmt.Errorf("deleted Kith's objects, but did not finish on %d of %d nodes\n%s\n"+
 			"a kubelet stops its agent when it is back; then run the command again to verify, or add --cleanup", len(unfinished), len(nodes), unfinished)
 	}
-	i.Printf("Removed the agents. Kept your policies, the traffic histories, their CRDs and the namespace %s.", Namespace)
+	i.Printf("Removed the agents. Kept your policies and EgressGateways, the traffic histories, their CRDs and the namespace %s.", Namespace)
 	i.Printf("Kith's keys, rules and CNI configuration are still on the nodes. To remove them, run: kith uninstall --cleanup")
 	return nil
 }
@@ -109,7 +109,8 @@ func (i Installer) RunOnNodes(ctx context.Context, s Settings, task nodetask.Tas
 	return errors.Join(append(errs, runner.Clear(ctx))...)
 }
 
-// removeAPIState removes the annotations and conditions that the agents wrote to the given Nodes and to policies.
+// removeAPIState removes the annotations and conditions that the agents wrote to the given Nodes, to policies and to
+// EgressGateways.
 func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) error {
 	for _, n := range nodes {
 		// Retry, because an admission policy protects these annotations, and the API server may keep enforcing it for a
@@ -118,16 +119,23 @@ func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) erro
 			return err
 		}
 	}
+	if err := ignoreNotFound(i.removeStatus(ctx, cluster.EgressGateways(), `{"conditions":[],"gateways":null}`)); err != nil {
+		return err
+	}
 	r, served, err := i.ServedClusterPolicies(ctx)
 	if err != nil || !served {
 		return err
 	}
+	return i.removeStatus(ctx, r, `{"conditions":[]}`)
+}
+
+// removeStatus patches the status of all objects of a resource. Stale conditions would keep reporting them as enforced.
+func (i Installer) removeStatus(ctx context.Context, r cluster.Resource, empty string) error {
 	names, err := i.Names(ctx, r)
 	for _, name := range names {
-		// Stale conditions would keep reporting that the policy is enforced.
-		patch := []byte(`{"status":{"conditions":[]}}`)
+		patch := []byte(`{"status":` + empty + `}`)
 		if _, err := i.Dynamic(r).Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{}, "status"); ignoreNotFound(err) != nil {
-			return fmt.Errorf("remove the conditions of ClusterNetworkPolicy %s: %w", name, err)
+			return fmt.Errorf("remove the conditions of %s/%s: %w", r.Resource, name, err)
 		}
 	}
 	return err

@@ -44,7 +44,7 @@ func ciliumFeatures() []ciliumFeature {
 		{name: "mutual authentication", keys: []string{"mesh-auth-mutual-enabled", "enable-ztunnel"}, remedy: "Use a service mesh."},
 		{
 			name: "egress gateway", keys: []string{"enable-egress-gateway", "enable-ipv4-egress-gateway"}, resources: []string{"ciliumegressgatewaypolicies"},
-			remedy: "Expect traffic to leave with the IP of each pod's node.",
+			remedy: "Write a Kith EgressGateway for each policy. Until then, traffic leaves with the IP of each pod's node.",
 		},
 		{name: "host firewall", keys: []string{"enable-host-firewall"}, remedy: "Protect the nodes with another firewall."},
 		{

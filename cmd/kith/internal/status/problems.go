@@ -41,7 +41,7 @@ func collectProblems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 		ready[n.Node] = n.Ready()
 		joined[n.Node] = n.Ready() && nodeClock(n.Report, now).Sub(n.Report.Started) >= joinGracePeriod
 	}
-	var seen []observation
+	seen := missingEgressGateways(nodes)
 	for _, n := range nodes {
 		found := slices.Concat(agentProblems(n), kubeletProblems(n, joined), peerProblems(n.Report, joined, now))
 		for _, p := range append(found, unconfirmedTunnels(n.Report, ready, found)...) {

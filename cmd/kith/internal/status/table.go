@@ -23,6 +23,7 @@ func Print(w io.Writer, all Cluster, now time.Time) {
 	printPublished(w, all.Nodes)
 	printPeers(w, all.Nodes, now)
 	printEncryption(w, all.Nodes)
+	printEgressGateways(w, all.Nodes)
 	printEnforcementWindows(w, all.Nodes, now)
 	PrintProblems(w, all.Problems)
 }

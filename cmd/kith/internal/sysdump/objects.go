@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"golang.org/x/sync/errgroup"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -22,6 +23,7 @@ type resourceDump struct {
 	keptFields []string
 	// namePattern selects objects by name, in the syntax of flow.Glob. If it is empty, all objects are collected.
 	namePattern string
+	optional    bool // the resource is a CRD that older releases lack
 }
 
 func resourcesToDump(k *cluster.Client) []resourceDump {
@@ -44,6 +46,7 @@ func resourcesToDump(k *cluster.Client) []resourceDump {
 			"spec.externalIPs", "spec.externalName", "spec.ipFamilies", "spec.internalTrafficPolicy", "spec.externalTrafficPolicy",
 			"spec.publishNotReadyAddresses", "spec.sessionAffinity", "status.loadBalancer"}},
 		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, keptFields: []string{"addressType", "endpoints", "ports"}},
+		{file: "cluster/egressgateways", resource: cluster.EgressGateways(), keptFields: []string{"spec", "status"}, optional: true},
 		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), keptFields: []string{"data"}, namePattern: "kith"},
 		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: cluster.DaemonSet},
 		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: standbyDaemonSet},
@@ -66,6 +69,9 @@ func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
 	for _, l := range all {
 		group.Go(func() error {
 			text, err := k.List(ctx, l.resource)
+			if l.optional && apierrors.IsNotFound(err) {
+				return nil
+			}
 			if err == nil {
 				text, err = l.redact(text)
 			}

@@ -61,6 +61,9 @@ func (a agentClient) checkPath(ctx context.Context, j why.Journey) why.Result {
 		group.Go(func() { answers[i] = a.query(ctx, ask) })
 	}
 	group.Wait()
+	if ask, ok := j.GatewayAsk(answers); ok {
+		answers[0].Gateway = new(a.query(ctx, ask))
+	}
 	return j.Arrive(answers, time.Now())
 }
 

@@ -42,7 +42,9 @@ func Print(w io.Writer, r why.Result) {
 	if r.Probe != nil {
 		printProbe(w, *r.Probe)
 	}
-	if r.Encryption != "" {
+	if r.EgressGateway != nil && r.EgressGateway.Failure == "" {
+		fmt.Fprint(w, "\nEncrypted: no, the path from the gateway to the destination is outside the tunnel.\n")
+	} else if r.Encryption != "" {
 		fmt.Fprintf(w, "\n%s\n", encryptionText(r.Encryption))
 	}
 	if r.Others != "" {
@@ -70,6 +72,9 @@ func Outcome(r why.Result) string {
 		text = "leaves the cluster"
 	case r.Verdict == why.Unclear && allowedByPolicies(r):
 		return text + ": the policies allow it, but " + r.Cause
+	}
+	if g := r.EgressGateway; g != nil && r.Verdict == why.Passes && r.Probe == nil {
+		text += fmt.Sprintf(" through %s, from %s", g.Node, g.Source)
 	}
 	if r.Cause != "" {
 		text += ": " + r.Cause
@@ -128,6 +133,9 @@ func MismatchWarning(s why.Station) string {
 // PrintLocal writes this node's verdict and checks for a flow.
 func PrintLocal(w io.Writer, local LocalReport) {
 	fmt.Fprintf(w, "Kith's nftables table on this node %s\n", describeKernelVerdict(local.DroppedBy))
+	if g := local.EgressGateway; g != nil && g.Failure == "" {
+		fmt.Fprintf(w, "EgressGateway %s: leaves through %s, and the destination sees %s\n", g.Name, g.Node, g.Source)
+	}
 	for _, c := range local.Checks {
 		fmt.Fprintf(w, "%s %-11s %s\n", verdictSymbol(checkVerdict(c)), c.Kind, c.Detail)
 	}

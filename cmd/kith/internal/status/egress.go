@@ -1,0 +1,79 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/problems"
+)
+
+// printEgressGateways writes one line for each EgressGateway and gateway in use, with the nodes that use it.
+func printEgressGateways(w io.Writer, nodes []cluster.NodeStatus) {
+	type line struct{ name, gateway, sources string }
+	pods, users := map[line]int{}, map[line][]string{}
+	for _, n := range nodes {
+		if n.Report == nil {
+			continue
+		}
+		for _, g := range n.Report.EgressGateways {
+			l := line{g.Name, g.Node, strings.Trim(fmt.Sprint(g.Sources), "[]")}
+			switch {
+			case !g.Accepted:
+				l = line{g.Name, "rejected", "-"}
+			case len(g.Sources) == 0:
+				l = line{g.Name, "unavailable", "-"}
+			case !g.Available:
+				l.gateway += " (degraded)"
+			}
+			pods[l], users[l] = pods[l]+g.Pods, append(users[l], n.Node)
+		}
+	}
+	if len(users) == 0 {
+		return
+	}
+	fmt.Fprintln(w)
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	printRow(t, "EGRESS GATEWAY", "GATEWAY", "SOURCE IP", "PODS", "FROM NODES")
+	for _, l := range slices.SortedFunc(maps.Keys(users), func(a, b line) int {
+		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.gateway, b.gateway), cmp.Compare(a.sources, b.sources))
+	}) {
+		printRow(t, l.name, l.gateway, l.sources, pods[l], output.Abbreviate(users[l]))
+	}
+	_ = t.Flush()
+}
+
+// missingEgressGateways returns a problem for each ready node that lacks an EgressGateway which another node reports.
+// An older agent cannot report this itself.
+func missingEgressGateways(nodes []cluster.NodeStatus) (all []observation) {
+	names := map[string]bool{}
+	for _, n := range nodes {
+		if n.Report != nil {
+			for _, g := range n.Report.EgressGateways {
+				names[g.Name] = true
+			}
+		}
+	}
+	for _, n := range nodes {
+		if !n.Ready() || n.Report.Summary != nil && n.Report.Summary.Truncated && len(n.Report.EgressGateways) > 0 {
+			continue
+		}
+		missing := maps.Clone(names)
+		for _, g := range n.Report.EgressGateways {
+			delete(missing, g.Name)
+		}
+		for name := range missing {
+			all = append(all, observation{problems.WithDefaults(agentapi.Problem{
+				Code: problems.CodeEgressGatewayNotEnforced, Object: "EgressGateway " + name, Detail: "the node has no rules for it",
+			}), n.Node})
+		}
+	}
+	return all
+}

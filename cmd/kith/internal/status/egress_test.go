@@ -1,0 +1,35 @@
+package status
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/kithtest"
+)
+
+func TestStatusShowsEachNodesGatewayAndNodesThatLackTheObject(t *testing.T) {
+	sources := kithtest.Addrs("192.0.2.10")
+	var nodes []cluster.NodeStatus
+	for node, gateways := range map[string][]agentapi.EgressGateway{
+		"healthy": {{Name: "billing", Accepted: true, Available: true, Node: "edge", Sources: sources, Pods: 2}},
+		"partial": {{Name: "billing", Accepted: true, Node: "edge", Sources: sources, Pods: 1}},
+		"cut-off": {{Name: "billing", Accepted: true, Node: "edge"}},
+		"older":   nil,
+	} {
+		r := healthyReport(node)
+		r.EgressGateways = gateways
+		nodes = append(nodes, cluster.NodeStatus{Node: node, Report: new(r.Summarize())})
+	}
+	status := New(nodes, time.Time{})
+	got := strings.Join(strings.Fields(printToString(status, time.Time{})), " ")
+	for _, want := range []string{
+		"billing edge 192.0.2.10 2 healthy", "billing edge (degraded) 192.0.2.10 1 partial", "billing unavailable - 0 cut-off", "EgressGatewayNotEnforced",
+	} {
+		if !strings.Contains(got, want) || status.Healthy {
+			t.Errorf("want an unhealthy status with %q, got:\n%s", want, got)
+		}
+	}
+}
