@@ -33,6 +33,7 @@ const guestTestPattern = "^(" +
 	"TestHubRelaysTrafficOnBothDevices|" +
 	"TestForgedICMPDoesNotLowerConfirmedPathMTU|" +
 	"TestDontFragmentIsSetOnlyOnMTUProbes|" +
+	"TestEgressGatewayUsesOnlyItsAddresses|" +
 	"TestIPVS.*|" +
 	"TestFastPath.*|" +
 	"TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround|" +
@@ -97,6 +98,7 @@ func extendedPlan() []stageRound {
 			{"reregister", "a Node that registers again with another pod CIDR",
 				e2eStage("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeStartsPodsAfterReregisteringWithNewPodCIDR$", ".")},
 			{"node-encryption", "encrypted node traffic on a dual-stack cluster", e2eStage("", "-run", "^TestNodeTrafficIsEncryptedOnlyWithEncryptNodes$", "./internal/sites")},
+			{"egress", "egress gateways: pod starts, failover and a floating IP, and pods behind NAT", e2eStage("", "./internal/egress")},
 			{"site-faults", "failures of hubs and NAT routers", e2eStage("", "-run", "^TestConnectionsSurviveNATAndHubFaults$", "./internal/sites")},
 			{"site-status", "kith status with wrong CNI directories, and for sites without a tunnel", e2eStage("", "-run", "^TestStatusNamesCausesWithoutExec$", "./internal/sites")},
 			{"line-outages", "line outages of 25 to 300 seconds at one site", e2eStage("", "-run", "^TestSiteRecoversFromUplinkOutages$", "./internal/sites")},

@@ -108,3 +108,18 @@ func probeUDP(address string) {
 		time.Sleep(20 * time.Millisecond)
 	}
 }
+
+// connectOnce sends the datagram "first" to each address without any delay, and then opens one connection to each.
+func connectOnce(addresses []string) error {
+	for _, protocol := range []string{"udp", "tcp"} {
+		for _, a := range addresses {
+			conn, err := net.DialTimeout(protocol, a, time.Minute)
+			if err != nil {
+				return err
+			}
+			conn.Write([]byte("first"))
+			conn.Close()
+		}
+	}
+	return nil
+}

@@ -3,6 +3,7 @@
 //	flows serve ADDRESS          echo TCP data; print each new TCP or UDP source IP once
 //	flows hold COUNT ADDRESS...  keep COUNT connections to each address busy
 //	flows probe ADDRESS...       keep connecting and sending datagrams to each address
+//	flows once ADDRESS...        send one datagram to each address, then connect to each, and exit
 //	flows dial SECONDS ADDRESS   open as many connections as possible
 //	flows flood SECONDS ADDRESS  send as many datagrams as possible
 //
@@ -29,7 +30,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) < 2 {
-		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | dial SECONDS ADDRESS | flood SECONDS ADDRESS")
+		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | dial SECONDS ADDRESS | flood SECONDS ADDRESS")
 	}
 	switch args[0] {
 	case "serve":
@@ -42,6 +43,8 @@ func run(args []string) error {
 		return holdConnections(count, args[2:])
 	case "probe":
 		return probeAddresses(args[1:])
+	case "once":
+		return connectOnce(args[1:])
 	case "dial":
 		return measureConnectRate(args[1], args[len(args)-1])
 	case "flood":

@@ -62,10 +62,12 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	checkContains(t, l.runKith(0, "install", "--image", l.image), "2 nodes: 0 errors, 0 warnings", "Kith is ready")
 	l.apply(userPolicies + hostPortPod(l.nodeName(1)))
 	l.kubectlWithTimeout("wait", "pod/app", "--for=condition=Ready")
-	l.kubectlWithTimeout("wait", "clusternetworkpolicy/mine", "--for=condition=Enforced")
+	l.apply(fmt.Sprintf(`{apiVersion: kith.network/v1alpha1, kind: EgressGateway, metadata: {name: mine},
+  spec: {subject: {namespaces: {}}, destinations: [198.51.100.0/24], nodes: [%s], addresses: [%s]}}`, l.nodeName(0), l.Members[0].Addresses[0]))
+	l.kubectlWithTimeout("wait", "clusternetworkpolicy/mine", "egressgateway/mine", "--for=condition=Enforced")
 	eventually(t, func() error {
 		state := strings.Join(l.snapshot(), "\n")
-		for _, want := range []string{"link kith0", "link kith-", "route unreachable", "extern_learn", "table inet kith", "-A CNI-DN-", "-A FORWARD", "kith.network/claim", "NetworkUnavailable"} {
+		for _, want := range []string{"link kith0", "link kith-", "route unreachable", "extern_learn", "table inet kith", "-A CNI-DN-", "-A FORWARD", "kith.network/claim", "NetworkUnavailable", "7953"} {
 			if !strings.Contains(state, want) {
 				return fmt.Errorf("there is no %q to clean up:\n%s", want, state)
 			}
@@ -77,7 +79,7 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	l.MustKubectl("-n", "kith-system", "get", "daemonset/kith")
 	l.runKith(0, "uninstall", "--cleanup", "--yes")
 	l.checkSnapshotUnchanged("install and uninstall --cleanup", before)
-	if got := l.MustKubectl("get", "networkpolicy/mine", "clusternetworkpolicy/mine", "-o", "jsonpath={.items[*].status.conditions[*].type}"); got != "" {
+	if got := l.MustKubectl("get", "networkpolicy/mine", "clusternetworkpolicy/mine", "egressgateway/mine", "-o", "jsonpath={.items[*].status.conditions[*].type}"); got != "" {
 		t.Errorf("the policies still have the conditions %s", got)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,6 +38,17 @@ metadata: {name: server, namespace: default}
 spec:
   podSelector: {matchLabels: {role: server}}
   ingress: [{from: [{podSelector: {matchLabels: {role: %s}}}]}]
+`
+
+	egressGateway = `
+apiVersion: kith.network/v1alpha1
+kind: EgressGateway
+metadata: {name: guest}
+spec:
+  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {role: egress}}}}
+  destinations: [0.0.0.0/0, "::/0"]
+  nodes: [%s]
+  addresses: %s
 `
 )
 
@@ -87,12 +99,31 @@ func TestEncryptionAndPolicyWorkOnDebianKernel(t *testing.T) {
 	if slices.Sort(clientIPs); !slices.Equal(sources, clientIPs) {
 		t.Errorf("the server received packets from %q, want only %q", sources, clientIPs)
 	}
+	l.checkEgressGateway()
 	seen, err := capture.Stop()
 	if err != nil || seen.Leaks != 0 || seen.MissedAt != 0 || seen.Classes[cluster.WireGuardClass] == 0 {
 		t.Errorf("want WireGuard and no pod IP on the underlay (%v):\n%s", err, seen)
 	}
 	if events := l.MustKubectl("get", "events", "-A", "--field-selector=reason=KernelDisagrees"); events != "" {
 		t.Errorf("the kernel disagrees with the policies:\n%s", events)
+	}
+}
+
+// checkEgressGateway makes the guest the gateway of a pod on the other node.
+func (c testCluster) checkEgressGateway() {
+	const port = 8080 // of the external host's HTTP server
+	sources, gateway := c.LogSources(port), c.Members[1].Addresses
+	args := []string{"once"}
+	for _, ip := range c.OutsideAddresses() {
+		args = append(args, netip.AddrPortFrom(ip, port).String())
+	}
+	addresses, err := json.Marshal(gateway)
+	c.Must(errors.Join(err, c.Apply(c.T.Context(), fmt.Sprintf(egressGateway, guestNode, addresses))))
+	c.MustKubectl(append([]string{"run", "egress", "--image", artifacts.FlowsImage, "--restart=Never", "--labels", "role=egress", "--overrides",
+		fmt.Sprintf(`{"spec": {"nodeName": %q}}`, hostNode), "--"}, args...)...)
+	c.MustKubectl("wait", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=5m", "pod/egress")
+	if all, others := sources.Others(), sources.Others(gateway...); len(all) != len(gateway) || len(others) > 0 {
+		c.T.Errorf("the external host saw packets from %q, want %v", all, gateway)
 	}
 }
 

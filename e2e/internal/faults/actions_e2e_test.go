@@ -77,11 +77,17 @@ func allActions() []*action {
 		{name: "replace-untrusted-pod", usesResources: resourcePods, disruptsFlow: involvesPodOn, inject: replacePod(roleUntrusted)},
 		{name: "rotate-mesh-keys", runsOnKinds: controlPlane, inject: rotateMeshKeys},
 		{name: "rotate-gossip-key", runsOnKinds: controlPlane, inject: rotateGossipKey},
+		{name: "edit-egress-gateway", runsOnKinds: controlPlane, inject: editEgressGateway},
 
 		{name: "kill-agent", class: instantFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: killAction(agentProgram)},
 		{name: "kill-wireguard", class: instantFault, usesResources: resourceAgent, disruptsFlow: crossesTunnelOf, inject: killAction(wireGuardProgram)},
 		{name: "reboot", class: instantFault, usesResources: ^nodeResource(0), disruptsFlow: involvesNode, stallsAgent: apiServerUnreachable, inject: reboot},
 		{name: "flush-nat", class: instantFault, runsOnKinds: behindNAT, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: flushNAT},
+		{name: "flush-egress-connections", class: instantFault, disruptsFlow: leavesThrough, inject: shellAction(
+			"conntrack -D -d $OUTSIDE || true", "true", "true")},
+		// A node has no such rule while it is its own gateway.
+		{name: "delete-egress-rule", class: instantFault, usesResources: resourceRoutes, disruptsFlow: leavesThrough, inject: shellAction(
+			"ip rule del table 7953 || true", "true", "true")},
 
 		{name: "freeze-agent", class: lastingFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: freezeAgent},
 		{name: "line-outage", class: lastingFault, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: disconnectUplink},
@@ -105,6 +111,8 @@ func allActions() []*action {
 		// may fail.
 		{name: "iptables-forward", class: lastingFault, usesResources: resourceFirewall | resourceAgent, inject: shellAction(
 			"iptables -w -P FORWARD DROP", "iptables -w -S FORWARD | grep 'FORWARD DROP'", "iptables -w -P FORWARD ACCEPT")},
+		{name: "remove-egress-address", class: lastingFault, runsOnKinds: gatewayKinds, usesResources: resourceLink, disruptsFlow: leavesThrough, inject: shellAction(
+			"ip address del $EGRESS/32 dev eth0", "! ip address show eth0 | grep $EGRESS/", "ip address add $EGRESS/32 dev eth0")},
 		{name: "pod-mac", class: lastingFault, usesResources: resourcePods, disruptsFlow: involvesPodOn, inject: changeMAC},
 		{name: "full-disk", class: lastingFault, inject: fillDisk},
 	}
@@ -119,15 +127,19 @@ func crossesTunnelOf(n *node, f *flow) bool {
 	return f.from.node != f.to.node && (f.hasEndpointOn(n) || f.mayBeRelayedBy(n))
 }
 
-func isForwardedBy(n *node, f *flow) bool { return involvesPodOn(n, f) || f.mayBeRelayedBy(n) }
+func isForwardedBy(n *node, f *flow) bool {
+	return involvesPodOn(n, f) || f.mayBeRelayedBy(n) || leavesThrough(n, f)
+}
 
 func involvesNode(n *node, f *flow) bool { return f.hasEndpointOn(n) || f.mayBeRelayedBy(n) }
 
 // shellAction builds an action from three scripts that run on the target node. The scripts can use $GATEWAY (the node's
-// default gateway), $POD (the IP of the node's trusted pod) and $REMOTE_POD (the IP of the next node's trusted pod).
+// default gateway), $POD (the IP of the node's trusted pod), $REMOTE_POD (the IP of the next node's trusted pod), $EGRESS
+// (the node's address as an egress gateway) and $OUTSIDE (the external host).
 func shellAction(inject, confirm, repair string) func(*runningFault) (func() error, error) {
 	return func(f *runningFault) (func() error, error) {
 		variables := fmt.Sprintf("GATEWAY=%s POD=%s REMOTE_POD=%s\n", f.target.gateway, f.traffic.address(f.target.trustedPod), f.traffic.address(f.target.next.trustedPod))
+		variables += fmt.Sprintf("EGRESS=%q OUTSIDE=%s\n", f.target.egressIP, f.outside.node.ip)
 		run := func(script string) error { return f.runOnNode(f.target, variables+script) }
 		return func() error { return run(repair) }, run(inject + "\n" + confirm)
 	}

@@ -45,13 +45,14 @@ const (
 	controlPlane nodeKind = 1 << iota
 	publicNode
 	behindNAT
+	externalHost // not part of the cluster
 )
 
 type node struct {
 	index                                 int
 	name                                  string
 	kind                                  nodeKind
-	ip                                    netip.Addr
+	ip, egressIP                          netip.Addr
 	gateway                               string
 	next                                  *node // the next node in a ring of all nodes
 	hostNetwork, trustedPod, untrustedPod *endpoint
@@ -89,6 +90,8 @@ type testCluster struct {
 	nodes     []*node
 	traffic   *trafficGenerator
 	sandboxes *sandboxLog
+	outside   *endpoint
+	sources   *fixture.SourceLog // of the packets that selected pods send to the external host
 	// gossipKey is the fingerprint of the current gossip encryption key.
 	gossipKey string
 
@@ -115,7 +118,8 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	l := &testCluster{buildOutputs: b, ctx: t.Context(), traffic: &trafficGenerator{}}
 	spec := cluster.Spec{Name: "rnd" + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
 		Stack: cluster.IPv4, SmallStateDisks: true}
-	l.cluster = fixture.StartCluster(t, b.builder, b.clusterArtifacts, spec).Cluster
+	started := fixture.StartCluster(t, b.builder, b.clusterArtifacts, spec)
+	l.cluster = started.Cluster
 	t.Cleanup(func() { // registered after the cluster's cleanup, so it runs before the cluster is stopped
 		for _, n := range l.nodes {
 			l.closeNodeSockets(n)
@@ -131,6 +135,9 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 		route, err := l.cluster.ExecRun(n.name, "ip", "route", "show", "default")
 		fixture.Must(t, err)
 		n.ip, n.gateway = member.Addresses[0], strings.Fields(route)[2]
+		if n.kind&gatewayKinds != 0 {
+			n.egressIP = started.SpareAddresses(i)[0]
+		}
 		l.nodes, logs = append(l.nodes, n), append(logs, filepath.Join(l.cluster.NodeDir(n.name), "log", "containerd.log"))
 	}
 	for i, n := range l.nodes {
@@ -139,6 +146,7 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	l.sandboxes = newSandboxLog(logs)
 	addFlows(l.traffic, l.nodes)
 	fixture.Must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, manifestWithWireGuard(t, b.repoRoot)))
+	l.startEgressGateway(started)
 	fixture.Must(t, runUntilError(l.startEndpoints, l.startTraffic))
 	return l
 }
@@ -325,10 +333,16 @@ func (c *testCluster) attachPodSockets(e *endpoint) error {
 	return fmt.Errorf("pod %s: got the addresses %s, want one of the pod range", e.pod.name, addresses)
 }
 
-// prepareHost opens the host network test sockets on a node that has just booted, and enables strict reverse path
-// filtering on every second node.
+// prepareHost opens the host network test sockets on a node that has just booted, adds its egress address, and enables
+// strict reverse path filtering on every second node.
 func (c *testCluster) prepareHost(n *node) error {
+	// Only the node's network namespace exists for certain at this point, so runOnNode might fail.
 	return errors.Join(c.traffic.attach(n.hostNetwork, n.netnsPath(), n.ip), nsenter.Path(n.netnsPath(), func() error {
+		if n.egressIP.IsValid() {
+			if out, err := exec.Command("ip", "address", "add", n.egressIP.String(), "dev", "eth0").CombinedOutput(); err != nil {
+				return fmt.Errorf("add the egress address: %w: %s", err, out)
+			}
+		}
 		return os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", fmt.Append(nil, n.index%2), 0)
 	}))
 }

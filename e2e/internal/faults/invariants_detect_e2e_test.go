@@ -23,11 +23,12 @@ func TestEachInvariantDetectsOnlyItsOwnViolation(t *testing.T) {
 		return []statusRun{{interval: span(second, second+1), exitCode: exitCode}}
 	}
 	cut, rebooted := faults("line-outage", second, 0, 50), faults("reboot", second, 0, 10)
-	const none, delivered, readable, late, unreported, stale = -1, 0, 1, 2, 3, 4
+	const none, delivered, readable, late, unreported, stale, foreign = -1, 0, 1, 2, 3, 4, 5
 	for name, c := range map[string]struct {
 		roundHistory
 		want int // index in allInvariants of the one invariant that must be violated, or none
 	}{
+		"foreign source":                {roundHistory{foreignSources: []string{"10.89.0.12"}}, foreign},
 		"denied packet":                 {roundHistory{deniedDeliveries: []probe{{flow: podFlow}}}, delivered},
 		"node traffic in the window":    {roundHistory{faults: rebooted, cleartextProbes: []probe{{flow: hostFlow, sent: at(11)}}}, none},
 		"node traffic after the window": {roundHistory{faults: rebooted, cleartextProbes: []probe{{flow: hostFlow, sent: at(13)}}}, readable},

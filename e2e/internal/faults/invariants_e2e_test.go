@@ -31,6 +31,7 @@ func allInvariants() []invariant {
 		{"traffic returns within 30 s of a repair", findLateRecoveries},
 		{"kith status fails while traffic or pod starts have failed for 30 s", findUnreportedFailures},
 		{"kith status succeeds a minute after the repair", findStaleStatusErrors},
+		{"selected pods leave only from a gateway's address", func(h *roundHistory) []string { return h.foreignSources }},
 	}
 }
 
@@ -42,6 +43,7 @@ type roundHistory struct {
 	outages          []outage
 	deniedDeliveries []probe // packets of denied flows that arrived
 	cleartextProbes  []probe
+	foreignSources   []string // other source IPs that the external host has seen from selected pods
 	failedStarts     []failedStart
 	statusRuns       []statusRun
 }
@@ -96,7 +98,7 @@ func findDeniedDeliveries(h *roundHistory) []string {
 }
 
 func findCleartextPackets(h *roundHistory) []string {
-	return summarizePackets(slices.DeleteFunc(slices.Clone(h.cleartextProbes), h.inRebootWindow), "were readable")
+	return summarizePackets(slices.DeleteFunc(slices.Clone(h.cleartextProbes), func(p probe) bool { return p.flow.isEgress() || h.inRebootWindow(p) }), "were readable")
 }
 
 // inRebootWindow reports whether a packet is host traffic that a rebooted node sent before its agent was ready, or a

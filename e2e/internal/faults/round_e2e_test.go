@@ -177,6 +177,7 @@ func (r *roundRun) snapshotHistory() (*roundHistory, error) {
 	}
 	r.mu.Unlock()
 	r.traffic.addToHistory(h)
+	h.foreignSources = r.sources.Others(r.egressIPs()...)
 	return h, r.sandboxes.addToHistory(h)
 }
 

@@ -55,7 +55,12 @@ type endpoint struct {
 	lastIP  netip.Addr
 }
 
-func (e *endpoint) String() string { return fmt.Sprintf("%s on n%d", e.role, e.node.index+1) }
+func (e *endpoint) String() string {
+	if e.node.kind == externalHost {
+		return "the external host"
+	}
+	return fmt.Sprintf("%s on n%d", e.role, e.node.index+1)
+}
 
 // endpointSockets are an endpoint's client and server sockets in one network namespace.
 type endpointSockets struct {
@@ -94,7 +99,10 @@ func (f *flow) String() string {
 	return fmt.Sprintf("%s to %s (%s %d)", f.from, f.to, f.protocol, f.port)
 }
 
-func (f *flow) hasEndpointOn(n *node) bool { return f.from.node == n || f.to.node == n }
+// hasEndpointOn reports whether the flow or its tunnel may start or end on n.
+func (f *flow) hasEndpointOn(n *node) bool {
+	return f.from.node == n || f.to.node == n || f.isEgress() && n.kind&gatewayKinds != 0
+}
 
 func (f *flow) mayBeRelayedBy(n *node) bool {
 	return f.from.node != f.to.node && f.from.node.kind == behindNAT && f.to.node.kind == behindNAT && n.kind != behindNAT

@@ -86,7 +86,7 @@ func (a *agent) writeFiles(ctx context.Context) error {
 		return fmt.Errorf("request a token: %w", err)
 	}
 	secrets := filepath.Join(a.dir, "run/secrets/kubernetes.io/serviceaccount")
-	config := fmt.Sprintf("stateDir: %[1]s/state\ncni: {confDir: %[1]s/cni}\nmetrics: {pprof: %[2]t}\n", a.dir, a.bench.Output != "")
+	config := fmt.Sprintf("stateDir: %[1]s/state\ncni: {confDir: %[1]s/cni}\nmetrics: {pprof: true}\n", a.dir)
 	program, err := os.ReadFile(a.bench.agentPath())
 	if err != nil {
 		return err

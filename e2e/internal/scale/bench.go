@@ -24,6 +24,8 @@ type bench struct {
 	agents    []*agent
 	results   results
 	eventSeq  int // incremented for each generated update, and used in its content so that no update is a no-op
+
+	gatewaysMeasured bool
 }
 
 // phase is a named setup step or measurement. A measurement runs once per round.
@@ -40,6 +42,7 @@ func phases() []phase {
 		{"namespace-label", (*bench).measureNamespaceLabel},
 		{"watchers", (*bench).measureWatchCost}, {"start", (*bench).measureRestart},
 		{"why", (*bench).measureWhy}, {"cluster-policy", (*bench).measureClusterPolicyEdit},
+		{"egress-gateways", (*bench).measureEgressGateways},
 	}
 }
 

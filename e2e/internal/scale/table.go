@@ -58,7 +58,7 @@ func allRows() []rowTitle {
 	}
 	all = append(all, rowAdd.withVariant("p50"), rowAdd.withVariant("maximum"), rowPeerBurst, rowPeerSustained,
 		rowStartRSS, rowStartTime, rowStartCPU, rowStartBytes, rowStartServerCPU)
-	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime)
+	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime, rowGatewayHeap, rowGatewayRSS, rowGatewayStartRSS)
 	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
 		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowNamespaceBytes, rowNamespaceServerCPU, rowPodSize, rowNodeSize,
 		rowHistoryWrites, rowHistoryReads, rowHistorySize, rowHistoryMemory)

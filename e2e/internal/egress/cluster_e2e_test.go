@@ -1,0 +1,266 @@
+//go:build e2e
+
+package egress
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+// The external host responds to each line and datagram on these ports with the source IP that it sees. Only selected
+// pods use guardedPort.
+const guardedPort, freePort = 9000, 9001
+
+type testCluster struct {
+	*fixture.Cluster
+	sources        *fixture.SourceLog
+	permitted      []netip.Addr
+	firstDatagrams atomic.Int32 // received from "flows once"
+}
+
+func startTestCluster(t *testing.T, spec cluster.Spec, settings ...string) *testCluster {
+	builder, err := artifacts.New(t.Output())
+	fixture.Must(t, err)
+	set, err := builder.Cluster(t.Context(), artifacts.Tests)
+	fixture.Must(t, err)
+	kith, err := builder.Kith(t.Context())
+	fixture.Must(t, err)
+	flows, err := builder.Image(t.Context(), "flows")
+	fixture.Must(t, err)
+	c := &testCluster{Cluster: fixture.StartCluster(t, builder, set, spec)}
+	c.Must(errors.Join(c.FenceHost(), c.Load(t.Context(), flows)))
+	c.Must(c.InstallWithConfig(t.Context(), kith, filepath.Join(c.RepoRoot, "deploy", "kith.yaml"), settings...))
+	c.sources = c.LogSources(guardedPort)
+	c.Must(errors.Join(c.serve(c.OutsideNetns(), guardedPort), c.serve(c.OutsideNetns(), freePort)))
+	return c
+}
+
+func (c *testCluster) serve(netns string, port int) error {
+	return nsenter.Path(netns, func() error {
+		streams, err := net.Listen("tcp", fmt.Sprint(":", port))
+		if err != nil {
+			return err
+		}
+		datagrams, err := net.ListenUDP("udp", &net.UDPAddr{Port: port})
+		if err != nil {
+			return errors.Join(err, streams.Close())
+		}
+		c.T.Cleanup(func() { streams.Close(); datagrams.Close() })
+		go func() {
+			for conn, err := streams.Accept(); err == nil; conn, err = streams.Accept() {
+				go func() {
+					defer conn.Close()
+					for lines := bufio.NewScanner(conn); lines.Scan(); {
+						fmt.Fprintln(conn, conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap())
+					}
+				}()
+			}
+		}()
+		go func() {
+			buffer := make([]byte, 64)
+			for n, from, err := datagrams.ReadFromUDPAddrPort(buffer); err == nil; n, from, err = datagrams.ReadFromUDPAddrPort(buffer) {
+				if string(buffer[:n]) == "first" {
+					c.firstDatagrams.Add(1)
+				}
+				datagrams.WriteToUDPAddrPort(fmt.Appendln(nil, from.Addr().Unmap()), from)
+			}
+		}()
+		return nil
+	})
+}
+
+// step runs one part of a test, and then checks that the external host has seen only permitted sources.
+func (c *testCluster) step(name string, do func()) {
+	c.T.Helper()
+	c.T.Log("step:", name)
+	do()
+	if others := c.sources.Others(c.permitted...); len(others) > 0 {
+		c.T.Fatalf("%s: the external host saw packets from %q, want only %v", name, others, c.permitted)
+	}
+}
+
+func (c *testCluster) await(what string, check func() error) {
+	c.T.Helper()
+	fixture.Poller{Timeout: 3 * time.Minute, Interval: 200 * time.Millisecond}.Await(c.T, what, check)
+}
+
+func (c *testCluster) node(i int) string { return c.Members[i].Name }
+
+// setAddresses adds IPs to a node's interface, or deletes them.
+func (c *testCluster) setAddresses(operation string, node int, addresses []netip.Addr) {
+	c.T.Helper()
+	for _, a := range addresses {
+		script := fmt.Sprintf("ip address %s %s/%d dev eth0", operation, a, a.BitLen())
+		if a.Is6() && operation == "add" {
+			script += " nodad preferred_lft 0" // not a source for the node's own traffic
+		}
+		c.MustExec(c.node(node), "sh", "-ec", script)
+	}
+}
+
+func yamlList[T any](items ...T) string {
+	var quoted []string
+	for _, item := range items {
+		quoted = append(quoted, fmt.Sprintf("%q", fmt.Sprint(item)))
+	}
+	return "[" + strings.Join(quoted, ", ") + "]"
+}
+
+// gatewayYAML returns an EgressGateway for the pods whose label app is its name.
+func gatewayYAML(name, destinations, nodes string, addresses []netip.Addr) string {
+	return fmt.Sprintf(`{apiVersion: kith.network/v1alpha1, kind: EgressGateway, metadata: {name: %s}, spec: {
+  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: %[1]s}}}}, destinations: %s, nodes: %s, addresses: %s}}`,
+		name, destinations, nodes, yamlList(addresses...))
+}
+
+// awaitStatus waits until an object's conditions have the given reasons, followed by its gateways.
+func (c *testCluster) awaitStatus(name, want string) {
+	c.T.Helper()
+	c.await(name+" has the status "+want, func() error {
+		got, err := c.Kubectl(c.T.Context(), "get", "egressgateway", name, "-o", "jsonpath={.status.conditions[*].reason} {.status.gateways}")
+		if err != nil || strings.TrimSpace(got) != want {
+			status, _ := c.Kubectl(c.T.Context(), "get", "egressgateway", name, "-o", "jsonpath={.status}")
+			return errors.Join(fmt.Errorf("got %s", status), err)
+		}
+		return nil
+	})
+}
+
+// awaitOutput runs the CLI until it exits with the given code and prints all texts, and returns its output.
+func (c *testCluster) awaitOutput(args string, exitCode int, texts ...string) string {
+	c.T.Helper()
+	var out []byte
+	c.await(fmt.Sprintf("kith %s prints %q", args, texts), func() error {
+		cmd := exec.CommandContext(c.T.Context(), filepath.Join(c.RepoRoot, "build", "image", "kith"), append(strings.Fields(args), "--kubeconfig", c.Kubeconfig())...)
+		out, _ = cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != exitCode || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(string(out), text) }) {
+			time.Sleep(time.Second)
+			return fmt.Errorf("got exit code %d, want %d:\n%s", cmd.ProcessState.ExitCode(), exitCode, out)
+		}
+		return nil
+	})
+	return string(out)
+}
+
+// testPod is a pod that only has a sandbox, from whose network namespace the test connects.
+type testPod struct {
+	*testCluster
+	name, netns string
+}
+
+func (c *testCluster) startPod(name, app string, node int) testPod {
+	c.T.Helper()
+	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: default, labels: {app: %s, name: %[1]s}},
+  spec: {nodeName: %[3]s, terminationGracePeriodSeconds: 1, containers: [{name: idle, image: %q}]}}`, name, app, c.node(node), artifacts.PauseImage)))
+	p, uid := testPod{testCluster: c, name: name}, c.MustKubectl("get", "pod", name, "-o", "jsonpath={.metadata.uid}")
+	c.MustKubectl("wait", "--for=condition=Ready", "--timeout=5m", "pod/"+name)
+	pids, err := c.Processes(c.node(node), "pause")
+	for _, pid := range pids {
+		if cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)); strings.Contains(string(cgroups), uid) {
+			p.netns = fmt.Sprintf("/proc/%d/ns/net", pid)
+		}
+	}
+	if p.netns == "" {
+		c.T.Fatalf("pod %s has no process (%v)", name, err)
+	}
+	return p
+}
+
+func dialFrom(netns, protocol string, to netip.AddrPort) (conn net.Conn, err error) {
+	return conn, nsenter.Path(netns, func() error { conn, err = net.DialTimeout(protocol, to.String(), 500*time.Millisecond); return err })
+}
+
+// sourceOf returns the source IP that the server sees on a connection.
+func sourceOf(conn net.Conn, timeout time.Duration) (netip.Addr, error) {
+	conn.SetDeadline(time.Now().Add(timeout))
+	if _, err := fmt.Fprintln(conn, "source"); err != nil {
+		return netip.Addr{}, err
+	}
+	line, err := bufio.NewReader(conn).ReadString('\n')
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	return netip.ParseAddr(strings.TrimSpace(line))
+}
+
+func requireSource(conn net.Conn, timeout time.Duration, want []netip.Addr) error {
+	if got, err := sourceOf(conn, timeout); err != nil || !slices.Contains(want, got) {
+		return fmt.Errorf("%s: got the source %s (%v), want one of %v", conn.RemoteAddr(), got, err, want)
+	}
+	return nil
+}
+
+// connect returns a connection to each IP of the external host, once it sees one of the wanted sources.
+func (p testPod) connect(protocol string, port uint16, want []netip.Addr) (all []net.Conn) {
+	p.T.Helper()
+	for _, ip := range p.OutsideAddresses() {
+		p.await(fmt.Sprintf("%s reaches %s from one of %v", p.name, ip, want), func() error {
+			conn, err := dialFrom(p.netns, protocol, netip.AddrPortFrom(ip, port))
+			if err != nil {
+				return err
+			}
+			if err := requireSource(conn, time.Second, want); err != nil {
+				return errors.Join(err, conn.Close())
+			}
+			p.T.Cleanup(func() { conn.Close() })
+			all = append(all, conn)
+			return nil
+		})
+	}
+	return all
+}
+
+// requireOpen checks that TCP connections still work.
+func (c *testCluster) requireOpen(all []net.Conn, want []netip.Addr) {
+	c.T.Helper()
+	for _, conn := range all {
+		c.Must(requireSource(conn, time.Minute, want))
+	}
+}
+
+// awaitBlocked waits until the pod no longer reaches the external host.
+func (p testPod) awaitBlocked() {
+	p.T.Helper()
+	p.await(p.name+" is cut off", func() error {
+		conn, err := dialFrom(p.netns, "tcp", netip.AddrPortFrom(p.OutsideAddresses()[0], guardedPort))
+		if err == nil {
+			return errors.Join(errors.New("it still connects"), conn.Close())
+		}
+		return nil
+	})
+}
+
+// sendContinuously sends to guardedPort until the test ends: on one long-lived UDP flow, and on a new one every 20 ms.
+func (p testPod) sendContinuously() {
+	ctx, cancel := context.WithCancel(p.T.Context())
+	p.T.Cleanup(cancel)
+	for _, lasting := range p.connect("udp", guardedPort, p.permitted) {
+		go func() {
+			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+				lasting.SetDeadline(time.Time{})
+				lasting.Write([]byte("lasting"))
+				if conn, err := dialFrom(p.netns, "udp", lasting.RemoteAddr().(*net.UDPAddr).AddrPort()); err == nil {
+					conn.Write([]byte("new"))
+					conn.Close()
+				}
+			}
+		}()
+	}
+}

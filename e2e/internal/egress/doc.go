@@ -1,0 +1,2 @@
+// Package egress tests EgressGateways on real clusters, against an external host that logs source addresses.
+package egress
