@@ -26,7 +26,11 @@ func TestCRDUsesUpstreamCIDRValidationWhereSupported(t *testing.T) {
 	for version, upstream := range map[string]bool{"v1.30.14-eks-1": false, "v1.31.0-gke.1": true, "v1.36.3+k3s1": true} {
 		chart, all := loadChart(t, defaultNamespace, nil)
 		all["Capabilities"] = capabilitiesForVersion(version)
-		text := renderToString(t, chart, all)
+		files, err := engine.Render(chart, all)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := files["kith/templates/definition.yaml"]
 		if strings.Contains(text, "isCIDR") != upstream || strings.Contains(text, "format: cidr") == upstream {
 			t.Errorf("%s: want upstream's validation: %t", version, upstream)
 		}
