@@ -4,18 +4,21 @@ package wireguard_test
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net"
 	"net/netip"
-	"os/exec"
+	"os"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
+	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/identity"
@@ -41,18 +44,72 @@ type egressNetwork struct {
 	sources map[netip.Addr]bool // of all packets to the server's port
 }
 
-const egressServerPort = 9000
+const (
+	egressServerPort = 9000
+	router4, router6 = "172.31.0.9", "fd00:31::9"
+)
 
 func serverIPs() []netip.Addr { return kithtest.Addrs("198.51.100.2", "2001:db8:5::2") }
 func egressIPs() []netip.Addr { return kithtest.Addrs("172.31.0.100", "fd00:31::100") }
 
-func (n *testNode) shell(format string, args ...any) {
+// configure runs a change in the node's namespace. The test guest has no shell and no ip command.
+func (n *testNode) configure(change func() error) {
 	n.network.tb.Helper()
-	n.do(func() {
-		if out, err := exec.Command("sh", "-ec", fmt.Sprintf(format, args...)).CombinedOutput(); err != nil {
-			n.network.tb.Errorf("%s: %v: %s", fmt.Sprintf(format, args...), err, out)
+	var err error
+	if n.do(func() { err = change() }); err != nil {
+		n.network.tb.Fatal(err)
+	}
+}
+
+func (n *testNode) writeSysctls(value string, names ...string) {
+	n.network.tb.Helper()
+	for _, name := range names {
+		n.configure(func() error { return os.WriteFile("/proc/sys/net/"+name, []byte(value), 0) })
+	}
+}
+
+// bringUp sets an interface up, and adds addresses to it.
+func (n *testNode) bringUp(device string, cidrs ...string) {
+	n.network.tb.Helper()
+	n.configure(func() error {
+		link, err := netlink.LinkByName(device)
+		if err != nil {
+			return err
 		}
+		err = netlink.LinkSetUp(link)
+		for _, cidr := range kithtest.Prefixes(cidrs...) {
+			err = errors.Join(err, netlink.AddrAdd(link, &netlink.Addr{IPNet: netipx.PrefixIPNet(cidr), Flags: unix.IFA_F_NODAD}))
+		}
+		return err
 	})
+}
+
+// routeVia adds a route through an interface. An empty gateway and a zero mtu are omitted.
+func (n *testNode) routeVia(device, cidr, gateway string, mtu int) {
+	n.network.tb.Helper()
+	n.configure(func() error {
+		link, err := netlink.LinkByName(device)
+		if err != nil {
+			return err
+		}
+		r := netlink.Route{LinkIndex: link.Attrs().Index, Dst: netipx.PrefixIPNet(netip.MustParsePrefix(cidr)), Gw: net.ParseIP(gateway), MTU: mtu, MTULock: mtu > 0}
+		if r.Gw.To4() != nil {
+			r.SetFlag(netlink.FLAG_ONLINK)
+		}
+		return netlink.RouteAdd(&r)
+	})
+}
+
+func (n *testNode) routeByDefault(gateway4, gateway6 string) {
+	n.network.tb.Helper()
+	n.routeVia("eth0", "0.0.0.0/0", gateway4, 0)
+	n.routeVia("eth0", "::/0", gateway6, 0)
+}
+
+func egressRule(family int) *netlink.Rule {
+	rule := netlink.NewRule()
+	rule.Family, rule.Table = family, overlay.EgressTable
+	return rule
 }
 
 // connect joins two namespaces with a veth pair, whose end in peer is eth0.
@@ -72,7 +129,7 @@ func newEgressNetwork(tb testing.TB) *egressNetwork {
 	l.source, l.gateway = l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
 	for _, n := range []**testNode{&l.pod, &l.router, &l.server} {
 		*n = &testNode{netnsThread: newNetnsThread(tb), network: l.testNetwork}
-		(*n).shell("echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad")
+		(*n).writeSysctls("0", "ipv6/conf/default/accept_dad")
 	}
 	l.router.object.InternalIPs = []netip.Addr{underlayAddr(overlay.IPv4, 9)}
 	l.connectToBridge(l.router, 9)
@@ -81,17 +138,24 @@ func newEgressNetwork(tb testing.TB) *egressNetwork {
 	for _, cidr := range l.source.object.PodCIDRs {
 		l.podIPs = append(l.podIPs, podAddr(cidr).Next())
 	}
-	const forward = "echo 1 >/proc/sys/net/ipv4/ip_forward; echo 1 >/proc/sys/net/ipv6/conf/all/forwarding\n"
-	l.source.shell(forward+`echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter; ip address add fd00:31::1/64 dev eth0 nodad
-		ip link set kith-1 up; ip address add fe80::1/64 dev kith-1 nodad; ip route add %s dev kith-1; ip route add %s dev kith-1`, l.podIPs[0], l.podIPs[1])
-	l.pod.shell(`ip link set eth0 up; ip address add %s dev eth0; ip address add %s dev eth0 nodad
-		ip route add default via 10.244.1.1 dev eth0 onlink; ip route add default via fe80::1 dev eth0`, l.podIPs[0], l.podIPs[1])
-	l.gateway.shell(forward + `ip address add fd00:31::2/64 dev eth0 nodad; ip address add 172.31.0.100 dev eth0; ip address add fd00:31::100 dev eth0 nodad
-		ip route add default via 172.31.0.9; ip route add default via fd00:31::9`)
-	l.router.shell(forward + `ip address add fd00:31::9/64 dev eth0 nodad; ip link set lan up
-		ip address add 198.51.100.1/24 dev lan; ip address add 2001:db8:5::1/64 dev lan nodad`)
-	l.server.shell(`ip link set eth0 up; ip address add 198.51.100.2/24 dev eth0; ip address add 2001:db8:5::2/64 dev eth0 nodad
-		ip route add default via 198.51.100.1; ip route add default via 2001:db8:5::1`)
+	for _, n := range []*testNode{l.source, l.gateway, l.router} {
+		n.writeSysctls("1", "ipv4/ip_forward", "ipv6/conf/all/forwarding")
+	}
+	l.source.writeSysctls("1", "ipv4/conf/all/rp_filter")
+	l.source.bringUp("eth0", "fd00:31::1/64")
+	l.source.bringUp(compile.VethPrefix+"1", "fe80::1/64")
+	for _, ip := range l.podIPs {
+		host := netip.PrefixFrom(ip, ip.BitLen()).String()
+		l.pod.bringUp("eth0", host)
+		l.source.routeVia(compile.VethPrefix+"1", host, "", 0)
+	}
+	l.pod.routeByDefault("10.244.1.1", "fe80::1")
+	l.gateway.bringUp("eth0", "fd00:31::2/64", "172.31.0.100/32", "fd00:31::100/128")
+	l.gateway.routeByDefault(router4, router6)
+	l.router.bringUp("eth0", router6+"/64")
+	l.router.bringUp("lan", "198.51.100.1/24", "2001:db8:5::1/64")
+	l.server.bringUp("eth0", "198.51.100.2/24", "2001:db8:5::2/64")
+	l.server.routeByDefault("198.51.100.1", "2001:db8:5::1")
 	l.source.routing = &overlay.Routing{Egress: map[string][]netip.Prefix{l.gateway.object.Name: kithtest.Prefixes("198.51.100.2/32", "2001:db8:5::2/128")}}
 	l.reconcile()
 	return l
@@ -229,17 +293,19 @@ func TestEgressGatewayUsesOnlyItsAddresses(t *testing.T) {
 	l.mustDialServers()
 
 	// Path MTU discovery works beyond the gateway, and for its own uplink.
-	l.router.shell("ip route add 198.51.100.2 dev lan mtu lock 1340; ip route add 2001:db8:5::2 dev lan mtu lock 1340")
+	l.router.routeVia("lan", "198.51.100.2/32", "", 1340)
+	l.router.routeVia("lan", "2001:db8:5::2/128", "", 1340)
 	for _, ip := range serverIPs() {
 		transferTCP(t, l.pod, l.server, ip, 1<<18)
 	}
-	l.gateway.shell("ip route add 198.51.100.2 via 172.31.0.9 mtu lock 1290; ip route add 2001:db8:5::2 via fd00:31::9 mtu lock 1290")
+	l.gateway.routeVia("eth0", "198.51.100.2/32", router4, 1290)
+	l.gateway.routeVia("eth0", "2001:db8:5::2/128", router6, 1290)
 	for _, ip := range serverIPs() {
 		sendLargeDatagrams(t, l.pod, ip, 1290)
 	}
 
 	// A FIN without a conntrack entry gets no SNAT, on either node.
-	l.source.shell("ip route add default via 172.31.0.9; ip route add default via fd00:31::9")
+	l.source.routeByDefault(router4, router6)
 	for _, n := range l.nodes {
 		open := l.mustDialServers()
 		n.do(func() { netlink.ConntrackTableFlush(netlink.ConntrackTable) })
@@ -249,7 +315,9 @@ func TestEgressGatewayUsesOnlyItsAddresses(t *testing.T) {
 	}
 
 	// Without the routing rule, the packets follow the default route.
-	l.source.shell("ip rule del table %d; ip -6 rule del table %[1]d", overlay.EgressTable)
+	l.source.configure(func() error {
+		return errors.Join(netlink.RuleDel(egressRule(netlink.FAMILY_V4)), netlink.RuleDel(egressRule(netlink.FAMILY_V6)))
+	})
 	for _, ip := range serverIPs() {
 		if _, err := l.dialServer(ip, time.Second); err == nil {
 			t.Errorf("the pod reaches %s without the routing rule", ip)
@@ -283,8 +351,8 @@ func sendLargeDatagrams(t *testing.T, from *testNode, to netip.Addr, wantMTU int
 
 func TestEgressGatewayCanSendOnlyReplies(t *testing.T) {
 	l := newEgressNetwork(t)
-	l.gateway.shell("ip address add 198.51.100.2 dev lo; ip address add 2001:db8:5::2 dev lo nodad")
-	l.source.shell("ip route add default via 172.31.0.9")
+	l.gateway.bringUp("lo", "198.51.100.2/32", "2001:db8:5::2/128")
+	l.source.routeByDefault(router4, router6)
 	for i, pod := range l.podIPs {
 		if !l.gateway.canDeliver(l.pod, pod, serverIPs()[i], testTimeout) {
 			t.Fatalf("without nftables, a packet from %s does not arrive, so this test shows nothing", serverIPs()[i])
@@ -309,7 +377,10 @@ func BenchmarkEgressGateway(b *testing.B) {
 	for _, n := range kith.nodes {
 		kith.writeTable(n, kith.rulesOf(n))
 	}
-	plain.source.shell("ip rule add from %s table %d; ip route add default via 172.31.0.9", plain.podIPs[0], overlay.EgressTable)
+	fromPod := egressRule(netlink.FAMILY_V4)
+	fromPod.Src = netipx.AddrIPNet(plain.podIPs[0])
+	plain.source.configure(func() error { return netlink.RuleAdd(fromPod) })
+	plain.source.routeByDefault(router4, router6)
 	plain.writeTable(plain.gateway, snatRuleset(ruleset.SourceNAT{To: egressIPs()[0]}))
 	seconds := func(l *egressNetwork, size int) float64 {
 		return transferTCP(b, l.pod, l.server, serverIPs()[0], size).Seconds()
