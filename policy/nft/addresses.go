@@ -15,10 +15,7 @@ import (
 // Addresses returns the IPs in the named sets, whose keys must be single IP addresses. For a dynamic set, each IP maps
 // to the time since a rule last refreshed its element. A set that does not exist is treated as empty.
 func Addresses(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration, err error) {
-	var o options
-	for _, opt := range opts {
-		opt(&o)
-	}
+	o := newOptions(opts)
 	s, err := dial(o.namespaceFD)
 	if err != nil {
 		return nil, err
@@ -26,7 +23,7 @@ func Addresses(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration
 	defer func() { err = errors.Join(err, s.conn.Close()) }()
 	ages = map[netip.Addr]time.Duration{}
 	for _, set := range sets {
-		messages, err := s.dump(unix.NFT_MSG_GETSETELEM, stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
+		messages, err := s.dump(unix.NFT_MSG_GETSETELEM, stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, o.table), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
 		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return nil, fmt.Errorf("read set %s: %w", set, err)
 		}

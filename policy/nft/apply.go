@@ -26,7 +26,7 @@ func (t *Table) Apply(ctx context.Context, tx ruleset.Transaction) error {
 	defer t.mu.Unlock()
 	if err := t.apply(ctx, tx); err != nil {
 		t.planner = nil
-		return fmt.Errorf("write table %s: %w", ruleset.Table, err)
+		return fmt.Errorf("write table %s: %w", t.nftTable.Name, err)
 	}
 	if _, pending := t.planner.Pending(); pending && !t.cleanupRunning {
 		t.cleanupRunning = true

@@ -7,23 +7,18 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
-
-	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // Dropped returns, for each chain, the sum of its rules' packet counters. The counters restart when a chain is
 // rewritten. A chain that does not exist has the count zero.
 func Dropped(chains []string, opts ...Option) (map[string]uint64, error) {
-	var o options
-	for _, opt := range opts {
-		opt(&o)
-	}
+	o := newOptions(opts)
 	conn, err := nftables.New(nftables.WithNetNSFd(o.namespaceFD))
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
 	out := map[string]uint64{}
-	table := &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}
+	table := o.nftTable()
 	for _, name := range chains {
 		if _, again := out[name]; again {
 			continue

@@ -42,6 +42,8 @@ func parseExpr(name string, b []byte) expr.Any {
 		return unmarshalExpr(&expr.NAT{}, b)
 	case "reject":
 		return unmarshalExpr(&expr.Reject{}, b)
+	case "socket":
+		return unmarshalExpr(&expr.Socket{}, b)
 	case "limit":
 		return unmarshalExpr(&expr.Limit{}, b)
 	case "log":

@@ -44,7 +44,7 @@ func openTable(t testing.TB, ns netns.NsHandle, opts ...Option) *Table {
 // kernelGeneration returns the nftables generation ID, which every commit in the namespace increments.
 func kernelGeneration(t testing.TB, table *Table) uint32 {
 	t.Helper()
-	generation, err := (&Reader{table.readSocket}).generation()
+	generation, err := (&Reader{socket: table.readSocket}).generation()
 	if err != nil {
 		t.Fatal(err)
 	}

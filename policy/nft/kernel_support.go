@@ -7,6 +7,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // CanLimit returns an error if the kernel does not support rate limits in nftables rules.
@@ -30,11 +32,14 @@ func CanReport() error {
 	if err := CanLimit(); err != nil {
 		return err // every logging rule is rate-limited
 	}
-	if err := probeExpr(nflogExpr("probe")); err != nil {
+	if err := probeExpr(nflogExpr(ruleset.Report{Note: "probe"})); err != nil {
 		return fmt.Errorf("packet logging is unavailable (kernel options CONFIG_NFT_LOG and CONFIG_NETFILTER_NETLINK_LOG, modules nft_log and nfnetlink_log): %w", err)
 	}
 	return nil
 }
+
+// CanFindSockets reports whether the kernel supports [ruleset.HasSocket] (CONFIG_NFT_SOCKET, module nft_socket).
+func CanFindSockets() bool { return probeExpr(loadSocketTransparent()) == nil }
 
 // probeExpr returns an error if the kernel rejects a rule with the expression e. Optional expressions are probed before
 // use, because one unsupported expression would fail a whole transaction, including the policies in it.

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/nfnetlink"
-	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // Table flags and related constants. Only the owning socket can change a table with NFT_TABLE_F_OWNER (Linux 5.12), and
@@ -106,7 +105,7 @@ func (t *Table) adoptIfOrphaned(attrs nfnetlink.Attributes) error {
 	}
 	t.conn.AddTable(t.nftTable)
 	if err := t.conn.Flush(); err != nil {
-		return fmt.Errorf("take table %s over: %w", ruleset.Table, errors.Join(t.describeFlushError(err), t.resetEncoder()))
+		return fmt.Errorf("take table %s over: %w", t.nftTable.Name, errors.Join(t.describeFlushError(err), t.resetEncoder()))
 	}
 	return nil
 }

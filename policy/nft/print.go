@@ -13,26 +13,27 @@ import (
 
 // Print writes the table in nft syntax, followed by the rules' packet counts as comments. It only reads, so it works
 // while another process owns the table. IPs learned from DNS are omitted.
-func Print(ctx context.Context, w io.Writer) error { return printTable(ctx, w) }
+func Print(ctx context.Context, w io.Writer) error { return PrintTable(ctx, w) }
 
-func printTable(ctx context.Context, w io.Writer, opts ...Option) error {
+// PrintTable is like Print, with options.
+func PrintTable(ctx context.Context, w io.Writer, opts ...Option) error {
 	r, err := OpenReader(opts...)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = r.Close() }()
-	t := &Table{readSocket: r.socket}
+	t := &Table{readSocket: r.socket, nftTable: newOptions(opts).nftTable()}
 	have := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	specs, err := t.readSets(ctx, have)
 	if errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("the kernel has no table inet %s: no policy is enforced here", ruleset.Table)
+		return fmt.Errorf("the kernel has no table inet %s: no policy is enforced here", r.table)
 	} else if err != nil {
 		return err
 	}
 	if err := t.readChains(have, specs); err != nil {
 		return err
 	}
-	if _, err := io.WriteString(w, have.String()); err != nil {
+	if _, err := io.WriteString(w, have.AsTable(r.table)); err != nil {
 		return err
 	}
 	counted, err := NewTally(opts...).Read()

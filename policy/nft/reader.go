@@ -12,19 +12,19 @@ import (
 
 // Reader queries individual chains and set elements of the table without owning it. Only one goroutine may use it at a
 // time.
-type Reader struct{ socket *socket }
+type Reader struct {
+	socket *socket
+	table  string
+}
 
 // OpenReader opens a netlink socket for reading the table.
 func OpenReader(opts ...Option) (*Reader, error) {
-	var o options
-	for _, opt := range opts {
-		opt(&o)
-	}
+	o := newOptions(opts)
 	s, err := dial(o.namespaceFD)
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{s}, nil
+	return &Reader{s, o.table}, nil
 }
 
 // Close closes the netlink socket.
@@ -50,6 +50,15 @@ func (r *Reader) Look(fn func(*View) error) error {
 	return errDumpInterrupted
 }
 
+// Exists reports whether the kernel has the table.
+func (r *Reader) Exists() (bool, error) {
+	tables, err := r.socket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, r.table))
+	if err != nil && !errors.Is(err, unix.ENOENT) {
+		return false, fmt.Errorf("inspect table %s: %w", r.table, err)
+	}
+	return len(tables) > 0, nil
+}
+
 // generation returns the nftables generation ID, which every commit in the namespace increments.
 func (r *Reader) generation() (uint32, error) {
 	out, err := r.socket.request(unix.NFT_MSG_GETGEN, 0)
@@ -66,37 +75,38 @@ func (r *Reader) generation() (uint32, error) {
 // elements on demand, so its cost does not grow with the size of the sets.
 type View struct {
 	socket     *socket
+	table      string
 	baseChains []ruleset.ChainSpec
 	sets       map[string]ruleset.SetSpec
 }
 
 func (r *Reader) newView() (*View, error) {
-	v := &View{socket: r.socket, sets: map[string]ruleset.SetSpec{}}
-	tables, err := r.socket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, ruleset.Table))
+	v := &View{socket: r.socket, table: r.table, sets: map[string]ruleset.SetSpec{}}
+	tables, err := r.socket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, v.table))
 	if errors.Is(err, unix.ENOENT) || err == nil && len(tables) == 0 {
 		return v, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("inspect table %s: %w", ruleset.Table, err)
+		return nil, fmt.Errorf("inspect table %s: %w", v.table, err)
 	}
 	if tables[0].Uint32(unix.NFTA_TABLE_FLAGS)&tableFlagDormant != 0 {
 		return v, nil
 	}
-	chains, err := r.socket.dump(unix.NFT_MSG_GETCHAIN, stringAttribute(unix.NFTA_CHAIN_TABLE, ruleset.Table))
+	chains, err := r.socket.dump(unix.NFT_MSG_GETCHAIN, stringAttribute(unix.NFTA_CHAIN_TABLE, v.table))
 	if err != nil {
 		return nil, fmt.Errorf("list chains: %w", err)
 	}
 	for _, b := range chains {
-		if table, c := parseChain(b); table == ruleset.Table && c.Hook != nil {
+		if table, c := parseChain(b); table == v.table && c.Hook != nil {
 			v.baseChains = append(v.baseChains, c)
 		}
 	}
-	sets, err := r.socket.dump(unix.NFT_MSG_GETSET, stringAttribute(unix.NFTA_SET_TABLE, ruleset.Table))
+	sets, err := r.socket.dump(unix.NFT_MSG_GETSET, stringAttribute(unix.NFTA_SET_TABLE, v.table))
 	if err != nil {
 		return nil, fmt.Errorf("list sets: %w", err)
 	}
 	for _, b := range sets {
-		if s := parseSet(b); s.table == ruleset.Table && !s.anonymous {
+		if s := parseSet(b); s.table == v.table && !s.anonymous {
 			v.sets[s.spec.Name] = s.spec
 		}
 	}
@@ -109,7 +119,7 @@ func (v *View) Bases() []ruleset.ChainSpec { return append([]ruleset.ChainSpec(n
 // Rules returns the rules of a chain. A rule that package ruleset cannot express is an error, because its effect is
 // unknown.
 func (v *View) Rules(chain string) ([]ruleset.Rule, error) {
-	rules, err := v.socket.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, ruleset.Table), stringAttribute(unix.NFTA_RULE_CHAIN, chain))
+	rules, err := v.socket.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, v.table), stringAttribute(unix.NFTA_RULE_CHAIN, chain))
 	if err != nil {
 		return nil, fmt.Errorf("list rules of chain %s: %w", chain, err)
 	}
@@ -144,7 +154,7 @@ func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	if err != nil {
 		return ruleset.Value{}, false, err
 	}
-	found, err := v.socket.request(unix.NFT_MSG_GETSETELEM, 0, stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table),
+	found, err := v.socket.request(unix.NFT_MSG_GETSETELEM, 0, stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, v.table),
 		stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set.Name), netlink.Attribute{Type: unix.NLA_F_NESTED | unix.NFTA_SET_ELEM_LIST_ELEMENTS, Data: value})
 	if errors.Is(err, unix.ENOENT) {
 		return ruleset.Value{}, false, nil

@@ -1,11 +1,13 @@
 package nft
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
@@ -63,8 +65,10 @@ var loadExprByField = [...]any{
 	ruleset.QuotedDestination:  expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: 24, Len: 4},
 	ruleset.QuotedDestination6: expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: 32, Len: 16},
 
-	ruleset.OriginalDestination:  expr.Ct{Key: ctDestinationIP, Direction: uint32(ruleset.Original)},
-	ruleset.OriginalDestination6: expr.Ct{Key: ctDestinationIP6, Direction: uint32(ruleset.Original)},
+	ruleset.OriginalDestination:     expr.Ct{Key: ctDestinationIP, Direction: uint32(ruleset.Original)},
+	ruleset.OriginalDestination6:    expr.Ct{Key: ctDestinationIP6, Direction: uint32(ruleset.Original)},
+	ruleset.OriginalSourcePort:      expr.Ct{Key: expr.CtKeyPROTOSRC, Direction: uint32(ruleset.Original)},
+	ruleset.OriginalDestinationPort: expr.Ct{Key: expr.CtKeyPROTODST, Direction: uint32(ruleset.Original)},
 }
 
 var kernelVerdictKinds = [...]expr.VerdictKind{
@@ -130,6 +134,8 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.add(loadFirstDestinationOctet(), compareExpr(ruleset.Equal, "\x7f"))
 	case ruleset.ConnMark:
 		w.matchConnMark(e)
+	case ruleset.HasSocket:
+		w.add(loadSocketTransparent(), compareExpr(ruleset.Equal, "\x00"))
 	case ruleset.Before:
 		w.matchTimeBefore(e)
 	case ruleset.PriorityIsNone:
@@ -168,7 +174,7 @@ func (w *ruleWriter) addAction(e ruleset.Expr) error {
 		if err := w.loadKey(e.Fields, e.Set); err != nil {
 			return err
 		}
-		w.add(&expr.Dynset{SrcRegKey: firstRegister, SetName: e.Set, Operation: unix.NFT_DYNSET_OP_UPDATE})
+		w.add(&expr.Dynset{SrcRegKey: firstRegister, SetName: e.Set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: time.Duration(e.Seconds) * time.Second})
 	case ruleset.Reset:
 		w.add(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
 	case ruleset.Counter:
@@ -176,7 +182,7 @@ func (w *ruleWriter) addAction(e ruleset.Expr) error {
 	case ruleset.Beyond:
 		w.add(&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(e.PerSecond), Unit: expr.LimitTimeSecond, Burst: e.Burst, Over: true})
 	case ruleset.Report:
-		w.add(&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(e.PerSecond), Unit: expr.LimitTimeSecond, Burst: e.Burst}, nflogExpr(e.Note))
+		w.add(&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(e.PerSecond), Unit: expr.LimitTimeSecond, Burst: e.Burst}, nflogExpr(e))
 	case ruleset.Masquerade:
 		w.add(&expr.Masq{FullyRandom: true})
 	case ruleset.SourceNAT:
@@ -195,9 +201,14 @@ func (w *ruleWriter) addAction(e ruleset.Expr) error {
 	return nil
 }
 
-// nflogExpr returns an expression that logs a packet to Kith's NFLOG group, with note as the prefix.
-func nflogExpr(note string) *expr.Log {
-	return &expr.Log{Key: 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX, Group: ruleset.LogGroup, Data: []byte(note)}
+// nflogExpr returns an expression that logs a packet to NFLOG.
+func nflogExpr(r ruleset.Report) *expr.Log {
+	return &expr.Log{Key: 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX, Group: cmp.Or(r.Group, ruleset.LogGroup), Data: []byte(r.Note)}
+}
+
+// loadSocketTransparent returns an expression that ends the rule if the packet has no local socket.
+func loadSocketTransparent() *expr.Socket {
+	return &expr.Socket{Key: expr.SocketKeyTransparent, Register: firstRegister}
 }
 
 // matchConnStatus compares a bit of the conntrack status with zero.

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
@@ -88,6 +89,9 @@ func (r *ruleReader) readExpr() ruleset.Expr {
 		return ruleset.Counter{}
 	case *expr.Limit:
 		return r.readLimit(e)
+	case *expr.Socket:
+		r.skip(2)
+		return ruleset.HasSocket{}
 	case *expr.Reject:
 		r.skip(1)
 		return ruleset.Reset{}
@@ -135,7 +139,11 @@ func (r *ruleReader) readLimit(e *expr.Limit) ruleset.Expr {
 		return ruleset.Beyond{PerSecond: uint32(e.Rate), Burst: e.Burst}
 	}
 	r.skip(2)
-	return ruleset.Report{Note: string(log.Data), PerSecond: uint32(e.Rate), Burst: e.Burst}
+	report := ruleset.Report{Note: string(log.Data), PerSecond: uint32(e.Rate), Burst: e.Burst}
+	if log.Group != ruleset.LogGroup {
+		report.Group = log.Group
+	}
+	return report
 }
 
 // readImmediate decodes a constant and the expression that uses it.
@@ -255,7 +263,7 @@ func (r *ruleReader) readKeyedExpr() ruleset.Expr {
 	case nat && len(fields) == 1:
 		return ruleset.KeepSource{Field: fields[0]}
 	case updates && len(fields) > 0:
-		return ruleset.Update{Fields: fields, Set: update.SetName}
+		return ruleset.Update{Fields: fields, Set: update.SetName, Seconds: uint32(update.Timeout / time.Second)}
 	case !ok || len(fields) == 0:
 		return r.fail()
 	case !in.IsDestRegSet && in.Invert:

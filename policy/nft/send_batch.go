@@ -11,7 +11,6 @@ import (
 
 	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/internal/transition"
-	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // Extended ACK attributes from linux/netlink.h that x/sys/unix lacks.
@@ -198,7 +197,7 @@ func (t *Table) describeMessage(m netlink.Message, offset int) string {
 		return fmt.Sprintf("add rule to chain %s: %s", chain, rule)
 	}
 	const attrObjectName = 2 // the attribute with the chain's or set's name, in every message type
-	name := ruleset.Table
+	name := t.nftTable.Name
 	if object := nfnetlink.Attributes(m.Data[nfnetlink.HeaderLen:]).Text(attrObjectName); object != "" {
 		name = object
 	}

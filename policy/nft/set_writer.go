@@ -67,7 +67,7 @@ func (w *SetWriter) Forget(elements []ruleset.ElementChange) error {
 // delay writes, and may miss elements if the set changes meanwhile. Any goroutine may call it.
 func (w *SetWriter) Remaining(set string) (map[ruleset.ElementChange]time.Duration, error) {
 	lists, err := w.readSocket.request(unix.NFT_MSG_GETSETELEM, netlink.Dump,
-		stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
+		stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, w.table.Name), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
 	if err != nil && !errors.Is(err, errDumpInterrupted) && !errors.Is(err, unix.ENOENT) {
 		return nil, fmt.Errorf("list elements of %s: %w", set, err)
 	}

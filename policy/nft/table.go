@@ -19,8 +19,8 @@ import (
 // IP each, or for the rules of 250 chains.
 const defaultBatchBytes = 2 << 20
 
-// Table is the table inet kith of one network namespace. Only one goroutine may use it at a time, apart from the one
-// that Watch starts.
+// Table is a table of one network namespace, by default inet kith. Only one goroutine may use it at a time, apart from
+// the one that Watch starts.
 type Table struct {
 	conn          *nftables.Conn // only encodes messages; writeSocket sends them
 	nftTable      *nftables.Table
@@ -48,10 +48,26 @@ type Table struct {
 type Option func(*options)
 
 type options struct {
+	table         string
 	namespaceFD   int
 	maxBatchBytes int
 	unowned       bool // create the table without an owner, as on kernels that lack the feature
 }
+
+func newOptions(opts []Option) options {
+	o := options{table: ruleset.Table, maxBatchBytes: defaultBatchBytes}
+	for _, opt := range opts {
+		opt(&o)
+	}
+	return o
+}
+
+func (o options) nftTable() *nftables.Table {
+	return &nftables.Table{Name: o.table, Family: nftables.TableFamilyINet}
+}
+
+// Named selects another table of the inet family, instead of inet kith.
+func Named(table string) Option { return func(o *options) { o.table = table } }
 
 // InNamespace selects the network namespace that the file descriptor fd refers to, instead of the process's own.
 func InNamespace(fd int) Option { return func(o *options) { o.namespaceFD = fd } }
@@ -62,11 +78,8 @@ func BatchLimit(bytes int) Option { return func(o *options) { o.maxBatchBytes = 
 // Open connects to the kernel. Watch reports the changes that other processes make from this point on. If the kernel
 // lacks a required feature, the error names its configuration option.
 func Open(opts ...Option) (*Table, error) {
-	o := options{maxBatchBytes: defaultBatchBytes}
-	for _, opt := range opts {
-		opt(&o)
-	}
-	t := &Table{maxBatchBytes: o.maxBatchBytes, nftTable: &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}}
+	o := newOptions(opts)
+	t := &Table{maxBatchBytes: o.maxBatchBytes, nftTable: o.nftTable()}
 	if err := t.open(o); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
@@ -126,6 +139,19 @@ func (t *Table) Close() error {
 	return errors.Join(errs...)
 }
 
+// Remove deletes the table from the kernel, if it exists. The caller must Read before Remove, and before the next Apply.
+func (t *Table) Remove() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.planner = nil
+	t.conn.AddTable(t.nftTable)
+	t.conn.DelTable(t.nftTable)
+	if err := t.conn.Flush(); err != nil {
+		return fmt.Errorf("delete table %s: %w", t.nftTable.Name, errors.Join(t.describeFlushError(err), t.resetEncoder()))
+	}
+	return nil
+}
+
 // Read returns the kernel's table. A missing or dormant table is an empty ruleset. Read adopts a table whose owner has
 // exited, and returns ErrOwned if another process owns it.
 func (t *Table) Read(ctx context.Context) (ruleset.Ruleset, error) {
@@ -144,7 +170,7 @@ func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
 	have := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	enforced, err := t.readTableState()
 	if err != nil {
-		return ruleset.Ruleset{}, fmt.Errorf("read table %s: %w", ruleset.Table, err)
+		return ruleset.Ruleset{}, fmt.Errorf("read table %s: %w", t.nftTable.Name, err)
 	}
 	if !enforced {
 		t.setSpecs = map[string]ruleset.SetSpec{}
@@ -152,10 +178,10 @@ func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
 	}
 	specs, err := t.readSets(ctx, have)
 	if err != nil {
-		return ruleset.Ruleset{}, fmt.Errorf("read table %s: %w", ruleset.Table, err)
+		return ruleset.Ruleset{}, fmt.Errorf("read table %s: %w", t.nftTable.Name, err)
 	}
 	if err := t.readChains(have, specs); err != nil {
-		return ruleset.Ruleset{}, fmt.Errorf("read table %s: %w", ruleset.Table, err)
+		return ruleset.Ruleset{}, fmt.Errorf("read table %s: %w", t.nftTable.Name, err)
 	}
 	t.setSpecs = specs
 	return have, nil
@@ -164,7 +190,7 @@ func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
 // readTableState reports whether the table exists and is not dormant. As a side effect, it takes ownership of a table
 // whose owner has exited.
 func (t *Table) readTableState() (bool, error) {
-	tables, err := t.readSocket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, ruleset.Table))
+	tables, err := t.readSocket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, t.nftTable.Name))
 	if errors.Is(err, unix.ENOENT) || err == nil && len(tables) == 0 {
 		t.writeSocket.recordNoTable()
 		return false, nil
@@ -176,14 +202,14 @@ func (t *Table) readTableState() (bool, error) {
 }
 
 func (t *Table) readSets(ctx context.Context, have ruleset.Ruleset) (map[string]ruleset.SetSpec, error) {
-	sets, err := t.readSocket.dump(unix.NFT_MSG_GETSET, stringAttribute(unix.NFTA_SET_TABLE, ruleset.Table))
+	sets, err := t.readSocket.dump(unix.NFT_MSG_GETSET, stringAttribute(unix.NFTA_SET_TABLE, t.nftTable.Name))
 	if err != nil {
 		return nil, fmt.Errorf("list sets: %w", err)
 	}
 	specs := make(map[string]ruleset.SetSpec, len(sets))
 	for _, b := range sets {
 		set := parseSet(b)
-		if set.table != ruleset.Table || set.anonymous {
+		if set.table != t.nftTable.Name || set.anonymous {
 			continue
 		}
 		if err := ctx.Err(); err != nil {
@@ -209,7 +235,7 @@ func (t *Table) readElements(spec ruleset.SetSpec) ([]rawElement, error) {
 		return nil, nil
 	}
 	lists, err := t.readSocket.dump(unix.NFT_MSG_GETSETELEM,
-		stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, spec.Name))
+		stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, t.nftTable.Name), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, spec.Name))
 	if err != nil {
 		return nil, err
 	}
@@ -221,16 +247,16 @@ func (t *Table) readElements(spec ruleset.SetSpec) ([]rawElement, error) {
 }
 
 func (t *Table) readChains(have ruleset.Ruleset, specs map[string]ruleset.SetSpec) error {
-	chains, err := t.readSocket.dump(unix.NFT_MSG_GETCHAIN, stringAttribute(unix.NFTA_CHAIN_TABLE, ruleset.Table))
+	chains, err := t.readSocket.dump(unix.NFT_MSG_GETCHAIN, stringAttribute(unix.NFTA_CHAIN_TABLE, t.nftTable.Name))
 	if err != nil {
 		return fmt.Errorf("list chains: %w", err)
 	}
 	for _, b := range chains {
-		if table, c := parseChain(b); table == ruleset.Table {
+		if table, c := parseChain(b); table == t.nftTable.Name {
 			have.Chains[c.Name] = &ruleset.Chain{ChainSpec: c}
 		}
 	}
-	rules, err := t.readSocket.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, ruleset.Table))
+	rules, err := t.readSocket.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, t.nftTable.Name))
 	if err != nil {
 		return fmt.Errorf("list rules: %w", err)
 	}

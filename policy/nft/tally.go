@@ -17,6 +17,7 @@ import (
 // rewritten rule's counter restarts at zero. Tally only reads, and may be used concurrently with a Table.
 type Tally struct {
 	namespaceFD int
+	table       string
 
 	mu         sync.Mutex
 	lastCounts map[ruleID]uint64 // packet counts at the last Read; rules with a count of zero are omitted
@@ -30,11 +31,8 @@ type ruleID struct {
 
 // NewTally returns a Tally that has read nothing yet.
 func NewTally(opts ...Option) *Tally {
-	var o options
-	for _, opt := range opts {
-		opt(&o)
-	}
-	return &Tally{namespaceFD: o.namespaceFD}
+	o := newOptions(opts)
+	return &Tally{namespaceFD: o.namespaceFD, table: o.table}
 }
 
 // Read returns the packets counted since the previous call; the first call returns the totals. Packets that a rule
@@ -44,7 +42,7 @@ func (t *Tally) Read() ([]ruleset.Counted, error) {
 	defer t.mu.Unlock()
 	rules, err := t.dumpRules()
 	if err != nil {
-		return nil, fmt.Errorf("read the counters of table %s: %w", ruleset.Table, err)
+		return nil, fmt.Errorf("read the counters of table %s: %w", t.table, err)
 	}
 	seen := make(map[ruleID]uint64, len(t.lastCounts))
 	var out []ruleset.Counted
@@ -72,7 +70,7 @@ func (t *Tally) dumpRules() (rules []nfnetlink.Attributes, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.conn.Close()) }()
-	rules, err = s.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, ruleset.Table))
+	rules, err = s.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, t.table))
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
 	}

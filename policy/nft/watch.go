@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/nfnetlink"
-	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // portIDOffset is the offset of nlmsg_pid in a netlink header. In a notification, it identifies the socket that made
@@ -49,7 +48,7 @@ func (t *Table) Watch(ctx context.Context) <-chan struct{} {
 			if err != nil && !lost {
 				return
 			}
-			if !lost && !concernsKithTable(messages) {
+			if !lost && !concernsTable(messages, t.nftTable.Name) {
 				continue
 			}
 			select {
@@ -61,14 +60,14 @@ func (t *Table) Watch(ctx context.Context) <-chan struct{} {
 	return changed
 }
 
-// concernsKithTable reports whether any notification is about the table inet kith. The first attribute of every
+// concernsTable reports whether any notification is about the named inet table. The first attribute of every
 // notification is the table's name, except in NEWGEN, which ends each transaction and starts with a number.
-func concernsKithTable(messages []netlink.Message) bool {
+func concernsTable(messages []netlink.Message, table string) bool {
 	for _, m := range messages {
 		if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN || len(m.Data) < nfnetlink.HeaderLen || m.Data[0] != unix.NFPROTO_INET {
 			continue
 		}
-		if nfnetlink.Attributes(m.Data[nfnetlink.HeaderLen:]).Text(unix.NFTA_TABLE_NAME) == ruleset.Table {
+		if nfnetlink.Attributes(m.Data[nfnetlink.HeaderLen:]).Text(unix.NFTA_TABLE_NAME) == table {
 			return true
 		}
 	}

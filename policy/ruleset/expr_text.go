@@ -1,6 +1,7 @@
 package ruleset
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"net/netip"
@@ -31,8 +32,10 @@ func (b Beyond) String() string {
 }
 
 func (r Report) String() string {
-	return fmt.Sprintf("limit rate %d/second burst %d packets log prefix %q group %d", r.PerSecond, r.Burst, r.Note, LogGroup)
+	return fmt.Sprintf("limit rate %d/second burst %d packets log prefix %q group %d", r.PerSecond, r.Burst, r.Note, cmp.Or(r.Group, LogGroup))
 }
+
+func (HasSocket) String() string { return "socket transparent 0" }
 
 func (d Direction) String() string {
 	if d.Of == Reply {
@@ -68,7 +71,12 @@ func (NotWhole) String() string  { return "ip frag-off 8192 ip ecn ect1" }
 
 func (l Lookup) String() string { return joinFields(l.Fields) + " " + l.Op.String() + "@" + l.Set }
 
-func (u Update) String() string { return "update @" + u.Set + " { " + joinFields(u.Fields) + " }" }
+func (u Update) String() string {
+	if u.Seconds > 0 {
+		return fmt.Sprintf("update @%s { %s timeout %ds }", u.Set, joinFields(u.Fields), u.Seconds)
+	}
+	return "update @" + u.Set + " { " + joinFields(u.Fields) + " }"
+}
 
 func (m VerdictMap) String() string { return joinFields(m.Fields) + " vmap @" + m.Map }
 

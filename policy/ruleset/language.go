@@ -85,6 +85,8 @@ const (
 	QuotedDestination6 // destination IP of the packet quoted in an ICMPv6 error
 	OriginalDestination
 	OriginalDestination6
+	OriginalSourcePort
+	OriginalDestinationPort // the port that the client dialed
 )
 
 var fieldInfo = [...]struct {
@@ -101,6 +103,7 @@ var fieldInfo = [...]struct {
 	Priority:          {"meta priority", TypeClassID},
 	QuotedDestination: {"@th,192,32", TypeQuoted4}, QuotedDestination6: {"@th,256,128", TypeQuoted6},
 	OriginalDestination: {"ct original ip daddr", TypeIPv4Addr}, OriginalDestination6: {"ct original ip6 daddr", TypeIPv6Addr},
+	OriginalSourcePort: {"ct original proto-src", TypeInetService}, OriginalDestinationPort: {"ct original proto-dst", TypeInetService},
 }
 
 // String returns the field in nft syntax.
@@ -146,7 +149,11 @@ type (
 	Report struct {
 		Note             string
 		PerSecond, Burst uint32
+		Group            uint16 // replaces LogGroup if it is not zero
 	}
+	// HasSocket matches received packets for which a local TCP or UDP socket exists, unless it belongs to a transparent
+	// proxy. The kernel rejects it in chains that the forward hook can reach.
+	HasSocket struct{}
 	// Direction matches packets in the original or the reply direction of their connection.
 	Direction struct{ Of CTDirection }
 	// Protocol matches the transport protocol number.
@@ -185,8 +192,9 @@ type (
 	}
 	// Update adds the concatenation of Fields to a dynamic set, or restarts the timeout of the existing element.
 	Update struct {
-		Fields []Field
-		Set    string
+		Fields  []Field
+		Set     string
+		Seconds uint32 // the element's timeout, or zero for that of the set
 	}
 	// VerdictMap looks up the concatenation of Fields in a verdict map and applies the verdict. If there is no such
 	// element, evaluation continues with the next rule.
@@ -312,6 +320,7 @@ func (State) isExpr()           {}
 func (Translated) isExpr()      {}
 func (Unconfirmed) isExpr()     {}
 func (Beyond) isExpr()          {}
+func (HasSocket) isExpr()       {}
 func (Report) isExpr()          {}
 func (Direction) isExpr()       {}
 func (Protocol) isExpr()        {}

@@ -12,9 +12,12 @@ import (
 )
 
 // String returns the ruleset in a form that nft -f can load, with sets, elements and chains sorted.
-func (r Ruleset) String() string {
+func (r Ruleset) String() string { return r.AsTable(Table) }
+
+// AsTable is like String, for the inet table with the given name.
+func (r Ruleset) AsTable(table string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "table inet %s {\n", Table)
+	fmt.Fprintf(&b, "table inet %s {\n", table)
 	for _, name := range slices.Sorted(maps.Keys(r.Sets)) {
 		s := r.Sets[name]
 		fmt.Fprintf(&b, "\t%s %s {\n\t\t%s\n", s.nftKeyword(), name, strings.Join(s.declarationLines(), "\n\t\t"))

@@ -76,6 +76,8 @@ func (pe *packetEvaluator) loadConnField(f ruleset.Field) ([]byte, bool) {
 		return addrBytes(c.Reply, fieldSize(f))
 	case ruleset.OriginalDestination, ruleset.OriginalDestination6:
 		return addrBytes(c.Dialed, fieldSize(f))
+	case ruleset.OriginalDestinationPort:
+		return binary.BigEndian.AppendUint16(nil, c.DialedPort), true
 	case ruleset.ConnProtocol:
 		return []byte{cmp.Or(c.Protocol, pe.packet.Protocol)}, true
 	case ruleset.ServerPort:

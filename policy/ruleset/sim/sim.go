@@ -57,6 +57,7 @@ type Conn struct {
 	Direction       ruleset.CTDirection
 	Original, Reply netip.Addr
 	Dialed          netip.Addr // the destination before DNAT; if it is unset, no rule on it matches
+	DialedPort      uint16     // the destination port before DNAT
 	Translated      bool       // the destination was rewritten by DNAT
 	Protocol        uint8      // for an ICMP error, the protocol of the quoted connection; zero means the packet's own
 	// for an ICMP error, the server's port in the quoted connection; used only if Protocol is set
@@ -188,7 +189,7 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 		return pe.hasConntrackEntry() && p.Conn.Translated, nil
 	case ruleset.Unconfirmed:
 		return pe.hasConntrackEntry() && p.Conn.State == ruleset.StateNew, nil
-	case ruleset.Beyond:
+	case ruleset.Beyond, ruleset.HasSocket:
 		return false, nil
 	case ruleset.Direction:
 		return pe.hasConntrackEntry() && p.Conn.Direction == e.Of, nil
