@@ -68,6 +68,8 @@ type Record struct {
 	ServiceName string `json:"serviceName,omitempty"`
 	// EgressGateway is set for an allowed connection that an EgressGateway selects.
 	EgressGateway *Gateway `json:"egressGateway,omitempty"`
+	// Firewall is set in the records of the node firewall. Their Destination is the address that the client dialed.
+	Firewall FirewallTarget `json:"firewall,omitempty"`
 	*Why
 	// Audit is the verdict that the flow would get if the policies in audit mode were enforced. It is set only if that
 	// verdict differs.
@@ -129,7 +131,7 @@ type Who struct {
 
 // Why identifies the policy and rule that decided a flow.
 type Why struct {
-	Tier string `json:"tier,omitempty"` // Admin, NetworkPolicy or Baseline; empty if no policy decided
+	Tier string `json:"tier,omitempty"` // Admin, NetworkPolicy, Baseline, NodeFirewall or NodeManagement; empty if no policy decided
 	// Policy and Rule are the name of the deciding policy and the index of its rule.
 	Policy string `json:"policy,omitempty"`
 	Rule   *int   `json:"rule,omitempty"`
@@ -192,6 +194,8 @@ type Sight struct {
 	Connection
 	// FromHeaders is true if the kernel reported no conntrack entry, so that Service may be unset despite DNAT.
 	FromHeaders bool
+	// Prefix is the NFLOG prefix of a packet that the node firewall logged.
+	Prefix string
 }
 
 // Event is a conntrack event: the start of a connection or, if Ending is set, its end.

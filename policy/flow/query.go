@@ -17,6 +17,8 @@ type Query struct {
 	// Coverage requests a first record with the node's [Coverage], and a record of each connection that is open now,
 	// regardless of its age. Older agents reject such a query.
 	Coverage bool `json:"coverage,omitempty"`
+	// Firewall requests the records of the node firewall instead of those of the policies. Older agents reject it.
+	Firewall bool `json:"firewall,omitempty"`
 	Filter
 }
 

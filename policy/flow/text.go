@@ -15,7 +15,7 @@ const Clock = "15:04:05.000"
 func (r Record) String() string {
 	at := r.Time.Local().Format(Clock)
 	if r.Lost > 0 {
-		return fmt.Sprintf("%s  %s: %d records of %s traffic are missing: %s", at, r.Node, r.Lost, r.Verdict, r.Cause)
+		return fmt.Sprintf("%s  %s: %d records of %s traffic are missing: %s", at, r.Node, r.Lost, cmp.Or(r.Verdict, "firewall"), r.Cause)
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s  %s → %s %s  %s", at, r.Source, r.Destination.stringWithPort(), r.Protocol, r.decisionText())
@@ -69,10 +69,13 @@ func (r Record) Wide() string {
 // decisionText formats the verdict, direction and deciding policy, followed by the audit verdict if there is one.
 func (r Record) decisionText() string {
 	s := fmt.Sprintf("%s at %s%s", r.Verdict, r.End, r.policySuffix())
+	if r.Firewall != "" {
+		s = fmt.Sprintf("%s at the node firewall%s", r.Verdict, r.policySuffix())
+	}
 	if r.Audit != nil {
 		s += fmt.Sprintf("; audit: would be %s%s", r.Audit.Verdict, r.Audit.policySuffix())
 	}
-	return s
+	return s + r.Firewall.suffix()
 }
 
 // policySuffix returns the text that is printed after a verdict, such as " by data/db". It names the deciding policy or

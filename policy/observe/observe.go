@@ -6,7 +6,8 @@
 //
 // Invariants:
 //   - Each batch attributes a limited number of distinct connections. The rest are only counted.
-//   - Records use at most Options.Memory bytes, half of it for denied traffic.
+//   - Records use at most Options.Memory bytes, half of it for denied traffic. Those of the node firewall have
+//     their own limit.
 //   - A slow reader misses records and is told how many. It does not delay other readers.
 //
 // Out of scope: the logging rules (policy/compile), and transporting events and records (policy/flow/hear,
@@ -96,7 +97,8 @@ type Observer struct {
 
 	mu                  sync.Mutex
 	denied, allowed     *backlog
-	remoteDenied        *backlog // denials that other nodes reported; nil if Options.Memory is too small to store them
+	remoteDenied        *backlog   // denials that other nodes reported; nil if Options.Memory is too small to store them
+	firewall            []*backlog // in the order of flow.FirewallTargets
 	pendingNotices      []denialNotice
 	recentServices      recentServices
 	errorByStream       map[string]string // last error, by event stream name
@@ -114,6 +116,7 @@ type Observer struct {
 func New(o Options) *Observer {
 	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.Able), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o.Node, o.NameOf)}
 	out.builder.answerExpired = o.AnswerExpired
+	out.firewall = newFirewallBacklogs()
 	denied := o.Memory / 2
 	if denied > 2*remoteDenialBytes {
 		denied -= remoteDenialBytes
@@ -355,6 +358,7 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 		return false
 	}
 	now := time.Now()
+	more = o.settleFirewall(now)
 	for i, b := range backlogs {
 		records := make([]flow.Record, len(parts[i]))
 		for j, part := range parts[i] {

@@ -26,7 +26,7 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)
 	positions := o.startPositions(q, matches)
-	records := q.Newest(o.readFrom(o.backlogs(), positions, matches))
+	records := q.Newest(o.readFrom(o.backlogsFor(q), positions, matches))
 	if q.Coverage {
 		records = o.withCoverage(ctx, records, matches)
 	}
@@ -39,7 +39,7 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 			return nil
 		case <-changed:
 		}
-		records = o.readFrom(o.backlogs(), positions, matches)
+		records = o.readFrom(o.backlogsFor(q), positions, matches)
 	}
 }
 
@@ -93,7 +93,7 @@ func (o *Observer) startPositions(q flow.Query, matches flow.Matcher) []uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var out []uint64
-	for _, b := range o.backlogs() {
+	for _, b := range o.backlogsFor(q) {
 		b.ring.Flush()
 		position := b.ring.Oldest()
 		if q.Last > 0 || q.Follow && q.Since.IsZero() {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/ruleset"
 )
 
 const (
@@ -37,6 +38,24 @@ const (
 // Denied calls take with batches of denied packets from an NFLOG group, and with the number of messages lost since the
 // last call. It runs until ctx is canceled or reading fails.
 func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost uint64)) error {
+	return readLog(ctx, group, parseDenied, take)
+}
+
+// Logged is like Denied for packets with any prefix, which it returns in [flow.Sight.Prefix]. Packets with replyPrefix
+// are in the reply direction of their connection.
+func Logged(ctx context.Context, group uint16, replyPrefix string, take func(all []flow.Sight, lost uint64)) error {
+	return readLog(ctx, group, func(p nfnetlink.Packet) (flow.Sight, bool) {
+		direction := ruleset.Original
+		if p.Prefix == replyPrefix {
+			direction = ruleset.Reply
+		}
+		s, ok := parseLogged(p, direction)
+		s.Prefix = p.Prefix
+		return s, ok
+	}, take)
+}
+
+func readLog(ctx context.Context, group uint16, parse func(nfnetlink.Packet) (flow.Sight, bool), take func([]flow.Sight, uint64)) error {
 	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: nflogRcvBufBytes, CopyBytes: snaplenBytes, Batch: nflogBatchSize, Conntrack: true})
 	if err != nil {
 		return fmt.Errorf("receive denied packets: %w", err)
@@ -57,7 +76,7 @@ func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost 
 		var lost uint64
 		for _, p := range packets {
 			lost += count.advance(p.Sequence)
-			if s, ok := parseDenied(p); ok {
+			if s, ok := parse(p); ok {
 				s.At = time.Now()
 				all = append(all, s)
 			}

@@ -17,18 +17,28 @@ import (
 // prefix is neither "ingress" nor "egress", or if the connection cannot be determined.
 func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 	end, reply := strings.CutSuffix(p.Prefix, ruleset.ReplyNote)
+	direction := ruleset.Original
+	if reply {
+		direction = ruleset.Reply
+	}
+	s, ok := parseLogged(p, direction)
+	s.End = flow.End(end)
+	return s, ok && (s.End == flow.Egress || s.End == flow.Ingress)
+}
+
+// parseLogged returns the connection of a logged packet, or false if it cannot be determined.
+func parseLogged(p nfnetlink.Packet, direction ruleset.CTDirection) (flow.Sight, bool) {
 	fromHeaders := !p.Entry.Valid()
 	if fromHeaders {
 		// The message has no conntrack entry, so use the packet's headers. The policy rules run after DNAT and before
 		// SNAT, so the headers have the IPs of the real client and server.
 		t := conntrackTuple(p.Payload)
-		if reply {
+		if direction == ruleset.Reply {
 			t = t.Reverse()
 		}
 		p.Entry = nfnetlink.Entry{Original: t, Reply: t.Reverse()}
 	}
-	s := flow.Sight{End: flow.End(end), Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders}
-	return s, p.Entry.Valid() && (s.End == flow.Egress || s.End == flow.Ingress)
+	return flow.Sight{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders}, p.Entry.Valid()
 }
 
 // connectionFromEntry converts a conntrack entry to a flow.Connection. The destination is taken from the source of the

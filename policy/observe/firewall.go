@@ -1,0 +1,51 @@
+package observe
+
+import (
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// firewallRingBytes is the memory limit for the records of each flow.FirewallTarget. It is used only on a node with a
+// firewall, and holds about 2,000 records.
+const firewallRingBytes = 4 << 20
+
+func newFirewallBacklogs() (all []*backlog) {
+	for range flow.FirewallTargets() {
+		all = append(all, newBacklog("", 0, firewallRingBytes))
+	}
+	return all
+}
+
+// AddFirewall stores records and loss records of the node firewall. Only a query with [flow.Query.Firewall] returns
+// them, and they evict only records with the same target.
+func (o *Observer) AddFirewall(records []flow.Record) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, r := range records {
+		if ring := o.firewall[slices.Index(flow.FirewallTargets(), r.Firewall)].ring; r.Lost > 0 {
+			ring.Lose(r)
+		} else {
+			ring.Add(r)
+		}
+	}
+	o.eventsQueued.Notify()
+}
+
+// settleFirewall stores the merged repeats that are due, and reports whether more will be.
+func (o *Observer) settleFirewall(now time.Time) (more bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, b := range o.firewall {
+		more = b.ring.Settle(now) || more
+	}
+	return more
+}
+
+func (o *Observer) backlogsFor(q flow.Query) []*backlog {
+	if q.Firewall {
+		return o.firewall
+	}
+	return o.backlogs()
+}
