@@ -68,6 +68,8 @@ type Report struct {
 	Audit Audit `json:"audit,omitzero"`
 	// EgressGateways is sorted by name.
 	EgressGateways []EgressGateway `json:"egressGateways,omitempty"`
+	// NodeFirewall is set if a NodeFirewall selects the node.
+	NodeFirewall *NodeFirewall `json:"nodeFirewall,omitempty"`
 	// History is set if flows.history is on.
 	History *History `json:"history,omitempty"`
 	// Sampled counts the new connections that have no flow record because they exceeded the recording rate limit.

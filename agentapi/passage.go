@@ -121,6 +121,8 @@ const (
 	CheckTunnel      CheckKind = "tunnel"
 	CheckGateway     CheckKind = "gateway"
 	CheckDestination CheckKind = "destination"
+	// CheckNodeFirewall is present only for a client outside the cluster, on a node that a NodeFirewall selects.
+	CheckNodeFirewall CheckKind = "node-firewall"
 )
 
 // CheckResult is the outcome of a Check.

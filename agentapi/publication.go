@@ -60,6 +60,10 @@ func (r Report) Publication() (string, error) {
 			r.Audit.Terms = r.Audit.Terms[:len(r.Audit.Terms)/2]
 		case len(r.EgressGateways) > MaxSummaryPeers:
 			r.EgressGateways = r.EgressGateways[:len(r.EgressGateways)/2]
+		case r.NodeFirewall != nil && len(r.NodeFirewall.Enforced)+len(r.NodeFirewall.Audited) > MaxSummaryPeers:
+			f := *r.NodeFirewall
+			f.Enforced, f.Audited = f.Enforced[:(len(f.Enforced)+1)/2], f.Audited[:(len(f.Audited)+1)/2]
+			r.NodeFirewall = &f
 		case len(r.Diagnostics) > 1:
 			r.Diagnostics = r.Diagnostics[:len(r.Diagnostics)*3/4]
 		case len(r.Members)+len(r.Peers)+len(r.Ways)+len(r.Refused)+len(r.Audit.Terms) > 0:

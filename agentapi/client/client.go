@@ -49,6 +49,13 @@ func Inventory(ctx context.Context, socket string) (agentapi.Inventory, error) {
 	return inventory, err
 }
 
+// Exposure returns what hosts outside the cluster can connect to on the node.
+func Exposure(ctx context.Context, socket string) (agentapi.Exposure, error) {
+	var exposure agentapi.Exposure
+	err := callJSON(ctx, socket, http.MethodGet, agentapi.ExposurePath, &exposure)
+	return exposure, err
+}
+
 // Rotate starts a WireGuard key rotation in the whole mesh, and returns the requested key generation.
 func Rotate(ctx context.Context, socket string) (agentapi.Rotation, error) {
 	var rotation agentapi.Rotation

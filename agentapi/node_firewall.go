@@ -1,0 +1,67 @@
+package agentapi
+
+import "net/netip"
+
+// Problems of the node firewall.
+const (
+	// CodeNodeFirewallInvalid means that a NodeFirewall has an invalid field.
+	CodeNodeFirewallInvalid Code = "NodeFirewallInvalid"
+	// CodeNodeFirewallUnused means that a NodeFirewall selects no node.
+	CodeNodeFirewallUnused Code = "NodeFirewallUnused"
+	// CodeNodeFirewallNotEnforced means that a node lacks the current rules of the NodeFirewalls that select it.
+	CodeNodeFirewallNotEnforced Code = "NodeFirewallNotEnforced"
+	// CodeNodeFirewallsUnreadable means that the agent's RBAC role does not let it list NodeFirewalls.
+	CodeNodeFirewallsUnreadable Code = "NodeFirewallsUnreadable"
+	// CodeManagementUnconfirmed means that a restriction of the management ports has not been confirmed.
+	CodeManagementUnconfirmed Code = "ManagementUnconfirmed"
+	// CodeManagementReopened means that a node has lifted a restriction of its management ports.
+	CodeManagementReopened Code = "ManagementReopened"
+)
+
+// ManagementState tells whether a node restricts its management ports.
+type ManagementState string
+
+// The states of the management ports.
+const (
+	ManagementOpen       ManagementState = "open"     // no confirmed restriction applies
+	ManagementPending    ManagementState = "pending"  // open until the agent has checked that it reaches the API server
+	ManagementReopened   ManagementState = "reopened" // some or all are open, to prevent a lock-out
+	ManagementRestricted ManagementState = "restricted"
+)
+
+// NodeFirewall is the state of the firewall on the reporting node.
+type NodeFirewall struct {
+	// Version identifies the objects that the kernel's rules come from. It is empty if they are unknown.
+	Version string `json:"version,omitempty"`
+	// Enforced and Audited name the objects that select the node, except expired ones.
+	Enforced        []string        `json:"enforced,omitempty"`
+	Audited         []string        `json:"audited,omitempty"`
+	Management      ManagementState `json:"management,omitempty"`
+	ManagementPorts []uint16        `json:"managementPorts,omitempty"`
+	// PublicManagementPorts are those that are open to all.
+	PublicManagementPorts []uint16 `json:"publicManagementPorts,omitempty"`
+	// Dropped and WouldDrop count the denied packets, and those that the audited objects would deny, by what they
+	// were addressed to: connection, served or unserved.
+	Dropped   map[string]uint64 `json:"dropped,omitempty"`
+	WouldDrop map[string]uint64 `json:"wouldDrop,omitempty"`
+}
+
+// ExposurePath serves the node's Exposure.
+const ExposurePath = "/v1/exposure"
+
+// Exposure describes what hosts outside the cluster can connect to in a node's own network namespace.
+type Exposure struct {
+	// Listeners omits the sockets on loopback, link-local and mesh addresses, and those of Kith and of DHCP clients.
+	Listeners []Listener `json:"listeners"`
+	// ManagementPorts includes those that the NodeFirewalls on this node add.
+	ManagementPorts []uint16 `json:"managementPorts"`
+	// ManagementClients are the sources outside the cluster of the answered connections to these ports that conntrack
+	// knows, including recently closed ones.
+	ManagementClients []netip.AddrPort `json:"managementClients,omitempty"`
+}
+
+// Listener is a listening TCP socket or an unconnected UDP socket.
+type Listener struct {
+	Protocol string         `json:"protocol"`
+	Address  netip.AddrPort `json:"address"`
+}

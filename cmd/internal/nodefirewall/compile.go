@@ -1,0 +1,201 @@
+package nodefirewall
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// Table is the name of the firewall's nftables table, in the inet family. It is separate from the policies' table, so
+// that neither waits for the other at startup, and a change in one does not suspend the other's fast path.
+const Table = "kith_firewall"
+
+// LeaseSet holds the management lease: one element with a timeout, without which the management ports are open.
+const LeaseSet = "management_lease"
+
+// LeaseElement returns the element of LeaseSet.
+func LeaseElement() ruleset.ElementChange {
+	return ruleset.ElementChange{Set: LeaseSet, Key: ruleset.ExactKey(ruleset.ProtocolPart(uint8(identity.TCP)))}
+}
+
+const (
+	// The base chains run after DNAT, and before the policies at 0, so that denied packets use up none of a pod's rate
+	// limits or flow records. Audit chains see only what the enforced ones have accepted.
+	enforcePriority = -5
+	auditPriority   = -4
+	// maxTransitions is how many starts and ends of enforcement windows the kernel follows without the agent.
+	maxTransitions = 16
+)
+
+// Input is what a node's table is compiled from.
+type Input struct {
+	Objects []Object // those that select the node
+	Network Network
+	Logging Logging
+	Now     time.Time
+}
+
+// Compile returns the contents of [Table]. The result is empty if the node needs no table.
+func Compile(in Input) ruleset.Ruleset {
+	c := compiler{in, tableBuilder{ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}}}
+	if slices.ContainsFunc(in.Objects, func(o Object) bool { return !o.Audit && !o.Window.Lapsed(in.Now) }) {
+		c.addEnforcement()
+	}
+	if f, audited := Audited(in.Objects, in.Network, in.Now); audited {
+		c.addAudit(f)
+	}
+	return c.Ruleset
+}
+
+// compiler builds the table. A chain that evaluates objects accepts what they allow, and returns otherwise.
+type compiler struct {
+	Input
+	tableBuilder
+}
+
+// packetView selects the fields by which rules identify a connection.
+type packetView struct {
+	client func(family) ruleset.Field
+	port   ruleset.Field
+}
+
+// conntrackView gives both directions of a connection the same verdict, by the port before DNAT.
+func conntrackView() packetView {
+	return packetView{func(f family) ruleset.Field { return f.client }, ruleset.OriginalDestinationPort}
+}
+
+// headerView is for received packets without a conntrack entry, to which no DNAT applies.
+func headerView() packetView {
+	return packetView{func(f family) ruleset.Field { return f.source }, ruleset.DestinationPort}
+}
+
+// viaUnderlay matches if the interface is neither loopback, nor a pod's veth, nor a WireGuard device of the mesh.
+func viaUnderlay(field ruleset.Field) match {
+	return when(ruleset.Interface{Field: field, Op: ruleset.NotEqual, Name: "kith*"}, ruleset.Interface{Field: field, Op: ruleset.NotEqual, Name: "lo"})
+}
+
+func inDirection(d ruleset.CTDirection) match { return when(ruleset.Direction{Of: d}) }
+func inState(s ruleset.CTState) match         { return when(ruleset.State{States: s}) }
+
+func (c compiler) addBaseChain(name, hook string, priority int32, rules []ruleset.Rule) {
+	c.Chains[c.addChain(name, rules)].Hook = &ruleset.Hook{Type: "filter", Name: hook, Priority: priority}
+}
+
+// addEnforcement adds the chains that drop packets. They evaluate replies too, so that a stricter rule stops both
+// directions of an open connection. Forwarded traffic without DNAT, such as that of a VM on a bridge, is not filtered.
+func (c compiler) addEnforcement() {
+	c.addDynamicSet(LeaseSet, ruleset.L4Proto)
+	decide := when().jump(c.addDecision("decide", conntrackView(), c.scheduledFilters(conntrackView())))
+	untracked := c.addChain("untracked",
+		when().jump(c.addDecision("decide_untracked", headerView(), c.scheduledFilters(headerView()))),
+		when().goTo(c.addDenial(Denial{Target: flow.TargetUnserved})))
+	c.addBaseChain("input", "input", enforcePriority, viaUnderlay(ruleset.InInterface).goTo(c.addChain("to_node",
+		inDirection(ruleset.Reply).accept(),
+		inState(ruleset.StateInvalid|ruleset.StateUntracked).goTo(untracked),
+		decide, c.denyLocal(Denial{}))))
+
+	reply := inDirection(ruleset.Reply).and(viaUnderlay(ruleset.OutInterface)).goTo(c.addChain("to_client",
+		decide, when().goTo(c.addDenial(Denial{Target: flow.TargetConnection, Reply: true}))))
+	c.addBaseChain("output", "output", enforcePriority, reply)
+
+	// Traffic between pods pays only for the test of the conntrack status.
+	c.addBaseChain("forward", "forward", enforcePriority, when(ruleset.Translated{}).goTo(c.addChain("translated",
+		inDirection(ruleset.Original).and(viaUnderlay(ruleset.InInterface)).goTo(c.addChain("to_backend", decide, c.denyServed(Denial{}))),
+		reply)))
+}
+
+// addAudit adds the chains that count and log what f would deny.
+func (c compiler) addAudit(f Filter) {
+	decide := when().jump(c.addDecision("audit_decide", conntrackView(), when().goTo(c.addFilter(f, conntrackView(), nil))))
+	fromClient := inDirection(ruleset.Original).and(viaUnderlay(ruleset.InInterface))
+	c.addBaseChain("audit_input", "input", auditPriority, fromClient.goTo(c.addChain("audit_to_node", decide, c.denyLocal(Denial{Audit: true}))))
+	c.addBaseChain("audit_forward", "forward", auditPriority,
+		when(ruleset.Translated{}).and(fromClient).goTo(c.addChain("audit_to_backend", decide, c.denyServed(Denial{Audit: true}))))
+}
+
+// addDecision adds a chain that accepts what no object can deny, and what the given rules accept.
+func (c compiler) addDecision(name string, v packetView, filters []ruleset.Rule) string {
+	return c.addChain(name,
+		c.addressIn("cluster", v.client, slices.Concat(c.Network.Nodes, c.Network.PodCIDRs)).accept(),
+		when().jump(c.addChain(name+"_objects", filters)),
+		inState(ruleset.StateRelated).accept(),
+		when(ruleset.Translated{}).leave(),
+		c.portIn(v.port, singlePorts(identity.UDP, c.Network.OpenUDPPorts())).accept(),
+		when().goTo(c.addChain("control_protocols", controlProtocols().accept())))
+}
+
+// controlProtocols matches what a host needs to stay on its network, and ping.
+func controlProtocols() match {
+	m := match{{ruleset.Protocol{Number: protocolIGMP}}, {ruleset.Protocol{Number: protocolVRRP}}}
+	for _, echo := range []uint8{8, 0} {
+		m = append(m, when(ruleset.ICMPType{Protocol: protocolICMP, Type: echo})...)
+	}
+	// Echo is 128 and 129, MLD 130 to 132 and 143, and neighbor discovery 133 to 136 (RFC 4890, section 4.4.1).
+	for _, kind := range []uint8{128, 129, 130, 131, 132, 133, 134, 135, 136, 143} {
+		m = append(m, when(ruleset.ICMPType{Protocol: protocolICMPv6, Type: kind})...)
+	}
+	return m
+}
+
+// scheduledFilters returns the rules that select the enforced objects by the node's clock.
+func (c compiler) scheduledFilters(v packetView) (rules []ruleset.Rule) {
+	leaseExpired := when(ruleset.Lookup{Fields: []ruleset.Field{ruleset.L4Proto}, Op: ruleset.NotEqual, Set: LeaseSet})
+	filterAt := func(t time.Time) string { return c.addFilter(Enforced(c.Objects, c.Network, t), v, leaseExpired) }
+	start, transitions := c.Now, Transitions(c.Objects, c.Now)
+	for _, end := range transitions[:min(len(transitions), maxTransitions)] {
+		rules = append(rules, when(ruleset.Before{Second: end.Unix()}).goTo(filterAt(start))...)
+		start = end
+	}
+	return append(rules, when().goTo(filterAt(start))...)
+}
+
+// addFilter adds the chain for f. reopened matches while a restriction of the management ports is lifted.
+func (c compiler) addFilter(f Filter, v packetView, reopened match) string {
+	if len(f.Objects) == 0 {
+		return c.addChain("unfiltered", when().accept())
+	}
+	var rules []ruleset.Rule
+	for _, o := range f.Objects {
+		rules = append(rules, when().jump(c.addObject(o, v))...)
+	}
+	management := c.addHashedChain("management",
+		c.addressIn("pods", func(f family) ruleset.Field { return f.server }, f.PodCIDRs).leave(),
+		c.managementClients(f, v, reopened).accept())
+	return c.addHashedChain("filter", rules, c.portIn(v.port, singlePorts(identity.TCP, f.ManagementPorts())).goTo(management))
+}
+
+func (c compiler) managementClients(f Filter, v packetView, reopened match) match {
+	if !f.Restricted {
+		return when()
+	}
+	nodes := when()
+	if len(f.AwaitedNodes()) == 0 {
+		nodes = c.addressIn("nat", v.client, f.NATAddresses)
+	}
+	if len(nodes) > 0 {
+		nodes = c.portIn(v.port, singlePorts(identity.TCP, f.ControlPlanePorts())).and(nodes)
+	}
+	return slices.Concat(reopened, c.addressIn("net", v.client, f.managementSources()), nodes)
+}
+
+func (c compiler) addObject(o Object, v packetView) string {
+	var rules []ruleset.Rule
+	for _, r := range o.Rules {
+		m := when()
+		if r.Ports != nil {
+			m = c.portIn(v.port, r.Ports)
+		}
+		if r.From != nil {
+			m = m.and(c.addressIn("net", v.client, r.From))
+		}
+		for _, accept := range m.accept() {
+			accept.Comment = fmt.Sprintf("%.100s rule %d", o.Name, r.Index)
+			rules = append(rules, accept)
+		}
+	}
+	return c.addHashedChain("allow", rules)
+}

@@ -1,0 +1,119 @@
+package nodefirewall
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// NodeReport returns what a node sends to the agent that writes conditions. status may be nil.
+func NodeReport(status *agentapi.NodeFirewall) string {
+	if status == nil {
+		return ""
+	}
+	return status.Version + ":" + string(status.Management)
+}
+
+// ReportingNode is a node, as the agent that writes conditions sees it.
+type ReportingNode struct {
+	Name   string
+	Labels map[string]string
+	Report string // its last NodeReport
+	// Live is false if the node's agent does not respond. The node may then have rebooted and lost its rules.
+	Live bool
+}
+
+// rollout lists the nodes that an object selects, by their state.
+type rollout struct {
+	selected, outdated, unresponsive, unrestricted []string
+	publicPorts                                    []uint16
+}
+
+// Conditions returns the conditions of each object, by name.
+func Conditions(all []Object, nodes []ReportingNode, n Network, now time.Time) map[string][]metav1.Condition {
+	rollouts, publicByVersion := map[string]rollout{}, map[string][]uint16{}
+	n.LostNodes = nil // the nodes report this themselves
+	for _, node := range nodes {
+		selected := Select(all, node.Labels)
+		want := Version(selected)
+		if _, known := publicByVersion[want]; !known {
+			publicByVersion[want] = Enforced(selected, n, now).PublicManagementPorts()
+		}
+		version, management, _ := strings.Cut(node.Report, ":")
+		for _, o := range selected {
+			r := rollouts[o.Name]
+			r.selected, r.publicPorts = append(r.selected, node.Name), sortedSet(append(r.publicPorts, publicByVersion[want]...))
+			switch {
+			case !node.Live:
+				r.unresponsive = append(r.unresponsive, node.Name)
+			case version != want:
+				r.outdated = append(r.outdated, node.Name)
+			case management != string(agentapi.ManagementRestricted):
+				r.unrestricted = append(r.unrestricted, node.Name)
+			}
+			rollouts[o.Name] = r
+		}
+	}
+	out := map[string][]metav1.Condition{}
+	for _, o := range all {
+		enforced := rollouts[o.Name].enforced(o, now)
+		conditions := []metav1.Condition{accepted(o), enforced, rollouts[o.Name].managementRestricted(o, enforced)}
+		for i, kind := range []string{"Accepted", "Enforced", "ManagementRestricted"} {
+			conditions[i].Type, conditions[i].ObservedGeneration = kind, o.Generation
+		}
+		out[o.Name] = conditions
+	}
+	return out
+}
+
+func condition(status metav1.ConditionStatus, reason, format string, args ...any) metav1.Condition {
+	return metav1.Condition{Status: status, Reason: reason, Message: fmt.Sprintf(format, args...)}
+}
+
+func accepted(o Object) metav1.Condition {
+	if len(o.Errors) > 0 {
+		return condition(metav1.ConditionFalse, "Invalid", "%s. An invalid rule allows nothing.", o.ErrorSummary())
+	}
+	return condition(metav1.ConditionTrue, "Accepted", "All rules are valid.")
+}
+
+func (r rollout) enforced(o Object, now time.Time) metav1.Condition {
+	switch {
+	case len(r.selected) == 0:
+		return condition(metav1.ConditionFalse, "NoNodeSelected", "spec.nodeSelector matches no node.")
+	case o.Audit:
+		return condition(metav1.ConditionFalse, "AuditMode", "The object is in audit mode.")
+	case !o.Window.Covers(now):
+		return condition(metav1.ConditionFalse, "OutsideWindow", "Not enforced now: %s.", o.Window.Says(now))
+	case len(r.outdated) > 0:
+		return condition(metav1.ConditionFalse, "Pending", "These nodes have not applied this version: %s.", abbreviate(r.outdated, ", "))
+	case len(r.unresponsive) > 0:
+		return condition(metav1.ConditionUnknown, "AgentUnresponsive", "No agent responds on %s. A node that has rebooted is open until its agent runs.", abbreviate(r.unresponsive, ", "))
+	}
+	return condition(metav1.ConditionTrue, "Enforced", "The object is %s on all selected nodes (%d).", cmp.Or(o.Window.Says(now), "enforced"), len(r.selected))
+}
+
+func (r rollout) managementRestricted(o Object, enforced metav1.Condition) metav1.Condition {
+	switch m := o.Management; {
+	case !m.Requested:
+		return condition(metav1.ConditionFalse, "NotRequested", "The object has no spec.management.from.")
+	case m.Digest == "":
+		return condition(metav1.ConditionFalse, "Invalid", "The restriction is invalid, so the management ports stay open to all.")
+	case o.AwaitsConfirmation():
+		return condition(metav1.ConditionFalse, "Unconfirmed", "The management ports stay open to all. Confirm the restriction with kith policy apply or, without any check, with: %s", o.ConfirmCommand())
+	case len(r.unrestricted) > 0 && (enforced.Status != metav1.ConditionFalse || enforced.Reason == "Pending"):
+		return condition(metav1.ConditionFalse, "PortsOpen", "Management ports are open to all on %s. kith status shows why.", abbreviate(r.unrestricted, ", "))
+	case enforced.Status != metav1.ConditionTrue:
+		return enforced
+	case len(r.publicPorts) > 0:
+		return condition(metav1.ConditionFalse, "OpenedByRule", "The restriction is in force, but the objects allow every address on TCP %s.", abbreviate(r.publicPorts, ", "))
+	case !m.Confirmed():
+		return condition(metav1.ConditionTrue, "Trial", "The restriction ends at %s unless it is confirmed.", o.Window.Until.Format(time.RFC3339))
+	}
+	return condition(metav1.ConditionTrue, "Confirmed", "The management ports are restricted on all selected nodes.")
+}

@@ -1,0 +1,142 @@
+package nodefirewall
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/identity"
+)
+
+// IP protocols without ports that the firewall treats specially.
+const (
+	protocolICMP   = 1
+	protocolIGMP   = 2
+	protocolICMPv6 = 58
+	protocolVRRP   = 112
+)
+
+// Connection is a connection that arrives at a node, outside the mesh. An ICMP connection is a ping.
+type Connection struct {
+	Client   netip.Addr
+	Protocol identity.Protocol
+	Dialed   netip.AddrPort // before DNAT
+	Server   netip.AddrPort // after DNAT
+}
+
+// Decision is the verdict for a Connection.
+type Decision struct {
+	Allowed bool
+	Reason  string
+	Object  string // the object whose ingress rule allows the connection, if any
+	// Unlisted is true if the restriction of the management ports denies the connection.
+	Unlisted bool
+}
+
+// ManagementTier is the tier in the flow record of an Unlisted connection. Other records have the tier [Kind].
+const ManagementTier = "NodeManagement"
+
+// Filter is the combined effect of the objects that apply to one node.
+type Filter struct {
+	Network
+	Objects []Object
+	// Restricted is true if the management ports are closed to sources that no object lists. It presumes that the node
+	// has the management lease.
+	Restricted bool
+}
+
+// Enforced returns the filter that is in force at the given time, on a node that the objects select. One unconfirmed
+// list keeps the management ports open, because it may have replaced the list that had the operator's address.
+func Enforced(selected []Object, n Network, now time.Time) Filter {
+	f := AsWritten(slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return !o.EnforcedAt(now) }), n)
+	f.Restricted = f.Restricted && !slices.ContainsFunc(f.Objects, Object.AwaitsConfirmation)
+	return f
+}
+
+// AsWritten returns the filter that would be in force if all objects were enforced and confirmed.
+func AsWritten(selected []Object, n Network) Filter {
+	return Filter{n, selected, slices.ContainsFunc(selected, func(o Object) bool { return o.Management.Requested })}
+}
+
+// Audited returns the filter whose denials audit mode reports, and whether any object is audited. An expired object is
+// left out, or the remains of a trial would hide what a draft denies.
+func Audited(selected []Object, n Network, now time.Time) (Filter, bool) {
+	f := AsWritten(slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return o.Window.Lapsed(now) }), n)
+	return f, slices.ContainsFunc(f.Objects, func(o Object) bool { return !o.EnforcedAt(now) })
+}
+
+// ManagementPorts returns the TCP ports that are open unless the filter is Restricted.
+func (f Filter) ManagementPorts() []uint16 {
+	ports := append(f.ControlPlanePorts(), SSHPort)
+	for _, o := range f.Objects {
+		ports = append(ports, o.Management.Ports...)
+	}
+	return sortedSet(ports)
+}
+
+// PublicManagementPorts returns the management ports that every address of an IP family may reach.
+func (f Filter) PublicManagementPorts() []uint16 {
+	return slices.DeleteFunc(f.ManagementPorts(), func(port uint16) bool {
+		if len(f.AwaitedNodes()) > 0 && slices.Contains(f.ControlPlanePorts(), port) {
+			return false
+		}
+		return !slices.ContainsFunc(f.allowedSources(service{protocol: identity.TCP, port: port}), func(p netip.Prefix) bool { return p.Bits() == 0 })
+	})
+}
+
+// AwaitedNodes returns the lost nodes for which the control plane ports are open to everybody. The operator rules this
+// out for a site by listing its address.
+func (f Filter) AwaitedNodes() (names []string) {
+	for _, n := range f.LostNodes {
+		if !slices.ContainsFunc(f.Objects, func(o Object) bool { return slices.ContainsFunc(n.Addresses, o.Management.Lists) }) {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// Decide is the reference evaluator.
+func (f Filter) Decide(c Connection) Decision {
+	port, translated := c.Dialed.Port(), c.Dialed != c.Server
+	switch {
+	case len(f.Objects) == 0:
+		return Decision{Allowed: true, Reason: "no NodeFirewall is enforced on the node"}
+	case f.Contains(c.Client):
+		return Decision{Allowed: true, Reason: "NodeFirewalls do not apply to the cluster's own addresses"}
+	case !translated && slices.Contains([]identity.Protocol{protocolICMP, protocolICMPv6, protocolIGMP, protocolVRRP}, c.Protocol):
+		return Decision{Allowed: true, Reason: "ping, IGMP and VRRP are always allowed"}
+	case !translated && c.Protocol == identity.UDP && slices.Contains(f.OpenUDPPorts(), port):
+		return Decision{Allowed: true, Reason: "the WireGuard and DHCP ports are always open"}
+	}
+	for _, o := range f.Objects {
+		for _, r := range o.Rules {
+			if r.matchesPort(c.Protocol, port) && (r.From == nil || anyContains(r.From, c.Client)) {
+				return Decision{Allowed: true, Reason: fmt.Sprintf("rule %d of NodeFirewall %s allows it", r.Index, o.Name), Object: o.Name}
+			}
+		}
+	}
+	if c.Protocol == identity.TCP && slices.Contains(f.ManagementPorts(), port) && !f.IsPod(c.Server.Addr()) {
+		return f.decideManagement(c)
+	}
+	return Decision{Reason: fmt.Sprintf("no rule of NodeFirewall %s allows it", abbreviate(Names(f.Objects), ", "))}
+}
+
+func (f Filter) decideManagement(c Connection) Decision {
+	toControlPlane := slices.Contains(f.ControlPlanePorts(), c.Dialed.Port())
+	switch i := slices.IndexFunc(f.Objects, func(o Object) bool { return o.Management.Lists(c.Client) }); {
+	case !f.Restricted:
+		return Decision{Allowed: true, Reason: "the management ports are open to all"}
+	case i >= 0:
+		return Decision{Allowed: true, Reason: fmt.Sprintf("management.from of NodeFirewall %s lists the client", f.Objects[i].Name)}
+	case toControlPlane && anyContains(f.NATAddresses, c.Client):
+		return Decision{Allowed: true, Reason: "a node reaches the API server from this address"}
+	case toControlPlane && len(f.AwaitedNodes()) > 0:
+		return Decision{Allowed: true, Reason: "the API server's ports are open to all while a node behind NAT is missing"}
+	}
+	return Decision{Unlisted: true, Reason: fmt.Sprintf("it is a management port, and management.from of NodeFirewall %s does not list the client", abbreviate(Names(f.Objects), ", "))}
+}
+
+func (r Rule) matchesPort(protocol identity.Protocol, port uint16) bool {
+	return r.Ports == nil || slices.ContainsFunc(r.Ports, func(p PortRange) bool { return p.Protocol == protocol && p.First <= port && port <= p.Last })
+}

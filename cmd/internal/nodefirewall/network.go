@@ -1,0 +1,108 @@
+package nodefirewall
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// The management ports that every node has, besides the API server's.
+const (
+	SSHPort = 22
+	// supervisorPort is where the agents of RKE2 register and keep a tunnel to their server.
+	supervisorPort = 9345
+	// defaultAPIServerPort applies while the API server's endpoints are unknown.
+	defaultAPIServerPort = 6443
+)
+
+// Network describes the cluster's addresses, from the point of view of one node.
+type Network struct {
+	// Nodes has the verified addresses of all nodes, and those of the API server.
+	Nodes    []netip.Prefix
+	PodCIDRs []netip.Prefix
+	// NATAddresses are the addresses from which nodes may appear, but which other hosts may share. They reach only the
+	// control plane ports.
+	NATAddresses []netip.Prefix
+	// LostNodes are the nodes behind NAT that do not respond. They may return from any address, and cannot announce it
+	// without the API server.
+	LostNodes      []NATNode
+	APIServerPorts []uint16
+	WireGuardPort  uint16 // of the first lane
+}
+
+// NATNode is a node in another site, with the public addresses at which hubs last saw it.
+type NATNode struct {
+	Name      string
+	Addresses []netip.Addr
+}
+
+// HostPrefix returns the CIDR that contains only addr.
+func HostPrefix(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
+
+// NewNetwork describes the cluster for the node self. nodes must come from overlay.Grant. unresponsive names the nodes
+// that have been down for a while.
+func NewNetwork(self overlay.Node, nodes []overlay.Node, apiServer []netip.AddrPort, unresponsive []string) (n Network) {
+	servesAPI := false
+	for _, endpoint := range apiServer {
+		n.Nodes = append(n.Nodes, HostPrefix(endpoint.Addr()))
+		n.APIServerPorts = append(n.APIServerPorts, endpoint.Port())
+		servesAPI = servesAPI || slices.Contains(slices.Concat(self.Addresses, unverifiedAddresses(self)), endpoint.Addr())
+	}
+	seenByHubs := natAddressesByNode(nodes)
+	for _, node := range nodes {
+		n.PodCIDRs = append(n.PodCIDRs, node.PodCIDRs...)
+		for _, addr := range node.Addresses {
+			n.Nodes = append(n.Nodes, HostPrefix(addr))
+		}
+		for _, addr := range slices.Concat(unverifiedAddresses(node), seenByHubs[node.Name]) {
+			n.NATAddresses = append(n.NATAddresses, HostPrefix(addr))
+		}
+		inOtherSite := node.Labels[overlay.SiteLabel] != self.Labels[overlay.SiteLabel]
+		if servesAPI && inOtherSite && node.Hub == "" && slices.Contains(unresponsive, node.Name) {
+			n.LostNodes = append(n.LostNodes, NATNode{node.Name, seenByHubs[node.Name]})
+		}
+	}
+	return n
+}
+
+func unverifiedAddresses(node overlay.Node) []netip.Addr {
+	if hub, err := netip.ParseAddrPort(node.Hub); err == nil {
+		return append(slices.Clone(node.Stated), hub.Addr())
+	}
+	return node.Stated
+}
+
+func natAddressesByNode(nodes []overlay.Node) map[string][]netip.Addr {
+	all := map[string][]netip.Addr{}
+	for _, hub := range nodes {
+		if hub.Hub == "" {
+			continue
+		}
+		for name, lanes := range overlay.ParseNATEndpoints(hub.NATEndpoints) {
+			for _, endpoint := range lanes {
+				all[name] = append(all[name], endpoint.Addr())
+			}
+		}
+	}
+	return all
+}
+
+// Contains reports whether addr is inside the cluster.
+func (n Network) Contains(addr netip.Addr) bool { return anyContains(n.Nodes, addr) || n.IsPod(addr) }
+
+// IsPod reports whether addr is in a pod CIDR.
+func (n Network) IsPod(addr netip.Addr) bool { return anyContains(n.PodCIDRs, addr) }
+
+// ControlPlanePorts returns the management ports that nodes connect to.
+func (n Network) ControlPlanePorts() []uint16 {
+	if len(n.APIServerPorts) == 0 {
+		return []uint16{defaultAPIServerPort, supervisorPort}
+	}
+	return sortedSet(append([]uint16{supervisorPort}, n.APIServerPorts...))
+}
+
+// OpenUDPPorts returns the ports that are open to everybody: those of DHCP and DHCPv6 clients, and of WireGuard.
+func (n Network) OpenUDPPorts() []uint16 {
+	return []uint16{68, 546, n.WireGuardPort, n.WireGuardPort + 1}
+}

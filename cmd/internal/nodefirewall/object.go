@@ -1,0 +1,186 @@
+package nodefirewall
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"go4.org/netipx"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// The type of the objects in the Kubernetes API.
+const (
+	APIVersion = "kith.network/v1alpha1"
+	Kind       = "NodeFirewall"
+)
+
+const (
+	// ConfirmedAnnotation makes a management restriction permanent while its value is [Management.Digest].
+	ConfirmedAnnotation = "kith.network/management-confirmed"
+	// TrialAnnotation marks the objects that kith policy apply has created or suspended.
+	TrialAnnotation = "kith.network/trial"
+)
+
+// Object is a parsed NodeFirewall.
+type Object struct {
+	Name, UID  string
+	Generation int64
+	Selector   labels.Selector
+	Rules      []Rule // only the valid ones
+	Management Management
+	Audit      bool
+	Window     policy.Term
+	InTrial    bool // kith policy apply has set the end of Window
+	Errors     []FieldError
+}
+
+// Rule allows the connections that match both From and Ports. A nil list matches everything.
+type Rule struct {
+	Index int // in spec.ingress
+	From  []netip.Prefix
+	Ports []PortRange
+}
+
+// PortRange is an inclusive range of ports.
+type PortRange struct {
+	Protocol    identity.Protocol
+	First, Last uint16
+}
+
+func (p PortRange) String() string {
+	if p.First == p.Last {
+		return fmt.Sprintf("%d/%s", p.First, p.Protocol)
+	}
+	return fmt.Sprintf("%d-%d/%s", p.First, p.Last, p.Protocol)
+}
+
+// Management is an object's spec.management.
+type Management struct {
+	Ports []uint16 // TCP ports in addition to the default ones
+	// Requested is true if the object has a list of sources, even an invalid one.
+	Requested bool
+	From      []netip.Prefix
+	// Digest identifies the restriction and the nodes that it selects. It is empty if either is invalid.
+	Digest string
+	// Confirmation is the value of ConfirmedAnnotation.
+	Confirmation string
+}
+
+// Confirmed reports whether the restriction is permanent.
+func (m Management) Confirmed() bool { return m.Digest != "" && m.Confirmation == m.Digest }
+
+// Lists reports whether the restriction admits a client.
+func (m Management) Lists(client netip.Addr) bool { return anyContains(m.From, client) }
+
+// FieldError is an invalid field of an object.
+type FieldError struct{ Field, Message string }
+
+func (e FieldError) String() string { return e.Field + ": " + e.Message }
+
+// EnforcedAt reports whether the object is neither in audit mode nor outside its enforcement window.
+func (o Object) EnforcedAt(now time.Time) bool { return !o.Audit && o.Window.Covers(now) }
+
+// AwaitsConfirmation reports whether the object keeps the management ports open although it has a list of sources.
+func (o Object) AwaitsConfirmation() bool {
+	m := o.Management
+	return m.Requested && !m.Confirmed() && (!o.InTrial || m.Digest == "")
+}
+
+// ConfirmCommand returns the command that confirms the object's restriction without a trial.
+func (o Object) ConfirmCommand() string {
+	return fmt.Sprintf("kubectl annotate --overwrite nodefirewall %s %s=%s", o.Name, ConfirmedAnnotation, o.Management.Digest)
+}
+
+// ErrorSummary returns the first few errors.
+func (o Object) ErrorSummary() string { return abbreviate(o.Errors, "; ") }
+
+// Selects reports whether the object applies to a node with the given labels.
+func (o Object) Selects(nodeLabels map[string]string) bool {
+	return o.Selector.Matches(labels.Set(nodeLabels))
+}
+
+// Select returns the objects that select a node with the given labels, sorted by name.
+func Select(all []Object, nodeLabels map[string]string) []Object {
+	selected := slices.DeleteFunc(slices.Clone(all), func(o Object) bool { return !o.Selects(nodeLabels) })
+	slices.SortFunc(selected, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
+	return selected
+}
+
+// Version identifies a result of [Select] whose objects come from the API server. It is empty for no objects.
+func Version(selected []Object) string {
+	if len(selected) == 0 {
+		return ""
+	}
+	var parts []any
+	for _, o := range selected {
+		parts = append(parts, o.UID, o.Generation, o.Audit, o.InTrial, o.Window.From.Unix(), o.Window.Until.Unix(), o.Management.Confirmed())
+	}
+	return shortHash(parts...)
+}
+
+// LabelKeys returns the keys of the Node labels that the objects select on.
+func LabelKeys(all []Object) (keys []string) {
+	for _, o := range all {
+		requirements, _ := o.Selector.Requirements()
+		for _, r := range requirements {
+			keys = append(keys, r.Key())
+		}
+	}
+	return keys
+}
+
+// Transitions returns the times after now at which an enforcement window starts or ends, in order.
+func Transitions(all []Object, now time.Time) (times []time.Time) {
+	for _, o := range all {
+		times = append(times, slices.DeleteFunc(o.Window.Ends(), func(t time.Time) bool { return !t.After(now) })...)
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	return slices.CompactFunc(times, time.Time.Equal)
+}
+
+// Names returns the objects' names.
+func Names(all []Object) (names []string) {
+	for _, o := range all {
+		names = append(names, o.Name)
+	}
+	return names
+}
+
+func shortHash(parts ...any) string {
+	sum := sha256.Sum256(fmt.Appendln(nil, parts...))
+	return hex.EncodeToString(sum[:8])
+}
+
+// abbreviate joins the first five items, and counts the rest.
+func abbreviate[T any](items []T, separator string) string {
+	const maxItems = 5
+	var texts []string
+	for _, item := range items[:min(len(items), maxItems)] {
+		texts = append(texts, fmt.Sprint(item))
+	}
+	if len(items) > maxItems {
+		texts = append(texts, fmt.Sprintf("and %d more", len(items)-maxItems))
+	}
+	return strings.Join(texts, separator)
+}
+
+func anyContains(prefixes []netip.Prefix, addr netip.Addr) bool {
+	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
+}
+
+func ipSet(prefixes []netip.Prefix) *netipx.IPSet {
+	var b netipx.IPSetBuilder
+	for _, p := range prefixes {
+		b.AddPrefix(p)
+	}
+	set, _ := b.IPSet() // fails only for invalid prefixes, which it omits
+	return set
+}
