@@ -126,6 +126,9 @@ type Policy struct {
 	// DirectDigests makes each node report which ClusterNetworkPolicies it has applied (as a digest) directly to the
 	// other nodes, through the tunnel, instead of in a Node annotation.
 	DirectDigests bool
+	// ReopenManagementAfter is how long a NodeFirewall restricts the management ports after the agent last reached the
+	// API server over a new connection.
+	ReopenManagementAfter time.Duration
 }
 
 // Connections limits each pod's use of the node's conntrack table.
@@ -210,7 +213,7 @@ func Default() Config {
 		Probe:      Probe{Port: 7947},
 		Announce:   Announce{Port: 7948},
 		Health:     Health{Port: 7949},
-		Policy:     Policy{MaxElements: 65536, Offload: true, ConntrackMarkMask: 0xfe000000},
+		Policy:     Policy{MaxElements: 65536, Offload: true, ConntrackMarkMask: 0xfe000000, ReopenManagementAfter: 10 * time.Minute},
 		Flows:      Flows{Record: RecordAll, Events: true, Export: ExportOff, MemoryMiB: 16},
 		Masquerade: true,
 		CNI:        CNI{BinDir: "/opt/cni/bin", ConfDir: "/etc/cni/net.d"},

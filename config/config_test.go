@@ -46,6 +46,7 @@ policy:
   nameServers: ["2001:db8::53", 192.0.2.53, 192.0.2.53]
   offload: false
   directDigests: true
+  reopenManagementAfter: 1h
   conntrackMarkMask: 0x00ff0000
 holdSigningKeys: false
 connections:
@@ -77,7 +78,7 @@ func TestParseAppliesValuesOverDefaults(t *testing.T) {
 		Announce:    Announce{Port: 4503},
 		Health:      Health{Port: 4504},
 		Metrics:     Metrics{Address: netip.MustParseAddrPort("192.0.2.1:4505"), Pprof: true},
-		Policy:      Policy{MaxElements: 9000, DirectDigests: true, ConntrackMarkMask: 0x00ff0000, NameServers: []netip.Addr{netip.MustParseAddr("192.0.2.53"), netip.MustParseAddr("2001:db8::53")}},
+		Policy:      Policy{MaxElements: 9000, DirectDigests: true, ReopenManagementAfter: time.Hour, ConntrackMarkMask: 0x00ff0000, NameServers: []netip.Addr{netip.MustParseAddr("192.0.2.53"), netip.MustParseAddr("2001:db8::53")}},
 		Connections: Connections{NewPerSecond: 500},
 		Flows:       Flows{Record: RecordDenied, Export: ExportOff},
 		Masquerade:  false,

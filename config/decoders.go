@@ -62,6 +62,9 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"policy.nameServers":       ipListDecoder(&c.Policy.NameServers),
 		"policy.offload":           boolDecoder(&c.Policy.Offload),
 		"policy.directDigests":     boolDecoder(&c.Policy.DirectDigests),
+
+		"policy.reopenManagementAfter": reopenDelayDecoder(&c.Policy.ReopenManagementAfter),
+
 		"policy.conntrackMarkMask": markMaskDecoder(&c.Policy.ConntrackMarkMask),
 		"masquerade":               boolDecoder(&c.Masquerade),
 		"podCIDRs":                 cidrListDecoder(&c.PodCIDRs),
@@ -208,6 +211,13 @@ func rotationIntervalDecoder(to *time.Duration) valueDecoder {
 		}
 		d, err := time.ParseDuration(s)
 		return d, err == nil && d >= minRotationInterval
+	})
+}
+
+func reopenDelayDecoder(to *time.Duration) valueDecoder {
+	return scalarDecoder(to, "use a duration from 30s to 24h, such as 10m", func(s string) (time.Duration, bool) {
+		d, err := time.ParseDuration(s)
+		return d, err == nil && d >= 30*time.Second && d <= 24*time.Hour
 	})
 }
 

@@ -2829,6 +2829,139 @@ spec:
                       observedGeneration: {type: integer, format: int64}
                       lastTransitionTime: {type: string, format: date-time}
 ---
+# The CRD outlives the release, because deleting it deletes every NodeFirewall.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: nodefirewalls.kith.network
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+spec:
+  group: kith.network
+  scope: Cluster
+  names: {kind: NodeFirewall, listKind: NodeFirewallList, plural: nodefirewalls, singular: nodefirewall}
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources: {status: {}}
+      additionalPrinterColumns:
+        - {name: Accepted, type: string, jsonPath: '.status.conditions[?(@.type=="Accepted")].status'}
+        - {name: Enforced, type: string, jsonPath: '.status.conditions[?(@.type=="Enforced")].status'}
+        - {name: Management-Restricted, type: string, jsonPath: '.status.conditions[?(@.type=="ManagementRestricted")].status'}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+      schema:
+        openAPIV3Schema:
+          description: What hosts outside the cluster may reach on the selected nodes. Objects add up, and the rest is denied.
+          type: object
+          required: [spec]
+          properties:
+            spec:
+              type: object
+              required: [nodeSelector]
+              properties:
+                nodeSelector:
+                  description: Selects Nodes by their labels. An empty selector matches all.
+                  type: object
+                  x-kubernetes-map-type: atomic
+                  properties:
+                    matchLabels:
+                      type: object
+                      maxProperties: 64
+                      additionalProperties: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+                      x-kubernetes-validations:
+                        - rule: self.all(key, key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                          message: every key must be a valid label key, such as app or example.com/team
+                    matchExpressions:
+                      type: array
+                      maxItems: 64
+                      items:
+                        type: object
+                        required: [key, operator]
+                        properties:
+                          key: {type: string, maxLength: 317, pattern: '^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'}
+                          operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                          values:
+                            type: array
+                            maxItems: 256
+                            items: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+                        x-kubernetes-validations:
+                          - rule: (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) > 0)
+                            message: In and NotIn need values, and Exists and DoesNotExist take none
+                ingress:
+                  description: Each rule allows the connections that match both its sources and its ports.
+                  type: array
+                  maxItems: 64
+                  items:
+                    type: object
+                    minProperties: 1
+                    properties:
+                      from:
+                        description: CIDRs of the clients. Omit it to allow all clients.
+                        type: array
+                        nullable: true
+                        minItems: 1
+                        maxItems: 20000
+                        items: {type: string, format: cidr, maxLength: 43}
+                      ports:
+                        description: The ports that clients connect to, before DNAT. Omit it to allow all ports and protocols.
+                        type: array
+                        nullable: true
+                        minItems: 1
+                        maxItems: 256
+                        items:
+                          type: object
+                          required: [port]
+                          properties:
+                            port: {type: integer, minimum: 1, maximum: 65535}
+                            endPort: {type: integer, minimum: 1, maximum: 65535, description: The last port of a range.}
+                            protocol: {type: string, enum: [TCP, UDP, SCTP], description: The default is TCP.}
+                          x-kubernetes-validations:
+                            - rule: "!has(self.endPort) || self.endPort >= self.port"
+                              message: endPort must not be below port
+                management:
+                  description: TCP 22, 9345 and the API server's port, which are open to all until a restriction is confirmed.
+                  type: object
+                  minProperties: 1
+                  properties:
+                    from:
+                      description: CIDRs to which the management ports are restricted, once kith policy apply has confirmed them.
+                      type: array
+                      minItems: 1
+                      maxItems: 1024
+                      items: {type: string, format: cidr, maxLength: 43}
+                    ports:
+                      description: Further TCP ports that count as management ports.
+                      type: array
+                      minItems: 1
+                      maxItems: 16
+                      items: {type: integer, minimum: 1, maximum: 65535}
+            status:
+              type: object
+              properties:
+                conditions:
+                  type: array
+                  maxItems: 16
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status, reason, message, lastTransitionTime]
+                    properties:
+                      type: {type: string, maxLength: 316}
+                      status: {type: string, enum: ["True", "False", Unknown]}
+                      reason: {type: string, maxLength: 1024}
+                      message: {type: string, maxLength: 32768}
+                      observedGeneration: {type: integer, format: int64}
+                      lastTransitionTime: {type: string, format: date-time}
+---
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -2908,10 +3041,10 @@ rules:
     # Used only with flows.history. The admission policy kith-history narrows writes to one object per namespace.
     verbs: [get, create, update]
   - apiGroups: [kith.network]
-    resources: [egressgateways]
+    resources: [egressgateways, nodefirewalls]
     verbs: [list, watch]
   - apiGroups: [kith.network]
-    resources: [egressgateways/status]
+    resources: [egressgateways/status, nodefirewalls/status]
     verbs: [patch]
   - apiGroups: [admissionregistration.k8s.io]
     # Agents report admission policies that are missing or have been weakened.
@@ -3092,7 +3225,7 @@ rules:
     resources: [clusternetworkpolicies]
     verbs: [get, list]
   - apiGroups: [kith.network]
-    resources: [egressgateways, traffichistories]
+    resources: [egressgateways, nodefirewalls, traffichistories]
     verbs: [get, list]
 ---
 # Lets the built-in roles view, edit and admin read the traffic history of their namespace.
@@ -3592,6 +3725,9 @@ data:
       # Each agent reports a digest of the ClusterNetworkPolicies that it enforces. Send it through the tunnel instead of writing it
       # to the Node annotation `kith.network/cluster-policies`, so that a policy change updates no Node. Recommended above 50 nodes.
       #directDigests: false
+      # A node whose agent has not reached the API server for this long opens the management ports that a NodeFirewall restricts.
+      # From `30s` to `24h`.
+      #reopenManagementAfter: 10m
 
     # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
     # limited when the table is 80% full.
@@ -3692,7 +3828,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: 097ad1839a6ae91491bf8ba9ac355f943433c40e0a03931b4554cc3dc9d24fcd
+        checksum/config: be437ccc63ad0299a2435fcddda939fca398d875ff467969b155c708d4c76201
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -3787,7 +3923,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: 097ad1839a6ae91491bf8ba9ac355f943433c40e0a03931b4554cc3dc9d24fcd
+        checksum/config: be437ccc63ad0299a2435fcddda939fca398d875ff467969b155c708d4c76201
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

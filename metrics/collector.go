@@ -66,6 +66,11 @@ var (
 	gatewayPodsDesc      = newDesc("kith_egress_gateway_pods", "Pods of the node that the EgressGateway selects.", "name")
 	gatewaySwitchesDesc  = newDesc("kith_egress_gateway_switches_total", "Times that the node changed its gateway for the EgressGateway.", "name")
 
+	firewallObjectsDesc   = newDesc("kith_node_firewall_objects", "NodeFirewalls that are enforced or audited on the node.", "mode")
+	firewallDroppedDesc   = newDesc("kith_node_firewall_dropped_packets_total", "Packets that the node firewall dropped.", "target")
+	firewallAuditedDesc   = newDesc("kith_node_firewall_audited_packets_total", "Packets that NodeFirewalls in audit mode would drop.", "target")
+	firewallOpenPortsDesc = newDesc("kith_node_firewall_open_management_ports", "Management ports that are open to all.")
+
 	podIPsUsedDesc       = newDesc("kith_pod_addresses_used", "Pod IPs allocated on the node.", "family")
 	podIPsFreeDesc       = newDesc("kith_pod_addresses_free", "Unallocated pod IPs on the node.", "family")
 	conntrackEntriesDesc = newDesc("kith_conntrack_entries", "Entries in the node's conntrack table.")
@@ -128,6 +133,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	s.emitDiagnostics(c.snapshot.report.Diagnostics)
 	s.emitMeshTotals(c.snapshot.report)
 	s.emitEgressGateways(c.snapshot.report.EgressGateways)
+	s.emitNodeFirewall(c.snapshot.report.NodeFirewall)
 	s.emitRejectedClaims(c.snapshot.report.Refused)
 	s.emitGossipDrops(c.snapshot.report.Gossip)
 	if len(c.snapshot.report.Peers) <= maxPeersWithSeries {
@@ -148,6 +154,21 @@ func (s metricSink) emitEgressGateways(all []agentapi.EgressGateway) {
 		s.gauge(gatewayAvailableDesc, available, g.Name)
 		s.gauge(gatewayPodsDesc, float64(g.Pods), g.Name)
 		s.counter(gatewaySwitchesDesc, float64(g.Switches), g.Name)
+	}
+}
+
+func (s metricSink) emitNodeFirewall(f *agentapi.NodeFirewall) {
+	if f == nil {
+		return
+	}
+	for target, packets := range f.Dropped {
+		s.counter(firewallDroppedDesc, float64(packets), target)
+		s.counter(firewallAuditedDesc, float64(f.WouldDrop[target]), target)
+	}
+	if f.Version != "" {
+		s.gauge(firewallObjectsDesc, float64(len(f.Enforced)), "enforce")
+		s.gauge(firewallObjectsDesc, float64(len(f.Audited)), "audit")
+		s.gauge(firewallOpenPortsDesc, float64(len(f.PublicManagementPorts)))
 	}
 }
 

@@ -33,6 +33,9 @@ func sampleReport() agentapi.Report {
 			{Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Detail: "b"},
 		},
 		EgressGateways: []agentapi.EgressGateway{{Name: "billing", Accepted: true, Available: true, Pods: 2, Switches: 1}},
+		NodeFirewall: &agentapi.NodeFirewall{
+			Version: "1", Enforced: []string{"web"}, PublicManagementPorts: []uint16{22}, Dropped: map[string]uint64{"served": 3}, WouldDrop: map[string]uint64{"served": 2},
+		},
 		Gossip: agentapi.Gossip{Undecryptable: 4, Dropped: []agentapi.Dropped{
 			{Node: "n2", Cause: "too-many", Count: 2}, {Cause: "too-many", Count: 3}, {Cause: "socket-full", Count: 1},
 		}},

@@ -39,7 +39,7 @@ const (
 )
 
 // orderedTemplates lists the chart's templates in the order in which they are applied.
-var orderedTemplates = [...]string{"definition.yaml", "history-crd.yaml", "egress-crd.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "standby.yaml", "daemonset.yaml", "monitoring.yaml",
+var orderedTemplates = [...]string{"definition.yaml", "history-crd.yaml", "egress-crd.yaml", "firewall-crd.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "standby.yaml", "daemonset.yaml", "monitoring.yaml",
 	"pre-upgrade.yaml", "pre-delete.yaml"}
 
 // renderRelease renders the chart as the release "kith" in namespace, and returns the output by file name.
@@ -354,7 +354,7 @@ func TestManifestRequestsOnlyExpectedPrivileges(t *testing.T) {
 			written = append(written, m[1]+": "+m[2])
 		}
 	}
-	if want := []string{"clusternetworkpolicies/status: patch", "nodes: get, list, watch, patch", "nodes/status: patch", "events: create", "traffichistories: get, create, update", "egressgateways/status: patch", "secrets: create", "leases: list, watch, create, update"}; !slices.Equal(written, want) {
+	if want := []string{"clusternetworkpolicies/status: patch", "nodes: get, list, watch, patch", "nodes/status: patch", "events: create", "traffichistories: get, create, update", "egressgateways/status, nodefirewalls/status: patch", "secrets: create", "leases: list, watch, create, update"}; !slices.Equal(written, want) {
 		t.Errorf("got write permissions %q, want %q", written, want)
 	}
 	if bytes.Contains([]byte(text), []byte("\t")) {

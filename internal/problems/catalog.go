@@ -29,6 +29,7 @@ var catalog = []docSection{
 	{"Gossip and keys", gossipProblems},
 	{"Policies and flows", policyProblems},
 	{"Egress gateways", egressProblems},
+	{"Node firewall", nodeFirewallProblems},
 }
 
 var agentProblems = []Entry{

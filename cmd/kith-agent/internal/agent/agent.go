@@ -1,9 +1,10 @@
-// Package agent assembles and runs the node agent. It has four components, each in the files with its prefix:
+// Package agent assembles and runs the node agent. It has five components, each in the files with its prefix:
 //
-//	meshComponent    mesh*.go    Nodes, gossip, keys, WireGuard devices, and messages between agents
-//	policyComponent  policy*.go  policy and identity watches, the nftables table, conntrack limits, flow records
-//	podComponent     pods*.go    IPAM, pod interfaces, host ports, the CNI configuration
-//	egressComponent  egress.go   EgressGateways: their watch, the selection of gateways, conditions
+//	meshComponent      mesh*.go     Nodes, gossip, keys, WireGuard devices, and messages between agents
+//	policyComponent    policy*.go   policy and identity watches, the nftables table, conntrack limits, flow records
+//	podComponent       pods*.go     IPAM, pod interfaces, host ports, the CNI configuration
+//	egressComponent    egress.go    EgressGateways: their watch, the selection of gateways, conditions
+//	firewallComponent  firewall.go  NodeFirewalls: their watch, their own table, flow records, conditions
 //
 // Components do not refer to each other. Each declares what it needs in a struct (such as meshDeps), which
 // agent.wireComponents fills in. The agent type handles the work that involves several components: propagating the list
@@ -58,10 +59,11 @@ type environment struct {
 // agent wires the components together, and runs the tasks that span several of them.
 type agent struct {
 	*environment
-	mesh   *meshComponent
-	policy *policyComponent
-	pods   *podComponent
-	egress *egressComponent
+	mesh     *meshComponent
+	policy   *policyComponent
+	pods     *podComponent
+	egress   *egressComponent
+	firewall *firewallComponent
 
 	client       kubernetes.Interface
 	apiState     apiReachability
@@ -85,6 +87,7 @@ func Run(ctx context.Context, o Options) error {
 	maps.Copy(tasks, a.policy.flowOutputTasks())
 	maps.Copy(tasks, a.pods.tasks())
 	maps.Copy(tasks, a.egress.tasks())
+	maps.Copy(tasks, a.firewall.tasks())
 	// The enforcer stops last, because other tasks need it to roll back unfinished work.
 	return task.Run(ctx, map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
 }
@@ -141,6 +144,7 @@ func (a *agent) prepareWatches(api apiClients) (err error) {
 	if a.egress, err = newEgressComponent(a.environment, api); err != nil {
 		return err
 	}
+	a.firewall = newFirewallComponent(a.environment, api)
 	return a.policy.prepareWatches(api)
 }
 
@@ -165,6 +169,7 @@ func (a *agent) wireComponents() {
 		propagateNodes:  a.propagateNodes,
 		egress:          a.egress.controller,
 		egressWatch:     a.egress.watch,
+		firewallReport:  a.firewall.controller.Report,
 		traceFlows:      func(flows []policy.Flow) ([]agentapi.Passage, error) { return a.flowTracer().Pass(flows) },
 	})
 	a.mesh.wire(meshDeps{
@@ -192,6 +197,16 @@ func (a *agent) wireComponents() {
 		conditions:     a.policy.gatewayConditionWriter(),
 		reportChanged:  a.policy.appliedPolicies.Republish,
 	}
+	a.firewall.wire(firewallDeps{
+		nodeWatch:      a.mesh.nodeWatch,
+		validatedNodes: a.mesh.validatedNodes,
+		apiServerWatch: a.policy.apiServerWatch,
+		liveNodes:      a.mesh.respondingNodes,
+		flowRecorder:   a.policy.flowRecorder,
+		serviceName:    a.policy.flowOutputs.serviceNames.Lookup,
+		conditions:     a.policy.firewallConditionWriter(),
+		reportChanged:  a.policy.appliedPolicies.Republish,
+	})
 }
 
 // tasks returns the tasks that span several components, by name.

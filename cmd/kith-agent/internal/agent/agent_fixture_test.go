@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/netip"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/identity"
@@ -56,6 +58,9 @@ func newTestAgent() *agent {
 	a.egress.controller = egressnode.New(egressnode.Options{
 		Objects: func() ([]egress.Object, bool) { return nil, true },
 	})
+	a.firewall = &firewallComponent{controller: &firewallnode.Controller{Options: firewallnode.Options{
+		Forbidden: func() error { return errors.New("the test agent may not list NodeFirewalls") },
+	}}}
 	a.policy.egress = a.egress.controller
 	a.policy.propagateNodes = a.propagateNodes
 	a.policy.apiServerWatch = policykube.NewAPIServerWatch(nil, nil, nil)

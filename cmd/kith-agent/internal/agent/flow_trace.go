@@ -1,8 +1,11 @@
 package agent
 
 import (
+	"context"
 	"errors"
+	"slices"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile"
@@ -27,8 +30,16 @@ func (a *agent) flowTracer() passage.Node {
 		Firewalls: a.policy.firewalls.Problems,
 		Full:      a.policy.conntrackLimiter.Full,
 		Listening: a.pods.links.Listening,
-		Inspect:   a.flowInspector().InspectWithLimits,
+		Inspect:   a.inspectFlow,
 		Log:       a.log,
+	}
+}
+
+// inspectFlow adds the node's checks of a flow to its trace.
+func (a *agent) inspectFlow(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
+	a.flowInspector().InspectWithLimits(ctx, f, p)
+	if check, applies := a.firewall.controller.Check(f); applies {
+		p.Checks = slices.Insert(p.Checks, 0, check)
 	}
 }
 

@@ -34,6 +34,18 @@ func (mc *meshComponent) liveNodes() []string {
 	return live
 }
 
+// respondingNodes is like liveNodes, but adds the nodes that respond through the tunnel while gossip is partitioned. It
+// may repeat a name.
+func (mc *meshComponent) respondingNodes() []string {
+	all := mc.liveNodes()
+	for _, p := range mc.probePaths() {
+		if !p.Responsive.IsZero() {
+			all = append(all, p.Node)
+		}
+	}
+	return all
+}
+
 // isFirstAlive reports whether node's name sorts before those of all other live members. The agent on the first node is
 // the leader, which reports cluster-wide problems.
 func isFirstAlive(node string, members []overlay.Member) bool {

@@ -55,7 +55,7 @@ func (a *agent) followNodes(ctx context.Context) error {
 }
 
 // propagateNodes passes the current nodes, with their validated pod CIDRs, to everything that depends on them: the
-// anti-spoofing and masquerading rules, IPAM and the disk cache.
+// anti-spoofing and masquerading rules, IPAM, the node firewall and the disk cache.
 func (a *agent) propagateNodes() {
 	a.nodesMu.Lock()
 	defer a.nodesMu.Unlock()
@@ -74,6 +74,7 @@ func (a *agent) propagateNodes() {
 	n.Egress = a.egress.controller.Rules(nodes)
 	a.policy.setNetwork(n, func(cidr netip.Prefix) bool { return a.mesh.reservedRanges.Get().Fits(cidr, nodes) })
 	a.pods.setNetwork(n)
+	a.firewall.controller.InputChanged.Notify()
 	a.mesh.diskCache.Touch()
 }
 

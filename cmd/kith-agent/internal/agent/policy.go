@@ -80,6 +80,7 @@ type policyDeps struct {
 	propagateNodes  func()
 	egress          *egressnode.Controller
 	egressWatch     *policykube.GatewayWatch
+	firewallReport  func() string
 	traceFlows      func([]policy.Flow) ([]agentapi.Passage, error) // evaluates flows against the kernel's table
 }
 

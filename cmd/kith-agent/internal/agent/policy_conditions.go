@@ -6,13 +6,14 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode"
 	"github.com/kithnet/kith/overlay"
 	policykube "github.com/kithnet/kith/policy/kube"
 	"github.com/kithnet/kith/task"
 )
 
-// publishPolicyDigest publishes a digest of the ClusterNetworkPolicies and EgressGateways that this node's kernel
-// enforces.
+// publishPolicyDigest publishes a digest of the ClusterNetworkPolicies, EgressGateways and NodeFirewalls that this
+// node's kernel enforces.
 func (pc *policyComponent) publishPolicyDigest(ctx context.Context) error {
 	if err := pc.nodeWatch.WaitSynced(ctx); err != nil {
 		return nil
@@ -22,7 +23,7 @@ func (pc *policyComponent) publishPolicyDigest(ctx context.Context) error {
 		if !known {
 			return nil
 		}
-		return pc.digestExchange.Publish(ctx, digests.WithGateways(digest, gateways))
+		return pc.digestExchange.Publish(ctx, digests.WithFirewall(digests.WithGateways(digest, gateways), pc.firewallReport()))
 	}))
 }
 
@@ -30,7 +31,7 @@ func (pc *policyComponent) publishPolicyDigest(ctx context.Context) error {
 // conditions writes too.
 func (pc *policyComponent) gatewayConditionWriter() egressnode.ConditionWriter {
 	return egressnode.ConditionWriter{
-		IsWriter:       func() bool { return len(pc.liveNodes()) > 0 && pc.digestExchange.Writes() },
+		IsWriter:       pc.isConditionWriter,
 		Live:           pc.liveNodes,
 		ReportsChanged: pc.digestExchange.Changed.Subscribe(),
 		Reports: func() map[string]string {
@@ -43,6 +44,16 @@ func (pc *policyComponent) gatewayConditionWriter() egressnode.ConditionWriter {
 			return reports
 		},
 	}
+}
+
+func (pc *policyComponent) firewallConditionWriter() firewallnode.ConditionWriter {
+	return firewallnode.ConditionWriter{
+		IsWriter: pc.isConditionWriter, Reports: pc.digestExchange.FirewallReports, ReportsChanged: pc.digestExchange.Changed.Subscribe(),
+	}
+}
+
+func (pc *policyComponent) isConditionWriter() bool {
+	return len(pc.liveNodes()) > 0 && pc.digestExchange.Writes()
 }
 
 // writeConditions keeps the status conditions of all ClusterNetworkPolicies up to date while this agent is the elected

@@ -32,6 +32,8 @@ func (a *agent) notReadyReasons() []string {
 			reason = "policies are not loaded: " + err.Error()
 		}
 		reasons = append(reasons, reason)
+	} else if a.firewall.controller.Starting() {
+		reasons = append(reasons, "the node firewall is not loaded: waiting for the API server to list NodeFirewalls and this Node")
 	}
 	if m := a.mesh.joined.Get(); m == nil {
 		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.mesh.self.Obstacle(), "waiting for this node's address and the gossip key"))
@@ -64,6 +66,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r.Ready = len(r.Reasons) == 0
 	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.Waiting()
 	r.EgressGateways = a.egress.controller.Status()
+	r.NodeFirewall = a.firewall.controller.Status()
 	r.SelfCheck.Undone = e.Undone.Count
 	r.Audit.Policies = e.Counts.Audited
 	r.Audit.Denied, r.Audit.Allowed = a.policy.flowRecorder.Audited()
@@ -99,6 +102,7 @@ func (a *agent) publishStatus(ctx context.Context) error {
 func (a *agent) inventoryHandler() http.Handler {
 	return inventory.Handler(a.log,
 		inventory.Source{File: "table.txt", Write: nft.Print},
+		inventory.Source{File: "node-firewall.txt", Write: a.firewall.table.Print},
 		inventory.Source{File: "peers.txt", Write: a.mesh.device.Print},
 		inventory.JSON("pods.json", func(context.Context) ([]cni.Attachment, error) { return a.pods.ipam.List(), nil }),
 		inventory.Source{File: "metrics.txt", Write: a.metrics.Print},

@@ -41,6 +41,7 @@ func (a *agent) serveSocket(ctx context.Context) error {
 	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.flowTracer()))
 	s.Handle("POST "+agentapi.ProbePath, a.flowInspector().ProbeHandler(a.log))
 	s.Handle("GET "+agentapi.InventoryPath, a.inventoryHandler())
+	s.Handle("GET "+agentapi.ExposurePath, a.firewall.exposureHandler())
 	s.Handle("POST "+agentapi.RotatePath, a.mesh.rotateHandler())
 	s.Handle("GET "+stream.Path, stream.Handler(a.policy.flowRecorder.Read))
 	listener, err := server.Listen(a.cfg.Socket())

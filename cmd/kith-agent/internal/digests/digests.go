@@ -41,6 +41,8 @@ const (
 	// gatewaySeparator precedes the node's report about EgressGateways. Both are in one value, so that an older agent,
 	// which ignores those objects, erases the report when it replaces a newer one.
 	gatewaySeparator = "+"
+	// firewallSeparator precedes the report about NodeFirewalls, which comes last.
+	firewallSeparator = "~"
 	// reportTimeout is how long the writer waits for a node's digest. Agents resend theirs every five seconds.
 	reportTimeout = 15 * time.Second
 	// jitterPerNode scales the random delay before a digest is sent, so that the agents' messages do not all reach the
@@ -99,8 +101,14 @@ func WithGateways(digest, report string) string {
 	return strings.TrimSuffix(digest+gatewaySeparator+report, gatewaySeparator)
 }
 
-// policyDigest returns a published value without the report about EgressGateways.
+// WithFirewall appends a report about NodeFirewalls, which may be empty, to the result of WithGateways.
+func WithFirewall(value, report string) string {
+	return strings.TrimSuffix(value+firewallSeparator+report, firewallSeparator)
+}
+
+// policyDigest returns a published value without the reports about other objects.
 func policyDigest(value string) string {
+	value, _, _ = strings.Cut(value, firewallSeparator)
 	digest, _, _ := strings.Cut(value, gatewaySeparator)
 	return digest
 }
@@ -156,7 +164,17 @@ func (e *Exchange) Digests() map[string]string {
 func (e *Exchange) GatewayReports() map[string]string {
 	all := e.published()
 	for node, value := range all {
+		value, _, _ = strings.Cut(value, firewallSeparator)
 		_, all[node], _ = strings.Cut(value, gatewaySeparator)
+	}
+	return all
+}
+
+// FirewallReports returns the report about NodeFirewalls of each node that runs an agent. It may be empty.
+func (e *Exchange) FirewallReports() map[string]string {
+	all := e.published()
+	for node, value := range all {
+		_, all[node], _ = strings.Cut(value, firewallSeparator)
 	}
 	return all
 }

@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/conditionloop"
 	"github.com/kithnet/kith/internal/egress"
-	"github.com/kithnet/kith/task"
 )
 
 // ConditionWriter holds what WriteConditions needs.
@@ -21,43 +20,13 @@ type ConditionWriter struct {
 	SetStatus      func(context.Context, egress.Object, egress.Status) error
 }
 
-const (
-	// conditionDelay lets the reports of other nodes about the same change arrive before conditions are written.
-	conditionDelay = time.Second
-	// writerPollInterval is how soon an agent notices that it has become the writer, or retries a failed write.
-	writerPollInterval = 5 * time.Second
-)
-
 // WriteConditions keeps the objects' statuses up to date while this agent is the writer, until ctx is canceled.
 func (c *Controller) WriteConditions(ctx context.Context, w ConditionWriter) error {
-	changed, logged := c.StatusChanged.Subscribe(), ""
-	for {
-		var poll <-chan time.Time
-		reportsChanged := w.ReportsChanged
-		if len(c.state().Objects) > 0 {
-			poll = task.Beat(writerPollInterval)
-		} else {
-			reportsChanged = nil
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		case <-reportsChanged:
-		case <-poll:
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(conditionDelay):
-		}
-		if err := c.writeStatuses(ctx, w); err == nil {
-			logged = ""
-		} else if ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
-			c.Log.Warn("failed to update EgressGateway conditions; retrying", "error", err)
-		}
-	}
+	return conditionloop.Loop{
+		Log: c.Log, Kind: "EgressGateway", ObjectsChanged: c.StatusChanged.Subscribe(), ReportsChanged: w.ReportsChanged,
+		HasObjects: func() bool { return len(c.state().Objects) > 0 },
+		Write:      func(ctx context.Context) error { return c.writeStatuses(ctx, w) },
+	}.Run(ctx)
 }
 
 func (c *Controller) writeStatuses(ctx context.Context, w ConditionWriter) (err error) {

@@ -79,6 +79,9 @@
   # Each agent reports a digest of the ClusterNetworkPolicies that it enforces. Send it through the tunnel instead of writing it
   # to the Node annotation `kith.network/cluster-policies`, so that a policy change updates no Node. Recommended above 50 nodes.
   #directDigests: false
+  # A node whose agent has not reached the API server for this long opens the management ports that a NodeFirewall restricts.
+  # From `30s` to `24h`.
+  #reopenManagementAfter: 10m
 
 # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
 # limited when the table is 80% full.

@@ -54,10 +54,10 @@ rules:
     # Used only with flows.history. The admission policy kith-history narrows writes to one object per namespace.
     verbs: [get, create, update]
   - apiGroups: [kith.network]
-    resources: [egressgateways]
+    resources: [egressgateways, nodefirewalls]
     verbs: [list, watch]
   - apiGroups: [kith.network]
-    resources: [egressgateways/status]
+    resources: [egressgateways/status, nodefirewalls/status]
     verbs: [patch]
   - apiGroups: [admissionregistration.k8s.io]
     # Agents report admission policies that are missing or have been weakened.
@@ -165,7 +165,7 @@ rules:
     resources: [clusternetworkpolicies]
     verbs: [get, list]
   - apiGroups: [kith.network]
-    resources: [egressgateways, traffichistories]
+    resources: [egressgateways, nodefirewalls, traffichistories]
     verbs: [get, list]
 ---
 # Lets the built-in roles view, edit and admin read the traffic history of their namespace.

@@ -1,0 +1,124 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode"
+	firewallkernel "github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode/kernel"
+	firewallkube "github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode/kube"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+	overlaykube "github.com/kithnet/kith/overlay/kube"
+	policykube "github.com/kithnet/kith/policy/kube"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/observe"
+	"github.com/kithnet/kith/task"
+)
+
+// firewallComponent applies the cluster's NodeFirewalls.
+type firewallComponent struct {
+	*environment
+	firewallDeps
+	watch      *firewallkube.Watch
+	table      *firewallkernel.Table
+	controller *firewallnode.Controller
+}
+
+// firewallDeps is what firewallComponent needs from the rest of the agent.
+type firewallDeps struct {
+	nodeWatch      *overlaykube.Nodes
+	validatedNodes *engine.Nodes
+	apiServerWatch *policykube.APIServerWatch
+	liveNodes      func() []string
+	flowRecorder   *observe.Observer
+	serviceName    func(protocol string, destination netip.AddrPort) string
+	conditions     firewallnode.ConditionWriter // without Set
+	reportChanged  func()
+}
+
+func newFirewallComponent(env *environment, api apiClients) *firewallComponent {
+	fc := &firewallComponent{environment: env, table: firewallkernel.NewTable(), controller: &firewallnode.Controller{}}
+	fc.watch = firewallkube.NewWatch(api.dynamic, fc.controller.InputChanged.Notify)
+	return fc
+}
+
+func (fc *firewallComponent) wire(deps firewallDeps) {
+	fc.firewallDeps = deps
+	fc.conditions.Set = fc.watch.SetConditions
+	fc.controller.Options = firewallnode.Options{
+		Log: fc.log, Node: fc.node, WireGuardPort: fc.cfg.WireGuard.Port, LeaseDuration: fc.cfg.Policy.ReopenManagementAfter,
+		Table: fc.table, TableModified: fc.table.Modified.Subscribe(),
+		Objects: fc.watch.List, Forbidden: fc.watch.Forbidden, CheckAPIServer: firewallkube.CheckNewConnection,
+		Nodes: fc.nodes, APIServer: fc.apiServerWatch.Endpoints, LiveNodes: fc.liveNodes,
+		Logging: sync.OnceValue(func() nodefirewall.Logging {
+			return nodefirewall.Logging{Enabled: fc.flowRecorder.Reports(), FindsSockets: nft.CanFindSockets()}
+		}),
+	}
+}
+
+// networkIsKnown reports whether the nodes come from the API server. Those from the disk cache may lack a new one.
+func (fc *firewallComponent) networkIsKnown() bool {
+	return fc.nodeWatch.HasSynced() && fc.apiServerWatch.HasSynced()
+}
+
+func (fc *firewallComponent) nodes(labelKeys []string) []overlay.Node {
+	if fc.nodeWatch.UseLabels(labelKeys...); !fc.networkIsKnown() {
+		return nil
+	}
+	return fc.validatedNodes.List()
+}
+
+// tasks returns the component's long-lived tasks, by name.
+func (fc *firewallComponent) tasks() map[string]task.Func {
+	c := fc.controller
+	recorder := &firewallnode.Recorder{Controller: c, ReadLog: fc.table.ReadLog, ServiceName: fc.serviceName, Store: fc.flowRecorder.AddFirewall}
+	return map[string]task.Func{
+		"watch node firewalls":       fc.watch.Run,
+		"enforce the node firewall":  func(ctx context.Context) error { return errors.Join(c.Run(ctx), fc.table.Close()) },
+		"renew the management lease": c.RenewLease,
+		"record firewall flows":      recorder.Run,
+		"write firewall conditions":  func(ctx context.Context) error { return c.WriteConditions(ctx, fc.conditions) },
+		"report the node firewall": func(ctx context.Context) error {
+			// The firewall does not wait for pods and policies, because a rebooted node is open until it is written.
+			if cache.WaitForCacheSync(ctx.Done(), fc.networkIsKnown) {
+				c.InputChanged.Notify()
+			}
+			return onEach(ctx, c.StatusChanged.Subscribe(), func() { fc.readyChanged.Notify(); fc.reportChanged() })
+		},
+	}
+}
+
+// exposureHandler serves what kith policy suggest and kith policy apply need to know about the node.
+func (fc *firewallComponent) exposureHandler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if !fc.networkIsKnown() {
+			http.Error(w, "the agent has not listed the Nodes yet", http.StatusServiceUnavailable)
+			return
+		}
+		e, err := firewallkernel.Exposure(fc.controller.Filter())
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		for _, reserved := range ReservedPorts(fc.cfg) {
+			e.Listeners = slices.DeleteFunc(e.Listeners, func(l agentapi.Listener) bool {
+				return l.Address.Port() == reserved.Port && strings.EqualFold(l.Protocol, reserved.Protocol)
+			})
+		}
+		w.Header().Set("Content-Type", "application/json")
+		if err := json.NewEncoder(w).Encode(e); err != nil {
+			fc.log.Debug("failed to send the exposure response", "error", err)
+		}
+	})
+}
