@@ -55,6 +55,7 @@ The exit code is 2 if a name is neither in the cluster nor in any record.`,
 			"flows --denied -n shop              # denied flows to and from a namespace",
 			"flows -f --to data/svc/db           # stream new flows",
 			"flows --audit --since 1h            # verdicts that policies in audit mode would change",
+			"flows --firewall --port 30080       # outside clients that a NodeFirewall denies",
 			"flows --since 10m --policy shop/default-deny --output json",
 		),
 		Args: noArguments,
@@ -84,6 +85,7 @@ func (f *flowsFlags) addFilterFlags(cmd *cobra.Command) {
 	flags.StringVar((*string)(&q.Verdict), "verdict", "", "Filter by `verdict`: allowed or denied")
 	flags.BoolVar(&f.onlyDenied, "denied", false, "Show only denied flows (same as --verdict denied)")
 	flags.BoolVar(&q.Audit, "audit", false, "Show only flows whose verdict would change if the policies in audit mode were enforced")
+	flags.BoolVar(&q.Firewall, "firewall", false, "Show what NodeFirewalls deny or audit, instead of the flows of pods")
 	flags.StringVarP(&q.Namespace, "namespace", "n", "", "Filter by source or destination `namespace`")
 	flags.BoolVarP(&f.allNamespaces, "all-namespaces", "A", false, "Match names such as deploy/web in all namespaces")
 	flags.StringVarP(&f.labelSelector, "selector", "l", "", "Filter by the `labels` of the source or destination pod")
@@ -159,6 +161,10 @@ func (f *flowsFlags) validate() error {
 		return fmt.Errorf("--since %s: must be a positive duration such as 10m", f.since)
 	case f.allNamespaces && f.query.Namespace != "":
 		return errors.New("-A and -n conflict: use one of them")
+	case f.query.Firewall && f.query.Namespace+f.query.Pod+f.query.Workload+f.labelSelector != "":
+		return errors.New("the records of --firewall name no pods: filter them with --from, --to, --port, --policy or --node")
+	case f.query.Firewall && f.topSource.Only == cluster.FromHistory:
+		return errors.New("--firewall and --source history conflict: only the agents have these records")
 	case f.node.local && len(f.nodes) > 0:
 		return errors.New("--local and --node conflict: --local queries only the agent on this machine")
 	}
@@ -204,8 +210,9 @@ func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
 		}
 		return nil
 	}
+	v.NoteFirewallRecords(ctx, resolver.Client)
 	var complete bool
-	if f.totals != nil {
+	if f.totals != nil && !f.query.Firewall {
 		complete, err = f.countInCluster(ctx, v, resolver.Client)
 	} else {
 		complete, err = v.Cluster(ctx, resolver.Client)

@@ -44,7 +44,9 @@ const referencePageHeader = "# CLI reference\n\n" +
 func allCommands(cmd *cobra.Command) []*cobra.Command {
 	all := []*cobra.Command{cmd}
 	for _, sub := range cmd.Commands() {
-		all = append(all, allCommands(sub)...)
+		if !sub.Hidden {
+			all = append(all, allCommands(sub)...)
+		}
 	}
 	return all
 }

@@ -21,6 +21,7 @@ type policySuggestFlags struct {
 	flowSourceFlags
 	suggestTargetFlags
 	ingress, egress, includeRare bool
+	nodeFirewall                 bool
 	useAddresses                 bool
 }
 
@@ -33,13 +34,18 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 		Long: "Print least-privilege policies for kubectl apply that allow the recorded connections and deny all others. Nothing is\n" +
 			"applied. One-off and suspicious connections are excluded and listed on standard error, with the period that the records\n" +
 			"cover. With the traffic history, read access to the namespace is enough.\n" +
+			"With --node-firewall, draft a NodeFirewall from the nodes' listening sockets, hostPorts and Services instead.\n" +
 			fmt.Sprintf("The exit code is %d if policies were generated from records with gaps, and %d if nothing could be generated.", exitNotReady, exitUsage),
 		Example: c.examples(
 			"policy suggest shop                                   # all workloads of a namespace",
 			"policy suggest -n shop deploy/web svc/api --since 24h --ingress",
 			"policy suggest shop --flows week.json -f deploy/      # without a cluster; kith flows --last 0 -o json wrote the first file",
+			"policy suggest --node-firewall -l role=edge           # for the nodes with this label",
 		),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if f.nodeFirewall {
+				return c.suggestFirewall(cmd, &f, args)
+			}
 			if err := f.parseTargets(cmd.Context(), args); err != nil {
 				return err
 			}
@@ -54,6 +60,7 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	cmd.Flags().BoolVar(&f.egress, "egress", false, "Generate only egress rules")
 	cmd.Flags().BoolVar(&f.useAddresses, "addresses", false, "Use IPs instead of domain names and the API server peer, which other network plugins do not support")
 	cmd.Flags().BoolVar(&f.includeRare, "rare", false, "Also allow connections that were recorded only once")
+	cmd.Flags().BoolVar(&f.nodeFirewall, "node-firewall", false, "Draft a NodeFirewall from the ports that the nodes expose; -l then selects nodes")
 	return cmd
 }
 

@@ -38,6 +38,7 @@ func (c console) rootCommand() *cobra.Command {
 		c.sysdumpCommand(f),
 		c.versionCommand(f),
 		c.completionCommand(),
+		c.exposureCommand(),
 	)
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetOut(c.out)

@@ -120,11 +120,17 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 // readStatus queries the agents, and checks that their DaemonSet can still start new ones. A user who may not read
 // ConfigMaps gets only the agents' reports.
 func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet) (status.Cluster, error) {
+	firewalls, firewallsErr := k.ListNodeFirewalls(ctx)
 	nodes, err := k.Reports(ctx, f.reportDetail(), f.nodes...)
 	if err != nil {
 		return status.Cluster{}, err
 	}
 	all := status.New(nodes, time.Now())
+	if firewallsErr == nil { // older installations lack the CRD, and their roles the permission
+		if latest, err := k.ListNodeFirewalls(ctx); err == nil {
+			all.CheckNodeFirewalls(firewalls, latest)
+		}
+	}
 	for _, v := range set.Spec.Template.Spec.Volumes {
 		if v.ConfigMap == nil || v.ConfigMap.Optional != nil && *v.ConfigMap.Optional {
 			continue

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/install"
@@ -59,8 +60,11 @@ const (
 		"lose their tunnels. Each node enforces its last rules until it reboots."
 	cleanupWarning = "This deletes Kith's agents, and its interfaces, routes, firewall rules and keys on every node.\n" +
 		"POLICY ENFORCEMENT ENDS, and all pods that use Kith lose their network until another CNI plugin recreates them."
-	encryptionWarning = "NODE ENCRYPTION ENDS: traffic between node IPs leaves the mesh, so that it continues without the agents."
-	sitesWarning      = "The tunnels between sites end. A node behind NAT keeps reaching the API server, but kubectl logs and exec cannot reach it."
+	encryptionWarning   = "NODE ENCRYPTION ENDS: traffic between node IPs leaves the mesh, so that it continues without the agents."
+	firewallKeptWarning = "The node firewall stays as it is until a node reboots, and is then gone. Its management ports open within\n" +
+		"policy.reopenManagementAfter, and it blocks nodes that join later. To remove it now, delete the NodeFirewalls first."
+	firewallEndsWarning = "THE NODE FIREWALL ENDS: every port of the nodes, including NodePorts, becomes reachable from outside."
+	sitesWarning        = "The tunnels between sites end. A node behind NAT keeps reaching the API server, but kubectl logs and exec cannot reach it."
 )
 
 func (c console) uninstall(ctx context.Context, s clusterSetup, f *uninstallFlags) error {
@@ -87,6 +91,13 @@ func (c console) uninstall(ctx context.Context, s clusterSetup, f *uninstallFlag
 	}
 	if traffic.Sites && f.cleanup {
 		warning += "\n" + sitesWarning
+	}
+	switch firewalls, err := s.Names(ctx, cluster.NodeFirewalls()); {
+	case len(firewalls) == 0 && (err == nil || apierrors.IsNotFound(err)):
+	case f.cleanup:
+		warning += "\n" + firewallEndsWarning
+	default:
+		warning += "\n" + firewallKeptWarning
 	}
 	s.Printf("Cluster: %s\n%s", s.clusterName, warning)
 	if err := c.confirm(ctx, &f.setupFlags); err != nil {

@@ -102,6 +102,12 @@ func (c *connectionPath) serviceHop(h agentResponses) Station {
 	if c.dnatNode != "" {
 		c.verifyDNATNode(&s, h)
 	}
+	if c.hasUnknownEntryNode() {
+		s.markDiverted(s.addNote("the load balancer of Service %s chooses a node, and pods see that node's address", c.service.Service))
+		if port := c.service.port.Node; port != 0 {
+			s.addNote("to check the pods' policies, trace a NodePort, such as node/NAME:%d", port)
+		}
+	}
 	return s
 }
 

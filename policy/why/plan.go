@@ -96,8 +96,6 @@ func (w World) findPaths(q Question, from []endpoint) (all []connectionPath, kin
 		return nil, Balancing, "", err
 	case a == nil:
 		return w.directPaths(q, from)
-	case reason == "" && a.frontendType == viaExternalIP && from[0].node == "" && !a.OuterNearOnly:
-		return nil, Balancing, "", fmt.Errorf("the load balancer of Service %s chooses a node, and pods see that node's address: trace a NodePort instead, such as node/NAME:%d", a.Service, a.port.Node)
 	case reason == "":
 		for _, f := range from {
 			paths, why := w.servicePaths(*a, f)

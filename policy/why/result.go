@@ -25,6 +25,7 @@ type Kind string
 // The kinds of hops, in the order in which a connection traverses them.
 const (
 	Source      Kind = "from"
+	Firewall    Kind = "firewall"
 	Balancing   Kind = "service"
 	Egress      Kind = "egress"
 	Gateway     Kind = "gateway"
@@ -125,6 +126,9 @@ func (j Journey) Arrive(answers []Answer, now time.Time) Result {
 			_, use := c.gatewayHop(h)
 			r.EgressGateway = &use
 		}
+		if hop, _ := c.firewallHop(h); hop.Verdict == Stops {
+			answers = answers[:1] // the records of later nodes are those of other connections
+		}
 		r.Seen = c.recentFlows(answers)
 	}
 	r.Verdict, r.At, r.Cause = overallVerdict(r.Stations)
@@ -133,6 +137,9 @@ func (j Journey) Arrive(answers []Answer, now time.Time) Result {
 
 func (c *connectionPath) buildHops(h agentResponses) []Station {
 	all := []Station{c.sourceHop(h)}
+	if hop, ok := c.firewallHop(h); ok {
+		all = append(all, hop)
+	}
 	if c.service != nil {
 		all = append(all, c.serviceHop(h))
 	}

@@ -32,6 +32,9 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 	if c == nil || c.Allowed {
 		return nil, nil
 	}
+	if c.hasUnknownEntryNode() {
+		return nil, errors.New("the source that the pod sees depends on the load balancer: trace a NodePort")
+	}
 	var all []Suggestion
 	for _, end := range []struct {
 		policy.Decision

@@ -202,7 +202,6 @@ func TestPlanRejectsUnknownOrAmbiguousTargets(t *testing.T) {
 		{"deploy/web", "svc/none:80", "service shop/none: not found"},
 		{"deploy/web", "node/n-3:80", "node n-3: not found"},
 		{"deploy/web", "203.0.113.7", "specify a port number for 203.0.113.7"},
-		{"203.0.113.7", "198.51.100.1:80", "a NodePort instead, such as node/NAME:30080"},
 		{"203.0.113.7", "203.0.113.8:80", "203.0.113.7 and 203.0.113.8 are both outside the cluster"},
 		{"deploy/web", "api-0:0", "between 1 and 65535"},
 		{"deploy/web", "api-0:80/XTP", "use a number or a name"},

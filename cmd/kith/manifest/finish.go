@@ -35,6 +35,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 	notes.addCount("skipped pods that have no IP yet", r.dropPodsWithoutIP())
 	notes.addList("invalid objects stored in the cluster", r.toleratedErrors)
 	found := Manifests{Sources: r.sources, Refused: r.refused, Omissions: r.omissions()}
+	found.NodeFirewalls = slices.SortedFunc(slices.Values(r.firewalls), func(a, b NodeFirewall) int { return strings.Compare(a.Name, b.Name) })
 	finished := r.buildEndpoints(&found)
 	notes.addCount("skipped terminated pods", finished)
 	for _, late := range r.supersededPods {

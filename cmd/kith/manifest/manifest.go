@@ -57,6 +57,8 @@ type Source struct {
 	PodCIDRs []netip.Prefix
 	// Keep makes Read return each policy's manifest in Manifests.Sources.
 	Keep bool
+	// NodeFirewalls makes Read validate and return the NodeFirewalls. Otherwise they are listed as omissions.
+	NodeFirewalls bool
 	// Intercept, if set, is called with every object. If it returns true, the caller has handled the object, and Read
 	// skips it.
 	Intercept func(Object) bool
@@ -75,6 +77,8 @@ type Manifests struct {
 	Catalog names.Catalog
 	// Sources holds the manifest of each policy, if Source.Keep is set.
 	Sources map[policy.Name][]byte
+	// NodeFirewalls is sorted by name, and set only with Source.NodeFirewalls.
+	NodeFirewalls []NodeFirewall
 	// Refused maps each policy that the agents would not enforce as written to its first error.
 	Refused map[policy.Name]string
 	// Notes describe what was skipped and what was filled in.
@@ -126,7 +130,7 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 func loadFiles(s Source, files []inputFile, once pipeCache) (*reader, error) {
 	r := newReader(cmp.Or(s.Namespace, "default"))
 	r.keepSources, r.sources = s.Keep, map[policy.Name][]byte{}
-	r.intercept = s.Intercept
+	r.intercept, r.evaluatesFirewalls = s.Intercept, s.NodeFirewalls
 	r.readLiveObjects(s.Listed)
 	for _, f := range files {
 		data, err := once.read(f.name, s)

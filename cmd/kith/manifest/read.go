@@ -15,6 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	identitykube "github.com/kithnet/kith/identity/kube"
 	"github.com/kithnet/kith/overlay"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
@@ -66,6 +67,10 @@ type reader struct {
 	keepSources               bool                           // whether to store each policy's manifest in sources
 	intercept                 func(Object) bool
 	sources                   map[policy.Name][]byte
+
+	evaluatesFirewalls bool
+	firewalls          []NodeFirewall
+	skippedFirewalls   []string
 }
 
 func newReader(namespace string) *reader {
@@ -155,7 +160,7 @@ func kindAndName(node *yaml.Node, kind string) string {
 // patches and Helm values.
 func (r *reader) rejectNonManifest(at objectLocation, field, problem string) {
 	policy := policyGroup.MatchString(stringField(at.node, "apiVersion")) || strings.HasSuffix(stringField(at.node, "kind"), "NetworkPolicy")
-	if !at.inDirectory || policy || isPolicyKind(stringField(at.node, "kind")) {
+	if kind := stringField(at.node, "kind"); !at.inDirectory || policy || isPolicyKind(kind) || kind == nodefirewall.Kind {
 		r.addFieldError(at, field, problem)
 		return
 	}
@@ -201,6 +206,8 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 		r.readNetworkPolicy(at)
 	case group == policykube.ClusterGroup && slices.Contains(policykube.ClusterVersions(), version) && t.Kind == "ClusterNetworkPolicy":
 		r.readClusterNetworkPolicy(at)
+	case strings.EqualFold(t.Kind, nodefirewall.Kind):
+		r.readNodeFirewall(at, t)
 	case isForeignPolicy(group, t.Kind):
 		r.foreignPolicies = append(r.foreignPolicies, at.describe(t.APIVersion+" "+t.Kind))
 	case group == "kustomize.config.k8s.io":
@@ -319,7 +326,7 @@ func objectKey(kind, namespace, name string) string { return kind + " " + namesp
 // namespace of a cluster-scoped object.
 func (r *reader) setNamespace(kind string, o metav1.Object) {
 	switch {
-	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy":
+	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy" || kind == nodefirewall.Kind:
 		o.SetNamespace("")
 	case o.GetNamespace() == "":
 		r.defaultedCount++

@@ -73,7 +73,7 @@ func hasContainers(node *yaml.Node) bool {
 // Patterns that guess whether unparsable text contains a policy, or an object with pods. podText counts only together
 // with objectText, because Helm values files also have keys such as kind and podSelector, but no apiVersion.
 var (
-	policyText = regexp.MustCompile(`kind\W+\w*(?i:NetworkPolic)|(networking|kustomize\.config)\.k8s\.io/v`)
+	policyText = regexp.MustCompile(`kind\W+\w*(?i:NetworkPolic|NodeFirewall)|(networking|kustomize\.config)\.k8s\.io/v`)
 	objectText = regexp.MustCompile(`apiVersion`)
 	podText    = regexp.MustCompile(`kind\W+(Pod|Namespace|Node|Deployment|\w+Set|(Cron)?Job|ReplicationController|\w*List)\b|\b(apps|batch)/v1|containers|podSelector`)
 )
@@ -87,6 +87,7 @@ func mayAffectPolicy(data []byte) bool {
 func (r *reader) omissions() (out noteList) {
 	sorted := func(names []string) []string { return slices.Sorted(slices.Values(names)) }
 	out.addList("policies of another network plugin, which Kith does not enforce", sorted(r.foreignPolicies))
+	out.addList("NodeFirewalls, which only kith policy diff and apply evaluate", sorted(r.skippedFirewalls))
 	out.addList("custom workloads whose pods are missing from the result (add the pods to the input)", sorted(r.unreadWorkloads))
 	out.addList("skipped files that are encrypted or are not valid YAML or JSON", sorted(r.unreadFiles))
 	return out

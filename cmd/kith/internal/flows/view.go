@@ -121,6 +121,16 @@ func (v View) reportNoFlows() {
 	v.filter.noteUncheckedNames(v.Err)
 }
 
+// NoteFirewallRecords points to --firewall if a query for denied or audited flows leaves out those of a NodeFirewall.
+func (v View) NoteFirewallRecords(ctx context.Context, k *cluster.Client) {
+	if q := v.Query; q.Firewall || !q.Audit && q.Verdict != flow.Denied || q.Namespace != "" {
+		return
+	}
+	if names, _ := k.Names(ctx, cluster.NodeFirewalls()); len(names) > 0 { // a user who may not list them gets no note
+		fmt.Fprintln(v.Err, "note: the records of NodeFirewalls are separate; --firewall shows them")
+	}
+}
+
 // follow shows the agents' new records until ctx is done.
 func (v View) follow(ctx context.Context, k *cluster.Client, agents []cluster.Agent) error {
 	if err := v.filter.prepareToFollow(v.Err); err != nil {
@@ -177,6 +187,7 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	all, failed := v.readSelected(ctx, k, agents)
 	complete = errors.Join(failed...) == nil
 	v.filter.confirmBySearch(func(q flow.Query) []flow.Record {
+		q.Firewall = v.Query.Firewall
 		records, _ := k.AllRecords(ctx, agents, q)
 		return records
 	})

@@ -22,12 +22,13 @@ type DiffOptions struct {
 
 // Diff compares the two versions. It writes notes about the manifests to w.
 func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
+	o.Shared.NodeFirewalls = true
 	versions, err := o.readVersions(ctx)
 	if err != nil {
 		return DiffReport{}, err
 	}
 	before, after := versions[0], versions[1]
-	printNotes(w, []string{o.Old, o.New}, [2][]string{before.Notes, after.Notes})
+	printNotes(w, []string{o.Old, o.New}, [2][]string{append(before.Notes, firewallNotes(before)...), append(after.Notes, firewallNotes(after)...)})
 	if isEmpty(before) && isEmpty(after) {
 		return DiffReport{}, fmt.Errorf("neither %s nor %s contains a supported policy, a workload or a pod", o.Old, o.New)
 	}
@@ -36,6 +37,7 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	if r.result.TooComplex {
 		r.omissions = append(r.omissions, "pods that are not in the input, because the selectors are too complex; compare fewer policies at a time")
 	}
+	r.compareFirewalls(before, after)
 	if o.Flows == "" {
 		return r, nil
 	}
@@ -55,7 +57,7 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 }
 
 func isEmpty(m manifest.Manifests) bool {
-	return len(m.Ends)+len(m.Hosts)+len(m.Cluster.Policies)+len(m.Cluster.Audited) == 0
+	return len(m.Ends)+len(m.Hosts)+len(m.Cluster.Policies)+len(m.Cluster.Audited)+len(m.NodeFirewalls) == 0
 }
 
 // lostRecordNotes describes the gaps that the agents reported in their flow records.

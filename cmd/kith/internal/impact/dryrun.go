@@ -23,6 +23,16 @@ type Proposal struct {
 	Delete []string        // NS/NAME, or the name of a ClusterNetworkPolicy
 }
 
+// readPolicies reads p.Apply. It refuses NodeFirewalls, whose effect a report without denials would hide.
+func (p Proposal) readPolicies() (manifest.Manifests, error) {
+	p.Apply.NodeFirewalls = true
+	applied, err := manifest.Read(p.Apply)
+	if err == nil && len(applied.NodeFirewalls) > 0 {
+		err = fmt.Errorf("NodeFirewall %s cannot be evaluated, because connections to nodes are not recorded: leave it out, and apply it in audit mode", applied.NodeFirewalls[0].Name)
+	}
+	return applied, err
+}
+
 // DryRun evaluates a policy change against recorded flows. It needs access only to the namespaces of the changed
 // NetworkPolicies, and sets flows.Namespaces and flows.Pods itself. It returns warnings in Report.Notes instead of
 // printing them, so that both the CLI and the web UI can show them.
@@ -30,7 +40,7 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	var applied manifest.Manifests
 	var err error
 	if len(p.Apply.Paths) > 0 {
-		if applied, err = manifest.Read(p.Apply); err != nil {
+		if applied, err = p.readPolicies(); err != nil {
 			return Report{}, err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -14,11 +15,13 @@ import (
 
 // DiffReport describes the difference between two versions of the policies.
 type DiffReport struct {
-	result             diff.Result
-	hostNetworkChanges []Change
-	omissions          []string   // input that was not compared
-	flowGaps           []string   // reasons why the counts in lineUsage may be too low
-	lineUsage          []diff.Use // recorded traffic for each of result.Lines; nil without flow records
+	result              diff.Result
+	hostNetworkChanges  []Change
+	firewallChanges     []Change
+	firewallsTooComplex bool
+	omissions           []string   // input that was not compared
+	flowGaps            []string   // reasons why the counts in lineUsage may be too low
+	lineUsage           []diff.Use // recorded traffic for each of result.Lines; nil without flow records
 }
 
 // Change is one entry of a report: a set of connections whose verdict changes.
@@ -44,6 +47,9 @@ type Change struct {
 	PortNames []string `json:"portNames,omitempty"`
 	// Partial is true if only some of the described connections change, because other rules decide the rest.
 	Partial bool `json:"partial,omitempty"`
+	// NodeFirewall is true if Subjects are nodes, and Peers describes the outside hosts in CIDRs.
+	NodeFirewall bool           `json:"nodeFirewall,omitempty"`
+	CIDRs        []netip.Prefix `json:"cidrs,omitempty"`
 }
 
 // portRange is a range of ports of one protocol. The protocol "others" represents all protocols that have no ports.
@@ -63,12 +69,12 @@ func (c changeCause) String() string { return c.Direction + ": " + c.Now + "; be
 
 // Changed reports whether any connection is affected.
 func (r DiffReport) Changed() bool {
-	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges) > 0
+	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges)+len(r.firewallChanges) > 0
 }
 
 // Inconclusive reports whether the policies' selectors were too complex to compare, so that changes for pods outside
 // the input may have been missed.
-func (r DiffReport) Inconclusive() bool { return r.result.TooComplex }
+func (r DiffReport) Inconclusive() bool { return r.result.TooComplex || r.firewallsTooComplex }
 
 func (r DiffReport) changes() []Change {
 	names := r.result.Names()
@@ -95,7 +101,7 @@ func (r DiffReport) changes() []Change {
 		}
 		out = append(out, c)
 	}
-	return out
+	return append(out, r.firewallChanges...)
 }
 
 func newChange(l diff.Line, subjects, others []string) Change {

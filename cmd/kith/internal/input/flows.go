@@ -32,6 +32,8 @@ func parseFlows(name string, text []byte) (all []flow.Record, err error) {
 			err = errors.New("expected one JSON object per flow record, as written by `kith flows -o json`")
 		} else if err = records.Decode(&r); err != nil {
 			err = describeJSONError(err)
+		} else if r.Firewall != "" {
+			err = errors.New("this is a record of the node firewall, not of a pod; export the flows without --firewall")
 		} else {
 			err = validateRecord(r)
 		}

@@ -50,6 +50,9 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 	if err := i.deleteObjects(ctx, kept...); err != nil {
 		return err
 	}
+	if err := i.Retry(ctx, func() error { return i.removeFirewallConditions(ctx) }); err != nil {
+		return err
+	}
 	if kept != nil {
 		i.Printf("Kept DaemonSet %s until the cleanup, because wireguard-go may carry the tunnels between sites.", wireGuardDaemonSet)
 	}
@@ -60,7 +63,7 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 		return fmt.Errorf("deleted Kith's objects, but did not finish on %d of %d nodes\n%s\n"+
 			"a kubelet stops its agent when it is back; then run the command again to verify, or add --cleanup", len(unfinished), len(nodes), unfinished)
 	}
-	i.Printf("Removed the agents. Kept your policies and EgressGateways, the traffic histories, their CRDs and the namespace %s.", Namespace)
+	i.Printf("Removed the agents. Kept your policies, EgressGateways and NodeFirewalls, the traffic histories, their CRDs and the namespace %s.", Namespace)
 	i.Printf("Kith's keys, rules and CNI configuration are still on the nodes. To remove them, run: kith uninstall --cleanup")
 	return nil
 }
@@ -109,8 +112,8 @@ func (i Installer) RunOnNodes(ctx context.Context, s Settings, task nodetask.Tas
 	return errors.Join(append(errs, runner.Clear(ctx))...)
 }
 
-// removeAPIState removes the annotations and conditions that the agents wrote to the given Nodes, to policies and to
-// EgressGateways.
+// removeAPIState removes the annotations and conditions that the agents wrote to the given Nodes, to policies,
+// EgressGateways and NodeFirewalls.
 func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) error {
 	for _, n := range nodes {
 		// Retry, because an admission policy protects these annotations, and the API server may keep enforcing it for a
@@ -122,11 +125,19 @@ func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) erro
 	if err := ignoreNotFound(i.removeStatus(ctx, cluster.EgressGateways(), `{"conditions":[],"gateways":null}`)); err != nil {
 		return err
 	}
+	if err := i.removeFirewallConditions(ctx); err != nil {
+		return err
+	}
 	r, served, err := i.ServedClusterPolicies(ctx)
 	if err != nil || !served {
 		return err
 	}
 	return i.removeStatus(ctx, r, `{"conditions":[]}`)
+}
+
+// removeFirewallConditions is needed as soon as the agents are gone, because the management ports then reopen.
+func (i Installer) removeFirewallConditions(ctx context.Context) error {
+	return ignoreNotFound(i.removeStatus(ctx, cluster.NodeFirewalls(), `{"conditions":[]}`))
 }
 
 // removeStatus patches the status of all objects of a resource. Stale conditions would keep reporting them as enforced.

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/internal/names"
 )
 
-// CheckPolicy is like Check for a pattern of NAME or NAMESPACE/NAME that refers to policies of either kind.
+// CheckPolicy is like Check for a pattern of NAME or NAMESPACE/NAME that refers to policies or NodeFirewalls.
 func (r Resolver) CheckPolicy(ctx context.Context, pattern string) error {
 	if r.Client == nil {
 		return ErrOffline
@@ -28,6 +28,9 @@ func (r Resolver) CheckPolicy(ctx context.Context, pattern string) error {
 		}
 	}
 	var all []string
+	if !isQualified {
+		all, _ = r.Client.Names(ctx, cluster.NodeFirewalls()) // the CRD and the permission are optional
+	}
 	for _, resource := range resources {
 		err := r.Client.EachMetadata(ctx, resource, metav1.ListOptions{}, func(m *metav1.PartialObjectMetadata) error {
 			if isQualified {

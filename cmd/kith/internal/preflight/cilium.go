@@ -46,7 +46,7 @@ func ciliumFeatures() []ciliumFeature {
 			name: "egress gateway", keys: []string{"enable-egress-gateway", "enable-ipv4-egress-gateway"}, resources: []string{"ciliumegressgatewaypolicies"},
 			remedy: "Write a Kith EgressGateway for each policy. Until then, traffic leaves with the IP of each pod's node.",
 		},
-		{name: "host firewall", keys: []string{"enable-host-firewall"}, remedy: "Protect the nodes with another firewall."},
+		{name: "host firewall", keys: []string{"enable-host-firewall"}, remedy: "Write a Kith NodeFirewall. Until it is enforced, protect the nodes with another firewall."},
 		{
 			name: "local redirect policies", keys: []string{"enable-local-redirect-policy"}, resources: []string{"ciliumlocalredirectpolicies"},
 			remedy: "Use Services with internalTrafficPolicy: Local.",

@@ -24,6 +24,7 @@ func Print(w io.Writer, all Cluster, now time.Time) {
 	printPeers(w, all.Nodes, now)
 	printEncryption(w, all.Nodes)
 	printEgressGateways(w, all.Nodes)
+	printNodeFirewalls(w, all.Nodes)
 	printEnforcementWindows(w, all.Nodes, now)
 	PrintProblems(w, all.Problems)
 }

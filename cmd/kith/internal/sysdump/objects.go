@@ -47,6 +47,7 @@ func resourcesToDump(k *cluster.Client) []resourceDump {
 			"spec.publishNotReadyAddresses", "spec.sessionAffinity", "status.loadBalancer"}},
 		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, keptFields: []string{"addressType", "endpoints", "ports"}},
 		{file: "cluster/egressgateways", resource: cluster.EgressGateways(), keptFields: []string{"spec", "status"}, optional: true},
+		{file: "cluster/nodefirewalls", resource: cluster.NodeFirewalls(), keptFields: []string{"spec", "status"}, optional: true},
 		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), keptFields: []string{"data"}, namePattern: "kith"},
 		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: cluster.DaemonSet},
 		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: standbyDaemonSet},

@@ -155,6 +155,12 @@ func Local(ctx context.Context, socket string, f agentapi.Flow) (local LocalRepo
 	q := flow.Query{Last: recentFlowLimit, Filter: flow.Filter{
 		From: []string{f.Source.String(), local.Source.String()}, To: []string{f.Destination.String()}, Port: f.Port, Protocol: fmt.Sprint(f.Protocol),
 	}}
+	if slices.ContainsFunc(local.Checks, func(c agentapi.Check) bool {
+		return c.Kind == agentapi.CheckNodeFirewall && c.Result == agentapi.CheckFailed
+	}) {
+		q.Firewall = true
+		q.To, q.Port = []string{f.Dialed().Addr().String()}, f.Dialed().Port()
+	}
 	// Ignore errors, because flow recording may be disabled on this node.
 	_ = stream.Read(ctx, socket, q, func(r flow.Record) error { local.Flows = append(local.Flows, r); return nil })
 	return local, nil

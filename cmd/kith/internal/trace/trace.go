@@ -4,6 +4,7 @@ package trace
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -103,6 +104,9 @@ type Report struct {
 
 // Suggest fills in Suggested with the policies that would allow the connection.
 func (r *Report) Suggest() (err error) {
+	if r.At == why.Firewall && r.Verdict == why.Stops {
+		return errors.New("no NetworkPolicy can override the node firewall: add the client or the port to a NodeFirewall")
+	}
 	r.Suggested, err = PoliciesAllowing(r.snapshot, r.plannedPath)
 	return err
 }

@@ -41,11 +41,15 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	if err != nil {
 		return Unchanged, err
 	}
+	firewalls, err := o.prepareFirewalls(ctx, k, objects)
+	if err != nil {
+		return Unchanged, err
+	}
 	plan, err := planFromNodeClocks(ctx, k, o.Duration)
 	if err != nil {
 		return Unchanged, err
 	}
-	t := &trial{Client: k, expiry: plan.expiry, policies: objects, out: o.Out}
+	t := &trial{Client: k, expiry: plan.expiry, policies: objects, firewalls: firewalls, out: o.Out}
 	ready := readReadiness(ctx, k, t.watchedResources())
 	if ready.err != nil {
 		return Unchanged, ready.err
@@ -55,7 +59,7 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	}
 	err = t.start(ctx)
 	switch {
-	case len(t.trialNames()) == 0:
+	case !t.hasApplied():
 		return Unchanged, err
 	case err != nil:
 		return Unconfirmed, err
@@ -77,7 +81,11 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 		j.answers = readAnswer(o.In)
 		fmt.Fprintf(o.Err, "Keep these policies? Confirm before %s, or they expire at %s. [y/N]\n", formatLocalTime(j.plan.confirmBy), formatLocalTime(j.plan.firstExpiry))
 	}
-	keep, problems := j.wait(ctx)
+	keep, problems, err := t.wait(ctx, j)
+	if err != nil {
+		fmt.Fprintf(o.Out, "Cannot confirm: %v\n", err)
+		problems++
+	}
 	if !keep {
 		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies remain enforced until they expire at %s.\n", problems, formatLocalTime(j.plan.firstExpiry))
 		return Unconfirmed, nil
@@ -93,16 +101,30 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 	if len(late) > 0 {
 		return Unconfirmed, fmt.Errorf("policies kept, but these nodes did not receive the confirmation in time and will not enforce them until they do: %s", strings.Join(late, ", "))
 	}
+	if t.firewalls != nil {
+		if err := t.firewalls.awaitPermanent(ctx, j.plan.firstExpiry); err != nil {
+			return Unconfirmed, fmt.Errorf("policies kept, but %w", err)
+		}
+	}
 	fmt.Fprintln(o.Out, "Policies kept on all nodes.")
 	return Confirmed, nil
+}
+
+// wait returns whether to keep the objects, the number of problems, and the error of the NodeFirewalls' access check.
+func (t *trial) wait(ctx context.Context, c confirmation) (keep bool, problems int, err error) {
+	if t.firewalls != nil {
+		return t.firewalls.wait(ctx, c)
+	}
+	keep, problems = c.wait(ctx)
+	return keep, problems, nil
 }
 
 // formatLocalTime formats at as a time of day in the local time zone.
 func formatLocalTime(at time.Time) string { return at.Local().Format("15:04:05") }
 
-// readPolicies reads the policies to try from the manifests, sorted by name.
+// readPolicies reads the policies to try from the manifests, sorted by name, followed by the NodeFirewalls.
 func (o Options) readPolicies() ([]*trialPolicy, error) {
-	o.Source.Keep = true
+	o.Source.Keep, o.Source.NodeFirewalls = true, true
 	found, err := manifest.Read(o.Source)
 	if err != nil {
 		return nil, err
@@ -121,9 +143,10 @@ func (o Options) readPolicies() ([]*trialPolicy, error) {
 		}
 		all = append(all, o)
 	}
-	if len(all) == 0 {
+	if len(all)+len(found.NodeFirewalls) == 0 {
 		return nil, errors.New("the files contain no policies")
 	}
 	slices.SortFunc(all, func(a, b *trialPolicy) int { return strings.Compare(a.key.String(), b.key.String()) })
-	return all, nil
+	firewalls, err := firewallPolicies(found.NodeFirewalls)
+	return append(all, firewalls...), err
 }

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
@@ -25,29 +26,35 @@ import (
 // field that is recorded there but absent from its new manifest.
 const lastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
 
+// maxLastAppliedBytes leaves room for others in the 256 KiB that all annotations may have. A larger manifest is not
+// recorded, and needs kubectl apply --server-side.
+const maxLastAppliedBytes = 250 << 10
+
 const (
 	// Suffix is appended to the name of an existing policy to name the temporary object that holds its new version
 	// during a trial.
 	Suffix = "-trial"
 	// trialAnnotation marks the policies that a trial has created or suspended. If a policy has an enforce-from or
 	// enforce-until annotation but not this one, the user or another tool set it, and a trial must not overwrite it.
-	trialAnnotation = "kith.network/trial"
+	trialAnnotation = nodefirewall.TrialAnnotation
 )
 
 // trial is a set of policies that expire unless they are confirmed.
 type trial struct {
 	*cluster.Client
-	expiry   time.Time // expiry time, by the nodes' clocks
-	policies []*trialPolicy
-	out      io.Writer
+	expiry    time.Time // expiry time, by the nodes' clocks
+	policies  []*trialPolicy
+	firewalls *firewallTrial // nil without a NodeFirewall
+	out       io.Writer
 }
 
-// trialPolicy is one policy of a trial.
+// trialPolicy is one policy or NodeFirewall of a trial.
 type trialPolicy struct {
 	key       policy.Name
 	manifest  unstructured.Unstructured
 	resource  cluster.Resource
-	trialName policy.Name // name of the object that holds the new version; zero if the policy is unchanged
+	firewall  *nodefirewall.Object // nil for a policy
+	trialName policy.Name          // name of the object that holds the new version; zero if the policy is unchanged
 	// the spec of the object named key when the trial started, to detect changes by other clients
 	expectedSpec   any
 	overridesAudit bool // the trial added an annotation to override the namespace's audit mode
@@ -66,15 +73,20 @@ func newTrialPolicy(key policy.Name, text []byte) (*trialPolicy, error) {
 		o.manifest.SetNamespace(key.Namespace)
 		o.resource = cluster.NetworkPolicies.In(key.Namespace)
 	}
-	if policy.Audits(o.manifest.GetAnnotations()[identity.ModeKey]) {
-		return nil, fmt.Errorf("policy %s is in audit mode: to enforce it, remove the annotation %s from its manifest", key, identity.ModeKey)
+	return o, o.checkAnnotations()
+}
+
+// checkAnnotations returns an error if the manifest's annotations would keep a trial from enforcing it.
+func (p *trialPolicy) checkAnnotations() error {
+	if policy.Audits(p.manifest.GetAnnotations()[identity.ModeKey]) {
+		return fmt.Errorf("policy %s is in audit mode: to enforce it, remove the annotation %s from its manifest", p.key, identity.ModeKey)
 	}
 	for _, own := range []string{policy.FromKey, policy.UntilKey} {
-		if o.manifest.GetAnnotations()[own] != "" {
-			return nil, fmt.Errorf("policy %s has its own enforcement period: remove the annotation %s from its manifest, or use kubectl apply", key, own)
+		if p.manifest.GetAnnotations()[own] != "" {
+			return fmt.Errorf("policy %s has its own enforcement period: remove the annotation %s from its manifest, or use kubectl apply", p.key, own)
 		}
 	}
-	return o, nil
+	return nil
 }
 
 // withLastApplied returns a copy of u with the last-applied annotation, as kubectl apply would set it. The annotation
@@ -90,18 +102,26 @@ func (p *trialPolicy) withLastApplied(u unstructured.Unstructured) (*unstructure
 	if err != nil {
 		return nil, fmt.Errorf("write policy %s: %w", u.GetName(), err)
 	}
+	if len(text) > maxLastAppliedBytes {
+		return out, nil
+	}
 	return withAnnotation(*out, lastAppliedAnnotation, string(text)+"\n"), nil
 }
 
 // trialNames returns the names of the policy objects that the trial has applied, in the form in which flow records
-// refer to them.
+// refer to them. It omits NodeFirewalls.
 func (t *trial) trialNames() (all []string) {
 	for _, o := range t.policies {
-		if o.trialName != (policy.Name{}) {
+		if o.trialName != (policy.Name{}) && o.firewall == nil {
 			all = append(all, o.trialName.String())
 		}
 	}
 	return all
+}
+
+// hasApplied reports whether the trial may have written any object.
+func (t *trial) hasApplied() bool {
+	return slices.ContainsFunc(t.policies, func(o *trialPolicy) bool { return o.trialName != policy.Name{} })
 }
 
 // start applies all policies with the same expiry time.
@@ -112,8 +132,8 @@ func (t *trial) start(ctx context.Context) error {
 			err = t.applyTemporarily(ctx, o)
 		}
 		switch {
-		case err != nil && len(t.trialNames()) > 0:
-			return fmt.Errorf("apply policy %s: %w; the policies above expire at %s by the nodes' clocks", o.key, err, t.expiry.Format(time.RFC3339))
+		case err != nil && t.hasApplied():
+			return fmt.Errorf("apply policy %s: %w; what was applied expires at %s by the nodes' clocks", o.key, err, t.expiry.Format(time.RFC3339))
 		case err != nil:
 			return fmt.Errorf("apply policy %s: %w", o.key, err)
 		}
@@ -169,7 +189,8 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	case a[policy.UntilKey] != "":
 		return t.applyInPlace(ctx, o, "replaced (the previous version was not confirmed)")
 	}
-	if !o.wasInAuditMode(old) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
+	unconfirmed := o.firewall != nil && nodefirewall.Parse(old).AwaitsConfirmation()
+	if !o.wasInAuditMode(old) && !unconfirmed && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
 		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
 		return nil
 	}
@@ -186,7 +207,7 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	if err != nil {
 		return err
 	}
-	o.trialName, o.expectedSpec = as, old.Object["spec"]
+	o.expectedSpec = old.Object["spec"]
 	err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
 		*u = *withAnnotation(*withAnnotation(*u, policy.FromKey, until), trialAnnotation, "waits")
 		return o.checkUnmodified(u)
@@ -208,7 +229,7 @@ func (t *trial) applyInPlace(ctx context.Context, o *trialPolicy, how string) er
 	if err != nil {
 		return err
 	}
-	o.trialName, o.expectedSpec = o.key, made.Object["spec"]
+	o.expectedSpec = made.Object["spec"]
 	fmt.Fprintf(t.out, "%s %s, enforced until %s\n", o.key, how, until)
 	return nil
 }
@@ -226,7 +247,12 @@ func (t *trial) putTrialObject(ctx context.Context, o *trialPolicy, u unstructur
 	if err != nil {
 		return err
 	}
-	return t.Put(ctx, o.resource, whole)
+	err = t.Put(ctx, o.resource, whole)
+	// Without a response, the write may have succeeded: the new rules can cut the connection that created them.
+	if _, refused := errors.AsType[*apierrors.StatusError](err); !refused {
+		o.trialName = policy.Name{Namespace: o.key.Namespace, Name: u.GetName()}
+	}
+	return err
 }
 
 // makePermanent removes the expiry time from all policies, and replaces suspended policies with their new versions.
@@ -249,6 +275,9 @@ func (t *trial) makePermanent(ctx context.Context) error {
 			u.Object["spec"] = kept.Object["spec"]
 			u.SetLabels(mergeMaps(u.GetLabels(), kept.GetLabels()))
 			u.SetAnnotations(mergeMaps(u.GetAnnotations(), kept.GetAnnotations()))
+			if o.firewall != nil {
+				*u = *withAnnotation(*u, nodefirewall.ConfirmedAnnotation, o.firewall.Management.Digest)
+			}
 			return nil
 		})
 		if err == nil && o.trialName != o.key {
@@ -301,7 +330,9 @@ func (t *trial) nodesWithoutPolicies(ctx context.Context) (names []string) {
 func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []string) {
 	concerned := t.trialNames()
 	for _, o := range t.policies {
-		concerned = append(concerned, o.key.String())
+		if o.firewall == nil {
+			concerned = append(concerned, o.key.String())
+		}
 	}
 	keeps := map[string]bool{}
 	for {

@@ -175,7 +175,7 @@ func (d denialFilter) add(r flow.Record) bool {
 	if r.Lost == 0 {
 		key = fmt.Sprint(output.EndpointName(r.Source), output.EndpointName(r.Destination), r.Destination.Port, r.Protocol)
 	}
-	if d.reported[key] || r.Lost == 0 && !deniedByTrial(r, d.policies) {
+	if len(d.policies) == 0 || d.reported[key] || r.Lost == 0 && !deniedByTrial(r, d.policies) {
 		return false
 	}
 	d.reported[key] = true

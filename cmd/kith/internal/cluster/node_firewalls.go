@@ -1,0 +1,81 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
+	"k8s.io/client-go/metadata"
+	"k8s.io/client-go/rest"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+)
+
+// ExposureCommand is the hidden command that prints an agentapi.Exposure in an agent's container.
+const ExposureCommand = "node-exposure"
+
+// NodeFirewalls returns the NodeFirewall resource. The installations of older releases lack its CRD.
+func NodeFirewalls() Resource {
+	r := NewResource("kith.network", "nodefirewalls")
+	r.Version = "v1alpha1"
+	return r
+}
+
+// ListNodeFirewalls returns the cluster's NodeFirewalls, as the agents interpret them.
+func (c *Client) ListNodeFirewalls(ctx context.Context) (all []nodefirewall.Object, err error) {
+	err = c.Each(ctx, NodeFirewalls(), func(u *unstructured.Unstructured) error {
+		all = append(all, nodefirewall.Parse(u))
+		return nil
+	})
+	return all, err
+}
+
+// Exposures queries the agents in parallel. failed[i] is the error of agents[i], and names its node.
+func (c *Client) Exposures(ctx context.Context, agents []Agent) (all []agentapi.Exposure, failed []error) {
+	all, failed = make([]agentapi.Exposure, len(agents)), make([]error, len(agents))
+	var group errgroup.Group
+	group.SetLimit(Concurrency)
+	for i, a := range agents {
+		group.Go(func() error {
+			if err := c.RunOnAgent(ctx, a, &all[i], ExposureCommand); err != nil && strings.Contains(err.Error(), ExposureCommand+`"`) {
+				failed[i] = fmt.Errorf("the agent on %s is too old for NodeFirewalls: upgrade it", a.Node)
+			} else if err != nil {
+				failed[i] = fmt.Errorf("list the open ports of %s: %w", a.Node, err)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // the errors are in failed
+	return all, failed
+}
+
+// CheckNewConnection returns nil if the API server serves NodeFirewalls over a new connection.
+func (c *Client) CheckNewConnection(ctx context.Context) error {
+	config := rest.CopyConfig(c.config)
+	config.Dial = new(net.Dialer).DialContext // with its own dialer, a client shares no transport
+	httpClient, err := rest.HTTPClientFor(config)
+	if err != nil {
+		return err
+	}
+	defer utilnet.CloseIdleConnectionsFor(httpClient.Transport)
+	client, err := metadata.NewForConfigAndClient(config, httpClient)
+	if err == nil {
+		_, err = client.Resource(NodeFirewalls().GroupVersionResource).List(ctx, metav1.ListOptions{Limit: 1})
+	}
+	return err
+}
+
+// FirewallVersion returns the nodefirewall.Version of the rules in the node's kernel.
+func (n NodeStatus) FirewallVersion() string {
+	if n.Report == nil || n.Report.NodeFirewall == nil {
+		return ""
+	}
+	return cmp.Or(n.Report.NodeFirewall.Version, "unknown")
+}

@@ -1,0 +1,201 @@
+package suggest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/identity"
+)
+
+// exposedPort is a port that a host outside the cluster can connect to.
+type exposedPort struct {
+	number   int32
+	protocol corev1.Protocol
+}
+
+// portUsers names the Services, pods or nodes that expose each port.
+type portUsers map[exposedPort][]string
+
+func (u portUsers) add(number int32, protocol corev1.Protocol, user string) {
+	if p := (exposedPort{number, cmp.Or(protocol, corev1.ProtocolTCP)}); number != 0 && !slices.Contains(u[p], user) {
+		u[p] = append(u[p], user)
+	}
+}
+
+// FirewallDraft is what a group of nodes exposes.
+type FirewallDraft struct {
+	// Gaps has an error for each node whose sockets are unknown.
+	Gaps []error
+
+	selector                                       *metav1.LabelSelector
+	loadBalancers, nodePorts, hostPorts, listeners portUsers
+	managementPorts                                []uint16
+}
+
+func newFirewallDraft(selector *metav1.LabelSelector) *FirewallDraft {
+	return &FirewallDraft{selector: selector, loadBalancers: portUsers{}, nodePorts: portUsers{}, hostPorts: portUsers{}, listeners: portUsers{}}
+}
+
+// DraftFirewall reads the ports that the nodes with the given labels expose.
+func DraftFirewall(ctx context.Context, k *cluster.Client, nodeLabels string) (*FirewallDraft, error) {
+	selector, err := parseNodeSelector(nodeLabels)
+	if err != nil {
+		return nil, fmt.Errorf("-l %s: %w", nodeLabels, err)
+	}
+	var nodes []string
+	if err := cluster.EachItem(ctx, k.API.CoreV1().Nodes().List, metav1.ListOptions{LabelSelector: nodeLabels}, func(n *corev1.Node) error {
+		nodes = append(nodes, n.Name)
+		return nil
+	}); err != nil {
+		return nil, cluster.RequestError("list", cluster.Nodes, err)
+	}
+	agents, err := k.Agents(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if agents = slices.DeleteFunc(agents, func(a cluster.Agent) bool { return !slices.Contains(nodes, a.Node) }); len(agents) == 0 {
+		return nil, fmt.Errorf("no node that runs Kith has the labels %q", nodeLabels)
+	}
+	d := newFirewallDraft(selector)
+	exposures, failed := k.Exposures(ctx, agents)
+	for i, a := range agents {
+		d.addNode(a.Node, exposures[i])
+	}
+	d.Gaps = slices.DeleteFunc(failed, func(err error) bool { return err == nil })
+	servicesErr := cluster.EachItem(ctx, k.API.CoreV1().Services("").List, metav1.ListOptions{}, func(s *corev1.Service) error { d.addService(s); return nil })
+	podsErr := cluster.EachItem(ctx, k.API.CoreV1().Pods("").List, metav1.ListOptions{}, func(p *corev1.Pod) error {
+		if slices.Contains(nodes, p.Spec.NodeName) {
+			d.addPod(p)
+		}
+		return nil
+	})
+	return d, errors.Join(cluster.RequestError("list", cluster.Services, servicesErr), cluster.RequestError("list", cluster.Pods, podsErr))
+}
+
+// parseNodeSelector is like metav1.ParseToLabelSelector, but also accepts the operator !=.
+func parseNodeSelector(text string) (*metav1.LabelSelector, error) {
+	requirements, err := labels.ParseToRequirements(text)
+	if err != nil {
+		return nil, err
+	}
+	var terms []string
+	for _, r := range requirements {
+		term := r.String()
+		if key, value, found := strings.Cut(term, "!="); found {
+			term = key + " notin (" + value + ")"
+		}
+		terms = append(terms, term)
+	}
+	return metav1.ParseToLabelSelector(strings.Join(terms, ","))
+}
+
+func (d *FirewallDraft) addNode(name string, e agentapi.Exposure) {
+	d.managementPorts = slices.Compact(slices.Sorted(slices.Values(append(d.managementPorts, e.ManagementPorts...))))
+	for _, l := range e.Listeners {
+		if port := l.Address.Port(); l.Protocol == "UDP" || l.Protocol == "TCP" && !slices.Contains(e.ManagementPorts, port) {
+			d.listeners.add(int32(port), corev1.Protocol(l.Protocol), name)
+		}
+	}
+}
+
+func (d *FirewallDraft) addService(s *corev1.Service) {
+	name := s.Namespace + "/" + s.Name
+	for _, p := range s.Spec.Ports {
+		d.nodePorts.add(p.NodePort, p.Protocol, name)
+		if s.Spec.Type == corev1.ServiceTypeLoadBalancer || len(s.Spec.ExternalIPs) > 0 {
+			d.loadBalancers.add(p.Port, p.Protocol, name)
+		}
+	}
+	d.nodePorts.add(s.Spec.HealthCheckNodePort, corev1.ProtocolTCP, name+" (health check)")
+	delete(d.listeners, exposedPort{s.Spec.HealthCheckNodePort, corev1.ProtocolTCP})
+}
+
+// addPod adds a pod's hostPorts. The ports of a hostNetwork pod are among its node's sockets, if it listens on them.
+func (d *FirewallDraft) addPod(p *corev1.Pod) {
+	if p.Spec.HostNetwork || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
+		return
+	}
+	for _, container := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		for _, port := range container.Ports {
+			if ip, _ := netip.ParseAddr(port.HostIP); !ip.IsLoopback() {
+				d.hostPorts.add(port.HostPort, port.Protocol, p.Namespace+"/"+p.Name)
+			}
+		}
+	}
+}
+
+// internalUse describes a node's port that normally has no clients outside the cluster, and returns "" for any other.
+func internalUse(p exposedPort) string {
+	const firstEphemeralPort, lastEphemeralPort = 32768, 60999
+	if p.protocol == corev1.ProtocolUDP && firstEphemeralPort <= p.number && p.number <= lastEphemeralPort {
+		return "probably a client's socket; allow it if it is a VPN"
+	}
+	return map[int32]string{
+		111: "rpcbind", 2379: "etcd", 2380: "etcd", 2381: "etcd", 5355: "LLMNR", 7946: "memberlist", 9100: "node-exporter",
+		10248: "kubelet", 10249: "kube-proxy", 10250: "kubelet", 10255: "kubelet",
+		10256: "kube-proxy; a cloud's load balancer may use it for health checks",
+		10257: "kube-controller-manager", 10258: "cloud-controller-manager", 10259: "kube-scheduler",
+	}[p.number]
+}
+
+func (u portUsers) sorted() []exposedPort {
+	return slices.SortedFunc(maps.Keys(u), func(a, b exposedPort) int {
+		return cmp.Or(cmp.Compare(a.number, b.number), cmp.Compare(a.protocol, b.protocol))
+	})
+}
+
+func (u portUsers) line(p exposedPort) string {
+	return fmt.Sprintf("- {port: %d, protocol: %s} # %s", p.number, p.protocol, output.Abbreviate(u[p]))
+}
+
+// YAML returns a NodeFirewall in audit mode, with a comment for each port.
+func (d *FirewallDraft) YAML() []byte {
+	var b bytes.Buffer
+	selector, _ := json.Marshal(d.selector) // cannot fail
+	name := "nodes"
+	if string(selector) != "{}" { // drafts for different nodes must not replace each other
+		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE(selector))
+	}
+	fmt.Fprintf(&b, "apiVersion: %s\nkind: %s\nmetadata:\n  name: %s\n  annotations:\n    %s: audit\nspec:\n  nodeSelector: %s\n  ingress:\n",
+		nodefirewall.APIVersion, nodefirewall.Kind, name, identity.ModeKey, selector)
+	public := maps.Clone(d.listeners)
+	maps.DeleteFunc(public, func(p exposedPort, _ []string) bool { return internalUse(p) != "" })
+	for _, section := range []struct {
+		title string
+		ports portUsers
+	}{{"Load balancer and external IPs", d.loadBalancers}, {"NodePorts", d.nodePorts}, {"hostPorts", d.hostPorts}, {"Node processes and hostNetwork pods", public}} {
+		for chunk := range slices.Chunk(section.ports.sorted(), nodefirewall.MaxPortsPerRule) {
+			fmt.Fprintf(&b, "  # %s\n  - ports:\n", section.title)
+			for _, p := range chunk {
+				fmt.Fprintf(&b, "    %s\n", section.ports.line(p))
+			}
+		}
+	}
+	if len(public) < len(d.listeners) {
+		b.WriteString("  # Left closed. Nodes and pods reach these ports without a rule.\n")
+	}
+	for _, p := range d.listeners.sorted() {
+		if use := internalUse(p); use != "" {
+			fmt.Fprintf(&b, "  # %s: %s\n", d.listeners.line(p), use)
+		}
+	}
+	fmt.Fprintf(&b, "  # The management ports, TCP %v, stay open to all unless you restrict them:\n  # management: {from: [198.51.100.0/24]}\n", d.managementPorts)
+	return b.Bytes()
+}

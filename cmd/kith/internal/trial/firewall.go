@@ -1,0 +1,105 @@
+package trial
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/policy"
+)
+
+// firewallTrial is the part of a trial that concerns NodeFirewalls.
+type firewallTrial struct {
+	access  *accessCheck
+	denials *firewallDenials
+}
+
+// prepareFirewalls returns nil if there is no NodeFirewall among the objects.
+func (o Options) prepareFirewalls(ctx context.Context, k *cluster.Client, objects []*trialPolicy) (*firewallTrial, error) {
+	var firewalls []nodefirewall.Object
+	for _, p := range objects {
+		if p.firewall != nil {
+			firewalls = append(firewalls, *p.firewall)
+		}
+	}
+	if len(firewalls) == 0 {
+		return nil, nil
+	}
+	if o.Duration < minFirewallTrial {
+		return nil, fmt.Errorf("--confirm %s: a trial of a NodeFirewall needs at least %s", o.Duration, minFirewallTrial)
+	}
+	access, err := newAccessCheck(ctx, k, firewalls, o.Out)
+	if err != nil {
+		return nil, err
+	}
+	return &firewallTrial{access, newFirewallDenials(access)}, nil
+}
+
+// firewallPolicies converts the NodeFirewalls of the input. Those with a management list come last, because applying one
+// may end this machine's access.
+func firewallPolicies(found []manifest.NodeFirewall) ([]*trialPolicy, error) {
+	var first, last []*trialPolicy
+	for _, f := range found {
+		p := &trialPolicy{key: policy.Name{Name: f.Name}, manifest: f.Manifest, resource: cluster.NodeFirewalls(), firewall: &f.Object}
+		if err := p.checkAnnotations(); err != nil {
+			return nil, err
+		}
+		if f.Management.Requested {
+			last = append(last, p)
+		} else {
+			first = append(first, p)
+		}
+	}
+	return append(first, last...), nil
+}
+
+// wait is like [confirmation.wait], but the objects are kept only if the access check passes, whatever the user
+// answers. It returns the check's error.
+func (f *firewallTrial) wait(ctx context.Context, c confirmation) (keep bool, problems int, err error) {
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
+	go f.denials.follow(ctx, f.access, c.plan.start)
+	verified := make(chan error, 1)
+	go func() {
+		ctx, cancel := context.WithDeadline(ctx, c.plan.confirmBy)
+		defer cancel()
+		err := f.access.verify(ctx)
+		if verified <- err; err != nil {
+			abort()
+		}
+	}()
+	counted := false
+	if policyProblems := c.findMissedProblems; policyProblems != nil {
+		c.findMissedProblems = func() []string {
+			if err = <-verified; err != nil {
+				return nil
+			}
+			counted = true
+			return append(policyProblems(), f.denials.finalProblems(ctx, f.access, c.plan.start)...)
+		}
+	}
+	keep, problems = c.wait(ctx)
+	if !counted {
+		if err == nil && (keep || ctx.Err() != nil || !time.Now().Before(c.plan.confirmBy)) {
+			err = <-verified
+		}
+		denials, _ := f.denials.result()
+		problems += len(denials)
+	}
+	return keep && err == nil, problems, err
+}
+
+// awaitPermanent waits until all nodes have the confirmed objects, and names the annotations that manifests lack.
+func (f *firewallTrial) awaitPermanent(ctx context.Context, expiry time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, max(time.Until(expiry), 2*connectTimeout))
+	defer cancel()
+	for _, o := range f.access.unconfirmed {
+		if !o.Management.Confirmed() {
+			fmt.Fprintf(f.access.out, "If Git manages NodeFirewall %s, commit its annotation %s: %q\n", o.Name, nodefirewall.ConfirmedAnnotation, o.Management.Digest)
+		}
+	}
+	return f.access.awaitRules(ctx)
+}

@@ -1,0 +1,297 @@
+package trial
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/overlay"
+)
+
+const (
+	// minFirewallTrial leaves time for every kubelet to renew its Lease, which it does every ten seconds.
+	minFirewallTrial   = 30 * time.Second
+	connectTimeout     = 5 * time.Second
+	accessPollInterval = 2 * time.Second
+)
+
+// accessCheck verifies that the NodeFirewalls of a trial lock out neither the operator nor a node.
+type accessCheck struct {
+	*cluster.Client
+	out    io.Writer
+	agents []cluster.Agent
+	// before has the cluster's objects at the start, and exposures those of each agent's node.
+	before    []nodefirewall.Object
+	exposures []agentapi.Exposure
+	// unconfirmed has the trial's objects whose management list is not confirmed in the cluster yet.
+	unconfirmed []nodefirewall.Object
+	// reachable has the management endpoints that accepted a connection from this machine at the start.
+	reachable []netip.AddrPort
+}
+
+// newAccessCheck records the state before the objects are applied.
+func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewall.Object, out io.Writer) (a *accessCheck, err error) {
+	a = &accessCheck{Client: k, out: out}
+	if a.before, err = k.ListNodeFirewalls(ctx); apierrors.IsNotFound(err) {
+		return nil, errors.New("the cluster lacks the NodeFirewall CRD: upgrade Kith")
+	} else if err != nil {
+		return nil, err
+	}
+	if a.agents, err = k.Agents(ctx); err != nil {
+		return nil, err
+	}
+	a.agents = slices.DeleteFunc(a.agents, func(agent cluster.Agent) bool { return agent.Object == nil }) // of deleted Nodes
+	if err := a.findUnconfirmed(objects); err != nil {
+		return nil, err
+	}
+	var failed []error
+	a.exposures, failed = k.Exposures(ctx, a.agents)
+	if _, err := a.kubeletHeartbeats(ctx); errors.Join(append(failed, err)...) != nil {
+		return nil, errors.Join(append(failed, err)...)
+	}
+	var candidates []netip.AddrPort
+	for i, agent := range a.agents {
+		if selected := nodefirewall.Select(slices.Concat(objects, a.before), agent.Object.Labels); len(selected) > 0 {
+			candidates = append(candidates, managementEndpoints(agent.Object, a.exposures[i], selected)...)
+		}
+	}
+	a.reachable, _ = connectAll(ctx, candidates)
+	return a, nil
+}
+
+// findUnconfirmed sets a.unconfirmed. It returns an error for an object whose effect a trial would not show.
+func (a *accessCheck) findUnconfirmed(objects []nodefirewall.Object) error {
+	others := slices.DeleteFunc(slices.Clone(a.before), func(old nodefirewall.Object) bool {
+		return !old.EnforcedAt(time.Now()) || !old.AwaitsConfirmation() || slices.Contains(nodefirewall.Names(objects), old.Name)
+	})
+	for _, o := range objects {
+		if !slices.ContainsFunc(a.agents, func(agent cluster.Agent) bool { return o.Selects(agent.Object.Labels) }) {
+			return fmt.Errorf("NodeFirewall %s selects no node, so a trial would show nothing: correct spec.nodeSelector, or use kubectl apply", o.Name)
+		}
+		if !o.Management.Requested || slices.ContainsFunc(a.before, func(old nodefirewall.Object) bool {
+			return old.Name == o.Name && old.EnforcedAt(time.Now()) && !old.InTrial && old.Management.Confirmed() && old.Management.Digest == o.Management.Digest
+		}) {
+			continue
+		}
+		for _, agent := range a.agents {
+			if open := nodefirewall.Select(others, agent.Object.Labels); len(open) > 0 && o.Selects(agent.Object.Labels) {
+				return fmt.Errorf("the management list of NodeFirewall %s cannot be tested, because the unconfirmed NodeFirewall %s keeps those ports open on %s: apply both together, or delete %[2]s",
+					o.Name, open[0].Name, agent.Node)
+			}
+		}
+		a.unconfirmed = append(a.unconfirmed, o)
+	}
+	return nil
+}
+
+// managementEndpoints returns each address of a node with each management port on which it listens.
+func managementEndpoints(node *corev1.Node, e agentapi.Exposure, objects []nodefirewall.Object) (all []netip.AddrPort) {
+	ports := slices.Clone(e.ManagementPorts)
+	for _, o := range objects {
+		ports = append(ports, o.Management.Ports...)
+	}
+	hub, _ := netip.ParseAddrPort(node.Annotations[overlay.HubAnnotation])
+	addrs := []netip.Addr{hub.Addr()}
+	for _, address := range node.Status.Addresses {
+		addr, _ := netip.ParseAddr(address.Address)
+		addrs = append(addrs, addr)
+	}
+	for _, l := range e.Listeners {
+		for _, addr := range addrs {
+			endpoint := netip.AddrPortFrom(addr, l.Address.Port())
+			if addr.IsGlobalUnicast() && l.Protocol == "TCP" && slices.Contains(ports, endpoint.Port()) && !slices.Contains(all, endpoint) {
+				all = append(all, endpoint)
+			}
+		}
+	}
+	return all
+}
+
+// connectAll opens and closes one TCP connection to each endpoint.
+func connectAll(ctx context.Context, endpoints []netip.AddrPort) (connected []netip.AddrPort, failed []string) {
+	succeeded := make([]bool, len(endpoints))
+	var group errgroup.Group
+	group.SetLimit(4 * cluster.Concurrency)
+	for i, endpoint := range endpoints {
+		group.Go(func() error {
+			conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", endpoint.String())
+			if succeeded[i] = err == nil; err != nil {
+				return err
+			}
+			return conn.Close()
+		})
+	}
+	_ = group.Wait() // the results are in succeeded
+	for i, endpoint := range endpoints {
+		if succeeded[i] {
+			connected = append(connected, endpoint)
+		} else {
+			failed = append(failed, endpoint.String())
+		}
+	}
+	return connected, failed
+}
+
+// verify returns nil once the rules are in force, and new connections have shown that nobody is locked out.
+func (a *accessCheck) verify(ctx context.Context) error {
+	if err := a.awaitRules(ctx); err != nil {
+		return err
+	}
+	heartbeats, err := a.kubeletHeartbeats(ctx)
+	known, failed := a.Exposures(ctx, a.agents)
+	if err = cmp.Or(a.checkAPIServer(ctx), err, errors.Join(failed...)); err != nil {
+		return err
+	}
+	if _, lost := connectAll(ctx, a.reachable); len(lost) > 0 {
+		return fmt.Errorf("this machine can no longer connect to %s: add its address in each IP family to management.from", output.Abbreviate(lost))
+	}
+	fmt.Fprintf(a.out, "New connections from this machine reach the API server, and the management ports that responded before (%d).\n", len(a.reachable))
+	if err := a.awaitListedClients(ctx, known); err != nil {
+		return err
+	}
+	if err := a.poll(ctx, func() error { return a.checkKubelets(ctx, heartbeats) }); err != nil {
+		return err
+	}
+	fmt.Fprintln(a.out, "Every kubelet still reaches the API server.")
+	return nil
+}
+
+func (a *accessCheck) checkAPIServer(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	defer cancel()
+	if err := a.CheckNewConnection(ctx); err != nil {
+		return fmt.Errorf("this machine can no longer connect to the API server; management.from must list its address, and that of any load balancer in between: %w", err)
+	}
+	return nil
+}
+
+// poll repeats check until it succeeds, ctx ends, or this machine has lost the API server.
+func (a *accessCheck) poll(ctx context.Context, check func() error) (last error) {
+	for {
+		err := check()
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return cmp.Or(last, err) // the earlier error names the cause
+		}
+		last = err
+		if err := a.checkAPIServer(ctx); err != nil && ctx.Err() == nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(accessPollInterval):
+		}
+	}
+}
+
+// awaitRules waits until every node enforces the cluster's current objects, including their restrictions.
+func (a *accessCheck) awaitRules(ctx context.Context) error {
+	return a.poll(ctx, func() error {
+		objects, err := a.ListNodeFirewalls(ctx)
+		if err != nil {
+			return err
+		}
+		nodes, err := a.ExecReports(ctx, cluster.Summarized)
+		if behind := a.nodesWithoutRules(objects, nodes); len(behind) > 0 {
+			return fmt.Errorf("these nodes do not report that they enforce the NodeFirewalls: %s", output.Abbreviate(behind))
+		}
+		return err
+	})
+}
+
+func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []cluster.NodeStatus) (behind []string) {
+	for _, n := range nodes {
+		if n.Object == nil {
+			continue
+		}
+		selected := nodefirewall.Select(objects, n.Object.Labels)
+		if n.Report == nil || n.FirewallVersion() != nodefirewall.Version(selected) {
+			behind = append(behind, n.Node)
+			continue
+		}
+		mustRestrict := len(nodefirewall.Select(a.unconfirmed, n.Object.Labels)) > 0 || nodefirewall.Enforced(selected, nodefirewall.Network{}, n.Report.Audit.Clock).Restricted
+		if f := n.Report.NodeFirewall; mustRestrict && (f == nil || f.Management != agentapi.ManagementRestricted) {
+			behind = append(behind, n.Node+" (management ports still open)")
+		}
+	}
+	return behind
+}
+
+// awaitListedClients waits until each unconfirmed list has admitted a connection that is not in known. This machine's
+// access alone proves nothing about a list: it may be a node, or be allowed by another rule.
+func (a *accessCheck) awaitListedClients(ctx context.Context, known []agentapi.Exposure) error {
+	for _, o := range a.unconfirmed {
+		prompted := false
+		err := a.poll(ctx, func() error {
+			current, _ := a.Exposures(ctx, a.agents) // a node that does not respond has no clients
+			for i, agent := range a.agents {
+				if client, found := newListedClient(o, known[i], current[i]); found && o.Selects(agent.Object.Labels) {
+					fmt.Fprintf(a.out, "%s accepted a new management connection from %s, which NodeFirewall %s lists.\n", agent.Node, client, o.Name)
+					return nil
+				}
+			}
+			if !prompted {
+				prompted = true
+				fmt.Fprintf(a.out, "Waiting: open a new SSH or API connection to a node that NodeFirewall %s selects, from an address in its management.from that is not a node.\n", o.Name)
+			}
+			return fmt.Errorf("no selected node has seen a new connection to a management port from an address in management.from of NodeFirewall %s", o.Name)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func newListedClient(o nodefirewall.Object, before, now agentapi.Exposure) (netip.Addr, bool) {
+	for _, client := range now.ManagementClients {
+		if o.Management.Lists(client.Addr()) && !slices.Contains(before.ManagementClients, client) {
+			return client.Addr(), true
+		}
+	}
+	return netip.Addr{}, false
+}
+
+// kubeletHeartbeats returns the resource version of each Node's Lease.
+func (a *accessCheck) kubeletHeartbeats(ctx context.Context) (map[string]string, error) {
+	versions := map[string]string{}
+	err := cluster.EachItem(ctx, a.API.CoordinationV1().Leases(corev1.NamespaceNodeLease).List, metav1.ListOptions{}, func(l *coordinationv1.Lease) error {
+		versions[l.Name] = l.ResourceVersion
+		return nil
+	})
+	return versions, cluster.RequestError("list", cluster.NewResource(coordinationv1.GroupName, "leases").In(corev1.NamespaceNodeLease), err)
+}
+
+// checkKubelets returns an error unless every kubelet has renewed its Lease. A kubelet may use a load balancer that
+// the agents and this machine bypass.
+func (a *accessCheck) checkKubelets(ctx context.Context, before map[string]string) error {
+	now, err := a.kubeletHeartbeats(ctx)
+	var silent []string
+	for _, agent := range a.agents {
+		if now[agent.Node] == before[agent.Node] {
+			silent = append(silent, agent.Node)
+		}
+	}
+	if err == nil && len(silent) > 0 {
+		return fmt.Errorf("the kubelets of %s have not reached the API server since the rules took effect; if they use a load balancer or NAT, add its address to management.from", output.Abbreviate(silent))
+	}
+	return err
+}

@@ -1,0 +1,51 @@
+package manifest
+
+import (
+	"encoding/json"
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	utiljson "k8s.io/apimachinery/pkg/util/json"
+
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+)
+
+// NodeFirewall is a valid NodeFirewall with its manifest.
+type NodeFirewall struct {
+	nodefirewall.Object
+	Manifest unstructured.Unstructured
+}
+
+func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
+	if !r.evaluatesFirewalls {
+		r.skippedFirewalls = append(r.skippedFirewalls, at.describe(t.Kind))
+		return
+	}
+	var o struct {
+		metav1.TypeMeta   `json:",inline"`
+		metav1.ObjectMeta `json:"metadata"`
+		Spec              json.RawMessage `json:"spec"`
+		Status            json.RawMessage `json:"status"`
+	}
+	if !r.decodeObject(&at, nodefirewall.Kind, &o) {
+		return
+	}
+	if t.APIVersion != nodefirewall.APIVersion || t.Kind != nodefirewall.Kind {
+		r.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not supported: use %s %s", t.APIVersion, t.Kind, nodefirewall.APIVersion, nodefirewall.Kind))
+		return
+	}
+	var spec any
+	_ = utiljson.Unmarshal(o.Spec, &spec) // fails only without a spec, which Parse reports
+	// Copy only what users write, so that the output of kubectl get can be applied again.
+	u := unstructured.Unstructured{Object: map[string]any{"apiVersion": t.APIVersion, "kind": t.Kind, "spec": spec}}
+	u.SetName(o.Name)
+	u.SetLabels(o.Labels)
+	u.SetAnnotations(o.Annotations)
+	f := NodeFirewall{nodefirewall.Parse(&u), u}
+	const maxErrors = 20
+	for _, e := range f.Errors[:min(len(f.Errors), maxErrors)] {
+		r.addFieldError(at, e.Field, e.Message)
+	}
+	r.firewalls = append(r.firewalls, f)
+}
