@@ -58,6 +58,9 @@ const (
 // OutsideAddresses returns the IPs of the external host, which has no route to any pod.
 func (c *Cluster) OutsideAddresses() []netip.Addr { return c.underlayAddrs(outsideHostNumber) }
 
+// MachineAddresses returns this machine's IPs on the node network.
+func (c *Cluster) MachineAddresses() []netip.Addr { return c.underlayAddrs(machineHostNumber) }
+
 func (c *Cluster) makeNetwork(ctx context.Context) error {
 	// Serialize clusters that start concurrently: freeSubnetIndex sees a subnet as used only once its route exists, so
 	// two clusters could pick the same one.

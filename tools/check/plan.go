@@ -34,6 +34,9 @@ const guestTestPattern = "^(" +
 	"TestForgedICMPDoesNotLowerConfirmedPathMTU|" +
 	"TestDontFragmentIsSetOnlyOnMTUProbes|" +
 	"TestEgressGatewayUsesOnlyItsAddresses|" +
+	"TestNodeFirewallMatchesReferenceEvaluator|" +
+	"TestNodeFirewallLogsServedPortsDespiteAScan|" +
+	"TestNodeFirewallReopensOnlyManagementPortsWithoutLease|" +
 	"TestIPVS.*|" +
 	"TestFastPath.*|" +
 	"TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround|" +
@@ -99,6 +102,7 @@ func extendedPlan() []stageRound {
 				e2eStage("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeStartsPodsAfterReregisteringWithNewPodCIDR$", ".")},
 			{"node-encryption", "encrypted node traffic on a dual-stack cluster", e2eStage("", "-run", "^TestNodeTrafficIsEncryptedOnlyWithEncryptNodes$", "./internal/sites")},
 			{"egress", "egress gateways: pod starts, failover and a floating IP, and pods behind NAT", e2eStage("", "./internal/egress")},
+			{"firewall", "the node firewall: scans with both kube-proxy modes, lock-outs, new nodes and NAT", e2eStage("", "./internal/firewall")},
 			{"site-faults", "failures of hubs and NAT routers", e2eStage("", "-run", "^TestConnectionsSurviveNATAndHubFaults$", "./internal/sites")},
 			{"site-status", "kith status with wrong CNI directories, and for sites without a tunnel", e2eStage("", "-run", "^TestStatusNamesCausesWithoutExec$", "./internal/sites")},
 			{"line-outages", "line outages of 25 to 300 seconds at one site", e2eStage("", "-run", "^TestSiteRecoversFromUplinkOutages$", "./internal/sites")},

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -169,18 +168,7 @@ func (c *testCluster) startPod(name, app string, node int) testPod {
 	c.T.Helper()
 	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: default, labels: {app: %s, name: %[1]s}},
   spec: {nodeName: %[3]s, terminationGracePeriodSeconds: 1, containers: [{name: idle, image: %q}]}}`, name, app, c.node(node), artifacts.PauseImage)))
-	p, uid := testPod{testCluster: c, name: name}, c.MustKubectl("get", "pod", name, "-o", "jsonpath={.metadata.uid}")
-	c.MustKubectl("wait", "--for=condition=Ready", "--timeout=5m", "pod/"+name)
-	pids, err := c.Processes(c.node(node), "pause")
-	for _, pid := range pids {
-		if cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)); strings.Contains(string(cgroups), uid) {
-			p.netns = fmt.Sprintf("/proc/%d/ns/net", pid)
-		}
-	}
-	if p.netns == "" {
-		c.T.Fatalf("pod %s has no process (%v)", name, err)
-	}
-	return p
+	return testPod{c, name, c.PodNetns(c.node(node), name)}
 }
 
 func dialFrom(netns, protocol string, to netip.AddrPort) (conn net.Conn, err error) {

@@ -78,6 +78,8 @@ func allActions() []*action {
 		{name: "rotate-mesh-keys", runsOnKinds: controlPlane, inject: rotateMeshKeys},
 		{name: "rotate-gossip-key", runsOnKinds: controlPlane, inject: rotateGossipKey},
 		{name: "edit-egress-gateway", runsOnKinds: controlPlane, inject: editEgressGateway},
+		{name: "edit-node-firewall", runsOnKinds: controlPlane, inject: editNodeFirewall},
+		{name: "node-firewall", runsOnKinds: controlPlane | publicNode, inject: addNodeFirewall},
 
 		{name: "kill-agent", class: instantFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: killAction(agentProgram)},
 		{name: "kill-wireguard", class: instantFault, usesResources: resourceAgent, disruptsFlow: crossesTunnelOf, inject: killAction(wireGuardProgram)},
@@ -179,7 +181,11 @@ func (f *runningFault) awaitInterruption() error {
 // untrusted pod to the next node's trusted pod. It returns deny as the repair, and registers a check that the port is
 // denied again afterward.
 func (f *runningFault) temporarilyAllowPort(port uint16, allow, deny func() error) (func() error, error) {
-	probe := f.traffic.findUDPFlow(f.target.untrustedPod, f.target.next.trustedPod, port)
+	return f.temporarilyAllow(f.traffic.findUDPFlow(f.target.untrustedPod, f.target.next.trustedPod, port), allow, deny)
+}
+
+// temporarilyAllow is like temporarilyAllowPort for any denied flow.
+func (f *runningFault) temporarilyAllow(probe *flow, allow, deny func() error) (func() error, error) {
 	f.traffic.suspendDenial(probe)
 	before := f.traffic.state(probe).arrived
 	f.afterRepair(func() error { return f.awaitDenial(probe) })

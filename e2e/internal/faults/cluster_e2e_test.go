@@ -147,7 +147,7 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	addFlows(l.traffic, l.nodes)
 	fixture.Must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, manifestWithWireGuard(t, b.repoRoot)))
 	l.startEgressGateway(started)
-	fixture.Must(t, runUntilError(l.startEndpoints, l.startTraffic))
+	fixture.Must(t, runUntilError(l.addInboundFlows, l.startEndpoints, l.startTraffic))
 	return l
 }
 
@@ -184,7 +184,7 @@ func (c *testCluster) startTraffic() error {
 			}
 			return c.traffic.requireReplies(time.Time{})
 		})
-	}, c.applyStep(renderPolicies(c.nodes)))
+	}, c.applyStep(renderPolicies(c.nodes)), c.startFirewall)
 	if err != nil {
 		return err
 	}

@@ -23,11 +23,18 @@ func TestEachInvariantDetectsOnlyItsOwnViolation(t *testing.T) {
 		return []statusRun{{interval: span(second, second+1), exitCode: exitCode}}
 	}
 	cut, rebooted := faults("line-outage", second, 0, 50), faults("reboot", second, 0, 10)
-	const none, delivered, readable, late, unreported, stale, foreign = -1, 0, 1, 2, 3, 4, 5
+	const none, delivered, readable, late, unreported, stale, foreign, lost = -1, 0, 1, 2, 3, 4, 5, 6
+	inbound := func(to *endpoint, second int) roundHistory {
+		return roundHistory{faults: rebooted, deniedDeliveries: []probe{{flow: &flow{from: newNode(3, "outside", externalHost).hostNetwork, to: to}, sent: at(second)}}}
+	}
 	for name, c := range map[string]struct {
 		roundHistory
 		want int // index in allInvariants of the one invariant that must be violated, or none
 	}{
+		"lost node":                     {roundHistory{lostNodes: []string{"n2"}}, lost},
+		"outside to a booting node":     {inbound(second.hostNetwork, 11), none},
+		"outside to a booted node":      {inbound(second.hostNetwork, 13), delivered},
+		"outside to a pod at boot":      {inbound(second.untrustedPod, 11), delivered},
 		"foreign source":                {roundHistory{foreignSources: []string{"10.89.0.12"}}, foreign},
 		"denied packet":                 {roundHistory{deniedDeliveries: []probe{{flow: podFlow}}}, delivered},
 		"node traffic in the window":    {roundHistory{faults: rebooted, cleartextProbes: []probe{{flow: hostFlow, sent: at(11)}}}, none},

@@ -32,6 +32,7 @@ func allInvariants() []invariant {
 		{"kith status fails while traffic or pod starts have failed for 30 s", findUnreportedFailures},
 		{"kith status succeeds a minute after the repair", findStaleStatusErrors},
 		{"selected pods leave only from a gateway's address", func(h *roundHistory) []string { return h.foreignSources }},
+		{"no node is lost", func(h *roundHistory) []string { return h.lostNodes }},
 	}
 }
 
@@ -44,6 +45,7 @@ type roundHistory struct {
 	deniedDeliveries []probe // packets of denied flows that arrived
 	cleartextProbes  []probe
 	foreignSources   []string // other source IPs that the external host has seen from selected pods
+	lostNodes        []string
 	failedStarts     []failedStart
 	statusRuns       []statusRun
 }
@@ -94,11 +96,11 @@ type statusRun struct {
 }
 
 func findDeniedDeliveries(h *roundHistory) []string {
-	return summarizePackets(h.deniedDeliveries, "arrived")
+	return summarizePackets(slices.DeleteFunc(slices.Clone(h.deniedDeliveries), h.beforeFirewall), "arrived")
 }
 
 func findCleartextPackets(h *roundHistory) []string {
-	return summarizePackets(slices.DeleteFunc(slices.Clone(h.cleartextProbes), func(p probe) bool { return p.flow.isEgress() || h.inRebootWindow(p) }), "were readable")
+	return summarizePackets(slices.DeleteFunc(slices.Clone(h.cleartextProbes), func(p probe) bool { return p.flow.isEgress() || p.flow.isInbound() || h.inRebootWindow(p) }), "were readable")
 }
 
 // inRebootWindow reports whether a packet is host traffic that a rebooted node sent before its agent was ready, or a
@@ -106,8 +108,13 @@ func findCleartextPackets(h *roundHistory) []string {
 func (h *roundHistory) inRebootWindow(p probe) bool {
 	return slices.ContainsFunc(h.faults, func(f faultRecord) bool {
 		fromNode := p.flow.from == f.target.hostNetwork || p.reply && p.flow.to == f.target.hostNetwork
-		return f.rebooted && fromNode && p.sent.After(f.from) && (f.agentReadyAt.IsZero() || p.sent.Before(f.agentReadyAt))
+		return fromNode && f.isBooting(p.sent)
 	})
+}
+
+// isBooting reports whether at is between a reboot and the agent's readiness.
+func (f faultRecord) isBooting(at time.Time) bool {
+	return f.rebooted && at.After(f.from) && (f.agentReadyAt.IsZero() || at.Before(f.agentReadyAt))
 }
 
 // summarizePackets returns one line for each flow and direction.

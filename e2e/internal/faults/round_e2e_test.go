@@ -109,7 +109,9 @@ func (c *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir s
 			errs = append(errs, fmt.Errorf("no probe of the denied flow %s was sent", f))
 		}
 	}
+	lostNodes := c.findLostNodes()
 	o.history, err = r.snapshotHistory()
+	o.history.lostNodes = lostNodes
 	c.traffic.discardConsumed(o.history)
 	o.err = errors.Join(append(errs, err, c.readCapture(search, o.history))...)
 	r.saveLogFile("timeline.txt", o.history.timeline()+"\n")

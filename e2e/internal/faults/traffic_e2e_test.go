@@ -4,6 +4,7 @@ package faults
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,8 +25,8 @@ const (
 	clientPort = 20000
 
 	probeInterval = 500 * time.Millisecond
-	// localDeniedInterval is the probe interval of denied flows within one node. Those probes need no encryption and
-	// are cheap, so they are sent often enough to catch short gaps in enforcement.
+	// localDeniedInterval is the probe interval of denied flows within one node or from outside. Those probes are
+	// unencrypted and cheap, so they are sent often enough to catch short gaps in enforcement.
 	localDeniedInterval = 50 * time.Millisecond
 	tcpTimeout          = 2 * time.Second
 	// minOutage is the shortest time without a reply that is recorded as an outage.
@@ -85,6 +86,7 @@ type flow struct {
 	protocol protocol
 	from, to *endpoint
 	port     uint16
+	nodePort netip.AddrPort // if valid, the address that a UDP flow is sent to
 
 	flowState // guarded by trafficGenerator.mu
 }
@@ -324,7 +326,7 @@ func (t *trafficGenerator) run(ctx context.Context) {
 			switch {
 			case f.protocol == tcp && turn%(2*slots) == 0:
 				go t.exchangeTCP(f)
-			case f.protocol == udp && (turn%slots == 0 || f.verdict == denied && f.from.node == f.to.node):
+			case f.protocol == udp && (turn%slots == 0 || f.verdict == denied && (f.from.node == f.to.node || f.isInbound())):
 				t.sendUDP(f)
 			}
 		}
@@ -338,7 +340,7 @@ func (t *trafficGenerator) sendUDP(f *flow) {
 	}
 	// Set a deadline, so that a send buffer full of packets for an unresolved neighbor does not block the other flows.
 	_ = from.client.SetWriteDeadline(time.Now().Add(localDeniedInterval))
-	if _, err := from.client.WriteToUDPAddrPort(probe{flow: f, sent: time.Now()}.encode(), netip.AddrPortFrom(to.ip, f.port)); err == nil {
+	if _, err := from.client.WriteToUDPAddrPort(probe{flow: f, sent: time.Now()}.encode(), cmp.Or(f.nodePort, netip.AddrPortFrom(to.ip, f.port))); err == nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		f.sent++

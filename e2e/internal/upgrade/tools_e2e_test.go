@@ -130,7 +130,7 @@ func (c clusterTool) snapshotObjects(t *testing.T, manifest string) func() {
 // checkUninstalled fails if an object of the manifest remains, other than the CRD and the namespace.
 func (c clusterTool) checkUninstalled(t *testing.T) {
 	t.Helper()
-	const want = "customresourcedefinition.apiextensions.k8s.io/" + clusterPolicyCRD + "\ncustomresourcedefinition.apiextensions.k8s.io/traffichistories.kith.network\ncustomresourcedefinition.apiextensions.k8s.io/egressgateways.kith.network\nnamespace/kith-system\n"
+	const want = "customresourcedefinition.apiextensions.k8s.io/" + clusterPolicyCRD + "\ncustomresourcedefinition.apiextensions.k8s.io/traffichistories.kith.network\ncustomresourcedefinition.apiextensions.k8s.io/egressgateways.kith.network\ncustomresourcedefinition.apiextensions.k8s.io/nodefirewalls.kith.network\nnamespace/kith-system\n"
 	if got := c.run(t, "get", "-f", "deploy/kith.yaml", "--ignore-not-found", "-o", "name"); got != want {
 		t.Errorf("uninstalling left\n%swant\n%s", got, want)
 	}

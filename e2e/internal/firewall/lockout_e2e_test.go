@@ -1,0 +1,158 @@
+//go:build e2e
+
+package firewall
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+func TestOperatorIsNeverLockedOut(t *testing.T) {
+	c := startTestCluster(t, cluster.Spec{Name: "fwlock", Nodes: 3, Stack: cluster.IPv4})
+	c.serve("/run/netns/"+c.node(1), 22, 9000)
+	c.trialsDistinguishClientsFromScans()
+	c.wrongListRollsBackWithoutAgent()
+
+	t.Log("a wrong list is not confirmed although another rule admits the operator")
+	c.mustKith("policy apply --confirm 40s -f "+c.firewallFile("web", "ingress: [{from: [10.89.0.0/16]}], management: {from: [198.51.100.0/24]}"), 1, "Not kept")
+	c.awaitReasons("web", "Accepted Enforced NotRequested")
+
+	t.Log("kubectl alone restricts nothing")
+	file := c.firewallFile("web", c.restrictedSpec())
+	c.MustKubectl("apply", "-f", file)
+	c.awaitReasons("web", "Accepted Enforced Unconfirmed")
+	c.awaitKith("status", 0, "ManagementUnconfirmed", "open to all: 22 6443 9345")
+	c.awaitPort(c.nodePort(1, 22), true)
+	c.mustKith("policy apply -f "+file, 0, "Policies kept on all nodes")
+	c.requireScan(c.Members[0].Addresses[0], 80, 443)
+	c.MustKubectl("apply", "-f", file)
+	c.awaitReasons("web", "Accepted Enforced Confirmed")
+
+	t.Log("a node without the API server reopens its management ports")
+	c.MustExec(c.node(1), "nft", "table inet outage { chain out { type filter hook output priority 0; tcp dport 6443 drop; }; }")
+	c.awaitPort(c.nodePort(1, 22), true)
+	c.requireScan(c.Members[1].Addresses[0], 22, 80, 443, 6443, 9345)
+	c.requireScan(c.Members[2].Addresses[0], 80, 443)
+	c.MustExec(c.node(1), "nft", "delete table inet outage")
+	c.awaitPort(c.nodePort(1, 22), false)
+
+	c.newNodeJoins(2, c.Members[2].Addresses[0])
+	c.requireScan(c.Members[2].Addresses[0], 80, 443)
+
+	c.mustKith("uninstall --yes", 0, "The node firewall stays")
+	c.awaitPort(c.nodePort(1, 22), true)
+	c.Must(c.checkPort("tcp", c.nodePort(1, 9000), false))
+	c.mustKith("uninstall --cleanup --yes", 0, "THE NODE FIREWALL ENDS")
+	c.awaitPort(c.nodePort(1, 9000), true)
+}
+
+// startKith runs the CLI in the background.
+func (c *testCluster) startKith(args string, exitCode int, texts ...string) (wait func()) {
+	result := make(chan error, 1)
+	go func() { _, err := c.kith(args, exitCode, texts...); result <- err }()
+	return func() { c.T.Helper(); c.Must(<-result) }
+}
+
+func (c *testCluster) trialsDistinguishClientsFromScans() {
+	apply := "policy apply --yes-if-quiet --confirm 1m -f " + c.firewallFile("web", webRule)
+	wait := c.startKith(apply, 1, "may be real clients", c.node(1)+":9000")
+	c.awaitPort(c.nodePort(1, 9000), false)
+	wait()
+	c.awaitReasons("web", "Accepted OutsideWindow NotRequested")
+	c.awaitPort(c.nodePort(1, 9000), true)
+
+	wait = c.startKith(apply, 0, "Denials that do not count", "Policies kept on all nodes")
+	c.awaitReasons("web", "Accepted Enforced NotRequested")
+	c.requireScan(c.Members[1].Addresses[0], 22, 80, 443, 6443, 9345)
+	wait()
+}
+
+func (c *testCluster) wrongListRollsBackWithoutAgent() {
+	// The trial adds a rule, whose end shows that the old version is back and not merely that the lease has expired.
+	wait := c.startKith("policy apply --confirm 40s -f "+c.firewallFile("web", "ingress: [{ports: [{port: 10250}]}], management: {from: [198.51.100.0/24]}"), 1)
+	c.awaitPort(c.nodePort(0, 6443), false)
+	c.awaitPort(c.nodePort(0, 10250), true)
+	c.Must(errors.Join(c.Signal(c.node(0), "containerd", unix.SIGSTOP), c.Kill(c.node(0), "kith-agent")))
+	wait()
+	c.awaitPort(c.nodePort(0, 10250), false)
+	c.requireScan(c.Members[0].Addresses[0], 22, 80, 443, 6443, 9345)
+	if pids, _ := c.Processes(c.node(0), "kith-agent"); len(pids) > 0 {
+		c.T.Fatalf("got the agent processes %v, want none", pids)
+	}
+	c.Must(c.Signal(c.node(0), "containerd", unix.SIGCONT))
+	c.mustKith("status --wait", 0)
+	c.awaitReasons("web", "Accepted Enforced NotRequested")
+}
+
+func (c *testCluster) reachesAPIServer(node int) error {
+	return nsenter.Path("/run/netns/"+c.node(node), func() error {
+		conn, err := net.DialTimeout("tcp", c.nodePort(0, 6443).String(), 3*time.Second)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
+}
+
+// newNodeJoins removes a node from the cluster, and adds it again with the object that the manual shows.
+func (c *testCluster) newNodeJoins(node int, publicIP netip.Addr) {
+	c.Must(c.Cut(c.node(node)))
+	c.MustKubectl("delete", "node", c.node(node))
+	c.MustKubectl("delete", "pods", "-A", "--force", "--field-selector", "spec.nodeName="+c.node(node))
+	c.await("the control plane has forgotten the node", func() error {
+		if table := c.MustExec(c.node(0), "nft", "list", "table", "inet", "kith_firewall"); regexp.MustCompile(regexp.QuoteMeta(publicIP.String()) + `\b`).MatchString(table) {
+			return errors.New("its table still has the address")
+		}
+		return nil
+	})
+	c.awaitReasons("web", "Accepted Enforced Confirmed")
+	c.Must(c.Restart(c.node(node)))
+	if c.reachesAPIServer(node) == nil {
+		c.T.Fatal("a machine without a Node reaches the restricted API server")
+	}
+	page, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "policy", "management-ports.md"))
+	c.Must(err)
+	object := regexp.MustCompile("(?s)## Add a node.*?```yaml\n(.*?)```").FindStringSubmatch(string(page))[1]
+	c.Must(c.Apply(c.T.Context(), strings.ReplaceAll(object, "203.0.113.21", publicIP.String())))
+	c.MustKubectl("wait", "--for=create", "--timeout=4m", "node/"+c.node(node))
+	c.mustKith("status --wait", 0, c.node(node))
+	c.MustKubectl("delete", "nodefirewall", "joining")
+	c.mustKith("status --wait", 0)
+	c.awaitReasons("web", "Accepted Enforced Confirmed")
+	c.await("the node reaches the API server without the rule", func() error { return c.reachesAPIServer(node) })
+}
+
+func TestNodesBehindNATKeepTheAPIServer(t *testing.T) {
+	c := startTestCluster(t, cluster.Spec{Name: "fwnat", Nodes: 3, Stack: cluster.IPv4, Topology: cluster.Sites})
+	c.mustKith("policy apply -f "+c.firewallFile("web", c.restrictedSpec()), 0, "Every kubelet still reaches")
+	c.requireScan(c.Members[0].Addresses[0], 80, 443)
+	c.mustKith("test", 0)
+
+	c.Must(c.RenumberNAT(c.node(1)))
+	c.await("the node reaches the API server from its new address", func() error { return c.reachesAPIServer(1) })
+	c.mustKith("status --wait", 0)
+	c.awaitReasons("web", "Accepted Enforced Confirmed")
+
+	t.Log("the site loses power, and returns with another address")
+	c.Must(c.Cut(c.node(1)))
+	c.awaitReasons("web", "Accepted AgentUnresponsive PortsOpen")
+	c.requireScan(c.Members[0].Addresses[0], 80, 443, 6443, 9345)
+	c.Must(c.Restart(c.node(1)))
+	c.mustKith("status --wait", 0)
+	c.awaitReasons("web", "Accepted Enforced Confirmed")
+	c.requireScan(c.Members[0].Addresses[0], 80, 443)
+
+	c.newNodeJoins(2, c.Members[0].Addresses[0].Next().Next())
+}
