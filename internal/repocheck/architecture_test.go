@@ -16,7 +16,8 @@ type packageRule struct {
 	pure bool
 	// controller marks a package that may use goroutines, a clock and a logger, but does I/O only through interfaces.
 	controller bool
-	// shared marks a helper package that any I/O package (an "edge") may import.
+	// shared marks a helper package that any I/O package (an "edge") may import. If it follows the rules for
+	// controllers, they may import it too.
 	shared bool
 	// edge marks an I/O package under cmd that must not import other I/O packages. Outside cmd, that rule applies by
 	// default.
@@ -94,26 +95,26 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/connectivity/echo":      {},
 	"cmd/kith-echo":                   {imports: []string{"cmd/kith/connectivity/echo"}},
 	"cmd/kith/ui":                     {imports: []string{"agentapi", "policy/flow", "policy/why"}},
-	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "deploy", "identity", "identity/kube", "internal/names", "internal/peerkeys", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/matrix"}},
+	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "deploy", "identity", "identity/kube", "internal/names", "cmd/internal/nodefirewall", "internal/peerkeys", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith-agent":                  {imports: []string{"cmd/kith-agent/internal/agent", "cmd/kith-agent/internal/flowexport", "cmd/kith-agent/internal/host", "cmd/kith-agent/internal/installrecord", "cni/conflist", "config", "internal/nodetask"}},
 	"config":                          {},
 	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "task"}},
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
 	"cmd/kith-wireguard":              {imports: []string{"overlay/wireguard", "overlay/wireguard/userspace", "config"}},
-	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/output", "identity", "internal/history", "policy/flow", "policy/flow/stream"}},
+	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/output", "identity", "internal/history", "cmd/internal/nodefirewall", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/conntest":      {imports: []string{"cmd/kith/connectivity", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/internal/trace"}},
 	"cmd/kith/internal/flows":         {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "internal/names", "policy/flow", "policy/flow/stream"}},
-	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "policy", "policy/diff", "policy/flow", "policy/kube", "policy/matrix"}},
+	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "cmd/internal/nodefirewall", "policy", "policy/diff", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith/internal/input":         {imports: []string{"policy/flow"}},
 	"cmd/kith/internal/keys":          {imports: []string{"agentapi", "cmd/kith/internal/cluster"}},
 	"cmd/kith/internal/lookup":        {imports: []string{"cmd/kith/internal/cluster", "internal/names", "internal/peerkeys", "policy/flow"}},
 	"cmd/kith/internal/output":        {imports: []string{"policy/flow"}},
 	"cmd/kith/internal/reach":         {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "policy", "policy/matrix"}},
-	"cmd/kith/internal/status":        {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "internal/problems", "overlay", "policy"}},
-	"cmd/kith/internal/suggest":       {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "internal/peerkeys", "policy", "policy/flow", "policy/least", "policy/why"}},
+	"cmd/kith/internal/status":        {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/internal/nodefirewall", "internal/problems", "overlay", "policy"}},
+	"cmd/kith/internal/suggest":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "cmd/internal/nodefirewall", "internal/peerkeys", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/internal/sysdump":       {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/internal/status", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/trace":         {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/peerkeys", "policy", "policy/flow", "policy/flow/stream", "policy/why"}},
-	"cmd/kith/internal/trial":         {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "policy", "policy/flow"}},
+	"cmd/kith/internal/trial":         {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "cmd/internal/nodefirewall", "overlay", "policy", "policy/flow"}},
 	"cmd/kith/internal/uibackend":     {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/flows", "cmd/kith/internal/impact", "cmd/kith/internal/output", "cmd/kith/internal/status", "cmd/kith/internal/suggest", "cmd/kith/internal/trace", "cmd/kith/manifest", "cmd/kith/ui", "internal/history", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/status":                 {imports: []string{"agentapi"}},
 	"cmd/kith-agent/config":           {imports: []string{"config"}},
@@ -129,6 +130,7 @@ var packageRules = map[string]packageRule{
 	"policy/ruleset/walk":             {pure: true, imports: []string{"policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
 	"internal/nodetask":               {pure: true},
 	"internal/egress":                 {pure: true, imports: []string{"identity"}},
+	"cmd/internal/nodefirewall":       {pure: true, imports: []string{"agentapi", "identity", "overlay", "policy", "policy/flow", "policy/ruleset", "policy/ruleset/sim"}},
 	"internal/names":                  {pure: true},
 	"internal/history":                {pure: true},
 	"cmd/kith-agent/internal/host":    {imports: []string{"cmd/kith-agent/internal/installrecord", "cmd/kith-agent/internal/netwalk", "cni", "cni/conflist", "config", "internal/nodetask", "overlay", "overlay/wireguard", "policy/nft"}},
@@ -138,21 +140,26 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/migrate":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/install", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/preflight", "cmd/kith/internal/status", "internal/nodetask", "internal/problems", "overlay/kube"}},
 	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/peerkeys", "policy"}},
 
-	"cmd/kith-agent/internal/agent":            {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "internal/problems", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
-	"cmd/kith-agent/internal/installrecord":    {imports: []string{"config", "internal/atomicfile"}},
-	"cmd/kith-agent/internal/denialevents":     {edge: true, imports: []string{"cni", "policy/flow", "task"}},
-	"cmd/kith-agent/internal/egressnode":       {controller: true, imports: []string{"agentapi", "internal/egress", "internal/problems", "overlay", "overlay/path", "task"}},
-	"cmd/kith-agent/internal/flowexport":       {edge: true, imports: []string{"agentapi", "internal/problems", "policy/flow", "task"}},
-	"cmd/kith-agent/internal/podsocket":        {edge: true, imports: []string{"cni", "policy/flow"}},
-	"cmd/kith-agent/internal/servicenames":     {edge: true, imports: []string{"internal/paging"}},
-	"cmd/kith-agent/internal/traffic":          {imports: []string{"agentapi", "identity", "internal/history", "internal/problems", "policy", "policy/flow", "policy/observe", "task"}},
-	"cmd/kith-agent/internal/traffic/kube":     {imports: []string{"cmd/kith-agent/internal/traffic", "internal/history"}},
-	"cmd/kith-agent/internal/traffic/simulate": {imports: []string{"cmd/kith-agent/internal/traffic/...", "identity", "internal/history", "policy", "policy/flow", "policy/observe"}},
-	"cmd/kith-agent/internal/gateway":          {edge: true, imports: []string{"cni"}},
-	"cmd/kith-agent/internal/statuslease":      {edge: true, imports: []string{"agentapi", "task"}},
-	"cmd/kith-agent/internal/hostport":         {edge: true, imports: []string{"cmd/kith-agent/internal/localpod"}},
-	"cmd/kith-agent/internal/localpod":         {pure: true, imports: []string{"agentapi", "cni", "internal/problems"}},
-	"cmd/kith-agent/internal/localpod/kube":    {edge: true, imports: []string{"cni", "cmd/kith-agent/internal/localpod"}},
+	"cmd/kith-agent/internal/agent":               {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "cmd/internal/nodefirewall", "internal/problems", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
+	"cmd/kith-agent/internal/installrecord":       {imports: []string{"config", "internal/atomicfile"}},
+	"cmd/kith-agent/internal/denialevents":        {edge: true, imports: []string{"cni", "policy/flow", "task"}},
+	"cmd/kith-agent/internal/egressnode":          {controller: true, imports: []string{"agentapi", "cmd/kith-agent/internal/conditionloop", "internal/egress", "internal/problems", "overlay", "overlay/path", "task"}},
+	"cmd/internal/nodefirewall/firewalltest":      {imports: []string{"cmd/internal/nodefirewall", "kithtest"}},
+	"cmd/kith-agent/internal/conditionloop":       {controller: true, shared: true, imports: []string{"task"}},
+	"cmd/kith-agent/internal/firewallnode":        {controller: true, imports: []string{"agentapi", "cmd/kith-agent/internal/conditionloop", "identity", "cmd/internal/nodefirewall", "internal/problems", "overlay", "policy/flow", "policy/ruleset", "task"}},
+	"cmd/kith-agent/internal/firewallnode/kernel": {imports: []string{"agentapi", "cmd/internal/nodefirewall", "policy/flow", "policy/flow/hear", "policy/nft", "policy/ruleset", "task"}},
+	"cmd/kith-agent/internal/firewallnode/kube":   {edge: true, imports: []string{"cmd/internal/nodefirewall", "task"}},
+	"cmd/kith-agent/internal/flowexport":          {edge: true, imports: []string{"agentapi", "internal/problems", "policy/flow", "task"}},
+	"cmd/kith-agent/internal/podsocket":           {edge: true, imports: []string{"cni", "policy/flow"}},
+	"cmd/kith-agent/internal/servicenames":        {edge: true, imports: []string{"internal/paging"}},
+	"cmd/kith-agent/internal/traffic":             {imports: []string{"agentapi", "identity", "internal/history", "internal/problems", "policy", "policy/flow", "policy/observe", "task"}},
+	"cmd/kith-agent/internal/traffic/kube":        {imports: []string{"cmd/kith-agent/internal/traffic", "internal/history"}},
+	"cmd/kith-agent/internal/traffic/simulate":    {imports: []string{"cmd/kith-agent/internal/traffic/...", "identity", "internal/history", "policy", "policy/flow", "policy/observe"}},
+	"cmd/kith-agent/internal/gateway":             {edge: true, imports: []string{"cni"}},
+	"cmd/kith-agent/internal/statuslease":         {edge: true, imports: []string{"agentapi", "task"}},
+	"cmd/kith-agent/internal/hostport":            {edge: true, imports: []string{"cmd/kith-agent/internal/localpod"}},
+	"cmd/kith-agent/internal/localpod":            {pure: true, imports: []string{"agentapi", "cni", "internal/problems"}},
+	"cmd/kith-agent/internal/localpod/kube":       {edge: true, imports: []string{"cni", "cmd/kith-agent/internal/localpod"}},
 }
 
 // impureImports lists the imports that a pure package must not have. An entry that ends in / includes its subpackages.
@@ -258,7 +265,7 @@ func TestControllersImportNoIOPackages(t *testing.T) {
 		for _, imported := range f.imports() {
 			relative, inModule := strings.CutPrefix(imported, modulePrefix)
 			switch {
-			case inModule && relative != "task" && !packageRules[relative].pure:
+			case inModule && relative != "task" && !packageRules[relative].pure && !(packageRules[relative].controller && packageRules[relative].shared):
 				t.Errorf("%s: %s is a controller and may not import %s: declare an interface of what it needs", f.name, f.dir, relative)
 			case imported == "net" || !inModule && matchesImportList(imported, impureImports) && !matchesImportList(imported, controllerAllowedImports):
 				t.Errorf("%s: %s is a controller and may not import %s", f.name, f.dir, imported)

@@ -253,6 +253,10 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 		// the kubelet's port, and the boundaries of source port ranges
 		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"},
 		"docs/install/sites.md":            {"6443"},
+		"docs/policy/node-firewall.md":     {"6443", "30000"},
+		"docs/policy/management-ports.md":  {"6443", "9345", "2222", "50000"},
+		"docs/reference/firewall-table.md": {"9345"},
+		"docs/reference/cli.md":            {"30080"},
 		"docs/policy/network-policy.md":    {"6443", "9443"},
 		// an alternative WireGuard port, because Talos's KubeSpan uses 51820
 		"docs/install/talos.md":           {"51830"},
