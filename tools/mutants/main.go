@@ -62,7 +62,7 @@ func allMutants() []mutant {
 		pathMTUMutants(), vethRepairMutants(), driftWatchMutants(), mtuConfirmationMutants(), selfCheckMutants(),
 		auditModeMutants(), directDigestMutants(), fastPathMutants(), podDetachMutants(), nodeReportingMutants(),
 		scaleMutants(), inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(),
-		apiOutageMutants(), routingMutants(), podEnvironmentMutants(), egressGatewayMutants(),
+		apiOutageMutants(), routingMutants(), podEnvironmentMutants(), egressGatewayMutants(), nodeFirewallMutants(),
 	)
 }
 

@@ -81,7 +81,7 @@ func (f Filter) PublicManagementPorts() []uint16 {
 		if len(f.AwaitedNodes()) > 0 && slices.Contains(f.ControlPlanePorts(), port) {
 			return false
 		}
-		return !slices.ContainsFunc(f.allowedSources(service{protocol: identity.TCP, port: port}), func(p netip.Prefix) bool { return p.Bits() == 0 })
+		return !slices.ContainsFunc(ipSet(f.allowedSources(service{protocol: identity.TCP, port: port})).Prefixes(), func(p netip.Prefix) bool { return p.Bits() == 0 })
 	})
 }
 

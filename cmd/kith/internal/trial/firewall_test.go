@@ -1,0 +1,80 @@
+package trial
+
+import (
+	"net/netip"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+	"github.com/kithnet/kith/cmd/internal/nodefirewall/firewalltest"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+func oneNodeCheck(before ...nodefirewall.Object) *accessCheck {
+	return &accessCheck{before: before, agents: []cluster.Agent{{Node: "n", Object: &corev1.Node{}}}, exposures: make([]agentapi.Exposure, 1)}
+}
+
+func TestOnlyDenialsOfLikelyClientsFailATrial(t *testing.T) {
+	denied := func(client string, target flow.FirewallTarget, ports ...uint16) (all []flow.Record) {
+		for _, port := range ports {
+			r := flow.Record{Node: "n", Protocol: "TCP", Firewall: target, Source: flow.Party{Address: netip.MustParseAddr(client)}, Destination: flow.Party{Port: port, Who: &flow.Who{}}}
+			if port == 22 || port == 6443 {
+				r.Why = &flow.Why{Tier: nodefirewall.ManagementTier}
+			}
+			all = append(all, r)
+		}
+		return all
+	}
+	scan := denied("192.0.2.7", flow.TargetUnserved, 1, 2, 3, 4, 5)
+	for name, tt := range map[string]struct {
+		records []flow.Record
+		want    int
+	}{
+		"client":                    {denied("192.0.2.9", flow.TargetServed, 80, 80, 81), 2},
+		"scanner":                   {denied("192.0.2.7", flow.TargetServed, 80), 0},
+		"scanner's open connection": {denied("192.0.2.7", flow.TargetConnection, 80), 1},
+		"retries of a closed port":  {append(denied("192.0.2.9", flow.TargetUnserved, 1, 1, 1, 1, 1), denied("192.0.2.9", flow.TargetServed, 80)...), 1},
+		"denied before the trial":   {denied("192.0.2.9", flow.TargetServed, 10250), 0},
+		"unlisted":                  {denied("192.0.2.9", flow.TargetServed, 22, 6443), 0},
+		"cut management":            {denied("192.0.2.9", flow.TargetConnection, 22, 6443), 1},
+		"lost records":              {[]flow.Record{{Node: "n", Firewall: flow.TargetServed, Lost: 1}}, 1},
+	} {
+		d := newFirewallDenials(oneNodeCheck(firewalltest.Object(t, "a", "ingress: [{ports: [{port: 80, endPort: 81}]}]")))
+		for _, r := range append(tt.records, scan...) {
+			d.add(r)
+		}
+		if got, _ := d.result(); len(got) != tt.want {
+			t.Errorf("%s: got the problems %q, want %d", name, got, tt.want)
+		}
+	}
+}
+
+func TestAccessIsTestedOnlyWhileTheRestrictionIsInForce(t *testing.T) {
+	objects := []nodefirewall.Object{firewalltest.Confirmed(firewalltest.Object(t, "a", "management: {from: [10.0.0.0/8]}"))}
+	if err := oneNodeCheck(firewalltest.Object(t, "other", "management: {from: [10.0.0.0/8]}")).findUnconfirmed(objects); err == nil {
+		t.Error("got no error beside an unconfirmed object, want one")
+	}
+	a := oneNodeCheck()
+	if err := a.findUnconfirmed(objects); err != nil || len(a.unconfirmed) != 1 {
+		t.Fatalf("got %v and %d lists to test, want the one whose digest is only in the manifest", err, len(a.unconfirmed))
+	}
+	version := nodefirewall.Version(objects)
+	for status, want := range map[*agentapi.NodeFirewall]int{
+		nil: 1, {Version: "old", Management: agentapi.ManagementRestricted}: 1, {Version: version, Management: agentapi.ManagementPending}: 1,
+		{Version: version, Management: agentapi.ManagementRestricted}: 0,
+	} {
+		if got := a.nodesWithoutRules(objects, []cluster.NodeStatus{{Object: &corev1.Node{}, Report: &agentapi.Report{NodeFirewall: status}}}); len(got) != want {
+			t.Errorf("%+v: got %d nodes without the rules, want %d", status, len(got), want)
+		}
+	}
+	known := agentapi.Exposure{ManagementClients: kithtest.AddrPorts("10.0.0.1:1")}
+	for client, want := range map[string]bool{"10.0.0.1:1": false, "192.0.2.1:2": false, "10.0.0.1:2": true} {
+		if _, got := newListedClient(objects[0], known, agentapi.Exposure{ManagementClients: kithtest.AddrPorts(client)}); got != want {
+			t.Errorf("%s: got evidence %t, want %t", client, got, want)
+		}
+	}
+}

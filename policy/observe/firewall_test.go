@@ -1,0 +1,21 @@
+package observe
+
+import (
+	"testing"
+
+	"github.com/kithnet/kith/policy/flow"
+)
+
+func TestScanDisplacesOnlyRecordsOfUnservedPorts(t *testing.T) {
+	o := New(Options{Memory: 8 << 20, Able: func() error { return nil }})
+	o.AddFirewall([]flow.Record{{Verdict: flow.Denied, Firewall: flow.TargetServed, Destination: flow.Party{Port: 30080}}})
+	for port := range uint16(10000) {
+		o.AddFirewall([]flow.Record{{Verdict: flow.Denied, Firewall: flow.TargetUnserved, Destination: flow.Party{Port: port}}})
+	}
+	for q, want := range map[*flow.Query]int{{}: 0, {Firewall: true, Filter: flow.Filter{Port: 30080}}: 1, {Firewall: true, Filter: flow.Filter{Port: 1}}: 0} {
+		got := 0
+		if err := o.Read(t.Context(), *q, func(all []flow.Record) error { got += len(all); return nil }); err != nil || got != want {
+			t.Errorf("%+v: got %d records (%v), want %d", q, got, err, want)
+		}
+	}
+}

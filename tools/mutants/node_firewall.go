@@ -1,0 +1,23 @@
+package main
+
+// nodeFirewallMutants returns faults that open a node, or lock its operator out.
+func nodeFirewallMutants() []mutant {
+	const model, controller = "cmd/internal/nodefirewall", "cmd/kith-agent/internal/firewallnode"
+	return []mutant{
+		{
+			name: "the node firewall matches the port after DNAT", file: model + "/compile.go",
+			right: "ruleset.OriginalDestinationPort}", wrong: "ruleset.ServerPort}",
+			pkg: "./" + model, test: "TestCompiledRulesMatchReferenceAtAnyLaterTime",
+		},
+		{
+			name: "any digest confirms a management list", file: model + "/object.go",
+			right: "m.Confirmation == m.Digest", wrong: `m.Confirmation != ""`,
+			pkg: "./" + model, test: "TestManagementPortsCloseOnlyWhenConfirmed",
+		},
+		{
+			name: "the management lease is renewed without the API server", file: controller + "/lease.go",
+			right: "\t\treturn before\n", wrong: "",
+			pkg: "./" + controller, test: "TestManagementPortsReopenWithoutAPIServerAndCloseWithADelay",
+		},
+	}
+}
