@@ -34,3 +34,13 @@ func TestDiffComparesNodeFirewalls(t *testing.T) {
 		}
 	}
 }
+
+func TestDiffRejectsMistypedNodeFirewallKind(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "web.yaml"), []byte("apiVersion: kith.network/v1alpha1\nkind: NodeFirewal\nmetadata: {name: web}"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if code, _, errs := runKith(t, "policy", "diff", dir, dir); code != exitUsage || !strings.Contains(errs, "NodeFirewal is not supported") {
+		t.Errorf("got code %d and %q, want an error that names the kind", code, errs)
+	}
+}

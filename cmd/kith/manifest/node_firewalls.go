@@ -3,6 +3,7 @@ package manifest
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -15,6 +16,11 @@ import (
 type NodeFirewall struct {
 	nodefirewall.Object
 	Manifest unstructured.Unstructured
+}
+
+// mayBeNodeFirewall also matches a mistyped kind or apiVersion, so that it is reported instead of skipped.
+func mayBeNodeFirewall(t metav1.TypeMeta) bool {
+	return strings.EqualFold(t.Kind, nodefirewall.Kind) || t.APIVersion == nodefirewall.APIVersion && t.Kind != "EgressGateway" && t.Kind != "TrafficHistory"
 }
 
 func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {

@@ -206,7 +206,7 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 		r.readNetworkPolicy(at)
 	case group == policykube.ClusterGroup && slices.Contains(policykube.ClusterVersions(), version) && t.Kind == "ClusterNetworkPolicy":
 		r.readClusterNetworkPolicy(at)
-	case strings.EqualFold(t.Kind, nodefirewall.Kind):
+	case mayBeNodeFirewall(t):
 		r.readNodeFirewall(at, t)
 	case isForeignPolicy(group, t.Kind):
 		r.foreignPolicies = append(r.foreignPolicies, at.describe(t.APIVersion+" "+t.Kind))

@@ -141,11 +141,17 @@ func (d *FirewallDraft) addPod(p *corev1.Pod) {
 	}
 }
 
-// internalUse describes a node's port that normally has no clients outside the cluster, and returns "" for any other.
-func internalUse(p exposedPort) string {
+// protectedUse names what listens on a port of the nodes, if that normally has no clients outside the cluster. A rule
+// opens its port on every address, so one for a Service on the same port would expose it too.
+func (d *FirewallDraft) protectedUse(p exposedPort) string {
 	const firstEphemeralPort, lastEphemeralPort = 32768, 60999
-	if p.protocol == corev1.ProtocolUDP && firstEphemeralPort <= p.number && p.number <= lastEphemeralPort {
-		return "probably a client's socket; allow it if it is a VPN"
+	switch {
+	case p.protocol == corev1.ProtocolTCP && slices.Contains(d.managementPorts, uint16(p.number)):
+		return "the nodes' management port, even if you restrict it"
+	case d.listeners[p] == nil:
+		return ""
+	case p.protocol == corev1.ProtocolUDP && firstEphemeralPort <= p.number && p.number <= lastEphemeralPort:
+		return "what is probably a client's socket; allow it if it is a VPN"
 	}
 	return map[int32]string{
 		111: "rpcbind", 2379: "etcd", 2380: "etcd", 2381: "etcd", 5355: "LLMNR", 7946: "memberlist", 9100: "node-exporter",
@@ -175,26 +181,25 @@ func (d *FirewallDraft) YAML() []byte {
 	}
 	fmt.Fprintf(&b, "apiVersion: %s\nkind: %s\nmetadata:\n  name: %s\n  annotations:\n    %s: audit\nspec:\n  nodeSelector: %s\n  ingress:\n",
 		nodefirewall.APIVersion, nodefirewall.Kind, name, identity.ModeKey, selector)
-	public := maps.Clone(d.listeners)
-	maps.DeleteFunc(public, func(p exposedPort, _ []string) bool { return internalUse(p) != "" })
+	var closed []string
 	for _, section := range []struct {
 		title string
 		ports portUsers
-	}{{"Load balancer and external IPs", d.loadBalancers}, {"NodePorts", d.nodePorts}, {"hostPorts", d.hostPorts}, {"Node processes and hostNetwork pods", public}} {
-		for chunk := range slices.Chunk(section.ports.sorted(), nodefirewall.MaxPortsPerRule) {
-			fmt.Fprintf(&b, "  # %s\n  - ports:\n", section.title)
-			for _, p := range chunk {
-				fmt.Fprintf(&b, "    %s\n", section.ports.line(p))
+	}{{"Load balancer and external IPs", d.loadBalancers}, {"NodePorts", d.nodePorts}, {"hostPorts", d.hostPorts}, {"Node processes and hostNetwork pods", d.listeners}} {
+		var open []string
+		for _, p := range section.ports.sorted() {
+			if use := d.protectedUse(p); use != "" {
+				closed = append(closed, section.ports.line(p)+"; a rule would expose "+use)
+			} else {
+				open = append(open, section.ports.line(p))
 			}
 		}
-	}
-	if len(public) < len(d.listeners) {
-		b.WriteString("  # Left closed. Nodes and pods reach these ports without a rule.\n")
-	}
-	for _, p := range d.listeners.sorted() {
-		if use := internalUse(p); use != "" {
-			fmt.Fprintf(&b, "  # %s: %s\n", d.listeners.line(p), use)
+		for chunk := range slices.Chunk(open, nodefirewall.MaxPortsPerRule) {
+			fmt.Fprintf(&b, "  # %s\n  - ports:\n    %s\n", section.title, strings.Join(chunk, "\n    "))
 		}
+	}
+	if len(closed) > 0 {
+		fmt.Fprintf(&b, "  # Left closed. Nodes and pods reach these ports without a rule.\n  # %s\n", strings.Join(closed, "\n  # "))
 	}
 	fmt.Fprintf(&b, "  # The management ports, TCP %v, stay open to all unless you restrict them:\n  # management: {from: [198.51.100.0/24]}\n", d.managementPorts)
 	return b.Bytes()

@@ -1,0 +1,35 @@
+package suggest
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/kithtest"
+)
+
+func TestDraftOpensNoPortOfAClusterComponent(t *testing.T) {
+	selector, err := parseNodeSelector("role!=db,edge=true")
+	if err != nil {
+		t.Fatal(err)
+	}
+	d, e := newFirewallDraft(selector), agentapi.Exposure{ManagementPorts: []uint16{22}}
+	for _, address := range kithtest.AddrPorts("[::]:22", "[::]:179", "[::]:10250") {
+		e.Listeners = append(e.Listeners, agentapi.Listener{Protocol: "TCP", Address: address})
+	}
+	d.addNode("n1", e)
+	d.addService(&corev1.Service{Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Ports: []corev1.ServicePort{{Port: 22}, {Port: 10250}, {Port: 9100, NodePort: 30001}}}})
+	d.addPod(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{HostPort: 53, Protocol: "UDP"}, {HostPort: 81, HostIP: "127.0.0.1"}, {}}}}}})
+	found, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(d.YAML()), NodeFirewalls: true})
+	if err != nil {
+		t.Fatalf("%v\n%s", err, d.YAML())
+	}
+	const want = "true edge=true,role notin (db) [{0 [] [9100/TCP]} {1 [] [30001/TCP]} {2 [] [53/UDP]} {3 [] [179/TCP]}]"
+	if f := found.NodeFirewalls[0]; fmt.Sprint(f.Audit, f.Selector, f.Rules) != want {
+		t.Errorf("got %v, want %s", f.Object, want)
+	}
+}
