@@ -9,6 +9,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -124,6 +126,9 @@ func (f *objectFlags) manifestSource(ctx context.Context, notes io.Writer, fallb
 		}
 		for _, text := range objects.Unchecked {
 			fmt.Fprintln(notes, "warning: not checked: "+text)
+		}
+		if firewalls, _ := k.Names(ctx, cluster.NodeFirewalls()); len(firewalls) > 0 { // the CRD and the permission are optional
+			fmt.Fprintln(notes, "note: NodeFirewalls are not evaluated; for a client outside the cluster, use kith why")
 		}
 		source = manifest.Live(objects.Manifests())
 	}

@@ -163,10 +163,20 @@ func (c compiler) addFilter(f Filter, v packetView, reopened match) string {
 		rules = append(rules, when().jump(c.addObject(o, v))...)
 	}
 	management := c.addHashedChain("management",
-		c.addressIn("pods", func(f family) ruleset.Field { return f.server }, f.PodCIDRs).leave(),
+		c.addressIn("pods", serverAddress, f.PodCIDRs).leave(),
 		c.managementClients(f, v, reopened).accept())
-	return c.addHashedChain("filter", rules, c.portIn(v.port, singlePorts(identity.TCP, f.ManagementPorts())).goTo(management))
+	ports := singlePorts(identity.TCP, f.ManagementPorts())
+	filter := c.addHashedChain("filter", rules, c.portIn(v.port, ports).goTo(management))
+	if !f.Restricted || v.port == headerView().port {
+		return filter
+	}
+	// See Filter.aliasesManagementPort.
+	alias := c.addHashedChain("alias", slices.Concat(c.portIn(v.port, ports), c.managementClients(f, packetView{v.client, ruleset.ServerPort}, reopened)).goTo(filter))
+	toManagement := when(ruleset.Translated{}).and(c.portIn(ruleset.ServerPort, ports)).and(c.addressIn("nodes", serverAddress, f.Nodes))
+	return c.addHashedChain("restricted", toManagement.goTo(alias), when().goTo(filter))
 }
+
+func serverAddress(f family) ruleset.Field { return f.server }
 
 func (c compiler) managementClients(f Filter, v packetView, reopened match) match {
 	if !f.Restricted {

@@ -109,6 +109,11 @@ func (f Filter) Decide(c Connection) Decision {
 	case !translated && c.Protocol == identity.UDP && slices.Contains(f.OpenUDPPorts(), port):
 		return Decision{Allowed: true, Reason: "the WireGuard and DHCP ports are always open"}
 	}
+	if f.aliasesManagementPort(c) {
+		if d := f.decideManagement(c.Client, c.Server.Port()); !d.Allowed {
+			return d
+		}
+	}
 	for _, o := range f.Objects {
 		for _, r := range o.Rules {
 			if r.matchesPort(c.Protocol, port) && (r.From == nil || anyContains(r.From, c.Client)) {
@@ -117,19 +122,26 @@ func (f Filter) Decide(c Connection) Decision {
 		}
 	}
 	if c.Protocol == identity.TCP && slices.Contains(f.ManagementPorts(), port) && !f.IsPod(c.Server.Addr()) {
-		return f.decideManagement(c)
+		return f.decideManagement(c.Client, port)
 	}
 	return Decision{Reason: fmt.Sprintf("no rule of NodeFirewall %s allows it", abbreviate(Names(f.Objects), ", "))}
 }
 
-func (f Filter) decideManagement(c Connection) Decision {
-	toControlPlane := slices.Contains(f.ControlPlanePorts(), c.Dialed.Port())
-	switch i := slices.IndexFunc(f.Objects, func(o Object) bool { return o.Management.Lists(c.Client) }); {
+// aliasesManagementPort reports whether DNAT leads c from another port to a node's management port. A rule for port 443
+// must not admit a neighbor that routes the ClusterIP of the API server to the node.
+func (f Filter) aliasesManagementPort(c Connection) bool {
+	ports := f.ManagementPorts()
+	return c.Protocol == identity.TCP && anyContains(f.Nodes, c.Server.Addr()) && slices.Contains(ports, c.Server.Port()) && !slices.Contains(ports, c.Dialed.Port())
+}
+
+func (f Filter) decideManagement(client netip.Addr, port uint16) Decision {
+	toControlPlane := slices.Contains(f.ControlPlanePorts(), port)
+	switch i := slices.IndexFunc(f.Objects, func(o Object) bool { return o.Management.Lists(client) }); {
 	case !f.Restricted:
 		return Decision{Allowed: true, Reason: "the management ports are open to all"}
 	case i >= 0:
 		return Decision{Allowed: true, Reason: fmt.Sprintf("management.from of NodeFirewall %s lists the client", f.Objects[i].Name)}
-	case toControlPlane && anyContains(f.NATAddresses, c.Client):
+	case toControlPlane && anyContains(f.NATAddresses, client):
 		return Decision{Allowed: true, Reason: "a node reaches the API server from this address"}
 	case toControlPlane && len(f.AwaitedNodes()) > 0:
 		return Decision{Allowed: true, Reason: "the API server's ports are open to all while a node behind NAT is missing"}

@@ -36,6 +36,9 @@ func TestCompiledRulesMatchReferenceAtAnyLaterTime(t *testing.T) {
 		}
 		for range 100 {
 			c, now := randomConnection(r), testTime.Add(firewalltest.Pick(r, 0, time.Hour-time.Second, time.Hour))
+			if r.IntN(4) == 0 {
+				c.Server = netip.AddrPortFrom(c.Dialed.Addr().Next(), firewalltest.Pick[uint16](r, 22, 80, 6443))
+			}
 			f := nodefirewall.Enforced(in.Objects, in.Network, now)
 			f.Restricted = f.Restricted && hasLease
 			if got, err := nodefirewall.Simulate(sim.Whole(table), c, now); got != f.Decide(c).Allowed || err != nil {
@@ -127,5 +130,28 @@ func TestConditionsAreTrueOnlyWithEveryNodesReport(t *testing.T) {
 		if got := fmt.Sprintf("%s/%s %s/%s", c[1].Status, c[1].Reason, c[2].Status, c[2].Reason); got != tt.want {
 			t.Errorf("report %q: got %s, want %s", tt.report, got, tt.want)
 		}
+	}
+}
+
+func TestRuleDoesNotExposeRestrictedAPIServerThroughAService(t *testing.T) {
+	f := nodefirewall.AsWritten([]nodefirewall.Object{firewalltest.Object(t, "a", "ingress: [{ports: [{port: 443}]}], management: {from: [192.0.2.200/32]}")}, firewalltest.Network())
+	for client, want := range map[string]bool{"192.0.2.9": false, "192.0.2.200": true, "192.0.2.3": true} {
+		to := kithtest.AddrPorts("10.96.0.1:443", "192.0.2.2:6443")
+		if got := f.Decide(nodefirewall.Connection{Client: netip.MustParseAddr(client), Protocol: identity.TCP, Dialed: to[0], Server: to[1]}); got.Allowed != want {
+			t.Errorf("%s: got %+v, want allowed %t", client, got, want)
+		}
+	}
+}
+
+func TestSuspendedObjectResumesWhenItsTrialIsDeleted(t *testing.T) {
+	const end = "=2026-01-01T00:05:00Z"
+	all := []nodefirewall.Object{
+		firewalltest.Object(t, "a", "ingress: [{ports: [{port: 80}]}]", "trial=waits", "enforce-from"+end), firewalltest.Object(t, "a-trial", "", "trial=lapses", "enforce-until"+end),
+	}
+	if nodefirewall.ResumeAbandoned(all); allows(80, all...) {
+		t.Error("got the old version enforced during the trial")
+	}
+	if nodefirewall.ResumeAbandoned(all[:1]); allows(10250, all[0]) {
+		t.Error("got an open node after the trial's deletion, want the old version")
 	}
 }

@@ -27,6 +27,10 @@ const (
 	ConfirmedAnnotation = "kith.network/management-confirmed"
 	// TrialAnnotation marks the objects that kith policy apply has created or suspended.
 	TrialAnnotation = "kith.network/trial"
+	// TrialSuffix follows the name of a suspended object in that of its new version.
+	TrialSuffix = "-trial"
+	// LastAppliedAnnotation is where kubectl apply records the manifest.
+	LastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
 )
 
 // Object is a parsed NodeFirewall.
@@ -39,6 +43,7 @@ type Object struct {
 	Audit      bool
 	Window     policy.Term
 	InTrial    bool // kith policy apply has set the end of Window
+	Suspended  bool // kith policy apply has set the start of Window
 	Errors     []FieldError
 }
 
@@ -102,6 +107,16 @@ func (o Object) ConfirmCommand() string {
 // ErrorSummary returns the first few errors.
 func (o Object) ErrorSummary() string { return abbreviate(o.Errors, "; ") }
 
+// ResumeAbandoned ends, in place, the suspension of each object whose new version has been deleted. Its nodes would
+// otherwise be open until the trial's deadline.
+func ResumeAbandoned(all []Object) {
+	for i, o := range all {
+		if o.Suspended && !slices.Contains(Names(all), o.Name+TrialSuffix) {
+			all[i].Window.From = time.Time{}
+		}
+	}
+}
+
 // Selects reports whether the object applies to a node with the given labels.
 func (o Object) Selects(nodeLabels map[string]string) bool {
 	return o.Selector.Matches(labels.Set(nodeLabels))
@@ -121,7 +136,7 @@ func Version(selected []Object) string {
 	}
 	var parts []any
 	for _, o := range selected {
-		parts = append(parts, o.UID, o.Generation, o.Audit, o.InTrial, o.Window.From.Unix(), o.Window.Until.Unix(), o.Management.Confirmed())
+		parts = append(parts, o.UID, o.Generation, o.Audit, o.InTrial, o.Window.From.Unix(), o.Window.Until.Unix(), o.Management.Confirmed(), len(o.Rules))
 	}
 	return shortHash(parts...)
 }

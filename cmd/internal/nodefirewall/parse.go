@@ -7,9 +7,12 @@ import (
 	"maps"
 	"math"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/json"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -42,12 +45,33 @@ func Parse(u *unstructured.Unstructured) Object {
 		// Users commit this digest, so its computation must never change.
 		p.Management.Digest = shortHash(selectorTerms(p.Selector), ipSet(p.Management.From).Prefixes(), p.Management.Ports)
 	}
-	p.parseRules(spec["ingress"])
+	p.parseRules(restoreNullLists(spec["ingress"], u.GetAnnotations()[LastAppliedAnnotation]))
 	if !selectorIsValid {
 		p.Selector, p.Rules = labels.Everything(), nil
 	}
 	p.parseAnnotations(u.GetAnnotations())
 	return p.Object
+}
+
+// restoreNullLists returns the rules as the user wrote them, if kubectl apply has dropped a "from" or "ports" without a
+// value and so widened a rule. Otherwise it returns stored.
+func restoreNullLists(stored any, lastApplied string) any {
+	var manifest map[string]any
+	if !strings.Contains(lastApplied, ":null") || json.Unmarshal([]byte(lastApplied), &manifest) != nil {
+		return stored
+	}
+	written, _, _ := unstructured.NestedSlice(manifest, "spec", "ingress")
+	storedRules, _ := stored.([]any)
+	rules := slices.Clone(storedRules)
+	for _, item := range written {
+		fields, _ := item.(map[string]any)
+		withoutNulls := maps.Clone(fields)
+		maps.DeleteFunc(withoutNulls, func(_ string, value any) bool { return value == nil })
+		if i := slices.IndexFunc(rules, func(rule any) bool { return reflect.DeepEqual(rule, withoutNulls) }); i >= 0 {
+			rules[i], stored = item, rules
+		}
+	}
+	return stored
 }
 
 // selectorTerms returns a selector's requirements in a canonical order.
@@ -224,6 +248,7 @@ func (p *parser) parseAnnotations(all map[string]string) {
 		p.Window = window
 	}
 	p.InTrial = all[TrialAnnotation] != "" && !p.Window.Until.IsZero()
+	p.Suspended = all[TrialAnnotation] != "" && !p.Window.From.IsZero()
 	p.Management.Confirmation = all[ConfirmedAnnotation]
 }
 

@@ -91,6 +91,24 @@ func TestManagementPortsCloseOnlyWhenConfirmed(t *testing.T) {
 	}
 }
 
+func TestNullListThatKubectlDroppedStillInvalidatesItsRule(t *testing.T) {
+	versions := map[string]bool{}
+	for applied, wantOpen := range map[string]bool{`"from":null,"ports":[{"port":80}]`: false, `"ports":[{"port":80}]`: true, `"from":null,"ports":[{"port":81}]`: true} {
+		var u unstructured.Unstructured
+		if err := json.Unmarshal([]byte(`{"spec":{"nodeSelector":{},"ingress":[{"ports":[{"port":80}]}]}}`), &u.Object); err != nil {
+			t.Fatal(err)
+		}
+		u.SetAnnotations(map[string]string{nodefirewall.LastAppliedAnnotation: `{"spec":{"ingress":[{` + applied + `}]}}`})
+		o := nodefirewall.Parse(&u)
+		if versions[nodefirewall.Version([]nodefirewall.Object{o})] = true; allows(80, o) != wantOpen {
+			t.Errorf("%s: got the rules %v, want open %t", applied, o.Rules, wantOpen)
+		}
+	}
+	if len(versions) != 2 {
+		t.Errorf("got %d versions, want one for each verdict, although the generation is the same", len(versions))
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	f.Add(`{"spec":{"nodeSelector":{"matchLabels":{"a":"b"}},"ingress":[{"from":["::/0"],"ports":[{"port":1,"endPort":65535,"protocol":"UDP"}]}],"management":{"from":["10.0.0.0/8"],"ports":[2222]}}}`)
 	f.Add(`{"metadata":{"annotations":{"kith.network/enforce-from":"2027-01-01T00:00:00Z"}},"spec":{"nodeSelector":{"matchExpressions":[{"key":"a","operator":"In","values":[1]}]},"ingress":[null]}}`)

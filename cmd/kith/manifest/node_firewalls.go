@@ -47,6 +47,7 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 	u := unstructured.Unstructured{Object: map[string]any{"apiVersion": t.APIVersion, "kind": t.Kind, "spec": spec}}
 	u.SetName(o.Name)
 	u.SetLabels(o.Labels)
+	delete(o.Annotations, nodefirewall.LastAppliedAnnotation)
 	u.SetAnnotations(o.Annotations)
 	f := NodeFirewall{nodefirewall.Parse(&u), u}
 	const maxErrors = 20

@@ -4,6 +4,7 @@ package firewall
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -35,10 +36,14 @@ func TestOperatorIsNeverLockedOut(t *testing.T) {
 	c.awaitReasons("web", "Accepted Enforced Unconfirmed")
 	c.awaitKith("status", 0, "ManagementUnconfirmed", "open to all: 22 6443 9345")
 	c.awaitPort(c.nodePort(1, 22), true)
+	apiService := netip.MustParseAddrPort(c.MustKubectl("get", "service", "kubernetes", "-o", "jsonpath={.spec.clusterIP}:443"))
+	c.onOutside(fmt.Sprintf("ip route add %s via %s", apiService.Addr(), c.Members[1].Addresses[0]))
+	c.awaitPort(apiService, true)
 	c.mustKith("policy apply -f "+file, 0, "Policies kept on all nodes")
 	c.requireScan(c.Members[0].Addresses[0], 80, 443)
 	c.MustKubectl("apply", "-f", file)
 	c.awaitReasons("web", "Accepted Enforced Confirmed")
+	c.Must(c.checkPort("tcp", apiService, false))
 
 	t.Log("a node without the API server reopens its management ports")
 	c.MustExec(c.node(1), "nft", "table inet outage { chain out { type filter hook output priority 0; tcp dport 6443 drop; }; }")

@@ -76,7 +76,7 @@ func RandomInput(t testing.TB, r *rand.Rand, now time.Time) nodefirewall.Input {
 	}
 	for i := range 1 + r.IntN(3) {
 		spec := "ingress: " + randomList(r, randomRule) + Pick(r, "", ", management: {ports: [2222]}",
-			", management: {from: "+randomList(r, randomCIDR)+"}", ", management: {ports: [2222], from: "+randomList(r, randomCIDR)+"}")
+			", management: {from: "+randomList(r, randomCIDR)+"}", ", management: {ports: [2222, 8080], from: "+randomList(r, randomCIDR)+"}")
 		at := now.Add(Pick(r, -time.Hour, time.Hour)).Format(time.RFC3339)
 		o := Object(t, fmt.Sprint("firewall-", i), spec,
 			Pick(r, nil, nil, nil, nil, []string{"mode=audit"}, []string{"enforce-from=" + at}, []string{"enforce-until=" + at, "trial=lapses"})...)

@@ -34,6 +34,7 @@ func (c *Client) ListNodeFirewalls(ctx context.Context) (all []nodefirewall.Obje
 		all = append(all, nodefirewall.Parse(u))
 		return nil
 	})
+	nodefirewall.ResumeAbandoned(all)
 	return all, err
 }
 

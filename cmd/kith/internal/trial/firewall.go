@@ -56,10 +56,16 @@ func firewallPolicies(found []manifest.NodeFirewall) ([]*trialPolicy, error) {
 	return append(first, last...), nil
 }
 
+// isInForce reports whether a stored object has the effect that its spec describes, so that applying the same spec
+// would change nothing.
+func isInForce(o nodefirewall.Object) bool {
+	return o.EnforcedAt(time.Now()) && !o.AwaitsConfirmation() && len(o.Errors) == 0
+}
+
 // wait is like [confirmation.wait], but the objects are kept only if the access check passes, whatever the user
 // answers. It returns the check's error.
-func (f *firewallTrial) wait(ctx context.Context, c confirmation) (keep bool, problems int, err error) {
-	ctx, abort := context.WithCancel(ctx)
+func (f *firewallTrial) wait(parent context.Context, c confirmation) (keep bool, problems int, err error) {
+	ctx, abort := context.WithCancel(parent)
 	defer abort()
 	go f.denials.follow(ctx, f.access, c.plan.start)
 	verified := make(chan error, 1)
@@ -88,6 +94,9 @@ func (f *firewallTrial) wait(ctx context.Context, c confirmation) (keep bool, pr
 		}
 		denials, _ := f.denials.result()
 		problems += len(denials)
+	}
+	if parent.Err() != nil {
+		err = cluster.ErrInterrupted
 	}
 	return keep && err == nil, problems, err
 }

@@ -24,7 +24,7 @@ import (
 
 // lastAppliedAnnotation is where kubectl apply records the last applied manifest. The next kubectl apply removes every
 // field that is recorded there but absent from its new manifest.
-const lastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
+const lastAppliedAnnotation = nodefirewall.LastAppliedAnnotation
 
 // maxLastAppliedBytes leaves room for others in the 256 KiB that all annotations may have. A larger manifest is not
 // recorded, and needs kubectl apply --server-side.
@@ -33,7 +33,7 @@ const maxLastAppliedBytes = 250 << 10
 const (
 	// Suffix is appended to the name of an existing policy to name the temporary object that holds its new version
 	// during a trial.
-	Suffix = "-trial"
+	Suffix = nodefirewall.TrialSuffix
 	// trialAnnotation marks the policies that a trial has created or suspended. If a policy has an enforce-from or
 	// enforce-until annotation but not this one, the user or another tool set it, and a trial must not overwrite it.
 	trialAnnotation = nodefirewall.TrialAnnotation
@@ -189,8 +189,7 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	case a[policy.UntilKey] != "":
 		return t.applyInPlace(ctx, o, "replaced (the previous version was not confirmed)")
 	}
-	unconfirmed := o.firewall != nil && nodefirewall.Parse(old).AwaitsConfirmation()
-	if !o.wasInAuditMode(old) && !unconfirmed && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
+	if !o.wasInAuditMode(old) && (o.firewall == nil || isInForce(nodefirewall.Parse(old))) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
 		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
 		return nil
 	}

@@ -145,6 +145,7 @@ func (w *Watch) List() (all []nodefirewall.Object, known bool) {
 	for _, name := range slices.Sorted(maps.Keys(w.byName)) {
 		all = append(all, w.byName[name].Object)
 	}
+	nodefirewall.ResumeAbandoned(all)
 	return all, w.byName != nil
 }
 
