@@ -7,14 +7,28 @@ import (
 	"testing"
 )
 
+// firewallDir returns a directory with one object of Kith's API group.
+func firewallDir(t *testing.T, fields string) string {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "web.yaml"), []byte("apiVersion: kith.network/v1alpha1\n"+fields), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestDiffShowsAddedAndRemovedConfirmation(t *testing.T) {
+	const object = "kind: NodeFirewall\nspec: {nodeSelector: {}, management: {from: [10.0.0.0/8, 172.16.0.0/12]}}\nmetadata:\n  name: web\n"
+	plain, confirmed := firewallDir(t, object), firewallDir(t, object+"  annotations: {kith.network/management-confirmed: 0e8bdb8005c8b511}")
+	for sign, dirs := range map[string][2]string{"+": {confirmed, plain}, "-": {plain, confirmed}} {
+		if code, out, _ := runKith(t, "policy", "diff", dirs[0], dirs[1]); code != exitDifferent || !strings.Contains(out, sign+" from every outside host except") {
+			t.Errorf("got code %d, want a change with %s:\n%s", code, sign, out)
+		}
+	}
+}
+
 func TestDiffComparesNodeFirewalls(t *testing.T) {
 	write := func(spec string) string {
-		dir := t.TempDir()
-		text := "apiVersion: kith.network/v1alpha1\nkind: NodeFirewall\nmetadata: {name: web}\nspec:\n  " + strings.ReplaceAll(spec, "; ", "\n  ")
-		if err := os.WriteFile(filepath.Join(dir, "web.yaml"), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return dir
+		return firewallDir(t, "kind: NodeFirewall\nmetadata: {name: web}\nspec:\n  "+strings.ReplaceAll(spec, "; ", "\n  "))
 	}
 	const web = "ingress: [{ports: [{port: 80}, {port: 81}]}]"
 	for _, tt := range []struct {
@@ -36,10 +50,7 @@ func TestDiffComparesNodeFirewalls(t *testing.T) {
 }
 
 func TestDiffRejectsMistypedNodeFirewallKind(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "web.yaml"), []byte("apiVersion: kith.network/v1alpha1\nkind: NodeFirewal\nmetadata: {name: web}"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	dir := firewallDir(t, "kind: NodeFirewal\nmetadata: {name: web}")
 	if code, _, errs := runKith(t, "policy", "diff", dir, dir); code != exitUsage || !strings.Contains(errs, "NodeFirewal is not supported") {
 		t.Errorf("got code %d and %q, want an error that names the kind", code, errs)
 	}

@@ -1,7 +1,6 @@
 package nodefirewall
 
 import (
-	"cmp"
 	"maps"
 	"math"
 	"net/netip"
@@ -30,19 +29,13 @@ type Change struct {
 // maxLabelSets limits the combinations of Node labels that Compare examines.
 const maxLabelSets = 1 << 14
 
-// Compare returns the changes for every node that could exist. It assumes that a restriction without
-// ConfirmedAnnotation is going to be confirmed, and ignores the protocols and ports that are always open. It returns
-// false if the selectors are too complex.
+// Compare returns the changes for every node that could exist. It ignores the protocols and ports that are always open.
+// It returns false if the selectors are too complex.
 func Compare(before, after []Object, n Network, now time.Time) (changes []Change, complete bool) {
 	all := slices.Concat(before, after)
 	labelSets, complete := distinctLabelSets(all)
 	filterFor := func(objects []Object, nodeLabels labels.Set) Filter {
-		selected := Select(objects, nodeLabels)
-		for i := range selected {
-			m := &selected[i].Management
-			m.Confirmation = cmp.Or(m.Confirmation, m.Digest)
-		}
-		return Enforced(selected, n, now)
+		return Enforced(Select(objects, nodeLabels), n, now)
 	}
 	seen := map[string]bool{}
 	for _, nodeLabels := range labelSets {

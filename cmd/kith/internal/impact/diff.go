@@ -28,7 +28,9 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 		return DiffReport{}, err
 	}
 	before, after := versions[0], versions[1]
-	printNotes(w, []string{o.Old, o.New}, [2][]string{append(before.Notes, firewallNotes(before)...), append(after.Notes, firewallNotes(after)...)})
+	oldFirewalls, oldNotes := firewallsToCompare(before, after)
+	newFirewalls, newNotes := firewallsToCompare(after, before)
+	printNotes(w, []string{o.Old, o.New}, [2][]string{append(before.Notes, oldNotes...), append(after.Notes, newNotes...)})
 	if isEmpty(before) && isEmpty(after) {
 		return DiffReport{}, fmt.Errorf("neither %s nor %s contains a supported policy, a workload or a pod", o.Old, o.New)
 	}
@@ -37,7 +39,7 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	if r.result.TooComplex {
 		r.omissions = append(r.omissions, "pods that are not in the input, because the selectors are too complex; compare fewer policies at a time")
 	}
-	r.compareFirewalls(before, after)
+	r.compareFirewalls(oldFirewalls, newFirewalls, after.Cluster.APIServer)
 	if o.Flows == "" {
 		return r, nil
 	}

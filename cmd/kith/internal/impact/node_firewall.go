@@ -3,6 +3,7 @@ package impact
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,18 +17,12 @@ import (
 )
 
 // compareFirewalls adds the changes for hosts outside the cluster.
-func (r *DiffReport) compareFirewalls(before, after manifest.Manifests) {
-	var versions [2][]nodefirewall.Object
-	for v, m := range []manifest.Manifests{before, after} {
-		for _, f := range m.NodeFirewalls {
-			versions[v] = append(versions[v], f.Object)
-		}
-	}
+func (r *DiffReport) compareFirewalls(before, after []nodefirewall.Object, apiServer []netip.AddrPort) {
 	var network nodefirewall.Network
-	for _, endpoint := range after.Cluster.APIServer {
+	for _, endpoint := range apiServer {
 		network.APIServerPorts = append(network.APIServerPorts, endpoint.Port())
 	}
-	changes, complete := nodefirewall.Compare(versions[0], versions[1], network, time.Now())
+	changes, complete := nodefirewall.Compare(before, after, network, time.Now())
 	if r.firewallsTooComplex = !complete; !complete {
 		r.omissions = append(r.omissions, "some combinations of Node labels, because the NodeFirewalls' selectors are too complex; compare fewer at a time")
 	}
@@ -78,18 +73,22 @@ func describeClients(cidrs []netip.Prefix) string {
 	return prefix + output.Abbreviate(texts)
 }
 
-// firewallNotes names the NodeFirewalls whose effect depends on an annotation.
-func firewallNotes(m manifest.Manifests) (notes []string) {
+// firewallsToCompare returns the NodeFirewalls of m, and notes on those whose effect depends on an annotation. If neither
+// version has a confirmation, the cluster presumably keeps them, and each management list counts as confirmed.
+func firewallsToCompare(m, other manifest.Manifests) (objects []nodefirewall.Object, notes []string) {
+	confirmedInFiles := slices.ContainsFunc(slices.Concat(m.NodeFirewalls, other.NodeFirewalls), func(f manifest.NodeFirewall) bool { return f.Management.Confirmation != "" })
 	for _, f := range m.NodeFirewalls {
-		switch annotation := nodefirewall.ConfirmedAnnotation + "=" + f.Management.Digest; {
+		switch annotation := fmt.Sprintf("%s: %q", nodefirewall.ConfirmedAnnotation, f.Management.Digest); {
 		case !f.EnforcedAt(time.Now()):
 			notes = append(notes, fmt.Sprintf("NodeFirewall %s is in audit mode (not enforced)", f.Name))
 		case !f.AwaitsConfirmation():
-		case f.Management.Confirmation == "":
-			notes = append(notes, fmt.Sprintf("NodeFirewall %s is compared as if its management list were confirmed; that needs kith policy apply, or the annotation %s", f.Name, annotation))
+		case confirmedInFiles:
+			notes = append(notes, fmt.Sprintf("NodeFirewall %s leaves the management ports open, because it lacks the annotation %s", f.Name, annotation))
 		default:
-			notes = append(notes, fmt.Sprintf("NodeFirewall %s has an outdated confirmation, so its management ports are open; it needs %s", f.Name, annotation))
+			f.Management.Confirmation = f.Management.Digest
+			notes = append(notes, fmt.Sprintf("NodeFirewall %s is compared as if its management list were confirmed; that needs kith policy apply, or the annotation %s", f.Name, annotation))
 		}
+		objects = append(objects, f.Object)
 	}
-	return notes
+	return objects, notes
 }

@@ -57,7 +57,7 @@ func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewa
 		return nil, err
 	}
 	a.agents = slices.DeleteFunc(a.agents, func(agent cluster.Agent) bool { return agent.Object == nil }) // of deleted Nodes
-	if err := a.findUnconfirmed(objects); err != nil {
+	if err := cmp.Or(a.checkNothingExpires(objects), a.findUnconfirmed(objects)); err != nil {
 		return nil, err
 	}
 	var failed []error
@@ -73,6 +73,19 @@ func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewa
 	}
 	a.reachable, _ = connectAll(ctx, candidates)
 	return a, nil
+}
+
+// checkNothingExpires returns an error if the operator's access during the trial might come from another object that is
+// going to expire.
+func (a *accessCheck) checkNothingExpires(objects []nodefirewall.Object) error {
+	restricts := nodefirewall.AsWritten(slices.Concat(objects, a.before), nodefirewall.Network{}).Restricted
+	for _, other := range a.before {
+		isReplaced := slices.ContainsFunc(objects, func(o nodefirewall.Object) bool { return other.Name == o.Name || other.Name == o.Name+Suffix })
+		if !isReplaced && other.EnforcedAt(time.Now()) && !other.Window.Until.IsZero() && (other.InTrial || restricts) {
+			return fmt.Errorf("NodeFirewall %s is %s, and could hide a lock-out until then: wait, or delete it", other.Name, other.Window.Says(time.Now()))
+		}
+	}
+	return nil
 }
 
 // findUnconfirmed sets a.unconfirmed. It returns an error for an object whose effect a trial would not show.

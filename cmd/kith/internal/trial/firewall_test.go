@@ -78,3 +78,16 @@ func TestAccessIsTestedOnlyWhileTheRestrictionIsInForce(t *testing.T) {
 		}
 	}
 }
+
+func TestTrialIsRefusedWhileAnotherObjectIsTemporary(t *testing.T) {
+	objects := []nodefirewall.Object{firewalltest.Object(t, "ci", "management: {from: [10.0.0.0/8]}")}
+	for _, tt := range []struct {
+		name, until string
+		wantError   bool
+	}{{"admins", "2200", true}, {"admins", "2000", false}, {"ci", "2200", false}, {"ci-trial", "2200", false}} {
+		other := firewalltest.Object(t, tt.name, "", "enforce-until="+tt.until+"-01-01T00:00:00Z")
+		if err := oneNodeCheck(other).checkNothingExpires(objects); (err != nil) != tt.wantError {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+	}
+}
