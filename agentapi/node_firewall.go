@@ -58,6 +58,16 @@ type Exposure struct {
 	// ManagementClients are the sources outside the cluster of the answered connections to these ports that conntrack
 	// knows, including recently closed ones.
 	ManagementClients []netip.AddrPort `json:"managementClients,omitempty"`
+	// Cut lists the established TCP sockets whose clients the firewall denies, even if they are idle.
+	Cut []CutConnection `json:"cut,omitempty"`
+}
+
+// CutConnection is an open connection that the node firewall denies.
+type CutConnection struct {
+	Client netip.AddrPort `json:"client"`
+	Dialed netip.AddrPort `json:"dialed"`
+	// Management is true if the restriction of the management ports denies it.
+	Management bool `json:"management,omitempty"`
 }
 
 // Listener is a listening TCP socket or an unconnected UDP socket.

@@ -40,7 +40,7 @@ The new version of an existing policy is created as NAME-trial. The old version 
 and is enforced again if the trial expires.
 
 A NodeFirewall is kept only if new connections from this machine still reach the API server and the nodes'
-management ports, and every kubelet still reaches the API server.
+management ports, and every kubelet still reaches the API server. It needs a --confirm of at least 30s.
 
 The exit code is 0 if the policies are confirmed on all nodes, 1 if they are not, and 2 if an error prevented
 applying them.`,

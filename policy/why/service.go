@@ -165,7 +165,7 @@ func (w World) findNodePort(t Target, requested Port) *serviceAccess {
 // returns the reason.
 func (w World) servicePaths(a serviceAccess, from endpoint) (all []connectionPath, reason string) {
 	if from.node == "" && a.frontendType == viaClusterIP {
-		return nil, "has a ClusterIP, which is reachable only from inside the cluster"
+		return nil, "has a ClusterIP, which is reachable only from inside the cluster, unless a host routes it to a node"
 	}
 	entryNode := from.node // the node that DNATs to a backend
 	if a.frontendType == viaNodePort {

@@ -77,7 +77,7 @@ func condition(status metav1.ConditionStatus, reason, format string, args ...any
 
 func accepted(o Object) metav1.Condition {
 	if len(o.Errors) > 0 {
-		return condition(metav1.ConditionFalse, "Invalid", "%s. An invalid rule allows nothing.", o.ErrorSummary())
+		return condition(metav1.ConditionFalse, "Invalid", "%s. An invalid ingress rule allows nothing, and an invalid management section restricts nothing.", o.ErrorSummary())
 	}
 	return condition(metav1.ConditionTrue, "Accepted", "All rules are valid.")
 }

@@ -125,12 +125,12 @@ func (c *testCluster) awaitReasons(name, want string) {
 	})
 }
 
-// serve echoes on TCP and UDP ports in a network namespace, until stop is called or the test ends.
-func (c *testCluster) serve(netns string, ports ...int) (stop func()) {
-	ctx, stop := context.WithCancel(c.T.Context())
+// serve echoes on TCP and UDP ports in a network namespace, until the test ends.
+func (c *testCluster) serve(netns string, ports ...int) {
+	ctx := c.T.Context()
 	c.Must(nsenter.Path(netns, func() error {
 		for _, port := range ports {
-			streams, tcpErr := net.Listen("tcp", fmt.Sprint(":", port))
+			streams, tcpErr := (&net.ListenConfig{KeepAlive: -1}).Listen(ctx, "tcp", fmt.Sprint(":", port))
 			datagrams, udpErr := net.ListenPacket("udp", fmt.Sprint(":", port))
 			if err := errors.Join(tcpErr, udpErr); err != nil {
 				return err
@@ -151,7 +151,6 @@ func (c *testCluster) serve(netns string, ports ...int) (stop func()) {
 		}
 		return nil
 	}))
-	return stop
 }
 
 func (c *testCluster) stranger(to netip.Addr) netip.Addr { return c.strangers[to.BitLen()/128] }

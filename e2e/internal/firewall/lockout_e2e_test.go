@@ -22,9 +22,17 @@ import (
 
 func TestOperatorIsNeverLockedOut(t *testing.T) {
 	c := startTestCluster(t, cluster.Spec{Name: "fwlock", Nodes: 3, Stack: cluster.IPv4})
-	c.serve("/run/netns/"+c.node(1), 22, 9000)
+	c.serve("/run/netns/"+c.node(1), 22, 2200, 9000)
 	c.trialsDistinguishClientsFromScans()
 	c.wrongListRollsBackWithoutAgent()
+
+	t.Log("a deleted trial returns to the old version, and is not kept")
+	wait := c.startKith("policy apply --yes-if-quiet --confirm 40s -f "+c.firewallFile("web", "ingress: [{ports: [{port: 9000}]}]"), 1)
+	c.awaitPort(c.nodePort(1, 9000), true)
+	c.MustKubectl("delete", "nodefirewall", "web-trial")
+	c.awaitPort(c.nodePort(1, 9000), false)
+	wait()
+	c.Must(c.checkPort("tcp", c.nodePort(1, 9000), false))
 
 	t.Log("a wrong list is not confirmed although another rule admits the operator")
 	c.mustKith("policy apply --confirm 40s -f "+c.firewallFile("web", "ingress: [{from: [10.89.0.0/16]}], management: {from: [198.51.100.0/24]}"), 1, "Not kept")
@@ -72,11 +80,15 @@ func (c *testCluster) startKith(args string, exitCode int, texts ...string) (wai
 
 func (c *testCluster) trialsDistinguishClientsFromScans() {
 	apply := "policy apply --yes-if-quiet --confirm 1m -f " + c.firewallFile("web", webRule)
-	wait := c.startKith(apply, 1, "may be real clients", c.node(1)+":9000")
+	idle, err := c.dial("tcp", c.nodePort(1, 2200))
+	c.Must(err)
+	c.Must(idle.(*net.TCPConn).SetKeepAlive(false))
+	wait := c.startKith(apply, 1, "may be real clients", c.node(1)+":9000", c.node(1)+":2200")
 	c.awaitPort(c.nodePort(1, 9000), false)
 	wait()
 	c.awaitReasons("web", "Accepted OutsideWindow NotRequested")
 	c.awaitPort(c.nodePort(1, 9000), true)
+	c.Must(idle.Close())
 
 	wait = c.startKith(apply, 0, "Denials that do not count", "Policies kept on all nodes")
 	c.awaitReasons("web", "Accepted Enforced NotRequested")

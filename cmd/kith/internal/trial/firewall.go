@@ -9,6 +9,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
 )
 
 // firewallTrial is the part of a trial that concerns NodeFirewalls.
@@ -72,7 +73,7 @@ func (f *firewallTrial) wait(parent context.Context, c confirmation) (keep bool,
 	go func() {
 		ctx, cancel := context.WithDeadline(ctx, c.plan.confirmBy)
 		defer cancel()
-		err := f.access.verify(ctx)
+		err := f.access.verify(ctx, func(r flow.Record) { f.denials.addAndPrint(f.access.out, r) })
 		if verified <- err; err != nil {
 			abort()
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy/flow"
 )
 
 const (
@@ -43,6 +44,8 @@ type accessCheck struct {
 	unconfirmed []nodefirewall.Object
 	// reachable has the management endpoints that accepted a connection from this machine at the start.
 	reachable []netip.AddrPort
+	// publicPorts has the management ports that are open to all on a node with a restriction.
+	publicPorts []uint16
 }
 
 // newAccessCheck records the state before the objects are applied.
@@ -161,15 +164,24 @@ func connectAll(ctx context.Context, endpoints []netip.AddrPort) (connected []ne
 	return connected, failed
 }
 
-// verify returns nil once the rules are in force, and new connections have shown that nobody is locked out.
-func (a *accessCheck) verify(ctx context.Context) error {
+// verify returns nil once the rules are in force, and new connections have shown that nobody is locked out. It calls
+// onCut for the nodes' sockets that the rules have cut off.
+func (a *accessCheck) verify(ctx context.Context, onCut func(flow.Record)) error {
 	if err := a.awaitRules(ctx); err != nil {
 		return err
+	}
+	if len(a.publicPorts) > 0 {
+		fmt.Fprintf(a.out, "warning: despite management.from, the objects allow every address on TCP %v\n", slices.Compact(slices.Sorted(slices.Values(a.publicPorts))))
 	}
 	heartbeats, err := a.kubeletHeartbeats(ctx)
 	known, failed := a.Exposures(ctx, a.agents)
 	if err = cmp.Or(a.checkAPIServer(ctx), err, errors.Join(failed...)); err != nil {
 		return err
+	}
+	for i, agent := range a.agents {
+		for _, c := range known[i].Cut {
+			onCut(cutRecord(agent.Node, c))
+		}
 	}
 	if _, lost := connectAll(ctx, a.reachable); len(lost) > 0 {
 		return fmt.Errorf("this machine can no longer connect to %s: add its address in each IP family to management.from", output.Abbreviate(lost))
@@ -230,7 +242,9 @@ func (a *accessCheck) awaitRules(ctx context.Context) error {
 	})
 }
 
+// nodesWithoutRules also updates a.publicPorts.
 func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []cluster.NodeStatus) (behind []string) {
+	a.publicPorts = nil
 	for _, n := range nodes {
 		if n.Object == nil {
 			continue
@@ -243,6 +257,8 @@ func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []c
 		mustRestrict := len(nodefirewall.Select(a.unconfirmed, n.Object.Labels)) > 0 || nodefirewall.Enforced(selected, nodefirewall.Network{}, n.Report.Audit.Clock).Restricted
 		if f := n.Report.NodeFirewall; mustRestrict && (f == nil || f.Management != agentapi.ManagementRestricted) {
 			behind = append(behind, n.Node+" (management ports still open)")
+		} else if mustRestrict {
+			a.publicPorts = append(a.publicPorts, f.PublicManagementPorts...)
 		}
 	}
 	return behind

@@ -3,11 +3,13 @@ package trial
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/identity"
@@ -69,6 +71,27 @@ func (d *firewallDenials) add(r flow.Record) (count int) {
 	return len(d.distinct)
 }
 
+func (d *firewallDenials) addAndPrint(w io.Writer, r flow.Record) {
+	switch count := d.add(r); {
+	case count == maxPrintedDenials+1:
+		fmt.Fprintln(w, "kith flows --firewall shows further denials.")
+	case count > 0 && count <= maxPrintedDenials:
+		fmt.Fprintln(w, r)
+	}
+}
+
+// cutRecord returns the record that a connection would cause with its next packet.
+func cutRecord(node string, c agentapi.CutConnection) flow.Record {
+	r := flow.Record{
+		Time: time.Now(), Node: node, Verdict: flow.Denied, Protocol: "TCP", Firewall: flow.TargetConnection,
+		Source: flow.Party{Address: c.Client.Addr()}, Destination: flow.Party{Address: c.Dialed.Addr(), Port: c.Dialed.Port(), Who: &flow.Who{Node: node}},
+	}
+	if c.Management {
+		r.Why = &flow.Why{Tier: nodefirewall.ManagementTier}
+	}
+	return r
+}
+
 // isExpected reports whether a denial is no reason to roll back. The purpose of a management list is to refuse new
 // clients, and some password guesser always has an SSH connection open.
 func (d *firewallDenials) isExpected(r flow.Record) bool {
@@ -105,12 +128,7 @@ func (d *firewallDenials) follow(ctx context.Context, a *accessCheck, since time
 	_ = a.Follow(ctx, a.agents, q, cluster.Follower{
 		Warn: func(string) {}, // the stream of the policies' records reports the same agents
 		OnRecord: func(r flow.Record) error {
-			switch count := d.add(r); {
-			case count == maxPrintedDenials+1:
-				fmt.Fprintln(a.out, "kith flows --firewall shows further denials.")
-			case count > 0 && count <= maxPrintedDenials:
-				fmt.Fprintln(a.out, r)
-			}
+			d.addAndPrint(a.out, r)
 			return nil
 		},
 	})

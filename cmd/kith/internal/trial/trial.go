@@ -57,6 +57,7 @@ type trialPolicy struct {
 	trialName policy.Name          // name of the object that holds the new version; zero if the policy is unchanged
 	// the spec of the object named key when the trial started, to detect changes by other clients
 	expectedSpec   any
+	trialSpec      any  // likewise for the object named trialName
 	overridesAudit bool // the trial added an annotation to override the namespace's audit mode
 }
 
@@ -206,7 +207,7 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	if err != nil {
 		return err
 	}
-	o.expectedSpec = old.Object["spec"]
+	o.expectedSpec, o.trialSpec = old.Object["spec"], next.Object["spec"]
 	err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
 		*u = *withAnnotation(*withAnnotation(*u, policy.FromKey, until), trialAnnotation, "waits")
 		return o.checkUnmodified(u)
@@ -228,7 +229,7 @@ func (t *trial) applyInPlace(ctx context.Context, o *trialPolicy, how string) er
 	if err != nil {
 		return err
 	}
-	o.expectedSpec = made.Object["spec"]
+	o.expectedSpec, o.trialSpec = made.Object["spec"], made.Object["spec"]
 	fmt.Fprintf(t.out, "%s %s, enforced until %s\n", o.key, how, until)
 	return nil
 }
@@ -254,8 +255,36 @@ func (t *trial) putTrialObject(ctx context.Context, o *trialPolicy, u unstructur
 	return err
 }
 
+// checkStillOnTrial returns an error if another client has ended or altered the trial of o, which then has not shown
+// the effect of the new version.
+func (t *trial) checkStillOnTrial(ctx context.Context, o *trialPolicy) error {
+	check := func(name policy.Name, deadlineKey string, spec any) error {
+		u, err := t.Dynamic(o.resource).Get(ctx, name.Name, metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		a := u.GetAnnotations()
+		if a[deadlineKey] != t.expiry.Format(time.RFC3339) || !reflect.DeepEqual(u.Object["spec"], spec) || name == o.trialName && policy.Audits(a[identity.ModeKey]) {
+			return fmt.Errorf("%s was modified during the trial", name)
+		}
+		return nil
+	}
+	if o.trialName == (policy.Name{}) {
+		return nil
+	}
+	if err := check(o.trialName, policy.UntilKey, o.trialSpec); err != nil || o.trialName == o.key {
+		return err
+	}
+	return check(o.key, policy.FromKey, o.expectedSpec)
+}
+
 // makePermanent removes the expiry time from all policies, and replaces suspended policies with their new versions.
 func (t *trial) makePermanent(ctx context.Context) error {
+	for _, o := range t.policies {
+		if err := t.checkStillOnTrial(ctx, o); err != nil {
+			return fmt.Errorf("keep policy %s: %w", o.key, err)
+		}
+	}
 	for _, o := range t.policies {
 		if o.trialName == (policy.Name{}) {
 			continue

@@ -281,7 +281,7 @@ func TestNftToolReloadsFirewallTable(t *testing.T) {
 	}
 }
 
-func TestExposureListsListenersAndManagementClients(t *testing.T) {
+func TestExposureListsListenersAndOutsideClients(t *testing.T) {
 	l := newLab(t)
 	for _, c := range []nodefirewall.Connection{
 		dial(outsideHosts()[0], nodeIPs, identity.TCP, 22), dial(firewalltest.Clients()[2], nodeIPs, identity.TCP, 6443),
@@ -295,9 +295,9 @@ func TestExposureListsListenersAndManagementClients(t *testing.T) {
 		defer unix.Close(l.bind(identity.UDP, netip.AddrPortFrom(nodeIPs[0], port)))
 	}
 	kithtest.Inside(t, l.node, func() {
-		e, err := Exposure(nodefirewall.Filter{Network: firewalltest.Network()})
+		e, err := Exposure(nodefirewall.AsWritten([]nodefirewall.Object{firewalltest.Object(t, "closed", "")}, firewalltest.Network()))
 		slices.SortFunc(e.Listeners, func(a, b agentapi.Listener) int { return a.Address.Compare(b.Address) })
-		const want = "{[{TCP 192.0.2.1:22} {UDP 192.0.2.1:53} {TCP 192.0.2.1:6443} {TCP [2001:db8::1]:80}] [22 6443 9345] [192.0.2.9:10001]}"
+		const want = "{[{TCP 192.0.2.1:22} {UDP 192.0.2.1:53} {TCP 192.0.2.1:6443} {TCP [2001:db8::1]:80}] [22 6443 9345] [192.0.2.9:10001] [{[2001:db8::9]:10003 [2001:db8::1]:80 false}]}"
 		if got := fmt.Sprint(e); got != want || err != nil {
 			t.Errorf("got %s (%v), want %s", got, err, want)
 		}
