@@ -188,6 +188,8 @@ func (c *Cluster) attachNetns(namespace, port string, addresses []netip.Addr) er
 	}
 	defer ns.Close()
 	veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: "eth0", PeerNamespace: netlink.NsFd(int(ns))}
+	// Keep the MAC address across reboots, as hardware does. Neighbors would otherwise send to the old one for 45 seconds.
+	veth.PeerHardwareAddr = net.HardwareAddr{2, 0x89, 0, 0, byte(c.Index), addresses[0].As16()[15]}
 	if err := lan.LinkAdd(veth); err != nil {
 		return err
 	}
