@@ -84,7 +84,9 @@ func (c *testCluster) trialsDistinguishClientsFromScans() {
 	c.Must(err)
 	c.Must(idle.(*net.TCPConn).SetKeepAlive(false))
 	wait := c.startKith(apply, 1, "may be real clients", c.node(1)+":9000", c.node(1)+":2200")
-	c.awaitPort(c.nodePort(1, 9000), false)
+	// A probe that connects just before the rules arrive loses its FIN, and the next trial would report its socket.
+	c.awaitReasons("web", "Accepted Enforced NotRequested")
+	c.Must(c.checkPort("tcp", c.nodePort(1, 9000), false))
 	wait()
 	c.awaitReasons("web", "Accepted OutsideWindow NotRequested")
 	c.awaitPort(c.nodePort(1, 9000), true)
