@@ -50,8 +50,8 @@ func TestAgentKernelTestsPassInGuest(t *testing.T) {
 	})
 }
 
-// TestFirewallKernelTestsPassInGuest runs the node firewall's tests on a kernel that attaches conntrack entries to NFLOG
-// messages, and has no owned tables.
+// TestFirewallKernelTestsPassInGuest runs the node firewall's tests on a kernel that attaches conntrack entries to
+// NFLOG messages, and has no owned tables.
 func TestFirewallKernelTestsPassInGuest(t *testing.T) {
 	runPackage(t, "cmd/kith-agent/internal/firewallnode/kernel", guest.Job{Args: []string{"-test.run=^TestNodeFirewall"}, Env: []string{"KITH_FIREWALLS=5"}})
 }

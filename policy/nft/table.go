@@ -139,7 +139,8 @@ func (t *Table) Close() error {
 	return errors.Join(errs...)
 }
 
-// Remove deletes the table from the kernel, if it exists. The caller must Read before Remove, and before the next Apply.
+// Remove deletes the table from the kernel, if it exists. The caller must Read before Remove, and before the next
+// Apply.
 func (t *Table) Remove() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

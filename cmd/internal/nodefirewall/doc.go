@@ -1,8 +1,8 @@
 // Package nodefirewall decides what hosts outside the cluster may reach on a node.
 //
-// Input: NodeFirewall objects ([Parse]), and the cluster's addresses ([Network]). Output: verdicts ([Filter.Decide], the
-// reference evaluator), the nftables table that must agree with them ([Compile]), the difference between two versions
-// ([Compare]), and the objects' conditions.
+// Input: NodeFirewall objects ([Parse]), and the cluster's addresses ([Network]). Output: verdicts ([Filter.Decide],
+// the reference evaluator), the nftables table that must agree with them ([Compile]), the difference between two
+// versions ([Compare]), and the objects' conditions.
 //
 // Invariants:
 //   - No object affects pods, the mesh, verified node addresses, or a node's own connections.

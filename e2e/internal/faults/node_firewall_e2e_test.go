@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
-// baseFirewall lets only this machine manage the cluster, and opens publicPort. Its last argument is a CIDR that no flow
-// uses.
+// baseFirewall lets only this machine manage the cluster, and opens publicPort. Its last argument is a CIDR that no
+// flow uses.
 const baseFirewall = `
 apiVersion: kith.network/v1alpha1
 kind: NodeFirewall

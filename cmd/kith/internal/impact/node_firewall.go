@@ -73,8 +73,8 @@ func describeClients(cidrs []netip.Prefix) string {
 	return prefix + output.Abbreviate(texts)
 }
 
-// firewallsToCompare returns the NodeFirewalls of m, and notes on those whose effect depends on an annotation. If neither
-// version has a confirmation, the cluster presumably keeps them, and each management list counts as confirmed.
+// firewallsToCompare returns the NodeFirewalls of m, and notes on those whose effect depends on an annotation. If
+// neither version has a confirmation, the cluster presumably keeps them, and each management list counts as confirmed.
 func firewallsToCompare(m, other manifest.Manifests) (objects []nodefirewall.Object, notes []string) {
 	confirmedInFiles := slices.ContainsFunc(slices.Concat(m.NodeFirewalls, other.NodeFirewalls), func(f manifest.NodeFirewall) bool { return f.Management.Confirmation != "" })
 	for _, f := range m.NodeFirewalls {

@@ -39,8 +39,8 @@ func (o Options) prepareFirewalls(ctx context.Context, k *cluster.Client, object
 	return &firewallTrial{access, newFirewallDenials(access)}, nil
 }
 
-// firewallPolicies converts the NodeFirewalls of the input. Those with a management list come last, because applying one
-// may end this machine's access.
+// firewallPolicies converts the NodeFirewalls of the input. Those with a management list come last, because applying
+// one may end this machine's access.
 func firewallPolicies(found []manifest.NodeFirewall) ([]*trialPolicy, error) {
 	var first, last []*trialPolicy
 	for _, f := range found {

@@ -1,7 +1,7 @@
 // Package kernel connects the node firewall to the kernel.
 //
-// Input: compiled rulesets, and renewals of the management lease. Output: the table inet kith_firewall, its counters and
-// logged packets, and the node's listening sockets.
+// Input: compiled rulesets, and renewals of the management lease. Output: the table inet kith_firewall, its counters
+// and logged packets, and the node's listening sockets.
 //
 // Invariants: no socket stays open while there is no table. No base chain is attached before all that it refers to is
 // complete, so an interrupted write cannot block the node.
