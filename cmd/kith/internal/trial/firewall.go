@@ -3,6 +3,7 @@ package trial
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/kithnet/kith/cmd/internal/nodefirewall"
@@ -69,30 +70,31 @@ func (f *firewallTrial) wait(parent context.Context, c confirmation) (keep bool,
 	ctx, abort := context.WithCancel(parent)
 	defer abort()
 	go f.denials.follow(ctx, f.access, c.plan.start)
-	verified := make(chan error, 1)
-	go func() {
+	verify := sync.OnceValue(func() error {
 		ctx, cancel := context.WithDeadline(ctx, c.plan.confirmBy)
 		defer cancel()
-		err := f.access.verify(ctx, func(r flow.Record) { f.denials.addAndPrint(f.access.out, r) })
-		if verified <- err; err != nil {
+		return f.access.verify(ctx, func(r flow.Record) { f.denials.addAndPrint(f.access.out, r) })
+	})
+	go func() {
+		if verify() != nil {
 			abort()
 		}
 	}()
-	counted := false
+	denialsCounted := false
 	if policyProblems := c.findMissedProblems; policyProblems != nil {
 		c.findMissedProblems = func() []string {
-			if err = <-verified; err != nil {
+			if verify() != nil {
 				return nil
 			}
-			counted = true
+			denialsCounted = true
 			return append(policyProblems(), f.denials.finalProblems(ctx, f.access, c.plan.start)...)
 		}
 	}
 	keep, problems = c.wait(ctx)
-	if !counted {
-		if err == nil && (keep || ctx.Err() != nil || !time.Now().Before(c.plan.confirmBy)) {
-			err = <-verified
-		}
+	if declined := !keep && ctx.Err() == nil && time.Now().Before(c.plan.confirmBy); !declined {
+		err = verify()
+	}
+	if !denialsCounted {
 		denials, _ := f.denials.result()
 		problems += len(denials)
 	}
