@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// exposedObjects publishes a pod and a hostNetwork pod of one node in every way. Its arguments are the node and the
-// image.
+// exposedObjects publishes a pod and a hostNetwork pod of one node through hostPorts and Services. Its arguments are
+// the node and the image.
 const exposedObjects = `
 apiVersion: v1
 kind: List

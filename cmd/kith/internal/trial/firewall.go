@@ -58,9 +58,9 @@ func firewallPolicies(found []manifest.NodeFirewall) ([]*trialPolicy, error) {
 	return append(first, last...), nil
 }
 
-// isInForce reports whether a stored object has the effect that its spec describes, so that applying the same spec
-// would change nothing.
-func isInForce(o nodefirewall.Object) bool {
+// isFullyEnforced reports whether a stored object has the effect that its spec describes, so that applying the same
+// spec would change nothing.
+func isFullyEnforced(o nodefirewall.Object) bool {
 	return o.EnforcedAt(time.Now()) && !o.AwaitsConfirmation() && len(o.Errors) == 0
 }
 

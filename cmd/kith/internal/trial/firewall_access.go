@@ -164,7 +164,7 @@ func connectAll(ctx context.Context, endpoints []netip.AddrPort) (connected []ne
 	return connected, failed
 }
 
-// verify returns nil once the rules are in force, and new connections have shown that nobody is locked out. It calls
+// verify returns nil once all nodes enforce the rules, and the operator and every kubelet still have access. It calls
 // onCut for the nodes' sockets that the rules have cut off.
 func (a *accessCheck) verify(ctx context.Context, onCut func(flow.Record)) error {
 	if err := a.awaitRules(ctx); err != nil {

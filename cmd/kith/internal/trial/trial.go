@@ -190,7 +190,7 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	case a[policy.UntilKey] != "":
 		return t.applyInPlace(ctx, o, "replaced (the previous version was not confirmed)")
 	}
-	if !o.wasInAuditMode(old) && (o.firewall == nil || isInForce(nodefirewall.Parse(old))) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
+	if !o.wasInAuditMode(old) && (o.firewall == nil || isFullyEnforced(nodefirewall.Parse(old))) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
 		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
 		return nil
 	}
