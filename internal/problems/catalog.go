@@ -1,6 +1,10 @@
 package problems
 
-import "github.com/kithnet/kith/agentapi"
+import (
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+)
 
 // Codes of the problems that the CLI derives from the agents' reports, or from their absence.
 const (
@@ -22,14 +26,14 @@ const (
 
 // catalog lists the problems of a running installation, in the order of docs/operations/troubleshooting.md.
 var catalog = []docSection{
-	{"Agents", agentProblems},
+	{"Agents", slices.Concat(agentProblems, inputProblems, stateFileProblems)},
 	{"Pods and CNI", podProblems},
-	{"Tunnels and routes", tunnelProblems},
+	{"Tunnels and routes", slices.Concat(tunnelProblems, meshRecoveryProblems)},
 	{"Node traffic and sites", nodeTrafficProblems},
 	{"Gossip and keys", gossipProblems},
-	{"Policies and flows", policyProblems},
+	{"Policies and flows", slices.Concat(policyProblems, objectProblems)},
 	{"Egress gateways", egressProblems},
-	{"Node firewall", nodeFirewallProblems},
+	{"Node firewall", slices.Concat(nodeFirewallProblems, bootProblems)},
 }
 
 var agentProblems = []Entry{

@@ -1,0 +1,3 @@
+package problems
+
+var objectProblems = []Entry{}
