@@ -51,6 +51,8 @@ type Config struct {
 	NodeTraffic  NodeTraffic
 	Migration    Migration
 	CNI          CNI
+	// BootProtection makes the agent keep a file of nftables rules in StateDir, which a systemd unit loads at boot.
+	BootProtection bool
 	// StateDir stores keys and IP allocations across agent restarts and reboots.
 	StateDir string
 	// RunDir holds the agent's socket; it may be empty after a reboot.
@@ -129,6 +131,9 @@ type Policy struct {
 	// ReopenManagementAfter is how long a NodeFirewall restricts the management ports after the agent last reached the
 	// API server over a new connection.
 	ReopenManagementAfter time.Duration
+	// IgnoreTenantAudit keeps policies enforced despite tenants' audit annotations. It is the inverse of the key
+	// policy.tenantAudit, so that the zero value is the default.
+	IgnoreTenantAudit bool
 }
 
 // Connections limits each pod's use of the node's conntrack table.

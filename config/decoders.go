@@ -61,6 +61,7 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"flows.export":             enumDecoder(&c.Flows.Export, ExportOff, ExportDenied, ExportAll),
 		"policy.nameServers":       ipListDecoder(&c.Policy.NameServers),
 		"policy.offload":           boolDecoder(&c.Policy.Offload),
+		"policy.tenantAudit":       invertedBoolDecoder(&c.Policy.IgnoreTenantAudit),
 		"policy.directDigests":     boolDecoder(&c.Policy.DirectDigests),
 
 		"policy.reopenManagementAfter": reopenDelayDecoder(&c.Policy.ReopenManagementAfter),
@@ -70,6 +71,7 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"podCIDRs":                 cidrListDecoder(&c.PodCIDRs),
 		"nonMasqueradeCIDRs":       cidrListDecoder(&c.NonMasqueradeCIDRs),
 		"encryptNodes":             boolDecoder(&c.EncryptNodes),
+		"bootProtection":           boolDecoder(&c.BootProtection),
 		"nodeTraffic.exemptPorts":  exemptPortsDecoder(&c.NodeTraffic.ExemptPorts),
 		"nodeTraffic.cidrs":        cidrListDecoder(&c.NodeTraffic.CIDRs),
 		"nodeTraffic.virtualIPs":   cidrListDecoder(&c.NodeTraffic.VirtualIPs),
@@ -122,6 +124,18 @@ func boolDecoder(to *bool) valueDecoder {
 		isTrue := slices.Contains([]string{"true", "True", "TRUE"}, s)
 		return isTrue, isTrue || slices.Contains([]string{"false", "False", "FALSE"}, s)
 	})
+}
+
+// invertedBoolDecoder returns a decoder that stores the opposite of the key's value.
+func invertedBoolDecoder(to *bool) valueDecoder {
+	return func(node *yaml.Node) *valueError {
+		var value bool
+		if problem := boolDecoder(&value)(node); problem != nil {
+			return problem
+		}
+		*to = !value
+		return nil
+	}
 }
 
 func portDecoder(to *uint16) valueDecoder {

@@ -71,7 +71,8 @@ func UndoArguments(changes []Change) string {
 // the mesh to another network.
 func isProtectedKey(key string) bool {
 	section, _, _ := strings.Cut(key, ".")
-	return slices.Contains([]string{"cni", "connections", "encryptNodes", "nodeTraffic", "podCIDRs", "runDir", "stateDir", "underlay"}, section)
+	sections := []string{"bootProtection", "cni", "connections", "encryptNodes", "nodeTraffic", "podCIDRs", "runDir", "stateDir", "underlay"}
+	return key == "policy.tenantAudit" || slices.Contains(sections, section)
 }
 
 // CheckOmittedKeys returns an error if a configuration file would reset a protected key by leaving it out.

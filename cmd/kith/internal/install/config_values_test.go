@@ -112,7 +112,8 @@ func TestOnlyOmittedProtectedKeysAreRefused(t *testing.T) {
 func TestEachSectionIsClassified(t *testing.T) {
 	harmless := strings.Fields("announce flows gossip health holdSigningKeys logLevel masquerade metrics nonMasqueradeCIDRs policy probe wireguard")
 	for key := range maps.Keys(Defaults()) {
-		if section, _, _ := strings.Cut(key, "."); isProtectedKey(key) == slices.Contains(harmless, section) {
+		section, _, _ := strings.Cut(key, ".")
+		if isHarmless := slices.Contains(harmless, section) && key != "policy.tenantAudit"; isProtectedKey(key) == isHarmless {
 			t.Errorf("%s: got protected=%t, want it either protected or listed as harmless", key, isProtectedKey(key))
 		}
 	}

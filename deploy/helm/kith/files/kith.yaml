@@ -82,6 +82,8 @@
   # A node whose agent has not reached the API server for this long opens the management ports that a NodeFirewall restricts.
   # From `30s` to `24h`.
   #reopenManagementAfter: 10m
+  # Let tenants' audit annotations switch enforcement off. With `false`, their NetworkPolicies stay enforced.
+  #tenantAudit: true
 
 # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
 # limited when the table is 80% full.
@@ -123,6 +125,10 @@
 # Also encrypt traffic to the IPs of other nodes: hostNetwork pods, hostPorts, NodePorts and the nodes' own processes. Traffic
 # between sites is encrypted regardless (docs/concepts/node-encryption.md).
 #encryptNodes: false
+
+# Save the node firewall, and with `encryptNodes` a guard against unencrypted traffic, for the next boot. Each node needs the
+# systemd unit that loads them (docs/operations/boot-protection.md).
+#bootProtection: false
 
 # Traffic to node IPs, with `encryptNodes` and between sites.
 #nodeTraffic:
