@@ -43,6 +43,8 @@ type Report struct {
 	Problems []string `json:"problems,omitempty"`
 	// Diagnostics is Problems in structured form. Older agents send only Problems.
 	Diagnostics []Problem `json:"diagnostics,omitempty"`
+	// Inputs has an entry for each watch of the API server, sorted by resource. Older agents send none.
+	Inputs []Input `json:"inputs,omitempty"`
 
 	Claim  Claim  `json:"claim"`
 	Gossip Gossip `json:"gossip"`
