@@ -6,8 +6,18 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/kithtest"
 )
+
+// clusterWithReports returns a cluster with one node per report, named a, b and so on. live names the live nodes.
+func clusterWithReports(live string, reports ...string) (c Cluster) {
+	for i, report := range reports {
+		name := string(rune('a' + i))
+		c.Nodes = append(c.Nodes, conditions.Node{Name: name, Report: conditions.Report{Gateways: report}, Live: strings.Contains(live, name)})
+	}
+	return c
+}
 
 func TestConditionsClaimOnlyWhatNodesReported(t *testing.T) {
 	objects := Resolve([]Object{newObject("o", 0, "0.0.0.0/0", "a b", "192.0.2.10")})
@@ -18,7 +28,6 @@ func TestConditionsClaimOnlyWhatNodesReported(t *testing.T) {
 		"after a recovery":               {via("a"), via("b"), via("b"), "a b c", "a,b Accepted Enforced Available"},
 		"dead gateway":                   {via("a"), via("b"), via("b"), "b c", "b Accepted AgentDown Available"},
 		"gateway's agent is down":        {via("a"), via("a"), via("a"), "b c", "a Accepted AgentDown AgentDown"},
-		"deleted Node still gossips":     {via("a"), via("a"), via("a"), "a b c d", "a Accepted Enforced Available"},
 		"older agent":                    {via("a"), via("a"), "", "a b c", "a Accepted Waiting Waiting"},
 		"dead node with an old version":  {via("a"), via("a"), "0123456789abcdef:0", "a b", "a Accepted Waiting Available"},
 		"gateway with an older agent":    {"", via("a"), via("a"), "b c", " Accepted Waiting NoGateway"},
@@ -26,7 +35,7 @@ func TestConditionsClaimOnlyWhatNodesReported(t *testing.T) {
 		"index beyond the list of nodes": {via("a"), via("a"), Digest(objects) + ":7", "a b c", "a Accepted Enforced NoGateway"},
 		"truncated report":               {via("a"), via("a"), Digest(objects) + ":", "a b c", "a Accepted Enforced Waiting"},
 	} {
-		s := Statuses(Rules{Objects: objects}, Cluster{Reports: map[string]string{"a": tt.a, "b": tt.b, "c": tt.c}, Live: strings.Fields(tt.live)})[0]
+		s := Statuses(Rules{Objects: objects}, clusterWithReports(tt.live, tt.a, tt.b, tt.c))[0]
 		if got := fmt.Sprint(s.Gateways, " ", s.Conditions[0].Reason, " ", s.Conditions[1].Reason, " ", s.Conditions[2].Reason); got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
@@ -35,7 +44,7 @@ func TestConditionsClaimOnlyWhatNodesReported(t *testing.T) {
 
 func TestRejectedObjectHasNoTrueCondition(t *testing.T) {
 	objects := Resolve([]Object{newObject("o", 0, "198.51.100.1/24", "a", "192.0.2.10")})
-	for _, c := range Statuses(Rules{Objects: objects}, Cluster{Reports: map[string]string{"a": Report(objects, nil)}, Live: []string{"a"}})[0].Conditions {
+	for _, c := range Statuses(Rules{Objects: objects}, clusterWithReports("a", Report(objects, nil)))[0].Conditions {
 		if c.Status != "False" {
 			t.Errorf("got %+v, want False", c)
 		}

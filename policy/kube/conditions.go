@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -65,9 +67,22 @@ func Digest(objects []Object) string {
 }
 
 // Conditions returns the status updates, sorted by name, for the objects whose conditions are out of date. digests maps
-// each node that runs an agent to the Digest of its applied policies. now is used as the transition time.
+// each node that runs an agent to the Digest of its applied policies. now is used as the transition time. All
+// agents are assumed to respond.
 func Conditions(objects []Object, digests map[string]string, now time.Time) []Status {
-	enforced := enforcedCondition(Digest(objects), digests)
+	return outdatedStatuses(objects, liveNodesWith(digests), now)
+}
+
+// liveNodesWith returns a live node for each entry of digests, sorted by name.
+func liveNodesWith(digests map[string]string) (nodes []conditions.Node) {
+	for _, name := range slices.Sorted(maps.Keys(digests)) {
+		nodes = append(nodes, conditions.Node{Name: name, Report: conditions.Report{Policies: digests[name]}, Live: true})
+	}
+	return nodes
+}
+
+func outdatedStatuses(objects []Object, nodes []conditions.Node, now time.Time) []Status {
+	enforced := enforcedCondition(Digest(objects), nodes)
 	var out []Status
 	for _, o := range objects {
 		want := []metav1.Condition{acceptedCondition(o.Problems), enforced}
@@ -78,7 +93,7 @@ func Conditions(objects []Object, digests map[string]string, now time.Time) []St
 			want[1] = notEnforcedCondition("Lapsed", "expired at "+at)
 		case !o.Term.Covers(now):
 			want[1] = notEnforcedCondition("Audit", "enforced from "+o.Term.From.Format(time.RFC3339))
-		case !o.Term.Until.IsZero():
+		case !o.Term.Until.IsZero() && enforced.Status == metav1.ConditionTrue:
 			want[1].Message += ", until " + at
 		}
 		if o.completeConditions(want, now) {
@@ -133,19 +148,13 @@ func acceptedCondition(problems []Problem) metav1.Condition {
 	return metav1.Condition{Type: ConditionAccepted, Status: metav1.ConditionFalse, Reason: "Refused", Message: message.String()}
 }
 
-func enforcedCondition(digest string, digests map[string]string) metav1.Condition {
-	n := 0
-	for _, d := range digests {
-		if d == digest {
-			n++
-		}
+func enforcedCondition(digest string, nodes []conditions.Node) metav1.Condition {
+	var rollout conditions.Rollout
+	for _, n := range nodes {
+		rollout.Add(n, n.Report.Policies, digest)
 	}
-	c := metav1.Condition{
-		Type: ConditionEnforced, Status: metav1.ConditionTrue, Reason: "Enforced",
-		Message: fmt.Sprintf("enforced on %d of %d nodes", n, len(digests)),
-	}
-	if n == 0 || n < len(digests) {
-		c.Status, c.Reason = metav1.ConditionFalse, "Waiting"
-	}
-	return c
+	return rollout.Enforced(conditions.Wording{
+		BehindReason: "Waiting", BehindEffect: "this version may not apply",
+		UnresponsiveReason: "AgentDown", UnresponsiveEffect: "the rules no longer follow changes to pods and namespaces",
+	})
 }

@@ -32,7 +32,7 @@ func withEarlierTransition(c metav1.Condition) metav1.Condition {
 func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
 	accepted := newCondition("Accepted", "True", "Accepted", "the policy is valid")
 	enforced := newCondition("Enforced", "True", "Enforced", "enforced on 2 of 2 nodes")
-	waiting := newCondition("Enforced", "False", "Waiting", "enforced on 1 of 2 nodes")
+	waiting := newCondition("Enforced", "False", "Waiting", "enforced on 1 of 2 nodes; waiting for b, where this version may not apply")
 	stale := withEarlierTransition(accepted)
 	stale.ObservedGeneration = 1
 	problems := []Problem{{Field: "spec.tier", Message: "no tier", Fix: "use Admin"}, {Field: "spec.subject", Message: "empty", Fix: "set pods"}}

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/internal/conditions"
+	"github.com/kithnet/kith/internal/conditions/writer"
 	"github.com/kithnet/kith/task"
 )
 
@@ -101,27 +103,43 @@ func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Cont
 	}
 }
 
-const (
-	// debounceDelay is how long the nodes' digests must be stable before conditions are written. It is also the minimum
-	// interval between published digests.
-	debounceDelay = time.Second
-	// idlePollInterval is the interval between polls while nothing changes. Only one node writes conditions, and idle
-	// polling is how this node notices that it has taken over that role.
-	idlePollInterval = 5 * time.Second
-	// maxWriteRetryDelay limits the backoff after a failure to write conditions.
-	maxWriteRetryDelay = 5 * time.Second
-)
+// debounceDelay is the minimum interval between published digests.
+const debounceDelay = time.Second
 
-// StatusWriter writes the conditions of ClusterNetworkPolicies.
+// Conditions returns what the agent's writer of conditions needs for ClusterNetworkPolicies. set stores a status.
+func (p *AppliedPolicies) Conditions(set func(context.Context, Status) error) writer.Kind {
+	kind := conditionsKind(p.List, p.Changed(), set)
+	kind.HasObjects = func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return p.committedDigest != "" && len(p.byName) > 0
+	}
+	return kind
+}
+
+// conditionsKind returns a kind that is always polled, because list may change without a signal on changed.
+func conditionsKind(list func() []Object, changed <-chan struct{}, set func(context.Context, Status) error) writer.Kind {
+	return writer.Kind{
+		Name: "ClusterNetworkPolicy", Changed: changed, HasObjects: func() bool { return true },
+		Updates: func(nodes []conditions.Node) (all []conditions.Update) {
+			objects, uids := list(), map[string]string{}
+			for _, o := range objects {
+				uids[o.Name] = o.UID
+			}
+			for _, s := range outdatedStatuses(objects, nodes, time.Now()) {
+				all = append(all, conditions.Update{UID: uids[s.Name], Conditions: s.Conditions, Write: func(ctx context.Context) error { return set(ctx, s) }})
+			}
+			return all
+		},
+	}
+}
+
+// StatusWriter writes the conditions of ClusterNetworkPolicies. It assumes that all agents respond.
 type StatusWriter struct {
 	log          *slog.Logger
 	listPolicies func() []Object
 	nodeDigests  func() map[string]string
 	setStatus    func(context.Context, Status) error
-
-	lastNodeDigests   map[string]string
-	lastPolicyDigest  string // digest of the policies at the last poll
-	lastPollUnchanged bool   // the last poll found no change
 }
 
 // NewStatusWriter returns a StatusWriter that writes conditions by calling set. The function policies returns the
@@ -131,53 +149,11 @@ func NewStatusWriter(log *slog.Logger, policies func() []Object, nodes func() ma
 	return &StatusWriter{log: log, listPolicies: policies, nodeDigests: nodes, setStatus: set}
 }
 
-// Run keeps the conditions up to date until ctx is canceled. A signal on the policies or nodes channel triggers a poll
-// after debounceDelay.
+// Run keeps the conditions up to date until ctx is canceled. A signal on the policies or nodes channel triggers a write.
 func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{}) {
-	for wait := debounceDelay; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-policies:
-			wait = debounceDelay
-			continue
-		case <-nodes:
-			wait = debounceDelay
-			continue
-		case <-task.Beat(wait):
-		}
-		err := w.writeConditionsIfStable(ctx)
-		if err == nil || ctx.Err() != nil {
-			if wait = debounceDelay; w.lastPollUnchanged {
-				wait = idlePollInterval
-			}
-			continue
-		}
-		if wait == debounceDelay {
-			w.log.Warn("failed to update ClusterNetworkPolicy conditions; retrying", "error", err)
-		}
-		wait = min(2*wait, maxWriteRetryDelay)
+	loop := writer.Loop{
+		Log: w.log, Kind: conditionsKind(w.listPolicies, policies, w.setStatus), ReportsChanged: nodes,
+		Nodes: func() ([]conditions.Node, bool) { return liveNodesWith(w.nodeDigests()), true },
 	}
-}
-
-// writeConditionsIfStable performs one poll. It writes any outdated conditions, but only if the policies and the nodes'
-// digests are unchanged since the previous poll.
-func (w *StatusWriter) writeConditionsIfStable(ctx context.Context) error {
-	policies := w.listPolicies()
-	if w.lastPollUnchanged = len(policies) == 0; w.lastPollUnchanged {
-		return nil
-	}
-	nodes := w.nodeDigests()
-	digest := Digest(policies)
-	w.lastPollUnchanged = digest == w.lastPolicyDigest && maps.Equal(nodes, w.lastNodeDigests)
-	w.lastPolicyDigest, w.lastNodeDigests = digest, nodes
-	if !w.lastPollUnchanged {
-		return nil
-	}
-	for _, s := range Conditions(policies, nodes, time.Now()) {
-		if err := w.setStatus(ctx, s); err != nil {
-			return err
-		}
-	}
-	return nil
+	loop.Run(ctx)
 }

@@ -2,46 +2,11 @@ package kube
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 )
-
-// TestStatusWriterDebouncesAndRetries checks that conditions are written only if nothing changed between two polls, and
-// that a failed write is retried.
-func TestStatusWriterDebouncesAndRetries(t *testing.T) {
-	object := Object{Name: "a", UID: "1", Generation: 1}
-	digest := Digest([]Object{object})
-	policies, nodes := []Object{object}, map[string]string{"n": "old"}
-	var writes []string
-	var writeErr error
-	w := NewStatusWriter(slog.New(slog.DiscardHandler), func() []Object { return policies }, func() map[string]string { return nodes },
-		func(_ context.Context, s Status) error {
-			writes = append(writes, s.Conditions[1].Message)
-			return writeErr
-		})
-	poll := func(what string, n int) {
-		t.Helper()
-		if err := w.writeConditionsIfStable(t.Context()); !errors.Is(err, writeErr) || len(writes) != n {
-			t.Errorf("%s: got writes %q and error %v, want %d and %v", what, writes, err, n, writeErr)
-		}
-	}
-	poll("first poll", 0)
-	nodes = map[string]string{"n": digest}
-	poll("a node changed", 0)
-	writeErr = errors.New("away")
-	poll("settled", 1)
-	poll("again", 2)
-	writeErr = nil
-	poll("the API is back", 3)
-	policies = nil
-	poll("another node is the writer", 3)
-	if len(writes) > 0 && writes[0] != "enforced on 1 of 1 nodes" {
-		t.Errorf("got writes %q, want the first to report 1 of 1 nodes", writes)
-	}
-}
 
 // TestStatusWriterPollsRarelyWhenIdle also checks that conditions are written within three seconds of a change.
 func TestStatusWriterPollsRarelyWhenIdle(t *testing.T) {

@@ -3,11 +3,11 @@ package main
 // directDigestMutants returns faults that make a ClusterNetworkPolicy's status condition wrong when
 // policy.directDigests is set.
 func directDigestMutants() []mutant {
-	const file, pkg = "cmd/kith-agent/internal/digests/digests.go", "./cmd/kith-agent/internal/digests"
+	const file, pkg = "internal/conditions/exchange/exchange.go", "./internal/conditions/exchange"
 	return []mutant{
 		{
 			name: "an outdated report confirms a restored digest", file: file,
-			right: "policyDigest(reported) == previous", wrong: "policyDigest(reported) == previous && false",
+			right: "reported.Policies == previous", wrong: "reported.Policies == previous && false",
 			pkg: pkg, test: "TestUnconfirmedNodeIsNotCountedAsEnforcing", says: "with the earlier digest again",
 		},
 		{
@@ -16,9 +16,9 @@ func directDigestMutants() []mutant {
 			pkg: pkg, test: "TestConditionsStayCorrectDuringUpgradeAndRollback", says: "older writer",
 		},
 		{
-			name: "an isolated agent writes conditions", file: file,
-			right: "2*missing < len(annotations)", wrong: "missing < len(annotations)",
-			pkg: pkg, test: "TestIsolatedAgentDoesNotWriteConditions", says: "is isolated",
+			name: "an isolated agent keeps overwriting conditions", file: "internal/conditions/conditions.go",
+			right: "2*live > len(nodes)", wrong: "live > 0",
+			pkg: pkg, test: "TestIsolatedAgentDoesNotKeepOverwritingConditions", says: "is isolated",
 		},
 	}
 }

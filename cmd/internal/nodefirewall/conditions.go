@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/conditions"
 )
 
 // NodeReport returns what a node sends to the agent that writes conditions. status may be nil.
@@ -21,17 +22,15 @@ func NodeReport(status *agentapi.NodeFirewall) string {
 
 // ReportingNode is a node, as the agent that writes conditions sees it.
 type ReportingNode struct {
-	Name   string
+	conditions.Node
 	Labels map[string]string
-	Report string // its last NodeReport
-	// Live is false if the node's agent does not respond. The node may then have rebooted and lost its rules.
-	Live bool
 }
 
-// rollout lists the nodes that an object selects, by their state.
+// rollout is the state of the nodes that an object selects.
 type rollout struct {
-	selected, outdated, unresponsive, unrestricted []string
-	publicPorts                                    []uint16
+	conditions.Rollout
+	unrestricted []string // live, up-to-date nodes whose management ports are open
+	publicPorts  []uint16
 }
 
 // Conditions returns the conditions of each object, by name.
@@ -44,16 +43,12 @@ func Conditions(all []Object, nodes []ReportingNode, n Network, now time.Time) m
 		if _, known := publicByVersion[want]; !known {
 			publicByVersion[want] = Enforced(selected, n, now).PublicManagementPorts()
 		}
-		version, management, _ := strings.Cut(node.Report, ":")
+		version, management, _ := strings.Cut(node.Report.Firewall, ":")
 		for _, o := range selected {
 			r := rollouts[o.Name]
-			r.selected, r.publicPorts = append(r.selected, node.Name), sortedSet(append(r.publicPorts, publicByVersion[want]...))
-			switch {
-			case !node.Live:
-				r.unresponsive = append(r.unresponsive, node.Name)
-			case version != want:
-				r.outdated = append(r.outdated, node.Name)
-			case management != string(agentapi.ManagementRestricted):
+			r.Add(node.Node, version, want)
+			r.publicPorts = sortedSet(append(r.publicPorts, publicByVersion[want]...))
+			if node.Live && version == want && management != string(agentapi.ManagementRestricted) {
 				r.unrestricted = append(r.unrestricted, node.Name)
 			}
 			rollouts[o.Name] = r
@@ -62,11 +57,11 @@ func Conditions(all []Object, nodes []ReportingNode, n Network, now time.Time) m
 	out := map[string][]metav1.Condition{}
 	for _, o := range all {
 		enforced := rollouts[o.Name].enforced(o, now)
-		conditions := []metav1.Condition{accepted(o), enforced, rollouts[o.Name].managementRestricted(o, enforced)}
+		want := []metav1.Condition{accepted(o), enforced, rollouts[o.Name].managementRestricted(o, enforced)}
 		for i, kind := range []string{"Accepted", "Enforced", "ManagementRestricted"} {
-			conditions[i].Type, conditions[i].ObservedGeneration = kind, o.Generation
+			want[i].Type, want[i].ObservedGeneration = kind, o.Generation
 		}
-		out[o.Name] = conditions
+		out[o.Name] = want
 	}
 	return out
 }
@@ -84,18 +79,21 @@ func accepted(o Object) metav1.Condition {
 
 func (r rollout) enforced(o Object, now time.Time) metav1.Condition {
 	switch {
-	case len(r.selected) == 0:
+	case r.Total == 0:
 		return condition(metav1.ConditionFalse, "NoNodeSelected", "spec.nodeSelector matches no node.")
 	case o.Audit:
 		return condition(metav1.ConditionFalse, "AuditMode", "The object is in audit mode.")
 	case !o.Window.Covers(now):
 		return condition(metav1.ConditionFalse, "OutsideWindow", "Not enforced now: %s.", o.Window.Says(now))
-	case len(r.outdated) > 0:
-		return condition(metav1.ConditionFalse, "Pending", "These nodes have not applied this version: %s.", abbreviate(r.outdated, ", "))
-	case len(r.unresponsive) > 0:
-		return condition(metav1.ConditionUnknown, "AgentUnresponsive", "No agent responds on %s. A node that has rebooted is open until its agent runs.", abbreviate(r.unresponsive, ", "))
 	}
-	return condition(metav1.ConditionTrue, "Enforced", "The object is %s on all selected nodes (%d).", cmp.Or(o.Window.Says(now), "enforced"), len(r.selected))
+	c := r.Enforced(conditions.Wording{
+		BehindReason: "Pending", BehindEffect: "this version may not apply",
+		UnresponsiveReason: "AgentUnresponsive", UnresponsiveEffect: "a reboot may have removed the rules",
+	})
+	if c.Status == metav1.ConditionTrue {
+		c.Message = fmt.Sprintf("The object is %s on all selected nodes (%d).", cmp.Or(o.Window.Says(now), "enforced"), r.Total)
+	}
+	return c
 }
 
 func (r rollout) managementRestricted(o Object, enforced metav1.Condition) metav1.Condition {

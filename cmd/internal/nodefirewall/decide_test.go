@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/internal/nodefirewall/firewalltest"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -125,7 +126,8 @@ func TestConditionsAreTrueOnlyWithEveryNodesReport(t *testing.T) {
 		{firewalltest.Object(t, "a", "nodeSelector: {matchLabels: {a: b}}"), "", true, "False/NoNodeSelected False/NotRequested"},
 	} {
 		all := []nodefirewall.Object{tt.object}
-		node := nodefirewall.ReportingNode{Name: "n", Live: tt.live, Report: strings.Replace(tt.report, "VERSION", nodefirewall.Version(all), 1)}
+		node := nodefirewall.ReportingNode{Node: conditions.Node{Name: "n", Live: tt.live}}
+		node.Report.Firewall = strings.Replace(tt.report, "VERSION", nodefirewall.Version(all), 1)
 		c := nodefirewall.Conditions(all, []nodefirewall.ReportingNode{node}, firewalltest.Network(), testTime)["a"]
 		if got := fmt.Sprintf("%s/%s %s/%s", c[1].Status, c[1].Reason, c[2].Status, c[2].Reason); got != tt.want {
 			t.Errorf("report %q: got %s, want %s", tt.report, got, tt.want)

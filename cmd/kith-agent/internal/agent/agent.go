@@ -161,7 +161,6 @@ func (a *agent) wireComponents() {
 		attachments:     a.pods.ipam.List,
 		nodeWatch:       a.mesh.nodeWatch,
 		validatedNodes:  a.mesh.validatedNodes,
-		meshJoined:      a.mesh.joined.Done(),
 		conditionWriter: a.mesh.conditionWriter,
 		liveNodes:       a.mesh.liveNodes,
 		sendToNode:      a.mesh.sendToNode,
@@ -169,7 +168,6 @@ func (a *agent) wireComponents() {
 		propagateNodes:  a.propagateNodes,
 		egress:          a.egress.controller,
 		egressWatch:     a.egress.watch,
-		firewallReport:  a.firewall.controller.Report,
 		traceFlows:      func(flows []policy.Flow) ([]agentapi.Passage, error) { return a.flowTracer().Pass(flows) },
 	})
 	a.mesh.wire(meshDeps{
@@ -194,7 +192,6 @@ func (a *agent) wireComponents() {
 		clusterRanges:  a.serviceAndAPIServerRanges,
 		probes:         a.mesh.probePaths,
 		propagateNodes: a.propagateNodes,
-		conditions:     a.policy.gatewayConditionWriter(),
 		reportChanged:  a.policy.appliedPolicies.Republish,
 	}
 	a.firewall.wire(firewallDeps{
@@ -204,7 +201,6 @@ func (a *agent) wireComponents() {
 		liveNodes:      a.mesh.respondingNodes,
 		flowRecorder:   a.policy.flowRecorder,
 		serviceName:    a.policy.flowOutputs.serviceNames.Lookup,
-		conditions:     a.policy.firewallConditionWriter(),
 		reportChanged:  a.policy.appliedPolicies.Republish,
 	})
 }
@@ -219,9 +215,11 @@ func (a *agent) tasks() map[string]task.Func {
 		"answer probes": func(ctx context.Context) error {
 			return a.metrics.ServeLocal(ctx, a.cfg.Health.Port, a.notReadyReasons)
 		},
-		"serve metrics":  func(ctx context.Context) error { return a.metrics.Serve(ctx, a.cfg.Metrics.Address) },
-		"write events":   events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.currentEvents}.Run,
-		"publish status": a.publishStatus,
+		"serve metrics":    func(ctx context.Context) error { return a.metrics.Serve(ctx, a.cfg.Metrics.Address) },
+		"write events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.currentEvents}.Run,
+		"publish status":   a.publishStatus,
+		"publish enforced": a.publishEnforced,
+		"write conditions": a.writeConditions,
 		"mark node available": func(ctx context.Context) error {
 			return a.mesh.nodeWatch.KeepUsable(ctx, a.notReadyReasons, a.readyChanged.Subscribe())
 		},

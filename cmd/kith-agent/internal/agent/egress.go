@@ -53,7 +53,6 @@ type egressDeps struct {
 	clusterRanges  func() []netip.Prefix
 	probes         func() []path.Path
 	propagateNodes func()
-	conditions     egressnode.ConditionWriter // without SetStatus
 	reportChanged  func()
 }
 
@@ -157,13 +156,10 @@ func (ec *egressComponent) gatewayUse(ctx context.Context, pod, destination neti
 
 // tasks returns the component's long-lived tasks, by name.
 func (ec *egressComponent) tasks() map[string]task.Func {
-	writer := ec.conditions
-	writer.SetStatus = ec.watch.SetStatus
 	all := map[string]task.Func{
 		"watch egress gateways":    ec.watch.Run,
 		"watch egress addresses":   ec.watchAddresses,
 		"publish egress addresses": ec.publishAddresses,
-		"write egress conditions":  func(ctx context.Context) error { return ec.controller.WriteConditions(ctx, writer) },
 		"report egress gateways": func(ctx context.Context) error {
 			return onEach(ctx, ec.controller.StatusChanged.Subscribe(), ec.reportChanged)
 		},

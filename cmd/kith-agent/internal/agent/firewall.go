@@ -43,7 +43,6 @@ type firewallDeps struct {
 	liveNodes      func() []string
 	flowRecorder   *observe.Observer
 	serviceName    func(protocol string, destination netip.AddrPort) string
-	conditions     firewallnode.ConditionWriter // without Set
 	reportChanged  func()
 }
 
@@ -55,7 +54,6 @@ func newFirewallComponent(env *environment, api apiClients) *firewallComponent {
 
 func (fc *firewallComponent) wire(deps firewallDeps) {
 	fc.firewallDeps = deps
-	fc.conditions.Set = fc.watch.SetConditions
 	fc.controller.Options = firewallnode.Options{
 		Log: fc.log, Node: fc.node, WireGuardPort: fc.cfg.WireGuard.Port, LeaseDuration: fc.cfg.Policy.ReopenManagementAfter,
 		Table: fc.table, TableModified: fc.table.Modified.Subscribe(),
@@ -88,7 +86,6 @@ func (fc *firewallComponent) tasks() map[string]task.Func {
 		"enforce the node firewall":  func(ctx context.Context) error { return errors.Join(c.Run(ctx), fc.table.Close()) },
 		"renew the management lease": c.RenewLease,
 		"record firewall flows":      recorder.Run,
-		"write firewall conditions":  func(ctx context.Context) error { return c.WriteConditions(ctx, fc.conditions) },
 		"report the node firewall": func(ctx context.Context) error {
 			// The firewall does not wait for pods and policies, because a rebooted node is open until it is written.
 			if cache.WaitForCacheSync(ctx.Done(), fc.networkIsKnown) {

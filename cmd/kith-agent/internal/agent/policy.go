@@ -5,13 +5,13 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/traffic"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
 	identitykube "github.com/kithnet/kith/identity/kube"
+	"github.com/kithnet/kith/internal/conditions/exchange"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
@@ -56,7 +56,7 @@ type policyComponent struct {
 	flowRecorder     *observe.Observer
 	selfCheck        *selfcheck.Checker
 	conntrackLimiter *limiter.Limiter
-	digestExchange   *digests.Exchange
+	digestExchange   *exchange.Exchange
 
 	flowOutputs flowOutputs
 
@@ -72,15 +72,13 @@ type policyDeps struct {
 	attachments     func() []cni.Attachment
 	nodeWatch       *overlaykube.Nodes
 	validatedNodes  *engine.Nodes
-	meshJoined      <-chan struct{} // closed once the node has joined gossip
-	conditionWriter func() string   // returns the node whose agent writes the policies' conditions
+	conditionWriter func() string // returns the node whose agent writes status conditions
 	liveNodes       func() []string
 	sendToNode      func(node string, message []byte)
 	sendToNodeOfPod func(pod netip.Addr, message []byte)
 	propagateNodes  func()
 	egress          *egressnode.Controller
 	egressWatch     *policykube.GatewayWatch
-	firewallReport  func() string
 	traceFlows      func([]policy.Flow) ([]agentapi.Passage, error) // evaluates flows against the kernel's table
 }
 
@@ -136,7 +134,7 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return len(pc.validatedNodes.List()) })
 	pc.input.OrderAfterEgressGateways(pc.egressWatch)
 	pc.conntrackLimiter = limiter.New(pc.log, pc.conntrack, conntrackLimitRules{pc.enforcer}, pc.attachments)
-	pc.digestExchange = &digests.Exchange{
+	pc.digestExchange = &exchange.Exchange{
 		Node: pc.node, Nodes: pc.nodeWatch, Direct: pc.cfg.Policy.DirectDigests, Writer: pc.conditionWriter, Send: pc.sendToNode,
 	}
 }
@@ -156,8 +154,6 @@ func (pc *policyComponent) tasks() map[string]task.Func {
 		"record flows":           pc.flowRecorder.Run,
 		"record history":         pc.recordHistory,
 		"check the kernel":       pc.selfCheck.Run,
-		"publish enforced":       pc.publishPolicyDigest,
-		"write conditions":       pc.writeConditions,
 	}
 }
 

@@ -1,4 +1,4 @@
-package digests
+package exchange
 
 import (
 	"context"
@@ -7,11 +7,14 @@ import (
 	"maps"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/kithnet/kith/internal/conditions"
+	"github.com/kithnet/kith/internal/conditions/writer"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/kube"
 )
@@ -93,16 +96,18 @@ func (a *fakeAgent) applyGeneration(generation int64) {
 }
 
 // writer returns the agent that a considers the condition writer: the first by name among the agents that a can reach.
-func (a *fakeAgent) writer() string {
+func (a *fakeAgent) writer() string { return slices.Min(a.membership().Live) }
+
+func (a *fakeAgent) membership() Membership {
 	a.cluster.mu.Lock()
 	defer a.cluster.mu.Unlock()
-	first := a.name
+	live := []string{a.name}
 	for other := range a.cluster.agents {
 		if other != a.cluster.isolatedNode && a.name != a.cluster.isolatedNode {
-			first = min(first, other)
+			live = append(live, other)
 		}
 	}
-	return first
+	return Membership{Live: live}
 }
 
 func (f *fakeCluster) setStatus(_ context.Context, s kube.Status) error {
@@ -117,17 +122,25 @@ func (f *fakeCluster) setStatus(_ context.Context, s kube.Status) error {
 func (f *fakeCluster) startAgent(i int, r publishMode) {
 	f.stopAgent(i)
 	a := &fakeAgent{cluster: f, name: nodeName(i)}
-	publish, digests, writes := a.PublishEnforced, a.Enforced, func() bool { return a.writer() == a.name }
-	var changed <-chan struct{}
-	if r != modeLegacy {
-		a.exchange = &Exchange{Node: a.name, Nodes: a, Direct: r == modeDirect, Writer: a.writer, Send: a.send}
-		publish, digests, writes, changed = a.exchange.Publish, a.exchange.Digests, a.exchange.Writes, a.exchange.Changed.Subscribe()
-	}
+	log := slog.New(slog.DiscardHandler)
 	policies := func() []kube.Object {
-		if !writes() {
+		if a.writer() != a.name {
 			return nil
 		}
 		return a.applied.List()
+	}
+	publish, write := a.PublishEnforced, func(ctx context.Context) {
+		kube.NewStatusWriter(log, policies, a.Enforced, f.setStatus).Run(ctx, a.applied.Changed(), nil)
+	}
+	if r != modeLegacy {
+		a.exchange = &Exchange{Node: a.name, Nodes: a, Direct: r == modeDirect, Writer: a.writer, Send: a.send}
+		publish = func(ctx context.Context, digest string) error {
+			return a.exchange.Publish(ctx, conditions.Report{Policies: digest})
+		}
+		write = (&writer.Loop{
+			Log: log, Kind: a.applied.Conditions(f.setStatus), ReportsChanged: a.exchange.Changed.Subscribe(),
+			Nodes: func() ([]conditions.Node, bool) { return a.exchange.Collect(a.membership) },
+		}).Run
 	}
 	ctx, cancel := context.WithCancel(f.Context())
 	var loops sync.WaitGroup
@@ -136,9 +149,7 @@ func (f *fakeCluster) startAgent(i int, r publishMode) {
 	a.applyGeneration(f.policyGeneration)
 	f.withLock(func() { f.agents[a.name] = a })
 	loops.Go(func() { _ = a.applied.Publish(ctx, publish) }) // fails only when canceled
-	loops.Go(func() {
-		kube.NewStatusWriter(slog.New(slog.DiscardHandler), policies, digests, f.setStatus).Run(ctx, a.applied.Changed(), changed)
-	})
+	loops.Go(func() { write(ctx) })
 }
 
 func (f *fakeCluster) stopAgent(i int) {
@@ -176,7 +187,7 @@ func (f *fakeCluster) expectEnforcedCount(when string, enforced, all int) {
 	f.Helper()
 	f.withLock(func() {
 		want := fmt.Sprintf("%d: enforced on %d of %d nodes", f.policyGeneration, enforced, all)
-		if n := len(f.conditions); n == 0 || f.conditions[n-1] != want {
+		if n := len(f.conditions); n == 0 || !strings.HasPrefix(strings.Replace(f.conditions[n-1], "last ", "", 1), want) {
 			f.Errorf("%s: the last conditions are %q, want %q", when, f.conditions[max(0, n-3):], want)
 		}
 	})
@@ -251,18 +262,33 @@ func TestConditionsStayStableWhenWriterRestarts(t *testing.T) {
 	})
 }
 
-func TestIsolatedAgentDoesNotWriteConditions(t *testing.T) {
-	for _, isolated := range []int{0, 7} {
-		runFakeCluster(t, largeClusterSize, modeDirect, func(f *fakeCluster) {
+func TestLastLiveAgentWithdrawsEnforced(t *testing.T) {
+	for _, mode := range []publishMode{modeDirect, modeAnnotate} {
+		for dead := range 2 {
+			runFakeCluster(t, 2, mode, func(f *fakeCluster) {
+				f.stopAgent(dead)
+				f.waitForConvergence()
+				f.withLock(func() {
+					if got, want := f.conditions[len(f.conditions)-1], "no response from the agent on "+nodeName(dead); !strings.Contains(got, want) {
+						f.Errorf("mode %d: got %q, want %q", mode, got, want)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestIsolatedAgentDoesNotKeepOverwritingConditions(t *testing.T) {
+	for isolated, mode := range map[int]publishMode{0: modeDirect, 7: modeDirect, 8: modeAnnotate} {
+		runFakeCluster(t, largeClusterSize, mode, func(f *fakeCluster) {
 			f.withLock(func() { f.isolatedNode = nodeName(isolated) })
 			f.waitForConvergence()
 			f.editPolicy(2)
 			f.waitForConvergence()
 			f.withLock(func() { f.conditions = nil })
 			f.waitForConvergence()
-			f.expectEnforcedCount("with an isolated node", largeClusterSize-1, largeClusterSize)
 			f.withLock(func() {
-				if distinct := slices.Compact(f.conditions); len(distinct) != 1 {
+				if distinct := slices.Compact(f.conditions); len(distinct) != 1 || !strings.Contains(distinct[0], "agent on "+nodeName(isolated)+", where") {
 					f.Errorf("node %d is isolated: conditions %q", isolated, distinct)
 				}
 			})
@@ -306,7 +332,7 @@ func TestConditionsStayCorrectDuringUpgradeAndRollback(t *testing.T) {
 
 func TestReceiveIgnoresUnrelatedAndOversizedMessages(t *testing.T) {
 	var e Exchange
-	if e.Receive("a", []byte(`{"source":"10.0.0.1:80"}`)) || !e.Receive("a", append([]byte(messagePrefix), make([]byte, maxDigestLen+1)...)) || len(e.digestByNode) > 0 {
-		t.Errorf("Receive misclassified a message or recorded a digest; got digests %q, want none", e.digestByNode)
+	if e.Receive("a", []byte(`{"source":"10.0.0.1:80"}`)) || !e.Receive("a", append([]byte(messagePrefix), make([]byte, maxReportLen+1)...)) || len(e.reportByNode) > 0 {
+		t.Errorf("Receive misclassified a message or recorded a digest; got digests %q, want none", e.reportByNode)
 	}
 }
