@@ -92,6 +92,15 @@ func (s *socket) recordTableFlags(flags uint32) bool {
 	return orphan
 }
 
+// LacksOwner reports whether the table has no owner although the kernel supports owners, as of the last Read or Apply.
+// A table that was created without the persist flag gets an owner only when it is replaced.
+func (t *Table) LacksOwner() bool {
+	s := t.writeSocket
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ownership.createFlags != 0 && s.ownership.currentFlags == 0
+}
+
 // adoptIfOrphaned inspects the attributes of the existing table. It takes ownership if the previous owner has exited,
 // and returns ErrOwned if another process still owns the table.
 func (t *Table) adoptIfOrphaned(attrs nfnetlink.Attributes) error {

@@ -56,6 +56,11 @@ type Options struct {
 	LiveNodes func() []string
 	// CheckAPIServer reads NodeFirewalls over a new connection.
 	CheckAPIServer func(context.Context) error
+
+	// CompileBootScript makes BootScript return rules.
+	CompileBootScript bool
+	// WasInUse, if set, reports whether an object selected the node before the agent started.
+	WasInUse func() bool
 }
 
 // Controller keeps the node's table up to date.
@@ -83,6 +88,7 @@ type state struct {
 	unused         []string              // the objects that select no node
 	network        nodefirewall.Network
 	nextTransition time.Time
+	bootScript     string
 	hasTable       bool
 	leaseExpiry    time.Time
 	lastDrift      time.Time
@@ -185,12 +191,16 @@ func (c *Controller) readInput(s *state, unresponsive []string) bool {
 	if times := nodefirewall.Transitions(s.selected, now); len(times) > 0 {
 		s.nextTransition = times[0]
 	}
-	if before.known && nodefirewall.Version(before.selected) == nodefirewall.Version(s.selected) &&
+	// Generations do not identify the rules, because they repeat after an etcd restore.
+	if before.known && reflect.DeepEqual(before.selected, s.selected) &&
 		before.nextTransition.Equal(s.nextTransition) && reflect.DeepEqual(before.network, s.network) {
 		return false
 	}
-	if c.want = new(ruleset.Ruleset); len(s.selected) > 0 {
-		*c.want = nodefirewall.Compile(nodefirewall.Input{Objects: s.selected, Network: s.network, Logging: c.Logging(), Now: now})
+	if c.want, s.bootScript = new(ruleset.Ruleset), ""; len(s.selected) > 0 {
+		in := nodefirewall.Input{Objects: s.selected, Network: s.network, Logging: c.Logging(), Now: now}
+		if *c.want = nodefirewall.Compile(in); c.CompileBootScript {
+			s.bootScript = nodefirewall.BootScript(in, c.LeaseDuration)
+		}
 	}
 	return true
 }

@@ -35,6 +35,8 @@ type Table struct {
 	table   *nft.Table // nil while the kernel has no table
 	tally   *nft.Tally
 	packets map[nodefirewall.Denial]uint64
+	// standInRemoved is true if the kernel is known to have no standInTable.
+	standInRemoved bool
 }
 
 // NewTable returns a Table without accessing the kernel.
@@ -87,6 +89,13 @@ func (t *Table) Read(ctx context.Context) (ruleset.Ruleset, error) {
 func (t *Table) Sync(ctx context.Context, want ruleset.Ruleset) (differed bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if differed, err = t.sync(ctx, want); err != nil {
+		return differed, err
+	}
+	return differed, t.removeStandIn(ctx)
+}
+
+func (t *Table) sync(ctx context.Context, want ruleset.Ruleset) (differed bool, err error) {
 	if len(want.Chains) == 0 && t.table == nil {
 		if exists, err := t.exists(); !exists {
 			return false, err
@@ -100,17 +109,11 @@ func (t *Table) Sync(ctx context.Context, want ruleset.Ruleset) (differed bool, 
 		return true, errors.Join(t.table.Remove(), t.close())
 	}
 	tx := ruleset.Diff(have, want)
-	if tx.Replace || len(have.Chains)+len(have.Sets) == 0 {
-		// Package nft lets a new table block traffic until it is complete, whereas it attaches the base chains of an
-		// update last. So create a table that does nothing, and update it.
-		const name = "placeholder"
-		inert := ruleset.Ruleset{Chains: map[string]*ruleset.Chain{name: {ChainSpec: ruleset.ChainSpec{Name: name}}}}
-		create := ruleset.Diff(ruleset.Ruleset{}, inert)
-		create.Replace = tx.Replace
-		if err := t.table.Apply(ctx, create); err != nil {
-			return true, err
-		}
-		tx = ruleset.Diff(inert, want)
+	switch {
+	case len(have.Chains)+len(have.Sets) == 0:
+		return true, t.create(ctx, want)
+	case tx.Replace || t.table.LacksOwner(): // the table that the boot unit loads has no owner
+		return !tx.Empty(), t.recreate(ctx, want)
 	}
 	return !tx.Empty(), t.table.Apply(ctx, tx)
 }
@@ -120,6 +123,10 @@ func (t *Table) Sync(ctx context.Context, want ruleset.Ruleset) (differed bool, 
 func (t *Table) ExtendLease(ctx context.Context, until time.Time) (time.Time, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	return t.extendLease(ctx, until)
+}
+
+func (t *Table) extendLease(ctx context.Context, until time.Time) (time.Time, error) {
 	if t.table == nil {
 		return time.Time{}, nil
 	}

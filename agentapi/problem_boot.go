@@ -1,0 +1,23 @@
+package agentapi
+
+// The problem codes of boot protection.
+const (
+	// CodeBootUnitInactive means that bootProtection is on, but the node's boot unit is missing or had no effect.
+	CodeBootUnitInactive Code = "BootUnitInactive"
+	// CodeBootRulesOutdated means that the agent cannot update the rules for the node's next boot.
+	CodeBootRulesOutdated Code = "BootRulesOutdated"
+)
+
+// BootCoverage says whether saved rules protected a node between its boot and its agent's start. It is empty if
+// bootProtection is off.
+type BootCoverage string
+
+// The values of BootCoverage.
+const (
+	// BootCovered means that the agent found the saved rules in the kernel.
+	BootCovered BootCoverage = "Covered"
+	// BootGuardExpired is like BootCovered, but the guard against unencrypted traffic expired before the mesh was up.
+	BootGuardExpired BootCoverage = "GuardExpired"
+	// BootNotCovered means that the node was open until its agent started.
+	BootNotCovered BootCoverage = "NotCovered"
+)

@@ -1,0 +1,54 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"os"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/kithnet/kith/cmd/kith-agent/internal/bootrules"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/task"
+)
+
+// wireBootRules connects the rules for the next boot to the firewall and the mesh, which must be wired already.
+func (a *agent) wireBootRules() *bootrules.Keeper {
+	firewall := a.firewall.controller
+	keeper := &bootrules.Keeper{
+		Log: a.log, Enabled: a.cfg.BootProtection, Dir: installrecord.Dir, RunDir: a.cfg.RunDir,
+		Firewall: firewall.BootScript, Guard: a.completeNodeGuard,
+	}
+	firewall.CompileBootScript, firewall.WasInUse = keeper.Enabled, keeper.FirewallWasInUse
+	return keeper
+}
+
+// completeNodeGuard returns the node traffic that must use the tunnel. It returns false while the mesh may still lack
+// routes to node IPs, as it does after a reboot.
+func (a *agent) completeNodeGuard() (compile.NodeGuard, bool) {
+	m := a.mesh.joined.Get()
+	if m == nil || !a.policy.enforcer.Enforcement().Enforcing {
+		return compile.NodeGuard{}, false
+	}
+	if s := m.engine.State(); !s.Up || s.Mesh.NodeRoutesDeferred {
+		return compile.NodeGuard{}, false
+	}
+	return a.mesh.guardExceptions(a.mesh.validatedNodes.List()).NodeGuard, true
+}
+
+// bootTasks returns the long-lived tasks of boot protection, by name.
+func (a *agent) bootTasks(keeper *bootrules.Keeper) map[string]task.Func {
+	follow := func(changed <-chan struct{}) task.Func {
+		return func(ctx context.Context) error { return onEach(ctx, changed, keeper.Changed.Notify) }
+	}
+	return map[string]task.Func{
+		"follow the mesh for the next boot":     follow(a.mesh.changed.Subscribe()),
+		"follow the firewall for the next boot": follow(a.firewall.controller.StatusChanged.Subscribe()),
+		"save rules for the next boot": func(ctx context.Context) error {
+			err := keeper.Run(ctx)
+			pod := types.NamespacedName{Namespace: agentNamespace(), Name: os.Getenv("POD_NAME")}
+			return errors.Join(err, keeper.RemoveIfAbandoned(ctx, a.client, pod))
+		},
+	}
+}

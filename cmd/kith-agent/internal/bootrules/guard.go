@@ -1,0 +1,153 @@
+package bootrules
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+const (
+	// guardTable drops unencrypted traffic to peers until the agent's own table does. The file creates it even without
+	// peers, because its presence shows that the file was loaded.
+	guardTable = "kith_boot"
+	// guardLifetime keeps an API proxy, a DNS server or an NFS server on a peer from locking the node out for good.
+	guardLifetime = 10 * time.Minute
+)
+
+// guardChains takes the lifetime in seconds and the rules for exempt sources. The output chain runs after DNAT. ICMPv6
+// types 133 to 137 are neighbor discovery. Only TCP replies follow an unencrypted request, because a forged UDP request
+// could make the node's own datagrams look like replies.
+const guardChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]fs; }
+	set peers6 { type ipv6_addr; flags timeout; timeout %.0[1]fs; }
+	set same_site4 { type ipv4_addr; }
+	set same_site6 { type ipv6_addr; }
+	set exempt { type inet_proto . inet_service; }
+	set site_exempt { type inet_proto . inet_service; }
+	chain to_same_site {
+		meta l4proto . th dport @site_exempt accept
+		meta l4proto . th sport @site_exempt accept
+	}
+	chain to_peer {
+		oifname "lo" accept
+		oifname "kith*" accept
+		icmpv6 type 133-137 accept
+		meta l4proto 6 ct direction reply accept
+		meta l4proto . th dport @exempt accept
+		meta l4proto . th sport @exempt accept
+		ip daddr @same_site4 jump to_same_site
+		ip6 daddr @same_site6 jump to_same_site
+%[2]s		meta l4proto { 1, 6, 17, 58, 132 } counter drop
+	}
+	chain output {
+		type filter hook output priority 130; policy accept;
+		ip daddr @peers4 goto to_peer
+		ip6 daddr @peers6 goto to_peer
+	}
+	chain forward {
+		type filter hook forward priority 130; policy accept;
+		ct status dnat ip daddr @peers4 goto to_peer
+		ct status dnat ip6 daddr @peers6 goto to_peer
+	}
+`
+
+// guardScript returns input for nft -f that creates guardTable.
+func guardScript(g compile.NodeGuard, lifetime time.Duration) string {
+	script := fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\ntable inet %[1]s {\n", guardTable)
+	if len(g.Addresses) == 0 {
+		return script + "}\n"
+	}
+	var exemptSources strings.Builder
+	for _, cidr := range g.ExemptSources {
+		header := "ip6"
+		if cidr.Addr().Is4() {
+			header = "ip"
+		}
+		fmt.Fprintf(&exemptSources, "\t\t%s saddr %s accept\n", header, cidr.Masked())
+	}
+	return script + fmt.Sprintf(guardChains, lifetime.Seconds(), &exemptSources) + "}\n" +
+		addAddresses("peers", g.Addresses) + addAddresses("same_site", g.SameSite) +
+		addPorts("exempt", g.ExemptPorts) + addPorts("site_exempt", g.SiteExemptPorts)
+}
+
+func addAddresses(setPrefix string, all []netip.Addr) string {
+	var v4, v6 []string
+	for _, addr := range all {
+		if addr.Is4() {
+			v4 = append(v4, addr.String())
+		} else {
+			v6 = append(v6, addr.WithZone("").StringExpanded())
+		}
+	}
+	return addElements(setPrefix+"4", v4) + addElements(setPrefix+"6", v6)
+}
+
+func addPorts(set string, all []compile.ProtocolPort) string {
+	var elements []string
+	for _, p := range all {
+		elements = append(elements, fmt.Sprintf("%d . %d", p.Protocol, p.Port))
+	}
+	return addElements(set, elements)
+}
+
+func addElements(set string, elements []string) string {
+	if len(elements) == 0 {
+		return ""
+	}
+	slices.Sort(elements)
+	return fmt.Sprintf("add element inet %s %s { %s }\n", guardTable, set, strings.Join(slices.Compact(elements), ", "))
+}
+
+func (k *Keeper) guardOptions() []nft.Option {
+	return append(slices.Clone(k.nftOptions), nft.Named(guardTable))
+}
+
+// inspectGuard returns the coverage that guardTable shows.
+func (k *Keeper) inspectGuard() (coverage agentapi.BootCoverage, err error) {
+	r, err := nft.OpenReader(k.guardOptions()...)
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+	if exists, err := r.Exists(); !exists {
+		return agentapi.BootNotCovered, err
+	}
+	if peers, err := nft.Addresses([]string{"peers4", "peers6"}, k.guardOptions()...); len(peers) > 0 || err != nil {
+		return agentapi.BootCovered, err
+	}
+	err = r.Look(func(v *nft.View) error {
+		if coverage = agentapi.BootCovered; len(v.Bases()) > 0 {
+			coverage = agentapi.BootGuardExpired
+		}
+		return nil
+	})
+	return coverage, err
+}
+
+// agentGuards reports whether the agent's own table in the kernel guards all the peers.
+func (k *Keeper) agentGuards(peers []netip.Addr) (bool, error) {
+	guarded, err := nft.Addresses([]string{ruleset.SetTunneled4, ruleset.SetTunneled6}, k.nftOptions...)
+	return err == nil && !slices.ContainsFunc(peers, func(addr netip.Addr) bool {
+		_, found := guarded[addr]
+		return !found
+	}), err
+}
+
+func (k *Keeper) deleteGuard(ctx context.Context) error {
+	table, err := nft.Open(k.guardOptions()...)
+	if err != nil {
+		return err
+	}
+	if _, err = table.Read(ctx); err == nil {
+		err = table.Remove()
+	}
+	return errors.Join(err, table.Close())
+}

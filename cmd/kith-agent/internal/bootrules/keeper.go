@@ -1,0 +1,251 @@
+// Package bootrules keeps the nftables rules that kith-boot.service loads before a node's network comes up.
+//
+// Input: the node firewall's permanent rules, and the peers whose traffic must use the tunnel. Output: the file
+// boot.nft, and whether such a file covered the current boot.
+//
+// Invariants:
+//   - The file is replaced atomically. Its path does not depend on the configuration, so one unit fits all clusters.
+//   - Each part of the file keeps its saved rules until the agent knows the current ones.
+//   - The boot guard is deleted only after the agent's own guard is in the kernel.
+//
+// Out of scope: compiling and adopting the firewall's table (nodefirewall, firewallnode).
+package bootrules
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/atomicfile"
+	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/task"
+)
+
+const (
+	rulesFile = "boot.nft"
+	// checkedFile has the ID of the boot in which the unit passed its check instead of loading the rules.
+	checkedFile = "boot-checked"
+	// inUseFile exists while a NodeFirewall selects the node, also without bootProtection.
+	inUseFile = "firewall-in-use"
+	// CoverageFile, in the run directory, has the boot's ID and coverage, for agents that start after the guard is gone.
+	CoverageFile = "boot-coverage"
+
+	bootIDPath   = "/proc/sys/kernel/random/boot_id"
+	maxFileBytes = 64 << 20
+
+	fileHeader      = "# Written by Kith's agent for kith-boot.service. Changes are overwritten.\n"
+	firewallHeading = "# Node firewall\n"
+
+	// minInterval limits the work that frequent changes of the mesh cause.
+	minInterval = time.Second
+)
+
+// PersistentFiles returns the names of the files in Keeper.Dir that an uninstallation must remove.
+func PersistentFiles() []string { return []string{rulesFile, checkedFile, inUseFile} }
+
+// Keeper maintains the file, and ends the boot guard.
+type Keeper struct {
+	Log *slog.Logger
+	// Enabled is the key bootProtection. If it is false, the Keeper removes the file.
+	Enabled     bool
+	Dir, RunDir string
+	// Firewall returns the firewall's part of the file, whether an object selects the node, and whether both are known.
+	Firewall func() (script string, inUse, known bool)
+	// Guard returns the traffic that is routed into the tunnel, and whether these routes are complete.
+	Guard func() (compile.NodeGuard, bool)
+	// Changed must be notified when the result of Firewall or Guard may have changed.
+	Changed task.Signal
+
+	nftOptions []nft.Option
+	guardGone  bool
+
+	mu       sync.Mutex
+	coverage agentapi.BootCoverage // empty until the kernel has been inspected
+	saved    string                // the expected content of the file
+	saveErr  error
+}
+
+// Run keeps the file current until ctx is canceled.
+func (k *Keeper) Run(ctx context.Context) error {
+	backoff := task.Backoff{First: minInterval, Last: 10 * time.Second}
+	for changed := k.Changed.Subscribe(); ctx.Err() == nil; {
+		var retry <-chan time.Time
+		if k.reconcile(ctx) {
+			backoff.Reset()
+		} else {
+			retry = time.After(backoff.Next())
+		}
+		earliest := time.After(minInterval)
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-retry:
+		}
+		select {
+		case <-ctx.Done():
+		case <-earliest:
+		}
+	}
+	return nil
+}
+
+// reconcile reports whether it has left nothing to retry.
+func (k *Keeper) reconcile(ctx context.Context) bool {
+	if err := k.endGuard(ctx); err != nil && ctx.Err() == nil {
+		k.Log.Warn("failed to take over from the boot guard; retrying", "error", err)
+	}
+	if err := k.recordFirewallUse(); err != nil {
+		k.Log.Debug("cannot record whether the node has a firewall", "error", err)
+	}
+	content, complete := k.content()
+	err := updateFile(filepath.Join(k.Dir, rulesFile), content)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if err != nil && k.saveErr == nil {
+		k.Log.Warn("failed to update the rules for the next boot; retrying", "error", err)
+	}
+	k.saved, k.saveErr = content, err
+	return complete && k.guardGone && err == nil
+}
+
+// content returns what the file should contain, and whether both parts are current.
+func (k *Keeper) content() (text string, complete bool) {
+	if !k.Enabled {
+		return "", true
+	}
+	guardPart, firewallPart, found := strings.Cut(readFile(filepath.Join(k.Dir, rulesFile)), firewallHeading)
+	guard, guardKnown := k.Guard()
+	firewall, _, firewallKnown := k.Firewall()
+	if guardKnown {
+		guardPart = fileHeader + guardScript(guard, guardLifetime)
+	} else if !found {
+		guardPart = fileHeader
+	}
+	if firewallKnown {
+		firewallPart = firewall
+	} else if !found {
+		return "", false // a boot with only the guard would be reported as covered
+	}
+	return guardPart + firewallHeading + firewallPart, guardKnown && firewallKnown
+}
+
+// endGuard updates the boot's coverage, and deletes the boot guard if the agent's own guard has replaced it.
+func (k *Keeper) endGuard(ctx context.Context) error {
+	if k.guardGone {
+		return nil
+	}
+	coverage, err := k.inspectGuard()
+	if err != nil {
+		return err
+	}
+	path, bootID := filepath.Join(k.RunDir, CoverageFile), readFile(bootIDPath)
+	if k.guardGone = coverage == agentapi.BootNotCovered; k.guardGone {
+		for _, recorded := range []agentapi.BootCoverage{agentapi.BootCovered, agentapi.BootGuardExpired} {
+			if readFile(path) == bootID+string(recorded) {
+				coverage = recorded
+			}
+		}
+	}
+	k.mu.Lock()
+	k.coverage = coverage
+	k.mu.Unlock()
+	guard, known := k.Guard()
+	if k.guardGone || !known {
+		return nil
+	}
+	if replaced, err := k.agentGuards(guard.Addresses); !replaced {
+		return err
+	}
+	recordErr := updateFile(path, bootID+string(coverage))
+	err = k.deleteGuard(ctx)
+	k.guardGone = err == nil
+	return errors.Join(recordErr, err)
+}
+
+func (k *Keeper) recordFirewallUse() error {
+	content := ""
+	if _, inUse, known := k.Firewall(); !known {
+		return nil
+	} else if inUse {
+		content = "A NodeFirewall selects this node.\n"
+	}
+	return updateFile(filepath.Join(k.Dir, inUseFile), content)
+}
+
+// FirewallWasInUse reports whether a NodeFirewall selected the node when an agent last knew the objects.
+func (k *Keeper) FirewallWasInUse() bool {
+	_, err := os.Lstat(filepath.Join(k.Dir, inUseFile))
+	return err == nil
+}
+
+// Coverage returns whether saved rules protected the current boot.
+func (k *Keeper) Coverage() agentapi.BootCoverage {
+	if !k.Enabled {
+		return ""
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.coverage
+}
+
+// Diagnostics returns the reasons why the next boot would not be protected. If another process has changed the file,
+// Diagnostics makes Run restore it.
+func (k *Keeper) Diagnostics() (all []agentapi.Problem) {
+	k.mu.Lock()
+	saved, err := k.saved, k.saveErr
+	k.mu.Unlock()
+	if err != nil {
+		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeBootRulesOutdated, Detail: err.Error()}))
+	} else if readFile(filepath.Join(k.Dir, rulesFile)) != saved {
+		k.Changed.Notify()
+	}
+	if k.Coverage() == agentapi.BootNotCovered && readFile(filepath.Join(k.Dir, checkedFile)) != readFile(bootIDPath) {
+		all = append(all, problems.WithDefaults(agentapi.Problem{
+			Code: agentapi.CodeBootUnitInactive, Detail: "no saved rules protected this boot, and kith-boot.service has not passed its check since",
+		}))
+	}
+	return all
+}
+
+// readFile returns the content of a regular file, or "" if it is unreadable.
+func readFile(path string) string {
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO must not block
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = file.Close() }()
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() > maxFileBytes {
+		return ""
+	}
+	data, err := io.ReadAll(file)
+	if err != nil {
+		return ""
+	}
+	return string(data)
+}
+
+// updateFile gives a file the content, or removes the file if content is empty.
+func updateFile(path, content string) error {
+	if content == "" {
+		// On a read-only file system, removing a missing file fails with EROFS.
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return os.Remove(path)
+	}
+	if readFile(path) == content {
+		return nil
+	}
+	return atomicfile.Write(path, []byte(content), 0o600)
+}
