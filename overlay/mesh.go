@@ -120,6 +120,8 @@ type Path struct {
 	// Reset requests that the peer is recreated now. That discards the peer's sessions, and lets WireGuard send a
 	// handshake initiation immediately.
 	Reset [claim.Lanes]bool
+	// Keep forbids recreating the peer as a repair, because the lane may be stalled.
+	Keep [claim.Lanes]bool
 }
 
 // Mesh is the desired or observed state of the WireGuard devices, routes and routing rules.

@@ -211,7 +211,7 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 	}
 	e.peersToRecreate = append(e.peersToRecreate, stuck...)
 	for _, node := range e.peersToRecreate {
-		plan.Steps = append(plan.Steps, want.Remake(node).Steps...)
+		plan.Steps = append(plan.Steps, withoutKeptLanes(want, paths[node]).Remake(node).Steps...)
 	}
 	if plan.Empty() {
 		e.peersToRecreate = nil // any remaining entries are for deleted nodes
@@ -224,6 +224,16 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 	}
 	e.peersToRecreate = nil
 	return nil
+}
+
+// withoutKeptLanes returns m without the peers of the lanes on which p forbids recreating a peer.
+func withoutKeptLanes(m overlay.Mesh, p overlay.Path) overlay.Mesh {
+	for lane, keep := range p.Keep {
+		if keep {
+			m.Lanes[lane].Peers = nil
+		}
+	}
+	return m
 }
 
 // dropTransientProblems hides the OwnKeyDiffers problem until it has lasted for claimPublishGrace. Every key rotation

@@ -48,10 +48,12 @@ type LanesOptions struct {
 	Requests RotationRequestStore
 	// Every is the key rotation interval. If it is zero, this node starts a rotation only on request.
 	Every time.Duration
-	// Port is the WireGuard port of lane 0, and Probes returns the probe results. Both are needed only in clusters with
-	// several sites.
+	// Port is the WireGuard port of lane 0, and Probes returns the probe results. Without Probes, sites do not work
+	// and stalled lanes are not detected.
 	Port   uint16
 	Probes func() []path.Path
+	// Detour carries a negotiation with another site if gossip cannot, because its lane has stalled. It may be nil.
+	Detour LaneMessenger
 }
 
 // Lanes manages the two WireGuard devices (lanes). It selects the lane that carries each peer's traffic, rotates this
@@ -75,6 +77,7 @@ type Lanes struct {
 	mu                  sync.Mutex
 	requestedGeneration uint32 // the key generation that an operator requested
 	status              LanesStatus
+	laneFaults          map[string][claim.Lanes]string // by node name; see describeLaneFaults
 }
 
 // LanesStatus is a snapshot of the key rotation state and of each peer's lanes.
@@ -130,6 +133,7 @@ func NewLanes(o LanesOptions) *Lanes {
 		preshared: newPresharedKeys(o.Log, o.Self, o.Secrets, o.Messages),
 		requests:  o.Requests,
 	}
+	l.preshared.detour = o.Detour
 	l.resumeRotationRequest()
 	return l
 }
@@ -152,6 +156,15 @@ func (l *Lanes) Changed() <-chan struct{} { return l.changed.Subscribe() }
 // arrive within messageBatchDelay cause a single notification.
 func (l *Lanes) Run(ctx context.Context) error {
 	var batch <-chan time.Time
+	enqueue := func(text []byte) {
+		if l.inbox.enqueue(text, time.Now()) && batch == nil {
+			batch = time.After(messageBatchDelay)
+		}
+	}
+	var detoured <-chan []byte
+	if l.preshared.detour != nil {
+		detoured = l.preshared.detour.Received()
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -162,9 +175,9 @@ func (l *Lanes) Run(ctx context.Context) error {
 			batch = nil
 			l.changed.Notify()
 		case text := <-l.preshared.messenger.Received():
-			if l.inbox.enqueue(text, time.Now()) && batch == nil {
-				batch = time.After(messageBatchDelay)
-			}
+			enqueue(text)
+		case text := <-detoured:
+			enqueue(text)
 		}
 	}
 }
@@ -203,13 +216,14 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	peerViews := l.buildPeerViews(seen)
 	l.histories = observeSessions(l.histories, seen, peerViews)
 	for _, o := range peerViews {
+		l.observeStalls(o, seen.now)
 		l.recoverFromPeerKeyLoss(o, seen)
 	}
 	l.inbox.setSenders(uid, peerViews)
 	presharedErr := l.preshared.step(seen.now, peerViews, l.inbox.dequeue(maxMessagesPerStep))
 	in := l.rotationInput(seen, peerViews)
 	interSite := l.sites.step(l.self, seen, peerViews, in)
-	d := l.rotation.Decide(l.restrictRouteMoves(markAvoidedLanesDown(in, interSite), peerViews))
+	d := l.rotation.Decide(l.restrictRouteMoves(markStalledLanesDown(markAvoidedLanesDown(in, interSite), peerViews), peerViews))
 	keysErr := l.applyKeyAction(in, d)
 	if keysErr != nil {
 		d.Lanes = keepCurrentLanes(d.Lanes, peerViews)
@@ -228,6 +242,7 @@ func (l *Lanes) buildPath(o peerView, sending int, interSite sitePathDecision, n
 	p := overlay.Path{Lane: sending, Preshared: l.preshared.savedKeys(o), Endpoints: interSite.endpoints, Greet: interSite.sendKeepalive}
 	for lane, h := range o.history.lanes {
 		p.Reset[lane], p.Initiate[lane] = h.resetAt.Equal(now), o.shouldInitiate(lane, now)
+		p.Keep[lane] = h.keepPeer
 	}
 	if o.history.trial.running {
 		p.Preshared[l.trialLane(o)] = overlay.Preshared{}
@@ -315,7 +330,11 @@ func (l *Lanes) updateStatus(in rotation.Input, d rotation.Decision, peerViews [
 	state.Rotated, _ = l.keys.Rotated()
 	state.NATEndpoints = l.sites.natEndpoints
 	state.Lagging = mostPeersAhead(in.Peers, generation)
+	faults := map[string][claim.Lanes]string{}
 	for _, o := range peerViews {
+		if f := o.describeLaneFaults(in.Now); f != [claim.Lanes]string{} {
+			faults[o.Name] = f
+		}
 		state.Peers[o.Name] = PeerLanes{Lane: d.Lanes[o.Name], Preshared: l.preshared.laneStates(o)}
 	}
 	l.mu.Lock()
@@ -324,7 +343,7 @@ func (l *Lanes) updateStatus(in rotation.Input, d rotation.Decision, peerViews [
 	if len(d.HeldBy) > 0 && !slices.Equal(d.HeldBy, l.status.HeldBy) {
 		l.log.Info("key rotation is waiting for nodes", "generation", in.Generation+1, "nodes", d.HeldBy)
 	}
-	l.status = state
+	l.status, l.laneFaults = state, faults
 }
 
 func mostPeersAhead(peers []rotation.Peer, generation uint32) bool {

@@ -128,6 +128,7 @@ func probeTargets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overl
 	for _, m := range members {
 		alive[m.Name] = m.Alive
 	}
+	sessions := laneSessions(mesh, peers)
 	var out []path.Destination
 	routes := map[netip.Prefix]overlay.Route{}
 	for _, r := range slices.Backward(mesh.PodRoutes()) {
@@ -140,7 +141,36 @@ func probeTargets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overl
 			limit, hint := probeSizes(route.MTU, endpoints[p.Name], underlayMTU)
 			out = append(out, path.Destination{Address: overlay.MeshAddress(route.CIDR), Target: path.Target{
 				Name: p.Name, Limit: limit, Hint: hint, Received: received[p.Name], Alive: alive[p.Name], NoSession: !session[p.Name],
+				Sessions: sessions[p.Name],
 			}})
+		}
+	}
+	return out
+}
+
+// laneSessions returns the state of the sessions on both WireGuard devices, by node name.
+func laneSessions(mesh overlay.Mesh, peers []overlay.PeerStatus) map[string][claim.Lanes]path.LaneSession {
+	hasSession, protected := make(map[claim.Key]bool, len(peers)), map[string]bool{}
+	for _, p := range peers {
+		hasSession[p.Key] = time.Since(p.LastHandshake) < rotation.RejectAfterTime
+	}
+	for _, lane := range mesh.Lanes {
+		for _, p := range lane.Peers {
+			protected[p.Name] = protected[p.Name] || !p.Preshared.IsZero()
+		}
+	}
+	out := make(map[string][claim.Lanes]path.LaneSession, len(protected))
+	for i, lane := range mesh.Lanes {
+		for _, p := range lane.Peers {
+			sessions := out[p.Name]
+			switch {
+			case !hasSession[p.Key]:
+			case protected[p.Name] && p.Preshared.IsZero():
+				sessions[i] = path.LaneUnprotected
+			default:
+				sessions[i] = path.LaneUp
+			}
+			out[p.Name] = sessions
 		}
 	}
 	return out

@@ -55,7 +55,7 @@ func TestProbeTargetsUseSharedFamilyAndRouteMTU(t *testing.T) {
 		return 9000, 1300, nil
 	})
 	want := []path.Destination{
-		{Target: path.Target{Name: "n2", Limit: 1440, Hint: 1232, Received: 17, Alive: true}, Address: kithtest.Addrs("10.244.2.1")[0]},
+		{Target: path.Target{Name: "n2", Limit: 1440, Hint: 1232, Received: 17, Alive: true, Sessions: [claim.Lanes]path.LaneSession{path.LaneUp}}, Address: kithtest.Addrs("10.244.2.1")[0]},
 		{Target: path.Target{Name: "n3", Limit: 1440, NoSession: true}, Address: kithtest.Addrs("fd00:3::1")[0]},
 	}
 	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {

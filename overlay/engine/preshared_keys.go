@@ -24,6 +24,7 @@ type presharedKeys struct {
 	self       string
 	enabled    bool
 	messenger  Messenger
+	detour     LaneMessenger // may be nil
 	store      SecretStore
 	agreements *preshared.Agreements
 
@@ -89,10 +90,10 @@ func (k *presharedKeys) setSaved(saved []preshared.Secret) {
 // step handles received messages, requests missing keys, and saves new keys so that they can be installed. While saving
 // fails, it negotiates no further keys.
 func (k *presharedKeys) step(now time.Time, peerViews []peerView, messages [][]byte) error {
-	parties := make(map[string]preshared.Other, len(peerViews))
+	parties := make(map[string]*peerView, len(peerViews))
 	all := make([]preshared.Other, 0, len(peerViews))
-	for _, o := range peerViews {
-		parties[o.Name] = o.presharedPeer
+	for i, o := range peerViews {
+		parties[o.Name] = &peerViews[i]
 		all = append(all, o.presharedPeer)
 	}
 	k.agreements.Retain(all)
@@ -121,7 +122,7 @@ func (k *presharedKeys) step(now time.Time, peerViews []peerView, messages [][]b
 			waitedEnough := trackDuration(wasMissing, k.missingSince, pair, now) >= secondRequesterDelay
 			if requestsLeft > 0 && (k.self < o.Name || waitedEnough && !k.yieldsToPeerRequest(o, lane, now)) && !o.presharedPeer.InUse[lane] && !k.agreements.Asked(o.presharedPeer, lane, now) {
 				requestsLeft--
-				if err := k.sendRequest(o.presharedPeer, lane, now); err != nil {
+				if err := k.sendRequest(o, lane, now); err != nil {
 					return err
 				}
 			}
@@ -183,13 +184,16 @@ func trackDuration(before, next map[preshared.Pair]time.Time, pair preshared.Pai
 	return now.Sub(start)
 }
 
-func (k *presharedKeys) handleMessages(messages [][]byte, parties map[string]preshared.Other, now time.Time) {
+func (k *presharedKeys) handleMessages(messages [][]byte, parties map[string]*peerView, now time.Time) {
 	for _, text := range messages {
 		from, err := preshared.Sender(text)
+		if err == nil && parties[from] == nil {
+			err = preshared.ErrStranger
+		}
 		if err == nil {
 			var reply []byte
-			if reply, err = k.agreements.Hear(text, parties[from], now); reply != nil {
-				k.messenger.Send(from, reply)
+			if reply, err = k.agreements.Hear(text, parties[from].presharedPeer, now); reply != nil {
+				k.send(*parties[from], reply)
 			}
 		}
 		if err != nil {
@@ -244,12 +248,22 @@ func (k *presharedKeys) lanesNeededForGossip(o peerView) (needed [claim.Lanes]bo
 	return needed
 }
 
-func (k *presharedKeys) sendRequest(p preshared.Other, lane int, now time.Time) error {
-	message, err := k.agreements.Ask(p, lane, now)
+func (k *presharedKeys) sendRequest(o peerView, lane int, now time.Time) error {
+	message, err := k.agreements.Ask(o.presharedPeer, lane, now)
 	if err == nil && message != nil {
-		k.messenger.Send(p.Name, message)
+		k.send(o, message)
 	}
 	return err
+}
+
+// send sends a negotiation message through gossip. Gossip between sites follows the routes, which cannot leave a
+// stalled lane until the other lane has a preshared key. In that case, send also sends a copy on the other lane. The
+// message needs no preshared key, because it is signed and contains no secret.
+func (k *presharedKeys) send(o peerView, message []byte) {
+	k.messenger.Send(o.Name, message)
+	if k.detour != nil && o.remoteSite && o.routeLane >= 0 && o.mayBeStalled(o.routeLane) && o.hasSession[1-o.routeLane] {
+		k.detour.SendOnLane(o.Name, 1-o.routeLane, message)
+	}
 }
 
 // saveIfChanged writes the negotiated keys to disk if they differ from the saved ones.

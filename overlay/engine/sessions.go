@@ -56,12 +56,17 @@ type laneHistory struct {
 	// since when the routes have been waiting to move to this lane; zero if they are not
 	movePendingSince time.Time
 	resetAt          time.Time
+
+	stalled     bool
+	awaitsCheck bool // the verdict on whether the lane is stalled is pending
+	keepPeer    bool // the lane may be stalled, so its WireGuard peer must not be removed; see stalled_lanes.go
 }
 
 // pairHistory is the history of both lanes to one node.
 type pairHistory struct {
-	lanes [claim.Lanes]laneHistory
-	trial keylessHandshakeTrial
+	lanes     [claim.Lanes]laneHistory
+	trial     keylessHandshakeTrial
+	firstSeen time.Time
 }
 
 // observeSessions updates each peer's session history from seen, and sets the history field of each peerView. It
@@ -84,6 +89,9 @@ func observeSessions(before map[string]*pairHistory, seen Observation, peerViews
 				*h = laneHistory{keyPair: pair, observedAt: seen.now, receivedBytes: received[key], lastHandshake: seen.now}
 			}
 			h.observe(seen.now, received[key], seen.lastHandshakes[key])
+			if delivered := o.probe.Lanes[lane].Delivered; o.hasSession[lane] && delivered.After(h.lastActive) {
+				h.lastActive = delivered
+			}
 			if o.hasSession[lane] {
 				h.lastHandshake, h.noSessionSince = o.lastHandshake[lane], time.Time{}
 			} else if h.noSessionSince.IsZero() {
@@ -123,9 +131,9 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 }
 
 // requestReset marks the WireGuard peer to be recreated in this step, unless it was reset less than minResetInterval
-// ago.
+// ago or may be stalled.
 func (h *laneHistory) requestReset(now time.Time) {
-	if now.Sub(h.resetAt) >= minResetInterval {
+	if !h.keepPeer && now.Sub(h.resetAt) >= minResetInterval {
 		h.resetAt = now
 		h.receivedBytes = 0
 		h.initiationPendingSince = time.Time{}
@@ -176,12 +184,14 @@ func (l *Lanes) restrictRouteMoves(in rotation.Input, peerViews []peerView) rota
 		next := in.Lane(*p)
 		for lane := range claim.Lanes {
 			h := &o.history.lanes[lane]
-			if lane != next || p.Lane != 1-lane || o.routeLane < 0 || in.Now.Sub(h.lastActive) < sessionEvidenceTTL {
+			// Routes that work wait for the verdict on a lane that may be stalled.
+			awaitsCheck := h.awaitsCheck && p.Agreed[1-lane] && o.hasSession[1-lane] && !p.Handshake[1-lane].IsZero()
+			if lane != next || p.Lane != 1-lane || o.routeLane < 0 || !awaitsCheck && in.Now.Sub(h.lastActive) < sessionEvidenceTTL {
 				h.movePendingSince = time.Time{}
 				continue
 			}
 			p.Handshake[lane] = time.Time{}
-			if h.movePendingSince.IsZero() {
+			if h.movePendingSince.IsZero() || awaitsCheck {
 				h.movePendingSince = in.Now
 			} else if in.Now.Sub(h.movePendingSince) >= sessionEvidenceWait {
 				h.requestReset(in.Now)

@@ -33,6 +33,10 @@ type simNode struct {
 	// Each counter is the number of active faults that, respectively, keep the machine powered off, keep its agent
 	// stopped, stall its Node watch, or block publishing its annotations.
 	powerFaults, agentFaults, watchFaults, publishFaults int
+
+	stalls []*simStall
+	// oldAgent makes the agent behave like one that predates lane checks.
+	oldAgent bool
 }
 
 // simDisk simulates /var/lib/kith. It implements Keyring and SecretStore.
@@ -115,7 +119,7 @@ func (n *simNode) startAgent() {
 	sign := func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(n.disk.signingKey, m)) }
 	a.laneSelector = NewLanes(LanesOptions{
 		Log: log, Self: preshared.Self{Name: n.name, UID: n.name, Sign: sign, Willing: true}, Keys: &n.disk, Peers: simDevice{n},
-		Messages: a, Secrets: &n.disk, Port: simWireGuardPort, Probes: a.prober.Paths,
+		Messages: a, Secrets: &n.disk, Port: simWireGuardPort, Probes: a.prober.Paths, Detour: a,
 	})
 	a.laneSelector.updateClaim = a.updateClaim
 	a.engine = &Engine{
@@ -343,7 +347,7 @@ func (a *simAgent) Send(to string, message []byte) {
 		}
 		delivered = true
 	}
-	receiver := a.sim.nodes[slices.IndexFunc(a.sim.nodes, func(n *simNode) bool { return n.name == to })]
+	receiver := a.sim.nodeNamed(to)
 	for _, delay := range []time.Duration{0, time.Second, 3 * time.Second} {
 		a.sim.after(delay, func() {
 			if !delivered && a.simNode.agent == a {
@@ -376,7 +380,9 @@ func (p *simProber) Remake() []string {
 func (p *simProber) Follow(_ []netip.Addr, to []path.Destination) error {
 	targets := make([]path.Target, len(to))
 	for i, d := range to {
-		targets[i] = d.Target
+		if targets[i] = d.Target; p.agent.oldAgent {
+			targets[i].Sessions = [claim.Lanes]path.LaneSession{}
+		}
 	}
 	p.targets = to
 	p.table.Follow(time.Now(), targets)
@@ -396,12 +402,17 @@ func (p *simProber) sendDueProbes() {
 				p.timer.setEarlier(p.table.RestsUntil().Sub(a.sim.start) - a.sim.now)
 			}
 		}
-		a.output(simPacket{dst: netip.AddrPortFrom(to, 0), receive: func(n *simNode, request simPacket) {
+		respond := func(n *simNode, request simPacket) {
 			if n.agent != nil && len(n.agent.prober.targets) > 0 {
 				n.agent.prober.table.Probed(a.sim.start.Add(a.sim.now), a.name)
 				n.output(simPacket{src: request.dst, dst: request.src, receive: answer})
 			}
-		}})
+		}
+		if _, checksLane := probe.Lane(); checksLane {
+			a.sendLaneProbe(probe, respond)
+		} else {
+			a.output(simPacket{dst: netip.AddrPortFrom(to, 0), receive: respond})
+		}
 	}
 	stuck, mtus := p.table.Remake(now), map[string]int{}
 	for _, known := range p.table.Paths() {
@@ -409,7 +420,7 @@ func (p *simProber) sendDueProbes() {
 			mtus[known.Node] = known.MTU
 		}
 	}
-	if p.stalledPeers = append(p.stalledPeers, stuck...); len(stuck) > 0 || !maps.Equal(mtus, p.mtus) {
+	if p.stalledPeers = append(p.stalledPeers, stuck...); p.table.LanesChanged() || len(stuck) > 0 || !maps.Equal(mtus, p.mtus) {
 		p.mtus = mtus
 		a.reconcileSoon()
 	}

@@ -249,7 +249,7 @@ func (p *wgPeer) completeHandshake(session *wgSession) {
 
 func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 	p := d.peer(m.from)
-	if p == nil || m.to != d.key {
+	if p == nil || m.to != d.key || d.isStalledFor(m) {
 		return
 	}
 	switch m.kind {
@@ -351,6 +351,7 @@ func (d simDevice) Apply(_ context.Context, plan overlay.Plan) error {
 			d.sim.logf("%s %s", d.name, step)
 			d.lanes[s.Lane].setPeer(s)
 		case overlay.RemovePeer:
+			d.lanes[s.Lane].checkRemoval(s.Key)
 			d.lanes[s.Lane].removePeer(s.Key)
 		case overlay.DropAllowed:
 			d.lanes[s.Lane].removeAllowedIPs(s.CIDRs)

@@ -48,7 +48,7 @@ type sitePathInput struct {
 	lanes         [claim.Lanes]laneInput
 	sendingLane   int  // the lane that the routes use, or -1 if there are none
 	preferredLane int  // the lane of the current key generation
-	rotating      bool // a key rotation or preshared key negotiation is in progress
+	rotating      bool // a key rotation or preshared key negotiation is in progress, or a lane is stalled
 	unresponsive  bool // the peer does not respond to probes
 }
 

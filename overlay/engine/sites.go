@@ -63,7 +63,7 @@ func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, ke
 			continue
 		}
 		in := s.buildPairInput(v, o, seen)
-		in.rotating = rotating || keys.Peers[i].Agreed != [claim.Lanes]bool{true, true}
+		in.rotating = rotating || o.hasStalledLane() || keys.Peers[i].Agreed != [claim.Lanes]bool{true, true}
 		s.pairs[o.Name], paths[o.Name] = selectPath(before[o.Name], in)
 		if s.nextStepIn = min(s.nextStepIn, s.pairs[o.Name].nextStepDelay(in)); o.probe.Responsive.IsZero() {
 			s.nextStepIn = min(s.nextStepIn, unresponsiveSitePollInterval)

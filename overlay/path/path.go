@@ -17,6 +17,7 @@
 //     the confirmation.
 //   - A peer is recreated at most once per outage, and only if gossip reports the node alive and no bytes arrive from
 //     it.
+//   - A lane (WireGuard device) counts as stalled only if it loses probes while the other lane delivers them.
 //
 // Out of scope: sockets, clocks, and applying the MTU to routes.
 package path
@@ -29,6 +30,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/kithnet/kith/overlay/claim"
 )
 
 // Config holds the probe timing. A probe without a response within Timeout counts as lost.
@@ -57,6 +60,7 @@ type Target struct {
 	Received  int64 // the receive counter of the node's WireGuard peer, in bytes
 	Alive     bool  // gossip reports the node as alive
 	NoSession bool  // neither of the two WireGuard devices has a usable session with the node
+	Sessions  [claim.Lanes]LaneSession
 }
 
 // Destination is a Target and the mesh IP that its probes are sent to.
@@ -73,6 +77,8 @@ type Probe struct {
 	Number uint64
 	Size   int
 	Whole  bool
+	// Unprotected marks a probe of a lane check whose lane is LaneUnprotected.
+	Unprotected bool
 }
 
 // Path is the measured state of the path to a node.
@@ -97,6 +103,8 @@ type Path struct {
 	// Withheld means that no probes are being sent to the node, because it has no WireGuard session and has been
 	// unresponsive for a long time.
 	Withheld bool
+	// Lanes is the health of each lane (WireGuard device).
+	Lanes [claim.Lanes]LaneHealth
 }
 
 // Table tracks the paths to all nodes. It is not safe for concurrent use.
@@ -106,6 +114,7 @@ type Table struct {
 	paths           map[string]*pathState
 	sorted          []*pathState // the values of paths, by node name
 	nextScan        time.Time    // Due does nothing before this time
+	lanesChanged    bool
 }
 
 // Due iterates over all paths at most once per scanIntervalPerPath times their number, within these bounds, however many
@@ -127,6 +136,8 @@ func (t *Table) Follow(now time.Time, targets []Target) {
 		w := t.paths[target.Name]
 		if w == nil {
 			w = newPathState(&t.config, now.Add(t.startOffset(target.Name)))
+			// A previous agent may have left a stalled lane, so the lanes are checked along with the first probe.
+			w.lanes = laneCheck{requested: true, roundStart: w.nextSmallProbe.Add(-t.config.Timeout)}
 			t.paths[target.Name] = w
 		}
 		w.updateTarget(now, target)
@@ -156,7 +167,7 @@ func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 	next := now.Add(t.config.Interval)
 	for _, w := range t.sorted {
 		if !now.Before(w.idleUntil) {
-			probes = t.appendDueProbes(probes, w, now)
+			probes = t.appendLaneProbes(t.appendDueProbes(probes, w, now), w, now)
 			w.idleUntil = w.nextDeadline()
 		}
 		if w.idleUntil.Before(next) {
@@ -185,6 +196,10 @@ func (t *Table) appendDueProbes(probes []Probe, w *pathState, now time.Time) []P
 func (t *Table) Answer(now time.Time, node string, number uint64) {
 	if w := t.paths[node]; w != nil {
 		w.onResponse(now, number)
+	}
+	// An agent that predates lane checks responds along its route, so neither lane can be blamed for lost responses.
+	for lane := range claim.Lanes {
+		t.AnswerOnLane(now, node, number, lane)
 	}
 }
 

@@ -29,6 +29,7 @@ type pathState struct {
 	config   *Config
 	target   Target
 	search   mtuSearch
+	lanes    laneCheck
 	inFlight map[uint64]sentProbe
 	// idleUntil caches nextDeadline, so that a scan skips this path. A new target or a response resets it.
 	idleUntil time.Time
@@ -114,6 +115,7 @@ func (ps *pathState) recordLoss(now time.Time, s sentProbe) {
 	if ps.consecutiveLosses == 0 || s.sentAt.Before(ps.firstLossSentAt) {
 		ps.firstLossSentAt = s.sentAt
 	}
+	ps.lanes.requested = ps.lanes.requested || ps.consecutiveLosses == 0
 	ps.consecutiveLosses++
 	if ps.consecutiveLosses < lostProbeThreshold {
 		ps.nextSmallProbe = now
@@ -183,6 +185,9 @@ func (ps *pathState) nextDeadline() time.Time {
 	if check := ps.search.nextCheck; check.Before(wake) && ps.target.Limit > 0 {
 		wake = check
 	}
+	if round, needed := ps.nextLaneRound(); needed && round.Before(wake) {
+		wake = round
+	}
 	for _, s := range ps.inFlight {
 		if end := s.sentAt.Add(ps.config.Timeout); !s.timedOut && end.Before(wake) {
 			wake = end
@@ -233,6 +238,7 @@ func (ps *pathState) tryMarkForRecreation(now time.Time) bool {
 func (ps *pathState) snapshot(name string) Path {
 	p := Path{Node: name, MTU: ps.search.mtu, RoundTrip: ps.roundTrip, Silent: ps.unresponsiveSince, Remade: ps.lastRecreated}
 	p.Responsive = ps.responsiveSince
+	p.Lanes = ps.lanes.health()
 	p.Probed = ps.lastProbeReceived
 	p.Unreachable = ps.isUnreachable()
 	p.Withheld = ps.shouldWithhold(sentProbe{sentAt: ps.nextSmallProbe})

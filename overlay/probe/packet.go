@@ -6,15 +6,24 @@ import (
 	"fmt"
 )
 
-// packetKind distinguishes a probe request from its response.
+// packetKind is the type of a packet. Agents that predate lane checks know only the first two.
 type packetKind byte
 
 const (
 	kindRequest  packetKind = 1
 	kindResponse packetKind = 2
+	// The responses to a lane check, by the lane (WireGuard device) that carries them.
+	kindResponseOnLane0 packetKind = 3
+	kindResponseOnLane1 packetKind = 4
+	// kindUnprotectedRequest checks a lane that has no preshared key yet. An older agent must ignore that probe. It
+	// would conclude that the sender routes traffic on the lane, and has therefore lost the other lane's key.
+	kindUnprotectedRequest packetKind = 5
+	// The two halves of a message.
+	kindMessageHead packetKind = 6
+	kindMessageTail packetKind = 7
 )
 
-// packet is the header of a probe or response. Any bytes after the header are padding.
+// packet is the header of a probe or response. Any bytes after the header are padding, except in a message.
 type packet struct {
 	kind   packetKind
 	number uint64
@@ -45,7 +54,7 @@ func parse(b []byte) (packet, error) {
 		return packet{}, fmt.Errorf("probe of version %d", b[4])
 	}
 	p := packet{kind: packetKind(b[5]), number: binary.BigEndian.Uint64(b[8:])}
-	if p.kind != kindRequest && p.kind != kindResponse {
+	if p.kind < kindRequest || p.kind > kindMessageTail {
 		return packet{}, fmt.Errorf("probe of kind %d", p.kind)
 	}
 	return p, nil

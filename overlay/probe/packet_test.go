@@ -21,7 +21,7 @@ func TestPacketRoundTripsAndRejectsMalformed(t *testing.T) {
 		"truncated":                 func(b []byte) []byte { return b[:headerLength-1] },
 		"another magic":             func(b []byte) []byte { b[0] = 'K'; return b },
 		"another version":           func(b []byte) []byte { b[4] = 2; return b },
-		"another kind":              func(b []byte) []byte { b[5] = 3; return b },
+		"another kind":              func(b []byte) []byte { b[5] = 8; return b },
 		"reserved byte is not zero": func(b []byte) []byte { b[7] = 1; return b },
 	} {
 		if got, err := parse(change(bytes.Clone(good))); err == nil {

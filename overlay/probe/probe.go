@@ -2,10 +2,11 @@
 // and responds to the probes of other nodes.
 //
 // Input: the mesh IPs of this node and of the nodes to probe. Output: the state of each path, and a notification when a
-// path MTU changes.
+// path MTU changes, or a lane (WireGuard device) stalls or recovers.
 //
 // Invariants:
-//   - It listens only on mesh IPs, and responds only to known nodes, with a packet no larger than the probe.
+//   - It listens only on mesh IPs, and responds only to known nodes, with a packet no larger than the probe. A probe
+//     of a lane check gets one such packet per lane.
 //   - A probe is sent at its full size or not at all. One that must not be fragmented is marked ECT(1), which WireGuard
 //     copies to the outer packet. The sender's nftables rules set DF on such packets, and the receiver's drop their
 //     fragments.
@@ -28,9 +29,10 @@ import (
 
 // Prober probes the paths to other nodes, and responds to their probes.
 type Prober struct {
-	port    uint16
-	changed chan struct{}
-	wake    chan struct{}
+	port     uint16
+	changed  chan struct{}
+	wake     chan struct{}
+	messages chan []byte
 
 	mu           sync.Mutex
 	table        *path.Table
@@ -40,11 +42,18 @@ type Prober struct {
 	nodeByIP     map[netip.Addr]string
 	lastMTUs     map[string]int
 	stalledPeers []string
+
+	lanes             *laneSocket // nil without UseLanes
+	lastMessageNumber uint64
+	messageHeads      map[string]messageHead // by node name
 }
 
 // New returns a Prober that uses the given UDP port, which must be the same on all nodes.
 func New(port uint16, config path.Config) *Prober {
-	return &Prober{port: port, table: path.New(config), changed: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+	return &Prober{
+		port: port, table: path.New(config), changed: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+		messages: make(chan []byte, maxQueuedMessages), messageHeads: map[string]messageHead{},
+	}
 }
 
 // Follow sets this node's mesh IPs and the nodes to probe. The IPs need not be assigned to an interface yet.
@@ -57,6 +66,7 @@ func (p *Prober) Follow(own []netip.Addr, targets []path.Destination) error {
 		p.ipByNode[t.Name], p.nodeByIP[t.Address] = t.Address, t.Name
 		follow = append(follow, t.Target)
 	}
+	maps.DeleteFunc(p.messageHeads, func(node string, _ messageHead) bool { return !p.ipByNode[node].IsValid() })
 	p.table.Follow(time.Now(), follow)
 	notifyNonBlocking(p.wake)
 	return p.rebindSockets(own)
@@ -100,7 +110,11 @@ func (p *Prober) Run(ctx context.Context) error {
 			timer.Stop()
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			return p.closeSockets()
+			err := p.closeSockets()
+			if p.lanes != nil {
+				err, p.lanes = errors.Join(err, p.lanes.close()), nil
+			}
+			return err
 		case <-p.wake:
 		case <-timer.C:
 		}
@@ -118,6 +132,10 @@ func (p *Prober) sendDueProbes() time.Time {
 	}
 	probes, next := p.table.Due(time.Now())
 	for _, probe := range probes {
+		if lane, ok := probe.Lane(); ok {
+			p.sendLaneProbe(probe, lane)
+			continue
+		}
 		to := p.ipByNode[probe.Node]
 		for i, addr := range p.localIPs {
 			if addr.Is4() == to.Is4() {
@@ -130,11 +148,11 @@ func (p *Prober) sendDueProbes() time.Time {
 	return next
 }
 
-// notifyIfChanged triggers Changed if a path MTU has changed or a peer should be recreated.
+// notifyIfChanged triggers Changed if a path MTU or the verdict on a lane has changed, or a peer should be recreated.
 func (p *Prober) notifyIfChanged() {
 	stuck := p.table.Remake(time.Now())
 	p.stalledPeers = append(p.stalledPeers, stuck...)
-	known, changed := 0, false
+	known, changed := 0, p.table.LanesChanged()
 	for node, mtu := range p.table.MTUs() {
 		known++
 		changed = changed || p.lastMTUs[node] != mtu
@@ -145,24 +163,35 @@ func (p *Prober) notifyIfChanged() {
 	}
 }
 
-func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort) {
+func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort, payload []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	name, known := p.nodeByIP[from.Addr()]
 	if !known || from.Port() != p.port {
 		return
 	}
-	if got.kind == kindRequest {
+	_, checksLane := path.Probe{Number: got.number}.Lane()
+	switch {
+	case got.kind == kindMessageHead:
+		p.messageHeads[name] = messageHead{got.number, slices.Clone(payload)}
+	case got.kind == kindMessageTail:
+		p.completeMessage(name, got.number, payload)
+	case got.kind == kindResponse:
+		p.table.Answer(time.Now(), name, got.number)
+	case got.kind == kindResponseOnLane0 || got.kind == kindResponseOnLane1:
+		p.table.AnswerOnLane(time.Now(), name, got.number, int(got.kind-kindResponseOnLane0))
+	case checksLane && p.lanes != nil:
+		p.respondOnLanes(name, got.number)
+	case got.kind == kindRequest:
 		p.table.Probed(time.Now(), name)
 		s.send(packet{kindResponse, got.number}, 0, from)
 		return
 	}
-	p.table.Answer(time.Now(), name, got.number)
 	notifyNonBlocking(p.wake)
 }
 
-// Changed returns a channel that fires when the result of MTUs changes or a peer should be recreated. It supports only
-// one receiver.
+// Changed returns a channel that fires when the result of MTUs changes, a lane stalls or recovers, or a peer should be
+// recreated. It supports only one receiver.
 func (p *Prober) Changed() <-chan struct{} { return p.changed }
 
 // MTUs returns the known path MTUs, by node name.

@@ -100,11 +100,11 @@ func (s *socket) send(p packet, size int, to netip.AddrPort) {
 	_, _ = s.conn.WriteToUDPAddrPort(p.encode(size-s.headerBytes), to)
 }
 
-// receiveLoop calls handle for each valid packet until the socket is closed.
-func (s *socket) receiveLoop(handle func(*socket, packet, netip.AddrPort)) {
-	b := make([]byte, headerLength)
+// receiveLoop calls handle with each valid packet and the bytes after its header, until the socket is closed.
+func (s *socket) receiveLoop(handle func(*socket, packet, netip.AddrPort, []byte)) {
+	b := make([]byte, headerLength+maxMessageHalf)
 	for {
-		// The buffer holds only the header, so the kernel discards the padding.
+		// The kernel discards the padding that does not fit in the buffer.
 		n, from, err := s.conn.ReadFromUDPAddrPort(b)
 		if errors.Is(err, net.ErrClosed) {
 			return
@@ -113,7 +113,7 @@ func (s *socket) receiveLoop(handle func(*socket, packet, netip.AddrPort)) {
 			continue
 		}
 		if p, err := parse(b[:n]); err == nil {
-			handle(s, p, netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
+			handle(s, p, netip.AddrPortFrom(from.Addr().Unmap(), from.Port()), b[headerLength:n])
 		}
 	}
 }

@@ -39,7 +39,8 @@ const RejectAfterTime = 180 * time.Second
 //
 // Lane is the lane that the routes to the peer currently use, or negative if there are none. Handshake is the time of
 // each lane's last handshake with its current keys, or zero if there was none. Agreed is true for each lane that has
-// its preshared key installed or needs none.
+// its preshared key installed or needs none. Keep is true for each lane whose WireGuard peer must not be removed, as
+// it would be if either node rekeyed the lane.
 type Peer struct {
 	Name                string
 	Alive               bool
@@ -47,6 +48,7 @@ type Peer struct {
 	Lane                int
 	Handshake           [claim.Lanes]time.Time
 	Agreed              [claim.Lanes]bool
+	Keep                [claim.Lanes]bool
 }
 
 // Input is the state that a [Decision] is based on. Generation is the local key generation, and Due requests a rotation
@@ -105,6 +107,9 @@ func (r *Rotation) Decide(in Input) Decision {
 		if p.Alive {
 			d.Settled = min(d.Settled, settledGeneration(in.Generation, p.Generation, lane))
 		}
+		if in.keepsNextLane(p) {
+			d.Settled = min(d.Settled, in.Generation-min(in.Generation, 1))
+		}
 	}
 	d.Action, d.Generation = in.skipAheadIfFarBehind()
 	wanted := in.Due || in.peersAhead()
@@ -148,6 +153,10 @@ func (in Input) selectLane(p Peer) int {
 func (in Input) hasSession(p Peer, lane int) bool {
 	return !p.Handshake[lane].IsZero() && in.Now.Sub(p.Handshake[lane]) < RejectAfterTime
 }
+
+// keepsNextLane reports whether the next rotation would remove a WireGuard peer that must stay. This node then does not
+// advertise that it is settled, so that no node starts that rotation.
+func (in Input) keepsNextLane(p Peer) bool { return p.Keep[(in.Generation+1)%claim.Lanes] }
 
 // settledGeneration returns the key generation that this node actually uses with one peer, given both nodes'
 // generations and the lane that this node sends on.
@@ -211,6 +220,8 @@ func (in Input) blockingPeers() []string {
 	var lagging, unsettled []string
 	for _, p := range in.Peers {
 		switch {
+		case in.keepsNextLane(p):
+			lagging = append(lagging, p.Name)
 		case !p.Alive:
 		case settledGeneration(in.Generation, p.Generation, in.selectLane(p)) < in.Generation:
 			lagging = append(lagging, p.Name)

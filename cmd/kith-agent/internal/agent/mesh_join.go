@@ -100,6 +100,9 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Gossip) *joinedMesh {
 	self, _ := mc.self.Node()
 	m := &joinedMesh{gossip: members, prober: probe.New(mc.cfg.Probe.Port, path.Defaults()), interfaces: mc.device.Interfaces()}
+	if err := m.prober.UseLanes(compile.Devices); err != nil {
+		mc.log.Error("traffic cannot move off a stalled lane", "error", err)
+	}
 	m.checkConntrackLabels = sync.OnceValue(func() error {
 		err := nft.CanLabel()
 		if err != nil {
@@ -110,7 +113,7 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 	m.lanes = engine.NewLanes(engine.LanesOptions{
 		Log: mc.log, Self: preshared.Self{Name: mc.node, UID: self.UID, Sign: mc.claimSigner.Sign, Willing: mc.cfg.WireGuard.PresharedKeys},
 		Keys: mc.keys, Claim: mc.self.Claim, Peers: mc.device, Messages: members, Secrets: mc.stateDir, Every: mc.cfg.WireGuard.Rotation,
-		Port: mc.cfg.WireGuard.Port, Probes: m.prober.Paths, Requests: mc.stateDir,
+		Port: mc.cfg.WireGuard.Port, Probes: m.prober.Paths, Detour: m.prober, Requests: mc.stateDir,
 	})
 	m.engine = &engine.Engine{
 		Log: mc.log, Local: local, GossipPort: mc.cfg.Gossip.Port, Nodes: mc.validatedNodes, Members: members, Claims: mc.claims, Device: mc.device,

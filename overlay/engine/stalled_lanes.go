@@ -1,0 +1,131 @@
+package engine
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/rotation"
+)
+
+// A lane (one of the two WireGuard devices) is stalled if it delivers no data to or from a node while the other lane
+// does. Package path detects that. Handshakes may still complete: in kernels with CVE-2026-52945, the receive queue of
+// one peer stops for good (cilium/cilium#46687). Removing such a peer is reported to hang the kernel, so the agent
+// routes around the peer, and neither recreates it nor rekeys its lane.
+
+// LaneMessenger exchanges preshared key negotiation messages on a chosen lane, whichever lane the routes use.
+type LaneMessenger interface {
+	SendOnLane(to string, lane int, message []byte)
+	Received() <-chan []byte
+}
+
+const (
+	// firstLaneCheckWait is how long a restarted agent keeps working routes off a lane that has not passed a check.
+	// The previous agent may have left that lane because of a stall.
+	firstLaneCheckWait = time.Minute
+	// noSessionReportDelay is how long a lane to a responsive node may lack a session before it is reported. It leaves
+	// time to replace a failing preshared key.
+	noSessionReportDelay = 2 * keyFailureTimeout
+)
+
+// mayBeStalled reports whether a lane is stalled or awaits the verdict of a check.
+func (v peerView) mayBeStalled(lane int) bool {
+	return v.probe.Lanes[lane].Stalled() || v.probe.Lanes[lane].Suspect
+}
+
+func (v peerView) hasStalledLane() bool {
+	return v.probe.Lanes[0].Stalled() || v.probe.Lanes[1].Stalled()
+}
+
+// observeStalls marks the WireGuard peers that must not be removed, and logs the lanes that have stalled or recovered.
+// A lane that completes no handshakes does not have the kernel's fault, so the usual repairs apply to that lane.
+func (l *Lanes) observeStalls(o peerView, now time.Time) {
+	o.history.firstSeen = cmp.Or(o.history.firstSeen, now)
+	starting := l.sites.probes != nil && now.Sub(o.history.firstSeen) < firstLaneCheckWait
+	for lane, health := range o.probe.Lanes {
+		h := &o.history.lanes[lane]
+		// A node that receives no data completes a handshake only as the initiator, so its session can lapse briefly.
+		justExpired := !o.lastHandshake[lane].IsZero() && now.Sub(h.noSessionSince) < keyFailureTimeout
+		h.keepPeer = (o.hasSession[lane] && o.mayBeStalled(lane) || justExpired && health.Stalled()) && !l.peerMayHaveLostKey(o, lane)
+		h.awaitsCheck = (health.Suspect || starting && health.Delivered.IsZero()) && !o.hasStalledLane()
+		switch {
+		case health.Stalled() && !h.stalled:
+			l.log.Warn("a lane has stalled", "node", o.Name, "lane", lane, "sending", health.SendStalled, "receiving", health.ReceiveStalled)
+		case !health.Stalled() && h.stalled:
+			l.log.Info("a stalled lane has recovered", "node", o.Name, "lane", lane)
+		}
+		h.stalled = health.Stalled()
+	}
+}
+
+// peerMayHaveLostKey reports whether a lane that looks stalled needs the repairs of key_recovery.go instead. The pair
+// is then cut off, and the peer's handshakes on the lane do not complete. In addition, the other lane is down too, or
+// the peer's probes arrive although it would send them only on this lane if it had the key.
+func (l *Lanes) peerMayHaveLostKey(o peerView, lane int) bool {
+	pending := o.history.lanes[lane].initiationPendingSince
+	return o.remoteSite && o.probe.Responsive.IsZero() && !pending.IsZero() &&
+		(!o.hasSession[1-lane] && l.preshared.isLaneProtected(o, 1-lane) ||
+			l.preshared.isOnlyProtectedLane(o, lane) && o.probe.Probed.After(pending))
+}
+
+// markStalledLanesDown clears the handshake time of each stalled lane, so that the rotation moves the routes to the
+// other lane. If both lanes are stalled, a lane on which this node can still send stays up. in.Peers and peerViews must
+// be in the same order.
+func markStalledLanesDown(in rotation.Input, peerViews []peerView) rotation.Input {
+	for i, o := range peerViews {
+		for lane, health := range o.probe.Lanes {
+			if health.SendStalled || health.ReceiveStalled && !o.probe.Lanes[1-lane].Stalled() && o.hasSession[1-lane] {
+				in.Peers[i].Handshake[lane] = time.Time{}
+			}
+			in.Peers[i].Keep[lane] = health.Stalled() && o.history.lanes[lane].keepPeer
+		}
+	}
+	return in
+}
+
+// describeLaneFaults says for each lane why it does not work, or "" if it works. It returns nothing for a node that
+// responds on neither lane, because other problems describe that node.
+func (v peerView) describeLaneFaults(now time.Time) (out [claim.Lanes]string) {
+	for lane, health := range v.probe.Lanes {
+		switch {
+		case !v.probe.Silent.IsZero() && now.Sub(v.probe.Lanes[1-lane].Delivered) >= sessionEvidenceTTL:
+		case health.SendStalled && health.ReceiveStalled:
+			out[lane] = "delivers no data in either direction"
+		case health.SendStalled:
+			out[lane] = "delivers no data to that node"
+		case health.ReceiveStalled:
+			out[lane] = "delivers no data from that node"
+		case v.lacksSession(lane) && !v.probe.Responsive.IsZero() &&
+			min(now.Sub(v.history.lanes[lane].noSessionSince), now.Sub(v.probe.Responsive)) >= noSessionReportDelay:
+			out[lane] = "completes no handshake"
+		}
+	}
+	return out
+}
+
+// Diagnostics returns a problem for each stalled lane.
+func (l *Lanes) Diagnostics() (out []agentapi.Problem) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, node := range slices.Sorted(maps.Keys(l.laneFaults)) {
+		for lane, fault := range l.laneFaults[node] {
+			if fault == "" {
+				continue
+			}
+			p := agentapi.Problem{
+				Code: agentapi.CodeLaneStalled, Object: "node " + node,
+				Detail: fmt.Sprintf("lane %d (UDP port %d) %s", lane, int(l.sites.port)+lane, fault),
+			}
+			if l.status.Peers[node].Lane == lane {
+				p.Severity, p.Effect = agentapi.SeverityError, "Traffic cannot move, because the other lane is not usable or has no preshared key."
+			}
+			out = append(out, problems.WithDefaults(p))
+		}
+	}
+	return out
+}

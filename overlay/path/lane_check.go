@@ -1,0 +1,172 @@
+package path
+
+import (
+	"time"
+
+	"github.com/kithnet/kith/overlay/claim"
+)
+
+// An ordinary probe follows the route, so its loss does not show whether one lane (WireGuard device) has failed or the
+// whole path. A lane check does. In each round it sends a probe on both lanes, and the peer responds to each probe on
+// both lanes. Only rounds with a response count, so an outage or a stopped agent never looks like a stalled lane.
+
+// LaneSession says whether a lane (WireGuard device) has a session with a node, and can therefore be probed.
+type LaneSession uint8
+
+const (
+	LaneDown LaneSession = iota
+	// LaneUnprotected has a session without a preshared key, while the other lane has such a key.
+	LaneUnprotected
+	LaneUp
+)
+
+// LaneHealth is the result of checking one lane (WireGuard device) to a node.
+type LaneHealth struct {
+	// SendStalled and ReceiveStalled mean that the lane lost every probe in that direction while the other lane worked.
+	// Each stays set until the lane delivers in that direction again.
+	SendStalled, ReceiveStalled bool
+	// Suspect means that a check is under way, and has not yet shown that the lane works.
+	Suspect bool
+	// Delivered is when the node last confirmed a probe that was sent on this lane.
+	Delivered time.Time
+}
+
+// Stalled reports whether the lane is stalled in either direction.
+func (h LaneHealth) Stalled() bool { return h.SendStalled || h.ReceiveStalled }
+
+// laneProbeFlag is set in the number of each probe of a lane check. The lowest bit is then the lane. The flag is part
+// of the number because agents that predate lane checks echo any number, but reject other changes to the packet.
+const laneProbeFlag = 1 << 63
+
+// Lane returns the lane on which p must be sent, or false if p follows the route.
+func (p Probe) Lane() (int, bool) { return int(p.Number % claim.Lanes), p.Number&laneProbeFlag != 0 }
+
+// laneDirection tracks one direction of one lane.
+type laneDirection struct {
+	stalled   bool
+	contrary  int  // consecutive rounds whose result contradicts stalled
+	delivered bool // in the current round
+}
+
+// endRound counts the current round. The verdict changes after lostProbeThreshold rounds in a row contradict it.
+func (d *laneDirection) endRound() {
+	if d.delivered != d.stalled {
+		d.contrary = 0
+	} else if d.contrary++; d.contrary == lostProbeThreshold {
+		d.stalled, d.contrary = !d.stalled, 0
+	}
+}
+
+// laneCheck is the state of the lane check with one node.
+type laneCheck struct {
+	send, receive [claim.Lanes]laneDirection
+	lastDelivered [claim.Lanes]time.Time
+
+	requested   bool // a first round is due or in flight
+	round       uint64
+	roundStart  time.Time
+	roundActive bool
+	probed      [claim.Lanes]LaneSession // the sessions when the round began
+}
+
+func (c *laneCheck) health() (out [claim.Lanes]LaneHealth) {
+	for lane := range out {
+		send, receive := c.send[lane], c.receive[lane]
+		out[lane] = LaneHealth{
+			SendStalled: send.stalled, ReceiveStalled: receive.stalled, Delivered: c.lastDelivered[lane],
+			Suspect: c.requested || send.contrary > 0 || receive.contrary > 0,
+		}
+	}
+	return out
+}
+
+// endRound evaluates the current round, and reports whether a verdict has changed.
+func (c *laneCheck) endRound() (changed bool) {
+	answered := c.send[0].delivered || c.send[1].delivered
+	for lane := range claim.Lanes {
+		for _, d := range []*laneDirection{&c.send[lane], &c.receive[lane]} {
+			before := d.stalled
+			if d.delivered || answered && c.probed[lane] == LaneUp {
+				d.endRound()
+			} else {
+				d.contrary = 0
+			}
+			d.delivered, changed = false, changed || d.stalled != before
+		}
+	}
+	c.requested, c.roundActive = false, false
+	return changed
+}
+
+// nextLaneRound returns when the current round ends or the next one begins, or false if the lanes need no check.
+func (ps *pathState) nextLaneRound() (time.Time, bool) {
+	c, h, losing := &ps.lanes, ps.lanes.health(), ps.consecutiveLosses > 0
+	if c.roundActive || h[0].Suspect || h[1].Suspect || losing && c.roundStart.Sub(ps.firstLossSentAt) < ps.config.Patience {
+		return c.roundStart.Add(ps.config.Timeout), true
+	}
+	unchecked := ps.target.Sessions[0] == LaneUp && h[0].Delivered.IsZero() || ps.target.Sessions[1] == LaneUp && h[1].Delivered.IsZero()
+	return c.roundStart.Add(ps.config.Interval), losing || unchecked || h[0].Stalled() || h[1].Stalled()
+}
+
+func (ps *pathState) laneRoundDue(now time.Time) bool {
+	at, needed := ps.nextLaneRound()
+	return needed && !now.Before(at)
+}
+
+func (t *Table) appendLaneProbes(probes []Probe, ps *pathState, now time.Time) []Probe {
+	c := &ps.lanes
+	if c.roundActive && ps.laneRoundDue(now) && c.endRound() {
+		t.lanesChanged = true
+		ps.nextSmallProbe = now.Add(t.config.Timeout) // the routes will have moved by then
+	}
+	if !ps.laneRoundDue(now) {
+		return probes
+	}
+	c.round++
+	c.roundStart, c.roundActive = now, true
+	c.probed = ps.target.Sessions
+	for lane, session := range c.probed {
+		if session != LaneDown {
+			probes = append(probes, Probe{Node: ps.target.Name, Number: c.probeNumber(lane), Unprotected: session == LaneUnprotected})
+		}
+	}
+	return probes
+}
+
+func (c *laneCheck) probeNumber(lane int) uint64 {
+	return laneProbeFlag | (c.round*claim.Lanes + uint64(lane))
+}
+
+// AnswerOnLane records a node's response to a probe of a lane check. arrival is the lane that carried the response.
+func (t *Table) AnswerOnLane(now time.Time, node string, number uint64, arrival int) {
+	lane, _ := Probe{Number: number}.Lane()
+	if ps := t.paths[node]; ps != nil && ps.lanes.roundActive && number == ps.lanes.probeNumber(lane) {
+		ps.lanes.send[lane].delivered, ps.lanes.receive[arrival].delivered = true, true
+		ps.lanes.lastDelivered[lane] = now
+	}
+}
+
+// LaneProbed records that a probe of a node's lane check has arrived, and returns the lanes on which to respond. It
+// starts a check in return, because the node may leave a stalled lane before this node has lost a probe on it.
+func (t *Table) LaneProbed(now time.Time, node string) (lanes []int) {
+	ps := t.paths[node]
+	if ps == nil {
+		return nil
+	}
+	if _, checking := ps.nextLaneRound(); !checking && now.Sub(ps.lanes.roundStart) >= t.config.Interval {
+		ps.lanes.requested, ps.idleUntil = true, time.Time{}
+	}
+	for lane, session := range ps.target.Sessions {
+		if session != LaneDown {
+			lanes = append(lanes, lane)
+		}
+	}
+	return lanes
+}
+
+// LanesChanged reports whether a lane has stalled or recovered since the previous call.
+func (t *Table) LanesChanged() bool {
+	changed := t.lanesChanged
+	t.lanesChanged = false
+	return changed
+}
