@@ -72,6 +72,8 @@ type Report struct {
 	EgressGateways []EgressGateway `json:"egressGateways,omitempty"`
 	// NodeFirewall is set if a NodeFirewall selects the node.
 	NodeFirewall *NodeFirewall `json:"nodeFirewall,omitempty"`
+	// Boot is set if bootProtection is on.
+	Boot BootCoverage `json:"boot,omitempty"`
 	// History is set if flows.history is on.
 	History *History `json:"history,omitempty"`
 	// Sampled counts the new connections that have no flow record because they exceeded the recording rate limit.

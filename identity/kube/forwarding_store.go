@@ -5,13 +5,12 @@ import (
 	"sync"
 
 	"k8s.io/apimachinery/pkg/api/meta"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// forwardingStore is a reflector's store that caches nothing. It converts each object and passes the change to emit.
+// forwardingStore is an apiwatch.Store that caches nothing. It converts each object and passes the change to emit.
 type forwardingStore[T any, K any] struct {
 	convert    func(any) (T, error)
 	key        func(T) K
@@ -34,10 +33,7 @@ func (f *forwardingStore[T, K]) hasSynced() bool {
 	}
 }
 
-// Add forwards a new object.
-func (f *forwardingStore[T, K]) Add(obj any) error { return f.Update(obj) }
-
-// Update forwards a changed object.
+// Update forwards a new or changed object.
 func (f *forwardingStore[T, K]) Update(obj any) error {
 	t, err := f.convertOrUnwrap(obj)
 	if err != nil {
@@ -84,13 +80,7 @@ func (f *forwardingStore[T, K]) Replace(objs []any, version string) error {
 	return nil
 }
 
-// Resync does nothing, because the store caches nothing.
-func (f *forwardingStore[T, K]) Resync() error { return nil }
-
-// Transformer returns a function that shrinks each object to its converted form, to save memory while the reflector
-// buffers its initial list.
-func (f *forwardingStore[T, K]) Transformer() cache.TransformFunc { return f.compact }
-
+// compact shrinks an object to its converted form, to save memory while a list is incomplete.
 func (f *forwardingStore[T, K]) compact(obj any) (any, error) {
 	t, err := f.convertOrUnwrap(obj)
 	if err != nil {

@@ -15,19 +15,13 @@ import (
 	"fmt"
 
 	"golang.org/x/sync/errgroup"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/paging"
+	"github.com/kithnet/kith/internal/apiwatch"
 )
-
-// unfinishedPodSelector is the field selector of the pod watch. It excludes finished pods, which have no IP. When a pod
-// finishes, the API server therefore reports it as deleted, and sends no more events for it.
-const unfinishedPodSelector = "status.phase!=Succeeded,status.phase!=Failed"
 
 // Sink receives pod and namespace changes. Each function is called from a single goroutine, but Pods and Namespaces may
 // run concurrently with each other.
@@ -89,7 +83,7 @@ func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 func (w *Watch) CatchUpPod(ctx context.Context, k identity.PodKey) error {
 	options := listByName(k.Name)
 	// skip a finished pod: the watch excludes it, so waiting for it would block forever
-	options.FieldSelector += "," + unfinishedPodSelector
+	options.FieldSelector += "," + apiwatch.UnfinishedPods
 	list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, options)
 	if err != nil {
 		return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
@@ -131,11 +125,12 @@ func listByName(name string) metav1.ListOptions {
 
 // Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
-	core, options := w.client.CoreV1(), cache.ReflectorOptions{Name: "identity"}
-	pods := cache.NewReflectorWithOptions(paging.ListWatch(core.Pods(metav1.NamespaceAll), unfinishedPodSelector, w.pods.compact), &corev1.Pod{}, w.pods, options)
-	namespaces := cache.NewReflectorWithOptions(paging.ListWatch(core.Namespaces(), "", w.namespaces.compact), &corev1.Namespace{}, w.namespaces, options)
+	core := w.client.CoreV1()
+	pods := apiwatch.New(core.Pods(metav1.NamespaceAll), w.pods,
+		apiwatch.Options{Name: apiwatch.Pods, FieldSelector: apiwatch.UnfinishedPods, Transform: w.pods.compact})
+	namespaces := apiwatch.New(core.Namespaces(), w.namespaces, apiwatch.Options{Name: apiwatch.Namespaces, Transform: w.namespaces.compact})
 	var g errgroup.Group
-	g.Go(func() error { pods.RunWithContext(ctx); return nil })
-	g.Go(func() error { namespaces.RunWithContext(ctx); return nil })
+	g.Go(func() error { pods.Run(ctx); return nil })
+	g.Go(func() error { namespaces.Run(ctx); return nil })
 	return g.Wait()
 }

@@ -138,5 +138,5 @@ func TestNamespaceIsActiveOnlyIfItExistsAndIsNotTerminating(t *testing.T) {
 	expect("list", w.namespaces.Replace([]any{namespace("a", nil), namespace("b", &metav1.Time{}), namespace("c", nil)}, "1"), map[string]bool{"a": true, "b": false, "c": true, "d": false})
 	expect("terminating", w.namespaces.Update(namespace("a", &metav1.Time{})), map[string]bool{"a": false, "c": true})
 	expect("deleted", w.namespaces.Delete(namespace("c", nil)), map[string]bool{"c": false})
-	expect("recreated", w.namespaces.Add(namespace("a", nil)), map[string]bool{"a": true})
+	expect("recreated", w.namespaces.Update(namespace("a", nil)), map[string]bool{"a": true})
 }

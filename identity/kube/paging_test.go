@@ -12,6 +12,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/internal/paging"
 )
 
@@ -32,7 +33,7 @@ func TestPodsAreListedInPages(t *testing.T) {
 	go func() { _ = w.Run(t.Context()) }()
 	<-w.Synced(t.Context())
 	if want := []metav1.ListOptions{
-		{FieldSelector: unfinishedPodSelector, Limit: paging.PageSize}, {FieldSelector: unfinishedPodSelector, Limit: paging.PageSize, Continue: "2"},
+		{FieldSelector: apiwatch.UnfinishedPods, Limit: paging.PageSize}, {FieldSelector: apiwatch.UnfinishedPods, Limit: paging.PageSize, Continue: "2"},
 	}; !slices.Equal(requests, want) || pods != 2 {
 		t.Errorf("%d pods from the requests %+v, want 2 from %+v", pods, requests, want)
 	}

@@ -6,7 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Compact stands in for an API object in a reflector or informer cache, and holds only the value that the object was
+// Compact stands in for an API object in the store of a watch, and holds only the value that the object was
 // translated to. This saves memory, because an API type is large even when most fields are empty. Value must not be
 // modified.
 type Compact[T any] struct {

@@ -20,14 +20,14 @@ func newCachedNodes(t testing.TB, count int) (*Nodes, func(*corev1.Node)) {
 		t.Fatal(err)
 	}
 	n.UseLabels(overlay.SiteLabel)
-	store, handler := n.informer.GetStore(), n.eventHandler()
+	store := n.informer.GetStore()
 	update := func(node *corev1.Node) {
 		before, _, _ := store.Get(node)
 		after, _ := n.stripNode(node)
 		if err := store.Update(after); err != nil {
 			t.Fatal(err)
 		}
-		handler.OnUpdate(before, after)
+		n.handleChange(before, after)
 	}
 	for i := range count - 1 {
 		other := sampleNode()

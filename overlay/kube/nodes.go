@@ -6,7 +6,7 @@
 // marks the node ready for pods (KeepUsable).
 //
 // Invariants:
-//   - The informer cache holds only the Node fields that Kith needs.
+//   - The cache holds only the Node fields that Kith needs.
 //   - Changed fires only for changes that affect the mesh: not for heartbeats, and not for labels that UseLabels
 //     excludes.
 //   - Publish and PublishEnforced write only annotations of the local Node. KeepUsable sets one condition and removes
@@ -26,7 +26,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/kithnet/kith/internal/paging"
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/task"
 )
@@ -36,7 +36,7 @@ type Nodes struct {
 	client   kubernetes.Interface
 	self     string
 	log      *slog.Logger
-	informer cache.SharedIndexInformer
+	informer *apiwatch.Informer
 	labels   labelFilter
 	changed  task.Signal
 	// selfChanged fires for every update of the local Node, including those that do not affect the mesh.
@@ -48,36 +48,18 @@ type Nodes struct {
 // New returns a Node watcher that does nothing until Run is called. self is the local node's name.
 func New(client kubernetes.Interface, self string, log *slog.Logger) (*Nodes, error) {
 	n := &Nodes{client: client, self: self, log: log}
-	n.informer = cache.NewSharedIndexInformer(paging.ListWatch(client.CoreV1().Nodes(), "", n.stripNode), &corev1.Node{}, 0, nil)
-	if err := n.informer.SetTransform(n.stripNode); err != nil {
-		return nil, fmt.Errorf("watch nodes: %w", err)
-	}
-	if _, err := n.informer.AddEventHandler(n.eventHandler()); err != nil {
-		return nil, fmt.Errorf("watch nodes: %w", err)
-	}
+	n.informer = apiwatch.NewInformer(client.CoreV1().Nodes(), apiwatch.Options{Name: apiwatch.Nodes, Transform: n.stripNode}, n.handleChange)
 	return n, nil
 }
 
-func (n *Nodes) eventHandler() cache.ResourceEventHandler {
-	return cache.ResourceEventHandlerFuncs{
-		AddFunc: func(object any) {
-			n.notifyIfSelf(object)
-			n.changed.Notify()
-			n.policyDigestChanged.Notify()
-		},
-		DeleteFunc: func(any) {
-			n.changed.Notify()
-			n.policyDigestChanged.Notify()
-		},
-		UpdateFunc: func(before, after any) {
-			n.notifyIfSelf(after)
-			if policyDigest(before) != policyDigest(after) {
-				n.policyDigestChanged.Notify()
-			}
-			if !reflect.DeepEqual(n.toMeshNode(before), n.toMeshNode(after)) {
-				n.changed.Notify()
-			}
-		},
+// handleChange notifies the subscribers that a change concerns. before is nil for a new Node, and after for a deleted one.
+func (n *Nodes) handleChange(before, after any) {
+	n.notifyIfSelf(after)
+	if before == nil || after == nil || policyDigest(before) != policyDigest(after) {
+		n.policyDigestChanged.Notify()
+	}
+	if !reflect.DeepEqual(n.toMeshNode(before), n.toMeshNode(after)) {
+		n.changed.Notify()
 	}
 }
 
@@ -93,11 +75,11 @@ func (n *Nodes) Touch() { n.changed.Notify() }
 
 // Run watches Nodes until ctx is canceled.
 func (n *Nodes) Run(ctx context.Context) error {
-	n.informer.RunWithContext(ctx)
+	n.informer.Run(ctx)
 	return nil
 }
 
-// WaitSynced blocks until the informer has received the initial list of Nodes, or ctx is canceled.
+// WaitSynced blocks until the cache has received the initial list of Nodes, or ctx is canceled.
 func (n *Nodes) WaitSynced(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), n.informer.HasSynced) {
 		return fmt.Errorf("wait for nodes: %w", ctx.Err())
@@ -105,15 +87,18 @@ func (n *Nodes) WaitSynced(ctx context.Context) error {
 	return nil
 }
 
-// HasSynced reports whether the informer has received the initial list of Nodes.
+// HasSynced reports whether the cache has received the initial list of Nodes.
 func (n *Nodes) HasSynced() bool { return n.informer.HasSynced() }
+
+// Count returns the number of Nodes.
+func (n *Nodes) Count() int { return len(n.informer.List()) }
 
 // Changed returns a new subscription to changes of List.
 func (n *Nodes) Changed() <-chan struct{} { return n.changed.Subscribe() }
 
 // List returns all Nodes, not yet validated by overlay.Grant. Malformed pod CIDRs and addresses are omitted.
 func (n *Nodes) List() []overlay.Node {
-	objects := n.informer.GetStore().List()
+	objects := n.informer.List()
 	nodes := make([]overlay.Node, 0, len(objects))
 	for _, object := range objects {
 		nodes = append(nodes, n.toMeshNode(object))
@@ -125,7 +110,7 @@ func (n *Nodes) List() []overlay.Node {
 // affect the mesh, so a change triggers EnforcedChanged and not Changed.
 func (n *Nodes) Enforced() map[string]string {
 	out := map[string]string{}
-	for _, object := range n.informer.GetStore().List() {
+	for _, object := range n.informer.List() {
 		if digest := policyDigest(object); digest != "" {
 			out[object.(*corev1.Node).Name] = digest
 		}

@@ -240,15 +240,15 @@ func TestPublishRetriesUntilContextExpires(t *testing.T) {
 // not for other Node updates.
 func TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats(t *testing.T) {
 	n := &Nodes{self: "b"}
-	changed, handler := n.EnforcedChanged(), n.eventHandler()
+	changed := n.EnforcedChanged()
 	before, after := sampleNode(), sampleNode()
 	after.ResourceVersion = "2"
-	handler.OnUpdate(before, after)
+	n.handleChange(before, after)
 	if len(changed) > 0 {
 		t.Error("EnforcedChanged fired for a heartbeat")
 	}
 	after.Annotations[EnforcedAnnotation] = "digest"
-	handler.OnUpdate(before, after)
+	n.handleChange(before, after)
 	if len(changed) != 1 {
 		t.Error("EnforcedChanged did not fire for a new digest")
 	}

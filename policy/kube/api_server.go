@@ -57,7 +57,7 @@ type EndpointSliceClient interface {
 // APIServerWatch tracks the endpoints of the API server. It keeps the last ones while the EndpointSlice is empty,
 // deleted or unreadable.
 //
-// It uses get and watch instead of an informer, which needs list. If the agent's Role allows only get, as in earlier
+// It uses get and watch instead of package apiwatch, which needs list. If the agent's Role allows only get, as in earlier
 // charts, each retry of the watch therefore still reads the current endpoints.
 type APIServerWatch struct {
 	slices   EndpointSliceClient
@@ -129,6 +129,9 @@ func (w *APIServerWatch) Run(ctx context.Context) error {
 
 // getAndWatch reads the slice, and then follows it until the watch ends.
 func (w *APIServerWatch) getAndWatch(ctx context.Context) error {
+	// The client sets the timeout, so that it also ends a silent watch.
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute+rand.N(time.Minute))
+	defer cancel()
 	slice, err := w.slices.Get(ctx, apiServerSliceName, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		slice, err = &discoveryv1.EndpointSlice{}, nil
@@ -138,7 +141,7 @@ func (w *APIServerWatch) getAndWatch(ctx context.Context) error {
 	}
 	w.replace(APIServerEndpoints(slice))
 	// Without a resource version, the watch starts with the current object, so no change since the get is missed.
-	events, err := w.slices.Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + apiServerSliceName, TimeoutSeconds: new(300 + rand.Int64N(300))})
+	events, err := w.slices.Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + apiServerSliceName})
 	if err != nil {
 		return fmt.Errorf("watch EndpointSlice default/%s: %w", apiServerSliceName, err)
 	}

@@ -171,6 +171,8 @@ func (d *deferredDeletes) applyDeletions(namespace string, names []string) {
 
 // awaitActiveOrGone returns nil once the API server shows that the namespace is not terminating or no longer exists.
 func (d *deferredDeletes) awaitActiveOrGone(ctx context.Context, namespace string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // the caller lists again, in case the watch is silent
+	defer cancel()
 	namespaces := d.client.CoreV1().Namespaces()
 	one := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, namespace).String()}
 	list, err := namespaces.List(ctx, one)

@@ -142,7 +142,7 @@ func TestCatchUpDoesNotWaitForDeletionsInTerminatingNamespace(t *testing.T) {
 	done := make(chan struct{})
 	go func() { w.store.deletions.run(ctx); close(done) }()
 	for _, name := range []string{"b", "c"} {
-		w.store.delivered.put("a", name, "7")
+		w.store.delivered.Put("a", name, "7")
 		w.store.deletions.enqueue(policy.Name{Namespace: "a", Name: name})
 		if err := w.CatchUpIn(ctx, "a"); err != nil {
 			t.Errorf("CatchUpIn with the deletion of %s deferred: %v", name, err)

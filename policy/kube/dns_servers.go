@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
@@ -11,9 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/kithnet/kith/internal/apiwatch"
 )
 
 // The namespace and label of the cluster's DNS Service. kubeadm, kind and most distributions use these values, even
@@ -26,39 +26,33 @@ const (
 // NameServers watches the cluster's DNS Service and its endpoints.
 type NameServers struct {
 	onChange       func()
-	services       cache.SharedIndexInformer
-	endpointSlices cache.SharedIndexInformer
+	services       *apiwatch.Informer
+	endpointSlices *apiwatch.Informer
 }
 
 // NewNameServers returns a watch of the DNS Service; Run starts it. It calls changed, from one goroutine at a time,
 // after each change that may affect Addresses.
 func NewNameServers(client kubernetes.Interface, changed func()) (*NameServers, error) {
-	f := informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithNamespace(dnsNamespace),
-		informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.LabelSelector = dnsLabel }))
 	var mu sync.Mutex
-	n := &NameServers{services: f.Core().V1().Services().Informer(), endpointSlices: f.Discovery().V1().EndpointSlices().Informer()}
+	n := &NameServers{}
 	n.onChange = func() {
 		mu.Lock()
 		defer mu.Unlock()
 		changed()
 	}
-	for _, informer := range []cache.SharedIndexInformer{n.services, n.endpointSlices} {
-		if _, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-			AddFunc:    func(any) { n.onChange() },
-			UpdateFunc: func(any, any) { n.onChange() },
-			DeleteFunc: func(any) { n.onChange() },
-		}); err != nil {
-			return nil, fmt.Errorf("watch DNS Services: %w", err)
-		}
-	}
+	onChange := func(_, _ any) { n.onChange() }
+	n.services = apiwatch.NewInformer(client.CoreV1().Services(dnsNamespace),
+		apiwatch.Options{Name: "services/dns", LabelSelector: dnsLabel, Auxiliary: true}, onChange)
+	n.endpointSlices = apiwatch.NewInformer(client.DiscoveryV1().EndpointSlices(dnsNamespace),
+		apiwatch.Options{Name: "endpointslices/dns", LabelSelector: dnsLabel, Auxiliary: true}, onChange)
 	return n, nil
 }
 
 // Run watches until ctx is canceled.
 func (n *NameServers) Run(ctx context.Context) error {
 	var g errgroup.Group
-	g.Go(func() error { n.services.RunWithContext(ctx); return nil })
-	g.Go(func() error { n.endpointSlices.RunWithContext(ctx); return nil })
+	g.Go(func() error { n.services.Run(ctx); return nil })
+	g.Go(func() error { n.endpointSlices.Run(ctx); return nil })
 	if cache.WaitForCacheSync(ctx.Done(), n.hasSynced) {
 		n.onChange() // notify after the initial sync even if there were no objects
 	}
@@ -77,13 +71,13 @@ func (n *NameServers) Addresses() ([]netip.Addr, bool) {
 			}
 		}
 	}
-	for _, obj := range n.services.GetStore().List() {
+	for _, obj := range n.services.List() {
 		if s, ok := obj.(*corev1.Service); ok {
 			add(s.Spec.ClusterIP)
 			add(s.Spec.ClusterIPs...)
 		}
 	}
-	for _, obj := range n.endpointSlices.GetStore().List() {
+	for _, obj := range n.endpointSlices.List() {
 		if s, ok := obj.(*discoveryv1.EndpointSlice); ok {
 			for _, e := range s.Endpoints {
 				add(e.Addresses...)

@@ -14,6 +14,7 @@ package kube
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -23,9 +24,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/internal/paging"
 	"github.com/kithnet/kith/policy"
 )
@@ -43,7 +44,7 @@ type Change struct {
 // Watch watches the NetworkPolicies of all namespaces and delivers their translations to a sink.
 type Watch struct {
 	metadataClient metadata.Getter // lists NetworkPolicy metadata
-	reflector      *cache.Reflector
+	source         *apiwatch.Source
 	store          *forwardingStore
 	// Stays reports whether the namespace watch shows a namespace as present and not terminating. Set it before Run. If
 	// Stays is nil, every policy deletion is delayed until the API server confirms that the policy's namespace is not
@@ -55,12 +56,12 @@ type Watch struct {
 // parameter names is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every
 // pod start could exhaust memory.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
-	s := &forwardingStore{sink: sink, delivered: newDeliveredVersions()}
-	policies := paging.ListWatch(client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", func(obj any) (any, error) { return s.translate(obj) })
-	w := &Watch{
-		metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), store: s,
-		reflector: cache.NewReflectorWithOptions(policies, &networkingv1.NetworkPolicy{}, s, cache.ReflectorOptions{Name: "policies"}),
-	}
+	s := &forwardingStore{sink: sink, delivered: apiwatch.NewDeliveredVersions()}
+	w := &Watch{metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), store: s}
+	w.source = apiwatch.New(client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), s, apiwatch.Options{
+		Name: apiwatch.NetworkPolicies, Transform: func(obj any) (any, error) { return s.translate(obj) },
+	})
+	s.delivered.Source = w.source
 	s.deletions = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, func(n policy.Name) {
 		sink(Change{Name: n})
 		s.forget(n)
@@ -72,7 +73,7 @@ func New(client kubernetes.Interface, names metadata.Interface, sink func(Change
 func (w *Watch) Run(ctx context.Context) error {
 	var g errgroup.Group
 	g.Go(func() error { w.store.deletions.run(ctx); return nil })
-	w.reflector.RunWithContext(ctx)
+	w.source.Run(ctx)
 	return g.Wait()
 }
 
@@ -86,22 +87,20 @@ func (w *Watch) CatchUp(ctx context.Context, pod identity.PodKey) error {
 
 // CatchUpIn blocks until the sink has received the current version of every policy in namespace.
 func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
-	return w.store.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
-		listed, err := w.listVersions(ctx, namespace)
-		if err == nil {
-			listed.byNamespace = map[string]namespaceListing{namespace: listed.forNamespace(namespace)}
-		}
-		return listed, err
-	})
+	return markBehind(w.store.delivered.CatchUp(ctx, func(ctx context.Context) (apiwatch.Listing, error) {
+		return w.listVersions(ctx, namespace)
+	}))
 }
 
 // CatchUpAll blocks until the sink has received the current version of every NetworkPolicy.
-func (w *Watch) CatchUpAll(ctx context.Context) error {
-	return w.store.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
-		listed, err := w.listVersions(ctx, metav1.NamespaceAll)
-		listed.allNamespaces = true
-		return listed, err
-	})
+func (w *Watch) CatchUpAll(ctx context.Context) error { return w.CatchUpIn(ctx, metav1.NamespaceAll) }
+
+// markBehind adds policy.ErrBehind to the error of a catch-up that timed out.
+func markBehind(err error) error {
+	if errors.Is(err, apiwatch.ErrBehind) {
+		return fmt.Errorf("%w: %w", policy.ErrBehind, err)
+	}
+	return err
 }
 
 // metadataPageSize is the page size for listing policy metadata. It is large to keep the number of requests low,
@@ -109,22 +108,14 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 const metadataPageSize = 5000
 
 // listVersions lists the names and resource versions of the policies in namespace, which may be metav1.NamespaceAll.
-func (w *Watch) listVersions(ctx context.Context, namespace string) (listResult, error) {
-	listed := listResult{byNamespace: map[string]namespaceListing{}}
-	var err error
-	listed.listVersion, err = paging.Each(ctx, w.metadataClient.Namespace(namespace), metav1.ListOptions{Limit: metadataPageSize}, func(obj runtime.Object) error {
-		np := obj.(*metav1.PartialObjectMetadata)
-		if listed.byNamespace[np.Namespace].versionByName == nil {
-			listed.byNamespace[np.Namespace] = namespaceListing{versionByName: map[string]string{}}
-		}
-		listed.byNamespace[np.Namespace].versionByName[np.Name] = np.ResourceVersion
+func (w *Watch) listVersions(ctx context.Context, namespace string) (listed apiwatch.Listing, err error) {
+	listed = apiwatch.Listing{ByNamespace: map[string]map[string]string{namespace: nil}, AllNamespaces: namespace == metav1.NamespaceAll}
+	listed.Version, err = paging.Each(ctx, w.metadataClient.Namespace(namespace), metav1.ListOptions{Limit: metadataPageSize}, func(obj runtime.Object) error {
+		listed.Add(obj.(*metav1.PartialObjectMetadata))
 		return nil
 	})
 	if err != nil {
-		return listResult{}, fmt.Errorf("list NetworkPolicies in namespace %q: %w", namespace, err)
-	}
-	for name, space := range listed.byNamespace {
-		listed.byNamespace[name] = namespaceListing{space.versionByName, listed.listVersion}
+		return apiwatch.Listing{}, fmt.Errorf("list NetworkPolicies in namespace %q: %w", namespace, err)
 	}
 	return listed, nil
 }

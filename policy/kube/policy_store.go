@@ -6,16 +6,18 @@ import (
 	"unique"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/client-go/tools/cache"
 
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/internal/paging"
 	"github.com/kithnet/kith/policy"
 )
 
-// forwardingStore is the store of the NetworkPolicy reflector. It passes each change to the sink and keeps only resource
+// forwardingStore is the store of the NetworkPolicy watch. It passes each change to the sink and keeps only resource
 // versions, because the sink has its own copy of every policy.
 type forwardingStore struct {
 	sink      func(Change)
-	delivered *deliveredVersions
+	delivered *apiwatch.DeliveredVersions
 	deletions *deferredDeletes
 	selectors selectorCache
 	synced    atomic.Bool
@@ -42,17 +44,14 @@ func (s *forwardingStore) translate(obj any) (*translated, error) {
 	return paging.NewCompact(np, Change{Name: p.Key(), UID: string(np.UID), Put: &p, Problems: problems}), nil
 }
 
-// Add forwards a new policy.
-func (s *forwardingStore) Add(obj any) error { return s.Update(obj) }
-
-// Update forwards a changed policy.
+// Update forwards a new or changed policy.
 func (s *forwardingStore) Update(obj any) error {
 	t, err := s.translate(obj)
 	if err != nil {
 		return err
 	}
 	s.deletions.cancelAndRun(t.Value.Name, func() { s.sink(t.Value) })
-	s.delivered.put(t.Namespace, t.Name, t.ResourceVersion)
+	s.delivered.Put(t.Namespace, t.Name, t.ResourceVersion)
 	return nil
 }
 
@@ -69,26 +68,23 @@ func (s *forwardingStore) Delete(obj any) error {
 // Replace forwards a complete list, and then the deletion of each policy that is missing from it. In that order, a
 // pod whose policy was replaced by another stays isolated.
 func (s *forwardingStore) Replace(objects []any, _ string) error {
-	missing := s.delivered.names()
+	missing := s.delivered.Names()
 	for _, obj := range objects {
 		t, err := s.translate(obj)
 		if err != nil {
 			return err
 		}
-		delete(missing, t.Value.Name)
+		delete(missing, cache.NewObjectName(t.Namespace, t.Name))
 		if err := s.Update(t); err != nil {
 			return err
 		}
 	}
 	for name := range missing {
-		s.deletions.enqueue(name)
+		s.deletions.enqueue(policy.Name{Namespace: name.Namespace, Name: name.Name})
 	}
 	s.synced.Store(true)
 	return nil
 }
 
-// Resync does nothing, because the store keeps no objects.
-func (s *forwardingStore) Resync() error { return nil }
-
 // forget records that the sink no longer needs to receive a policy's deletion.
-func (s *forwardingStore) forget(n policy.Name) { s.delivered.delete(n.Namespace, n.Name) }
+func (s *forwardingStore) forget(n policy.Name) { s.delivered.Delete(n.Namespace, n.Name) }

@@ -5,7 +5,7 @@ func scaleMutants() []mutant {
 	return []mutant{
 		{
 			name: "only the first page is listed", file: "internal/paging/paging.go",
-			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/paging", test: "TestListWatchTransformsEachPageBeforeFetchingNext",
+			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/apiwatch", test: "TestListTransformsEachPageBeforeFetchingNext",
 		},
 		{
 			name: "a change of an unused Node label counts as a change", file: "overlay/kube/labels.go",

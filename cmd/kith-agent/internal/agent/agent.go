@@ -20,6 +20,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"os"
 	"sync"
 	"time"
@@ -27,8 +28,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/bootrules"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/events"
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
@@ -64,9 +67,11 @@ type agent struct {
 	pods     *podComponent
 	egress   *egressComponent
 	firewall *firewallComponent
+	boot     *bootrules.Keeper
 
 	client       kubernetes.Interface
 	apiState     apiReachability
+	inputs       inputTracker
 	metrics      *metrics.Metrics
 	eventSummary events.Summary
 	nodesMu      sync.Mutex // serializes propagateNodes, so that the newest list is applied last
@@ -88,8 +93,9 @@ func Run(ctx context.Context, o Options) error {
 	maps.Copy(tasks, a.pods.tasks())
 	maps.Copy(tasks, a.egress.tasks())
 	maps.Copy(tasks, a.firewall.tasks())
+	maps.Copy(tasks, a.bootTasks(a.boot))
 	// The enforcer stops last, because other tasks need it to roll back unfinished work.
-	return task.Run(ctx, map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
+	return task.Run(a.inputs.monitor.Observe(ctx), map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
 }
 
 func newAgent(o Options) (*agent, error) {
@@ -105,7 +111,7 @@ func newAgent(o Options) (*agent, error) {
 	err := a.openComponents(o.ProcSys)
 	if err == nil {
 		a.recordActiveStateDir()
-		api, err = newAPIClients(a.log, a.version, &a.apiState)
+		api, err = newAPIClients(a.version, &a.apiState, func() []netip.AddrPort { return a.policy.apiServerWatch.Endpoints() })
 	}
 	if err == nil {
 		err = a.prepareWatches(api)
@@ -115,6 +121,8 @@ func newAgent(o Options) (*agent, error) {
 		return nil, err
 	}
 	a.wireComponents()
+	a.boot = a.wireBootRules()
+	a.inputs = inputTracker{monitor: apiwatch.Monitor{Log: a.log, Nodes: a.mesh.nodeWatch.Count}, awaitWritten: a.policy.input.Written}
 	return a, nil
 }
 

@@ -53,8 +53,9 @@ func newTestAgent() *agent {
 		mesh:        &meshComponent{environment: env},
 		policy:      &policyComponent{environment: env},
 		pods:        &podComponent{environment: env},
-		egress:      &egressComponent{environment: env, watch: &policykube.GatewayWatch{}},
+		egress:      &egressComponent{environment: env},
 	}
+	a.egress.watch, _ = policykube.NewGatewayWatch(nil, nil, nil, nil) // never fails, and is not run
 	a.egress.controller = egressnode.New(egressnode.Options{
 		Objects: func() ([]egress.Object, bool) { return nil, true },
 	})

@@ -2,7 +2,7 @@ package agent
 
 import (
 	"fmt"
-	"log/slog"
+	"net/netip"
 	"os"
 	"strings"
 
@@ -17,11 +17,13 @@ import (
 type apiClients struct {
 	typed    kubernetes.Interface
 	metadata metadata.Interface
-	dynamic  dynamic.Interface // for ClusterNetworkPolicies
+	dynamic  dynamic.Interface // for custom resources
+	dialer   apiDialer
 }
 
-// newAPIClients creates the clients from the pod's service account. It sends no requests.
-func newAPIClients(log *slog.Logger, version string, reachability *apiReachability) (apiClients, error) {
+// newAPIClients creates the clients from the pod's service account. It sends no requests. endpoints returns the API
+// server's known endpoints.
+func newAPIClients(version string, reachability *apiReachability, endpoints func() []netip.AddrPort) (apiClients, error) {
 	rc, err := rest.InClusterConfig()
 	if err != nil {
 		return apiClients{}, fmt.Errorf("find API server: %w", err)
@@ -30,10 +32,15 @@ func newAPIClients(log *slog.Logger, version string, reachability *apiReachabili
 	rc.QPS, rc.Burst = 100, 400
 	rc.UserAgent = "kith-agent/" + version
 	rc.Wrap(reachability.observe)
-	if err := configureFastReconnect(rc, log); err != nil {
-		return apiClients{}, err
+	api := apiClients{dialer: newAPIDialer(strings.TrimPrefix(rc.Host, "https://"), endpoints)}
+	rc.Dial = api.dialer.DialContext
+	// With a custom dialer, client-go does not share transports, so each client would open its own connection. Build
+	// one authenticating transport for all clients.
+	transport, err := rest.TransportFor(rc)
+	if err != nil {
+		return apiClients{}, fmt.Errorf("create API transport: %w", err)
 	}
-	var api apiClients
+	rc = &rest.Config{Host: rc.Host, QPS: rc.QPS, Burst: rc.Burst, UserAgent: rc.UserAgent, Transport: transport}
 	if api.dynamic, err = dynamic.NewForConfig(rc); err != nil {
 		return apiClients{}, fmt.Errorf("create API client for ClusterNetworkPolicies: %w", err)
 	}

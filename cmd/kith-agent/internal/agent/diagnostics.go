@@ -18,7 +18,8 @@ import (
 // diagnostics returns every current problem. Status, metrics and Events all derive from it.
 func (a *agent) diagnostics() []agentapi.Problem {
 	all := slices.Concat(a.pods.conflist.Diagnostics(), a.pods.lastCheckProblems(), a.pods.hostRepairer.Diagnostics(), a.policy.firewalls.keeper.Diagnostics(),
-		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics(), a.egress.diagnostics(), a.firewall.controller.Diagnostics(), a.apiState.diagnostics())
+		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics(), a.egress.diagnostics(), a.firewall.controller.Diagnostics(),
+		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics())
 	if err := a.pods.ipam.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeNoFreeAddress, Detail: err.Error()}))
 	}
@@ -60,6 +61,6 @@ func isClusterWide(p agentapi.Problem) bool {
 	return p.Code == agentapi.CodeAdmissionPolicyIneffective || p.Code == agentapi.CodePodIPUntrusted || p.Code == agentapi.CodePolicyModeInvalid ||
 		p.Code == agentapi.CodeAPIServerEndpointsUnknown || p.Code == agentapi.CodeEgressGatewayRejected ||
 		p.Code == agentapi.CodeEgressDestinationIgnored || p.Code == agentapi.CodeEgressGatewaysUnreadable || p.Code == agentapi.CodeEgressGatewayNodeUnknown ||
-		p.Code == agentapi.CodeNodeFirewallsUnreadable || strings.HasPrefix(p.Object, nodefirewall.Kind+" ") ||
+		p.Code == agentapi.CodeNodeFirewallsUnreadable || p.Code == agentapi.CodeCRDMissing || strings.HasPrefix(p.Object, nodefirewall.Kind+" ") ||
 		p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ")
 }

@@ -32,6 +32,8 @@ func (a *agent) notReadyReasons() []string {
 			reason = "policies are not loaded: " + err.Error()
 		}
 		reasons = append(reasons, reason)
+	} else if failure := a.firewall.controller.Failure(); failure != "" {
+		reasons = append(reasons, failure)
 	} else if a.firewall.controller.Starting() {
 		reasons = append(reasons, "the node firewall is not loaded: waiting for the API server to list NodeFirewalls and this Node")
 	}
@@ -57,16 +59,18 @@ func (a *agent) statusHandler() http.Handler {
 }
 
 func (a *agent) report(ctx context.Context) agentapi.Report {
+	inputs := a.inputs.inputs(ctx) // first, because it waits for pending changes
 	e := a.policy.enforcer.Enforcement()
 	r := agentapi.Report{
 		Node: a.node, Version: a.version, Started: a.started, Reasons: a.notReadyReasons(), EncryptNodes: a.cfg.EncryptNodes,
 		Identities: e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
-		Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(),
+		Inputs: inputs, Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(),
 	}
 	r.Ready = len(r.Reasons) == 0
 	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.Waiting()
 	r.EgressGateways = a.egress.controller.Status()
 	r.NodeFirewall = a.firewall.controller.Status()
+	r.Boot = a.boot.Coverage()
 	r.SelfCheck.Undone = e.Undone.Count
 	r.Audit.Policies = e.Counts.Audited
 	r.Audit.Denied, r.Audit.Allowed = a.policy.flowRecorder.Audited()

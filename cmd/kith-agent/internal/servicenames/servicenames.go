@@ -20,8 +20,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/cache"
 
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/internal/paging"
 )
 
@@ -44,21 +44,21 @@ type service struct {
 
 // Index maps addresses to Services. It is safe for concurrent use.
 type Index struct {
-	reflector *cache.Reflector
-	store     *store
+	source *apiwatch.Source
+	store  *store
 }
 
 // New returns an Index. Run starts its watch.
 func New(client kubernetes.Interface) *Index {
 	s := &store{}
 	s.reset()
-	source := paging.ListWatch(client.CoreV1().Services(metav1.NamespaceAll), "", compact)
-	return &Index{cache.NewReflectorWithOptions(source, &corev1.Service{}, s, cache.ReflectorOptions{Name: "services"}), s}
+	options := apiwatch.Options{Name: "services", Transform: compact, Auxiliary: true}
+	return &Index{apiwatch.New(client.CoreV1().Services(metav1.NamespaceAll), s, options), s}
 }
 
 // Run watches until ctx is canceled.
 func (x *Index) Run(ctx context.Context) error {
-	x.reflector.RunWithContext(ctx)
+	x.source.Run(ctx)
 	return nil
 }
 
@@ -127,7 +127,7 @@ func parseIPs(texts []string) (ips []netip.Addr) {
 	return ips
 }
 
-// store is a reflector's store that indexes Services by address. It needs less memory than a cache.Indexer, which
+// store is an apiwatch.Store that indexes Services by address. It needs less memory than a cache.Indexer, which
 // allocates a set for each key.
 type store struct {
 	mu           sync.Mutex
@@ -143,9 +143,6 @@ func (s *store) reset() {
 	s.byExternalIP = map[netip.Addr][]*service{}
 	s.byNodePort = map[port]*service{}
 }
-
-// Add indexes a new Service.
-func (s *store) Add(object any) error { return s.Update(object) }
 
 // Update replaces the addresses of a Service.
 func (s *store) Update(object any) error {
@@ -186,12 +183,6 @@ func (s *store) Replace(objects []any, _ string) error {
 	}
 	return nil
 }
-
-// Resync does nothing, because the store has no listeners.
-func (*store) Resync() error { return nil }
-
-// Transformer lets the reflector compact each Service while it buffers its initial list.
-func (*store) Transformer() cache.TransformFunc { return compact }
 
 func (s *store) insert(added *service) {
 	s.byName[added.name] = added

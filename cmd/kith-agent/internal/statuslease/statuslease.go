@@ -28,11 +28,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	informers "k8s.io/client-go/informers/coordination/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/task"
 )
 
@@ -57,27 +57,21 @@ type Publisher struct {
 
 // Run publishes the status until ctx is canceled.
 func (p Publisher) Run(ctx context.Context) error {
-	informer := informers.NewFilteredLeaseInformer(p.Client, p.Pod.Namespace, 0, nil, func(o *metav1.ListOptions) {
-		o.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, p.Pod.Name).String()
-	})
 	var wanted task.Signal
-	notifyIfRequested := func(object any) {
+	options := apiwatch.Options{
+		Name: "leases/status", FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, p.Pod.Name).String(), Auxiliary: true,
+	}
+	leases := apiwatch.NewInformer(p.Client.CoordinationV1().Leases(p.Pod.Namespace), options, func(_, object any) {
 		if lease, ok := object.(*coordinationv1.Lease); ok && isRequested(lease) {
 			wanted.Notify()
 		}
-	}
-	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc: notifyIfRequested, UpdateFunc: func(_, lease any) { notifyIfRequested(lease) },
 	})
-	if err != nil {
-		return fmt.Errorf("watch Lease %s: %w", p.Pod.Name, err)
-	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { informer.RunWithContext(ctx) })
-	if cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) {
+	wg.Go(func() { leases.Run(ctx) })
+	if cache.WaitForCacheSync(ctx.Done(), leases.HasSynced) {
 		p.publishLoop(ctx, wanted.Subscribe(), func() *coordinationv1.Lease {
-			for _, object := range informer.GetStore().List() {
+			for _, object := range leases.List() {
 				return object.(*coordinationv1.Lease)
 			}
 			return nil

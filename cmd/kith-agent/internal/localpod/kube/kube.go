@@ -11,8 +11,6 @@ package kube
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -20,20 +18,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	informers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/apiwatch"
 )
 
 const multusDefaultNetworkAnnotation = "v1.multus-cni.io/default-network"
 
 // Watch watches the pods of a node. It is safe for concurrent use.
-type Watch struct{ informer cache.SharedIndexInformer }
+type Watch struct{ pods *apiwatch.Informer }
 
-// cacheEntry replaces a Pod in the informer's cache, to save memory.
+// cacheEntry replaces a Pod in the cache, to save memory.
 type cacheEntry struct {
 	metav1.PartialObjectMetadata
 	pod *localpod.Pod // nil for a hostNetwork pod or a finished pod
@@ -41,31 +38,25 @@ type cacheEntry struct {
 
 // New prepares a watch that calls changed after each change.
 func New(client kubernetes.Interface, node string, changed func()) (*Watch, error) {
-	informer := informers.NewFilteredPodInformer(client, metav1.NamespaceAll, 0, nil, func(o *metav1.ListOptions) {
-		o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()
-	})
-	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc: func(any) { changed() }, UpdateFunc: func(_, _ any) { changed() }, DeleteFunc: func(any) { changed() },
-	})
-	if err := errors.Join(err, informer.SetTransform(toCacheEntry)); err != nil {
-		return nil, fmt.Errorf("watch pods of node %s: %w", node, err)
+	options := apiwatch.Options{
+		Name: "pods/local", FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(), Transform: toCacheEntry, Auxiliary: true,
 	}
-	return &Watch{informer}, nil
+	return &Watch{apiwatch.NewInformer(client.CoreV1().Pods(metav1.NamespaceAll), options, func(_, _ any) { changed() })}, nil
 }
 
 // Run watches until ctx ends.
 func (w *Watch) Run(ctx context.Context) error {
-	w.informer.RunWithContext(ctx)
+	w.pods.Run(ctx)
 	return nil
 }
 
 // HasSynced reports whether the initial list has arrived.
-func (w *Watch) HasSynced() bool { return w.informer.HasSynced() }
+func (w *Watch) HasSynced() bool { return w.pods.HasSynced() }
 
 // List returns the pods, sorted by namespace and name.
 func (w *Watch) List() []localpod.Pod {
 	var all []localpod.Pod
-	for _, object := range w.informer.GetStore().List() {
+	for _, object := range w.pods.List() {
 		if e, ok := object.(*cacheEntry); ok && e.pod != nil {
 			all = append(all, *e.pod)
 		}

@@ -1,0 +1,106 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/internal/problems"
+)
+
+const (
+	// inputWriteTimeout limits how long a report waits for the received objects to reach the kernel.
+	inputWriteTimeout = time.Second
+	// maxListsWithoutWatch is the number of lists in a row after which a failing watch is reported. A restart of the API
+	// server causes fewer.
+	maxListsWithoutWatch = 4
+)
+
+// inputTracker reports which objects of the API server are in the kernel, and how current they are.
+type inputTracker struct {
+	monitor apiwatch.Monitor
+	// awaitWritten returns nil once all that the watches have delivered is in the kernel.
+	awaitWritten func(context.Context) error
+
+	mu      sync.Mutex
+	written map[string]string // the digest of each input when awaitWritten last succeeded
+}
+
+// inputs returns the value of agentapi.Report.Inputs.
+func (t *inputTracker) inputs(ctx context.Context) (all []agentapi.Input) {
+	ctx, cancel := context.WithTimeout(ctx, inputWriteTimeout)
+	defer cancel()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	states := t.monitor.States()
+	if slices.ContainsFunc(states, func(s apiwatch.State) bool { return s.Digest != t.written[s.Name] }) && t.awaitWritten(ctx) == nil {
+		t.written = map[string]string{}
+		for _, s := range states {
+			t.written[s.Name] = s.Digest
+		}
+	}
+	for _, s := range states {
+		all = append(all, agentapi.Input{Resource: s.Name, AgeSeconds: time.Since(s.Confirmed).Round(time.Millisecond).Seconds(), Digest: t.written[s.Name]})
+	}
+	return all
+}
+
+func (t *inputTracker) diagnostics() []agentapi.Problem {
+	return inputProblems(t.monitor.States(), t.monitor.IsStale)
+}
+
+// inputProblems returns a problem for each missing CRD, and one for all inputs that are stale in the same way.
+func inputProblems(states []apiwatch.State, isStale func(apiwatch.State) bool) (all []agentapi.Problem) {
+	var stale, auxiliary, unwatched []apiwatch.State
+	for _, s := range states {
+		switch {
+		case apierrors.IsNotFound(s.Err):
+			all = append(all, missingCRDProblem(s))
+		case s.Digest == "" && !s.Auxiliary: // the agent is not ready, or reports that it may not list the kind
+		case isStale(s) && s.Auxiliary:
+			auxiliary = append(auxiliary, s)
+		case isStale(s):
+			stale = append(stale, s)
+		case s.ListsWithoutWatch >= maxListsWithoutWatch:
+			unwatched = append(unwatched, s)
+		}
+	}
+	add := func(inputs []apiwatch.State, p agentapi.Problem) {
+		var names []string
+		var cause string
+		for _, s := range inputs {
+			if names = append(names, s.Name); cause == "" && s.Err != nil {
+				cause = ": " + s.Err.Error()
+			}
+		}
+		if len(names) > 0 {
+			p.Code, p.Detail = agentapi.CodeInputStale, p.Detail+strings.Join(names, ", ")+cause
+			all = append(all, problems.WithDefaults(p))
+		}
+	}
+	add(stale, agentapi.Problem{Detail: "the agent cannot confirm that it has the current "})
+	add(auxiliary, agentapi.Problem{
+		Severity: agentapi.SeverityWarning, Detail: "the agent cannot confirm that it has the current ",
+		Effect: "The node ignores changes of these objects. It still follows policies.",
+	})
+	add(unwatched, agentapi.Problem{
+		Severity: agentapi.SeverityWarning, Detail: "the agent keeps listing, because it cannot watch ",
+		Effect: "Changes reach the node late, and the API server has more load.",
+	})
+	return all
+}
+
+func missingCRDProblem(s apiwatch.State) agentapi.Problem {
+	p := agentapi.Problem{Code: agentapi.CodeCRDMissing, Detail: fmt.Sprintf("the API server does not serve %s", s.Name)}
+	if s.Name == apiwatch.ClusterNetworkPolicies && s.Digest == "" {
+		p.Severity = agentapi.SeverityWarning // this CRD is optional, and the agent has never seen it
+	}
+	return problems.WithDefaults(p)
+}

@@ -1,0 +1,63 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/kithtest"
+)
+
+func TestInputProblemsDependOnWhatIsLost(t *testing.T) {
+	now, missing := time.Now(), apierrors.NewNotFound(corev1.Resource("any"), "")
+	for _, tt := range []struct {
+		state apiwatch.State
+		want  string
+	}{
+		{apiwatch.State{Name: apiwatch.Pods, Digest: "1", Checked: now, Err: errors.New("brief")}, ""},
+		{apiwatch.State{Name: apiwatch.Pods}, ""},
+		{apiwatch.State{Name: apiwatch.Pods, Digest: "1"}, "error InputStale"},
+		{apiwatch.State{Name: "services", Digest: "1", Auxiliary: true}, "warning InputStale"},
+		{apiwatch.State{Name: apiwatch.Pods, Digest: "1", Checked: now, ListsWithoutWatch: maxListsWithoutWatch}, "warning InputStale"},
+		{apiwatch.State{Name: apiwatch.NodeFirewalls, Err: missing}, "error CRDMissing"},
+		{apiwatch.State{Name: apiwatch.ClusterNetworkPolicies, Digest: "0", Err: missing}, "error CRDMissing"},
+		{apiwatch.State{Name: apiwatch.ClusterNetworkPolicies, Err: missing}, "warning CRDMissing"},
+	} {
+		got := ""
+		for _, p := range inputProblems([]apiwatch.State{tt.state}, func(s apiwatch.State) bool { return s.Checked.IsZero() }) {
+			if got += fmt.Sprint(p.Severity, " ", p.Code); !strings.Contains(p.Detail, tt.state.Name) {
+				t.Errorf("got %q, want it to name %s", p.Detail, tt.state.Name)
+			}
+		}
+		if got != tt.want {
+			t.Errorf("%+v: got %q, want %q", tt.state, got, tt.want)
+		}
+	}
+}
+
+func TestInputDigestIsReportedOnlyOnceItIsInTheKernel(t *testing.T) {
+	writeErr := context.DeadlineExceeded
+	tracker := inputTracker{
+		monitor:      apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 1 }},
+		awaitWritten: func(context.Context) error { return writeErr },
+	}
+	nodes := apiwatch.NewInformer(fake.NewClientset().CoreV1().Nodes(), apiwatch.Options{Name: apiwatch.Nodes}, func(_, _ any) {})
+	go nodes.Run(tracker.monitor.Observe(t.Context()))
+	kithtest.Eventually(t, "the first list", func() bool { return nodes.State().Digest != "" })
+	if got := tracker.inputs(t.Context()); len(got) != 1 || got[0].Digest != "" {
+		t.Errorf("before the write: got %+v, want one input without a digest", got)
+	}
+	writeErr = nil
+	if got := tracker.inputs(t.Context()); len(got) != 1 || got[0].Digest != nodes.State().Digest {
+		t.Errorf("after the write: got %+v, want the digest of the list", got)
+	}
+}

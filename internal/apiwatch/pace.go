@@ -1,0 +1,66 @@
+package apiwatch
+
+import (
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+)
+
+const (
+	// A watch lasts for minPeriod in a cluster of up to 100 nodes. In a larger one, the period grows, so that the rate of
+	// requests from all nodes stays constant.
+	minPeriod     = 30 * time.Second
+	periodPerNode = 300 * time.Millisecond
+	maxPeriod     = 5 * time.Minute
+
+	// confirmationLead is how long before the end of a watch the server's version is requested. The server sends a
+	// bookmark two seconds before the end. Before Kubernetes 1.31, its cache advances only with etcd's progress
+	// notifications, which kubeadm sets to five seconds.
+	confirmationLead = 8 * time.Second
+	// watchGracePeriod is how long a watch may outlast its timeout before it counts as silent.
+	watchGracePeriod = 5 * time.Second
+	// staleMargin is added to the period to get the age at which a collection is stale. It leaves time for one list
+	// after a silent watch.
+	staleMargin = 20 * time.Second
+
+	// listTimePerObject limits the precautionary lists of all nodes together to about 2,000 objects per second and
+	// resource.
+	listTimePerObject = 500 * time.Microsecond
+	// pageTimeout exceeds the API server's own default limit of one minute.
+	pageTimeout = 70 * time.Second
+
+	firstRetryDelay = 500 * time.Millisecond
+	maxRetryDelay   = 8 * time.Second
+)
+
+// pace derives the timers of a Source from the size of the cluster.
+type pace struct{ nodes int }
+
+func (p pace) period(s State) time.Duration {
+	if s.Auxiliary {
+		return maxPeriod
+	}
+	return min(max(minPeriod, time.Duration(p.nodes)*periodPerNode), maxPeriod)
+}
+
+// watchDuration returns the period, shortened at random so that nodes that started together drift apart.
+func (p pace) watchDuration(s State) time.Duration {
+	period := p.period(s)
+	return (period - rand.N(period/8)).Round(time.Second)
+}
+
+// listSpread returns the time over which the nodes spread one list each of a collection.
+func (p pace) listSpread(objects int) time.Duration {
+	return time.Duration(p.nodes) * time.Duration(objects) * listTimePerObject
+}
+
+// retryDelay adds jitter to a backoff. If the server responded, the delay grows with the cluster, because the server
+// may be overloaded. A failed connection puts no load on it.
+func (p pace) retryDelay(backoff time.Duration, err error) time.Duration {
+	if status := apierrors.APIStatus(nil); errors.As(err, &status) {
+		backoff *= p.period(State{}) / minPeriod
+	}
+	return backoff/2 + rand.N(backoff/2)
+}
