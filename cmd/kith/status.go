@@ -55,9 +55,10 @@ add --summary to -o.
 An agent that exec does not reach is asked to publish its summary in a Lease instead.
 
 The exit code is 1 if there is a problem of severity error: an agent is not ready, pods cannot start, a node
-cannot reach another one, or the gossip port is blocked. It is also 1 while one of these is unknown, as just after
-an agent has started. It is 2 if the agents cannot be listed. With --local, -o json and -o yaml print the agent's
-raw report, and the exit code reflects only its readiness.`,
+cannot reach another one or has not applied what the API server holds, or protection that was asked for is
+absent. It is also 1 while one of these is unknown, as just after an agent has started. It is 2 if the agents
+cannot be listed. With --local, -o json and -o yaml print the agent's raw report, and the exit code reflects only
+its readiness.`,
 		Example: c.examples(
 			"status",
 			"status --wait           # after helm upgrade or kubectl apply",
@@ -117,15 +118,20 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 	return c.printStatus(f, all)
 }
 
-// readStatus queries the agents, and checks that their DaemonSet can still start new ones. A user who may not read
-// ConfigMaps gets only the agents' reports.
+// readStatus queries the agents, compares them with the API server, and checks that their DaemonSet can still start new
+// ones. That check is omitted for a user who may not read ConfigMaps.
 func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet) (status.Cluster, error) {
 	firewalls, firewallsErr := k.ListNodeFirewalls(ctx)
-	nodes, err := k.Reports(ctx, f.reportDetail(), f.nodes...)
+	nodes, comparison, err := k.ComparedReports(ctx, f.reportDetail(), f.nodes...)
 	if err != nil {
 		return status.Cluster{}, err
 	}
 	all := status.New(nodes, time.Now())
+	for _, warning := range all.AddComparison(comparison) {
+		if k.Warn != nil {
+			k.Warn(warning)
+		}
+	}
 	if firewallsErr == nil { // older installations lack the CRD, and their roles the permission
 		if latest, err := k.ListNodeFirewalls(ctx); err == nil {
 			all.CheckNodeFirewalls(firewalls, latest)

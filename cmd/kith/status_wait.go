@@ -18,8 +18,9 @@ import (
 
 const (
 	defaultStatusWait = 5 * time.Minute
-	// statusPollDelay spaces the polls of --wait, each of which queries every agent.
-	statusPollDelay = 2 * time.Second
+	// statusPollDelay spaces the polls of --wait, each of which queries every agent and lists all pods.
+	statusPollDelay        = 2 * time.Second
+	statusPollDelayPerNode = 20 * time.Millisecond
 )
 
 // waitForStatus polls until the cluster is healthy and nothing is pending, and prints the last status.
@@ -53,7 +54,7 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 		select {
 		case <-ctx.Done():
 			return asExitFailure(cluster.ErrInterrupted)
-		case <-time.After(statusPollDelay):
+		case <-time.After(max(statusPollDelay, time.Duration(len(all.Nodes))*statusPollDelayPerNode)):
 		}
 	}
 }

@@ -1,0 +1,54 @@
+package status
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/problems"
+)
+
+// AddComparison adds a problem for the nodes that are behind the API server, and for each resource that could not be
+// read. It returns a warning for what the user's permissions or an agent's version keep from being compared.
+func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
+	nodesByResources := map[string][]string{}
+	var everyNode, forbidden []string
+	for _, n := range c.Nodes {
+		everyNode = append(everyNode, n.Node)
+		if resources := strings.Join(result.Behind[n.Node], ", "); resources != "" {
+			nodesByResources[resources] = append(nodesByResources[resources], n.Node)
+		}
+	}
+	add := func(p agentapi.Problem, nodes []string) {
+		p.Code = problems.CodeNodeBehind
+		p = problems.WithDefaults(p)
+		first, _ := slices.BinarySearchFunc(c.Problems, p.Severity, func(other Problem, s agentapi.Severity) int { return cmp.Compare(other.Severity, s) })
+		c.Healthy, c.Problems = false, slices.Insert(c.Problems, first, Problem{p, nodes})
+	}
+	for _, resource := range slices.Sorted(maps.Keys(result.Failed)) {
+		if err := result.Failed[resource]; apierrors.IsForbidden(err) {
+			forbidden = append(forbidden, resource)
+		} else {
+			add(agentapi.Problem{
+				Severity: agentapi.SeverityUnknown, Detail: "cannot read the API server's " + resource + ": " + err.Error(),
+				Effect: "The nodes may enforce outdated rules.", Remedy: "Run the command again.",
+			}, everyNode)
+		}
+	}
+	for _, resources := range slices.Sorted(maps.Keys(nodesByResources)) {
+		add(agentapi.Problem{Detail: "the node has not applied the API server's current " + resources}, nodesByResources[resources])
+	}
+	if len(forbidden) > 0 {
+		warnings = append(warnings, "you may not list and watch "+strings.Join(forbidden, ", ")+", so only the agents' own checks show that these are current")
+	}
+	if len(result.OldAgents) > 0 {
+		warnings = append(warnings, "the agents on "+output.Abbreviate(result.OldAgents)+" are too old to be compared with the API server")
+	}
+	return warnings
+}

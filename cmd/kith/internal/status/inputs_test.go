@@ -1,0 +1,35 @@
+package status
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+)
+
+func TestComparisonFailsStatusUnlessItWasNotPermitted(t *testing.T) {
+	for _, tt := range []struct {
+		result       cluster.Comparison
+		want         string
+		wantWarnings int
+	}{
+		{cluster.Comparison{}, "", 0},
+		{cluster.Comparison{Behind: map[string][]string{"b": {"pods"}}}, "error NodeBehind [b]", 0},
+		{cluster.Comparison{Failed: map[string]error{"pods": errors.New("timeout")}}, "unknown NodeBehind [a b]", 0},
+		{cluster.Comparison{Failed: map[string]error{"pods": apierrors.NewForbidden(corev1.Resource("pods"), "", errors.New("no"))}}, "", 1},
+		{cluster.Comparison{OldAgents: []string{"a"}}, "", 1},
+	} {
+		c, got := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{{Node: "a"}, {Node: "b"}}}, ""
+		warnings := c.AddComparison(tt.result)
+		for _, p := range c.Problems {
+			got += fmt.Sprint(p.Severity, " ", p.Code, " ", p.Nodes)
+		}
+		if got != tt.want || c.Healthy != (tt.want == "") || len(warnings) != tt.wantWarnings {
+			t.Errorf("%v: got %q, healthy %t and the warnings %q, want %q and %d warnings", tt.result, got, c.Healthy, warnings, tt.want, tt.wantWarnings)
+		}
+	}
+}
