@@ -103,6 +103,15 @@ rules:
     resources: [leases]
     # Each agent publishes its status in a Lease. The admission policy kith-status narrows writes to the Lease of its own pod.
     verbs: [list, watch, create, update]
+  - apiGroups: [apps]
+    # With bootProtection, a stopping agent removes its saved rules if Kith is being uninstalled or rolled back.
+    resources: [daemonsets]
+    resourceNames: [kith]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kith]
+    verbs: [get]
   {{- end }}
   {{- if eq . "kube-system" }}
   - apiGroups: [""]

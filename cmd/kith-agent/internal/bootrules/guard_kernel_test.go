@@ -1,0 +1,143 @@
+//go:build kernel
+
+package bootrules
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netns"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// testNode is a network namespace in which 192.0.2.4 is routed into the mesh, and the rest of the subnets is not.
+type testNode struct {
+	t  *testing.T
+	ns netns.NsHandle
+}
+
+func newTestNode(t *testing.T) testNode {
+	n := testNode{t, kithtest.NewNamespace(t)}
+	n.run(`link add eth0 up type veth peer name kith0
+link set kith0 up
+address add 192.0.2.1/24 dev eth0
+address add 192.0.2.100/24 dev eth0
+address add 2001:db8::1/64 dev eth0 nodad
+route add 192.0.2.4 dev kith0
+`, "ip", "-batch", "-")
+	return n
+}
+
+func (n testNode) run(stdin, program string, args ...string) {
+	n.t.Helper()
+	cmd := exec.Command(program, args...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), n.t.Output()
+	var err error
+	kithtest.Inside(n.t, n.ns, func() { err = cmd.Run() })
+	must(n.t, err)
+}
+
+func (n testNode) load(script string) { n.run(script, cmp.Or(os.Getenv("KITH_NFT"), "nft"), "-f", "-") }
+
+// sends reports whether a datagram leaves. The kernel returns EPERM for one that the output hook drops.
+func (n testNode) sends(from, to string) bool {
+	var conn net.PacketConn
+	var err error
+	kithtest.Inside(n.t, n.ns, func() { conn, err = net.ListenPacket("udp", from) })
+	must(n.t, err)
+	defer conn.Close()
+	if _, err = conn.WriteTo([]byte{0}, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to))); !errors.Is(err, syscall.EPERM) {
+		must(n.t, err)
+	}
+	return err == nil
+}
+
+func (n testNode) startKeeper(runDir string) *testKeeper {
+	k := newTestKeeper(n.t)
+	k.RunDir, k.guardGone = runDir, false
+	k.nftOptions = []nft.Option{nft.InNamespace(int(n.ns))}
+	return k
+}
+
+func (n testNode) expect(k *testKeeper, want string) {
+	n.t.Helper()
+	k.reconcile(n.t.Context())
+	if got := fmt.Sprint(k.Coverage(), " sends=", n.sends("192.0.2.1:9", "192.0.2.2:53")); got != want {
+		n.t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestBootGuardDropsOnlyUnencryptedTrafficToPeers(t *testing.T) {
+	n := newTestNode(t)
+	n.load(guardScript(compile.NodeGuard{
+		Addresses: kithtest.Addrs("192.0.2.2", "192.0.2.3", "192.0.2.4", "2001:db8::2"), SameSite: kithtest.Addrs("192.0.2.2", "2001:db8::2"),
+		ExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: 51820}, {Protocol: 6, Port: 22}}, SiteExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: 7950}},
+		ExemptSources: kithtest.Prefixes("192.0.2.100/32", "2001:db8:1::/64"),
+	}, guardLifetime))
+	n.load("table ip proxy { chain output { type nat hook output priority -100; ip daddr 192.0.2.50 dnat to 192.0.2.2; }; }")
+	for _, tt := range []struct {
+		name, from, to string
+		want           bool
+	}{
+		{"peer", "192.0.2.1:9", "192.0.2.2:53", false},
+		{"peer over IPv6", "[2001:db8::1]:9", "[2001:db8::2]:53", false},
+		{"Service with a backend on a peer", "192.0.2.1:9", "192.0.2.50:53", false},
+		{"port that is exempt for TCP only", "192.0.2.1:9", "192.0.2.2:22", false},
+		{"gossip to another site", "192.0.2.1:9", "192.0.2.3:7950", false},
+		{"gossip", "192.0.2.1:9", "192.0.2.2:7950", true},
+		{"gossip over IPv6", "[2001:db8::1]:9", "[2001:db8::2]:7950", true},
+		{"WireGuard", "192.0.2.1:9", "192.0.2.3:51820", true},
+		{"WireGuard to a NAT's port", "192.0.2.1:51820", "192.0.2.3:9", true},
+		{"tunnel", "192.0.2.1:9", "192.0.2.4:53", true},
+		{"virtual IP", "192.0.2.100:9", "192.0.2.2:53", true},
+		{"other host", "192.0.2.1:9", "192.0.2.9:53", true},
+	} {
+		if got := n.sends(tt.from, tt.to); got != tt.want {
+			t.Errorf("%s: got sent %t, want %t", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
+	n, runDir := newTestNode(t), t.TempDir()
+	k := n.startKeeper(runDir)
+	n.expect(k, "NotCovered sends=true")
+	n.load(readFile(k.path()))
+
+	k = n.startKeeper(runDir)
+	guard := k.guard
+	k.guard = nil
+	n.expect(k, "Covered sends=false")
+	k.guard = guard
+	n.expect(k, "Covered sends=false")
+	n.load("table inet kith { set " + ruleset.SetTunneled4 + " { type ipv4_addr; elements = { 192.0.2.2 }; }; }")
+	n.expect(k, "Covered sends=true")
+	n.expect(n.startKeeper(runDir), "Covered sends=true")
+
+	must(t, updateFile(runDir+"/"+CoverageFile, "an earlier boot\n"+string(agentapi.BootCovered)))
+	n.expect(n.startKeeper(runDir), "NotCovered sends=true")
+}
+
+func TestBootGuardExpiresAndIsReported(t *testing.T) {
+	n := newTestNode(t)
+	k := n.startKeeper(t.TempDir())
+	n.load(guardScript(compile.NodeGuard{}, time.Second))
+	n.expect(k, "Covered sends=true")
+	n.load(guardScript(*k.guard, time.Second))
+	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends("192.0.2.1:9", "192.0.2.2:53") })
+	n.expect(k, "GuardExpired sends=true")
+}

@@ -1,0 +1,120 @@
+package bootrules
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// testKeeper has settable input, which is unknown while nil. It does not access the kernel while guardGone is set.
+type testKeeper struct {
+	Keeper
+	firewall *string
+	guard    *compile.NodeGuard
+}
+
+func newTestKeeper(t *testing.T) *testKeeper {
+	k := &testKeeper{
+		Keeper:   Keeper{Log: slog.New(slog.DiscardHandler), Enabled: true, Dir: t.TempDir(), RunDir: t.TempDir(), guardGone: true},
+		firewall: new("# first\n"), guard: &compile.NodeGuard{Addresses: kithtest.Addrs("192.0.2.2")},
+	}
+	k.Firewall = func() (string, bool, bool) {
+		if k.firewall == nil {
+			return "", false, false
+		}
+		return *k.firewall, *k.firewall != "", true
+	}
+	k.Guard = func() (compile.NodeGuard, bool) {
+		if k.guard == nil {
+			return compile.NodeGuard{}, false
+		}
+		return *k.guard, true
+	}
+	return k
+}
+
+func (k *testKeeper) path() string { return filepath.Join(k.Dir, rulesFile) }
+
+func (k *testKeeper) expectSaved(t *testing.T, wants ...string) {
+	t.Helper()
+	k.reconcile(t.Context())
+	for _, want := range wants {
+		if got := readFile(k.path()); !strings.Contains(got, want) {
+			t.Errorf("got %q, want it to contain %q", got, want)
+		}
+	}
+}
+
+func (k *testKeeper) expectProblems(t *testing.T, want ...agentapi.Code) {
+	t.Helper()
+	k.reconcile(t.Context())
+	if got := k.Diagnostics(); !slices.EqualFunc(got, want, func(p agentapi.Problem, code agentapi.Code) bool { return p.Code == code }) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestEachPartKeepsItsRulesWhileItsInputIsUnknown(t *testing.T) {
+	k := newTestKeeper(t)
+	k.expectSaved(t, "first", "192.0.2.2")
+	k.firewall, k.guard = new("# second\n"), nil
+	k.expectSaved(t, "second", "192.0.2.2")
+	k.firewall, k.guard = nil, &compile.NodeGuard{Addresses: kithtest.Addrs("192.0.2.3")}
+	k.expectSaved(t, "second", "192.0.2.3")
+}
+
+func TestDisabledKeeperRemovesRulesButRemembersTheFirewall(t *testing.T) {
+	k := newTestKeeper(t)
+	k.expectSaved(t, "first")
+	k.Enabled, k.firewall = false, nil
+	if k.expectProblems(t); readFile(k.path()) != "" || !k.FirewallWasInUse() {
+		t.Errorf("got the rules %q and in use %t, want no rules and true", readFile(k.path()), k.FirewallWasInUse())
+	}
+	k.firewall = new("")
+	if k.expectProblems(t); k.FirewallWasInUse() {
+		t.Error("got a firewall in use after its deletion, want none")
+	}
+}
+
+func TestDamagedFileIsReplacedOrReported(t *testing.T) {
+	k := newTestKeeper(t)
+	must(t, syscall.Mkfifo(k.path(), 0o600))
+	k.expectSaved(t, "first")
+	must(t, os.WriteFile(k.path(), make([]byte, 4096), 0o600))
+	changed := k.Changed.Subscribe()
+	if len(changed) > 0 {
+		<-changed
+	}
+	if k.Diagnostics(); len(changed) == 0 {
+		t.Error("the damage caused no reconciliation")
+	}
+	k.expectSaved(t, "first")
+	must(t, os.RemoveAll(k.Dir))
+	k.expectProblems(t, agentapi.CodeBootRulesOutdated)
+	must(t, os.Mkdir(k.Dir, 0o700))
+	k.expectProblems(t)
+}
+
+func TestUncoveredBootIsAnErrorUntilTheUnitPassesItsCheck(t *testing.T) {
+	k := newTestKeeper(t)
+	k.coverage = agentapi.BootNotCovered
+	k.expectProblems(t, agentapi.CodeBootUnitInactive)
+	must(t, updateFile(filepath.Join(k.Dir, checkedFile), "an earlier boot\n"))
+	k.expectProblems(t, agentapi.CodeBootUnitInactive)
+	must(t, updateFile(filepath.Join(k.Dir, checkedFile), readFile(bootIDPath)))
+	k.expectProblems(t)
+}
