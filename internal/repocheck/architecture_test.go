@@ -57,7 +57,7 @@ var packageRules = map[string]packageRule{
 	"policy/observe":                  {controller: true, imports: []string{"agentapi", "identity", "internal/egress", "internal/problems", "policy", "policy/compile", "policy/flow", "task"}},
 	"policy/selfcheck":                {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "policy/ruleset", "task"}},
 	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy", "policy/compile", "policy/dns", "policy/ruleset", "task"}},
-	"policy/kube":                     {imports: []string{"identity", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/paging", "internal/peerkeys", "policy", "task"}},
+	"policy/kube":                     {imports: []string{"agentapi", "identity", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/paging", "internal/peerkeys", "internal/problems", "policy", "task"}},
 	"policy/random":                   {imports: []string{"identity", "policy"}},
 	"policy/internal/datapathtest":    {},                                                // has only tests
 	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it

@@ -69,12 +69,13 @@ type agent struct {
 	firewall *firewallComponent
 	boot     *bootrules.Keeper
 
-	client       kubernetes.Interface
-	apiState     apiReachability
-	inputs       inputTracker
-	metrics      *metrics.Metrics
-	eventSummary events.Summary
-	nodesMu      sync.Mutex // serializes propagateNodes, so that the newest list is applied last
+	client          kubernetes.Interface
+	apiState        apiReachability
+	inputs          inputTracker
+	lastingProblems lastingProblems
+	metrics         *metrics.Metrics
+	eventSummary    events.Summary
+	nodesMu         sync.Mutex // serializes propagateNodes, so that the newest list is applied last
 }
 
 // Run runs the agent of the Node named by $NODE_NAME, until ctx is canceled or one of its tasks fails.

@@ -23,10 +23,7 @@ func (a *agent) diagnostics() []agentapi.Problem {
 	if err := a.pods.ipam.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeNoFreeAddress, Detail: err.Error()}))
 	}
-	for _, text := range a.policy.problems.List() {
-		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePolicyRefused, Detail: text}))
-	}
-	return all
+	return a.lastingProblems.escalate(append(all, a.policy.problems.Diagnostics()...))
 }
 
 // currentEvents returns an Event for each problem code. Problems that all agents observe are reported only by the first
