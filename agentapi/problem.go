@@ -10,7 +10,8 @@ type Code string
 type Severity string
 
 const (
-	// SeverityError means that pods cannot start or cannot reach a Ready node. It makes kith status exit 1.
+	// SeverityError means that pods cannot start or cannot reach a Ready node, or that protection that was asked for is
+	// lastingly absent. It makes kith status exit 1.
 	SeverityError Severity = "error"
 	// SeverityUnknown means that there is no evidence yet that pods can start or reach a node, as just after an agent
 	// has started. It makes kith status exit 1. Only the CLI uses it.

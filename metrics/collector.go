@@ -24,6 +24,7 @@ var (
 	readyDesc         = newDesc("kith_ready", "1 if the node enforces every policy it knows and can start pods.")
 	problemsDesc      = newDesc("kith_problems", "Problems that kith status lists.")
 	diagnosticsDesc   = newDesc("kith_diagnostics", "Problems that kith status lists, by code and severity.", "code", "severity")
+	inputAgeDesc      = newDesc("kith_input_age_seconds", "Time since the agent's copy of a resource was last known to be current.", "resource")
 
 	membersDesc              = newDesc("kith_members", "Gossip members by state, including this node.", "state")
 	peersDesc                = newDesc("kith_peers", "WireGuard peers by state of the preshared key.", "preshared_key")
@@ -131,6 +132,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	s := metricSink(to)
 	s.emitNodeMetrics(c.snapshot)
 	s.emitDiagnostics(c.snapshot.report.Diagnostics)
+	for _, input := range c.snapshot.report.Inputs {
+		s.gauge(inputAgeDesc, input.AgeSeconds, input.Resource)
+	}
 	s.emitMeshTotals(c.snapshot.report)
 	s.emitEgressGateways(c.snapshot.report.EgressGateways)
 	s.emitNodeFirewall(c.snapshot.report.NodeFirewall)

@@ -32,6 +32,7 @@ func sampleReport() agentapi.Report {
 			{Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Detail: "a"},
 			{Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Detail: "b"},
 		},
+		Inputs:         []agentapi.Input{{Resource: "networkpolicies", AgeSeconds: 2.5}, {Resource: "pods/local", AgeSeconds: 90}},
 		EgressGateways: []agentapi.EgressGateway{{Name: "billing", Accepted: true, Available: true, Pods: 2, Switches: 1}},
 		NodeFirewall: &agentapi.NodeFirewall{
 			Version: "1", Enforced: []string{"web"}, PublicManagementPorts: []uint16{22}, Dropped: map[string]uint64{"served": 3}, WouldDrop: map[string]uint64{"served": 2},
@@ -170,7 +171,7 @@ func TestSeriesCountIsBoundedInLargeClusters(t *testing.T) {
 	if few, some := linesFor(1), linesFor(maxPeersWithSeries); some != few+7*(maxPeersWithSeries-1) {
 		t.Errorf("%d lines with one other node, %d with %d", few, some, maxPeersWithSeries)
 	}
-	if more, most := linesFor(maxPeersWithSeries+1), linesFor(10*maxPeersWithSeries); more != most || more > 200 {
+	if more, most := linesFor(maxPeersWithSeries+1), linesFor(10*maxPeersWithSeries); more != most || more > 220 {
 		t.Errorf("%d lines with %d other nodes, %d with ten times as many", more, maxPeersWithSeries+1, most)
 	}
 }

@@ -2,6 +2,7 @@ package problems
 
 import (
 	"slices"
+	"time"
 
 	"github.com/kithnet/kith/agentapi"
 )
@@ -88,8 +89,8 @@ var agentProblems = []Entry{
 		Advice:  "See [the kernel options](../install/requirements.md#minimum-kernel-version).",
 	},
 	{
-		Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning,
-		Meaning: "An [admission policy](../concepts/node-trust.md#admission-policies) is missing or weakened.",
+		Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: 15 * time.Minute,
+		Meaning: "An [admission policy](../concepts/node-trust.md#admission-policies) is missing or weakened. This is an error after 15 minutes, which leaves time for an upgrade that changes the policies.",
 		Advice:  "Reapply the manifest or chart.",
 	},
 	{
@@ -259,21 +260,21 @@ var tunnelProblems = []Entry{
 		Remedy:  "Increase the MTU of the node network, or correct underlay.mtu.",
 	},
 	{
-		Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning,
-		Meaning: "The agent cannot read its devices or save its keys.",
+		Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
+		Meaning: "The agent cannot read its devices or save its keys. This is an error once keys cannot rotate for 3 minutes.",
 		Advice:  "Check that `/var/lib/kith` is writable and has space.",
 	},
 }
 
 var nodeTrafficProblems = []Entry{
 	{
-		Code: agentapi.CodeNodeTrafficUnencrypted, Severity: agentapi.SeverityWarning,
-		Meaning: "A node does not advertise `encryptNodes`, or the kernel does [not route its address](../concepts/node-encryption.md#routing) into the tunnel.",
+		Code: agentapi.CodeNodeTrafficUnencrypted, Severity: agentapi.SeverityError, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
+		Meaning: "A node does not advertise `encryptNodes`, or the kernel does [not route its address](../concepts/node-encryption.md#routing) into the tunnel. This is an error, but the first case is a warning until the rollout has made no progress for 3 minutes.",
 		Advice:  "Finish the rollout, correct `nodeTraffic.cidrs`, or check `ip rule`.",
 	},
 	{
-		Code: agentapi.CodeCleartextFromPeer, Severity: agentapi.SeverityWarning,
-		Meaning: "Packets from a node that should encrypt [arrive outside the tunnel](../concepts/node-encryption.md#unencrypted-packets-from-other-nodes).",
+		Code: agentapi.CodeCleartextFromPeer, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
+		Meaning: "Packets from a node that should encrypt [arrive outside the tunnel](../concepts/node-encryption.md#unencrypted-packets-from-other-nodes). This is an error after 3 minutes.",
 		Effect:  "These connections and their replies are not encrypted.",
 		Remedy:  "This is expected from a reboot until the node's agent is ready. Otherwise check that agent, and whether another host uses the address.",
 	},
@@ -394,8 +395,8 @@ var policyProblems = []Entry{
 		Remedy:  "Check the agent's log and the kernel log.",
 	},
 	{
-		Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning,
-		Meaning: "A policy is invalid or too large, and fails closed.",
+		Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true,
+		Meaning: "A policy is invalid or too large, and fails closed. This is an error for a ClusterNetworkPolicy outside audit mode, whose previous version may still apply instead.",
 		Advice:  "Correct the reported field, or split the policy.",
 	},
 	{
@@ -423,8 +424,8 @@ var policyProblems = []Entry{
 		Remedy:  "Find out which program or user modifies nftables on this node.",
 	},
 	{
-		Code: agentapi.CodeKernelDisagrees, Severity: agentapi.SeverityWarning,
-		Meaning: "The [self-check](drift.md#policy-self-check) found a wrong verdict in the last hour.",
+		Code: agentapi.CodeKernelDisagrees, Severity: agentapi.SeverityError, SeverityVaries: true, ProtectionOnly: true,
+		Meaning: "The [self-check](drift.md#policy-self-check) found a wrong verdict. This is an error while the fault lasts, and then a warning.",
 		Advice:  "Unless the table was modified, report a bug.",
 	},
 	{
@@ -434,8 +435,8 @@ var policyProblems = []Entry{
 		Remedy:  "Recreate the pod if it predates Kith or its node's pod CIDR. Otherwise, check who writes its status.",
 	},
 	{
-		Code: agentapi.CodeAPIServerEndpointsUnknown, Severity: agentapi.SeverityWarning,
-		Meaning: "The agent cannot get or watch the EndpointSlice default/kubernetes, or has never seen an endpoint in it.",
+		Code: agentapi.CodeAPIServerEndpointsUnknown, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
+		Meaning: "The agent cannot get or watch the EndpointSlice default/kubernetes, or has never seen an endpoint in it. This is an error after 3 minutes.",
 		Effect:  "The policy peer kith.network/peer=api-server matches the last known endpoints, if any.",
 		Remedy:  "Apply the manifest or chart of this version, whose Role in namespace default allows both, and check that the slice has endpoints.",
 	},

@@ -7,7 +7,7 @@ const CodeEgressGatewayNotEnforced agentapi.Code = "EgressGatewayNotEnforced"
 
 var egressProblems = []Entry{
 	{
-		Code: agentapi.CodeEgressGatewayRejected, Severity: agentapi.SeverityWarning, SeverityVaries: true,
+		Code: agentapi.CodeEgressGatewayRejected, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true,
 		Meaning: "An [EgressGateway](../policy/egress-gateway.md) is invalid, or conflicts with an older one. This is an error on a node with a selected pod.",
 		Effect:  "The selected pods' traffic to its destinations is dropped.",
 		Remedy:  "Correct or delete the object.",
@@ -25,7 +25,7 @@ var egressProblems = []Entry{
 		Remedy:  "Unless the object was just created or deleted, upgrade the node's agent, and check that it reaches the API server.",
 	},
 	{
-		Code: agentapi.CodeEgressGatewaysUnreadable, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodeEgressGatewaysUnreadable, Severity: agentapi.SeverityError, ProtectionOnly: true,
 		Meaning: "The agent may not list EgressGateways.",
 		Effect:  "The node keeps the objects that it last saw, and ignores changes.",
 		Remedy:  "Apply the manifest or chart of this version, whose ClusterRole allows it.",

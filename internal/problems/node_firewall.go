@@ -4,8 +4,8 @@ import "github.com/kithnet/kith/agentapi"
 
 var nodeFirewallProblems = []Entry{
 	{
-		Code: agentapi.CodeNodeFirewallInvalid, Severity: agentapi.SeverityWarning,
-		Meaning: "A [NodeFirewall](../policy/node-firewall.md#invalid-objects) has an invalid field.",
+		Code: agentapi.CodeNodeFirewallInvalid, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true,
+		Meaning: "A [NodeFirewall](../policy/node-firewall.md#invalid-objects) has an invalid field. This is an error if it voids the restriction of the management ports in an enforced object.",
 		Effect:  "An invalid rule allows nothing. An invalid management section leaves the management ports open to all.",
 		Remedy:  "Correct the field.",
 	},
@@ -22,19 +22,19 @@ var nodeFirewallProblems = []Entry{
 		Remedy:  "Unless an object was just changed, upgrade the node's agent, read its log, and check that it reaches the API server.",
 	},
 	{
-		Code: agentapi.CodeNodeFirewallsUnreadable, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodeNodeFirewallsUnreadable, Severity: agentapi.SeverityError, ProtectionOnly: true,
 		Meaning: "The agent may not list NodeFirewalls.",
 		Effect:  "The node keeps the firewall that it has, ignores changes, and reopens its management ports.",
 		Remedy:  "Apply the manifest or chart of this version, whose ClusterRole allows it.",
 	},
 	{
-		Code: agentapi.CodeManagementUnconfirmed, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodeManagementUnconfirmed, Severity: agentapi.SeverityError, ProtectionOnly: true,
 		Meaning: "A [restriction of the management ports](../policy/management-ports.md) is new or has changed, and is not confirmed.",
 		Effect:  "SSH and the API server are open to all on the selected nodes.",
 		Remedy:  "Apply the object with kith policy apply.",
 	},
 	{
-		Code: agentapi.CodeManagementReopened, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodeManagementReopened, Severity: agentapi.SeverityError, ProtectionOnly: true,
 		Meaning: "A node has [lifted the restriction](../policy/management-ports.md#when-the-ports-reopen) of some or all management ports, to prevent a lock-out.",
 		Effect:  "Any host can connect to these ports. All other rules still apply.",
 		Remedy:  "Restore the connection to the API server. For a missing node, start it, delete its Node, or add its site's address to management.from.",

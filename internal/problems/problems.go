@@ -5,6 +5,7 @@ package problems
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/kithnet/kith/agentapi"
 )
@@ -13,12 +14,19 @@ import (
 // policy.directDigests.
 const MaxNodesWithoutDirectDigests = 50
 
+// rolloutStepTime is how long one step of a rollout may take, including an image pull or a reboot.
+const rolloutStepTime = 3 * time.Minute
+
 // Entry defines one problem code.
 type Entry struct {
 	Code     agentapi.Code
 	Severity agentapi.Severity
 	// SeverityVaries is set if a report may override Severity. Meaning must then explain which severity applies when.
 	SeverityVaries bool
+	// ErrorAfter, if set, is how long a warning with this code may last before an [Escalator] makes it an error.
+	ErrorAfter time.Duration
+	// ProtectionOnly is set if the problem concerns protection, and says nothing about the pod network or a tunnel.
+	ProtectionOnly bool
 	// Meaning is the Markdown description of the condition, for the manual.
 	Meaning string
 	// Effect and Remedy are the plain-text defaults for the fields of agentapi.Problem. They are empty if the reporting
@@ -46,6 +54,12 @@ func WithDefaults(p agentapi.Problem) agentapi.Problem {
 	p.Effect = cmp.Or(p.Effect, e.Effect)
 	p.Remedy = cmp.Or(p.Remedy, e.Remedy)
 	return p
+}
+
+// IsNetworkError reports whether p is an error that may affect the pod network, and not only protection.
+func IsNetworkError(p agentapi.Problem) bool {
+	e, _ := Lookup(p.Code)
+	return p.Severity == agentapi.SeverityError && !e.ProtectionOnly
 }
 
 // Lookup returns the entry for a code that a running installation reports.

@@ -20,6 +20,7 @@ func diagnoseNodeTraffic(p overlay.Problem, d agentapi.Problem) agentapi.Problem
 		d.Code = agentapi.CodeMigrationUnencrypted
 	case overlay.NodeTrafficPending:
 		d.Code = agentapi.CodeNodeTrafficUnencrypted
+		d.Severity = agentapi.SeverityWarning // the agent makes it an error if the rollout stalls
 		d.Effect = "Traffic to its node IP is not encrypted."
 		d.Remedy = "Unless a rollout is in progress, upgrade or restart its agent."
 	case overlay.NodeTrafficRefused:

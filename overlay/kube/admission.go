@@ -30,7 +30,11 @@ type AdmissionCheck struct {
 }
 
 const (
-	admissionCheckInterval    = time.Hour
+	admissionCheckInterval = time.Hour
+	// While there is a problem, the checks repeat sooner, so that a correction clears it. The interval grows with the
+	// cluster, because every agent sends the same requests.
+	minRecheckInterval, recheckIntervalPerNode = 30 * time.Second, 500 * time.Millisecond
+
 	unrestrictedAgentsProblem = "the API server does not restrict agents to their own Node: any node can impersonate any other. " +
 		"It needs the ValidatingAdmissionPolicy kith-node of Kith's manifest, and Kubernetes 1.30 or newer"
 	// dryRunAnnotationPatch is sent only as a dry run. Nothing reads the annotation, so the patch would be harmless
@@ -71,13 +75,15 @@ func (c *AdmissionCheck) Run(ctx context.Context) error {
 	return nil
 }
 
-// runPeriodically calls check every hour, and sooner after an error.
+// runPeriodically calls check every hour, and sooner after an error or while there is a problem.
 func (c *AdmissionCheck) runPeriodically(ctx context.Context, check func(context.Context) error) {
 	for {
 		wait := admissionCheckInterval
 		if err := check(ctx); err != nil {
 			wait = task.LastPause
 			c.nodes.log.Debug("failed to check the admission policies", "error", err)
+		} else if len(c.Problems()) > 0 {
+			wait = max(minRecheckInterval, time.Duration(len(c.nodes.List()))*recheckIntervalPerNode)
 		}
 		select {
 		case <-ctx.Done():
@@ -123,12 +129,14 @@ func (c *AdmissionCheck) tryAnnotateOtherNode(ctx context.Context) error {
 	switch {
 	case err == nil:
 		problem = unrestrictedAgentsProblem
-		c.nodes.log.Error("admission control lets agents modify other Nodes", "problem", problem)
 	case !apierrors.IsForbidden(err):
 		return fmt.Errorf("try to annotate node %s: %w", nodes[i].Name, err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if problem != "" && c.dryRunProblem == "" {
+		c.nodes.log.Error("admission control lets agents modify other Nodes", "problem", problem)
+	}
 	c.dryRunProblem = problem
 	return nil
 }

@@ -26,7 +26,7 @@ func (c *Checker) reportMismatch(d suspectFlow, part policy.Cluster, found agent
 	}
 	found.Last, found.Inputs = time.Now(), describeInputs(part)
 	found.First = found.Last
-	if !c.storeMismatch(&found) {
+	if !c.storeMismatch(d.key.Flow, &found) {
 		return
 	}
 	c.Log.Error("the kernel's verdict differs from the policies", "source", found.Source, "destination", found.Destination,
@@ -36,11 +36,11 @@ func (c *Checker) reportMismatch(d suspectFlow, part policy.Cluster, found agent
 
 // storeMismatch stores found, merged with any earlier mismatch of the same flow and verdict. It reports whether the
 // caller should log the mismatch.
-func (c *Checker) storeMismatch(found *agentapi.Disagreement) bool {
+func (c *Checker) storeMismatch(f policy.Flow, found *agentapi.Disagreement) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mismatchCount++
-	same := func(k agentapi.Disagreement) bool {
+	same := func(k mismatch) bool {
 		return k.Source == found.Source && k.Destination == found.Destination && k.Protocol == found.Protocol && k.End == found.End && k.Kernel == found.Kernel
 	}
 	if i := slices.IndexFunc(c.mismatches, same); i >= 0 {
@@ -48,7 +48,7 @@ func (c *Checker) storeMismatch(found *agentapi.Disagreement) bool {
 		c.mismatches = slices.Delete(c.mismatches, i, i+1)
 	}
 	found.Count++
-	c.mismatches = append(c.mismatches[max(0, len(c.mismatches)-maxHistory+1):], *found)
+	c.mismatches = append(c.mismatches[max(0, len(c.mismatches)-maxHistory+1):], mismatch{Disagreement: *found, flow: f, rulesWrong: !found.RulesAgree})
 	if found.Count > 1 || found.Last.Sub(c.lastLogged) < minLogInterval {
 		return false
 	}
@@ -73,24 +73,30 @@ func formatAsWhyArg(p flow.Party) string {
 func (c *Checker) State() agentapi.SelfCheck {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return agentapi.SelfCheck{Disagreements: c.mismatchCount, Kept: slices.Clone(c.mismatches)}
+	state := agentapi.SelfCheck{Disagreements: c.mismatchCount}
+	for _, m := range c.mismatches {
+		state.Kept = append(state.Kept, m.Disagreement)
+	}
+	return state
 }
 
 // Problems returns Diagnostics as text.
 func (c *Checker) Problems() []string { return agentapi.ProblemTexts(c.Diagnostics()) }
 
-// Diagnostics returns a problem for each mismatch seen in the last hour.
+// Diagnostics returns an error for each ongoing mismatch, and a warning for each other one of the last hour.
 func (c *Checker) Diagnostics() []agentapi.Problem {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	var out []agentapi.Problem
-	for _, k := range c.State().Kept {
-		if time.Since(k.Last) <= problemTTL {
+	for _, k := range c.mismatches {
+		if k.isOngoing() || time.Since(k.Last) <= problemTTL {
 			out = append(out, mismatchProblem(k))
 		}
 	}
 	return out
 }
 
-func mismatchProblem(k agentapi.Disagreement) agentapi.Problem {
+func mismatchProblem(k mismatch) agentapi.Problem {
 	specified := "deny"
 	if k.Kernel == string(flow.Denied) {
 		specified = "allow"
@@ -110,6 +116,9 @@ func mismatchProblem(k agentapi.Disagreement) agentapi.Problem {
 		Effect: "The installed rules match the policies, so the agent cannot repair this.",
 		Remedy: "Report it as a bug, with the output of `kith status -o json`.",
 	})
+	if !k.isOngoing() {
+		p.Severity = agentapi.SeverityWarning
+	}
 	if k.RulesAgree {
 		return p
 	}
@@ -118,6 +127,9 @@ func mismatchProblem(k agentapi.Disagreement) agentapi.Problem {
 		target += "/" + k.Protocol
 	}
 	p.Effect = "The policies were not enforced as written until the agent reconciled its table."
+	if k.rulesWrong {
+		p.Effect = "The policies are not enforced as written until the agent has repaired its table."
+	}
 	p.Remedy = fmt.Sprintf("Run `kith why %s %s` for the current verdict. If no other process modified the table, "+
 		"report a bug with the output of `kith status -o json`.", k.Source, target)
 	return p

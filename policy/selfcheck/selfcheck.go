@@ -37,7 +37,7 @@ const (
 	// The minimum interval between full resyncs of the nftables table starts at minResyncInterval, and doubles up to
 	// maxResyncInterval while resyncs find no drift. Resyncs are limited because they block the node's other commits.
 	minResyncInterval, maxResyncInterval = 5 * time.Second, 10 * time.Minute
-	// problemTTL is how long a mismatch is reported as a problem.
+	// problemTTL is how long a mismatch is reported after it was last seen, unless it is ongoing.
 	problemTTL = time.Hour
 )
 
@@ -63,7 +63,7 @@ type Checker struct {
 	mu            sync.Mutex
 	pending       []suspectFlow
 	passedChecks  []passedCheck
-	mismatches    []agentapi.Disagreement
+	mismatches    []mismatch
 	mismatchCount uint64
 	lastLogged    time.Time
 
@@ -115,10 +115,18 @@ func (c *Checker) Take(s flow.Sight, r flow.Record) {
 // Run checks queued flows until ctx is canceled.
 func (c *Checker) Run(ctx context.Context) error {
 	queued := c.flowQueued.Subscribe()
+	var recheck <-chan time.Time
 	for {
+		if recheck == nil && len(c.flowsWithWrongRules()) > 0 {
+			recheck = time.After(recheckInterval)
+		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-recheck:
+			recheck = nil
+			c.recheckWrongRules(ctx)
+			continue
 		case <-queued:
 		}
 		select {
@@ -137,38 +145,51 @@ func (c *Checker) checkPending(ctx context.Context) {
 	suspects := c.pending
 	c.pending = nil
 	c.mu.Unlock()
-	flows, parts := make([]policy.Flow, len(suspects)), make([]policy.Cluster, len(suspects))
+	flows := make([]policy.Flow, len(suspects))
 	for i, d := range suspects {
 		flows[i] = d.key.Flow
 	}
-	var before, after uint64
-	var syncedBefore, syncedAfter bool
-	err := c.Ask(ctx, func(compiler *compile.Compiler) {
-		before, syncedBefore = c.Written()
-		for i, f := range flows {
-			parts[i] = compiler.Part(f.Source, f.Destination)
-		}
-	})
-	if err != nil {
-		return // the agent is shutting down
-	}
-	trace, err := c.Pass(flows)
-	if err != nil {
-		c.Log.Warn("self-check failed to read the kernel's rules", "error", err)
-	} else if c.Ask(ctx, func(*compile.Compiler) { after, syncedAfter = c.Written() }) != nil {
-		return
-	}
-	if err != nil || !syncedBefore || !syncedAfter || before != after {
+	s, ok := c.simulate(ctx, flows)
+	if !ok {
 		c.requeue(suspects)
 		return
 	}
 	differs := false
 	for i, d := range suspects {
-		differs = c.checkFlow(d, parts[i], trace[i], before) || differs
+		differs = c.checkFlow(d, s.parts[i], s.traces[i], s.commitSeq) || differs
 	}
 	if differs {
 		c.resyncTable(ctx)
 	}
+}
+
+// simulation holds, for each of a list of flows, the relevant policies and the path through the kernel's rules.
+type simulation struct {
+	parts     []policy.Cluster
+	traces    []agentapi.Passage
+	commitSeq uint64
+}
+
+// simulate reads the policies and the rules for flows. It returns false unless both belong to the same commit.
+func (c *Checker) simulate(ctx context.Context, flows []policy.Flow) (simulation, bool) {
+	var s simulation
+	var after uint64
+	var syncedBefore, syncedAfter bool
+	err := c.Ask(ctx, func(compiler *compile.Compiler) {
+		s.commitSeq, syncedBefore = c.Written()
+		for _, f := range flows {
+			s.parts = append(s.parts, compiler.Part(f.Source, f.Destination))
+		}
+	})
+	if err != nil {
+		return simulation{}, false // the agent is shutting down
+	}
+	if s.traces, err = c.Pass(flows); err != nil {
+		c.Log.Warn("self-check failed to read the kernel's rules", "error", err)
+		return simulation{}, false
+	}
+	err = c.Ask(ctx, func(*compile.Compiler) { after, syncedAfter = c.Written() })
+	return s, err == nil && syncedBefore && syncedAfter && s.commitSeq == after
 }
 
 // requeue schedules flows for the next batch, up to maxAttempts times each.

@@ -7,7 +7,7 @@ func selfCheckMutants() []mutant {
 	return []mutant{
 		{
 			name: "a policy change during a self-check is reported as a mismatch", file: file,
-			right: "if err != nil || !syncedBefore || !syncedAfter || before != after {", wrong: "if err != nil || !syncedBefore || !syncedAfter || before > after {",
+			right: "s.commitSeq == after", wrong: "s.commitSeq <= after",
 			pkg: pkg, test: "TestPolicyChangeRacesAreNotMismatches",
 		},
 		{

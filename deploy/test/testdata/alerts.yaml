@@ -2,6 +2,41 @@
 rule_files: [../../helm/kith/files/alerts.yaml]
 evaluation_interval: 1m
 tests:
+  - name: KithError
+    interval: 1m
+    input_series:
+      - {series: 'kith_diagnostics{node="n1",code="AnyCode",severity="error"}', values: '1x90'}
+      - {series: 'kith_diagnostics{node="n1",code="Other",severity="warning"}', values: '1x90'}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: []}
+      - {eval_time: 2m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="KithError"}', value: 1}]}
+  - name: KithAgentMissing
+    interval: 1m
+    input_series:
+      - {series: 'kith_members{node="n1",state="dead"}', values: '1x90'}
+      - {series: 'kith_members{node="n2",state="dead"}', values: '1x90'}
+      - {series: 'kith_members{node="n1",state="unknown"}', values: '0x90'}
+      - {series: 'kith_members{node="n1",state="alive"}', values: '2x90'}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: []}
+      - {eval_time: 5m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="KithAgentMissing"}', value: 1}]}
+  - name: KithAllAgentsMissing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kith",node="n1"}', values: '1 stale'}
+    promql_expr_test:
+      - {eval_time: 5m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: []}
+      - {eval_time: 6m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="KithAllAgentsMissing"}', value: 1}]}
+  - name: KithTunnelMissing
+    interval: 1m
+    input_series:
+      - {series: 'kith_members{node="n1",state="alive"}', values: '3x90'}
+      - {series: 'kith_peers{node="n1",preshared_key="agreed"}', values: '1x90'}
+      - {series: 'kith_members{node="n2",state="alive"}', values: '3x90'}
+      - {series: 'kith_peers{node="n2",preshared_key="agreed"}', values: '2x90'}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: []}
+      - {eval_time: 5m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="KithTunnelMissing"}', value: 1}]}
   - name: KithNodeNotReady
     interval: 1m
     input_series:

@@ -42,7 +42,7 @@ func TestOperatorIsNeverLockedOut(t *testing.T) {
 	file := c.firewallFile("web", c.restrictedSpec())
 	c.MustKubectl("apply", "-f", file)
 	c.awaitReasons("web", "Accepted Enforced Unconfirmed")
-	c.awaitKith("status", 0, "ManagementUnconfirmed", "open to all: 22 6443 9345")
+	c.awaitKith("status", 1, "error ManagementUnconfirmed", "open to all: 22 6443 9345")
 	c.awaitPort(c.nodePort(1, 22), true)
 	apiService := netip.MustParseAddrPort(c.MustKubectl("get", "service", "kubernetes", "-o", "jsonpath={.spec.clusterIP}:443"))
 	c.onOutside(fmt.Sprintf("ip route add %s via %s", apiService.Addr(), c.Members[1].Addresses[0]))

@@ -101,6 +101,9 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 		name := nodefirewall.Kind + " " + o.Name
 		if len(o.Errors) > 0 {
 			add(agentapi.CodeNodeFirewallInvalid, name, o.ErrorSummary())
+			if o.EnforcedAt(now) && o.Management.Requested && o.Management.Digest == "" && !slices.Contains(s.unused, o.Name) {
+				all[len(all)-1].Severity = agentapi.SeverityError // only this invalid part fails open
+			}
 		}
 		if slices.Contains(s.unused, o.Name) {
 			add(agentapi.CodeNodeFirewallUnused, name, "no node has the labels "+o.Selector.String())

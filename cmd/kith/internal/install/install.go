@@ -38,6 +38,9 @@ type Installer struct {
 	AllAtOnce bool
 	// SkipPreflight makes Install replace pods without checking that admission accepts the new ones.
 	SkipPreflight bool
+
+	// changes is what Install has changed in the configuration.
+	changes []Change
 }
 
 // Printf writes one line of progress.
@@ -55,19 +58,21 @@ func (i Installer) resourceClient(u *unstructured.Unstructured) dynamic.Resource
 
 // Install applies the objects. If Kith is installed, it then updates the reachable nodes in verified batches, and
 // returns a *StoppedError if one of them fails. Only Verify shows that the whole cluster works.
-func (i Installer) Install(ctx context.Context, current Current, s Settings) error {
+func (i *Installer) Install(ctx context.Context, current Current, s Settings) error {
+	i.changes = Changes(current.Config, s.Config)
 	objects, err := Render(s)
 	if err != nil {
 		return err
 	}
 	if !current.Installed {
+		i.changes = Changes("", s.Config) // current may hold the settings of an earlier installation
 		return i.applyAll(ctx, current, s, objects)
 	}
 	if err := current.CheckStateDirKept(s.Config); err != nil {
 		return err
 	}
-	r := &rollout{Installer: i, daemonSets: []string{cluster.DaemonSet}}
-	r.mixedProbes = slices.ContainsFunc(Changes(current.Config, s.Config), func(c Change) bool { return c.Key == "probe.port" })
+	r := &rollout{Installer: *i, daemonSets: []string{cluster.DaemonSet}}
+	r.mixedProbes = slices.ContainsFunc(i.changes, func(c Change) bool { return c.Key == "probe.port" })
 	for _, u := range objects {
 		if u.GetKind() != "DaemonSet" {
 			continue

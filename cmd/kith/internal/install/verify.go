@@ -17,6 +17,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 // ErrUnreachableNodes is wrapped by the error of Verify if all other nodes work.
@@ -31,6 +32,8 @@ type observation struct {
 	ready []string
 	// undecided has a gap for each pod that may turn out to have no network.
 	undecided []status.Gap
+	// unrelated has the errors of kith status that do not fail the verification.
+	unrelated []status.Problem
 }
 
 // canRunPods reports whether a node can run pods on the host network. A Node that is NotReady only for lack of a pod
@@ -126,10 +129,35 @@ func (i Installer) addReports(ctx context.Context, o *observation, nodes []strin
 			o.undecided = append(o.undecided, status.Gap{Kind: status.NodeGap, Node: p.Nodes[0], Detail: "the agent is checking the existing pods"})
 		}
 	}
-	o.problems = slices.DeleteFunc(found, func(p status.Problem) bool {
-		return p.Severity != agentapi.SeverityError || slices.Contains(o.unreachable, strings.TrimPrefix(p.Object, "node "))
-	})
+	i.addErrors(o, found)
 	return nil
+}
+
+// addErrors adds the errors among found to o. An error that concerns only protection, such as an unconfirmed
+// NodeFirewall, is unrelated unless a changed setting can cause it.
+func (i Installer) addErrors(o *observation, found []status.Problem) {
+	for _, p := range found {
+		switch {
+		case p.Severity != agentapi.SeverityError || slices.Contains(o.unreachable, strings.TrimPrefix(p.Object, "node ")):
+		case problems.IsNetworkError(p.Problem) || slices.ContainsFunc(i.changes, func(c Change) bool { return c.canCause(p.Code) }):
+			o.problems = append(o.problems, p)
+		default:
+			o.unrelated = append(o.unrelated, p)
+		}
+	}
+}
+
+// canCause reports whether the changed key configures the protection that a problem code is about.
+func (c Change) canCause(code agentapi.Code) bool {
+	switch code {
+	case agentapi.CodeNodeTrafficUnencrypted:
+		return c.Key == "encryptNodes" || strings.HasPrefix(c.Key, "nodeTraffic.")
+	case agentapi.CodeBootUnitInactive, agentapi.CodeBootRulesOutdated:
+		return c.Key == "bootProtection"
+	case agentapi.CodePolicyRefused:
+		return c.Key == "policy.maxElements"
+	}
+	return false
 }
 
 // verifyBatch waits until the nodes of a batch work at least as well as before their update. Gossip is left to Verify:
@@ -251,6 +279,10 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 	}
 	if len(untested) > 0 {
 		i.Printf("warning: connections between pods are not verified on\n  %s", strings.Join(status.DescribeGaps(untested), "\n  "))
+	}
+	if len(last.unrelated) > 0 {
+		status.PrintProblems(i.Out, last.unrelated)
+		i.Printf("\nwarning: the pod network works, but kith status exits with 1 until the errors above are corrected.")
 	}
 	if len(last.problems) > 0 {
 		status.PrintProblems(i.Out, last.problems)

@@ -10,11 +10,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 func (m Migrator) checkAgentReady(ctx context.Context, node string) error {
@@ -71,10 +71,11 @@ func (m Migrator) checkMeshHealthy(ctx context.Context, node string) error {
 
 // meshError returns the first error that `kith status` would report on or about a node, or an error if the node has no
 // confirmed tunnel or no gossip with another node whose agent is ready. It ignores problems with the unreachable nodes.
+// It also ignores errors that concern only protection, because stopping the migration would not correct those.
 func meshError(node string, reports []cluster.NodeStatus, unreachable []string) error {
 	for _, p := range status.New(reports, time.Now()).Problems {
 		about, isNode := strings.CutPrefix(p.Object, "node ")
-		if p.Severity != agentapi.SeverityError || isNode && slices.Contains(unreachable, about) {
+		if !problems.IsNetworkError(p.Problem) || isNode && slices.Contains(unreachable, about) {
 			continue
 		}
 		if isNode && about == node || slices.Contains(p.Nodes, node) {

@@ -28,6 +28,9 @@ func TestChangedNodeNeedsTunnelToEveryReachableAgent(t *testing.T) {
 		{"node changed", func(_, other *cluster.NodeStatus) { other.Report.Diagnostics = errorAbout("changed") }},
 		{"node other", func(changed, _ *cluster.NodeStatus) { changed.Report.Diagnostics = errorAbout("other") }},
 		{"<nil>", func(changed, _ *cluster.NodeStatus) { changed.Report.Diagnostics = errorAbout("dead") }},
+		{"<nil>", func(changed, _ *cluster.NodeStatus) {
+			changed.Report.Diagnostics = []agentapi.Problem{{Code: agentapi.CodeManagementUnconfirmed, Severity: agentapi.SeverityError}}
+		}},
 	} {
 		newStatus := func(node, peer string) cluster.NodeStatus {
 			return cluster.NodeStatus{Node: node, Report: &agentapi.Report{

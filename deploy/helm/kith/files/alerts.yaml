@@ -2,6 +2,15 @@
 groups:
   - name: kith
     rules:
+      - alert: KithError
+        expr: kith_diagnostics{severity="error"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Kith reports lost protection or connectivity
+          description: >-
+            {{ $labels.node }} has reported the error {{ $labels.code }} for 2 minutes. kith status shows its effect and remedy.
+          runbook_url: https://github.com/kithnet/kith/blob/main/docs/metrics.md#kitherror
       - alert: KithNodeNotReady
         expr: kith_ready == 0 or up{job="kith"} == 0
         for: 5m
@@ -12,6 +21,34 @@ groups:
             The agent on {{ $labels.node }} has been not ready or unreachable for 5 minutes. New pods cannot start on the
             node.
           runbook_url: https://github.com/kithnet/kith/blob/main/docs/metrics.md#kithnodenotready
+      - alert: KithAgentMissing
+        expr: max by (state) (kith_members{state!="alive"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Nodes have no responding Kith agent
+          description: >-
+            {{ $value }} nodes have had the gossip state {{ $labels.state }} for 5 minutes. Policy changes may not reach them.
+          runbook_url: https://github.com/kithnet/kith/blob/main/docs/metrics.md#kithagentmissing
+      - alert: KithAllAgentsMissing
+        expr: count(last_over_time(up{job="kith"}[1d])) unless count(up{job="kith"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: All Kith agents have disappeared
+          description: >-
+            Prometheus has found no agent to scrape for 5 minutes. Policy changes may not be enforced, and no other alert of
+            Kith can fire.
+          runbook_url: https://github.com/kithnet/kith/blob/main/docs/metrics.md#kithallagentsmissing
+      - alert: KithTunnelMissing
+        expr: sum without (state) (kith_members{state="alive"}) - 1 - sum without (preshared_key) (kith_peers) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Live nodes have no WireGuard tunnel
+          description: >-
+            {{ $labels.node }} has had no tunnel to {{ $value }} live nodes for 5 minutes.
+          runbook_url: https://github.com/kithnet/kith/blob/main/docs/metrics.md#kithtunnelmissing
       - alert: KithPeerSilent
         expr: kith_peers_silent > 0
         for: 2m
