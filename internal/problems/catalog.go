@@ -279,8 +279,8 @@ var nodeTrafficProblems = []Entry{
 		Remedy:  "This is expected from a reboot until the node's agent is ready. Otherwise check that agent, and whether another host uses the address.",
 	},
 	{
-		Code: agentapi.CodeDuplicateNodeAddress, Severity: agentapi.SeverityWarning,
-		Meaning: "Two Nodes have the same IP.",
+		Code: agentapi.CodeDuplicateNodeAddress, Severity: agentapi.SeverityWarning, SeverityVaries: true,
+		Meaning: "Two Nodes have the same IP. This is an error within one site with `encryptNodes`, as when a new node reuses the IP of a dead Node.",
 		Effect:  "Traffic to the address reaches only the node that had it first, or neither. Pod traffic is not affected.",
 		Remedy:  "Give every node in every site its own IP, or delete the Node that no longer exists.",
 	},
@@ -343,7 +343,7 @@ var gossipProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeGossipKeyWanted, Severity: agentapi.SeverityWarning,
-		Meaning: "The Secret `kith-gossip` is invalid.",
+		Meaning: "The Secret `kith-gossip` is invalid, or is missing and not restored yet.",
 		Effect:  "Agents ignore the invalid entry, and a node without a gossip key cannot join.",
 		Remedy:  "Correct the Secret.",
 		Advice:  "See [its format](key-rotation.md#gossip-key).",
