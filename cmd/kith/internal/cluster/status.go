@@ -23,6 +23,10 @@ type NodeStatus struct {
 	// SandboxFailure is the Event of a waiting pod whose network the container runtime failed to set up without calling
 	// Kith, or nil. Only Reports sets it.
 	SandboxFailure *corev1.Event `json:"-"`
+	// PodMissing means that the node has no agent pod. CreationFailure is then the DaemonSet's last Event about a pod
+	// that could not be created, or nil. Only Reports sets these two fields.
+	PodMissing      bool          `json:"-"`
+	CreationFailure *corev1.Event `json:"-"`
 	// Object is copied from Agent.Object, and may be nil.
 	Object *corev1.Node `json:"-"`
 
@@ -82,6 +86,7 @@ func (c *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]
 	detail = detail.forAgents(len(agents))
 	nodes := queryEach(agents, func(a Agent) NodeStatus { return queryWithFallback(ctx, c, a, detail) })
 	c.addSandboxFailures(ctx, nodes)
+	c.addCreationFailures(ctx, nodes)
 	return nodes, nil
 }
 

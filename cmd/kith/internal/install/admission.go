@@ -39,10 +39,9 @@ func isAdmissionRefusal(err error) bool {
 
 // creationFailure returns "; " and the last error that the controller had with creating a DaemonSet's pods, or "".
 func (i Installer) creationFailure(ctx context.Context, daemonSet string) string {
-	events, err := i.API.CoreV1().Events(Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedCreate,involvedObject.name=" + daemonSet})
-	if err != nil || len(events.Items) == 0 {
+	last, err := i.LastCreationFailure(ctx, daemonSet)
+	if err != nil || last == nil {
 		return ""
 	}
-	last := slices.MaxFunc(events.Items, func(a, b corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
 	return "; the DaemonSet controller's last error was: " + output.OneLine(last.Message)
 }

@@ -112,9 +112,16 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 // unavailableAgentProblems returns the problems of a node without a current report.
 func unavailableAgentProblems(n cluster.NodeStatus) []agentapi.Problem {
 	p := agentapi.Problem{Code: problems.CodeAgentUnavailable, Detail: n.Node + " is not responding: " + n.Error}
-	if isUnreachable(n) {
+	switch {
+	case n.CreationFailure != nil:
+		p.Detail += fmt.Sprintf("; at %s, the DaemonSet controller reported: %s",
+			n.CreationFailure.LastTimestamp.UTC().Format(time.RFC3339), output.OneLine(n.CreationFailure.Message))
+		p.Remedy = "Exempt Kith's pods from the webhook, quota or policy that rejects them. The controller retries within 17 minutes, or at once if you annotate the DaemonSet."
+	case isUnreachable(n):
 		p.Remedy = "Its kubelet has stopped posting its status too. " + problems.WithDefaults(agentapi.Problem{Code: problems.CodeNodeUnreachable}).Remedy
-	} else if strings.Contains(n.Error, " exited with code ") {
+	case n.PodMissing:
+		p.Remedy = "Run kubectl describe on that DaemonSet, and check that kube-controller-manager and kube-scheduler are running."
+	case strings.Contains(n.Error, " exited with code "):
 		p.Remedy = "Read that container's log with kubectl logs. If it rejects the configuration, correct that with the tool that you installed with."
 	}
 	all := []agentapi.Problem{problems.WithDefaults(p)}
