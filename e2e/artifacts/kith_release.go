@@ -10,9 +10,6 @@ import (
 	"github.com/kithnet/kith/e2e/image"
 )
 
-// earlierRepository is the image repository in the manifests and charts of all releases that Releases returns.
-const earlierRepository = "docker.io/kithnet/kith"
-
 // Release is an earlier release of Kith.
 type Release struct {
 	Commit string
@@ -30,12 +27,21 @@ func Releases() []Release {
 		{Commit: "81b3b15", Version: "v0.1.0", Modules: "75ce8d8"},
 		{Commit: "75ce8d8", Version: "v0.1.0", Modules: "75ce8d8"},
 		{Commit: "c242c0ec", Version: "v0.2.0", Modules: "c242c0ec"},
+		{Commit: "e1667523", Version: "v0.3.0", Modules: "e1667523"},
 	}
 }
 
 // NeedsPreUpgrade reports whether upgrading from the release needs deploy/pre-upgrade.yaml, because the release's CNI
 // plugin makes a Node NotReady while its agent is replaced.
 func (r Release) NeedsPreUpgrade() bool { return r.Version == "v0.1.0" }
+
+// repository returns the image repository in the release's manifest and chart.
+func (r Release) repository() string {
+	if r.Version == "v0.1.0" || r.Version == "v0.2.0" {
+		return "docker.io/kithnet/kith"
+	}
+	return "ghcr.io/kithnet/kith"
+}
 
 // Export writes the given paths of a commit, or all of its files, to a directory.
 func (b *Builder) Export(ctx context.Context, commit, dir string, paths ...string) error {
@@ -71,7 +77,7 @@ func (b *Builder) ReleaseImage(ctx context.Context, r Release) (string, error) {
 		if err != nil {
 			return err
 		}
-		img.Names = []string{earlierRepository + ":" + r.Version}
+		img.Names = []string{r.repository() + ":" + r.Version}
 		return image.Write(out, img)
 	})
 }

@@ -29,7 +29,7 @@ func loadRulesetFile(t *testing.T, file string) ruleset.Ruleset {
 // table in place. Replacing the table would briefly remove its filter hooks, and would lose the IPs learned from DNS.
 func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	current := loadRulesetFile(t, "../compile/testdata/domains.nft")
-	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
+	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523"} {
 		t.Run(release, func(t *testing.T) {
 			ns := kithtest.NewNamespace(t)
 			nfttest.RunNft(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))
@@ -45,7 +45,7 @@ func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	}
 }
 
-// TestNftToolShowsCauseOfEveryDropRule upgrades the table of the previous release, whose drop rules have no comments.
+// TestNftToolShowsCauseOfEveryDropRule upgrades the table of v0.2.0, whose drop rules have no comments.
 // Afterward, the nft tool must show a comment with the cause on every drop and reject rule.
 func TestNftToolShowsCauseOfEveryDropRule(t *testing.T) {
 	ns := kithtest.NewNamespace(t)

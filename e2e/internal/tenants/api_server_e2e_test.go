@@ -227,10 +227,9 @@ func (s apiPeerScenario) checkRestartWithoutPermission(t *testing.T) {
 	awaitStatus(false)
 }
 
-// checkOlderAgent rolls back to the latest release, which reads the reserved key as an ordinary label.
+// checkOlderAgent rolls back to v0.2.0, which reads the reserved key as an ordinary label.
 func (s apiPeerScenario) checkOlderAgent(t *testing.T) {
-	releases, dir := artifacts.Releases(), t.TempDir()
-	release := releases[len(releases)-1]
+	release, dir := artifacts.Releases()[2], t.TempDir()
 	image, err := shared.builder.ReleaseImage(t.Context(), release)
 	fixture.Must(t, err)
 	fixture.Must(t, shared.builder.Export(t.Context(), release.Commit, dir, "deploy/kith.yaml"))

@@ -17,7 +17,7 @@ import (
 	"strings"
 )
 
-const latestRelease = "c242c0ec"
+const latestRelease = "e1667523"
 
 func main() {
 	revision := latestRelease
