@@ -2512,7 +2512,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2559,7 +2559,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2577,7 +2577,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2649,7 +2649,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2837,7 +2837,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2969,7 +2969,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
     # The agent needs hostNetwork, hostPath volumes and NET_ADMIN.
@@ -2986,7 +2986,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 automountServiceAccountToken: false
@@ -2998,7 +2998,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3059,7 +3059,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3079,7 +3079,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3104,7 +3104,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3124,7 +3124,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3149,7 +3149,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3169,7 +3169,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3187,7 +3187,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3208,7 +3208,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3236,7 +3236,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -3257,7 +3257,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3348,7 +3348,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3365,7 +3365,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3402,7 +3402,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3417,7 +3417,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3450,7 +3450,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3465,7 +3465,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3498,7 +3498,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3514,7 +3514,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3569,7 +3569,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3585,7 +3585,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3624,7 +3624,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3639,7 +3639,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 data:
@@ -3811,7 +3811,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3852,7 +3852,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: wireguard
-          image: ghcr.io/kithnet/kith:v0.3.0
+          image: ghcr.io/kithnet/kith:v0.4.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]
@@ -3903,7 +3903,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.3.0"
+    app.kubernetes.io/version: "v0.4.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3919,7 +3919,7 @@ spec:
       labels:
         app.kubernetes.io/name: kith
         app.kubernetes.io/instance: kith
-        app.kubernetes.io/version: "v0.3.0"
+        app.kubernetes.io/version: "v0.4.0"
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
@@ -3948,7 +3948,7 @@ spec:
       initContainers:
         # Copies the CNI plugins to the host, replacing each file atomically.
         - name: install-cni
-          image: ghcr.io/kithnet/kith:v0.3.0
+          image: ghcr.io/kithnet/kith:v0.4.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--config=/etc/kith/kith.yaml]
@@ -3968,7 +3968,7 @@ spec:
             - {name: install-record, mountPath: /var/lib/kith-install}
       containers:
         - name: agent
-          image: ghcr.io/kithnet/kith:v0.3.0
+          image: ghcr.io/kithnet/kith:v0.4.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent]
           args: [--config=/etc/kith/kith.yaml, --proc-sys=/host/proc/sys]
@@ -4025,6 +4025,7 @@ spec:
             - {name: run, mountPath: "/run/kith" }
             - {name: wireguard, mountPath: /var/run/wireguard}
             - {name: install-record, mountPath: /var/lib/kith-install}
+            - {name: cni-cache, mountPath: /host/var/lib/cni, readOnly: true}
             # The runtime mounts pods' network namespaces here after the agent has started, and may use either path.
             - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
             - {name: netns, mountPath: /var/run/netns, mountPropagation: HostToContainer}
@@ -4032,7 +4033,7 @@ spec:
             - {name: sysctl, mountPath: /host/proc/sys/net}
         # wireguard-go runs in a separate container, so that an agent restart does not interrupt the tunnel.
         - name: wireguard
-          image: ghcr.io/kithnet/kith:v0.3.0
+          image: ghcr.io/kithnet/kith:v0.4.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]
@@ -4089,6 +4090,9 @@ spec:
         # Lists the directories that Kith has used on the node. Its path is fixed, so that it is found without the configuration.
         - name: install-record
           hostPath: {path: /var/lib/kith-install, type: DirectoryOrCreate}
+        # The runtime's record of each pod's network, from which the agent rebuilds a damaged IPAM journal.
+        - name: cni-cache
+          hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}
         - name: netns
           hostPath: {path: /run/netns, type: DirectoryOrCreate}
         - name: sysctl

@@ -27,41 +27,40 @@ type journalFile struct {
 	lock   *os.File
 }
 
-func openJournal(dir string) (*journalFile, []byte, error) {
+func openJournal(dir string) (*journalFile, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, nil, fmt.Errorf("create directory: %w", err)
+		return nil, fmt.Errorf("create directory: %w", err)
 	}
 	lock, err := os.OpenFile(filepath.Join(dir, lockFileName), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, nil, fmt.Errorf("open lock: %w", err)
+		return nil, fmt.Errorf("open lock: %w", err)
 	}
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return nil, nil, errors.Join(fmt.Errorf("lock %s (is another agent running?): %w", lock.Name(), err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("lock %s (is another agent running?): %w", lock.Name(), err), lock.Close())
 	}
 	_ = atomicfile.Sweep(dir) // ignore errors: temporary files left by a crash only waste space
-	f := &journalFile{path: filepath.Join(dir, journalFileName), lock: lock}
-	data, err := readBounded(f.path)
-	if err != nil {
-		return nil, nil, errors.Join(err, f.close())
-	}
-	return f, data, nil
+	return &journalFile{path: filepath.Join(dir, journalFileName), lock: lock}, nil
 }
 
-func readBounded(path string) ([]byte, error) {
-	f, err := os.Open(path)
+// errUnreadable is wrapped by the error for a journal that can be opened but not read, as on a bad sector.
+var errUnreadable = errors.New("unreadable")
+
+// read returns the journal's content, which is nil only if the journal does not exist.
+func (f *journalFile) read() ([]byte, error) {
+	file, err := os.Open(f.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read: %w", err)
 	}
-	defer func() { _ = f.Close() }()
-	data, err := io.ReadAll(io.LimitReader(f, maxJournalBytes+1))
+	defer func() { _ = file.Close() }()
+	data, err := io.ReadAll(io.LimitReader(file, maxJournalBytes+1))
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
+		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
 	}
 	if len(data) > maxJournalBytes {
-		return nil, fmt.Errorf("read %s: longer than %d bytes", path, maxJournalBytes)
+		return nil, fmt.Errorf("%w: longer than %d bytes", errUnreadable, maxJournalBytes)
 	}
 	return data, nil
 }

@@ -17,7 +17,10 @@ import (
 
 const formatVersion = 1
 
-var errChecksum = errors.New("checksum mismatch")
+var (
+	errChecksum    = errors.New("checksum mismatch")
+	errNewerFormat = errors.New("a newer release wrote this file: run that release, or delete the file to have it rebuilt")
+)
 
 func checksum(data []byte) uint32 {
 	return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))
@@ -56,6 +59,9 @@ func parseJournal(data []byte) (*allocationState, error) {
 		// Line 1, the header, cannot be a torn write, because it was written before the file was renamed into place.
 		if torn && n > 1 {
 			return st, nil
+		}
+		if err == nil && e.Op == opHeader && e.Version > formatVersion {
+			return nil, fmt.Errorf("line %d has format version %d: %w", n, e.Version, errNewerFormat)
 		}
 		if err == nil {
 			err = st.replayEntry(e, n)

@@ -58,12 +58,17 @@ type journalWriter interface {
 
 // Open opens or creates the store in dir. The store has no CIDRs until SetCIDRs is called. If any line but the last is
 // corrupt, Open fails with the file name and line number.
-func Open(dir string) (*Store, error) {
-	f, data, err := openJournal(dir)
+func Open(dir string) (*Store, error) { return open(dir, (*journalFile).read) }
+
+func open(dir string, read func(*journalFile) ([]byte, error)) (s *Store, err error) {
+	f, err := openJournal(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open address store: %w", err)
 	}
-	s, err := loadStore(f, data)
+	data, err := read(f)
+	if err == nil {
+		s, err = loadStore(f, data)
+	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open address store %s: %w", f.path, err), f.close())
 	}

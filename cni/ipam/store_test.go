@@ -368,7 +368,11 @@ func TestStoreOpensOnFullDisk(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	file, data, err := openJournal(dir)
+	file, err := openJournal(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	data, err := file.read()
 	if err != nil {
 		t.Fatal(err)
 	}

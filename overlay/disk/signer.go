@@ -51,12 +51,20 @@ func (f Folder) LoadSigner() (Signer, error) {
 	if err != nil {
 		return Signer{}, fmt.Errorf("read signing key: %w", err)
 	}
-	seed, err := base64.StdEncoding.Strict().DecodeString(strings.TrimSpace(string(text)))
-	if err != nil || len(seed) != ed25519.SeedSize || [ed25519.SeedSize]byte(seed) == [ed25519.SeedSize]byte{} {
-		// Omit the decoding error, so that nothing about the file's contents leaks.
+	signer, valid := parseSigner(text)
+	if !valid {
+		// Give no details, so that nothing about the file's contents leaks.
 		return Signer{}, fmt.Errorf("read signing key: %s must contain %d base64-encoded bytes", file, ed25519.SeedSize)
 	}
-	return Signer{seed: [ed25519.SeedSize]byte(seed)}, nil
+	return signer, nil
+}
+
+func parseSigner(text []byte) (_ Signer, valid bool) {
+	seed, err := base64.StdEncoding.Strict().DecodeString(strings.TrimSpace(string(text)))
+	if err != nil || len(seed) != ed25519.SeedSize || [ed25519.SeedSize]byte(seed) == [ed25519.SeedSize]byte{} {
+		return Signer{}, false
+	}
+	return Signer{seed: [ed25519.SeedSize]byte(seed)}, true
 }
 
 func generateSigner(file File) (Signer, error) {

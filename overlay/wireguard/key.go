@@ -160,6 +160,9 @@ func (k *Keyring) saveAndAdoptKeys(generation uint32, keys [claim.Lanes]PrivateK
 	return nil
 }
 
+// ErrInvalidKeyFile is wrapped by the error of LoadKeys for a file that it can read but not parse.
+var ErrInvalidKeyFile = errors.New("must contain a generation and two base64-encoded 32-byte keys")
+
 // LoadKeys returns the stored keys, and generates them if there are none. An unreadable file is an error and is not
 // replaced, because new keys would disconnect this node until every peer has learned them.
 func LoadKeys(store Store) (*Keyring, error) {
@@ -173,7 +176,7 @@ func LoadKeys(store Store) (*Keyring, error) {
 	}
 	if !k.parse(string(text)) {
 		// Give no details, so that nothing about the file's contents leaks.
-		return nil, fmt.Errorf("read WireGuard keys: %s must contain a generation and two base64-encoded 32-byte keys", store)
+		return nil, fmt.Errorf("read WireGuard keys: %s %w", store, ErrInvalidKeyFile)
 	}
 	return k, nil
 }

@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/staterecovery"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/deploy"
 	"github.com/kithnet/kith/identity/announce"
@@ -72,10 +73,7 @@ func newMeshComponent(env *environment, procSys string) (*meshComponent, error) 
 	if err != nil {
 		return nil, err
 	}
-	if mc.keys, err = wireguard.LoadKeys(mc.stateDir.File(wireguard.KeyFile)); err != nil {
-		return nil, err
-	}
-	if mc.claimSigner, err = mc.stateDir.LoadSigner(); err != nil {
+	if mc.keys, mc.claimSigner, err = staterecovery.LoadKeys(mc.stateDir); err != nil {
 		return nil, err
 	}
 	mode, err := wireguard.ParseMode(string(mc.cfg.WireGuard.Implementation))

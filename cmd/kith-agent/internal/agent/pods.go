@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"net/netip"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	localpodkube "github.com/kithnet/kith/cmd/kith-agent/internal/localpod/kube"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/staterecovery"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/cni/firewall"
@@ -32,6 +34,7 @@ type podComponent struct {
 
 	links        *veth.Links
 	ipam         *ipam.Store
+	recovery     *staterecovery.Attachments
 	hostRepairer *repair.Repairer    // repairs the host side of the veths
 	podRepairer  *repair.PodRepairer // repairs the pod side of the veths
 	conflist     *conflist.Keeper
@@ -52,16 +55,18 @@ type podDeps struct {
 	notReadyReasons func() []string
 }
 
-// newPodComponent opens the IPAM journal in the state directory, and creates the repairers that restore modified veths.
+// newPodComponent opens or rebuilds the IPAM journal, and creates the repairers that restore modified veths.
 func newPodComponent(env *environment, procSys string) (*podComponent, error) {
-	store, err := ipam.Open(filepath.Join(env.cfg.StateDir, "ipam"))
+	links := veth.New(procSys)
+	recovery := &staterecovery.Attachments{Log: env.log, Links: links, CacheDir: staterecovery.RuntimeCacheDir}
+	store, err := ipam.OpenAndRecover(filepath.Join(env.cfg.StateDir, "ipam"), recovery.FindLost)
 	if err != nil {
 		return nil, err
 	}
 	if err := store.UseTombstones(pending.Folder(filepath.Join(env.cfg.RunDir, "unsaved-del"))); err != nil {
 		env.log.Warn("failed to read the DELs that the last agent could not save; their IPs stay in use until their sandboxes end", "error", err)
 	}
-	pc := &podComponent{environment: env, links: veth.New(procSys), ipam: store}
+	pc := &podComponent{environment: env, links: links, ipam: store, recovery: recovery}
 	pc.hostRepairer = repair.New(env.log, pc.links, store)
 	pc.podRepairer = &repair.PodRepairer{Log: env.log, Links: pc.links, Records: store, SetMAC: pc.setPodMAC}
 	pc.conflist = &conflist.Keeper{Log: env.log, Dir: env.cfg.CNI.ConfDir, Socket: env.cfg.Socket()}
@@ -69,12 +74,14 @@ func newPodComponent(env *environment, procSys string) (*podComponent, error) {
 }
 
 // prepareWatch prepares the watch of this node's pods. It also keeps IPAM from allocating an IP that another pod still
-// lists in its status.
+// lists in its status, or that belongs to a veth without a record.
 func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
 	if pc.podWatch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
 		return err
 	}
-	pc.ipam.Skip(pc.podWatch.AddressesOfOthers)
+	pc.ipam.Skip(func(pod cni.Pod) []netip.Addr {
+		return append(pc.podWatch.AddressesOfOthers(pod), pc.recovery.ReservedIPs()...)
+	})
 	return nil
 }
 

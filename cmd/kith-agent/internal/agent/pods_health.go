@@ -2,11 +2,14 @@ package agent
 
 import (
 	"context"
+	"path/filepath"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/staterecovery"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/compile"
@@ -59,9 +62,11 @@ func (pc *podComponent) trackAdd(pod cni.Pod) func(error) {
 	}
 }
 
-// podDiagnostics returns the problems that keep pods from starting or leave them without a network.
+// podDiagnostics returns the problems that keep pods from starting or leave them without a network, and the
+// state files that were damaged.
 func (pc *podComponent) podDiagnostics() []agentapi.Problem {
-	all := pc.podRepairer.Diagnostics()
+	all := staterecovery.Diagnostics(time.Now(), pc.cfg.StateDir, filepath.Join(pc.cfg.StateDir, "ipam"), installrecord.Dir)
+	all = append(all, pc.podRepairer.Diagnostics()...)
 	if err := pc.ipam.WriteError(); err != nil {
 		all = append(all, problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeStateNotWritable,

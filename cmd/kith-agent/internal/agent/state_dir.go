@@ -110,6 +110,9 @@ func checkStateDir(previous, configured string, traces kernelTraces) error {
 
 // findUnrecordedInterface returns a pod interface that the IPAM journal in stateDir does not list, or "".
 func findUnrecordedInterface(stateDir string, interfaces []string) (string, error) {
+	if len(interfaces) == 0 {
+		return "", nil // the journal may then be damaged, because no pod depends on it
+	}
 	store, err := ipam.Open(filepath.Join(stateDir, "ipam"))
 	if err != nil {
 		return "", err

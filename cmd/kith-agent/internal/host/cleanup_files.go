@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/conflist"
+	"github.com/kithnet/kith/internal/atomicfile"
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
@@ -80,16 +81,17 @@ func (f stateFile) isIn(dir string) bool {
 	return err == nil && (isNamedAfterKith(dir) || f.content.Match(start))
 }
 
-// findTemporaryFiles returns the files that an interrupted atomic write of path has left.
-func findTemporaryFiles(path string) []string {
-	return slices.DeleteFunc(listMatching(filepath.Dir(path), "."+filepath.Base(path)+".tmp-*"), func(p string) bool { return !isRegularFile(p) })
+// findLeftovers returns the files that an interrupted atomic write of path has left, and its damaged predecessor.
+func findLeftovers(path string) []string {
+	paths := append(listMatching(filepath.Dir(path), "."+filepath.Base(path)+".tmp-*"), path+atomicfile.DamagedSuffix)
+	return slices.DeleteFunc(paths, func(p string) bool { return !isRegularFile(p) })
 }
 
-// findByName returns the regular files with the given names in dir, and their temporary files.
+// findByName returns the regular files with the given names in dir, and their leftovers.
 func findByName(dir string, names ...string) (paths []string) {
 	for _, name := range names {
 		path := filepath.Join(dir, name)
-		if paths = append(paths, findTemporaryFiles(path)...); isRegularFile(path) {
+		if paths = append(paths, findLeftovers(path)...); isRegularFile(path) {
 			paths = append(paths, path)
 		}
 	}
@@ -100,11 +102,11 @@ func findByName(dir string, names ...string) (paths []string) {
 // recognized after an interrupted removal.
 func findStateFiles(dir string) (paths []string) {
 	if !isNamedAfterKith(dir) && !slices.ContainsFunc(distinctiveStateFiles(), func(f stateFile) bool { return f.isIn(dir) }) {
-		return findTemporaryFiles(filepath.Join(dir, wireguard.KeyFile)) // the first file that an agent writes
+		return findLeftovers(filepath.Join(dir, wireguard.KeyFile)) // the first file that an agent writes
 	}
 	for _, f := range slices.Concat(genericStateFiles(), distinctiveStateFiles()) {
 		path := filepath.Join(dir, f.name)
-		if paths = append(paths, findTemporaryFiles(path)...); f.isIn(dir) {
+		if paths = append(paths, findLeftovers(path)...); f.isIn(dir) {
 			paths = append(paths, path)
 		}
 	}

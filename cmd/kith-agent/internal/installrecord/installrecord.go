@@ -53,6 +53,11 @@ type Record struct {
 	// LoopbackDigests identifies the loopback plugins that Kith has installed. Other software uses the same file name.
 	LoopbackDigests []string `json:"loopbackDigests,omitempty"`
 
+	// Config is the configuration with which an agent last started, without comments. It is "{}" for the defaults.
+	Config string `json:"config,omitempty"`
+	// Installation is the UID of that agent's ServiceAccount, which changes when Kith is deleted and installed again.
+	Installation string `json:"installation,omitempty"`
+
 	// Damaged means that an earlier record was unreadable, so directories may be missing from this one.
 	Damaged bool `json:"damaged,omitempty"`
 	// KeysMissing means that a cleanup removed an agent's other traces, but did not find its keys.
@@ -133,11 +138,17 @@ func (r Record) Save(dir string) error {
 	return atomicfile.Write(filepath.Join(dir, FileName), data, 0o600)
 }
 
-// Update applies change to the record in dir.
+// Update applies change to the record in dir. It keeps a corrupt file, with the suffix ".damaged".
 func Update(dir string, change func(*Record)) error {
 	r, err := Load(dir)
 	if err != nil {
 		return err
+	}
+	// A saved record has a directory, so this is the value that Load returns for a corrupt file.
+	if reflect.DeepEqual(r, Record{Damaged: true}) {
+		if err := atomicfile.SetAside(filepath.Join(dir, FileName)); err != nil {
+			return err
+		}
 	}
 	change(&r)
 	return r.Save(dir)

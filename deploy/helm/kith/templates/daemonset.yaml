@@ -97,6 +97,7 @@ spec:
             - {name: run, mountPath: {{ include "kith.runDir" . | quote }} }
             - {name: wireguard, mountPath: /var/run/wireguard}
             - {name: install-record, mountPath: /var/lib/kith-install}
+            - {name: cni-cache, mountPath: /host/var/lib/cni, readOnly: true}
             # The runtime mounts pods' network namespaces here after the agent has started, and may use either path.
             - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
             - {name: netns, mountPath: /var/run/netns, mountPropagation: HostToContainer}
@@ -143,6 +144,9 @@ spec:
         # Lists the directories that Kith has used on the node. Its path is fixed, so that it is found without the configuration.
         - name: install-record
           hostPath: {path: /var/lib/kith-install, type: DirectoryOrCreate}
+        # The runtime's record of each pod's network, from which the agent rebuilds a damaged IPAM journal.
+        - name: cni-cache
+          hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}
         - name: netns
           hostPath: {path: /run/netns, type: DirectoryOrCreate}
         - name: sysctl

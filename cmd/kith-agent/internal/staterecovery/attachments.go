@@ -1,0 +1,130 @@
+package staterecovery
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/veth"
+)
+
+// Attachments recovers the attachments that the IPAM journal has lost. The kernel shows which veths exist, and the
+// runtime's cache shows which pod each veth belongs to. Neither needs the API server.
+type Attachments struct {
+	Log   *slog.Logger
+	Links *veth.Links
+	// CacheDir is the runtime's CNI state directory.
+	CacheDir string
+
+	// unidentified has the IPs of the veths whose pod is unknown, by interface name.
+	unidentified map[string][]netip.Addr
+}
+
+// FindLost returns the attachments of the veths that have no complete record. It is the argument of
+// ipam.OpenAndRecover, and must return before ReservedIPs is called.
+func (r *Attachments) FindLost(recorded []cni.Attachment) (lost []cni.Attachment, err error) {
+	sides, err := r.readHostSides()
+	if err != nil {
+		return nil, err
+	}
+	owners := ipOwners(sides, recorded)
+	for _, a := range recorded {
+		if a.Complete {
+			delete(sides, a.HostInterface)
+		}
+	}
+	if len(sides) == 0 {
+		return nil, nil
+	}
+	cached := readRuntimeCache(r.CacheDir)
+	r.unidentified = map[string][]netip.Addr{}
+	for _, name := range slices.Sorted(maps.Keys(sides)) {
+		a, found := cached[name]
+		if !found || !agreesWithKernel(a, sides[name], owners) {
+			r.unidentified[name] = kernelIPs(sides[name])
+			r.Log.Warn("neither the IPAM journal nor the runtime has a completed ADD for a veth; its traffic is blocked and its IPs stay reserved",
+				"interface", name, "ips", r.unidentified[name], "cache", r.CacheDir)
+			continue
+		}
+		for _, addr := range a.Addresses {
+			owners[addr] = name
+		}
+		lost = append(lost, withKernelState(a, sides[name]))
+		r.Log.Warn("recovered an attachment that the IPAM journal had lost", "pod", a.Pod.Namespace+"/"+a.Pod.Name, "ips", a.Addresses)
+	}
+	return lost, nil
+}
+
+// ReservedIPs returns the IPs of the veths that FindLost could not recover, for as long as those veths exist.
+func (r *Attachments) ReservedIPs() (all []netip.Addr) {
+	if len(r.unidentified) == 0 {
+		return nil
+	}
+	existing, err := r.Links.List(context.Background())
+	for name, ips := range r.unidentified {
+		if err != nil || slices.Contains(existing, name) {
+			all = append(all, ips...)
+		}
+	}
+	return all
+}
+
+func (r *Attachments) readHostSides() (map[string]cni.HostSide, error) {
+	watch, err := r.Links.Watch()
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = watch.Close() }()
+	return watch.Read(context.Background())
+}
+
+// withKernelState sets the fields of a cached attachment that the cache lacks, or that may have changed since the ADD.
+func withKernelState(a cni.Attachment, side cni.HostSide) cni.Attachment {
+	if link, err := net.InterfaceByName(a.HostInterface); err == nil {
+		a.MTU = link.MTU
+	}
+	if mac, found := side.Neighbours[a.Addresses[0]]; found {
+		a.PodMAC = mac
+	}
+	return a
+}
+
+// kernelIPs returns the IPs that have a host route or a permanent neighbor entry on a veth.
+func kernelIPs(side cni.HostSide) []netip.Addr {
+	ips := slices.AppendSeq(slices.Collect(maps.Keys(side.Routes)), maps.Keys(side.Neighbours))
+	slices.SortFunc(ips, netip.Addr.Compare)
+	return slices.Compact(ips)
+}
+
+// ipOwners maps each IP that an existing veth uses to the name of that veth.
+func ipOwners(sides map[string]cni.HostSide, recorded []cni.Attachment) map[netip.Addr]string {
+	owners := map[netip.Addr]string{}
+	for name, side := range sides {
+		for _, addr := range kernelIPs(side) {
+			owners[addr] = name
+		}
+	}
+	for _, a := range recorded {
+		if _, exists := sides[a.HostInterface]; exists {
+			for _, addr := range a.Addresses {
+				owners[addr] = a.HostInterface
+			}
+		}
+	}
+	return owners
+}
+
+// agreesWithKernel reports whether a cached attachment has all IPs of its veth, and none of another veth. The cache has
+// no checksums. The kernel may lack IPs, because it flushes the routes and neighbor entries of a veth that is set down.
+func agreesWithKernel(a cni.Attachment, side cni.HostSide, owners map[netip.Addr]string) bool {
+	for addr := range side.Neighbours {
+		if !slices.Contains(a.Addresses, addr) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return owners[addr] != "" && owners[addr] != a.HostInterface })
+}
