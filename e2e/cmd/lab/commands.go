@@ -43,6 +43,10 @@ func (l labCLI) runCommand(ctx context.Context, name string, args []string) erro
 		return err
 	case "install":
 		return l.installKith(ctx, c)
+	case "etcd-snapshot":
+		return c.SnapshotEtcd()
+	case "etcd-restore":
+		return c.RestoreEtcd(ctx)
 	case "capture":
 		return l.captureUnderlay(ctx, c)
 	case "kubectl":

@@ -30,6 +30,8 @@ const usage = `usage: lab [flags] COMMAND [flags]
   install                build the image of Kith, load it, apply deploy/kith.yaml, wait
   restart NODE           power-cycle a node
   cut NODE, heal NODE    take a node off the underlay, put it back
+  etcd-snapshot          save etcd's data, then advance its revision
+  etcd-restore           restore that data without a revision bump, and restart Kubernetes but no pod
   capture                count the packets on every underlay link until interrupted (-for)
   artifacts [NAME...]    only build what clusters are made of, or the artifacts named
 
