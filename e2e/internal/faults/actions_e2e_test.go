@@ -29,6 +29,10 @@ type action struct {
 	// stallsAgent, if nonzero, is the reason why the node's agent cannot react to other faults and repairs while this
 	// action is in effect.
 	stallsAgent stallCause
+	// healsItself means that the agents must restore the disrupted flows without waiting for the repair.
+	healsItself bool
+	// runsAlone gives the action a round of its own, because it would undo the changes of other actions.
+	runsAlone bool
 	// inject applies the action, confirms that it took effect, and returns a function that undoes it. That function is
 	// nil if there is nothing to undo.
 	inject func(*runningFault) (repair func() error, err error)
@@ -54,6 +58,14 @@ const (
 	resourceRoutes
 	resourceFirewall
 	resourceAPIServer
+	resourceDisk
+	resourceEveryNodePolicy
+	resourceLanes
+
+	// clusterResources exist once in the cluster, so actions on different nodes cannot share them either.
+	clusterResources = resourceEveryNodePolicy | resourceLanes
+	// rebootResources omits the disk, which stays full across a reboot.
+	rebootResources = ^(clusterResources | resourceDisk)
 )
 
 type stallCause int
@@ -63,6 +75,8 @@ const (
 	// the agent cannot reach the API server; if the target is the control plane node, neither can other nodes and the
 	// CLI
 	apiServerUnreachable
+	watchesSilent  // the agent receives no events until it reconnects
+	watchesRefused // no agent of any node can start, or start a pod
 )
 
 const agentProgram, wireGuardProgram = "kith-agent", "kith-wireguard"
@@ -83,16 +97,26 @@ func allActions() []*action {
 
 		{name: "kill-agent", class: instantFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: killAction(agentProgram)},
 		{name: "kill-wireguard", class: instantFault, usesResources: resourceAgent, disruptsFlow: crossesTunnelOf, inject: killAction(wireGuardProgram)},
-		{name: "reboot", class: instantFault, usesResources: ^nodeResource(0), disruptsFlow: involvesNode, stallsAgent: apiServerUnreachable, inject: reboot},
+		{name: "reboot", class: instantFault, usesResources: rebootResources, disruptsFlow: involvesNode, stallsAgent: apiServerUnreachable, inject: reboot},
 		{name: "flush-nat", class: instantFault, runsOnKinds: behindNAT, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: flushNAT},
 		{name: "flush-egress-connections", class: instantFault, disruptsFlow: leavesThrough, inject: shellAction(
 			"conntrack -D -d $OUTSIDE || true", "true", "true")},
 		// A node has no such rule while it is its own gateway.
 		{name: "delete-egress-rule", class: instantFault, usesResources: resourceRoutes, disruptsFlow: leavesThrough, inject: shellAction(
 			"ip rule del table 7953 || true", "true", "true")},
+		{name: "etcd-restore", class: instantFault, runsOnKinds: controlPlane, runsAlone: true, stallsAgent: apiServerUnreachable, inject: restoreEtcd},
+		{name: "truncated-journal", class: instantFault, usesResources: resourceAgent | resourceDisk, stallsAgent: agentDown,
+			inject: damageAction(journalFile, keepFirstLine, killAction(agentProgram))},
+		{name: "zeroed-state", class: instantFault, usesResources: resourceAgent | resourceDisk, disruptsFlow: crossesTunnelOf, stallsAgent: agentDown,
+			inject: damageAction(rebuildableFiles, fillWithZeros, killAction(agentProgram))},
+		{name: "zeroed-state-reboot", class: instantFault, usesResources: rebootResources | resourceDisk, disruptsFlow: involvesNode, stallsAgent: apiServerUnreachable,
+			inject: damageAction(rebuildableFiles, fillWithZeros, reboot)},
 
 		{name: "freeze-agent", class: lastingFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: freezeAgent},
 		{name: "line-outage", class: lastingFault, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: disconnectUplink},
+		{name: "refused-watch", class: lastingFault, usesResources: resourceAgent | resourceEveryNodePolicy, stallsAgent: watchesRefused, inject: watchAction(refuseWatches)},
+		{name: "silent-watch", class: lastingFault, usesResources: resourceAgent | resourceEveryNodePolicy, stallsAgent: watchesSilent, inject: watchAction(silenceWatches)},
+		{name: "stalled-lane", class: lastingFault, usesResources: resourceFirewall | resourceRoutes | resourceLanes, disruptsFlow: crossesTunnelOf, healsItself: true, inject: stallLane},
 		{name: "link-down", class: lastingFault, usesResources: resourceLink | resourceRoutes, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: shellAction(
 			"ip link set eth0 down", "! ip route get $GATEWAY | grep eth0", "ip link set eth0 up; ip route add default via $GATEWAY")},
 		{name: "api-outage", class: lastingFault, runsOnKinds: controlPlane, usesResources: resourceAPIServer, stallsAgent: apiServerUnreachable, inject: blockAPIServer},
@@ -116,7 +140,7 @@ func allActions() []*action {
 		{name: "remove-egress-address", class: lastingFault, runsOnKinds: gatewayKinds, usesResources: resourceLink, disruptsFlow: leavesThrough, inject: shellAction(
 			"ip address del $EGRESS/32 dev eth0", "! ip address show eth0 | grep $EGRESS/", "ip address add $EGRESS/32 dev eth0")},
 		{name: "pod-mac", class: lastingFault, usesResources: resourcePods, disruptsFlow: involvesPodOn, inject: changeMAC},
-		{name: "full-disk", class: lastingFault, inject: fillDisk},
+		{name: "full-disk", class: lastingFault, usesResources: resourceDisk, inject: fillDisk},
 	}
 }
 
@@ -187,34 +211,8 @@ func (f *runningFault) temporarilyAllowPort(port uint16, allow, deny func() erro
 // temporarilyAllow is like temporarilyAllowPort for any denied flow.
 func (f *runningFault) temporarilyAllow(probe *flow, allow, deny func() error) (func() error, error) {
 	f.traffic.suspendDenial(probe)
-	before := f.traffic.state(probe).arrived
-	f.afterRepair(func() error { return f.awaitDenial(probe) })
-	return deny, runUntilError(allow, func() error {
-		return f.await("the port opens", func() error {
-			if f.traffic.state(probe).arrived == before {
-				return fmt.Errorf("%s does not arrive", probe)
-			}
-			return nil
-		})
-	})
-}
-
-// awaitDenial waits until probe's packets stop arriving while an allowed control flow between the same pods continues.
-// From then on, any packet of probe that arrives counts as a violation.
-func (f *runningFault) awaitDenial(probe *flow) error {
-	const evidence = 4 // number of control packets that must arrive without a probe packet in between
-	control := f.traffic.findUDPFlow(probe.from, probe.to, publicPort)
-	arrived, controlArrived := -1, 0
-	return f.await("the port closes", func() error {
-		if now := f.traffic.state(probe).arrived; now != arrived {
-			arrived, controlArrived = now, f.traffic.state(control).arrived
-		}
-		if f.traffic.state(control).arrived < controlArrived+evidence {
-			return fmt.Errorf("%s still arrives, or %s does not", probe, control)
-		}
-		f.traffic.resumeDenial(probe)
-		return nil
-	})
+	f.afterRepair(func() error { return f.awaitVerdict(probe, denied) })
+	return deny, runUntilError(allow, func() error { return f.awaitVerdict(probe, allowed) })
 }
 
 func addNetworkPolicy(f *runningFault) (func() error, error) {
@@ -335,6 +333,18 @@ func disconnectUplink(f *runningFault) (func() error, error) {
 	return func() error { return f.cluster.Heal(f.target.name) }, runUntilError(func() error { return f.cluster.Cut(f.target.name) }, f.awaitInterruption)
 }
 
+// stallLane drops the data packets that the node receives on the lane that it uses. The lane's handshakes and the other
+// lane keep working, as with CVE-2026-52945. The first byte of a WireGuard data packet is 4.
+func stallLane(f *runningFault) (func() error, error) {
+	repair, err := shellAction(`lane=$(ip route get $REMOTE_POD | grep -o 'dev kith[01]')
+nft "table inet stall { chain filter { type filter hook input priority 0; udp dport 5182${lane#dev kith} @th,64,8 4 counter drop; }; }"`,
+		"true", "nft delete table inet stall")(f)
+	if err != nil {
+		return nil, err
+	}
+	return repair, f.await("the lane drops data", func() error { return f.runOnNode(f.target, "nft list table inet stall | grep 'packets [1-9]'") })
+}
+
 func blockAPIServer(f *runningFault) (func() error, error) {
 	repair := func() error { return f.whileNoReboot(f.cluster.ReturnAPI) }
 	if err := f.whileNoReboot(f.cluster.LoseAPI); err != nil {
@@ -383,13 +393,7 @@ func fillDisk(f *runningFault) (func() error, error) {
 	// Keep refilling the disk, as a runaway log would, so that freed space does not end the fault.
 	stopFilling := f.repeatInBackground(fill)
 	repair := func() error { return errors.Join(stopFilling(), f.cluster.FreeStateDisk(f.target.name)) }
-	f.afterRepair(func() error {
-		p, err := f.createPod(f.target, roleIdle)
-		if err == nil {
-			_, err = f.awaitSandbox(f.target, p)
-		}
-		return errors.Join(err, f.deletePod(p)())
-	})
+	f.afterRepair(func() error { return f.startAndDeletePod(f.target) })
 	// The agent appends to a file, so pods still start until that file's last block is full. A long fault therefore
 	// starts pods until one fails. A short fault starts only one.
 	const maxPods = 12

@@ -288,6 +288,15 @@ func (c *testCluster) deletePod(p pod) func() error {
 	return c.kubectlStep("delete", "--ignore-not-found", "--wait=false", "pod", p.name)
 }
 
+// startAndDeletePod waits until a new pod starts on a node.
+func (c *testCluster) startAndDeletePod(n *node) error {
+	p, err := c.createPod(n, roleIdle)
+	if err == nil {
+		_, err = c.awaitSandbox(n, p)
+	}
+	return errors.Join(err, c.deletePod(p)())
+}
+
 func (c *testCluster) awaitDeletions() error {
 	return c.awaitEvery(time.Second, "the deleted pods are gone", func() error {
 		names, err := c.cluster.Kubectl(c.ctx, "get", "pods", "-o", "jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}")
@@ -379,12 +388,15 @@ func (c *testCluster) whileNoReboot(do func() error) error {
 }
 
 func (c *testCluster) runOnNode(n *node, script string) error {
-	return c.whileNoReboot(func() error {
-		if _, err := c.cluster.ExecRun(n.name, "sh", "-ec", script); err != nil {
-			return fmt.Errorf("%q on %s: %w", script, n.name, err)
-		}
-		return nil
-	})
+	_, err := c.outputOnNode(n, script)
+	return err
+}
+
+func (c *testCluster) outputOnNode(n *node, script string) (out string, err error) {
+	if err = c.whileNoReboot(func() error { out, err = c.cluster.ExecRun(n.name, "sh", "-ec", script); return err }); err != nil {
+		return out, fmt.Errorf("%q on %s: %w", script, n.name, err)
+	}
+	return out, nil
 }
 
 // runInPod runs a script in a pod's network namespace, using the test machine's file system and programs.

@@ -23,7 +23,16 @@ func TestEachInvariantDetectsOnlyItsOwnViolation(t *testing.T) {
 		return []statusRun{{interval: span(second, second+1), exitCode: exitCode}}
 	}
 	cut, rebooted := faults("line-outage", second, 0, 50), faults("reboot", second, 0, 10)
-	const none, delivered, readable, late, unreported, stale, foreign, lost = -1, 0, 1, 2, 3, 4, 5, 6
+	const none, delivered, readable, late, unreported, stale, foreign, lost, unenforced, lateRestore = -1, 0, 1, 2, 3, 4, 5, 6, 7, 8
+	ignoredUntil := func(until int, runs []statusRun, alerts ...string) roundHistory {
+		runs[0].alerts = alerts
+		return roundHistory{faults: faults("refused-watch", second, 0, 90), policyChanges: []policyChange{{flow: podFlow, interval: span(0, until)}}, statusRuns: runs}
+	}
+	restored := func(outcome faultRecord) roundHistory {
+		all := faults("etcd-restore", first, 0, 10)
+		all[0].caughtUpAt, all[0].agentRestarted = outcome.caughtUpAt, outcome.agentRestarted
+		return roundHistory{faults: all}
+	}
 	inbound := func(to *endpoint, second int) roundHistory {
 		return roundHistory{faults: rebooted, deniedDeliveries: []probe{{flow: &flow{from: newNode(3, "outside", externalHost).hostNetwork, to: to}, sent: at(second)}}}
 	}
@@ -54,6 +63,17 @@ func TestEachInvariantDetectsOnlyItsOwnViolation(t *testing.T) {
 		"unreported pod start":      {roundHistory{failedStarts: []failedStart{{"web", span(0, 40)}}, statusRuns: status(31, 0)}, unreported},
 		"error soon after a repair": {roundHistory{faults: cut, statusRuns: status(109, 1)}, none},
 		"error long after a repair": {roundHistory{faults: cut, statusRuns: status(110, 1)}, stale},
+
+		"young policy change":            {ignoredUntil(90, status(59, 0)), none},
+		"enforced policy change":         {ignoredUntil(59, status(60, 0)), none},
+		"reported policy change":         {ignoredUntil(90, status(60, 1), "up 0"), none},
+		"policy change without alert":    {ignoredUntil(90, status(60, 1)), unenforced},
+		"policy change with exit code 0": {ignoredUntil(90, status(60, 0), "up 0"), unenforced},
+		"timely restore":                 {restored(faultRecord{caughtUpAt: at(70)}), none},
+		"late restore":                   {restored(faultRecord{caughtUpAt: at(71)}), lateRestore},
+		"restore with a restart":         {restored(faultRecord{caughtUpAt: at(20), agentRestarted: true}), lateRestore},
+		"stalled lane is left":           {roundHistory{faults: faults("stalled-lane", second, 0, 50), outages: outages(0, 15)}, none},
+		"stalled lane is kept":           {roundHistory{faults: faults("stalled-lane", second, 0, 50), outages: outages(0, 50)}, late},
 	} {
 		c.interval = span(0, 200)
 		for i, inv := range allInvariants() {

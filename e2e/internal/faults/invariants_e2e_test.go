@@ -15,6 +15,8 @@ const (
 	statusLimit = 30 * time.Second
 	// healthyLimit is how long kith status may keep reporting a problem after the last fault is repaired.
 	healthyLimit = time.Minute
+	// enforcementLimit is how long a node may ignore a policy change before kith status and an alert must report it.
+	enforcementLimit = time.Minute
 )
 
 type invariant struct {
@@ -33,6 +35,8 @@ func allInvariants() []invariant {
 		{"kith status succeeds a minute after the repair", findStaleStatusErrors},
 		{"selected pods leave only from a gateway's address", func(h *roundHistory) []string { return h.foreignSources }},
 		{"no node is lost", func(h *roundHistory) []string { return h.lostNodes }},
+		{"a minute after a policy change, every node enforces it, or kith status and an alert report it", findUnreportedPolicyChanges},
+		{"policies and pod starts work within a minute of an etcd restore, with no agent restart", findLateRestores},
 	}
 }
 
@@ -47,6 +51,7 @@ type roundHistory struct {
 	foreignSources   []string // other source IPs that the external host has seen from selected pods
 	lostNodes        []string
 	failedStarts     []failedStart
+	policyChanges    []policyChange
 	statusRuns       []statusRun
 }
 
@@ -72,6 +77,9 @@ type faultRecord struct {
 	rebooted bool
 	// agentReadyAt is when the agent of a rebooted node was first seen to be ready.
 	agentReadyAt time.Time
+	// caughtUpAt is when policies and pod starts worked on all nodes after an etcd restore.
+	caughtUpAt     time.Time
+	agentRestarted bool // between the restore and caughtUpAt
 }
 
 // outage is a gap of at least minOutage between two replies on an allowed flow.
@@ -93,6 +101,7 @@ type statusRun struct {
 	interval
 	exitCode int
 	output   string
+	alerts   []string // the samples for which an alert's expression held at the start of the run
 }
 
 func findDeniedDeliveries(h *roundHistory) []string {
@@ -151,8 +160,11 @@ func (h *roundHistory) recoveryTime(o outage) time.Duration {
 	for _, f := range h.faults {
 		// A stalled agent is no excuse for a broken flow by itself. But it cannot restore a flow that another fault
 		// broke, so it may prolong that outage.
-		involved := involvesNode(f.target, o.flow) || f.cutsOffAPIServer()
+		involved := involvesNode(f.target, o.flow) || f.cutsOffAPIServer() || f.stallsAgent == watchesRefused
 		explains := disrupts(f) || disrupted && f.stallsAgent != 0 && involved
+		if f.healsItself {
+			f.to = f.from
+		}
 		if explains && f.from.Before(o.to) && f.from.Sub(repaired) <= recoveryLimit {
 			repaired = latestTime(repaired, f.to)
 		}
@@ -193,12 +205,16 @@ func (h *roundHistory) overdueFailure(run statusRun) (failureSpan, bool) {
 	return failureSpan{}, false
 }
 
+// reportsFailure reports whether a run of kith status exited with 1. Exit code 2 means that the CLI could not list the
+// agents, which also counts while the API server is unreachable.
+func (h *roundHistory) reportsFailure(run statusRun) bool {
+	withoutAPI := slices.ContainsFunc(h.faults, func(f faultRecord) bool { return f.cutsOffAPIServer() && f.overlaps(run.interval) })
+	return run.exitCode == 1 || run.exitCode == 2 && withoutAPI
+}
+
 func findUnreportedFailures(h *roundHistory) (violations []string) {
 	for _, run := range h.statusRuns {
-		// Exit code 2 means that the CLI could not list the agents, which is acceptable while the API server is
-		// unreachable.
-		withoutAPI := slices.ContainsFunc(h.faults, func(f faultRecord) bool { return f.cutsOffAPIServer() && f.overlaps(run.interval) })
-		if f, found := h.overdueFailure(run); found && run.exitCode != 1 && (run.exitCode != 2 || !withoutAPI) {
+		if f, found := h.overdueFailure(run); found && !h.reportsFailure(run) {
 			violations = append(violations, fmt.Sprintf("got exit code %d at %s, want 1: %s failed from %s", run.exitCode, formatLogTime(run.from), f.subject, f.interval))
 		}
 	}

@@ -15,6 +15,7 @@ const (
 	adminDeniedPort               // the NetworkPolicy allows all pods, but an Admin-tier policy denies untrusted pods
 	// egress: the only port on which a trusted pod may reach anything but another trusted pod
 	nodePort
+	everyNodePort // denied, except while everyNodePolicy exists
 
 	// Each of the next four ports is denied, except while the action of the same name allows it.
 	networkPolicyPort
@@ -122,6 +123,7 @@ func addFlows(t *trafficGenerator, nodes []*node) {
 				t.addFlow(allowed, udp, a.hostNetwork, b.hostNetwork, nodePort)
 			}
 		}
+		t.addFlow(denied, udp, a.untrustedPod, a.trustedPod, everyNodePort)
 		b := a.next
 		t.addFlow(allowed, udp, a.trustedPod, b.hostNetwork, nodePort)
 		t.addFlow(allowed, udp, a.hostNetwork, b.untrustedPod, publicPort)

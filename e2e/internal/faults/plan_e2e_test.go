@@ -65,17 +65,34 @@ func newPlan(seed, count int, table []*action, nodes []nodeKind) (rounds faultPl
 	p := planner{random: rand.New(rand.NewPCG(uint64(seed), 0)), actions: table, nodes: nodes}
 	lasting := slices.DeleteFunc(slices.Clone(table), func(a *action) bool { return a.class != lastingFault })
 	const pair = longRoundActions + shortRoundActions
-	for turn := seed * ((count + pair - 1) / pair); count > 0; {
+	for i, turn := 0, seed*((count+pair-1)/pair); count > 0; i++ {
 		var r planRound
 		size, spread := shortRoundActions, shortRoundSpread
-		if len(rounds)%2 == 0 && len(lasting) > 0 {
+		if i%2 == 0 && len(lasting) > 0 {
 			size, spread = longRoundActions, longRoundSpread
 			long, _ := p.pickNode(lasting[turn%len(lasting)], nil)
 			long.holdFor = p.randomDuration(minLongHold, maxLongHold)
 			r, turn = planRound{long}, turn+1
 		}
 		r = p.fillRound(r, min(size, count), spread)
-		rounds, count = append(rounds, r), count-len(r)
+		rounds, count = append(rounds, r.splitOffLoneSteps()...), count-len(r)
+	}
+	return rounds
+}
+
+// splitOffLoneSteps returns a round for each step that must run alone, followed by a round with the other steps.
+func (r planRound) splitOffLoneSteps() (rounds faultPlan) {
+	var others planRound
+	for _, s := range r {
+		if s.runsAlone {
+			s.startAfter = 0
+			rounds = append(rounds, planRound{s})
+		} else {
+			others = append(others, s)
+		}
+	}
+	if len(others) > 0 {
+		rounds = append(rounds, others)
 	}
 	return rounds
 }
@@ -113,7 +130,8 @@ func (p *planner) fillRound(r planRound, size int, spread time.Duration) planRou
 func (p *planner) pickNode(a *action, r planRound) (planStep, bool) {
 	for _, node := range p.random.Perm(len(p.nodes)) {
 		conflicts := func(s planStep) bool {
-			return s.node == node && (s.action == a || s.usesResources&a.usesResources != 0)
+			shared := s.usesResources & a.usesResources
+			return shared&clusterResources != 0 || s.node == node && (s.action == a || shared != 0)
 		}
 		if a.runsOn(p.nodes[node]) && !slices.ContainsFunc(r, conflicts) {
 			return planStep{action: a, node: node}, true

@@ -68,8 +68,9 @@ type roundRun struct {
 	start  time.Time
 	faults []*runningFault
 
-	mu         sync.Mutex
-	statusRuns []statusRun
+	mu            sync.Mutex
+	statusRuns    []statusRun
+	policyChanges []*policyChange
 }
 
 // roundResult is the recorded history of a round, and the invariant violations found in it.
@@ -122,7 +123,7 @@ func (c *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir s
 }
 
 // watchUntilRecovered polls until the cluster has recovered. Meanwhile it runs kith status whenever an invariant
-// requires a particular exit code: during a long failure, and after the last repair.
+// requires a particular exit code: during a long failure, while a policy change is overdue, and after the last repair.
 func (r *roundRun) watchUntilRecovered(minQuiet time.Duration) error {
 	var last statusRun
 	for dumped := false; ; time.Sleep(pollInterval) {
@@ -144,11 +145,21 @@ func (r *roundRun) watchUntilRecovered(minQuiet time.Duration) error {
 		case done && sinceRepair > waitTimeout:
 			return errors.Join(fmt.Errorf("the cluster has not recovered after %s: %s", waitTimeout, last.problems()), trafficErr)
 		case time.Since(last.to) < cliInterval:
-		case h.hasLongFailure() || repaired && !healthy && sinceRepair >= minQuiet && (trafficErr == nil || sinceRepair >= healthyLimit):
-			last = r.runStatus()
-			r.statusRuns = append(r.statusRuns, last)
+		case h.hasLongFailure() || h.hasOverdueChange() || repaired && !healthy && sinceRepair >= minQuiet && (trafficErr == nil || sinceRepair >= healthyLimit):
+			last = r.recordStatusAndAlerts()
 		}
 	}
+}
+
+func (r *roundRun) recordStatusAndAlerts() statusRun {
+	alerts := make(chan []string, 1)
+	go func() { alerts <- r.scrapeAlerts() }()
+	run := r.runStatus()
+	run.alerts = <-alerts
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.statusRuns = append(r.statusRuns, run)
+	return run
 }
 
 // hasLongFailure reports whether an outage or a pod start failure has lasted statusLimit and may still be ongoing.
@@ -176,6 +187,9 @@ func (r *roundRun) snapshotHistory() (*roundHistory, error) {
 			}
 			h.faults = append(h.faults, record)
 		}
+	}
+	for _, c := range r.policyChanges {
+		h.policyChanges = append(h.policyChanges, *c)
 	}
 	r.mu.Unlock()
 	r.traffic.addToHistory(h)
@@ -276,6 +290,9 @@ func (h *roundHistory) timeline() string {
 	var lines []string
 	for _, f := range h.faults {
 		lines = append(lines, fmt.Sprintf("%s %s on n%d", f.interval, f.name, f.target.index+1))
+		if !f.caughtUpAt.IsZero() {
+			lines = append(lines, fmt.Sprintf("%s   policies and pod starts catch up", interval{f.to, f.caughtUpAt}))
+		}
 	}
 	for _, o := range h.outages {
 		lines = append(lines, fmt.Sprintf("%s   no reply: %s", o.interval, o.flow))
@@ -284,7 +301,10 @@ func (h *roundHistory) timeline() string {
 		lines = append(lines, fmt.Sprintf("%s   no sandbox: %s", s.interval, s.pod))
 	}
 	for _, run := range h.statusRuns {
-		lines = append(lines, fmt.Sprintf("%s   kith status exits %d: %s", run.interval, run.exitCode, run.problems()))
+		lines = append(lines, fmt.Sprintf("%s   kith status exits %d: %s; alerts: %s", run.interval, run.exitCode, run.problems(), run.alerts))
+	}
+	for _, c := range h.policyChanges {
+		lines = append(lines, fmt.Sprintf("%s   not yet %s: %s", c.interval, c.want, c.flow))
 	}
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
@@ -305,5 +325,6 @@ func (h *roundHistory) summary() string {
 			overdue++
 		}
 	}
-	return fmt.Sprintf("%.0f s, last repair at %.0f s; %s; %d status checks during failures", h.length().Seconds(), h.lastRepair().Sub(h.from).Seconds(), slowest, overdue)
+	return fmt.Sprintf("%.0f s, last repair at %.0f s; %s; %d status checks during failures, %d during overdue policy changes",
+		h.length().Seconds(), h.lastRepair().Sub(h.from).Seconds(), slowest, overdue, h.countOverdueChangeChecks())
 }
