@@ -173,7 +173,7 @@ func (t *taskRunner) findNetnsMounts() []string {
 
 // findKithFiles returns the files that the cleanup must remove, except for the record.
 func (t *taskRunner) findKithFiles(r installrecord.Record) []string {
-	paths := slices.Concat(t.findConflists(r), t.findPlugins(r), t.findNetnsMounts())
+	paths := slices.Concat(t.findConflists(r), t.findPlugins(r), t.findNetnsMounts(), t.findBootFiles(r))
 	for _, dir := range r.RunDirs {
 		paths = append(paths, findRunFiles(t.hostPath(dir))...)
 	}
