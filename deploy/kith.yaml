@@ -3095,6 +3095,15 @@ rules:
     resources: [leases]
     # Each agent publishes its status in a Lease. The admission policy kith-status narrows writes to the Lease of its own pod.
     verbs: [list, watch, create, update]
+  - apiGroups: [apps]
+    # With bootProtection, a stopping agent removes its saved rules if Kith is being uninstalled or rolled back.
+    resources: [daemonsets]
+    resourceNames: [kith]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kith]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -3728,6 +3737,8 @@ data:
       # A node whose agent has not reached the API server for this long opens the management ports that a NodeFirewall restricts.
       # From `30s` to `24h`.
       #reopenManagementAfter: 10m
+      # Let tenants' audit annotations switch enforcement off. With `false`, their NetworkPolicies stay enforced.
+      #tenantAudit: true
 
     # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
     # limited when the table is 80% full.
@@ -3769,6 +3780,10 @@ data:
     # Also encrypt traffic to the IPs of other nodes: hostNetwork pods, hostPorts, NodePorts and the nodes' own processes. Traffic
     # between sites is encrypted regardless (docs/concepts/node-encryption.md).
     #encryptNodes: false
+
+    # Save the node firewall, and with `encryptNodes` a guard against unencrypted traffic, for the next boot. Each node needs the
+    # systemd unit that loads them (docs/operations/boot-protection.md).
+    #bootProtection: false
 
     # Traffic to node IPs, with `encryptNodes` and between sites.
     #nodeTraffic:
@@ -3828,7 +3843,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: be437ccc63ad0299a2435fcddda939fca398d875ff467969b155c708d4c76201
+        checksum/config: 80a0df115373dca75e86a2bd2e7933d434654e0ae36a964ffbfe671a44ed635a
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -3923,7 +3938,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: be437ccc63ad0299a2435fcddda939fca398d875ff467969b155c708d4c76201
+        checksum/config: 80a0df115373dca75e86a2bd2e7933d434654e0ae36a964ffbfe671a44ed635a
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
