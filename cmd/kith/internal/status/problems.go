@@ -177,7 +177,7 @@ func unconfirmedTunnels(r *agentapi.Report, ready map[string]bool, found []agent
 			running = !slices.ContainsFunc(r.Members, func(m agentapi.Member) bool { return m.Node == peer && m.State != agentapi.Alive })
 		}
 		hasAnswered := slices.ContainsFunc(r.Ways, func(w agentapi.Way) bool { return w.Node == peer && w.RoundTrip > 0 })
-		hasError := slices.ContainsFunc(found, func(p agentapi.Problem) bool { return p.Object == "node "+peer && p.Severity == agentapi.SeverityError })
+		hasError := slices.ContainsFunc(found, func(p agentapi.Problem) bool { return p.Object == "node "+peer && problems.IsNetworkError(p) })
 		if running && !hasAnswered && !hasError {
 			all = append(all, problems.WithDefaults(agentapi.Problem{
 				Code: problems.CodeTunnelUnconfirmed, Object: "node " + peer, Detail: "it has not answered a probe through the WireGuard tunnel yet",
@@ -196,7 +196,7 @@ func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (al
 	}
 	explained, hasTunnel := map[string]bool{}, map[string]bool{}
 	for _, d := range r.Diagnostics {
-		explained[d.Object] = explained[d.Object] || d.Severity == agentapi.SeverityError
+		explained[d.Object] = explained[d.Object] || problems.IsNetworkError(d)
 	}
 	for _, peer := range r.Peers {
 		hasTunnel[peer.Node] = true
