@@ -43,6 +43,16 @@ func (p Policy) InAudit(namespace string) bool {
 	return p.Mode == Audit || p.Mode == Unsaid && p.Tier == NetworkPolicy && Audits(namespace)
 }
 
+// WithoutTenantAudit returns a NetworkPolicy that is enforced regardless of its own annotations and its Namespace's, and
+// reports whether it had audit mode or an enforcement window of its own. It returns a ClusterNetworkPolicy unchanged.
+func (p Policy) WithoutTenantAudit() (enforced Policy, overridden bool) {
+	if p.Tier == NetworkPolicy {
+		overridden = p.Mode == Audit || p.Term != Term{}
+		p.Mode, p.Term = Enforce, Term{}
+	}
+	return p, overridden
+}
+
 // SetAside separates the unenforced policies from the enforced ones. It returns a copy of c in which Audited holds the
 // policies that are in audit mode or outside their enforcement window at time now, and Policies holds the rest. It also
 // applies [LimitDomains], so that both lists have the rules that the agents use.
@@ -50,6 +60,9 @@ func (c Cluster) SetAside(now time.Time) Cluster {
 	all := LimitDomains(slices.Concat(c.Policies, c.Audited))
 	c.Policies, c.Audited = nil, nil
 	for _, p := range all {
+		if c.IgnoreTenantAudit {
+			p, _ = p.WithoutTenantAudit()
+		}
 		i := slices.IndexFunc(c.Namespaces, func(n identity.Namespace) bool { return n.Name == p.Namespace })
 		if i >= 0 && p.InAudit(c.Namespaces[i].Mode) || i < 0 && p.InAudit("") || !p.Term.Covers(now) {
 			c.Audited = append(c.Audited, p)

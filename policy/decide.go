@@ -23,6 +23,8 @@ type Cluster struct {
 	Answers []Answer
 	// APIServer holds the TCP endpoints of the Service default/kubernetes.
 	APIServer []netip.AddrPort
+	// IgnoreTenantAudit makes SetAside apply [Policy.WithoutTenantAudit] to every policy.
+	IgnoreTenantAudit bool
 }
 
 // Flow is a connection between its real endpoints: after Service DNAT and before masquerading.
