@@ -95,6 +95,7 @@ func Run(ctx context.Context, o Options) error {
 	maps.Copy(tasks, a.egress.tasks())
 	maps.Copy(tasks, a.firewall.tasks())
 	maps.Copy(tasks, a.bootTasks(a.boot))
+	maps.Copy(tasks, a.objectEventTasks(&a.policy.tenantAudit))
 	// The enforcer stops last, because other tasks need it to roll back unfinished work.
 	return task.Run(a.inputs.monitor.Observe(ctx), map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
 }

@@ -32,10 +32,10 @@ func (a *agent) currentEvents() []events.Event {
 	m := a.mesh.joined.Get()
 	isLeader := m != nil && isFirstAlive(a.node, m.gossip.Members())
 	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
-		// Omit rejected policies and self-check mismatches, which get one Event each below. Omit cluster-wide problems
-		// unless this agent is the leader, and those that may not be problems at all.
-		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeKernelDisagrees || p.Severity == agentapi.SeverityUnknown ||
-			!isLeader && isClusterWide(p)
+		// Omit rejected policies, ignored audit annotations and self-check mismatches, which get one Event each. Omit
+		// cluster-wide problems unless this agent is the leader, and those that may not be problems at all.
+		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeAuditIgnored || p.Code == agentapi.CodeKernelDisagrees ||
+			p.Severity == agentapi.SeverityUnknown || !isLeader && isClusterWide(p)
 	}))
 	for _, d := range a.policy.selfCheck.State().Kept {
 		if time.Since(d.Last) < time.Hour {

@@ -60,6 +60,7 @@ type policyComponent struct {
 
 	flowOutputs flowOutputs
 
+	tenantAudit     tenantAuditFilter
 	domainLimiter   policykube.DomainLimiter
 	problems        policykube.Problems        // errors in invalid or oversized policies
 	appliedPolicies policykube.AppliedPolicies // the ClusterNetworkPolicies that the kernel enforces
@@ -102,8 +103,11 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 	// instead of method values.
 	pc.history = pc.newHistoryRecorder(api)
 	pc.identityWatch = identitykube.New(api.typed, pc.withHistory(identitykube.Sink{
-		Pods:       func(c identity.PodChange) { pc.input.Pods(c) },
-		Namespaces: func(c identity.NamespaceChange) { pc.input.Namespaces(c) },
+		Pods: func(c identity.PodChange) { pc.input.Pods(c) },
+		Namespaces: func(c identity.NamespaceChange) {
+			pc.tenantAudit.noteNamespaces(pc.cfg.Policy, c)
+			pc.input.Namespaces(c)
+		},
 	}))
 	if pc.policyWatch, err = policykube.New(api.typed, api.metadata, pc.onPolicyChange); err != nil {
 		return err
@@ -192,7 +196,7 @@ func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 }
 
 func (pc *policyComponent) onPolicyChange(c policykube.Change) {
-	c = c.Bounded(pc.cfg.Policy.MaxElements)
+	c = pc.tenantAudit.filterPolicy(pc.cfg.Policy, c).Bounded(pc.cfg.Policy.MaxElements)
 	for _, limited := range pc.domainLimiter.Apply(c) {
 		pc.applyPolicyChange(limited)
 	}
@@ -242,6 +246,7 @@ func (pc *policyComponent) diagnostics() []agentapi.Problem {
 		pc.input.Diagnostics(), pc.conntrackLimiter.Diagnostics(), pc.fqdnTracker.Diagnostics(), pc.flowRecorder.Diagnostics(), pc.selfCheck.Diagnostics(), pc.enforcer.Diagnostics(),
 		pc.flowOutputs.diagnostics(),
 		pc.historyDiagnostics(),
+		pc.tenantAudit.diagnostics(),
 		pc.apiServerDiagnostics(),
 		pc.digestExchange.Diagnostics(len(pc.validatedNodes.List())),
 	)
