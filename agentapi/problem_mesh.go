@@ -13,7 +13,7 @@ const (
 	// CodeGossipPortBlocked means that a node's agent responds through the tunnel, but not on its gossip port. The
 	// severity is error.
 	CodeGossipPortBlocked Code = "GossipPortBlocked"
-	// CodeGossipKeyWanted means that the Secret kith-gossip is invalid.
+	// CodeGossipKeyWanted means that the Secret kith-gossip is invalid or missing.
 	CodeGossipKeyWanted Code = "GossipKeyWanted"
 	// CodeGossipDropped means that gossip from a node exceeded a rate or size limit.
 	CodeGossipDropped Code = "GossipDropped"

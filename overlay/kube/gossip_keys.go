@@ -3,7 +3,6 @@ package kube
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -13,13 +12,12 @@ import (
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/task"
 )
@@ -45,9 +43,13 @@ type GossipKeys struct {
 	changed        task.Signal
 	onAcceptedKeys func(map[string]claim.Acceptance)
 
-	mu      sync.Mutex
-	keys    [][]byte
-	problem string
+	mu             sync.Mutex
+	keys           [][]byte
+	problem        string
+	missing        string
+	accepted       map[string]claim.Acceptance
+	readFromSecret bool   // keys came from the Secret, not from the disk cache
+	rotateTo       string // the Secret's rotateToAnnotation
 }
 
 // NewGossipKeys returns a watcher that does nothing until Run is called. It serves the cached keys until it has read
@@ -62,7 +64,7 @@ func (g *GossipKeys) Keys() ([][]byte, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.keys) == 0 {
-		return nil, errors.New("the gossip key is not known yet: " + cmp.Or(g.problem, "waiting for Secret "+gossipSecret))
+		return nil, errors.New("the gossip key is not known yet: " + cmp.Or(g.missing, g.problem, "waiting for Secret "+gossipSecret))
 	}
 	return slices.Clone(g.keys), nil
 }
@@ -74,48 +76,36 @@ func (g *GossipKeys) Problem() string {
 	return g.problem
 }
 
+// Accepted returns the signing key that an administrator has approved for a node, or the zero value.
+func (g *GossipKeys) Accepted(node string) claim.Acceptance {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.accepted[node]
+}
+
 // Changed returns a new subscription to changes of Keys.
 func (g *GossipKeys) Changed() <-chan struct{} { return g.changed.Subscribe() }
 
-// Run watches the Secret until ctx is canceled, and creates it if it does not exist at startup.
+// Run watches the Secret until ctx is canceled, and creates it whenever it does not exist.
 func (g *GossipKeys) Run(ctx context.Context) error {
-	factory := informers.NewSharedInformerFactoryWithOptions(g.client, 0, informers.WithNamespace(g.namespace),
-		informers.WithTweakListOptions(func(o *metav1.ListOptions) {
-			o.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, gossipSecret).String()
-		}))
-	informer := factory.Core().V1().Secrets().Informer()
-	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    g.handleSecret,
-		UpdateFunc: func(_, secret any) { g.handleSecret(secret) },
+	var deleted task.Signal
+	informer := apiwatch.NewInformer(g.client.CoreV1().Secrets(g.namespace), apiwatch.Options{
+		Name: "secrets/gossip", FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, gossipSecret).String(), Auxiliary: true,
+	}, func(_, secret any) {
+		if secret == nil {
+			deleted.Notify()
+		} else {
+			g.handleSecret(secret)
+		}
 	})
-	if err != nil {
-		return fmt.Errorf("watch secret %s: %w", gossipSecret, err)
-	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		informer.RunWithContext(ctx)
+		informer.Run(ctx)
 	}()
 	defer func() { <-done }()
-	if cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) && len(informer.GetStore().List()) == 0 {
-		_, err = task.Retry(ctx, g.log, "gossip key", func() (struct{}, error) { return struct{}{}, g.createSecret(ctx) })
-	}
-	<-ctx.Done()
-	return task.IgnoreCanceled(ctx, err)
-}
-
-// createSecret creates the Secret with a random key. If another agent creates the Secret first, that is not an error,
-// and the watch delivers that agent's key.
-func (g *GossipKeys) createSecret(ctx context.Context) error {
-	fresh := make([]byte, gossipKeyLength)
-	rand.Read(fresh)
-	secret := &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: gossipSecret, Namespace: g.namespace},
-		Data:       map[string][]byte{gossipSecretKey: []byte(base64.StdEncoding.EncodeToString(fresh))},
-	}
-	_, err := g.client.CoreV1().Secrets(g.namespace).Create(ctx, secret, metav1.CreateOptions{})
-	if err != nil && !apierrors.IsAlreadyExists(err) {
-		return fmt.Errorf("create secret %s/%s: %w", g.namespace, gossipSecret, err)
+	if cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) {
+		g.keepSecret(ctx, func() bool { return len(informer.List()) > 0 }, deleted.Subscribe())
 	}
 	return nil
 }
@@ -130,7 +120,8 @@ func (g *GossipKeys) handleSecret(object any) {
 	keys, err := parseGossipKeys(secret)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.problem = ""
+	g.problem, g.missing = "", ""
+	g.accepted = accepted
 	if joined := errors.Join(err, acceptErr); joined != nil {
 		g.problem = joined.Error()
 		g.log.Error("ignoring invalid entries of the gossip Secret", "error", joined)
@@ -138,6 +129,7 @@ func (g *GossipKeys) handleSecret(object any) {
 	if err != nil {
 		return
 	}
+	g.readFromSecret, g.rotateTo = true, secret.Annotations[rotateToAnnotation]
 	if slices.EqualFunc(keys, g.keys, slices.Equal[[]byte]) {
 		return
 	}

@@ -20,6 +20,14 @@ func (mc *meshComponent) diagnostics() []agentapi.Problem {
 	if detail := mc.gossipKeys.Problem(); detail != "" {
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeGossipKeyWanted, Detail: detail}))
 	}
+	if detail := mc.gossipKeys.Missing(); detail != "" {
+		out = append(out, problems.WithDefaults(agentapi.Problem{
+			Code: agentapi.CodeGossipKeyWanted, Detail: detail,
+			Effect: "Agents keep their gossip keys, but new nodes cannot join, and keys can be neither rotated nor accepted.",
+			Remedy: "The agents restore it within 15 seconds. If they cannot, run `kubectl -n " + agentNamespace() +
+				" create secret generic kith-gossip --from-literal=key=$(head -c 32 /dev/urandom | base64)`.",
+		}))
+	}
 	for _, detail := range mc.admissionCheck.Problems() { // each text includes its effect and remedy
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Detail: detail}))
 	}
