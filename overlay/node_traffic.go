@@ -77,7 +77,7 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 		}
 		claimants := b.nodesByIP[addr]
 		if len(claimants) > 1 {
-			b.problems.add(DuplicateAddress, claimants[1], "address %s also belongs to node %s", addr, claimants[0])
+			b.problems.add(b.duplicateKind(claimants[0], claimants[1]), claimants[1], "address %s also belongs to node %s", addr, claimants[0])
 		}
 		if slices.Contains(claimants, b.local.Name) {
 			continue
@@ -95,6 +95,19 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 		}
 	}
 	return allowed
+}
+
+// duplicateKind returns the problem of two nodes that list the same IP. Within a site, usually a new machine has the IP
+// of a dead one. The IP still does not move to the new node, because a node could then take over the encrypted traffic
+// of any node that is briefly down.
+func (b *meshBuilder) duplicateKind(older, newer string) ProblemKind {
+	site := func(name string) string {
+		return b.nodes[slices.IndexFunc(b.nodes, func(n Node) bool { return n.Name == name })].Labels[SiteLabel]
+	}
+	if b.routing.EncryptNodes && site(older) == site(newer) {
+		return AddressReused
+	}
+	return DuplicateAddress
 }
 
 // routingTableForNode returns the routing table for a node's IPs, or 0 if traffic to them stays outside the tunnel.

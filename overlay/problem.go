@@ -28,6 +28,9 @@ const (
 	// CIDRCoversReserved reports a CIDR that stays granted although a gateway or DNS server has appeared in it.
 	CIDRCoversReserved ProblemKind = "cidr-covers-reserved"
 
+	// AddressReused is a DuplicateAddress within one site while node traffic is encrypted.
+	AddressReused ProblemKind = "address-reused"
+
 	NotMigrated        ProblemKind = "not-migrated"
 	NodeTrafficPending ProblemKind = "node-traffic-pending"
 	NodeTrafficRefused ProblemKind = "node-traffic-refused"
