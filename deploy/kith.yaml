@@ -3258,7 +3258,7 @@ rules:
 ---
 # An agent publishes its signing key and claim as annotations of the Node that its token names. This is the mesh's root of
 # trust: without this policy, a compromised node could replace another node's signing key and act as that node. An agent may
-# also remove its Node's startup taint and set NetworkUnavailable to False.
+# also remove its Node's startup taint and set NetworkUnavailable to False, or to True while its new signing key is not accepted.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -3346,8 +3346,9 @@ spec:
     - expression: >-
         variables.newConditions == variables.oldConditions
         || (variables.newConditions.filter(c, c.type != 'NetworkUnavailable') == variables.oldConditions.filter(c, c.type != 'NetworkUnavailable')
-        && variables.newConditions.filter(c, c.type == 'NetworkUnavailable').map(c, c.status) == ['False'])
-      message: a Kith agent may only set the condition NetworkUnavailable to False
+        && variables.newConditions.filter(c, c.type == 'NetworkUnavailable')
+        .map(c, c.status == 'False' || (c.status == 'True' && has(c.reason) && c.reason == 'KithKeyNotAccepted')) == [true])
+      message: a Kith agent may only set the condition NetworkUnavailable to False, or to True with the reason KithKeyNotAccepted
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -14,8 +14,8 @@ import (
 )
 
 // TestNewSigningKeyRequiresAcceptance restarts an agent with a new signing key under the same Node object. The other
-// nodes must keep their peers unchanged, and report the node with the command that accepts its key. That command must
-// restore the mesh.
+// nodes must keep their peers unchanged, and report the node with the command that accepts its key. The node must take no
+// pods until that command has restored the mesh.
 func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -38,6 +38,14 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 			t.Errorf("%s: the key of peer %s changed to %s before it was accepted", r.Node, victim, peerPublicKey(r, victim))
 		}
 	}
+	unschedulable := func() bool {
+		return strings.Contains(kubectl(ctx, t, "get", "node", victim, "-o", "jsonpath={.spec.taints[*].key}"), "network-unavailable")
+	}
+	awaitAgentStatuses(ctx, t, "only that node takes no pods, and it says why", func(all []fixture.AgentStatus) bool {
+		return unschedulable() && !slices.ContainsFunc(all, func(r fixture.AgentStatus) bool {
+			return r.Ready == (r.Node == victim) || !r.Ready && !strings.Contains(strings.Join(r.Reasons, " "), command)
+		})
+	})
 	// Wait for the pod's phase: the agent starts before the kubelet reports the pod as Running, and the CLI cannot exec
 	// into a Pending pod.
 	kubectl(ctx, t, "-n", "kith-system", "wait", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim,
@@ -47,7 +55,8 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	awaitAgentStatuses(ctx, t, "all nodes are ready and see each other", func(all []fixture.AgentStatus) bool {
-		return countNodesWithProblem(all, command) == 0 && !slices.ContainsFunc(all, func(r fixture.AgentStatus) bool { return !allMembersAlive(r) || !r.Ready })
+		return !unschedulable() && countNodesWithProblem(all, command) == 0 &&
+			!slices.ContainsFunc(all, func(r fixture.AgentStatus) bool { return !allMembersAlive(r) || !r.Ready })
 	})
 	awaitAgentPods(ctx, t)
 	for _, r := range allAgentStatuses(t) {

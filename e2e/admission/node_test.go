@@ -80,6 +80,9 @@ func TestAgentMayOnlyClearItsTaintAndCondition(t *testing.T) {
 			n.Annotations = map[string]string{"example.com/x": "x"}
 		}, "annotations kith.network/*"},
 		{"NetworkUnavailable True", status, set(corev1.NodeNetworkUnavailable, corev1.ConditionTrue), condition},
+		{"NetworkUnavailable True for a new signing key", status, func(n *corev1.Node) {
+			n.Status.Conditions[1].Status, n.Status.Conditions[1].Reason = corev1.ConditionTrue, "KithKeyNotAccepted"
+		}, ""},
 		{"NetworkUnavailable Unknown", status, set(corev1.NodeNetworkUnavailable, corev1.ConditionUnknown), condition},
 		{"remove NetworkUnavailable", status, func(n *corev1.Node) { n.Status.Conditions = n.Status.Conditions[:1] }, condition},
 		{"duplicate NetworkUnavailable", status, func(n *corev1.Node) {

@@ -79,14 +79,8 @@ func (n *Nodes) markReady(ctx context.Context) error {
 		return fmt.Errorf("get node %s: %w", n.self, err)
 	}
 	if !networkAvailable(node) {
-		now := metav1.Now()
-		condition := corev1.NodeCondition{
-			Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "KithEnforces",
-			Message: "Kith enforces policies on this node and serves its pods", LastHeartbeatTime: now, LastTransitionTime: now,
-		}
-		patch := map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{condition}}}
-		if err := n.patchSelf(ctx, types.StrategicMergePatchType, patch, "status"); err != nil {
-			return fmt.Errorf("set condition NetworkUnavailable of node %s: %w", n.self, err)
+		if err := n.setNetworkUnavailable(ctx, corev1.ConditionFalse, "KithEnforces", "Kith enforces policies on this node and serves its pods"); err != nil {
+			return err
 		}
 	}
 	if !slices.ContainsFunc(node.Spec.Taints, isNotReadyTaint) {

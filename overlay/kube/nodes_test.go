@@ -169,7 +169,8 @@ func TestUnchangedAnnotationsArePublishedOnlyOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{`a {"metadata":{"annotations":{"kith.network/addresses":"172.18.0.2,fc00::2","kith.network/claim":"c2VhbGVk",` +
-		`"kith.network/hub":null,"kith.network/nat-endpoints":null,"kith.network/node-traffic":null,"kith.network/signing-public-key":"` + p.SigningKey.String() + `"}}}`}
+		`"kith.network/hub":null,"kith.network/nat-endpoints":null,"kith.network/node-traffic":null,` +
+		`"kith.network/signing-key-replaced":"true","kith.network/signing-public-key":"` + p.SigningKey.String() + `"}}}`}
 	if diff := cmp.Diff(want, recordedPatches(client)); diff != "" {
 		t.Error(diff)
 	}

@@ -27,7 +27,7 @@ const EnforcedAnnotation = "kith.network/cluster-policies"
 
 // Publish writes p to the local Node's annotations. It retries until it succeeds or ctx is canceled.
 func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
-	return n.annotateWithRetry(ctx, map[string]string{
+	want := map[string]string{
 		claim.SigningKeyAnnotation:  p.SigningKey.String(),
 		claim.Annotation:            base64.StdEncoding.EncodeToString(p.Claim),
 		overlay.AddressesAnnotation: overlay.FormatAddresses(p.Addresses),
@@ -35,7 +35,11 @@ func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 		overlay.NodeTrafficAnnotation:  p.NodeTraffic,
 		overlay.HubAnnotation:          p.Hub,
 		overlay.NATEndpointsAnnotation: p.NATEndpoints,
-	})
+	}
+	if hasOtherKey(n.cachedSelf(), p.SigningKey) {
+		want[keyReplacedAnnotation] = "true"
+	}
+	return n.annotateWithRetry(ctx, want)
 }
 
 // PublishEnforced writes the digest of the enforced policies to the local Node. It retries like Publish.

@@ -48,7 +48,7 @@ func filterSlice[T any](all []T, wanted func(T) bool) (out []T) {
 func kithAnnotations(all map[string]string) map[string]string {
 	out := make(map[string]string, 4)
 	for _, name := range []string{
-		claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, EnforcedAnnotation,
+		claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, EnforcedAnnotation, keyReplacedAnnotation,
 		overlay.NodeTrafficAnnotation, overlay.EndpointAnnotation, overlay.HubAnnotation, overlay.NATEndpointsAnnotation, overlay.EgressAddressesAnnotation,
 	} {
 		if value, ok := all[name]; ok {

@@ -86,6 +86,7 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []task.Func{
 		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, mc.announcer.Run, mc.maintainAnnouncer, m.monitorRoutes, mc.resumeNodeTraffic,
+		func(ctx context.Context) error { return mc.followKeyAcceptance(ctx, m) },
 		func(ctx context.Context) error { return mc.followNodeRoutes(ctx, m) },
 		func(ctx context.Context) error { return mc.self.Follow(ctx, address, members, mc.gossipKeys) },
 		func(ctx context.Context) error {

@@ -158,7 +158,7 @@ func RemoveNodeMarkers(ctx context.Context, k *cluster.Client, name string) erro
 	err := k.EditNode(ctx, name, func(n *corev1.Node) {
 		maps.DeleteFunc(n.Annotations, func(key, _ string) bool { return strings.HasPrefix(key, "kith.network/") })
 		delete(n.Labels, MigratedLabel)
-		hasCondition = slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Reason == "KithEnforces" })
+		hasCondition = slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return strings.HasPrefix(c.Reason, "Kith") })
 	})
 	if err != nil || !hasCondition {
 		return ignoreNotFound(err)

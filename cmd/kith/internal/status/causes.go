@@ -31,6 +31,9 @@ func replaceSymptomsWithCauses(nodes []cluster.NodeStatus, seen []observation) [
 		if f.hasLostState(o) {
 			f.cutOff[o.peer()] = true
 			seen[i].Severity, seen[i].Effect = agentapi.SeverityError, "Its agent uses the new key, so the other nodes have no tunnel to it."
+			if !f.nodes[o.peer()].Report.Ready {
+				seen[i].Effect += " It starts no new pods."
+			}
 		}
 	}
 	seen = f.dropExplained(seen)
@@ -87,6 +90,11 @@ func (o observation) isSymptom() bool {
 	}, o.Code)
 }
 
+// awaitsKeyAcceptance reports whether the observation is that an agent is not ready only because of its new signing key.
+func (o observation) awaitsKeyAcceptance() bool {
+	return o.Code == problems.CodeAgentNotReady && strings.Contains(o.Detail, "kith mesh accept ") && !strings.Contains(o.Detail, "; ")
+}
+
 // dropExplained removes the symptoms whose cause has been found.
 func (f *causeFinder) dropExplained(seen []observation) []observation {
 	mismatched := map[[2]string]bool{}
@@ -98,7 +106,7 @@ func (f *causeFinder) dropExplained(seen []observation) []observation {
 	return slices.DeleteFunc(seen, func(o observation) bool {
 		a, b := o.observer, o.peer()
 		if f.cutOff[a] || f.cutOff[b] {
-			return o.isSymptom() || o.Code == agentapi.CodeHubUnreachable
+			return o.isSymptom() || o.Code == agentapi.CodeHubUnreachable || o.awaitsKeyAcceptance()
 		}
 		return o.isSymptom() && (mismatched[[2]string{a, b}] || (f.withoutHub[a] || f.withoutHub[b]) && !f.inSameSite(a, b))
 	})

@@ -59,6 +59,10 @@ func TestFailedTunnelsAreAttributedToTheirCause(t *testing.T) {
 		{"lost state", homeIsolated, func(n nodes) {
 			n[0].Report.Diagnostics, n[1].Report.Diagnostics = keyChanged("key-of-home"), []agentapi.Problem{hubUnreachable}
 		}, "error SigningKeyChanged node home", ""},
+		{"lost state and not ready", homeIsolated, func(n nodes) {
+			n[0].Report.Diagnostics = keyChanged("key-of-home")
+			n[1].Report.Ready, n[1].Report.Reasons = false, []string{"run `kubectl kith mesh accept home`"}
+		}, "error SigningKeyChanged node home", ""},
 		{"modified Node", nil, func(n nodes) { n[0].Report.Diagnostics = keyChanged("another") }, "warning SigningKeyChanged node home", ""},
 		{"forgotten label", homeIsolated, func(n nodes) { n[1].Object.Labels, n[1].Published = nil, true },
 			"error SiteMismatch node home", "label --overwrite node home"},
