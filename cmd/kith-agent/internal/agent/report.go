@@ -41,6 +41,8 @@ func (a *agent) notReadyReasons() []string {
 		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.mesh.self.Obstacle(), "waiting for this node's address and the gossip key"))
 	} else if s := m.engine.State(); !s.Up {
 		reasons = append(reasons, "mesh is not up: "+cmp.Or(s.Error, a.mesh.podCIDRRejection(), "waiting for this node's pod CIDR (check that kube-controller-manager runs with --allocate-node-cidrs)"))
+	} else if refusal := a.mesh.keyRefusal(m); refusal != "" {
+		reasons = append(reasons, refusal)
 	} else if s.Mesh.NodeRoutesDeferred {
 		reasons = append(reasons, "traffic to other nodes' IPs is not encrypted yet: its routes are added after the policies")
 	}
