@@ -25,6 +25,7 @@ func Print(w io.Writer, all Cluster, now time.Time) {
 	printEncryption(w, all.Nodes)
 	printEgressGateways(w, all.Nodes)
 	printNodeFirewalls(w, all.Nodes)
+	printBootCoverage(w, all.Nodes)
 	printEnforcementWindows(w, all.Nodes, now)
 	PrintProblems(w, all.Problems)
 }
