@@ -238,7 +238,7 @@ func TestOversizedFileIsRejectedWithoutBeingReadInFull(t *testing.T) {
 // TestKeysOfEarlierReleasesStillParse loads one file per release, which has all of that release's keys with their
 // defaults.
 func TestKeysOfEarlierReleasesStillParse(t *testing.T) {
-	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
+	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523"} {
 		if _, err := Load("testdata/" + release + ".yaml"); err != nil {
 			t.Error(err)
 		}

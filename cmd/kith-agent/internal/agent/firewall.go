@@ -30,6 +30,7 @@ import (
 type firewallComponent struct {
 	*environment
 	firewallDeps
+	dialer     apiDialer
 	watch      *firewallkube.Watch
 	table      *firewallkernel.Table
 	controller *firewallnode.Controller
@@ -47,7 +48,7 @@ type firewallDeps struct {
 }
 
 func newFirewallComponent(env *environment, api apiClients) *firewallComponent {
-	fc := &firewallComponent{environment: env, table: firewallkernel.NewTable(), controller: &firewallnode.Controller{}}
+	fc := &firewallComponent{environment: env, dialer: api.dialer, table: firewallkernel.NewTable(), controller: &firewallnode.Controller{}}
 	fc.watch = firewallkube.NewWatch(api.dynamic, fc.controller.InputChanged.Notify)
 	return fc
 }
@@ -57,8 +58,10 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 	fc.controller.Options = firewallnode.Options{
 		Log: fc.log, Node: fc.node, WireGuardPort: fc.cfg.WireGuard.Port, LeaseDuration: fc.cfg.Policy.ReopenManagementAfter,
 		Table: fc.table, TableModified: fc.table.Modified.Subscribe(),
-		Objects: fc.watch.List, Forbidden: fc.watch.Forbidden, CheckAPIServer: firewallkube.CheckNewConnection,
-		Nodes: fc.nodes, APIServer: fc.apiServerWatch.Endpoints, LiveNodes: fc.liveNodes,
+		Objects: fc.watch.List, Forbidden: fc.watch.Forbidden,
+		// The dialer falls back to the endpoints, so a broken ClusterIP alone does not reopen the management ports.
+		CheckAPIServer: func(ctx context.Context) error { return firewallkube.CheckNewConnection(ctx, fc.dialer.DialContext) },
+		Nodes:          fc.nodes, APIServer: fc.apiServerWatch.Endpoints, LiveNodes: fc.liveNodes,
 		Logging: sync.OnceValue(func() nodefirewall.Logging {
 			return nodefirewall.Logging{Enabled: fc.flowRecorder.Reports(), FindsSockets: nft.CanFindSockets()}
 		}),

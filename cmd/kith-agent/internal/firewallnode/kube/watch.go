@@ -7,6 +7,7 @@ package kube
 
 import (
 	"context"
+	"net"
 	"net/http"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -50,7 +51,7 @@ func (w *Watch) SetConditions(ctx context.Context, o nodefirewall.Object, want [
 }
 
 // CheckNewConnection returns nil if this pod can list NodeFirewalls over a new connection to the API server.
-func CheckNewConnection(ctx context.Context) error {
+func CheckNewConnection(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) error {
 	config, err := rest.InClusterConfig()
 	if err != nil {
 		return err
@@ -60,7 +61,7 @@ func CheckNewConnection(ctx context.Context) error {
 		return err
 	}
 	config.TLSClientConfig = rest.TLSClientConfig{}
-	config.Transport = &http.Transport{TLSClientConfig: tlsConfig, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
+	config.Transport = &http.Transport{DialContext: dial, TLSClientConfig: tlsConfig, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
 	client, err := metadata.NewForConfig(config)
 	if err == nil {
 		_, err = client.Resource(resource()).List(ctx, metav1.ListOptions{Limit: 1})
