@@ -3223,19 +3223,24 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [namespaces, nodes, pods, services]
-    verbs: [get, list]
+    verbs: [get, list, watch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
-    verbs: [get, list]
+    verbs: [get, list, watch]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies, servicecidrs]
-    verbs: [get, list]
+    verbs: [get, list, watch]
   - apiGroups: [policy.networking.k8s.io]
     resources: [clusternetworkpolicies]
-    verbs: [get, list]
+    verbs: [get, list, watch]
   - apiGroups: [kith.network]
     resources: [egressgateways, nodefirewalls, traffichistories]
-    verbs: [get, list]
+    verbs: [get, list, watch]
+  - apiGroups: [""]
+    # The agents' setting policy.tenantAudit decides which policies are enforced.
+    resources: [configmaps]
+    resourceNames: [kith]
+    verbs: [get]
 ---
 # Lets the built-in roles view, edit and admin read the traffic history of their namespace.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3738,7 +3743,8 @@ data:
       # A node whose agent has not reached the API server for this long opens the management ports that a NodeFirewall restricts.
       # From `30s` to `24h`.
       #reopenManagementAfter: 10m
-      # Let tenants' audit annotations switch enforcement off. With `false`, their NetworkPolicies stay enforced.
+      # Honor audit mode and enforcement periods on NetworkPolicies and Namespaces. With `false`, every NetworkPolicy is always
+      # enforced, and `kith policy apply` refuses NetworkPolicies (docs/policy/safeguards.md).
       #tenantAudit: true
 
     # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
@@ -3844,7 +3850,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: 80a0df115373dca75e86a2bd2e7933d434654e0ae36a964ffbfe671a44ed635a
+        checksum/config: 01d4321a3b4fd9900deb02df8f3069219f5e0b22a12aacab895a1cce335b90f9
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -3939,7 +3945,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: 80a0df115373dca75e86a2bd2e7933d434654e0ae36a964ffbfe671a44ed635a
+        checksum/config: 01d4321a3b4fd9900deb02df8f3069219f5e0b22a12aacab895a1cce335b90f9
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

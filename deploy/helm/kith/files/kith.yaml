@@ -82,7 +82,8 @@
   # A node whose agent has not reached the API server for this long opens the management ports that a NodeFirewall restricts.
   # From `30s` to `24h`.
   #reopenManagementAfter: 10m
-  # Let tenants' audit annotations switch enforcement off. With `false`, their NetworkPolicies stay enforced.
+  # Honor audit mode and enforcement periods on NetworkPolicies and Namespaces. With `false`, every NetworkPolicy is always
+  # enforced, and `kith policy apply` refuses NetworkPolicies (docs/policy/safeguards.md).
   #tenantAudit: true
 
 # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are

@@ -163,19 +163,24 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [namespaces, nodes, pods, services]
-    verbs: [get, list]
+    verbs: [get, list, watch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
-    verbs: [get, list]
+    verbs: [get, list, watch]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies, servicecidrs]
-    verbs: [get, list]
+    verbs: [get, list, watch]
   - apiGroups: [policy.networking.k8s.io]
     resources: [clusternetworkpolicies]
-    verbs: [get, list]
+    verbs: [get, list, watch]
   - apiGroups: [kith.network]
     resources: [egressgateways, nodefirewalls, traffichistories]
-    verbs: [get, list]
+    verbs: [get, list, watch]
+  - apiGroups: [""]
+    # The agents' setting policy.tenantAudit decides which policies are enforced.
+    resources: [configmaps]
+    resourceNames: [kith]
+    verbs: [get]
 ---
 # Lets the built-in roles view, edit and admin read the traffic history of their namespace.
 apiVersion: rbac.authorization.k8s.io/v1
