@@ -1,14 +1,13 @@
 package path
 
-import (
-	"time"
-
-	"github.com/kithnet/kith/overlay/claim"
-)
+import "time"
 
 // An ordinary probe follows the route, so its loss does not show whether one lane (WireGuard device) has failed or the
 // whole path. A lane check does. In each round it sends a probe on both lanes, and the peer responds to each probe on
 // both lanes. Only rounds with a response count, so an outage or a stopped agent never looks like a stalled lane.
+
+// Lanes is the number of WireGuard devices.
+const Lanes = 2
 
 // LaneSession says whether a lane (WireGuard device) has a session with a node, and can therefore be probed.
 type LaneSession uint8
@@ -39,7 +38,7 @@ func (h LaneHealth) Stalled() bool { return h.SendStalled || h.ReceiveStalled }
 const laneProbeFlag = 1 << 63
 
 // Lane returns the lane on which p must be sent, or false if p follows the route.
-func (p Probe) Lane() (int, bool) { return int(p.Number % claim.Lanes), p.Number&laneProbeFlag != 0 }
+func (p Probe) Lane() (int, bool) { return int(p.Number % Lanes), p.Number&laneProbeFlag != 0 }
 
 // laneDirection tracks one direction of one lane.
 type laneDirection struct {
@@ -59,17 +58,17 @@ func (d *laneDirection) endRound() {
 
 // laneCheck is the state of the lane check with one node.
 type laneCheck struct {
-	send, receive [claim.Lanes]laneDirection
-	lastDelivered [claim.Lanes]time.Time
+	send, receive [Lanes]laneDirection
+	lastDelivered [Lanes]time.Time
 
 	requested   bool // a first round is due or in flight
 	round       uint64
 	roundStart  time.Time
 	roundActive bool
-	probed      [claim.Lanes]LaneSession // the sessions when the round began
+	probed      [Lanes]LaneSession // the sessions when the round began
 }
 
-func (c *laneCheck) health() (out [claim.Lanes]LaneHealth) {
+func (c *laneCheck) health() (out [Lanes]LaneHealth) {
 	for lane := range out {
 		send, receive := c.send[lane], c.receive[lane]
 		out[lane] = LaneHealth{
@@ -83,7 +82,7 @@ func (c *laneCheck) health() (out [claim.Lanes]LaneHealth) {
 // endRound evaluates the current round, and reports whether a verdict has changed.
 func (c *laneCheck) endRound() (changed bool) {
 	answered := c.send[0].delivered || c.send[1].delivered
-	for lane := range claim.Lanes {
+	for lane := range Lanes {
 		for _, d := range []*laneDirection{&c.send[lane], &c.receive[lane]} {
 			before := d.stalled
 			if d.delivered || answered && c.probed[lane] == LaneUp {
@@ -134,7 +133,7 @@ func (t *Table) appendLaneProbes(probes []Probe, ps *pathState, now time.Time) [
 }
 
 func (c *laneCheck) probeNumber(lane int) uint64 {
-	return laneProbeFlag | (c.round*claim.Lanes + uint64(lane))
+	return laneProbeFlag | (c.round*Lanes + uint64(lane))
 }
 
 // AnswerOnLane records a node's response to a probe of a lane check. arrival is the lane that carried the response.

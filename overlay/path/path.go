@@ -30,8 +30,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/kithnet/kith/overlay/claim"
 )
 
 // Config holds the probe timing. A probe without a response within Timeout counts as lost.
@@ -60,7 +58,7 @@ type Target struct {
 	Received  int64 // the receive counter of the node's WireGuard peer, in bytes
 	Alive     bool  // gossip reports the node as alive
 	NoSession bool  // neither of the two WireGuard devices has a usable session with the node
-	Sessions  [claim.Lanes]LaneSession
+	Sessions  [Lanes]LaneSession
 }
 
 // Destination is a Target and the mesh IP that its probes are sent to.
@@ -104,7 +102,7 @@ type Path struct {
 	// unresponsive for a long time.
 	Withheld bool
 	// Lanes is the health of each lane (WireGuard device).
-	Lanes [claim.Lanes]LaneHealth
+	Lanes [Lanes]LaneHealth
 }
 
 // Table tracks the paths to all nodes. It is not safe for concurrent use.
@@ -198,7 +196,7 @@ func (t *Table) Answer(now time.Time, node string, number uint64) {
 		w.onResponse(now, number)
 	}
 	// An agent that predates lane checks responds along its route, so neither lane can be blamed for lost responses.
-	for lane := range claim.Lanes {
+	for lane := range Lanes {
 		t.AnswerOnLane(now, node, number, lane)
 	}
 }

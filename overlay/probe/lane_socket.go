@@ -8,17 +8,17 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/path"
 )
 
 // laneSocket sends UDP packets into a chosen lane (WireGuard device), whichever lane the routes use. It is a packet
 // socket, because a UDP socket cannot send IPv6 through a device that has no route to the destination.
 type laneSocket struct {
 	fd      int
-	devices [claim.Lanes]string
+	devices [path.Lanes]string
 }
 
-func openLaneSocket(devices [claim.Lanes]string) (*laneSocket, error) {
+func openLaneSocket(devices [path.Lanes]string) (*laneSocket, error) {
 	// With protocol 0, the socket receives nothing.
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {

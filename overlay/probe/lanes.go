@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/path"
 )
 
@@ -17,7 +16,7 @@ const (
 )
 
 // UseLanes enables lane checks and SendOnLane on the named WireGuard devices. Call it once, before Run.
-func (p *Prober) UseLanes(devices [claim.Lanes]string) (err error) {
+func (p *Prober) UseLanes(devices [path.Lanes]string) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lanes, err = openLaneSocket(devices)

@@ -40,6 +40,21 @@ func meshOutageMutants() []mutant {
 			right: "return in.lastKnown[lane]", wrong: "return netip.AddrPort{}",
 			pkg: pkg, test: "TestRestartedHubInitiatesHandshakes",
 		},
+		{
+			name: "lane selection ignores stalls", file: "overlay/engine/stalled_lanes.go",
+			right: "in.Peers[i].Handshake[lane] = time.Time{}", wrong: "_ = lane",
+			pkg: pkg, test: "TestTrafficLeavesStalledLane/one_direction",
+		},
+		{
+			name: "a rotation removes a stalled peer", file: "overlay/rotation/rotation.go",
+			right: "return p.Keep[", wrong: "return false && p.Keep[",
+			pkg: pkg, test: "TestTrafficLeavesStalledLane/rotation_is_due", says: "hang",
+		},
+		{
+			name: "a stall blocks the key negotiation between sites", file: keys,
+			right: "if k.detour != nil &&", wrong: "if false &&",
+			pkg: pkg, test: "TestTrafficLeavesStalledLaneDuringRotation",
+		},
 	}
 }
 
