@@ -12,6 +12,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -75,6 +76,11 @@ func runCommand(ctx context.Context, args []string) error {
 			return err
 		}
 		log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: cfg.LogLevel}))
+		if err := recordConfig(*file); errors.Is(err, installrecord.ErrSettingsOmitted) {
+			return err
+		} else if err != nil {
+			log.Warn("cannot record the configuration on the node; a reinstallation will not find it", "error", err)
+		}
 		return agent.Run(ctx, agent.Options{Log: log, Config: cfg, ProcSys: *procSys, Version: version})
 	case "install-cni":
 		if err := installPlugins(cfg.CNI.BinDir); err != nil || !*wait {
@@ -84,6 +90,16 @@ func runCommand(ctx context.Context, args []string) error {
 		return nil
 	}
 	return fmt.Errorf("unknown command %q: use install-cni, export-flows or version, or omit the command to run the agent", name)
+}
+
+// recordConfig saves the configuration on the node, where it outlives Kith's namespace.
+func recordConfig(file string) error {
+	text, errText := os.ReadFile(file)
+	token, errToken := os.ReadFile("/var/run/secrets/kubernetes.io/serviceaccount/token")
+	if err := errors.Join(errText, errToken); err != nil {
+		return err
+	}
+	return installrecord.RecordConfig(installrecord.Dir, string(text), string(token))
 }
 
 // installPlugins copies the CNI plugins to binDir, and records that on the node. It records them after a failure too,

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,6 +87,9 @@ func (s clusterSetup) install(ctx context.Context, f installFlags, notes io.Writ
 	if f.dryRun {
 		s.Out = notes
 	}
+	if err := s.recoverLostConfig(ctx, f); err != nil {
+		return err
+	}
 	err := s.printAndCheckChanges()
 	if err == nil && f.configFile == "" {
 		err = s.current.CheckConfigKnown()
@@ -103,6 +107,27 @@ func (s clusterSetup) install(ctx context.Context, f installFlags, notes io.Writ
 		return err
 	}
 	return install.Print(manifests, objects)
+}
+
+// recoverLostConfig makes the configuration in the nodes' records the current one, if the cluster has lost its own.
+func (s *clusterSetup) recoverLostConfig(ctx context.Context, f installFlags) error {
+	if !s.current.Lost {
+		return nil
+	}
+	s.current.Config = s.current.Inferred
+	if f.dryRun {
+		s.Printf("warning: a dry run does not read the configuration that an earlier installation has left on the nodes.")
+	} else if recorded, err := s.RecordedConfig(ctx, s.desired.Image); err == nil {
+		s.current.Config = cmp.Or(recorded, s.current.Inferred)
+	} else if f.configFile == "" {
+		return fmt.Errorf("%w\nnothing was changed: correct the cause, or pass the configuration with --config", err)
+	} else {
+		s.Printf("warning: %v.", err)
+	}
+	if f.configFile == "" {
+		s.desired.Config = s.current.Config
+	}
+	return nil
 }
 
 func (s clusterSetup) checkManagedByInstall(helmAdvice string) error {
@@ -132,6 +157,11 @@ func (s clusterSetup) printAndCheckChanges() error {
 
 // rollOut checks, applies and verifies the desired settings.
 func (s clusterSetup) rollOut(ctx context.Context, f installFlags) error {
+	if s.desired.Image.Name != s.current.Image.Name {
+		if err := s.CheckKindsSupported(ctx, s.desired.Image); err != nil {
+			return err
+		}
+	}
 	if !f.skipPreflight {
 		s.Printf("Checking the cluster with image %s.", s.desired.Image.Name)
 		report, err := s.runPreflight(ctx)

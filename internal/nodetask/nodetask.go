@@ -15,6 +15,8 @@ type Task string
 const (
 	// GatherFacts returns one page of Facts.
 	GatherFacts Task = "facts"
+	// Describe returns a Description.
+	Describe Task = "describe"
 	// Respond responds to probes on Request.Ports until it is terminated.
 	Respond Task = "respond"
 	// ProbePeers returns a Path for each of Request.Peers.
@@ -70,6 +72,16 @@ type Result struct {
 	Verified bool `json:"verified,omitempty"`
 	// Recorded means that Cleanup found the agent's record of the directories that it has used.
 	Recorded bool `json:"recorded,omitempty"`
+}
+
+// Description is the output of Describe.
+type Description struct {
+	// Kinds lists the kinds of the API group kith.network that the image's agent supports.
+	Kinds []string `json:"kinds"`
+	// Config is the configuration with which an agent last started on the node, or "" if none has recorded it.
+	Config string `json:"config,omitempty"`
+	// ConfigError explains why a recorded configuration is missing from Config.
+	ConfigError string `json:"configError,omitempty"`
 }
 
 // Facts is the output of GatherFacts. Each field whose name ends in Error is empty if its check passed.

@@ -65,6 +65,8 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 		return n.inspectAndServe(ctx, ports(n.cfg), os.Stdout)
 	case nodetask.GatherFacts:
 		result, err = n.factsPage(ports)
+	case nodetask.Describe:
+		result = n.describe()
 	case nodetask.Respond:
 		return respond(ctx, n.Ports)
 	case nodetask.ProbePeers:

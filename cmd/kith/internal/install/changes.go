@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/configvalues"
 )
 
 // Change is a configuration key whose value differs between two configurations.
@@ -22,10 +23,10 @@ type Change struct {
 func (c Change) String() string {
 	describe := func(value Value) string {
 		if value != nil {
-			return formatValue(value)
+			return configvalues.Format(value)
 		}
 		if standard, known := Defaults()[c.Key]; known {
-			return formatValue(standard) + " (default)"
+			return configvalues.Format(standard) + " (default)"
 		}
 		return "not set"
 	}
@@ -41,9 +42,9 @@ func Changes(from, to string) (changes []Change) {
 	maps.Copy(effectiveBefore, before)
 	maps.Copy(effectiveAfter, after)
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(after))
-	slices.SortFunc(keys, compareKeys)
+	slices.SortFunc(keys, configvalues.CompareKeys)
 	for _, key := range slices.Compact(keys) {
-		if formatValue(effectiveBefore[key]) != formatValue(effectiveAfter[key]) {
+		if configvalues.Format(effectiveBefore[key]) != configvalues.Format(effectiveAfter[key]) {
 			changes = append(changes, Change{key, before[key], after[key]})
 		}
 	}
@@ -60,27 +61,19 @@ func UndoArguments(changes []Change) string {
 		}
 		text, isScalar := value.(string)
 		if !isScalar {
-			text = formatValue(value)
+			text = configvalues.Format(value)
 		}
 		args = append(args, output.ShellWord(c.Key+"="+text))
 	}
 	return strings.Join(args, " ")
 }
 
-// isProtectedKey reports whether returning a key to its default can weaken security, move files on the nodes, or move
-// the mesh to another network.
-func isProtectedKey(key string) bool {
-	section, _, _ := strings.Cut(key, ".")
-	sections := []string{"bootProtection", "cni", "connections", "encryptNodes", "nodeTraffic", "podCIDRs", "runDir", "stateDir", "underlay"}
-	return key == "policy.tenantAudit" || slices.Contains(sections, section)
-}
-
 // CheckOmittedKeys returns an error if a configuration file would reset a protected key by leaving it out.
 func CheckOmittedKeys(file string, changes []Change) error {
 	var keys, settings []string
 	for _, c := range changes {
-		if _, known := Defaults()[c.Key]; known && c.To == nil && isProtectedKey(c.Key) {
-			keys, settings = append(keys, c.Key), append(settings, c.Key+": "+formatValue(c.From))
+		if _, known := Defaults()[c.Key]; known && c.To == nil && configvalues.IsProtected(c.Key) {
+			keys, settings = append(keys, c.Key), append(settings, c.Key+": "+configvalues.Format(c.From))
 		}
 	}
 	if len(keys) == 0 {

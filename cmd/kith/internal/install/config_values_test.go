@@ -12,6 +12,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/configvalues"
 )
 
 // FuzzValuesMeanTheSameToTheAgent checks that the CLI stores every file that the agent accepts with the same meaning.
@@ -113,8 +114,8 @@ func TestEachSectionIsClassified(t *testing.T) {
 	harmless := strings.Fields("announce flows gossip health holdSigningKeys logLevel masquerade metrics nonMasqueradeCIDRs policy probe wireguard")
 	for key := range maps.Keys(Defaults()) {
 		section, _, _ := strings.Cut(key, ".")
-		if isHarmless := slices.Contains(harmless, section) && key != "policy.tenantAudit"; isProtectedKey(key) == isHarmless {
-			t.Errorf("%s: got protected=%t, want it either protected or listed as harmless", key, isProtectedKey(key))
+		if isHarmless := slices.Contains(harmless, section) && key != "policy.tenantAudit"; configvalues.IsProtected(key) == isHarmless {
+			t.Errorf("%s: got protected=%t, want it either protected or listed as harmless", key, configvalues.IsProtected(key))
 		}
 	}
 }

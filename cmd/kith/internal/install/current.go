@@ -13,18 +13,24 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/configvalues"
 )
 
 // Current describes the installation of Kith that a cluster has now.
 type Current struct {
 	Settings
-	// Installed is true if the agents' DaemonSet exists. If it is false, all fields are empty except Config and
+	// Installed is true if the agents' DaemonSet exists. If it is false, Settings has only Config and
 	// Migration, which come from the ConfigMap or from the settings that an uninstallation has saved.
 	Installed bool
 	// Migrating is true if the agents run only on the nodes that have MigratedLabel.
 	Migrating bool
 	// Unfinished is true if a change was stopped before it reached all nodes.
 	Unfinished bool
+	// Lost is true if agents have run on the Nodes, but their DaemonSet and configuration are gone, as after the deletion
+	// of the namespace. RecordedConfig then finds the configuration.
+	Lost bool
+	// Inferred is the part of a missing configuration that the Nodes' annotations reveal.
+	Inferred string
 	// helmRelease describes the Helm release that owns the DaemonSet. It is empty if Helm does not manage it.
 	helmRelease string
 	// version is the version label of the agent pods, which release v0.1.0 does not set. A rollback with kubectl apply
@@ -62,18 +68,24 @@ func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
 }
 
 // inferConfig sets Config without the agents' ConfigMap, so that a new configuration cannot turn node encryption off
-// by omission. After kith uninstall, it uses the saved settings. If agents still run, the Nodes reveal encryptNodes.
+// by omission. After kith uninstall, it uses the saved settings. Otherwise the Nodes reveal encryptNodes.
 func (c *Current) inferConfig(ctx context.Context, k *cluster.Client) error {
 	if !c.Installed {
 		saved, err := Installer{Client: k}.SavedSettings(ctx)
 		if saved.Config != DefaultConfig {
 			c.Config = saved.Config
 		}
-		return err
+		if err != nil || saved.Config != "" {
+			return err
+		}
 	}
 	nodes, err := k.LinuxNodes(ctx)
+	c.Lost = !c.Installed && slices.ContainsFunc(nodes, hasRunAgent)
 	if NodeTrafficOf(nodes).Encrypted {
-		c.Config = Values{"encryptNodes": "true"}.String()
+		c.Inferred = Values{"encryptNodes": "true"}.String()
+	}
+	if c.Installed {
+		c.Config = c.Inferred
 	}
 	return err
 }
@@ -151,7 +163,7 @@ func (c Current) Warnings() []string {
 	if !c.Installed {
 		var kept []string
 		for _, change := range Changes("", c.Config) {
-			kept = append(kept, change.Key+": "+formatValue(change.To))
+			kept = append(kept, change.Key+": "+configvalues.Format(change.To))
 		}
 		if kept == nil {
 			return nil

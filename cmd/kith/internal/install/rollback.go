@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -156,6 +157,25 @@ func (i Installer) restore(ctx context.Context, c *checkpoint) error {
 	return nil
 }
 
+// checkRollbackImage applies CheckKindsSupported to the checkpoint's image, if any agent runs another one.
+func (i Installer) checkRollbackImage(ctx context.Context, current Current, saved *checkpoint) error {
+	imageOf := func(pod corev1.PodSpec) string {
+		for _, c := range pod.Containers {
+			if c.Name == cluster.AgentContainer {
+				return c.Image
+			}
+		}
+		return ""
+	}
+	image := current.Image
+	image.Name = imageOf(saved.Templates[cluster.DaemonSet].Spec)
+	agents, err := i.Agents(ctx)
+	if err != nil || !slices.ContainsFunc(agents, func(a cluster.Agent) bool { return a.Pod != nil && imageOf(a.Pod.Spec) != image.Name }) {
+		return err
+	}
+	return i.CheckKindsSupported(ctx, image)
+}
+
 // Rollback returns the nodes that an unfinished change has reached to the installation as it was before.
 func (i Installer) Rollback(ctx context.Context, current Current) error {
 	saved, err := i.readCheckpoint(ctx, current)
@@ -164,6 +184,9 @@ func (i Installer) Rollback(ctx context.Context, current Current) error {
 	}
 	if saved == nil {
 		return ErrNothingToRollBack
+	}
+	if err := i.checkRollbackImage(ctx, current, saved); err != nil {
+		return err
 	}
 	if err := i.restore(ctx, saved); err != nil {
 		return err
