@@ -7,6 +7,7 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
     api-approved.kubernetes.io: https://github.com/kubernetes-sigs/network-policy-api/pull/347
     policy.networking.k8s.io/bundle-version: v0.3.0
     policy.networking.k8s.io/channel: experimental
@@ -2583,6 +2584,7 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   group: kith.network
   scope: Namespaced
@@ -2655,6 +2657,7 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   group: kith.network
   scope: Cluster
@@ -2675,7 +2678,27 @@ spec:
           description: Selected pods reach the listed destinations from one of the listed addresses, or not at all.
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            - rule: >-
+                !has(self.explicit) || !self.explicit || has(self.matchAll) && 'namespaces' in self.matchAll
+                || has(self.spec.subject.namespaces) && (has(self.spec.subject.namespaces.matchLabels) && size(self.spec.subject.namespaces.matchLabels) > 0 || has(self.spec.subject.namespaces.matchExpressions) && size(self.spec.subject.namespaces.matchExpressions) > 0)
+                || has(self.spec.subject.pods) && (has(self.spec.subject.pods.namespaceSelector.matchLabels) && size(self.spec.subject.pods.namespaceSelector.matchLabels) > 0 || has(self.spec.subject.pods.namespaceSelector.matchExpressions) && size(self.spec.subject.pods.namespaceSelector.matchExpressions) > 0)
+              fieldPath: .spec.subject
+              message: "the namespace selector is empty, and explicit is set: select some namespaces, or add namespaces to matchAll"
+            - rule: >-
+                !has(self.explicit) || !self.explicit || has(self.matchAll) && 'pods' in self.matchAll
+                || !has(self.spec.subject.pods) || (has(self.spec.subject.pods.podSelector.matchLabels) && size(self.spec.subject.pods.podSelector.matchLabels) > 0 || has(self.spec.subject.pods.podSelector.matchExpressions) && size(self.spec.subject.pods.podSelector.matchExpressions) > 0)
+              fieldPath: .spec.subject
+              message: "the pod selector is empty, and explicit is set: select some pods, or add pods to matchAll"
           properties:
+            explicit:
+              description: Refuse a selector or a rule that matches everything because it is empty or omitted, except as listed in matchAll.
+              type: boolean
+            matchAll:
+              description: With explicit, what the object is meant to match in full.
+              type: array
+              maxItems: 2
+              items: {type: string, maxLength: 16, enum: [namespaces, pods]}
             spec:
               type: object
               required: [subject, destinations, nodes, addresses]
@@ -2694,13 +2717,17 @@ spec:
                       properties:
                         matchLabels:
                           type: object
+                          nullable: true
                           maxProperties: 64
-                          additionalProperties: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+                          additionalProperties: {type: string, nullable: true, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
                           x-kubernetes-validations:
                             - rule: self.all(key, key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                               message: every key must be a valid label key, such as app or example.com/team
+                            - rule: self.all(key, type(self[key]) == string)
+                              message: 'a label has no value: set one, or write "" for an empty value'
                         matchExpressions:
                           type: array
+                          nullable: true
                           maxItems: 64
                           items:
                             type: object
@@ -2726,13 +2753,17 @@ spec:
                           properties:
                             matchLabels:
                               type: object
+                              nullable: true
                               maxProperties: 64
-                              additionalProperties: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+                              additionalProperties: {type: string, nullable: true, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
                               x-kubernetes-validations:
                                 - rule: self.all(key, key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                                   message: every key must be a valid label key, such as app or example.com/team
+                                - rule: self.all(key, type(self[key]) == string)
+                                  message: 'a label has no value: set one, or write "" for an empty value'
                             matchExpressions:
                               type: array
+                              nullable: true
                               maxItems: 64
                               items:
                                 type: object
@@ -2754,13 +2785,17 @@ spec:
                           properties:
                             matchLabels:
                               type: object
+                              nullable: true
                               maxProperties: 64
-                              additionalProperties: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+                              additionalProperties: {type: string, nullable: true, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
                               x-kubernetes-validations:
                                 - rule: self.all(key, key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                                   message: every key must be a valid label key, such as app or example.com/team
+                                - rule: self.all(key, type(self[key]) == string)
+                                  message: 'a label has no value: set one, or write "" for an empty value'
                             matchExpressions:
                               type: array
+                              nullable: true
                               maxItems: 64
                               items:
                                 type: object
@@ -2843,6 +2878,7 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   group: kith.network
   scope: Cluster
@@ -2862,7 +2898,29 @@ spec:
           description: What hosts outside the cluster may reach on the selected nodes. Objects add up, and the rest is denied.
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            - rule: >-
+                !has(self.explicit) || !self.explicit || has(self.matchAll) && 'nodes' in self.matchAll
+                || (has(self.spec.nodeSelector.matchLabels) && size(self.spec.nodeSelector.matchLabels) > 0 || has(self.spec.nodeSelector.matchExpressions) && size(self.spec.nodeSelector.matchExpressions) > 0)
+              fieldPath: .spec.nodeSelector
+              message: "is empty, and explicit is set: select some nodes, or add nodes to matchAll"
+            - rule: "!has(self.explicit) || !self.explicit || !has(self.spec.ingress) || self.spec.ingress.all(r, has(r.from))"
+              fieldPath: .spec.ingress
+              message: 'a rule omits from, and explicit is set: list the clients, or write [0.0.0.0/0, "::/0"]'
+            - rule: >-
+                !has(self.explicit) || !self.explicit || has(self.matchAll) && 'ports' in self.matchAll
+                || !has(self.spec.ingress) || self.spec.ingress.all(r, has(r.ports))
+              fieldPath: .spec.ingress
+              message: "a rule omits ports, and explicit is set: list the ports, or add ports to matchAll"
           properties:
+            explicit:
+              description: Refuse a selector or a rule that matches everything because it is empty or omitted, except as listed in matchAll.
+              type: boolean
+            matchAll:
+              description: With explicit, what the object is meant to match in full.
+              type: array
+              maxItems: 2
+              items: {type: string, maxLength: 16, enum: [nodes, ports]}
             spec:
               type: object
               required: [nodeSelector]
@@ -2874,13 +2932,17 @@ spec:
                   properties:
                     matchLabels:
                       type: object
+                      nullable: true
                       maxProperties: 64
-                      additionalProperties: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+                      additionalProperties: {type: string, nullable: true, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
                       x-kubernetes-validations:
                         - rule: self.all(key, key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                           message: every key must be a valid label key, such as app or example.com/team
+                        - rule: self.all(key, type(self[key]) == string)
+                          message: 'a label has no value: set one, or write "" for an empty value'
                     matchExpressions:
                       type: array
+                      nullable: true
                       maxItems: 64
                       items:
                         type: object
@@ -2934,12 +2996,14 @@ spec:
                     from:
                       description: CIDRs to which the management ports are restricted, once kith policy apply has confirmed them.
                       type: array
+                      nullable: true
                       minItems: 1
                       maxItems: 1024
                       items: {type: string, format: cidr, maxLength: 43}
                     ports:
                       description: Further TCP ports that count as management ports.
                       type: array
+                      nullable: true
                       minItems: 1
                       maxItems: 16
                       items: {type: integer, minimum: 1, maximum: 65535}
@@ -2962,6 +3026,358 @@ spec:
                       observedGeneration: {type: integer, format: int64}
                       lastTransitionTime: {type: string, format: date-time}
 ---
+# Deleting a CRD deletes its objects. An empty CRD is guarded too, because an object can be created during the deletion.
+# This policy follows the CRDs so that it still exists when `kubectl delete -f` reaches them.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-keep-crds
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [apiextensions.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE, DELETE]
+        resources: [customresourcedefinitions]
+  # resourceNames would not match the deletion of a collection, whose request has no name.
+  matchConditions:
+    - name: is-guarded
+      expression: >-
+        dyn(oldObject).spec.group == 'kith.network'
+        && oldObject.metadata.?annotations[?'kith.network/allow-deletion'].orValue('') != 'true'
+  validations:
+    - expression: request.operation == 'UPDATE' && dyn(object).spec.versions.exists(v, v.served)
+      messageExpression: >-
+        'the CRD was kept, because every ' + dyn(oldObject).spec.names.kind + ' would be lost with it. To remove it anyway, ' +
+        'uninstall Kith, or first run: kubectl annotate crd ' + oldObject.metadata.name + ' kith.network/allow-deletion=true'
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-keep-crds
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-keep-crds
+  validationActions: [Deny]
+---
+# An unset template value becomes null. Dropping the null would make a selector or a rule match more. The CRDs mark these
+# fields as nullable, so that the API server keeps the null for this policy.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-null-values
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [kith.network]
+        apiVersions: [v1alpha1]
+        operations: [CREATE, UPDATE]
+        resources: [egressgateways, nodefirewalls]
+  variables:
+    # The manifest as the user wrote it, if kubectl apply has changed it.
+    - name: applied
+      expression: >-
+        oldObject != null && oldObject.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+        == object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+        ? '' : object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+    # An unchanged spec is not checked, so that an object from an earlier release can still be annotated and deleted.
+    - name: spec
+      expression: "oldObject != null && dyn(oldObject).spec == dyn(object).spec ? dyn({}) : dyn(object).spec"
+    - name: selectors
+      expression: >-
+        [variables.spec.?nodeSelector.orValue(dyn({})),
+        variables.spec.?subject.?namespaces.or(variables.spec.?subject.?pods.?namespaceSelector).orValue(dyn({})),
+        variables.spec.?subject.?pods.?podSelector.orValue(dyn({}))]
+  validations:
+    - expression: >-
+        !variables.applied.matches('"matchLabels":[{][^}]*":null')
+      messageExpression: >-
+        'the label ' + variables.applied.find('"matchLabels":[{][^}]*":null').find('"[^"]*":null').replace(':null', '') +
+        ' in matchLabels has no value: set one, or write "" for an empty value'
+    - expression: >-
+        !variables.applied.matches('"match(Labels|Expressions)":null') && variables.selectors.all(s, s.all(k, s[k] != null))
+      message: "a selector's matchLabels or matchExpressions has no value: set one, or remove the field"
+    - expression: >-
+        !variables.applied.matches('"(from|ports)":null')
+        && (variables.spec.?ingress.orValue([]) + [variables.spec.?management.orValue(dyn({}))]).all(r, r.all(k, r[k] != null))
+      message: "a field from or ports has no value: list the clients or ports, or remove the rule"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-null-values
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-null-values
+  validationActions: [Deny]
+---
+# A merge patch, which Helm sends, removes a null before admission sees it. Only a comparison with the old object shows the
+# effect. The agents apply the same comparison for their Event.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-widening
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [kith.network]
+        apiVersions: [v1alpha1]
+        operations: [UPDATE]
+        resources: [egressgateways, nodefirewalls]
+  variables:
+    - name: new
+      expression: dyn(object).spec
+    - name: newRules
+      expression: variables.new.?ingress.orValue([])
+    # For each selector, the label key of each requirement.
+    - name: newKeys
+      expression: >-
+        [variables.new.?nodeSelector.orValue(dyn({})),
+        variables.new.?subject.?namespaces.or(variables.new.?subject.?pods.?namespaceSelector).orValue(dyn({})),
+        variables.new.?subject.?pods.?podSelector.orValue(dyn({}))]
+        .map(s, (has(s.matchLabels) && s.matchLabels != null ? s.matchLabels.map(k, k) : [])
+        + (has(s.matchExpressions) && s.matchExpressions != null ? s.matchExpressions.map(e, e.key) : []))
+    - name: old
+      expression: dyn(oldObject).spec
+    - name: oldRules
+      expression: variables.old.?ingress.orValue([])
+    # For each selector, the label key of each requirement.
+    - name: oldKeys
+      expression: >-
+        [variables.old.?nodeSelector.orValue(dyn({})),
+        variables.old.?subject.?namespaces.or(variables.old.?subject.?pods.?namespaceSelector).orValue(dyn({})),
+        variables.old.?subject.?pods.?podSelector.orValue(dyn({}))]
+        .map(s, (has(s.matchLabels) && s.matchLabels != null ? s.matchLabels.map(k, k) : [])
+        + (has(s.matchExpressions) && s.matchExpressions != null ? s.matchExpressions.map(e, e.key) : []))
+    - name: added
+      expression: variables.newRules.filter(r, !(r in variables.oldRules))
+    - name: removed
+      expression: variables.oldRules.filter(r, !(r in variables.newRules))
+  validations:
+    - expression: >-
+        size(variables.newKeys[0]) >= size(variables.oldKeys[0]) || variables.newKeys[0].exists(k, !(k in variables.oldKeys[0]))
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': the node selector lost a requirement, and now selects ' +
+        (size(variables.newKeys[0]) == 0 ? 'all' : 'more') + ' nodes'
+    - expression: >-
+        size(variables.newKeys[1]) >= size(variables.oldKeys[1]) || variables.newKeys[1].exists(k, !(k in variables.oldKeys[1]))
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': the namespace selector lost a requirement, and now selects ' +
+        (size(variables.newKeys[1]) == 0 ? 'all' : 'more') + ' namespaces'
+    - expression: >-
+        size(variables.newKeys[2]) >= size(variables.oldKeys[2]) || variables.newKeys[2].exists(k, !(k in variables.oldKeys[2]))
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': the pod selector lost a requirement, and now selects ' +
+        (size(variables.newKeys[2]) == 0 ? 'all' : 'more') + ' pods'
+    - expression: >-
+        !variables.added.exists(a, !has(a.from) && variables.removed.exists(r, has(r.from) && a.?ports == r.?ports))
+        && !(variables.removed.exists(r, has(r.from))
+        && size(variables.added.filter(r, !has(r.from))) > size(variables.removed.filter(r, !has(r.from))))
+      messageExpression: >-
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field from, and now allows all clients. ' +
+        'With explicit: true, such an update is refused'
+    - expression: >-
+        !variables.added.exists(a, !has(a.ports) && variables.removed.exists(r, has(r.ports) && a.?from == r.?from))
+        && !(variables.removed.exists(r, has(r.ports))
+        && size(variables.added.filter(r, !has(r.ports))) > size(variables.removed.filter(r, !has(r.ports))))
+      messageExpression: >-
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field ports, and now allows all ports. ' +
+        'With explicit: true, such an update is refused'
+    - expression: "!variables.old.?management.?from.hasValue() || variables.new.?management.?from.hasValue()"
+      messageExpression: >-
+        'NodeFirewall ' + request.name + ': management.from was removed, so the object no longer restricts the management ports'
+    - expression: size(variables.old.?except.orValue([])) == 0 || size(variables.new.?except.orValue([])) > 0
+      messageExpression: >-
+        'EgressGateway ' + request.name + ': except was removed, so the object now applies to all of its destinations'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-widening
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-widening
+  validationActions: [Warn]
+---
+# Kubernetes defines which of its policies are valid, so a label without a value only causes a warning there.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-policy-labels
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [networking.k8s.io, policy.networking.k8s.io]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources: [networkpolicies, clusternetworkpolicies]
+  variables:
+    # The manifest as the user wrote it, if kubectl apply has changed it.
+    - name: applied
+      expression: >-
+        oldObject != null && oldObject.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+        == object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+        ? '' : object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+  validations:
+    - expression: >-
+        !variables.applied.matches('"matchLabels":[{][^}]*":null')
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': a label in matchLabels has no value, so the selector may match more than intended'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-policy-labels
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-policy-labels
+  validationActions: [Warn]
+---
+# Agents before v0.3.0 ignore EgressGateways. Helm, kubectl and the CLIs of those versions cannot know that. The policy is
+# evaluated once for each EgressGateway, and so allows a rollback if there is none.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-downgrade-egressgateways
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: kith.network/v1alpha1, kind: EgressGateway}
+  matchConstraints:
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: kith
+    resourceRules:
+      - apiGroups: ["", apps, rbac.authorization.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [configmaps, daemonsets, clusterroles]
+  validations:
+    - expression: >-
+        !object.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^v0[.][12][.]')
+        || oldObject.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^v0[.][12][.]')
+      messageExpression: >-
+        'Kith ' + object.metadata.labels['app.kubernetes.io/version'] + ' would not enforce EgressGateway ' + params.metadata.name +
+        ': delete all EgressGateways before the rollback'
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-downgrade-egressgateways
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-downgrade-egressgateways
+  validationActions: [Deny]
+  paramRef: {selector: {}, parameterNotFoundAction: Allow}
+---
+# Agents before v0.3.0 ignore NodeFirewalls. Helm, kubectl and the CLIs of those versions cannot know that. The policy is
+# evaluated once for each NodeFirewall, and so allows a rollback if there is none.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-downgrade-nodefirewalls
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: kith.network/v1alpha1, kind: NodeFirewall}
+  matchConstraints:
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: kith
+    resourceRules:
+      - apiGroups: ["", apps, rbac.authorization.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [configmaps, daemonsets, clusterroles]
+  validations:
+    - expression: >-
+        !object.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^v0[.][12][.]')
+        || oldObject.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^v0[.][12][.]')
+      messageExpression: >-
+        'Kith ' + object.metadata.labels['app.kubernetes.io/version'] + ' would not enforce NodeFirewall ' + params.metadata.name +
+        ': delete all NodeFirewalls before the rollback'
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-downgrade-nodefirewalls
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-downgrade-nodefirewalls
+  validationActions: [Deny]
+  paramRef: {selector: {}, parameterNotFoundAction: Allow}
+---
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -2977,6 +3393,7 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 ---
 apiVersion: v1
 kind: ServiceAccount

@@ -131,6 +131,9 @@ func (p *parser) parseSelector(value any) {
 		p.fail(field, "must be a label selector; {} selects all nodes")
 		return
 	}
+	matchLabels, _ := fields["matchLabels"].(map[string]any)
+	p.rejectNulls(field, fields, "set one, or remove the field")
+	p.rejectNulls(field+".matchLabels", matchLabels, `set one, or write "" for an empty value`)
 	var selector metav1.LabelSelector
 	err := runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(fields, &selector, true)
 	if err == nil {
@@ -138,6 +141,15 @@ func (p *parser) parseSelector(value any) {
 	}
 	if err != nil {
 		p.fail(field, "must have valid matchLabels or matchExpressions: %.300s", err.Error())
+	}
+}
+
+// rejectNulls reports the fields without a value, which an unset template value produces.
+func (p *parser) rejectNulls(parent string, fields map[string]any, fix string) {
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		if fields[key] == nil {
+			p.fail(parent, "%s has no value: %s", quote(key), fix)
+		}
 	}
 }
 

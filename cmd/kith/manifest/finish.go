@@ -25,6 +25,8 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 	notes = append(notes, r.addPlaceholderPods()...)
 	r.sortObjects()
 	notes.addList("namespaces without a manifest, assumed to have only their name label", r.addMissingNamespaces())
+	notes.addList("audit mode and enforcement periods that are ignored, because policy.tenantAudit is false", r.ignoredAuditAnnotations())
+	notes.addList(`labels without a value, evaluated as "" (kubectl apply drops them, so that the selector matches more)`, slices.Sorted(slices.Values(r.nullLabels)))
 	now := time.Now()
 	r.cluster = r.cluster.SetAside(now)
 	r.reportDomainLimit()

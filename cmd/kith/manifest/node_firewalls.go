@@ -20,7 +20,7 @@ type NodeFirewall struct {
 
 // mayBeNodeFirewall also matches a mistyped kind or apiVersion, so that it is reported instead of skipped.
 func mayBeNodeFirewall(t metav1.TypeMeta) bool {
-	return strings.EqualFold(t.Kind, nodefirewall.Kind) || t.APIVersion == nodefirewall.APIVersion && t.Kind != "EgressGateway" && t.Kind != "TrafficHistory"
+	return strings.EqualFold(t.Kind, nodefirewall.Kind) || t.APIVersion == nodefirewall.APIVersion && t.Kind != gatewayKind && t.Kind != "TrafficHistory"
 }
 
 func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
@@ -31,10 +31,12 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 	var o struct {
 		metav1.TypeMeta   `json:",inline"`
 		metav1.ObjectMeta `json:"metadata"`
+		Explicit          bool            `json:"explicit"`
+		MatchAll          []string        `json:"matchAll"`
 		Spec              json.RawMessage `json:"spec"`
 		Status            json.RawMessage `json:"status"`
 	}
-	if !r.decodeObject(&at, nodefirewall.Kind, &o) {
+	if r.rejectExplicitInSpec(at, t.Kind) || !r.decodeObject(&at, nodefirewall.Kind, &o) {
 		return
 	}
 	if t.APIVersion != nodefirewall.APIVersion || t.Kind != nodefirewall.Kind {
@@ -45,6 +47,12 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 	_ = utiljson.Unmarshal(o.Spec, &spec) // fails only without a spec, which Parse reports
 	// Copy only what users write, so that the output of kubectl get can be applied again.
 	u := unstructured.Unstructured{Object: map[string]any{"apiVersion": t.APIVersion, "kind": t.Kind, "spec": spec}}
+	if o.Explicit {
+		u.Object["explicit"] = true
+	}
+	if o.MatchAll != nil {
+		_ = unstructured.SetNestedStringSlice(u.Object, o.MatchAll, "matchAll") // fails only for a nested field
+	}
 	u.SetName(o.Name)
 	u.SetLabels(o.Labels)
 	delete(o.Annotations, nodefirewall.LastAppliedAnnotation)
@@ -53,6 +61,9 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 	const maxErrors = 20
 	for _, e := range f.Errors[:min(len(f.Errors), maxErrors)] {
 		r.addFieldError(at, e.Field, e.Message)
+	}
+	if len(f.Errors) == 0 {
+		explicitRules{r, at, o.Explicit, o.MatchAll}.checkFirewall(f)
 	}
 	r.firewalls = append(r.firewalls, f)
 }

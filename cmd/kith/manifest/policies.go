@@ -31,6 +31,10 @@ func (r *reader) readNetworkPolicy(at objectLocation) {
 	r.addPolicy(at, p, problems, before)
 	r.recordDomainPolicy(at, p, &o)
 	r.validateStrictly(at, &o)
+	labels, _ := nullSelectorFields(at.node)
+	for _, field := range labels {
+		r.nullLabels = append(r.nullLabels, p.Key().String()+" "+field)
+	}
 }
 
 func (r *reader) readClusterNetworkPolicy(at objectLocation) {
@@ -52,6 +56,7 @@ func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 	r.addPolicy(at, p, problems, before)
 	if spec != nil {
 		r.validateSpec(at, r.clusterPolicySchema(), before)
+		r.rejectNullSelectorFields(at, before)
 	}
 }
 

@@ -61,6 +61,7 @@ type reader struct {
 
 	unknownModes              []string // objects whose kith.network/mode annotation is neither audit nor enforce
 	invalidEnforcementWindows []string
+	nullLabels                []string // labels without a value in the selectors of NetworkPolicies
 	toleratedErrors           []string // errors in objects that the API server has already accepted
 	refused                   map[policy.Name]string
 	domainPolicyLocations     map[policy.Name]objectLocation // of the NetworkPolicies with domain names
@@ -206,6 +207,10 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 		r.readNetworkPolicy(at)
 	case group == policykube.ClusterGroup && slices.Contains(policykube.ClusterVersions(), version) && t.Kind == "ClusterNetworkPolicy":
 		r.readClusterNetworkPolicy(at)
+	case t.APIVersion == "v1" && t.Kind == "ConfigMap" && agentConfig(at) != "":
+		r.readAgentConfig(at)
+	case t.APIVersion == nodefirewall.APIVersion && t.Kind == gatewayKind:
+		r.checkEgressGateway(at)
 	case mayBeNodeFirewall(t):
 		r.readNodeFirewall(at, t)
 	case isForeignPolicy(group, t.Kind):
@@ -326,7 +331,7 @@ func objectKey(kind, namespace, name string) string { return kind + " " + namesp
 // namespace of a cluster-scoped object.
 func (r *reader) setNamespace(kind string, o metav1.Object) {
 	switch {
-	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy" || kind == nodefirewall.Kind:
+	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy" || kind == nodefirewall.Kind || kind == gatewayKind:
 		o.SetNamespace("")
 	case o.GetNamespace() == "":
 		r.defaultedCount++

@@ -104,7 +104,7 @@ func TestScanFindsOnlyAllowedPorts(t *testing.T) {
 			c.checkDiagnostics()
 			c.mustKith("test", 0)
 
-			c.MustKubectl("apply", "-f", c.firewallFile("typo", "ingress: [{from: [10.0.0.5/8]}, {from: null, ports: [{port: 10250}]}, {ports: [{port: 9000}]}]"))
+			c.MustKubectl("apply", "-f", c.firewallFile("typo", "ingress: [{from: [10.0.0.5/8]}, {ports: [{port: 9000}]}]"))
 			c.awaitReasons("typo", "Invalid Enforced NotRequested")
 			c.awaitKith("status", 0, "NodeFirewallInvalid", "has host bits set")
 			c.awaitPort(c.nodePort(1, 9000), true)

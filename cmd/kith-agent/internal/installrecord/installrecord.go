@@ -1,5 +1,6 @@
 // Package installrecord stores on a node which directories Kith has used there. The cleanup reads the record to find
 // Kith's files after the configuration has changed or been deleted. The agent reads it to notice a change of stateDir.
+// The record also has the last configuration, for a reinstallation after the deletion of the namespace.
 //
 // The record is at a fixed path, because it must be found without the configuration. It is not in /var/lib/cni, which
 // k3s-killall.sh deletes. The file is JSON, preceded by a header line with the format version and a checksum.

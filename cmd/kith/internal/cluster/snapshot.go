@@ -23,11 +23,13 @@ type Snapshot struct {
 	APIServerSlice []byte
 	// Unchecked describes each resource that the user may not read, with the missing permission.
 	Unchecked []string
+	// agentConfig is a ConfigMap with the settings that affect verdicts. It is nil if they have their defaults.
+	agentConfig []byte
 }
 
 // Manifests returns the objects on which policies depend, as input for manifest.Live.
 func (s Snapshot) Manifests() io.Reader {
-	return bytes.NewReader(bytes.Join([][]byte{s.Namespaces, s.Nodes, s.Pods, s.NetworkPolicies, s.ClusterNetworkPolicies, s.APIServerSlice}, []byte("\n")))
+	return bytes.NewReader(bytes.Join([][]byte{s.Namespaces, s.Nodes, s.Pods, s.NetworkPolicies, s.ClusterNetworkPolicies, s.APIServerSlice, s.agentConfig}, []byte("\n")))
 }
 
 // Snapshot reads the objects on which policies depend.
@@ -102,6 +104,7 @@ func (c *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []strin
 			return err
 		}
 	}
+	c.readTenantAudit(ctx, s, fallback)
 	return errors.Join(errs...) // report all missing permissions at once
 }
 

@@ -175,12 +175,13 @@ func (u portUsers) line(p exposedPort) string {
 func (d *FirewallDraft) YAML() []byte {
 	var b bytes.Buffer
 	selector, _ := json.Marshal(d.selector) // cannot fail
-	name := "nodes"
+	name, matchAll := "nodes", "matchAll: [nodes]\n"
 	if string(selector) != "{}" { // drafts for different nodes must not replace each other
 		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE(selector))
+		matchAll = ""
 	}
-	fmt.Fprintf(&b, "apiVersion: %s\nkind: %s\nmetadata:\n  name: %s\n  annotations:\n    %s: audit\nspec:\n  nodeSelector: %s\n  ingress:\n",
-		nodefirewall.APIVersion, nodefirewall.Kind, name, identity.ModeKey, selector)
+	fmt.Fprintf(&b, "apiVersion: %s\nkind: %s\nmetadata:\n  name: %s\n  annotations:\n    %s: audit\nexplicit: true\n%sspec:\n  nodeSelector: %s\n  ingress:\n",
+		nodefirewall.APIVersion, nodefirewall.Kind, name, identity.ModeKey, matchAll, selector)
 	var closed []string
 	for _, section := range []struct {
 		title string
@@ -195,7 +196,7 @@ func (d *FirewallDraft) YAML() []byte {
 			}
 		}
 		for chunk := range slices.Chunk(open, nodefirewall.MaxPortsPerRule) {
-			fmt.Fprintf(&b, "  # %s\n  - ports:\n    %s\n", section.title, strings.Join(chunk, "\n    "))
+			fmt.Fprintf(&b, "  # %s\n  - from: [0.0.0.0/0, \"::/0\"]\n    ports:\n    %s\n", section.title, strings.Join(chunk, "\n    "))
 		}
 	}
 	if len(closed) > 0 {

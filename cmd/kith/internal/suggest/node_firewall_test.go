@@ -28,8 +28,8 @@ func TestDraftOpensNoPortOfAClusterComponent(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, d.YAML())
 	}
-	const want = "true edge=true,role notin (db) [{0 [] [9100/TCP]} {1 [] [30001/TCP]} {2 [] [53/UDP]} {3 [] [179/TCP]}]"
-	if f := found.NodeFirewalls[0]; fmt.Sprint(f.Audit, f.Selector, f.Rules) != want {
-		t.Errorf("got %v, want %s", f.Object, want)
+	const want = "true edge=true,role notin (db) [{0 [0.0.0.0/0 ::/0] [9100/TCP]} {1 [0.0.0.0/0 ::/0] [30001/TCP]} {2 [0.0.0.0/0 ::/0] [53/UDP]} {3 [0.0.0.0/0 ::/0] [179/TCP]}]"
+	if f := found.NodeFirewalls[0]; fmt.Sprint(f.Audit, f.Selector, f.Rules) != want || f.Manifest.Object["explicit"] != true {
+		t.Errorf("got %v, want an explicit object with %s", f.Object, want)
 	}
 }

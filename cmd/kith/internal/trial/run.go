@@ -38,6 +38,9 @@ const (
 // Run applies policies with an expiry time, reports their effects, and makes them permanent if they are confirmed.
 func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	objects, err := o.readPolicies()
+	if err == nil {
+		err = o.checkPoliciesCanExpire(ctx, k, objects)
+	}
 	if err != nil {
 		return Unchanged, err
 	}
@@ -65,6 +68,22 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 		return Unconfirmed, err
 	}
 	return o.awaitConfirmation(ctx, t, confirmation{plan: plan, readyBefore: ready})
+}
+
+// checkPoliciesCanExpire returns an error if the agents would ignore a policy's expiry time, and so never roll it back.
+func (o Options) checkPoliciesCanExpire(ctx context.Context, k *cluster.Client, objects []*trialPolicy) error {
+	i := slices.IndexFunc(objects, func(p *trialPolicy) bool { return p.key.Namespace != "" })
+	if i < 0 {
+		return nil
+	}
+	ignored, err := k.IgnoresTenantAudit(ctx)
+	if err != nil {
+		fmt.Fprintf(o.Err, "warning: NetworkPolicies do not expire if policy.tenantAudit is false, which was not checked: %v\n", err)
+	}
+	if ignored {
+		return fmt.Errorf("policy %s cannot be rolled back, because policy.tenantAudit is false: use kith policy dry-run, and then kubectl apply", objects[i].key)
+	}
+	return nil
 }
 
 // awaitConfirmation prints the problems observed during the trial, and makes the policies permanent if they are

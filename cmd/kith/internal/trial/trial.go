@@ -168,6 +168,21 @@ func (p *trialPolicy) wasInAuditMode(old *unstructured.Unstructured) bool {
 	return policy.Audits(mode) || mode == "" && p.manifest.GetAnnotations()[identity.ModeKey] != ""
 }
 
+// contentFields returns the top-level fields that users write, other than the metadata.
+func contentFields() []string { return []string{"spec", "explicit", "matchAll"} }
+
+func copyContent(to, from *unstructured.Unstructured) {
+	for _, field := range contentFields() {
+		if to.Object[field] = from.Object[field]; from.Object[field] == nil {
+			delete(to.Object, field)
+		}
+	}
+}
+
+func hasSameContent(a, b *unstructured.Unstructured) bool {
+	return !slices.ContainsFunc(contentFields(), func(field string) bool { return !reflect.DeepEqual(a.Object[field], b.Object[field]) })
+}
+
 // applyTemporarily applies a policy until the trial's expiry time. If the policy already exists, the new version goes
 // into a copy, and the existing one is suspended until that copy expires.
 func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
@@ -180,7 +195,7 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 		return err
 	}
 	next := old.DeepCopy()
-	next.Object["spec"] = o.manifest.Object["spec"]
+	copyContent(next, &o.manifest)
 	if next, err = policies.Update(ctx, next, metav1.UpdateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
 		return err
 	}
@@ -190,7 +205,7 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	case a[policy.UntilKey] != "":
 		return t.applyInPlace(ctx, o, "replaced (the previous version was not confirmed)")
 	}
-	if !o.wasInAuditMode(old) && (o.firewall == nil || isFullyEnforced(nodefirewall.Parse(old))) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
+	if !o.wasInAuditMode(old) && (o.firewall == nil || isFullyEnforced(nodefirewall.Parse(old))) && hasSameContent(old, next) {
 		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
 		return nil
 	}
@@ -300,7 +315,7 @@ func (t *trial) makePermanent(ctx context.Context) error {
 			for _, key := range []string{policy.FromKey, policy.UntilKey, trialAnnotation, identity.ModeKey} {
 				*u = *withAnnotation(*u, key, "")
 			}
-			u.Object["spec"] = kept.Object["spec"]
+			copyContent(u, kept)
 			u.SetLabels(mergeMaps(u.GetLabels(), kept.GetLabels()))
 			u.SetAnnotations(mergeMaps(u.GetAnnotations(), kept.GetAnnotations()))
 			if o.firewall != nil {

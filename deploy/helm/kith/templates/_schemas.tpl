@@ -4,15 +4,20 @@
 type: object
 x-kubernetes-map-type: atomic
 properties:
+  {{- /* The API server would drop a null that is not nullable, and so widen the selector. */}}
   matchLabels:
     type: object
+    nullable: true
     maxProperties: 64
-    additionalProperties: {type: string, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
+    additionalProperties: {type: string, nullable: true, maxLength: 63, pattern: '^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'}
     x-kubernetes-validations:
       - rule: self.all(key, key.matches('{{ $key }}'))
         message: every key must be a valid label key, such as app or example.com/team
+      - rule: self.all(key, type(self[key]) == string)
+        message: 'a label has no value: set one, or write "" for an empty value'
   matchExpressions:
     type: array
+    nullable: true
     maxItems: 64
     items:
       type: object
@@ -44,4 +49,29 @@ items:
     message: {type: string, maxLength: 32768}
     observedGeneration: {type: integer, format: int64}
     lastTransitionTime: {type: string, format: date-time}
+{{- end -}}
+
+{{- /*
+Takes the values of matchAll. Both fields are outside the spec, because the agents of v0.3.0 treat an unknown field in
+the spec as an invalid selector, and would close all nodes during an upgrade or after a rollback.
+*/ -}}
+{{- define "kith.explicitFields" -}}
+explicit:
+  description: Refuse a selector or a rule that matches everything because it is empty or omitted, except as listed in matchAll.
+  type: boolean
+matchAll:
+  description: With explicit, what the object is meant to match in full.
+  type: array
+  maxItems: {{ len . }}
+  items: {type: string, maxLength: 16, enum: [{{ join ", " . }}]}
+{{- end -}}
+
+{{- /* Takes a value of matchAll. Yields a CEL condition that holds if the object may match everything of that sort. */ -}}
+{{- define "kith.mayMatchAll" -}}
+!has(self.explicit) || !self.explicit || has(self.matchAll) && '{{ . }}' in self.matchAll
+{{- end -}}
+
+{{- /* Takes the CEL expression of a selector. Yields a condition that holds if the selector is not empty. */ -}}
+{{- define "kith.hasRequirement" -}}
+(has({{ . }}.matchLabels) && size({{ . }}.matchLabels) > 0 || has({{ . }}.matchExpressions) && size({{ . }}.matchExpressions) > 0)
 {{- end -}}

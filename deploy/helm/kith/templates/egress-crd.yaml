@@ -30,7 +30,20 @@ spec:
           description: Selected pods reach the listed destinations from one of the listed addresses, or not at all.
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            - rule: >-
+                {{ include "kith.mayMatchAll" "namespaces" }}
+                || has(self.spec.subject.namespaces) && {{ include "kith.hasRequirement" "self.spec.subject.namespaces" }}
+                || has(self.spec.subject.pods) && {{ include "kith.hasRequirement" "self.spec.subject.pods.namespaceSelector" }}
+              fieldPath: .spec.subject
+              message: "the namespace selector is empty, and explicit is set: select some namespaces, or add namespaces to matchAll"
+            - rule: >-
+                {{ include "kith.mayMatchAll" "pods" }}
+                || !has(self.spec.subject.pods) || {{ include "kith.hasRequirement" "self.spec.subject.pods.podSelector" }}
+              fieldPath: .spec.subject
+              message: "the pod selector is empty, and explicit is set: select some pods, or add pods to matchAll"
           properties:
+            {{- include "kith.explicitFields" (list "namespaces" "pods") | nindent 12 }}
             spec:
               type: object
               required: [subject, destinations, nodes, addresses]

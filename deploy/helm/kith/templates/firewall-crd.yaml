@@ -29,7 +29,22 @@ spec:
           description: What hosts outside the cluster may reach on the selected nodes. Objects add up, and the rest is denied.
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            - rule: >-
+                {{ include "kith.mayMatchAll" "nodes" }}
+                || {{ include "kith.hasRequirement" "self.spec.nodeSelector" }}
+              fieldPath: .spec.nodeSelector
+              message: "is empty, and explicit is set: select some nodes, or add nodes to matchAll"
+            - rule: "!has(self.explicit) || !self.explicit || !has(self.spec.ingress) || self.spec.ingress.all(r, has(r.from))"
+              fieldPath: .spec.ingress
+              message: 'a rule omits from, and explicit is set: list the clients, or write [0.0.0.0/0, "::/0"]'
+            - rule: >-
+                {{ include "kith.mayMatchAll" "ports" }}
+                || !has(self.spec.ingress) || self.spec.ingress.all(r, has(r.ports))
+              fieldPath: .spec.ingress
+              message: "a rule omits ports, and explicit is set: list the ports, or add ports to matchAll"
           properties:
+            {{- include "kith.explicitFields" (list "nodes" "ports") | nindent 12 }}
             spec:
               type: object
               required: [nodeSelector]
@@ -45,7 +60,7 @@ spec:
                     type: object
                     minProperties: 1
                     properties:
-                      {{- /* The API server would drop a null list, and so widen the rule. The agents reject it. */}}
+                      {{- /* The API server would drop a null list, and so widen the rule. The policy kith-null-values refuses it. */}}
                       from:
                         description: CIDRs of the clients. Omit it to allow all clients.
                         type: array
@@ -77,12 +92,14 @@ spec:
                     from:
                       description: CIDRs to which the management ports are restricted, once kith policy apply has confirmed them.
                       type: array
+                      nullable: true
                       minItems: 1
                       maxItems: 1024
                       items: {type: string, format: cidr, maxLength: 43}
                     ports:
                       description: Further TCP ports that count as management ports.
                       type: array
+                      nullable: true
                       minItems: 1
                       maxItems: 16
                       items: {type: integer, minimum: 1, maximum: 65535}

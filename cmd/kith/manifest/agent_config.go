@@ -1,0 +1,42 @@
+package manifest
+
+import (
+	"github.com/kithnet/kith/internal/configvalues"
+	"github.com/kithnet/kith/policy"
+)
+
+// agentConfig returns the configuration file if a ConfigMap is that of Kith's agents, and otherwise "".
+func agentConfig(at objectLocation) string {
+	meta, data := valueAt(at.node, "metadata"), valueAt(at.node, "data")
+	if meta == nil || data == nil || stringField(meta, "name") != "kith" {
+		return ""
+	}
+	return stringField(data, "kith.yaml")
+}
+
+// readAgentConfig reads the one setting of the agents that changes which policies they enforce.
+func (r *reader) readAgentConfig(at objectLocation) {
+	values, err := configvalues.Parse(agentConfig(at))
+	if err != nil {
+		r.addFieldError(at, "data", "kith.yaml: "+err.Error())
+	}
+	r.cluster.IgnoreTenantAudit = r.cluster.IgnoreTenantAudit || values.IgnoresTenantAudit()
+}
+
+// ignoredAuditAnnotations names the objects whose annotations the agents ignore. It must run before Cluster.SetAside.
+func (r *reader) ignoredAuditAnnotations() (names []string) {
+	if !r.cluster.IgnoreTenantAudit {
+		return nil
+	}
+	for _, n := range r.cluster.Namespaces {
+		if policy.Audits(n.Mode) {
+			names = append(names, "Namespace "+n.Name)
+		}
+	}
+	for _, p := range r.cluster.Policies {
+		if _, overridden := p.WithoutTenantAudit(); overridden {
+			names = append(names, p.Key().String())
+		}
+	}
+	return names
+}

@@ -1,0 +1,151 @@
+package manifest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/internal/egress"
+)
+
+const (
+	gatewayKind      = "EgressGateway"
+	nullLabelProblem = `has no value, so the selector may match more than intended: set one, or write "" for an empty value`
+)
+
+// nullSelectorFields returns the paths of the labels, and of the fields matchLabels and matchExpressions, that have no
+// value in an object's spec. An unset template value has that result, and most clients then drop the field.
+func nullSelectorFields(object *yaml.Node) (labels, lists []string) {
+	visited := map[*yaml.Node]bool{} // aliases can repeat a node any number of times
+	var walk func(path string, node *yaml.Node)
+	walk = func(path string, node *yaml.Node) {
+		if node = resolveAlias(node); visited[node] {
+			return
+		}
+		visited[node] = true
+		for i, child := range node.Content {
+			if node.Kind == yaml.SequenceNode {
+				walk(fmt.Sprintf("%s[%d]", path, i), child)
+			} else if i%2 == 1 {
+				switch key := resolveAlias(node.Content[i-1]).Value; {
+				case resolveAlias(child).Tag != "!!null":
+					walk(path+"."+key, child)
+				case strings.HasSuffix(path, ".matchLabels"):
+					labels = append(labels, path+"."+key)
+				case key == "matchLabels" || key == "matchExpressions":
+					lists = append(lists, path+"."+key)
+				}
+			}
+		}
+	}
+	if spec := valueAt(object, "spec"); spec != nil {
+		walk("spec", spec)
+	}
+	return labels, lists
+}
+
+// rejectNullSelectorFields reports the result of nullSelectorFields, except for the fields that have an error at or
+// after index since of r.validationErrors.
+func (r *reader) rejectNullSelectorFields(at objectLocation, since int) {
+	labels, lists := nullSelectorFields(at.node)
+	for _, field := range labels {
+		r.addFieldError(at, field, nullLabelProblem)
+	}
+	for _, field := range lists {
+		if !r.alreadyReported(field, since) {
+			r.addFieldError(at, field, "has no value: set one, or remove the field")
+		}
+	}
+}
+
+// rejectExplicitInSpec reports whether the fields explicit or matchAll are misplaced, and records an error if so.
+func (r *reader) rejectExplicitInSpec(at objectLocation, kind string) (misplaced bool) {
+	at.name = kindAndName(at.node, kind)
+	for _, field := range []string{"explicit", "matchAll"} {
+		if valueAt(at.node, "spec", field) != nil {
+			r.addFieldError(at, "spec."+field, "belongs beside spec, at the top level of the object")
+			misplaced = true
+		}
+	}
+	return misplaced
+}
+
+// explicitRules applies an object's fields explicit and matchAll as the CRDs do.
+type explicitRules struct {
+	reader   *reader
+	at       objectLocation
+	explicit bool
+	matchAll []string
+}
+
+func (e explicitRules) checkMatchAll(valid ...string) {
+	for i, value := range e.matchAll {
+		if !slices.Contains(valid, value) {
+			e.reader.addFieldError(e.at, fmt.Sprintf("matchAll[%d]", i), fmt.Sprintf("is %.64q: use %s", value, strings.Join(valid, " or ")))
+		}
+	}
+}
+
+// matchesAll reports a field that matches all nodes, ports, namespaces or pods, unless the object allows that.
+func (e explicitRules) matchesAll(field, what string) {
+	if e.explicit && !slices.Contains(e.matchAll, what) {
+		e.reader.addFieldError(e.at, field, fmt.Sprintf("matches all %[1]s, and explicit is set: name some, or add %[1]s to matchAll", what))
+	}
+}
+
+func (e explicitRules) checkSelector(field, what string, s metav1.LabelSelector) {
+	if len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
+		e.matchesAll(field, what)
+	}
+}
+
+func (e explicitRules) checkFirewall(f NodeFirewall) {
+	e.checkMatchAll("nodes", "ports")
+	if f.Selector.Empty() {
+		e.matchesAll("spec.nodeSelector", "nodes")
+	}
+	for _, rule := range f.Rules {
+		field := fmt.Sprintf("spec.ingress[%d]", rule.Index)
+		if rule.Ports == nil {
+			e.matchesAll(field, "ports")
+		}
+		if rule.From == nil && e.explicit {
+			e.reader.addFieldError(e.at, field, `omits from, and explicit is set: list the clients, or write [0.0.0.0/0, "::/0"]`)
+		}
+	}
+}
+
+// checkEgressGateway validates the fields and selectors of an EgressGateway, which affects no verdict.
+func (r *reader) checkEgressGateway(at objectLocation) {
+	r.ignoredKinds[gatewayKind]++
+	var o struct {
+		metav1.TypeMeta   `json:",inline"`
+		metav1.ObjectMeta `json:"metadata"`
+		Explicit          bool          `json:"explicit"`
+		MatchAll          []string      `json:"matchAll"`
+		Spec              egress.Spec   `json:"spec"`
+		Status            egress.Status `json:"status"`
+	}
+	if isTemplate(at.node) || r.rejectExplicitInSpec(at, gatewayKind) || !r.decodeObject(&at, gatewayKind, &o, "status") {
+		return
+	}
+	r.rejectNullSelectorFields(at, len(r.validationErrors))
+	e := explicitRules{r, at, o.Explicit, o.MatchAll}
+	e.checkMatchAll("namespaces", "pods")
+	if s := o.Spec.Subject; s.Pods != nil {
+		for _, field := range []string{"namespaceSelector", "podSelector"} {
+			if pods := valueAt(at.node, "spec", "subject", "pods"); pods != nil && !hasField(pods, field) {
+				r.addFieldError(at, "spec.subject.pods."+field, "is missing")
+			}
+		}
+		e.checkSelector("spec.subject.pods.namespaceSelector", "namespaces", s.Pods.NamespaceSelector)
+		e.checkSelector("spec.subject.pods.podSelector", "pods", s.Pods.PodSelector)
+	} else if s.Namespaces != nil {
+		e.checkSelector("spec.subject.namespaces", "namespaces", *s.Namespaces)
+	} else {
+		r.addFieldError(at, "spec.subject", "must have either namespaces or pods")
+	}
+}

@@ -1,0 +1,207 @@
+{{- /* Takes a list of the root context and a name. Starts a policy, whose spec must follow. */ -}}
+{{- define "kith.guardPolicy" -}}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ index . 1 }}
+  labels:
+    {{- include "kith.labels" (first .) | nindent 4 }}
+{{- end }}
+
+{{- /* Takes a list of the root context, a policy's name and the validation action. */ -}}
+{{- define "kith.guardBinding" -}}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ index . 1 }}
+  labels:
+    {{- include "kith.labels" (first .) | nindent 4 }}
+spec:
+  policyName: {{ index . 1 }}
+  validationActions: [{{ index . 2 }}]
+{{- end }}
+
+{{- /* Takes the CEL expression of a spec. Yields its node, namespace and pod selector, with {} for an absent one. */ -}}
+{{- define "kith.selectorsOf" -}}
+[{{ . }}.?nodeSelector.orValue(dyn({})),
+{{ . }}.?subject.?namespaces.or({{ . }}.?subject.?pods.?namespaceSelector).orValue(dyn({})),
+{{ . }}.?subject.?pods.?podSelector.orValue(dyn({}))]
+{{- end }}
+
+{{- /* kubectl apply drops nulls from the object that it sends, but keeps them in this annotation. */ -}}
+{{- define "kith.appliedVariable" -}}
+{{- $applied := "metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')" -}}
+# The manifest as the user wrote it, if kubectl apply has changed it.
+- name: applied
+  expression: >-
+    oldObject != null && oldObject.{{ $applied }}
+    == object.{{ $applied }}
+    ? '' : object.{{ $applied }}
+{{- end }}
+{{- $nullLabel := `"matchLabels":[{][^}]*":null` -}}
+
+# Deleting a CRD deletes its objects. An empty CRD is guarded too, because an object can be created during the deletion.
+# This policy follows the CRDs so that it still exists when `kubectl delete -f` reaches them.
+{{ include "kith.guardPolicy" (list . "kith-keep-crds") }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [apiextensions.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE, DELETE]
+        resources: [customresourcedefinitions]
+  # resourceNames would not match the deletion of a collection, whose request has no name.
+  matchConditions:
+    - name: is-guarded
+      expression: >-
+        dyn(oldObject).spec.group == 'kith.network'
+        && oldObject.metadata.?annotations[?'kith.network/allow-deletion'].orValue('') != 'true'
+  validations:
+    - expression: request.operation == 'UPDATE' && dyn(object).spec.versions.exists(v, v.served)
+      messageExpression: >-
+        'the CRD was kept, because every ' + dyn(oldObject).spec.names.kind + ' would be lost with it. To remove it anyway, ' +
+        'uninstall Kith, or first run: kubectl annotate crd ' + oldObject.metadata.name + ' kith.network/allow-deletion=true'
+      reason: Forbidden
+---
+{{ include "kith.guardBinding" (list . "kith-keep-crds" "Deny") }}
+---
+# An unset template value becomes null. Dropping the null would make a selector or a rule match more. The CRDs mark these
+# fields as nullable, so that the API server keeps the null for this policy.
+{{ include "kith.guardPolicy" (list . "kith-null-values") }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [kith.network]
+        apiVersions: [v1alpha1]
+        operations: [CREATE, UPDATE]
+        resources: [egressgateways, nodefirewalls]
+  variables:
+    {{- include "kith.appliedVariable" . | nindent 4 }}
+    # An unchanged spec is not checked, so that an object from an earlier release can still be annotated and deleted.
+    - name: spec
+      expression: "oldObject != null && dyn(oldObject).spec == dyn(object).spec ? dyn({}) : dyn(object).spec"
+    - name: selectors
+      expression: >-
+        {{- include "kith.selectorsOf" "variables.spec" | nindent 8 }}
+  validations:
+    - expression: >-
+        !variables.applied.matches('{{ $nullLabel }}')
+      messageExpression: >-
+        'the label ' + variables.applied.find('{{ $nullLabel }}').find('"[^"]*":null').replace(':null', '') +
+        ' in matchLabels has no value: set one, or write "" for an empty value'
+    - expression: >-
+        !variables.applied.matches('"match(Labels|Expressions)":null') && variables.selectors.all(s, s.all(k, s[k] != null))
+      message: "a selector's matchLabels or matchExpressions has no value: set one, or remove the field"
+    - expression: >-
+        !variables.applied.matches('"(from|ports)":null')
+        && (variables.spec.?ingress.orValue([]) + [variables.spec.?management.orValue(dyn({}))]).all(r, r.all(k, r[k] != null))
+      message: "a field from or ports has no value: list the clients or ports, or remove the rule"
+---
+{{ include "kith.guardBinding" (list . "kith-null-values" "Deny") }}
+---
+# A merge patch, which Helm sends, removes a null before admission sees it. Only a comparison with the old object shows the
+# effect. The agents apply the same comparison for their Event.
+{{ include "kith.guardPolicy" (list . "kith-widening") }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [kith.network]
+        apiVersions: [v1alpha1]
+        operations: [UPDATE]
+        resources: [egressgateways, nodefirewalls]
+  variables:
+    {{- range $age, $object := dict "old" "oldObject" "new" "object" }}
+    - name: {{ $age }}
+      expression: dyn({{ $object }}).spec
+    - name: {{ $age }}Rules
+      expression: variables.{{ $age }}.?ingress.orValue([])
+    # For each selector, the label key of each requirement.
+    - name: {{ $age }}Keys
+      expression: >-
+        {{- include "kith.selectorsOf" (print "variables." $age) | nindent 8 }}
+        .map(s, (has(s.matchLabels) && s.matchLabels != null ? s.matchLabels.map(k, k) : [])
+        + (has(s.matchExpressions) && s.matchExpressions != null ? s.matchExpressions.map(e, e.key) : []))
+    {{- end }}
+    - name: added
+      expression: variables.newRules.filter(r, !(r in variables.oldRules))
+    - name: removed
+      expression: variables.oldRules.filter(r, !(r in variables.newRules))
+  validations:
+    {{- range $i, $noun := list "node" "namespace" "pod" }}
+    - expression: >-
+        size(variables.newKeys[{{ $i }}]) >= size(variables.oldKeys[{{ $i }}]) || variables.newKeys[{{ $i }}].exists(k, !(k in variables.oldKeys[{{ $i }}]))
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': the {{ $noun }} selector lost a requirement, and now selects ' +
+        (size(variables.newKeys[{{ $i }}]) == 0 ? 'all' : 'more') + ' {{ $noun }}s'
+    {{- end }}
+    {{- range list (list "from" "ports" "clients") (list "ports" "from" "ports") }}
+    {{- $field := index . 0 }}{{ $other := index . 1 }}
+    - expression: >-
+        !variables.added.exists(a, !has(a.{{ $field }}) && variables.removed.exists(r, has(r.{{ $field }}) && a.?{{ $other }} == r.?{{ $other }}))
+        && !(variables.removed.exists(r, has(r.{{ $field }}))
+        && size(variables.added.filter(r, !has(r.{{ $field }}))) > size(variables.removed.filter(r, !has(r.{{ $field }}))))
+      messageExpression: >-
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field {{ $field }}, and now allows all {{ index . 2 }}. ' +
+        'With explicit: true, such an update is refused'
+    {{- end }}
+    - expression: "!variables.old.?management.?from.hasValue() || variables.new.?management.?from.hasValue()"
+      messageExpression: >-
+        'NodeFirewall ' + request.name + ': management.from was removed, so the object no longer restricts the management ports'
+    - expression: size(variables.old.?except.orValue([])) == 0 || size(variables.new.?except.orValue([])) > 0
+      messageExpression: >-
+        'EgressGateway ' + request.name + ': except was removed, so the object now applies to all of its destinations'
+---
+{{ include "kith.guardBinding" (list . "kith-widening" "Warn") }}
+---
+# Kubernetes defines which of its policies are valid, so a label without a value only causes a warning there.
+{{ include "kith.guardPolicy" (list . "kith-policy-labels") }}
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [networking.k8s.io, policy.networking.k8s.io]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources: [networkpolicies, clusternetworkpolicies]
+  variables:
+    {{- include "kith.appliedVariable" . | nindent 4 }}
+  validations:
+    - expression: >-
+        !variables.applied.matches('{{ $nullLabel }}')
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': a label in matchLabels has no value, so the selector may match more than intended'
+---
+{{ include "kith.guardBinding" (list . "kith-policy-labels" "Warn") }}
+{{- range list "EgressGateway" "NodeFirewall" }}
+{{- $name := printf "kith-downgrade-%ss" (lower .) }}
+---
+# Agents before v0.3.0 ignore {{ . }}s. Helm, kubectl and the CLIs of those versions cannot know that. The policy is
+# evaluated once for each {{ . }}, and so allows a rollback if there is none.
+{{ include "kith.guardPolicy" (list $ $name) }}
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: kith.network/v1alpha1, kind: {{ . }}}
+  matchConstraints:
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: kith
+    resourceRules:
+      - apiGroups: ["", apps, rbac.authorization.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [configmaps, daemonsets, clusterroles]
+  validations:
+    - expression: >-
+        !object.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^v0[.][12][.]')
+        || oldObject.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^v0[.][12][.]')
+      messageExpression: >-
+        'Kith ' + object.metadata.labels['app.kubernetes.io/version'] + ' would not enforce {{ . }} ' + params.metadata.name +
+        ': delete all {{ . }}s before the rollback'
+      reason: Forbidden
+---
+{{ include "kith.guardBinding" (list $ $name "Deny") }}
+  paramRef: {selector: {}, parameterNotFoundAction: Allow}
+{{- end }}

@@ -1,0 +1,197 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
+)
+
+const nullLabelPolicy = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: a}\nspec: {podSelector: {matchLabels: {app: }}}"
+
+// kithObject returns an EgressGateway if the fields of the spec start with a subject, and otherwise a NodeFirewall.
+func kithObject(name, spec string, topLevelLines ...string) string {
+	kind := "NodeFirewall"
+	if spec = strings.TrimSpace(spec); strings.HasPrefix(spec, "subject") {
+		kind, spec = "EgressGateway", spec+" , destinations: [198.51.100.0/24], nodes: [a], addresses: [192.0.2.1]"
+	} else if !strings.HasPrefix(spec, "nodeSelector") {
+		spec += " , nodeSelector: {}"
+	}
+	return fmt.Sprintf("---\napiVersion: kith.network/v1alpha1\nkind: %s\nmetadata: {name: %s}\nspec: {%s}\n%s\n", kind, name, spec, strings.Join(topLevelLines, "\n"))
+}
+
+func TestAPIServerGuardsAgainstMistakes(t *testing.T) {
+	root, err := artifacts.RepoRoot()
+	fixture.Must(t, err)
+	s := guardedServer{startAPIServer(t), root, filepath.Join(cmp.Or(os.Getenv("KITH_E2E_BUILD"), filepath.Join(root, "deploy")), "kith.yaml")}
+	s.expect(t, accepted, "create -f "+s.manifest, "")
+	// The API server loads admission policies asynchronously.
+	s.await(t, warned("has no value"), "apply --dry-run=server -f -", nullLabelPolicy)
+	t.Run("null values are refused", s.testNullValues)
+	t.Run("widening causes a warning", s.testWidening)
+	t.Run("explicit refuses omissions", s.testExplicit)
+	t.Run("Helm cannot empty a list silently", s.testHelm)
+	t.Run("the largest object fits the cost limits", s.testLargestObject)
+	t.Run("a downgrade is refused while objects exist", s.testDowngrade)
+	t.Run("CRDs are kept until the uninstallation", s.testCRDs)
+}
+
+func (s guardedServer) testNullValues(t *testing.T) {
+	s.await(t, accepted, "apply -f -", kithObject("old", `nodeSelector: {matchLabels: {a: ""}}`)+kithObject("old", "subject: {namespaces: {matchLabels: {a: b}}}"))
+	for _, spec := range []string{
+		"nodeSelector: {matchLabels: {a: }}",
+		"nodeSelector: {matchLabels: }",
+		"subject: {namespaces: {matchLabels: {a: b, c: }}}",
+		"subject: {pods: {namespaceSelector: {matchExpressions: }, podSelector: {}}}",
+		"subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: }}}",
+		"ingress: [{from: , ports: [{port: 1}]}]",
+		"management: {from: , ports: [1]}",
+	} {
+		for _, request := range [][2]string{{"create", "new"}, {"apply", "new"}, {"apply --server-side", "new"}, {"apply", "old"}} {
+			s.expect(t, refused("has no value"), request[0]+" --dry-run=server -f -", kithObject(request[1], spec))
+		}
+	}
+}
+
+func (s guardedServer) testWidening(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join(s.root, "cmd/kith-agent/internal/widening/testdata/updates.txt"))
+	fixture.Must(t, err)
+	for i, line := range strings.Split(strings.TrimSpace(string(text)), "\n")[1:] {
+		name, parts := fmt.Sprint("update-", i), strings.Split(line, "|")
+		s.expect(t, accepted, "create -f -", kithObject(name, parts[0]))
+		s.expect(t, warned(strings.TrimSpace(parts[2])), "replace -f -", kithObject(name, parts[1]))
+	}
+}
+
+// testExplicit sends merge patches, as Helm does.
+func (s guardedServer) testExplicit(t *testing.T) {
+	const (
+		firewall = "nodeSelector: {matchLabels: {a: b}}, ingress: [{from: [192.0.2.0/24], ports: [{port: 1}]}]"
+		gateway  = "subject: {pods: {namespaceSelector: {matchLabels: {a: b}}, podSelector: {matchLabels: {a: b}}}}"
+	)
+	s.expect(t, accepted, "create -f -", kithObject("plain", firewall)+kithObject("plain", gateway)+kithObject("strict", firewall, "explicit: true")+kithObject("strict", gateway, "explicit: true"))
+	for _, tt := range []struct{ kind, patch, all string }{
+		{"nodefirewall", "{nodeSelector: {matchLabels: {a: }}}", "nodes"},
+		{"nodefirewall", "{ingress: [{from: , ports: [{port: 1}]}]}", "clients"},
+		{"nodefirewall", "{ingress: [{from: [192.0.2.0/24], ports: }]}", "ports"},
+		{"egressgateway", "{subject: {pods: {namespaceSelector: {matchLabels: }}}}", "namespaces"},
+		{"egressgateway", "{subject: {pods: {podSelector: {matchLabels: {a: }}}}}", "pods"},
+	} {
+		patch := "patch --dry-run=server --type=merge --patch-file=/dev/stdin " + tt.kind
+		s.expect(t, warned("all "+tt.all), patch+" plain", "spec: "+tt.patch)
+		s.expect(t, refused("explicit is set"), patch+" strict", "spec: "+tt.patch)
+		if tt.all != "clients" {
+			s.expect(t, warned("all "+tt.all), patch+" strict", "matchAll: ["+tt.all+"]\nspec: "+tt.patch)
+		}
+	}
+}
+
+func (s guardedServer) testHelm(t *testing.T) {
+	chart := t.TempDir()
+	fixture.Must(t, os.Mkdir(filepath.Join(chart, "templates"), 0o755))
+	fixture.Must(t, os.WriteFile(filepath.Join(chart, "Chart.yaml"), []byte("apiVersion: v2\nname: web\nversion: 1.0.0"), 0o644))
+	template := kithObject("helm", "ingress: [{from: {{ .Values.clients }} , ports: [{port: 1}]}]", "explicit: {{ .Values.explicit }}", "matchAll: [nodes]")
+	fixture.Must(t, os.WriteFile(filepath.Join(chart, "templates", "web.yaml"), []byte(template), 0o644))
+	s.path = condaProgram(t, helm3Package, "helm")
+	s.expect(t, refused("has no value"), "install --atomic web "+chart+" --set=explicit=false", "")
+	s.expect(t, accepted, "install web "+chart+" --set=explicit=true,clients={192.0.2.0/24}", "")
+	s.expect(t, refused("explicit is set"), "upgrade web "+chart+" --set=explicit=true", "")
+	s.expect(t, warned("all clients"), "upgrade web "+chart+" --set=explicit=false", "")
+}
+
+func (s guardedServer) testLargestObject(t *testing.T) {
+	firewall := func(cidrs, port int) string {
+		var rules []string
+		for i := range 64 {
+			rules = append(rules, fmt.Sprintf("{from: [%s], ports: [{port: %d}]}", strings.Repeat("198.51.100.128/25,", cidrs), port+i))
+		}
+		return kithObject("large", "ingress: ["+strings.Join(rules, ",")+"]", "explicit: true", "matchAll: [nodes]")
+	}
+	s.expect(t, accepted, "apply -f -", firewall(195, 100)) // fills the annotation of kubectl apply
+	s.expect(t, accepted, "apply -f -", firewall(195, 200))
+	s.expect(t, accepted, "replace -f -", firewall(312, 300))
+}
+
+func (s guardedServer) testDowngrade(t *testing.T) {
+	const relabel = "label --dry-run=server --overwrite -n kith-system daemonset/kith app.kubernetes.io/version="
+	s.await(t, refused("would not enforce"), relabel+"v0.2.0", "")
+	s.expect(t, accepted, relabel+"v0.20.0", "")
+	s.expect(t, accepted, "delete nodefirewalls --all --wait=false", "")
+	s.await(t, refused("would not enforce EgressGateway"), relabel+"v0.2.0", "")
+	s.expect(t, accepted, "delete egressgateways --all --wait=false", "")
+	s.await(t, accepted, relabel+"v0.2.0", "")
+	s.expect(t, accepted, "create -f -", kithObject("web", "nodeSelector: {}"))
+	s.await(t, refused("would not enforce NodeFirewall web"), relabel+"v0.1.0", "")
+}
+
+func (s guardedServer) testCRDs(t *testing.T) {
+	all := []string{"egressgateways.kith.network", "nodefirewalls.kith.network", "traffichistories.kith.network", "clusternetworkpolicies.policy.networking.k8s.io"}
+	kept := refused("the CRD was kept")
+	for _, name := range all {
+		s.expect(t, accepted, `wait --timeout=0 --for=jsonpath={.metadata.annotations.kustomize\.toolkit\.fluxcd\.io/prune}=disabled crd `+name, "")
+		s.expect(t, kept, "delete --dry-run=server crd "+name, "")
+	}
+	s.expect(t, kept, "delete --raw /apis/apiextensions.k8s.io/v1/customresourcedefinitions?labelSelector=app.kubernetes.io/name=kith", "")
+	s.expect(t, kept, `patch --type=json -p [{"op":"replace","path":"/spec/versions/0/served","value":false}] crd `+all[1], "")
+	s.expect(t, accepted, "annotate crd "+all[0]+" kith.network/allow-deletion=true", "")
+	s.expect(t, accepted, "delete crd "+all[0], "")
+	s.expect(t, accepted, "label -n kith-system daemonset/kith updated=without-the-crd", "")
+	s.expect(t, kept, "delete --ignore-not-found --wait=false -f "+s.manifest, "")
+	s.expect(t, accepted, "get nodefirewall web", "")
+	s.await(t, accepted, "delete --ignore-not-found crd "+strings.Join(all, " "), "")
+}
+
+// guardedServer is an API server with Kith's manifest, and without controllers.
+type guardedServer struct {
+	clusterTool
+	root     string // of the checkout
+	manifest string
+}
+
+// outcome is the expected result of kubectl. Without text, it must print no warning.
+type outcome struct {
+	fails bool
+	text  string
+}
+
+var accepted = outcome{}
+
+func warned(text string) outcome  { return outcome{text: text} }
+func refused(text string) outcome { return outcome{fails: true, text: text} }
+
+func (s guardedServer) check(t *testing.T, want outcome, args, stdin string) error {
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), s.path, append(strings.Fields(args), "--kubeconfig="+s.kubeconfig)...)
+	cmd.Env = append(os.Environ(), "HOME="+filepath.Dir(s.kubeconfig))
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
+	err := cmd.Run()
+	got := stderr.String()
+	if (err != nil) != want.fails || !strings.Contains(got, want.text) || want == accepted && strings.Contains(got, "Validation failed") {
+		return fmt.Errorf("%s %.500s: got %.1000q (%v), want %+v", args, stdin, got, err, want)
+	}
+	return nil
+}
+
+func (s guardedServer) expect(t *testing.T, want outcome, args, stdin string) {
+	t.Helper()
+	if err := s.check(t, want, args, stdin); err != nil {
+		t.Error(err)
+	}
+}
+
+func (s guardedServer) await(t *testing.T, want outcome, args, stdin string) {
+	t.Helper()
+	poller := fixture.Poller{Timeout: 2 * time.Minute, Interval: time.Second}
+	if err := poller.Until(t.Context(), func() error { return s.check(t, want, args, stdin) }); err != nil {
+		t.Error(err)
+	}
+}
