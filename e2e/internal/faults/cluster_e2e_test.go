@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -116,7 +117,7 @@ func buildAll(t *testing.T) buildOutputs {
 
 func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testCluster {
 	l := &testCluster{buildOutputs: b, ctx: t.Context(), traffic: &trafficGenerator{}}
-	spec := cluster.Spec{Name: "rnd" + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
+	spec := cluster.Spec{Name: cmp.Or(os.Getenv("KITH_E2E_NAME"), "rnd") + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
 		Stack: cluster.IPv4, SmallStateDisks: true}
 	started := fixture.StartCluster(t, b.builder, b.clusterArtifacts, spec)
 	l.cluster = started.Cluster
