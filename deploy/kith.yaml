@@ -3252,7 +3252,7 @@ spec:
   matchConstraints:
     resourceRules:
       - apiGroups: [networking.k8s.io, policy.networking.k8s.io]
-        apiVersions: ["*"]
+        apiVersions: [v1, v1beta1, v1alpha2]
         operations: [CREATE, UPDATE]
         resources: [networkpolicies, clusternetworkpolicies]
   variables:
