@@ -103,6 +103,9 @@ func extendedPlan() []stageRound {
 			{"node-encryption", "encrypted node traffic on a dual-stack cluster", e2eStage("", "-run", "^TestNodeTrafficIsEncryptedOnlyWithEncryptNodes$", "./internal/sites")},
 			{"egress", "egress gateways: pod starts, failover and a floating IP, and pods behind NAT", e2eStage("", "./internal/egress")},
 			{"firewall", "the node firewall: scans with both kube-proxy modes, lock-outs, new nodes and NAT", e2eStage("", "./internal/firewall")},
+			{"inputs", "kith status under churn, with stale agents, without a CRD and without the API server's ClusterIP", e2eStage("", "./internal/inputs")},
+			{"safeguards", "tenants' audit annotations, widened objects, a refused rollback and a deleted namespace",
+				e2eStage("KITH_E2E_NAME=guards", "-run", "^TestMistakesDoNotRemoveProtection$", "./internal/adopt")},
 			{"site-faults", "failures of hubs and NAT routers", e2eStage("", "-run", "^TestConnectionsSurviveNATAndHubFaults$", "./internal/sites")},
 			{"site-status", "kith status with wrong CNI directories, and for sites without a tunnel", e2eStage("", "-run", "^TestStatusNamesCausesWithoutExec$", "./internal/sites")},
 			{"line-outages", "line outages of 25 to 300 seconds at one site", e2eStage("", "-run", "^TestSiteRecoversFromUplinkOutages$", "./internal/sites")},
@@ -121,6 +124,7 @@ func extendedPlan() []stageRound {
 		stageQueue{
 			{"guest-lab", "the demo and cluster tests inside a Debian guest with systemd, cgroup v2 and kernel WireGuard",
 				e2eStage("", "-timeout", "3h", "./internal/guestlab")},
+			{"boot", "boot protection on a node that boots systemd in a guest", e2eStage("", "-timeout", "2h", "./internal/boot")},
 			{"conformance", "the ClusterNetworkPolicy conformance suite", e2eStage("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyConformsToUpstream$", ".")},
 			{"upgrades", "upgrades from every release by manifest, Helm 3 and Helm 4", e2eStage("KITH_UPGRADES=all", "./internal/upgrade")},
 			{"soak", "cluster tests at full length", e2eStage("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTestPattern, ".")},
