@@ -3,16 +3,13 @@
 package e2e
 
 import (
-	"encoding/json"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/e2e/debian"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestAgentMetricsReportHealthyCluster checks that each agent's metrics report that the agent is ready, a handshake
@@ -49,18 +46,11 @@ func TestAgentMetricsReportHealthyCluster(t *testing.T) {
 	}
 }
 
-// prometheusPort is the port of the test's Prometheus, on one node's loopback interface.
-const prometheusPort = "9099"
-
 // TestNoAlertFiresOnHealthyCluster checks that Debian's Prometheus scrapes an agent and evaluates all of the chart's
 // alert rules, and that none of them fires.
 func TestNoAlertFiresOnHealthyCluster(t *testing.T) {
 	runBesideConformance(t, mostlyIdle)
-	dir, node := t.TempDir(), sharedCluster.Members[0].Name
-	if err := debian.UnpackAll(t.Context(), dir, "prometheus"); err != nil {
-		t.Fatal(err)
-	}
-	startPrometheus(t, dir, node)
+	prometheus := fixture.StartPrometheus(t, filepath.Dir(sharedCluster.builder.Module), sharedCluster.Members[0].Name)
 	var scraped struct {
 		Data struct {
 			ActiveTargets []struct{ Health, LastError string }
@@ -74,9 +64,9 @@ func TestNoAlertFiresOnHealthyCluster(t *testing.T) {
 		}
 	}
 	for end := time.Now().Add(waitTimeout); ; time.Sleep(500 * time.Millisecond) {
-		err := queryPrometheus(node, "targets", &scraped)
+		err := prometheus.Get("targets", &scraped)
 		if err == nil {
-			err = queryPrometheus(node, "rules", &rules)
+			err = prometheus.Get("rules", &rules)
 		}
 		pending := len(scraped.Data.ActiveTargets) == 0 || scraped.Data.ActiveTargets[0].Health != "up" || len(rules.Data.Groups) == 0
 		for _, g := range rules.Data.Groups {
@@ -94,43 +84,4 @@ func TestNoAlertFiresOnHealthyCluster(t *testing.T) {
 			t.Fatalf("%v: scraped %+v, rules %+v", err, scraped, rules)
 		}
 	}
-}
-
-// startPrometheus runs Prometheus with the chart's alert rules on a node until the test ends.
-func startPrometheus(t *testing.T, dir, node string) {
-	t.Helper()
-	config := filepath.Join(dir, "prometheus.yml")
-	text := fmt.Sprintf(`
-global: {scrape_interval: 1s, evaluation_interval: 1s}
-rule_files: [%q]
-scrape_configs: [{job_name: kith, static_configs: [{targets: ["127.0.0.1:7949"], labels: {node: %q}}]}]
-`, filepath.Join(filepath.Dir(sharedCluster.builder.Module), "deploy/helm/kith/files/alerts.yaml"), node)
-	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	log, err := os.Create(filepath.Join(dir, "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/"+node, filepath.Join(dir, "usr/bin/prometheus"), "--config.file="+config,
-		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address=127.0.0.1:"+prometheusPort)
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = cmd.Wait() // ignore the error: canceling the test's context kills Prometheus
-		if output, _ := os.ReadFile(log.Name()); t.Failed() {
-			t.Logf("%s", output)
-		}
-	})
-}
-
-// queryPrometheus fetches an endpoint of the Prometheus HTTP API, and decodes the JSON response.
-func queryPrometheus(node, endpoint string, result any) error {
-	got, err := sharedCluster.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:"+prometheusPort+"/api/v1/"+endpoint)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal([]byte(got), result)
 }

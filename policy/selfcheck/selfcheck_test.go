@@ -237,6 +237,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 			t.Errorf("want the policy and the pod among the inputs, got\n%s", inputs)
 		}
 		w.setPolicies()
+		checkProblemsContain(t, w, "are not enforced") // until the next recheck
 		time.Sleep(problemTTL)
 		synctest.Wait()
 		checkProblemsContain(t, w)
