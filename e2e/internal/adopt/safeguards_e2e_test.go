@@ -65,7 +65,7 @@ func (c *testCluster) checkTenantAuditIgnored() {
 		if connect(name) == nil {
 			c.T.Errorf("got a connection to pod %s, want its policy to be enforced", name)
 		}
-		checkContains(c.T, c.runKith(1, "why", "default/client", "default/"+name+":80"), "default/"+name)
+		checkContains(c.T, c.runKith(1, "why", "default/client", "default/"+name+":80"), "does not get through: default/"+name+" is isolated")
 	}
 	c.awaitKubectlOutput("get events --field-selector reason=AuditIgnored", "namespace/default", "networkpolicy/audited", "networkpolicy/expired", "networkpolicy/scheduled")
 	checkContains(c.T, c.runKith(0, "status", "--wait"), "AuditIgnored")
@@ -79,7 +79,7 @@ func (c *testCluster) checkTenantAuditIgnored() {
 }
 
 func (c *testCluster) checkWideningEvents() {
-	c.apply(c.runKith(0, "policy", "suggest", "--node-firewall"))
+	c.apply(runCommand(c.T, "", nil, c.kithCommand("policy", "suggest", "--node-firewall").Args...))
 	c.awaitKubectlOutput("get nodefirewall nodes -o jsonpath={.explicit}", "true")
 	c.apply(`{apiVersion: kith.network/v1alpha1, kind: NodeFirewall, metadata: {name: web}, spec: {nodeSelector: {}, ingress: [{from: [192.0.2.0/24], ports: [{port: 80}]}]}}`)
 	c.apply(fmt.Sprintf(`{apiVersion: kith.network/v1alpha1, kind: EgressGateway, metadata: {name: billing}, spec: {

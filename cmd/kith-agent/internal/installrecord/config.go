@@ -26,17 +26,21 @@ func RecordConfig(dir, file, token string) error {
 	if err != nil {
 		return err
 	}
-	r, err := Load(dir)
-	if err != nil {
-		return err
-	}
-	installation := serviceAccountUID(token)
-	if omitted := omittedSettings(r.Config, values); len(omitted) > 0 && installation != r.Installation {
+	var omitted []string
+	err = Update(dir, func(r *Record) {
+		installation := serviceAccountUID(token)
+		if installation != r.Installation {
+			omitted = omittedSettings(r.Config, values)
+		}
+		if len(omitted) == 0 {
+			r.Config, r.Installation = cmp.Or(values.String(), "{}"), installation
+		}
+	})
+	if len(omitted) > 0 {
 		return fmt.Errorf("%w (%s): add these keys to the configuration, with the earlier values to keep them or with other values to change them",
 			ErrSettingsOmitted, strings.Join(omitted, "; "))
 	}
-	r.Config, r.Installation = cmp.Or(values.String(), "{}"), installation
-	return r.Save(dir)
+	return err
 }
 
 // omittedSettings returns the protected keys, with their values, that differ from the default in the recorded

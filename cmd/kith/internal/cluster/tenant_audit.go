@@ -38,9 +38,9 @@ func (c *Client) IgnoresTenantAudit(ctx context.Context) (bool, error) {
 	return values.IgnoresTenantAudit(), err
 }
 
-// readTenantAudit adds policy.tenantAudit to a snapshot. Tenants may not read the configuration, so the agents' Events
+// ReadTenantAudit adds policy.tenantAudit to a snapshot. Tenants may not read the configuration, so the agents' Events
 // in the given namespaces serve as evidence instead.
-func (c *Client) readTenantAudit(ctx context.Context, s *Snapshot, namespaces []string) {
+func (c *Client) ReadTenantAudit(ctx context.Context, s *Snapshot, namespaces []string) {
 	ignored, err := c.IgnoresTenantAudit(ctx)
 	if err != nil && (auditAnnotationPattern.Match(s.NetworkPolicies) || auditAnnotationPattern.Match(s.Namespaces)) {
 		assumption := "to allow audit mode"

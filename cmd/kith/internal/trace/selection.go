@@ -230,8 +230,10 @@ func (s *objectSelection) snapshot(ctx context.Context) (out cluster.Snapshot, e
 		out.ClusterNetworkPolicies, err = s.client.List(ctx, r)
 	}
 	out.ServiceCIDRs, _ = s.client.List(ctx, cluster.ServiceCIDRs) // optional: older API servers have none
-	return out, errors.Join(err, encodeList(&out.Nodes, s.nodes), encodeList(&out.Namespaces, namespaces), encodeList(&out.Pods, pods),
+	err = errors.Join(err, encodeList(&out.Nodes, s.nodes), encodeList(&out.Namespaces, namespaces), encodeList(&out.Pods, pods),
 		encodeList(&out.Services, sortedValues(s.services)), encodeList(&out.EndpointSlices, s.endpoints))
+	s.client.ReadTenantAudit(ctx, &out, nil)
+	return out, err
 }
 
 func sortedValues[T any](m map[string]T) (all []T) {
