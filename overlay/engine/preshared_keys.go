@@ -257,11 +257,11 @@ func (k *presharedKeys) sendRequest(o peerView, lane int, now time.Time) error {
 }
 
 // send sends a negotiation message through gossip. Gossip between sites follows the routes, which cannot leave a
-// stalled lane until the other lane has a preshared key. In that case, send also sends a copy on the other lane. The
-// message needs no preshared key, because it is signed and contains no secret.
+// stalled lane until the other lane has a preshared key. A stall may not be known yet, so until then send always sends
+// a copy on the other lane. The message needs no preshared key, because it is signed and contains no secret.
 func (k *presharedKeys) send(o peerView, message []byte) {
 	k.messenger.Send(o.Name, message)
-	if k.detour != nil && o.remoteSite && o.routeLane >= 0 && o.mayBeStalled(o.routeLane) && o.hasSession[1-o.routeLane] {
+	if k.detour != nil && o.remoteSite && o.routeLane >= 0 && k.isOnlyProtectedLane(o, o.routeLane) && o.hasSession[1-o.routeLane] {
 		k.detour.SendOnLane(o.Name, 1-o.routeLane, message)
 	}
 }
@@ -300,8 +300,8 @@ func (k *presharedKeys) lastValidHandshake(o peerView, lane int, now time.Time) 
 		return time.Time{}
 	}
 	// A key request from the peer also invalidates the handshake. It means that the peer has lost its key, because its
-	// Node was recreated or its disk was lost.
-	if k.peerRequestedKey(o, lane, now) {
+	// Node was recreated or its disk was lost. A lane without a key still works, and stays up if it is the only one.
+	if k.peerRequestedKey(o, lane, now) && (!k.savedKey(o, lane).IsZero() || o.hasSession[1-lane]) {
 		return time.Time{}
 	}
 	return o.lastHandshake[lane]

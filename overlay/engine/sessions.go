@@ -57,9 +57,9 @@ type laneHistory struct {
 	movePendingSince time.Time
 	resetAt          time.Time
 
-	stalled     bool
-	awaitsCheck bool // the verdict on whether the lane is stalled is pending
-	keepPeer    bool // the lane may be stalled, so its WireGuard peer must not be removed; see stalled_lanes.go
+	stalledSince time.Time // zero unless the lane is stalled
+	awaitsCheck  bool      // the verdict on whether the lane is stalled is pending
+	keepPeer     bool      // the lane may be stalled, so its WireGuard peer must not be removed; see stalled_lanes.go
 }
 
 // pairHistory is the history of both lanes to one node.

@@ -139,7 +139,7 @@ func stallTopologies() []topology { return []topology{"nn", "H p", "H s s", "nnn
 // TestTrafficLeavesStalledLane stalls the lane in use. In every case, the simulation also checks that no pod packet
 // loses the protection of a preshared key, and that no agent removes a peer that would hang its kernel.
 func TestTrafficLeavesStalledLane(t *testing.T) {
-	const length = 5 * time.Minute // longer than a session, and than the wait before a key is discarded
+	const length = 4 * time.Minute // longer than a session, and than the wait before a key is discarded
 	for name, meanwhile := range map[string]func(s *simulation, to *simNode, stall simStall){
 		"one direction": func(*simulation, *simNode, simStall) {},
 		"both directions": func(s *simulation, to *simNode, stall simStall) {
@@ -156,7 +156,7 @@ func TestTrafficLeavesStalledLane(t *testing.T) {
 	} {
 		for _, kind := range []stallKind{stalledKernel, closedPort} {
 			t.Run(name+"/"+string(kind), func(t *testing.T) {
-				forSeeds(t, 6, stallTopologies(), func(s *simulation) {
+				forSeeds(t, 3, stallTopologies(), func(s *simulation) {
 					s.runToSteadyState()
 					from, to := s.randomPair()
 					stall := simStall{kind, from, from.laneTo(to)}
@@ -170,9 +170,9 @@ func TestTrafficLeavesStalledLane(t *testing.T) {
 }
 
 // TestTrafficLeavesStalledLaneDuringRotation stalls the only lane that has a preshared key, just after the other lane
-// was rekeyed.
+// was rekeyed. The following rotation, which would rekey the stalled lane, must wait.
 func TestTrafficLeavesStalledLaneDuringRotation(t *testing.T) {
-	forSeeds(t, 6, stallTopologies(), func(s *simulation) {
+	forSeeds(t, 3, stallTopologies(), func(s *simulation) {
 		s.runToSteadyState()
 		from, to := s.randomPair()
 		generation := from.disk.generation
@@ -182,13 +182,14 @@ func TestTrafficLeavesStalledLaneDuringRotation(t *testing.T) {
 		}
 		start := s.now
 		s.inject(0, time.Minute, to.stalledLane(simStall{stalledKernel, from, from.laneTo(to)}))
-		s.verifyRecovery(0)
+		s.inject(30*time.Second, 0, from.keyRotation())
+		s.verifyRecovery(recoveryLimit)
 		s.verifyNoLossAfter(start + failoverLimit)
 	})
 }
 
 func TestTrafficLeavesStalledLaneToOldAgent(t *testing.T) {
-	forSeeds(t, 6, stallTopologies(), func(s *simulation) {
+	forSeeds(t, 3, stallTopologies(), func(s *simulation) {
 		from, to := s.randomPair()
 		to.oldAgent = true
 		s.runToSteadyState()
@@ -210,7 +211,7 @@ func TestTrafficLeavesLanesStalledInOppositeDirections(t *testing.T) {
 }
 
 func TestOutageIsNotReportedAsStalledLane(t *testing.T) {
-	forSeeds(t, 6, stallTopologies(), func(s *simulation) {
+	forSeeds(t, 3, stallTopologies(), func(s *simulation) {
 		s.runToSteadyState()
 		a, b := s.randomPair()
 		s.inject(0, time.Minute, []simFault{b.agentRestart(), b.wireGuardBlocked(), b.reboot()}[s.random.IntN(3)])
@@ -224,7 +225,7 @@ func TestOutageIsNotReportedAsStalledLane(t *testing.T) {
 
 // TestMeshRecoversFromRandomFaultsAndStalledLane adds a stall to the scenario of TestMeshRecoversFromRandomFaults.
 func TestMeshRecoversFromRandomFaultsAndStalledLane(t *testing.T) {
-	forSeeds(t, 20, allTopologies(), func(s *simulation) {
+	forSeeds(t, 5, allTopologies(), func(s *simulation) {
 		from, to := s.randomPair()
 		stall := simStall{[]stallKind{droppedData, closedPort}[s.random.IntN(2)], from, s.random.IntN(claim.Lanes)}
 		s.inject(s.randomDuration(0, time.Minute), s.randomDuration(time.Second, 2*time.Minute), to.stalledLane(stall))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
@@ -129,8 +130,16 @@ func TestSimulationIsDeterministic(t *testing.T) {
 func TestMeshRecoversFromRareFaultSequences(t *testing.T) {
 	layouts := allTopologies()
 	for name, seed := range map[string]uint64{"stale request": 5792, "generations apart": 9293, "last resort": 2882, "one lane lost": 1267} {
-		if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, nil, runRandomFaultScenario); failure != "" {
-			t.Errorf("%s: %s", name, failure)
+		for timing := range uint64(3) {
+			scenario := func(s *simulation) {
+				if timing > 0 { // the same faults, with other jitter
+					s.after(0, func() { s.random = rand.New(rand.NewPCG(seed, timing)) })
+				}
+				runRandomFaultScenario(s)
+			}
+			if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, nil, scenario); failure != "" {
+				t.Errorf("%s, timing %d: %s", name, timing, failure)
+			}
 		}
 	}
 }

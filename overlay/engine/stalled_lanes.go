@@ -54,12 +54,13 @@ func (l *Lanes) observeStalls(o peerView, now time.Time) {
 		h.keepPeer = (o.hasSession[lane] && o.mayBeStalled(lane) || justExpired && health.Stalled()) && !l.peerMayHaveLostKey(o, lane)
 		h.awaitsCheck = (health.Suspect || starting && health.Delivered.IsZero()) && !o.hasStalledLane()
 		switch {
-		case health.Stalled() && !h.stalled:
+		case health.Stalled() && h.stalledSince.IsZero():
+			h.stalledSince = now
 			l.log.Warn("a lane has stalled", "node", o.Name, "lane", lane, "sending", health.SendStalled, "receiving", health.ReceiveStalled)
-		case !health.Stalled() && h.stalled:
+		case !health.Stalled() && !h.stalledSince.IsZero():
+			h.stalledSince = time.Time{}
 			l.log.Info("a stalled lane has recovered", "node", o.Name, "lane", lane)
 		}
-		h.stalled = health.Stalled()
 	}
 }
 
@@ -94,6 +95,8 @@ func (v peerView) describeLaneFaults(now time.Time) (out [claim.Lanes]string) {
 	for lane, health := range v.probe.Lanes {
 		switch {
 		case !v.probe.Silent.IsZero() && now.Sub(v.probe.Lanes[1-lane].Delivered) >= sessionEvidenceTTL:
+		case v.remoteSite && now.Sub(v.history.lanes[lane].stalledSince) < punchWindow:
+			// A failed attempt at NAT hole punching also interrupts the idle lane.
 		case health.SendStalled && health.ReceiveStalled:
 			out[lane] = "delivers no data in either direction"
 		case health.SendStalled:

@@ -64,6 +64,11 @@ func (ps *pathState) updateTarget(now time.Time, target Target) {
 	if !ps.target.Alive {
 		ps.aliveSince = now
 	}
+	// A rotation may move the routes off a lane that has just stalled before any probe is lost. The next rotation must
+	// know of that stall, so the lanes are checked when a rekeyed lane comes up.
+	if target.Sessions != ps.target.Sessions && target.Sessions == [Lanes]LaneSession{LaneUp, LaneUp} {
+		ps.lanes.requested = true
+	}
 	ps.target = target
 	ps.search.setLimit(now, target.Limit)
 	ps.search.handleHint(now, target.Hint)

@@ -27,7 +27,7 @@ func meshOutageMutants() []mutant {
 		},
 		{
 			name: "routes move on the evidence of an old handshake", file: sessions,
-			right: "in.Now.Sub(h.lastActive) < sessionEvidenceTTL {", wrong: "in.Now.Sub(h.lastActive) < rotation.RejectAfterTime {",
+			right: "!awaitsCheck && in.Now.Sub(h.lastActive) < sessionEvidenceTTL {", wrong: "in.Now.Sub(h.lastActive) < rotation.RejectAfterTime {",
 			pkg: pkg, test: "TestRestartedAgentAvoidsDeviceWithStaleSession",
 		},
 		{
@@ -48,7 +48,7 @@ func meshOutageMutants() []mutant {
 		{
 			name: "a rotation removes a stalled peer", file: "overlay/rotation/rotation.go",
 			right: "return p.Keep[", wrong: "return false && p.Keep[",
-			pkg: pkg, test: "TestTrafficLeavesStalledLane/rotation_is_due", says: "hang",
+			pkg: pkg, test: "TestTrafficLeavesStalledLaneDuringRotation", says: "hang",
 		},
 		{
 			name: "a stall blocks the key negotiation between sites", file: keys,
