@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,11 @@ import (
 // MoveToGuest restarts a worker node inside a QEMU guest, where it runs the same services on the given kernel. Load the
 // node's images first: afterwards, only the Kubernetes API, Cut, Heal and Down work on the node.
 func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Kernel) error {
+	return c.moveToGuest(ctx, name, kernel, func(n Node) ([]string, error) { return c.guestSystem(n).Prepare(ctx, kernel) })
+}
+
+// moveToGuest stops a node, and starts the QEMU command that prepare returns.
+func (c *Cluster) moveToGuest(ctx context.Context, name string, kernel guest.Kernel, prepare func(Node) ([]string, error)) error {
 	n, err := c.nodeByName(name)
 	if err != nil {
 		return err
@@ -27,7 +33,7 @@ func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Ker
 	if err := errors.Join(c.stopNode(*n), os.Remove(config.PIDFile()), config.Save(filepath.Join(config.Dir, "node.json"))); err != nil {
 		return err
 	}
-	args, err := c.guestSystem(*n).Prepare(ctx, kernel)
+	args, err := prepare(*n)
 	if err != nil {
 		return err
 	}
@@ -49,8 +55,16 @@ func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Ker
 
 func (c *Cluster) guestSystem(n Node) guest.System {
 	script := []string{"ip netns add " + n.Name, "ip link set eth0 netns " + n.Name}
+	script = slices.Concat(script, c.guestNetworkScript(n, "ip -n "+n.Name), c.guestNodeScript(n))
+	return guest.System{
+		Dir: filepath.Join(c.dir, "guests", n.Name), Script: strings.Join(script, "\n"), Tap: n.Name,
+		Programs: []string{"nft", "conntrack", c.Set.Bin("runc")}, Trees: []string{c.Set.Bin(), c.NodeDir(n.Name)},
+	}
+}
+
+func (c *Cluster) guestNetworkScript(n Node, ipCommand string) (script []string) {
 	ip := func(format string, args ...any) {
-		script = append(script, "ip -n "+n.Name+" "+fmt.Sprintf(format, args...))
+		script = append(script, ipCommand+" "+fmt.Sprintf(format, args...))
 	}
 	ip("link set lo up")
 	ip("link set eth0 up")
@@ -64,13 +78,14 @@ func (c *Cluster) guestSystem(n Node) guest.System {
 	for _, gateway := range c.underlayAddrs(machineHostNumber) {
 		ip("route add default via %s", gateway)
 	}
-	script = append(script,
+	return script
+}
+
+func (c *Cluster) guestNodeScript(n Node) []string {
+	return []string{
 		// Lower the CPU weight of system.slice. At the default weight, the kubelet starves the pods on an emulated CPU.
 		fmt.Sprintf("(until echo 40 >/sys/fs/cgroup/%s/system.slice/cpu.weight; do sleep 5; done 2>/dev/null) &", n.Name),
-		shellQuote(c.Set.Bin("node"))+" start "+shellQuote(filepath.Join(c.NodeDir(n.Name), "node.json")))
-	return guest.System{
-		Dir: filepath.Join(c.dir, "guests", n.Name), Script: strings.Join(script, "\n"), Tap: n.Name,
-		Programs: []string{"nft", "conntrack", c.Set.Bin("runc")}, Trees: []string{c.Set.Bin(), c.NodeDir(n.Name)},
+		shellQuote(c.Set.Bin("node")) + " start " + shellQuote(filepath.Join(c.NodeDir(n.Name), "node.json")),
 	}
 }
 

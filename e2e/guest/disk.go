@@ -52,14 +52,17 @@ func (s System) Prepare(ctx context.Context, kernel Kernel) ([]string, error) {
 	if err := writeDiskLoader(ctx, kernel, initramfs); err != nil {
 		return nil, fmt.Errorf("write the guest's initramfs: %w", err)
 	}
+	return append(s.qemuCommand(kernel), "-no-reboot", "-append", systemKernelArguments), nil
+}
+
+func (s System) qemuCommand(kernel Kernel) []string {
 	// Use one CPU. With two, one emulated CPU sometimes executes kernel code while the other is patching it, and the
 	// guest panics.
 	return []string{"qemu-system-x86_64", "-accel", "tcg,tb-size=1024", "-cpu", "qemu64", "-M", "q35", "-smp", "1", "-m", "3072",
-		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "stdio",
-		"-kernel", kernel.imagePath(), "-initrd", initramfs, "-drive", "file=" + s.diskPath() + ",format=raw,if=virtio,cache=unsafe",
+		"-nodefaults", "-no-user-config", "-display", "none", "-serial", "stdio",
+		"-kernel", kernel.imagePath(), "-initrd", filepath.Join(s.Dir, "initramfs"), "-drive", "file=" + s.diskPath() + ",format=raw,if=virtio,cache=unsafe",
 		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + s.Tap, "-device", "virtio-net-pci,netdev=lan,romfile=",
-		"-append", systemKernelArguments,
-	}, nil
+	}
 }
 
 // CopyOut copies a directory from the guest's disk to the host. Writes of the last ten seconds may be missing, because
@@ -80,18 +83,22 @@ func (s System) writeDisk(ctx context.Context, kernel Kernel) error {
 			return err
 		}
 	}
+	err = errors.Join(s.linkTrees(ctx, tree), runCommand(ctx, "cp", "-al", kernel.moduleTree(), filepath.Join(tree, "lib")),
+		os.Mkdir(filepath.Join(tree, "dev"), 0o755), os.WriteFile(filepath.Join(tree, "init"), []byte(initPrelude+s.Script), 0o755))
+	if err != nil {
+		return err
+	}
+	return makeDisk(ctx, tree, s.diskPath())
+}
+
+func (s System) linkTrees(ctx context.Context, tree string) error {
 	for _, dir := range s.Trees {
 		to := filepath.Join(tree, dir)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), runCommand(ctx, "cp", "-al", dir, to)); err != nil {
 			return err
 		}
 	}
-	err = errors.Join(runCommand(ctx, "cp", "-al", kernel.moduleTree(), filepath.Join(tree, "lib")),
-		os.Mkdir(filepath.Join(tree, "dev"), 0o755), os.WriteFile(filepath.Join(tree, "init"), []byte(initPrelude+s.Script), 0o755))
-	if err != nil {
-		return err
-	}
-	return makeDisk(ctx, tree, s.diskPath())
+	return nil
 }
 
 // makeDisk writes a disk image whose file system has the contents of tree.

@@ -12,10 +12,13 @@ import (
 	"github.com/kithnet/kith/e2e/debian"
 )
 
+// earlyScript, if the caller provides it, runs before systemd.
+const earlyScript = "etc/before-systemd.sh"
+
 // machineFiles returns the files that turn unpacked Debian packages into a bootable Machine, by path.
 func machineFiles() map[string]string {
 	return map[string]string{
-		"init":       "#!/bin/sh\nexec /lib/systemd/systemd\n",
+		"init":       "#!/bin/sh\n[ ! -e /" + earlyScript + " ] || . /" + earlyScript + "\nexec /lib/systemd/systemd\n",
 		"etc/passwd": "root:x:0:0::/root:/bin/sh\n",
 		"etc/group":  "root:x:0:\n",
 		// An empty file makes systemd generate an ID without running its first-boot setup.

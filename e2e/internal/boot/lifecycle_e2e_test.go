@@ -1,0 +1,64 @@
+//go:build e2e
+
+package boot
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/cluster"
+)
+
+func TestSavedRulesOutliveTheAgentButNotTheInstallation(t *testing.T) {
+	c := startTestCluster(t, cluster.Spec{Name: "bootrm", Nodes: 1, Stack: cluster.IPv4})
+	node := c.Members[0].Name
+	c.awaitSavedRules(node, "kith_firewall")
+	expectRules := func(after string, want error) {
+		t.Helper()
+		c.MustKubectl("-n", "kith-system", "wait", "--for=delete", "--timeout=5m", "pods", "-l", "app.kubernetes.io/name=kith")
+		if _, err := c.savedRules(node); !errors.Is(err, want) {
+			t.Fatalf("after %s: got %v for the saved rules, want %v", after, err, want)
+		}
+	}
+	// No successor starts while the selector is set, so only the stopping agent can change the file.
+	selectNodes := func(label string) {
+		c.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", `{"spec": {"template": {"spec": {"nodeSelector": {"stopped": `+label+`}}}}}`)
+		c.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=5m")
+	}
+	configure := func(text string) {
+		c.MustKubectl("-n", "kith-system", "patch", "configmap/kith", "-p", `{"data": {"kith.yaml": "`+text+`"}}`)
+	}
+	selectNodes(`"yes"`)
+	expectRules("the first half of an update", nil)
+	selectNodes("null")
+
+	configure("{}")
+	selectNodes(`"yes"`)
+	expectRules("a rollback", fs.ErrNotExist)
+	configure("bootProtection: true")
+	selectNodes("null")
+	c.awaitSavedRules(node, "kith_firewall")
+
+	c.checkNotReadyWithoutFirewall(node)
+
+	c.MustKubectl("delete", "--ignore-not-found", "-f", c.deployFile("uninstall.yaml"))
+	expectRules("an uninstallation", fs.ErrNotExist)
+}
+
+// checkNotReadyWithoutFirewall reboots a node without the unit, whose agent may no longer list NodeFirewalls.
+func (c testCluster) checkNotReadyWithoutFirewall(node string) {
+	role := c.MustKubectl("get", "clusterrole/kith", "-o", "json")
+	c.Must(c.Apply(c.T.Context(), strings.ReplaceAll(role, `"nodefirewalls"`, `"others"`)))
+	c.Must(c.Restart(node))
+	c.await("the agent is not ready without its firewall", func() error {
+		out, err := c.ExecRun(node, "curl", "-s", "--noproxy", "*", "http://127.0.0.1:7949/readyz")
+		if !strings.Contains(out, "the node firewall is not loaded") || !strings.Contains(out, "forbidden") {
+			return fmt.Errorf("got %q (%v)", out, err)
+		}
+		return nil
+	})
+	c.awaitSavedRules(node, "kith_firewall")
+}

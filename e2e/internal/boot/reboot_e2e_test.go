@@ -1,0 +1,240 @@
+//go:build e2e
+
+package boot
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net"
+	"net/netip"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/guest"
+	"github.com/kithnet/kith/e2e/internal/fixture"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+const (
+	hostNode, guestNode = "boot-n1", "boot-n2"
+	marker              = "KITH-BOOT-MARKER "
+	guardSeconds        = 600
+
+	// emulatedCPUPatch keeps the kubelet from killing or starving a slow agent.
+	emulatedCPUPatch = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
+
+	// senderScript sends the boot's ID and the uptime to a peer. It waits by reading a FIFO, because starting a process
+	// is slow under emulation.
+	senderScript = `mkfifo /run/pause; read id </proc/sys/kernel/random/boot_id
+while true; do read uptime _ </proc/uptime; echo "` + marker + `$id $uptime" >/dev/udp/%s/9000; read -t 0.1 <>/run/pause; done 2>/dev/null
+`
+	// senderUnit starts before the network does.
+	senderUnit = "[Unit]\nDefaultDependencies=no\nBefore=network.service\n[Service]\nExecStart=/bin/bash /etc/sender.sh\n[Install]\nWantedBy=multi-user.target\n"
+
+	// answerCounters count whatever the scanned node sends, so that a late answer, a reset or an ICMP error counts too.
+	answerCounters = `table ip scan {
+	counter allowed {}
+	counter denied {}
+	chain input {
+		type filter hook input priority 0;
+		ip saddr %[1]s tcp sport 80 counter name allowed accept
+		ip saddr %[1]s counter name denied
+	}
+}`
+)
+
+// TestBootUnitProtectsARebootedNode boots a node twice under a port scan, while the node sends markers to its peer. In
+// the first boot, the agent takes over from the saved rules. In the second, the API server is unreachable until the
+// guard has expired.
+func TestBootUnitProtectsARebootedNode(t *testing.T) {
+	c := startTestCluster(t, cluster.Spec{Name: "boot", Nodes: 2, Stack: cluster.IPv4})
+	c.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
+	c.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
+	c.awaitSavedRules(guestNode, "kith_firewall")
+	c.awaitSavedRules(guestNode, "peers4")
+	c.awaitCoverage("NotCovered", hostNode, guestNode)
+	probes, lastMarker := c.startScan(), c.receiveMarkers()
+
+	var run func(command string) string
+	if readable := c.readableMarkers(func() {
+		run = c.bootGuest()
+		c.awaitNewMarker(lastMarker, "")
+		c.awaitCoverage("Covered", hostNode)
+		c.awaitGuardDeleted(run)
+	}); len(readable) > 0 {
+		t.Errorf("got readable markers in the first boot, want none: %v", readable)
+	}
+	// An administrator starts the unit on a running node, where it must only check the rules.
+	run("systemctl restart kith-boot && grep -qFf /proc/sys/kernel/random/boot_id /var/lib/kith-install/boot-checked && ! nft list tables | grep kith_boot")
+
+	firstBoot := run("cat /proc/sys/kernel/random/boot_id")
+	readable := c.readableMarkers(func() {
+		c.Must(c.LoseAPI())
+		run("(sleep 2; systemctl --no-block start reboot.target) &")
+		c.awaitNewMarker(lastMarker, firstBoot)
+	})
+	earliest := math.Inf(1)
+	for line := range readable {
+		id, text, _ := strings.Cut(line, " ")
+		uptime, err := strconv.ParseFloat(text, 64)
+		if earliest = min(earliest, uptime); err != nil || id == firstBoot || uptime < guardSeconds {
+			t.Fatalf("got the readable marker %q, want none until %d s after the reboot", line, guardSeconds)
+		}
+	}
+	if len(readable) == 0 {
+		t.Error("the search missed the markers that arrived after the guard had expired")
+	}
+	t.Logf("the first marker was readable at an uptime of %.0f s; the guard: %s", earliest, run("nft list chain inet kith_boot to_peer | grep drop"))
+	before := c.answers("allowed")
+	c.await("the allowed port answers without an agent", func() error {
+		if c.answers("allowed") == before {
+			return fmt.Errorf("no answer after the first %d", before)
+		}
+		return nil
+	})
+
+	c.Must(c.ReturnAPI())
+	c.awaitGuardDeleted(run)
+	c.awaitCoverage("GuardExpired", hostNode)
+	if readable := c.readableMarkers(func() { c.awaitNewMarker(lastMarker, "") }); len(readable) > 0 {
+		t.Errorf("got readable markers after the node rejoined, want none: %v", readable)
+	}
+	denied := c.answers("denied")
+	if t.Logf("%d probes, %d answers from the allowed port, %d from denied ports", probes.Load(), c.answers("allowed"), denied); denied > 0 {
+		t.Error("want no answer from a denied port")
+	}
+}
+
+// bootGuest moves the worker to a guest with the shipped unit, and returns a function that runs a command there.
+func (c testCluster) bootGuest() func(command string) string {
+	kernel, err := guest.Fetch(c.T.Context(), c.builder)
+	c.Must(err)
+	unit, err := os.ReadFile(c.deployFile("kith-boot.service"))
+	c.Must(err)
+	system, err := c.MoveToSystemdGuest(c.T.Context(), guestNode, kernel, guest.Systemd{
+		Builder: c.builder, Enable: []string{"kith-boot.service", "nftables.service", "sender.service"},
+		Files: map[string]string{
+			"etc/systemd/system/kith-boot.service": string(unit),
+			"etc/systemd/system/sender.service":    senderUnit,
+			"etc/sender.sh":                        fmt.Sprintf(senderScript, c.Members[0].Addresses[0]),
+			// Debian's unit flushes the ruleset. With the delay, it does so after any unit that does not wait for it.
+			"etc/systemd/system/nftables.service.d/slow.conf": "[Service]\nExecStartPre=/bin/sleep 10\n",
+		},
+	})
+	c.Must(err)
+	fixture.RaiseEmulatorPriority(c.T, c.Members[1].Process.PID)
+	return func(command string) string {
+		c.T.Helper()
+		ctx, cancel := context.WithTimeout(c.T.Context(), 5*time.Minute)
+		defer cancel()
+		out, err := system.Run(ctx, command)
+		if err != nil {
+			c.T.Fatalf("%v\n%s", err, out)
+		}
+		return out
+	}
+}
+
+func (c testCluster) awaitGuardDeleted(run func(string) string) {
+	c.await("the agent has deleted the boot guard", func() error {
+		if tables := run("nft list tables"); strings.Contains(tables, "kith_boot") {
+			return fmt.Errorf("got %s", tables)
+		}
+		return nil
+	})
+}
+
+// readableMarkers returns the markers that cross the underlay unencrypted while do runs.
+func (c testCluster) readableMarkers(do func()) map[string]int {
+	search, err := c.SearchUnderlay(marker)
+	c.Must(err)
+	do()
+	found, err := search.Stop()
+	c.Must(err)
+	return found
+}
+
+// receiveMarkers returns a variable with the last marker that has arrived at the first node.
+func (c testCluster) receiveMarkers() *atomic.Pointer[string] {
+	var conn net.PacketConn
+	c.Must(nsenter.Path("/run/netns/"+hostNode, func() (err error) {
+		conn, err = net.ListenPacket("udp4", ":9000")
+		return err
+	}))
+	c.T.Cleanup(func() { conn.Close() })
+	var last atomic.Pointer[string]
+	go func() {
+		for b := make([]byte, 256); ; {
+			n, _, err := conn.ReadFrom(b)
+			if err != nil {
+				return
+			}
+			last.Store(new(string(b[:n])))
+		}
+	}()
+	return &last
+}
+
+// awaitNewMarker waits for a marker from any boot but the one with the given ID.
+func (c testCluster) awaitNewMarker(last *atomic.Pointer[string], exceptBoot string) {
+	last.Store(nil)
+	c.await("a marker arrives", func() error {
+		if got := last.Load(); got == nil || strings.HasPrefix(*got, marker+exceptBoot+" ") {
+			return fmt.Errorf("none from a boot other than %q", exceptBoot)
+		}
+		return nil
+	})
+}
+
+// startScan probes the worker from the external host until the test ends, and returns the number of probes.
+func (c testCluster) startScan() *atomic.Int64 {
+	ctx, target := c.T.Context(), c.Members[1].Addresses[0]
+	_, err := c.OutsideRun(ctx, "nft", fmt.Sprintf(answerCounters, target))
+	c.Must(err)
+	var probes atomic.Int64
+	var scanner sync.WaitGroup
+	c.T.Cleanup(scanner.Wait)
+	scanner.Go(func() {
+		if err := nsenter.Path(fmt.Sprintf("/proc/%d/ns/net", c.Host.PID), func() error {
+			for round := uint16(0); ctx.Err() == nil; round++ {
+				// The kubelet, kube-proxy and gossip listen on the ports after 80. The last is in the NodePort range.
+				for _, port := range []uint16{80, 10250, 10256, 7950, 30000 + round%2768} {
+					probe(netip.AddrPortFrom(target, port))
+					probes.Add(2)
+				}
+			}
+			return nil
+		}); err != nil {
+			c.T.Error(err)
+		}
+	})
+	return &probes
+}
+
+// probe sends one TCP SYN and one UDP datagram, and then pauses to limit the scan's rate.
+func probe(to netip.AddrPort) {
+	const pause = 20 * time.Millisecond
+	for _, network := range []string{"tcp", "udp"} {
+		if conn, err := net.DialTimeout(network, to.String(), pause); err == nil {
+			conn.Write([]byte{0})
+			conn.Close()
+		}
+	}
+	time.Sleep(pause)
+}
+
+func (c testCluster) answers(counter string) int {
+	out, err := c.OutsideRun(c.T.Context(), "nft", "list counter ip scan "+counter)
+	c.Must(err)
+	packets, err := strconv.Atoi(regexp.MustCompile(`packets (\d+)`).FindStringSubmatch(out)[1])
+	c.Must(err)
+	return packets
+}
