@@ -101,6 +101,9 @@ const meshSimulationPattern = "^(" +
 	"TestRebootedNodeRestoresSessionsOnBothDevices|" +
 	"TestKeyRotationLosesNoPacketsInSimulation|" +
 	"TestMeshRecoversFromRandomFaults|" +
+	"TestTrafficLeaves.*Stalled.*|" +
+	"TestOutageIsNotReportedAsStalledLane|" +
+	"TestMeshRecoversFromRandomFaultsAndStalledLane|" +
 	"TestSimulationIsDeterministic|" +
 	"TestMeshRecoversFromRareFaultSequences" +
 	")$"
