@@ -117,6 +117,12 @@ func (in *Input) Written(ctx context.Context) error {
 	return in.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true })
 }
 
+// Applied is like Written, but also waits for the first write, and for the label changes that were deferred earlier.
+func (in *Input) Applied(ctx context.Context) error {
+	var passed func() bool
+	return in.enforcer.Await(ctx, func(*compile.Compiler) { passed = in.barrier.checkpoint() }, func(*compile.Compiler) bool { return passed() })
+}
+
 // Hint queues another node's announcement of pod IPs, and returns immediately.
 func (in *Input) Hint(h identity.Hint) { in.hints.add(h) }
 

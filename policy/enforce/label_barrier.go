@@ -1,6 +1,7 @@
 package enforce
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -34,6 +35,7 @@ type labelBarrier struct {
 	node           string                       // this node's name; empty until the first Network update
 	queued         map[objectKey]deferredChange // deferred changes for which no API query has started yet
 	inFlight       map[objectKey]deferredChange // deferred changes that are waiting for a running API query
+	deferrals      uint64                       // counts the calls of deferChange
 	lastQueryError string
 }
 
@@ -50,7 +52,8 @@ type deferredChange struct {
 	pod       *identity.Pod
 	namespace *identity.Namespace
 	mustSync  compile.Stake
-	leftToADD bool // run skips the change, because the queries of the pod's CNI ADD will confirm it
+	leftToADD bool   // run skips the change, because the queries of the pod's CNI ADD will confirm it
+	sequence  uint64 // the value of labelBarrier.deferrals at the oldest change that this one includes
 }
 
 func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sources, nodes func() int) *labelBarrier {
@@ -179,8 +182,30 @@ func (b *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Co
 }
 
 func (b *labelBarrier) deferChange(k objectKey, c deferredChange) {
+	b.deferrals++
+	c.sequence = cmp.Or(b.queued[k].sequence, b.deferrals)
 	b.queued[k] = c
 	b.changeDeferred.Notify()
+}
+
+// checkpoint returns a function that reports whether the changes deferred so far have been applied. It ignores new pods
+// that are left to their CNI ADD, because those pods have no IP yet.
+func (b *labelBarrier) checkpoint() (passed func() bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	last := b.deferrals
+	return func() bool {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		for _, all := range []map[objectKey]deferredChange{b.queued, b.inFlight} {
+			for _, c := range all {
+				if c.sequence <= last && !c.leftToADD {
+					return false
+				}
+			}
+		}
+		return true
+	}
 }
 
 // discard drops an object's deferred changes. It is called when the object is deleted, or when its latest state can be

@@ -197,6 +197,23 @@ func TestPodLabelChangeWaitsForEarlierPolicy(t *testing.T) {
 	}
 }
 
+func TestDeferredLabelChangeDoesNotCountAsApplied(t *testing.T) {
+	pod, old := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}, parseNetworkPolicy(t, oldIsolationPolicy)
+	l := startLaggingPolicyWatch(t, old, func(ruleset.Ruleset) {}, func(c *compile.Compiler) { c.PutPod(pod); c.PutAttachment(Attachment(testAttachment)) })
+	late := parseNetworkPolicy(t, `{metadata: {namespace: shop, name: new, resourceVersion: "8"}, spec: {podSelector: {}}}`)
+	l.setAPIPolicies("8", old, late)
+	pod.Labels = map[string]string{"x": "1"}
+	l.updatePod(pod)
+	go func() {
+		<-l.listRequests
+		<-l.listRequests // the second query shows that the change has waited
+		l.watch.Add(&late)
+	}()
+	if err := l.Applied(t.Context()); err != nil || l.barrier.hasDeferred(pod.Key()) {
+		t.Errorf("got %v with the change deferred: %t, want nil once it is applied", err, l.barrier.hasDeferred(pod.Key()))
+	}
+}
+
 // TestPeerLabelChangeWaitsForEarlierPolicyEdit edits a policy to stop allowing peers with z=1, and then relabels or
 // creates a remote pod with that label. The pod must never be allowed, even though its label arrives before the edit.
 func TestPeerLabelChangeWaitsForEarlierPolicyEdit(t *testing.T) {

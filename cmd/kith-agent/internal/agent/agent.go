@@ -124,7 +124,10 @@ func newAgent(o Options) (*agent, error) {
 	}
 	a.wireComponents()
 	a.boot = a.wireBootRules()
-	a.inputs = inputTracker{monitor: apiwatch.Monitor{Log: a.log, Nodes: a.mesh.nodeWatch.Count}, awaitWritten: a.policy.input.Written}
+	a.inputs = inputTracker{
+		monitor:   apiwatch.Monitor{Log: a.log, Nodes: a.mesh.nodeWatch.Count},
+		isWriting: a.policy.enforcer.Completed, awaitWritten: a.policy.input.Applied,
+	}
 	return a, nil
 }
 

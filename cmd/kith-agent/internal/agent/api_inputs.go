@@ -3,7 +3,7 @@ package agent
 import (
 	"context"
 	"fmt"
-	"slices"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -16,8 +16,10 @@ import (
 )
 
 const (
-	// inputWriteTimeout limits how long a report waits for the received objects to reach the kernel.
-	inputWriteTimeout = time.Second
+	// inputReportDelay limits how long a report waits for the received objects to reach the kernel. The wait continues in
+	// the background for up to inputWriteTimeout, so that a later report has its result despite further changes.
+	inputReportDelay  = time.Second
+	inputWriteTimeout = 15 * time.Second
 	// maxListsWithoutWatch is the number of lists in a row after which a failing watch is reported. A restart of the API
 	// server causes fewer.
 	maxListsWithoutWatch = 4
@@ -25,31 +27,52 @@ const (
 
 // inputTracker reports which objects of the API server are in the kernel, and how current they are.
 type inputTracker struct {
-	monitor apiwatch.Monitor
+	monitor   apiwatch.Monitor
+	isWriting func() bool // false until the watches have synced
 	// awaitWritten returns nil once all that the watches have delivered is in the kernel.
 	awaitWritten func(context.Context) error
 
-	mu      sync.Mutex
-	written map[string]string // the digest of each input when awaitWritten last succeeded
+	mu          sync.Mutex
+	written     map[string]string // the digest of each input in the kernel
+	writtenAsOf time.Time         // when the watches had those digests
 }
 
 // inputs returns the value of agentapi.Report.Inputs.
 func (t *inputTracker) inputs(ctx context.Context) (all []agentapi.Input) {
-	ctx, cancel := context.WithTimeout(ctx, inputWriteTimeout)
-	defer cancel()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	states := t.monitor.States()
-	if slices.ContainsFunc(states, func(s apiwatch.State) bool { return s.Digest != t.written[s.Name] }) && t.awaitWritten(ctx) == nil {
-		t.written = map[string]string{}
-		for _, s := range states {
-			t.written[s.Name] = s.Digest
+	now, states, received := time.Now(), t.monitor.States(), map[string]string{}
+	for _, s := range states {
+		received[s.Name] = s.Digest
+	}
+	if !maps.Equal(received, t.writtenDigests()) && t.isWriting() {
+		done := make(chan struct{})
+		go func() { defer close(done); t.recordOnceWritten(context.WithoutCancel(ctx), received, now) }()
+		select {
+		case <-done:
+		case <-time.After(inputReportDelay):
 		}
 	}
+	written := t.writtenDigests()
 	for _, s := range states {
-		all = append(all, agentapi.Input{Resource: s.Name, AgeSeconds: time.Since(s.Confirmed).Round(time.Millisecond).Seconds(), Digest: t.written[s.Name]})
+		all = append(all, agentapi.Input{Resource: s.Name, AgeSeconds: time.Since(s.Confirmed).Round(time.Millisecond).Seconds(), Digest: written[s.Name]})
 	}
 	return all
+}
+
+func (t *inputTracker) writtenDigests() map[string]string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.written
+}
+
+func (t *inputTracker) recordOnceWritten(ctx context.Context, digests map[string]string, asOf time.Time) {
+	ctx, cancel := context.WithTimeout(ctx, inputWriteTimeout)
+	defer cancel()
+	err := t.awaitWritten(ctx)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err == nil && !asOf.Before(t.writtenAsOf) {
+		t.written, t.writtenAsOf = digests, asOf
+	}
 }
 
 func (t *inputTracker) diagnostics() []agentapi.Problem {

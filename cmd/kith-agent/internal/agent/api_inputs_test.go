@@ -45,10 +45,11 @@ func TestInputProblemsDependOnWhatIsLost(t *testing.T) {
 }
 
 func TestInputDigestIsReportedOnlyOnceItIsInTheKernel(t *testing.T) {
-	writeErr := context.DeadlineExceeded
+	write := make(chan struct{})
 	tracker := inputTracker{
 		monitor:      apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 1 }},
-		awaitWritten: func(context.Context) error { return writeErr },
+		awaitWritten: func(context.Context) error { <-write; return nil },
+		isWriting:    func() bool { return true },
 	}
 	nodes := apiwatch.NewInformer(fake.NewClientset().CoreV1().Nodes(), apiwatch.Options{Name: apiwatch.Nodes}, func(_, _ any) {})
 	go nodes.Run(tracker.monitor.Observe(t.Context()))
@@ -56,8 +57,6 @@ func TestInputDigestIsReportedOnlyOnceItIsInTheKernel(t *testing.T) {
 	if got := tracker.inputs(t.Context()); len(got) != 1 || got[0].Digest != "" {
 		t.Errorf("before the write: got %+v, want one input without a digest", got)
 	}
-	writeErr = nil
-	if got := tracker.inputs(t.Context()); len(got) != 1 || got[0].Digest != nodes.State().Digest {
-		t.Errorf("after the write: got %+v, want the digest of the list", got)
-	}
+	close(write)
+	kithtest.Eventually(t, "the digest of the list", func() bool { return tracker.inputs(t.Context())[0].Digest == nodes.State().Digest })
 }
