@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -105,6 +106,9 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 		return c.waitForStatus(ctx, f, k)
 	}
 	set, err := k.Locate(ctx)
+	if errors.Is(err, cluster.ErrNotInstalled) {
+		return fmt.Errorf("%w. If it was deleted, the nodes keep their last rules and ignore changes until you install it again", err)
+	}
 	if err != nil {
 		return err
 	}
