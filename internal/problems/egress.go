@@ -5,7 +5,16 @@ import "github.com/kithnet/kith/agentapi"
 // CodeEgressGatewayNotEnforced is reported by the CLI for a node that lacks an EgressGateway which other nodes have.
 const CodeEgressGatewayNotEnforced agentapi.Code = "EgressGatewayNotEnforced"
 
+// CodeEgressGatewayUnused is reported by the CLI for an EgressGateway that selects no pod on any node.
+const CodeEgressGatewayUnused agentapi.Code = "EgressGatewayUnused"
+
 var egressProblems = []Entry{
+	{
+		Code: CodeEgressGatewayUnused, Severity: agentapi.SeverityWarning,
+		Meaning: "An EgressGateway selects no running pod.",
+		Effect:  "Any pod that it was meant to select leaves from its node's IP.",
+		Remedy:  "If its pods are running, correct spec.subject or their labels.",
+	},
 	{
 		Code: agentapi.CodeEgressGatewayRejected, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true,
 		Meaning: "An [EgressGateway](../policy/egress-gateway.md) is invalid, or conflicts with an older one. This is an error on a node with a selected pod.",

@@ -30,7 +30,7 @@ func replaceSymptomsWithCauses(nodes []cluster.NodeStatus, seen []observation) [
 	for i, o := range seen {
 		if f.hasLostState(o) {
 			f.cutOff[o.peer()] = true
-			seen[i].Severity, seen[i].Effect = agentapi.SeverityError, "Its agent uses the new key, so the other nodes have no tunnel to it."
+			seen[i].Severity, seen[i].Effect = agentapi.SeverityError, "Its agent uses the new key, so the other nodes refuse any new WireGuard key or endpoint of it."
 			if !f.nodes[o.peer()].Report.Ready {
 				seen[i].Effect += " It starts no new pods."
 			}

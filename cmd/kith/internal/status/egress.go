@@ -77,3 +77,27 @@ func missingEgressGateways(nodes []cluster.NodeStatus) (all []observation) {
 	}
 	return all
 }
+
+// unusedEgressGateways returns a problem for each accepted EgressGateway without a pod. It returns nil unless every
+// node of the cluster has sent a complete report.
+func unusedEgressGateways(nodes []cluster.NodeStatus) (all []observation) {
+	unusedOn := map[string][]string{}
+	for _, n := range nodes {
+		if !n.Ready() || n.Report.Totals().Members > len(nodes) {
+			return nil
+		}
+		for _, g := range n.Report.EgressGateways {
+			if g.Accepted && g.Pods == 0 {
+				unusedOn[g.Name] = append(unusedOn[g.Name], n.Node)
+			}
+		}
+	}
+	maps.DeleteFunc(unusedOn, func(_ string, observers []string) bool { return len(observers) < len(nodes) })
+	for name, observers := range unusedOn {
+		p := problems.WithDefaults(agentapi.Problem{Code: problems.CodeEgressGatewayUnused, Object: "EgressGateway " + name, Detail: "it selects no running pod"})
+		for _, node := range observers {
+			all = append(all, observation{p, node})
+		}
+	}
+	return all
+}

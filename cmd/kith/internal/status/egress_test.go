@@ -33,3 +33,19 @@ func TestStatusShowsEachNodesGatewayAndNodesThatLackTheObject(t *testing.T) {
 		}
 	}
 }
+
+func TestGatewayIsUnusedOnlyIfNoNodeHasItsPods(t *testing.T) {
+	var nodes []cluster.NodeStatus
+	for pods, node := range []string{"a", "b"} {
+		nodes = append(nodes, cluster.NodeStatus{Node: node, Report: &agentapi.Report{
+			Ready: true, Summary: &agentapi.Summary{Members: 2},
+			EgressGateways: []agentapi.EgressGateway{{Name: "typo", Accepted: true}, {Name: "used", Accepted: true, Pods: pods}},
+		}})
+	}
+	if got := New(nodes, time.Time{}); len(got.Problems) != 1 || got.Problems[0].Object != "EgressGateway typo" || !got.Healthy {
+		t.Errorf("got %+v, want one warning about typo", got.Problems)
+	}
+	if got := New(nodes[:1], time.Time{}).Problems; len(got) > 0 {
+		t.Errorf("with one of two nodes: got %+v, want no problem", got)
+	}
+}
