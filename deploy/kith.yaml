@@ -3218,6 +3218,9 @@ spec:
     - expression: "!variables.old.?management.?from.hasValue() || variables.new.?management.?from.hasValue()"
       messageExpression: >-
         'NodeFirewall ' + request.name + ': management.from was removed, so the object no longer restricts the management ports'
+    - expression: "!dyn(oldObject).?explicit.orValue(false) || has(dyn(object).explicit)"
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': explicit was removed, so omissions are no longer refused'
     - expression: size(variables.old.?except.orValue([])) == 0 || size(variables.new.?except.orValue([])) > 0
       messageExpression: >-
         'EgressGateway ' + request.name + ': except was removed, so the object now applies to all of its destinations'
@@ -3236,7 +3239,7 @@ spec:
   policyName: kith-widening
   validationActions: [Warn]
 ---
-# Kubernetes defines which of its policies are valid, so a label without a value only causes a warning there.
+# Kubernetes defines which of its policies are valid, so a field without a value only causes a warning there.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -3262,11 +3265,48 @@ spec:
         oldObject != null && oldObject.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
         == object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
         ? '' : object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+    - name: new
+      expression: dyn(object).spec
+    - name: newRules
+      expression: variables.new.?ingress.orValue([]) + variables.new.?egress.orValue([])
+    # The peers of each rule, and then the subject, which has the fields of a peer.
+    - name: newPeers
+      expression: >-
+        variables.newRules.map(r, dyn(r.?from.or(r.?to).orValue([]))) + [dyn([variables.new.?subject.orValue(variables.new)])]
+    # The number of lists and selectors that match everything.
+    - name: newEmpty
+      expression: >-
+        size(variables.newRules.filter(r, !has(r.ports) && !has(r.protocols)))
+        + variables.newPeers.map(peers, size(peers) == 0 ? 1 : peers.map(p,
+        size([p.?podSelector, p.?namespaceSelector, p.?namespaces, p.?nodes, p.?pods.?podSelector, p.?pods.?namespaceSelector]
+        .filter(s, s.hasValue() && s.value().all(k, size(s.value()[k]) == 0)))).sum()).sum()
+    - name: old
+      expression: dyn(oldObject).spec
+    - name: oldRules
+      expression: variables.old.?ingress.orValue([]) + variables.old.?egress.orValue([])
+    # The peers of each rule, and then the subject, which has the fields of a peer.
+    - name: oldPeers
+      expression: >-
+        variables.oldRules.map(r, dyn(r.?from.or(r.?to).orValue([]))) + [dyn([variables.old.?subject.orValue(variables.old)])]
+    # The number of lists and selectors that match everything.
+    - name: oldEmpty
+      expression: >-
+        size(variables.oldRules.filter(r, !has(r.ports) && !has(r.protocols)))
+        + variables.oldPeers.map(peers, size(peers) == 0 ? 1 : peers.map(p,
+        size([p.?podSelector, p.?namespaceSelector, p.?namespaces, p.?nodes, p.?pods.?podSelector, p.?pods.?namespaceSelector]
+        .filter(s, s.hasValue() && s.value().all(k, size(s.value()[k]) == 0)))).sum()).sum()
   validations:
     - expression: >-
-        !variables.applied.matches('"matchLabels":[{][^}]*":null')
+        !variables.applied.matches('"matchLabels":[{][^}]*":null|"(matchLabels|matchExpressions|from|to|ports|protocols)":null')
       messageExpression: >-
-        request.kind.kind + ' ' + request.name + ': a label in matchLabels has no value, so the selector may match more than intended'
+        request.kind.kind + ' ' + request.name + ': a label, selector or list has no value, so the policy may match more than intended'
+    # Other clients send no null that admission could see. An update that adds a rule or a peer is not an omission.
+    - expression: >-
+        oldObject == null || size(variables.newRules) > size(variables.oldRules)
+        || variables.newPeers.map(peers, size(peers)).sum() > variables.oldPeers.map(peers, size(peers)).sum()
+        || variables.newEmpty <= variables.oldEmpty
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': a selector, or a list of peers or ports, became empty and now matches everything'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

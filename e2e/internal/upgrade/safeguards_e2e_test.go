@@ -38,6 +38,7 @@ func TestAPIServerGuardsAgainstMistakes(t *testing.T) {
 	s.await(t, warned("has no value"), "apply --dry-run=server -f -", nullLabelPolicy)
 	t.Run("null values are refused", s.testNullValues)
 	t.Run("widening causes a warning", s.testWidening)
+	t.Run("emptying a field of a policy causes a warning", s.testEmptiedPolicies)
 	t.Run("explicit refuses omissions", s.testExplicit)
 	t.Run("Helm cannot empty a list silently", s.testHelm)
 	t.Run("the largest object fits the cost limits", s.testLargestObject)
@@ -72,6 +73,33 @@ func (s guardedServer) testWidening(t *testing.T) {
 	}
 }
 
+func (s guardedServer) testEmptiedPolicies(t *testing.T) {
+	const (
+		namespaced = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p}, spec: {podSelector: {matchLabels: {s: a}},
+  ingress: [{from: [{podSelector: {matchLabels: {p: a}}}], ports: [{port: 1}]}]}}`
+		clusterWide = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: p}, spec: {tier: Admin, priority: 1,
+  subject: {namespaces: {matchLabels: {s: a}}}, egress: [{action: Accept, to: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {p: a}}}}]}]}}`
+	)
+	s.expect(t, accepted, "create -f -", "---\n"+namespaced+"\n---\n"+clusterWide)
+	emptied := warned("now matches everything")
+	for _, tt := range []struct {
+		object, before, after string
+		want                  outcome
+	}{
+		{namespaced, "{p: a}", "null", emptied},
+		{namespaced, "{s: a}", "null", emptied},
+		{namespaced, "[{podSelector: {matchLabels: {p: a}}}]", "null", emptied},
+		{namespaced, "[{port: 1}]", "null", emptied},
+		{namespaced, "from: [", "from: [{namespaceSelector: {}}, ", accepted},
+		{clusterWide, "{p: a}", "null", emptied},
+		{clusterWide, "{s: a}", "{s: null}", emptied},
+		{clusterWide, "{p: a}", "{p: b}", accepted},
+	} {
+		s.expect(t, tt.want, "replace --dry-run=server -f -", "---\n"+strings.Replace(tt.object, tt.before, tt.after, 1))
+	}
+	s.expect(t, warned("has no value"), "apply --dry-run=server -f -", strings.Replace(nullLabelPolicy, "{app: }", "", 1))
+}
+
 // testExplicit sends merge patches, as Helm does.
 func (s guardedServer) testExplicit(t *testing.T) {
 	const (
@@ -79,6 +107,7 @@ func (s guardedServer) testExplicit(t *testing.T) {
 		gateway  = "subject: {pods: {namespaceSelector: {matchLabels: {a: b}}, podSelector: {matchLabels: {a: b}}}}"
 	)
 	s.expect(t, accepted, "create -f -", kithObject("plain", firewall)+kithObject("plain", gateway)+kithObject("strict", firewall, "explicit: true")+kithObject("strict", gateway, "explicit: true"))
+	s.expect(t, warned("explicit was removed"), `patch --dry-run=server --type=merge -p {"explicit":null} nodefirewall strict`, "")
 	for _, tt := range []struct{ kind, patch, all string }{
 		{"nodefirewall", "{nodeSelector: {matchLabels: {a: }}}", "nodes"},
 		{"nodefirewall", "{ingress: [{from: , ports: [{port: 1}]}]}", "clients"},

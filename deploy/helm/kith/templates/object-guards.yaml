@@ -150,13 +150,16 @@ spec:
     - expression: "!variables.old.?management.?from.hasValue() || variables.new.?management.?from.hasValue()"
       messageExpression: >-
         'NodeFirewall ' + request.name + ': management.from was removed, so the object no longer restricts the management ports'
+    - expression: "!dyn(oldObject).?explicit.orValue(false) || has(dyn(object).explicit)"
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': explicit was removed, so omissions are no longer refused'
     - expression: size(variables.old.?except.orValue([])) == 0 || size(variables.new.?except.orValue([])) > 0
       messageExpression: >-
         'EgressGateway ' + request.name + ': except was removed, so the object now applies to all of its destinations'
 ---
 {{ include "kith.guardBinding" (list . "kith-widening" "Warn") }}
 ---
-# Kubernetes defines which of its policies are valid, so a label without a value only causes a warning there.
+# Kubernetes defines which of its policies are valid, so a field without a value only causes a warning there.
 {{ include "kith.guardPolicy" (list . "kith-policy-labels") }}
 spec:
   failurePolicy: Ignore
@@ -168,11 +171,35 @@ spec:
         resources: [networkpolicies, clusternetworkpolicies]
   variables:
     {{- include "kith.appliedVariable" . | nindent 4 }}
+    {{- range $age, $object := dict "old" "oldObject" "new" "object" }}
+    - name: {{ $age }}
+      expression: dyn({{ $object }}).spec
+    - name: {{ $age }}Rules
+      expression: variables.{{ $age }}.?ingress.orValue([]) + variables.{{ $age }}.?egress.orValue([])
+    # The peers of each rule, and then the subject, which has the fields of a peer.
+    - name: {{ $age }}Peers
+      expression: >-
+        variables.{{ $age }}Rules.map(r, dyn(r.?from.or(r.?to).orValue([]))) + [dyn([variables.{{ $age }}.?subject.orValue(variables.{{ $age }})])]
+    # The number of lists and selectors that match everything.
+    - name: {{ $age }}Empty
+      expression: >-
+        size(variables.{{ $age }}Rules.filter(r, !has(r.ports) && !has(r.protocols)))
+        + variables.{{ $age }}Peers.map(peers, size(peers) == 0 ? 1 : peers.map(p,
+        size([p.?podSelector, p.?namespaceSelector, p.?namespaces, p.?nodes, p.?pods.?podSelector, p.?pods.?namespaceSelector]
+        .filter(s, s.hasValue() && s.value().all(k, size(s.value()[k]) == 0)))).sum()).sum()
+    {{- end }}
   validations:
     - expression: >-
-        !variables.applied.matches('{{ $nullLabel }}')
+        !variables.applied.matches('{{ $nullLabel }}|"(matchLabels|matchExpressions|from|to|ports|protocols)":null')
       messageExpression: >-
-        request.kind.kind + ' ' + request.name + ': a label in matchLabels has no value, so the selector may match more than intended'
+        request.kind.kind + ' ' + request.name + ': a label, selector or list has no value, so the policy may match more than intended'
+    # Other clients send no null that admission could see. An update that adds a rule or a peer is not an omission.
+    - expression: >-
+        oldObject == null || size(variables.newRules) > size(variables.oldRules)
+        || variables.newPeers.map(peers, size(peers)).sum() > variables.oldPeers.map(peers, size(peers)).sum()
+        || variables.newEmpty <= variables.oldEmpty
+      messageExpression: >-
+        request.kind.kind + ' ' + request.name + ': a selector, or a list of peers or ports, became empty and now matches everything'
 ---
 {{ include "kith.guardBinding" (list . "kith-policy-labels" "Warn") }}
 {{- range list "EgressGateway" "NodeFirewall" }}
