@@ -11,11 +11,13 @@ package conflist
 
 import (
 	"bytes"
+	"debug/elf"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/atomicfile"
@@ -127,20 +129,30 @@ func isExecutable(path string) bool {
 	return err == nil && info.Mode().Perm() == 0o755
 }
 
-// InstallMissing is like Install, but keeps an existing file. It is for plugins that other software may also use.
+// InstallMissing is like Install, but keeps an existing file unless it is damaged. It is for plugins that other
+// software may also use.
 func InstallMissing(binary, dir, name string) error {
-	_, err := os.Stat(filepath.Join(dir, name))
-	if err == nil {
-		return nil
-	}
-	if !errors.Is(err, os.ErrNotExist) {
+	old, err := os.ReadFile(filepath.Join(dir, name))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("install plugin %s: %w", name, err)
+	}
+	if err == nil && !isDamagedProgram(old) {
+		return nil
 	}
 	return Install(binary, dir, name)
 }
 
+// isDamagedProgram reports whether a file is empty, starts with zeros or is a truncated binary, as after a power loss.
+func isDamagedProgram(data []byte) bool {
+	if !bytes.HasPrefix(data, []byte(elf.ELFMAG)) {
+		return len(data) == 0 || data[0] == 0
+	}
+	program, err := elf.NewFile(bytes.NewReader(data))
+	return err != nil || slices.ContainsFunc(program.Progs, func(p *elf.Prog) bool { return p.Off+p.Filesz > uint64(len(data)) })
+}
+
 // InstallAll copies the plugins from the directory of the running executable to dir. portmap and bandwidth get
-// Kith-specific names. An existing loopback plugin, such as the distribution's, is kept.
+// Kith-specific names. An intact loopback plugin, such as the distribution's, is kept.
 func InstallAll(dir string) error {
 	self, err := os.Executable()
 	if err != nil {

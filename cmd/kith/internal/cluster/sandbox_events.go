@@ -51,7 +51,8 @@ func (c *Client) addSandboxFailures(ctx context.Context, nodes []NodeStatus) {
 // plugin. The failure of another plugin counts only on a node without pod interfaces of Kith, because it may belong to
 // one pod's secondary network.
 func bypassedKith(message string, attachments int) bool {
-	if strings.Contains(message, `failed to find plugin "kith-cni"`) || strings.Contains(message, `failed to find plugin "loopback"`) {
+	if strings.Contains(message, `failed to find plugin "kith-cni"`) || strings.Contains(message, `failed to find plugin "loopback"`) ||
+		strings.Contains(message, "exec format error") && (strings.Contains(message, "/kith-cni") || strings.Contains(message, "/loopback")) {
 		return true
 	}
 	return attachments == 0 && strings.Contains(message, `plugin type="`) && !strings.Contains(message, "kith") && !strings.Contains(message, "multus")
