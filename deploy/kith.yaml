@@ -3322,6 +3322,55 @@ spec:
   policyName: kith-policy-labels
   validationActions: [Warn]
 ---
+# Applying a manifest or other Helm values replaces the whole configuration. Omitting a key is also a documented way to
+# restore its default, so the update is not refused.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-dropped-settings
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [configmaps]
+        resourceNames: [kith]
+  validations:
+    - expression: >-
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*bootProtection"?: *true')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*bootProtection"?:')
+      message: "the new configuration omits bootProtection: true, so each node loses that protection when its agent restarts"
+    - expression: >-
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes"?: *true')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes"?:')
+      message: "the new configuration omits encryptNodes: true, so each node loses that protection when its agent restarts"
+    - expression: >-
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*tenantAudit"?: *false')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*tenantAudit"?:')
+      message: "the new configuration omits tenantAudit: false, so each node loses that protection when its agent restarts"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-dropped-settings
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-dropped-settings
+  validationActions: [Warn]
+---
 # Agents before v0.3.0 ignore EgressGateways. Helm, kubectl and the CLIs of those versions cannot know that. The policy is
 # evaluated once for each EgressGateway, and so allows a rollback if there is none.
 apiVersion: admissionregistration.k8s.io/v1

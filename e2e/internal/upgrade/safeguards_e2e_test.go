@@ -39,6 +39,7 @@ func TestAPIServerGuardsAgainstMistakes(t *testing.T) {
 	t.Run("null values are refused", s.testNullValues)
 	t.Run("widening causes a warning", s.testWidening)
 	t.Run("emptying a field of a policy causes a warning", s.testEmptiedPolicies)
+	t.Run("dropping a protective setting causes a warning", s.testDroppedSettings)
 	t.Run("explicit refuses omissions", s.testExplicit)
 	t.Run("Helm cannot empty a list silently", s.testHelm)
 	t.Run("the largest object fits the cost limits", s.testLargestObject)
@@ -98,6 +99,14 @@ func (s guardedServer) testEmptiedPolicies(t *testing.T) {
 		s.expect(t, tt.want, "replace --dry-run=server -f -", "---\n"+strings.Replace(tt.object, tt.before, tt.after, 1))
 	}
 	s.expect(t, warned("has no value"), "apply --dry-run=server -f -", strings.Replace(nullLabelPolicy, "{app: }", "", 1))
+}
+
+func (s guardedServer) testDroppedSettings(t *testing.T) {
+	const patch = "patch -n kith-system configmap kith --patch-file=/dev/stdin"
+	s.expect(t, accepted, patch, `data: {kith.yaml: "encryptNodes: true\npolicy:\n  tenantAudit: false"}`)
+	s.await(t, warned("omits encryptNodes"), patch+" --dry-run=server", `data: {kith.yaml: "# encryptNodes: false"}`)
+	s.expect(t, warned("omits tenantAudit"), patch+" --dry-run=server", `data: {kith.yaml: "encryptNodes: true"}`)
+	s.expect(t, accepted, patch, `data: {kith.yaml: "{encryptNodes: false, policy: {tenantAudit: true}}"}`)
 }
 
 // testExplicit sends merge patches, as Helm does.

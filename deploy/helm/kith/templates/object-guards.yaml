@@ -202,6 +202,28 @@ spec:
         request.kind.kind + ' ' + request.name + ': a selector, or a list of peers or ports, became empty and now matches everything'
 ---
 {{ include "kith.guardBinding" (list . "kith-policy-labels" "Warn") }}
+---
+# Applying a manifest or other Helm values replaces the whole configuration. Omitting a key is also a documented way to
+# restore its default, so the update is not refused.
+{{ include "kith.guardPolicy" (list . "kith-dropped-settings") }}
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [configmaps]
+        resourceNames: [kith]
+  validations:
+    {{- range $key, $value := dict "encryptNodes" "true" "bootProtection" "true" "tenantAudit" "false" }}
+    - expression: >-
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*{{ $key }}"?: *{{ $value }}')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*{{ $key }}"?:')
+      message: "the new configuration omits {{ $key }}: {{ $value }}, so each node loses that protection when its agent restarts"
+    {{- end }}
+---
+{{ include "kith.guardBinding" (list . "kith-dropped-settings" "Warn") }}
 {{- range list "EgressGateway" "NodeFirewall" }}
 {{- $name := printf "kith-downgrade-%ss" (lower .) }}
 ---
