@@ -131,6 +131,9 @@ func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *ap
 		return status.Cluster{}, err
 	}
 	all := status.New(nodes, time.Now())
+	if len(f.nodes) == 0 {
+		all.CheckMeshIsCovered()
+	}
 	for _, warning := range all.AddComparison(comparison) {
 		if k.Warn != nil {
 			k.Warn(warning)

@@ -27,9 +27,7 @@ func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 	}
 	add := func(p agentapi.Problem, nodes []string) {
 		p.Code = problems.CodeNodeBehind
-		p = problems.WithDefaults(p)
-		first, _ := slices.BinarySearchFunc(c.Problems, p.Severity, func(other Problem, s agentapi.Severity) int { return cmp.Compare(other.Severity, s) })
-		c.Healthy, c.Problems = false, slices.Insert(c.Problems, first, Problem{p, nodes})
+		c.addFailure(p, nodes)
 	}
 	for _, resource := range slices.Sorted(maps.Keys(result.Failed)) {
 		if err := result.Failed[resource]; apierrors.IsForbidden(err) {
@@ -51,4 +49,37 @@ func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 		warnings = append(warnings, "the agents on "+output.Abbreviate(result.OldAgents)+" are too old to be compared with the API server")
 	}
 	return warnings
+}
+
+// CheckMeshIsCovered adds an error for each node that has tunnels but was not queried, as when the DaemonSet no longer
+// selects it. c must hold the reports of all agents.
+func (c *Cluster) CheckMeshIsCovered() {
+	queried, observers := map[string]bool{}, map[string][]string{}
+	for _, n := range c.Nodes {
+		queried[n.Node] = true
+	}
+	for _, n := range c.Nodes {
+		if !n.Ready() {
+			continue
+		}
+		for _, peer := range n.Report.Peers {
+			if !queried[peer.Node] {
+				observers[peer.Node] = append(observers[peer.Node], n.Node)
+			}
+		}
+	}
+	for _, node := range slices.Backward(slices.Sorted(maps.Keys(observers))) {
+		c.addFailure(agentapi.Problem{
+			Code: problems.CodeAgentUnavailable, Object: "node " + node, Detail: "it is part of the mesh, but has no agent pod",
+			Effect: "Its pods keep running with outdated rules.",
+			Remedy: "Check that the DaemonSet kith selects the node and tolerates its taints. To remove the node from the mesh, drain it and delete its Node.",
+		}, observers[node])
+	}
+}
+
+// addFailure inserts a problem before the others of its severity, and marks the cluster as unhealthy.
+func (c *Cluster) addFailure(p agentapi.Problem, nodes []string) {
+	p = problems.WithDefaults(p)
+	first, _ := slices.BinarySearchFunc(c.Problems, p.Severity, func(other Problem, s agentapi.Severity) int { return cmp.Compare(other.Severity, s) })
+	c.Healthy, c.Problems = false, slices.Insert(c.Problems, first, Problem{p, nodes})
 }

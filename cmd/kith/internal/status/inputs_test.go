@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
@@ -31,5 +32,13 @@ func TestComparisonFailsStatusUnlessItWasNotPermitted(t *testing.T) {
 		if got != tt.want || c.Healthy != (tt.want == "") || len(warnings) != tt.wantWarnings {
 			t.Errorf("%v: got %q, healthy %t and the warnings %q, want %q and %d warnings", tt.result, got, c.Healthy, warnings, tt.want, tt.wantWarnings)
 		}
+	}
+}
+
+func TestPeerWithoutAgentPodFailsStatus(t *testing.T) {
+	report := &agentapi.Report{Ready: true, Peers: []agentapi.Peer{{Node: "b"}, {Node: "deselected"}}, Members: []agentapi.Member{{Node: "never-ran-kith"}}}
+	c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{{Node: "a", Report: report}, {Node: "b"}}}
+	if c.CheckMeshIsCovered(); c.Healthy || len(c.Problems) != 1 || c.Problems[0].Object != "node deselected" {
+		t.Errorf("got healthy %t and %+v, want one error about the deselected node", c.Healthy, c.Problems)
 	}
 }
