@@ -61,6 +61,8 @@ type Report struct {
 	Summary *Summary `json:"summary,omitempty"`
 	// EncryptNodes is the value of encryptNodes in the agent's configuration.
 	EncryptNodes bool `json:"encryptNodes,omitempty"`
+	// IgnoresTenantAudit is true if policy.tenantAudit is false in the agent's configuration.
+	IgnoresTenantAudit bool `json:"ignoresTenantAudit,omitempty"`
 
 	// Identities counts the distinct combinations of namespace and labels among all pods in the cluster. The related
 	// field Subjects counts the local pods that a policy isolates.

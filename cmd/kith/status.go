@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +19,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/config"
 )
 
 // statusExitError returns nil if the cluster is healthy, and otherwise an error that exits with code 1.
@@ -122,8 +124,7 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 	return c.printStatus(f, all)
 }
 
-// readStatus queries the agents, compares them with the API server, and checks that their DaemonSet can still start new
-// ones. That check is omitted for a user who may not read ConfigMaps.
+// readStatus queries the agents, and compares them with the API server.
 func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet) (status.Cluster, error) {
 	firewalls, firewallsErr := k.ListNodeFirewalls(ctx)
 	nodes, comparison, err := k.ComparedReports(ctx, f.reportDetail(), f.nodes...)
@@ -144,15 +145,32 @@ func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *ap
 			all.CheckNodeFirewalls(firewalls, latest)
 		}
 	}
+	checkInstallation(ctx, k, set, &all)
+	return all, nil
+}
+
+// checkInstallation adds the problems with the agents' ConfigMap and with the admission policies. It omits what the
+// user may not read.
+func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet, all *status.Cluster) {
+	if missing, err := install.MissingAdmissionPolicies(ctx, k, set); err == nil && len(missing) > 0 {
+		all.AddMissingAdmissionPolicies(missing)
+	}
 	for _, v := range set.Spec.Template.Spec.Volumes {
 		if v.ConfigMap == nil || v.ConfigMap.Optional != nil && *v.ConfigMap.Optional {
 			continue
 		}
-		if _, err := k.API.CoreV1().ConfigMaps(set.Namespace).Get(ctx, v.ConfigMap.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+		switch object, err := k.API.CoreV1().ConfigMaps(set.Namespace).Get(ctx, v.ConfigMap.Name, metav1.GetOptions{}); {
+		case apierrors.IsNotFound(err):
 			all.AddMissingConfigMap(set.Namespace + "/" + v.ConfigMap.Name)
+		case err == nil:
+			// The file may have keys that only a newer CLI knows.
+			if want, err := config.Parse(object.Name, []byte(object.Data[path.Base(config.DefaultPath)])); err == nil {
+				all.CheckSettings(want, set)
+			} else if k.Warn != nil {
+				k.Warn("not checked: whether the agents use the current configuration (" + err.Error() + ")")
+			}
 		}
 	}
-	return all, nil
 }
 
 // reportDetail selects full reports for --matrix and for JSON or YAML output, unless --summary is set.

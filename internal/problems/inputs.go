@@ -8,7 +8,7 @@ const CodeNodeBehind agentapi.Code = "NodeBehind"
 var inputProblems = []Entry{
 	{
 		Code: CodeNodeBehind, Severity: agentapi.SeverityError, SeverityVaries: true,
-		Meaning: "A node has not applied [what the API server holds](status.md#comparison-with-the-api-server). The severity is unknown if the CLI failed to read those objects.",
+		Meaning: "A node has not applied [what the API server holds](status.md#comparison-with-the-api-server). The severity is unknown if the CLI failed to read those objects, and a warning for a setting that is being rolled out.",
 		Effect:  "The node enforces outdated rules.",
 		Remedy:  "The agent lists the objects again by itself. If this lasts, read its log, and check the load of the node and of the API server.",
 	},

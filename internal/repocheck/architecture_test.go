@@ -110,7 +110,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/lookup":        {imports: []string{"cmd/kith/internal/cluster", "internal/names", "internal/peerkeys", "policy/flow"}},
 	"cmd/kith/internal/output":        {imports: []string{"policy/flow"}},
 	"cmd/kith/internal/reach":         {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "policy", "policy/matrix"}},
-	"cmd/kith/internal/status":        {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/internal/nodefirewall", "internal/problems", "overlay", "policy"}},
+	"cmd/kith/internal/status":        {imports: []string{"agentapi", "cmd/internal/nodefirewall", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "config", "internal/problems", "overlay", "policy"}},
 	"cmd/kith/internal/suggest":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "cmd/internal/nodefirewall", "internal/peerkeys", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/internal/sysdump":       {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/internal/status", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/trace":         {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/peerkeys", "policy", "policy/flow", "policy/flow/stream", "policy/why"}},

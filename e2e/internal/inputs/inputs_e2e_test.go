@@ -35,6 +35,7 @@ func TestStatusVerifiesThatNodesFollowTheAPIServer(t *testing.T) {
 	c.checkStaleNodesAreNamed()
 	c.checkMissingCRDIsReported()
 	c.checkAgentOutlivesClusterIP()
+	c.checkEditedInstallationIsReported()
 }
 
 func (c testCluster) status(exitCode int, texts ...string) error {
@@ -108,4 +109,14 @@ func (c testCluster) checkAgentOutlivesClusterIP() {
 	c.Must(c.Kill(node, "kith-agent"))
 	c.Must(c.Apply(c.T.Context(), policy("after-flush")))
 	c.awaitStatus(0)
+}
+
+func (c testCluster) checkEditedInstallationIsReported() {
+	c.MustKubectl("delete", "validatingadmissionpolicybinding", "kith-keep-crds")
+	c.Must(c.status(0, "are missing: kith-keep-crds\n"))
+	c.MustKubectl("-n", "kith-system", "patch", "configmap", "kith", "-p", `data: {kith.yaml: "policy: {tenantAudit: false}"}`)
+	c.Must(c.status(1, "error NodeBehind: the agent runs without the ConfigMap's policy.tenantAudit"))
+	c.MustKubectl("-n", "kith-system", "patch", "daemonset", "kith", "-p",
+		"spec: {template: {spec: {nodeSelector: {kubernetes.io/hostname: "+c.Members[0].Name+"}}}}")
+	c.awaitStatus(1, "error AgentUnavailable: node "+c.Members[1].Name+": it is part of the mesh")
 }

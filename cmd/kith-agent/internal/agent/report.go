@@ -72,6 +72,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.Waiting()
 	r.EgressGateways = a.egress.controller.Status()
 	r.NodeFirewall = a.firewall.controller.Status()
+	r.IgnoresTenantAudit = a.cfg.Policy.IgnoreTenantAudit
 	r.Boot = a.boot.Coverage()
 	r.SelfCheck.Undone = e.Undone.Count
 	r.Audit.Policies = e.Counts.Audited

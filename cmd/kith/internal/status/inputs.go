@@ -1,7 +1,6 @@
 package status
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -18,16 +17,15 @@ import (
 // read. It returns a warning for what the user's permissions or an agent's version keep from being compared.
 func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 	nodesByResources := map[string][]string{}
-	var everyNode, forbidden []string
+	var forbidden []string
 	for _, n := range c.Nodes {
-		everyNode = append(everyNode, n.Node)
 		if resources := strings.Join(result.Behind[n.Node], ", "); resources != "" {
 			nodesByResources[resources] = append(nodesByResources[resources], n.Node)
 		}
 	}
 	add := func(p agentapi.Problem, nodes []string) {
 		p.Code = problems.CodeNodeBehind
-		c.addFailure(p, nodes)
+		c.addProblem(p, nodes)
 	}
 	for _, resource := range slices.Sorted(maps.Keys(result.Failed)) {
 		if err := result.Failed[resource]; apierrors.IsForbidden(err) {
@@ -36,7 +34,7 @@ func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 			add(agentapi.Problem{
 				Severity: agentapi.SeverityUnknown, Detail: "cannot read the API server's " + resource + ": " + err.Error(),
 				Effect: "The nodes may enforce outdated rules.", Remedy: "Run the command again.",
-			}, everyNode)
+			}, c.nodeNames())
 		}
 	}
 	for _, resources := range slices.Sorted(maps.Keys(nodesByResources)) {
@@ -69,17 +67,10 @@ func (c *Cluster) CheckMeshIsCovered() {
 		}
 	}
 	for _, node := range slices.Backward(slices.Sorted(maps.Keys(observers))) {
-		c.addFailure(agentapi.Problem{
+		c.addProblem(agentapi.Problem{
 			Code: problems.CodeAgentUnavailable, Object: "node " + node, Detail: "it is part of the mesh, but has no agent pod",
 			Effect: "Its pods keep running with outdated rules.",
 			Remedy: "Check that the DaemonSet kith selects the node and tolerates its taints. To remove the node from the mesh, drain it and delete its Node.",
 		}, observers[node])
 	}
-}
-
-// addFailure inserts a problem before the others of its severity, and marks the cluster as unhealthy.
-func (c *Cluster) addFailure(p agentapi.Problem, nodes []string) {
-	p = problems.WithDefaults(p)
-	first, _ := slices.BinarySearchFunc(c.Problems, p.Severity, func(other Problem, s agentapi.Severity) int { return cmp.Compare(other.Severity, s) })
-	c.Healthy, c.Problems = false, slices.Insert(c.Problems, first, Problem{p, nodes})
 }

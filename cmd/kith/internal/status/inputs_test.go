@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/config"
 )
 
 func TestComparisonFailsStatusUnlessItWasNotPermitted(t *testing.T) {
@@ -40,5 +42,19 @@ func TestPeerWithoutAgentPodFailsStatus(t *testing.T) {
 	c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{{Node: "a", Report: report}, {Node: "b"}}}
 	if c.CheckMeshIsCovered(); c.Healthy || len(c.Problems) != 1 || c.Problems[0].Object != "node deselected" {
 		t.Errorf("got healthy %t and %+v, want one error about the deselected node", c.Healthy, c.Problems)
+	}
+}
+
+func TestMissingSettingIsAnErrorUnlessItIsBeingRolledOut(t *testing.T) {
+	for strategy, wantHealthy := range map[appsv1.DaemonSetUpdateStrategyType]bool{"OnDelete": false, "RollingUpdate": true} {
+		set := &appsv1.DaemonSet{Status: appsv1.DaemonSetStatus{DesiredNumberScheduled: 2, UpdatedNumberScheduled: 1}}
+		set.Spec.UpdateStrategy.Type = strategy
+		c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{
+			{Node: "old", Report: &agentapi.Report{Ready: true}}, {Node: "new", Report: &agentapi.Report{Ready: true, IgnoresTenantAudit: true}},
+		}}
+		c.CheckSettings(config.Config{Policy: config.Policy{IgnoreTenantAudit: true}}, set)
+		if c.Healthy != wantHealthy || len(c.Problems) != 1 || fmt.Sprint(c.Problems[0].Nodes) != "[old]" {
+			t.Errorf("%s: got healthy %t and %+v, want %t and one problem on old", strategy, c.Healthy, c.Problems, wantHealthy)
+		}
 	}
 }

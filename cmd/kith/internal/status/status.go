@@ -2,6 +2,7 @@
 package status
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -34,9 +35,20 @@ func New(nodes []cluster.NodeStatus, now time.Time) Cluster {
 
 // AddMissingConfigMap adds the error that the agents' ConfigMap, given as NAMESPACE/NAME, does not exist.
 func (c *Cluster) AddMissingConfigMap(name string) {
-	p := Problem{Problem: problems.WithDefaults(agentapi.Problem{Code: problems.CodeConfigMapMissing, Object: "ConfigMap " + name, Detail: "it does not exist"})}
+	c.addProblem(agentapi.Problem{Code: problems.CodeConfigMapMissing, Object: "ConfigMap " + name, Detail: "it does not exist"}, c.nodeNames())
+}
+
+// addProblem inserts a problem before the others of its severity.
+func (c *Cluster) addProblem(p agentapi.Problem, nodes []string) {
+	p = problems.WithDefaults(p)
+	first, _ := slices.BinarySearchFunc(c.Problems, p.Severity, func(other Problem, s agentapi.Severity) int { return cmp.Compare(other.Severity, s) })
+	c.Problems = slices.Insert(c.Problems, first, Problem{p, nodes})
+	c.Healthy = c.Healthy && p.Severity == agentapi.SeverityWarning
+}
+
+func (c *Cluster) nodeNames() (names []string) {
 	for _, n := range c.Nodes {
-		p.Nodes = append(p.Nodes, n.Node)
+		names = append(names, n.Node)
 	}
-	c.Healthy, c.Problems = false, slices.Insert(c.Problems, 0, p)
+	return names
 }
