@@ -248,9 +248,11 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 			time.Sleep(12 * time.Second)
 			synctest.Wait()
 		}
+		w.Checker.mu.Lock() // the next recheck takes this lock before it resyncs
 		if w.resyncCount < 10 || w.resyncCount > 15 {
 			t.Errorf("got %d resyncs in an hour without drift, want 10 to 15", w.resyncCount)
 		}
+		w.Checker.mu.Unlock()
 		time.Sleep(maxResyncInterval)
 		synctest.Wait()
 		w.resyncCount, w.driftFound = 0, true

@@ -145,7 +145,7 @@ func extendedPlan() []stageRound {
 
 func runMeshSimulation(ctx context.Context, r runner) error {
 	args := goTestArgs("-count=1", "-timeout", "80m", "-run", "^TestMeshRecoversFromRandomFaults$", "./overlay/engine")
-	stalls := goTestArgs("-count=1", "-timeout", "80m", "-run", "Stalled", "./overlay/engine")
+	stalls := goTestArgs("-count=1", "-timeout", "80m", "-run", "^Test.*Stalled.*$", "./overlay/engine")
 	return r.runAll(ctx,
 		command{args: args, env: []string{"KITH_MESH_SEEDS=10000", "GOGC=800"}},
 		command{args: stalls, env: []string{"KITH_MESH_SEEDS=30", "GOGC=800"}},

@@ -4,9 +4,9 @@ package main
 func apiOutageMutants() []mutant {
 	return []mutant{
 		{
-			name: "watches back off for a minute", file: "cmd/kith-agent/internal/agent/api_reconnect.go",
-			right: "Transport: watchRedialer{transport, log}", wrong: "Transport: transport",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestWatchResumesSoonAfterAPIOutage", says: "want at most",
+			name: "watches back off for a minute", file: "internal/apiwatch/source.go",
+			right: "Last: maxRetryDelay}", wrong: "Last: time.Minute}",
+			pkg: "./internal/apiwatch", test: "TestSourceKeepsObjectsDuringOutageAndResumesSoon",
 		},
 		{
 			name: "a pod IP announcement expires during an API outage", file: "policy/enforce/announcing_gate.go",

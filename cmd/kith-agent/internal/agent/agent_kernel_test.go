@@ -32,6 +32,7 @@ func TestStartupWiresAllComponents(t *testing.T) {
 			dynamic:  dynamicfake.NewSimpleDynamicClient(runtime.NewScheme()),
 		}))
 		a.wireComponents()
+		a.boot = a.wireBootRules()
 	})
 	for _, part := range []any{a, a.mesh, &a.mesh.meshDeps, a.policy, &a.policy.policyDeps, a.pods, &a.pods.podDeps} {
 		for field, value := range reflect.ValueOf(part).Elem().Fields() {

@@ -196,7 +196,8 @@ func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 }
 
 func (pc *policyComponent) onPolicyChange(c policykube.Change) {
-	c = pc.tenantAudit.filterPolicy(pc.cfg.Policy, c).Bounded(pc.cfg.Policy.MaxElements)
+	c = pc.tenantAudit.filterPolicy(pc.cfg.Policy, c)
+	c = c.Bounded(pc.cfg.Policy.MaxElements)
 	for _, limited := range pc.domainLimiter.Apply(c) {
 		pc.applyPolicyChange(limited)
 	}
