@@ -48,7 +48,7 @@ lint: go ## Run gofmt, vet, staticcheck and govulncheck
 
 bench: go root ## Run the benchmarks (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -benchmem ./identity/... ./overlay/... ./policy/... ./cni/...
-	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./policy/internal/datapathtest ./cmd/kith-agent/internal/agent ./cmd/kith-agent/internal/firewallnode/kernel
+	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./policy/internal/datapathtest ./cmd/kith-agent/internal/agent ./internal/nodefirewall/kernel
 	@go -C e2e test -run '^$$' -bench '$(BENCH)' -tags e2e -timeout 60m ./bench/...
 
 bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and no agent; takes 20 minutes (RUNS=5)

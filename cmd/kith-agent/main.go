@@ -21,11 +21,11 @@ import (
 	"syscall"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/agent"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/flowexport"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/host"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/flowlog/flowexport"
 	"github.com/kithnet/kith/internal/nodetask"
 )
 

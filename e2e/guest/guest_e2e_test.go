@@ -53,7 +53,7 @@ func TestAgentKernelTestsPassInGuest(t *testing.T) {
 // TestFirewallKernelTestsPassInGuest runs the node firewall's tests on a kernel that attaches conntrack entries to
 // NFLOG messages, and has no owned tables.
 func TestFirewallKernelTestsPassInGuest(t *testing.T) {
-	runPackage(t, "cmd/kith-agent/internal/firewallnode/kernel", guest.Job{Args: []string{"-test.run=^TestNodeFirewall"}, Env: []string{"KITH_FIREWALLS=5"}})
+	runPackage(t, "internal/nodefirewall/kernel", guest.Job{Args: []string{"-test.run=^TestNodeFirewall"}, Env: []string{"KITH_FIREWALLS=5"}})
 }
 
 // nodeEncryptionTests is a -test.run pattern for the agent's node encryption tests.

@@ -11,7 +11,7 @@ import (
 // TestTestsSelectedByStagesExist checks that every test that a stage selects by name exists. go test succeeds if -run
 // matches nothing, so a renamed or moved test would otherwise silently stop running.
 func TestTestsSelectedByStagesExist(t *testing.T) {
-	guestPackages := []string{"overlay/wireguard", "policy/nft", "policy/internal/datapathtest", "cmd/kith-agent/internal/agent", "cmd/kith-agent/internal/firewallnode/kernel"}
+	guestPackages := []string{"overlay/wireguard", "policy/nft", "policy/internal/datapathtest", "cmd/kith-agent/internal/agent", "internal/nodefirewall/kernel"}
 	checkPatternMatchesTests(t, guestTestPattern, guestPackages...)
 	checkPatternMatchesTests(t, soakTestPattern, "e2e")
 	checkPatternMatchesTests(t, meshSimulationPattern, "overlay/engine")

@@ -2,7 +2,7 @@ package main
 
 // nodeFirewallMutants returns faults that open a node, or lock its operator out.
 func nodeFirewallMutants() []mutant {
-	const model, controller = "cmd/internal/nodefirewall", "cmd/kith-agent/internal/firewallnode"
+	const model, controller = "internal/nodefirewall", "internal/nodefirewall/controller"
 	return []mutant{
 		{
 			name: "the node firewall matches the port after DNAT", file: model + "/compile.go",

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	utiljson "k8s.io/apimachinery/pkg/util/json"
 
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+	"github.com/kithnet/kith/internal/nodefirewall"
 )
 
 // NodeFirewall is a valid NodeFirewall with its manifest.

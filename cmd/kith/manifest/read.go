@@ -15,8 +15,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	identitykube "github.com/kithnet/kith/identity/kube"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/overlay"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 	"github.com/kithnet/kith/policy"

@@ -88,7 +88,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 		return err
 	}
 	builder.Say("building Kith")
-	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./cmd/kith-agent/internal/traffic/simulate")
+	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./internal/history/simulate")
 	if o.needsAgents() {
 		build.Args = append(build.Args, "./cmd/kith", "./cmd/kith-agent", "./cmd/kith-wireguard", "./cmd/kith-cni", "./overlay/internal/fakeclaims")
 	}

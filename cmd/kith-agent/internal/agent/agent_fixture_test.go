@@ -10,12 +10,12 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/egress"
+	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
+	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -56,10 +56,10 @@ func newTestAgent() *agent {
 		egress:      &egressComponent{environment: env},
 	}
 	a.egress.watch, _ = policykube.NewGatewayWatch(nil, nil, nil, nil) // never fails, and is not run
-	a.egress.controller = egressnode.New(egressnode.Options{
+	a.egress.controller = egresscontroller.New(egresscontroller.Options{
 		Objects: func() ([]egress.Object, bool) { return nil, true },
 	})
-	a.firewall = &firewallComponent{controller: &firewallnode.Controller{Options: firewallnode.Options{
+	a.firewall = &firewallComponent{controller: &firewallcontroller.Controller{Options: firewallcontroller.Options{
 		Forbidden: func() error { return errors.New("the test agent may not list NodeFirewalls") },
 	}}}
 	a.policy.egress = a.egress.controller

@@ -10,11 +10,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall/firewalltest"
 	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/internal/conditions/exchange"
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/nodefirewall"
+	"github.com/kithnet/kith/internal/nodefirewall/firewalltest"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	policykube "github.com/kithnet/kith/policy/kube"

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/events"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 )

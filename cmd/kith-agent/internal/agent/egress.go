@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/internal/egress"
+	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	"github.com/kithnet/kith/internal/linkwatch"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
@@ -41,7 +41,7 @@ type egressComponent struct {
 	egressDeps
 
 	watch      *policykube.GatewayWatch
-	controller *egressnode.Controller
+	controller *egresscontroller.Controller
 }
 
 // egressDeps is what egressComponent needs from the rest of the agent.
@@ -69,7 +69,7 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 	ec.watch.InUse = func() bool {
 		return inherited != nil || !ec.nodeWatch.HasSynced() || slices.ContainsFunc(ec.nodeWatch.List(), func(n overlay.Node) bool { return n.EgressAddresses != "" })
 	}
-	ec.controller = egressnode.New(egressnode.Options{
+	ec.controller = egresscontroller.New(egresscontroller.Options{
 		Log: env.log, Node: env.node, InheritedPods: inherited, NoMasquerade: env.noMasquerade(), Interfaces: interfaceAddresses,
 		Objects:       func() ([]egress.Object, bool) { return ec.watch.List(), ec.enforcer.Completed() },
 		Nodes:         func() []overlay.Node { return ec.validatedNodes.List() },
@@ -83,7 +83,7 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 	return ec, nil
 }
 
-// inheritedGatewayPods returns the value of egressnode.Options.InheritedPods.
+// inheritedGatewayPods returns the value of egresscontroller.Options.InheritedPods.
 func inheritedGatewayPods() (pods map[netip.Addr]bool, err error) {
 	err = withKernelTable(func(t sim.Table) error {
 		if _, exists := t.Set(ruleset.SetGatewayPods4); exists {

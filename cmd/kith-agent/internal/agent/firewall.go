@@ -13,10 +13,10 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode"
-	firewallkernel "github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode/kernel"
-	firewallkube "github.com/kithnet/kith/cmd/kith-agent/internal/firewallnode/kube"
+	"github.com/kithnet/kith/internal/nodefirewall"
+	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
+	firewallkernel "github.com/kithnet/kith/internal/nodefirewall/kernel"
+	firewallkube "github.com/kithnet/kith/internal/nodefirewall/kube"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
@@ -33,7 +33,7 @@ type firewallComponent struct {
 	dialer     apiDialer
 	watch      *firewallkube.Watch
 	table      *firewallkernel.Table
-	controller *firewallnode.Controller
+	controller *firewallcontroller.Controller
 }
 
 // firewallDeps is what firewallComponent needs from the rest of the agent.
@@ -48,14 +48,14 @@ type firewallDeps struct {
 }
 
 func newFirewallComponent(env *environment, api apiClients) *firewallComponent {
-	fc := &firewallComponent{environment: env, dialer: api.dialer, table: firewallkernel.NewTable(), controller: &firewallnode.Controller{}}
+	fc := &firewallComponent{environment: env, dialer: api.dialer, table: firewallkernel.NewTable(), controller: &firewallcontroller.Controller{}}
 	fc.watch = firewallkube.NewWatch(api.dynamic, fc.controller.InputChanged.Notify)
 	return fc
 }
 
 func (fc *firewallComponent) wire(deps firewallDeps) {
 	fc.firewallDeps = deps
-	fc.controller.Options = firewallnode.Options{
+	fc.controller.Options = firewallcontroller.Options{
 		Log: fc.log, Node: fc.node, WireGuardPort: fc.cfg.WireGuard.Port, LeaseDuration: fc.cfg.Policy.ReopenManagementAfter,
 		Table: fc.table, TableModified: fc.table.Modified.Subscribe(),
 		Objects: fc.watch.List, Forbidden: fc.watch.Forbidden,
@@ -83,7 +83,7 @@ func (fc *firewallComponent) nodes(labelKeys []string) []overlay.Node {
 // tasks returns the component's long-lived tasks, by name.
 func (fc *firewallComponent) tasks() map[string]task.Func {
 	c := fc.controller
-	recorder := &firewallnode.Recorder{Controller: c, ReadLog: fc.table.ReadLog, ServiceName: fc.serviceName, Store: fc.flowRecorder.AddFirewall}
+	recorder := &firewallcontroller.Recorder{Controller: c, ReadLog: fc.table.ReadLog, ServiceName: fc.serviceName, Store: fc.flowRecorder.AddFirewall}
 	return map[string]task.Func{
 		"watch node firewalls":       fc.watch.Run,
 		"enforce the node firewall":  func(ctx context.Context) error { return errors.Join(c.Run(ctx), fc.table.Close()) },

@@ -9,11 +9,11 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/staterecovery"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/deploy"
 	"github.com/kithnet/kith/identity/announce"
+	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/disk"
 	"github.com/kithnet/kith/overlay/engine"
@@ -61,7 +61,7 @@ type meshDeps struct {
 	enforcer        *enforce.Enforcer
 	input           *enforce.Input
 	onPeerMessage   func(from announce.Node, message []byte)
-	egress          *egressnode.Controller
+	egress          *egresscontroller.Controller
 	propagateNodes  func()
 	notReadyReasons func() []string
 }

@@ -9,9 +9,9 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/gateway"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/hostport"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/neighborproxy"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/problems"
@@ -60,7 +60,7 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 // runGatewayResponder replies to the ARP and NDP requests of virtual machines that are bridged to a pod's interface. It
 // does not need the API server.
 func (pc *podComponent) runGatewayResponder(ctx context.Context) error {
-	var responder gateway.Responder
+	var responder neighborproxy.Responder
 	defer responder.Close()
 	return pc.runOnPodChange(ctx, nil, func() time.Time {
 		if err := responder.Sync(pc.ipam.List()); err != nil {

@@ -5,13 +5,13 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/egressnode"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/traffic"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
 	identitykube "github.com/kithnet/kith/identity/kube"
 	"github.com/kithnet/kith/internal/conditions/exchange"
+	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
+	"github.com/kithnet/kith/internal/history/recorder"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
@@ -46,7 +46,7 @@ type policyComponent struct {
 	policyWatch        *policykube.Watch
 	clusterPolicyWatch *policykube.ClusterWatch
 	dnsServerWatch     *policykube.NameServers
-	history            *traffic.Recorder // nil unless flows.history is set
+	history            *recorder.Recorder // nil unless flows.history is set
 	apiServerWatch     *policykube.APIServerWatch
 
 	// Set by wire.
@@ -78,7 +78,7 @@ type policyDeps struct {
 	sendToNode      func(node string, message []byte)
 	sendToNodeOfPod func(pod netip.Addr, message []byte)
 	propagateNodes  func()
-	egress          *egressnode.Controller
+	egress          *egresscontroller.Controller
 	egressWatch     *policykube.GatewayWatch
 	traceFlows      func([]policy.Flow) ([]agentapi.Passage, error) // evaluates flows against the kernel's table
 }

@@ -4,10 +4,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/denialevents"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/flowexport"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/servicenames"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/flowlog/denialevents"
+	"github.com/kithnet/kith/internal/flowlog/flowexport"
+	"github.com/kithnet/kith/internal/flowlog/servicenames"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/task"

@@ -4,9 +4,9 @@ import (
 	"context"
 	"net/netip"
 
-	"github.com/kithnet/kith/cmd/kith-agent/internal/podsocket"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/flowlog/podsocket"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/hear"
 	"github.com/kithnet/kith/policy/nft"

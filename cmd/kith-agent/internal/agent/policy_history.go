@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/traffic"
-	traffickube "github.com/kithnet/kith/cmd/kith-agent/internal/traffic/kube"
 	"github.com/kithnet/kith/identity"
 	identitykube "github.com/kithnet/kith/identity/kube"
 	"github.com/kithnet/kith/internal/atomicfile"
+	traffickube "github.com/kithnet/kith/internal/history/kube"
+	"github.com/kithnet/kith/internal/history/recorder"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow/hear"
 	"github.com/kithnet/kith/policy/observe"
@@ -21,12 +21,12 @@ import (
 const historyProgressFile = "history-progress.json"
 
 // newHistoryRecorder returns the recorder of the traffic history, or nil if flows.history is off.
-func (pc *policyComponent) newHistoryRecorder(api apiClients) *traffic.Recorder {
+func (pc *policyComponent) newHistoryRecorder(api apiClients) *recorder.Recorder {
 	if !pc.cfg.Flows.History {
 		return nil
 	}
 	// The component is not wired yet, so its dependencies must be used through closures.
-	return traffic.New(traffic.Options{
+	return recorder.New(recorder.Options{
 		Log: pc.log, Node: pc.node, Now: time.Now, Store: traffickube.Store{Client: api.typed.CoreV1().RESTClient()}, Tracked: hear.Tracked,
 		Nodes: func() ([]string, int) { return pc.liveNodes(), len(pc.validatedNodes.List()) },
 		Send:  func(node string, message []byte) { pc.sendToNode(node, message) },

@@ -11,10 +11,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/widening"
 	"github.com/kithnet/kith/events"
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/task"
 )
 

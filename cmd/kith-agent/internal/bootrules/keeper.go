@@ -8,7 +8,7 @@
 //   - Each part of the file keeps its saved rules until the agent knows the current ones.
 //   - The boot guard is deleted only after the agent's own guard is in the kernel.
 //
-// Out of scope: compiling and adopting the firewall's table (nodefirewall, firewallnode).
+// Out of scope: compiling and adopting the firewall's table (internal/nodefirewall).
 package bootrules
 
 import (

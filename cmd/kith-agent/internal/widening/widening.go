@@ -13,8 +13,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/nodefirewall"
 )
 
 // OfFirewall returns a clause for each omission by which after matches more than before.

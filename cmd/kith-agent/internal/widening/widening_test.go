@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/nodefirewall"
 )
 
 func TestOnlyOmissionsCountAsWidening(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
+	"github.com/kithnet/kith/internal/nodefirewall"
 )
 
 // ExposureCommand is the hidden command that prints an agentapi.Exposure in an agent's container.

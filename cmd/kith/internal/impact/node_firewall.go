@@ -9,9 +9,9 @@ import (
 
 	"go4.org/netipx"
 
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/diff"
 )

@@ -9,9 +9,9 @@ import (
 	"text/tabwriter"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/problems"
 )
 

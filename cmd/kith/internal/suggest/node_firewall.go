@@ -18,10 +18,10 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/nodefirewall"
 )
 
 // exposedPort is a port that a host outside the cluster can connect to.

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )

@@ -18,9 +18,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/flow"
 )

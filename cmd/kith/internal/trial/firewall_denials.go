@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/policy/flow"
 )
 

@@ -7,9 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall/firewalltest"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/nodefirewall"
+	"github.com/kithnet/kith/internal/nodefirewall/firewalltest"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy/flow"
 )

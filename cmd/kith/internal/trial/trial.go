@@ -16,9 +16,9 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/internal/nodefirewall"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/policy"
 )
 

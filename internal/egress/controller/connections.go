@@ -1,0 +1,71 @@
+package controller
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/internal/egress"
+)
+
+// Each check dumps the conntrack table, so it is followed by a pause of checkPauseFactor times its duration, and at
+// least minCheckPause.
+const (
+	minCheckPause    = 500 * time.Millisecond
+	checkPauseFactor = 10
+)
+
+// deleteStaleConnections deletes the conntrack entries that a change of the rules or routes has made stale, until ctx
+// is canceled. The next packet of such a connection then takes the current path.
+func (c *Controller) deleteStaleConnections(ctx context.Context) error {
+	changed, inherited, logged := c.connectionsChanged.Subscribe(), c.InheritedPods, ""
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+		start := time.Now()
+		switch checked, err := c.checkConnections(inherited); {
+		case err != nil:
+			if err.Error() != logged {
+				c.Log.Warn("failed to delete conntrack entries; connections that changed their egress gateway may hang", "error", err)
+			}
+			logged = err.Error()
+			inherited = nil
+		case checked:
+			inherited, logged = nil, ""
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(max(minCheckPause, checkPauseFactor*time.Since(start))):
+		}
+	}
+}
+
+// checkConnections deletes the stale entries. It does nothing until the rules and routes are in the kernel.
+func (c *Controller) checkConnections(inherited map[netip.Addr]bool) (checked bool, err error) {
+	c.mu.Lock()
+	state, installed, former := c.committed, c.installed, c.former
+	ready := state != nil && installed != nil
+	if ready {
+		c.former = nil
+	}
+	c.mu.Unlock()
+	hasPods := func(s egress.State) bool { return len(s.Selected) > 0 }
+	if !ready || !hasPods(*state) && !slices.ContainsFunc(former, hasPods) && len(inherited) == 0 {
+		return ready, nil
+	}
+	check := egress.ConnectionCheck{State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(c.Nodes()), NoMasquerade: c.NoMasquerade}
+	check.WasSelected = func(pod, destination netip.Addr) bool {
+		return inherited[pod] || slices.ContainsFunc(former, func(s egress.State) bool { _, selected := s.ObjectFor(pod, destination); return selected })
+	}
+	for _, s := range append(former, *state) {
+		check.FormerAddresses = append(check.FormerAddresses, s.Local...)
+	}
+	if check.NodeIPs, err = c.Interfaces(); err != nil {
+		return false, err
+	}
+	return true, c.DeleteConnections(check.IsStale)
+}

@@ -1,0 +1,163 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/path"
+	"github.com/kithnet/kith/task"
+)
+
+// fakeNode is the node "self" in a cluster with the gateways a and b. It plays the mesh engine and the enforcer.
+type fakeNode struct {
+	mu         sync.Mutex
+	nodes      []overlay.Node
+	objects    []egress.Object
+	synced     bool
+	dead       map[netip.Addr]bool
+	routes     map[string][]netip.Prefix
+	rules      egress.Rules
+	version    uint64
+	pings      int
+	controller *Controller
+}
+
+func newFakeNode() *fakeNode {
+	o := egress.Parse(egress.Spec{
+		Subject: egress.Subject{Namespaces: &metav1.LabelSelector{}}, Destinations: []string{"198.51.100.0/24"},
+		Nodes: []string{"a", "b"}, Addresses: []string{"192.0.2.1", "192.0.2.2"},
+	})
+	o.Name = "partner"
+	n := &fakeNode{objects: egress.Resolve([]egress.Object{o}), synced: true, dead: map[netip.Addr]bool{}}
+	for i, name := range []string{"self", "a", "b"} {
+		n.nodes = append(n.nodes, overlay.Node{Name: name, PodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", i)), EgressAddresses: fmt.Sprint("192.0.2.", i)})
+	}
+	return n
+}
+
+func locked[T any](n *fakeNode, read func() T) T {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return read()
+}
+
+// start runs an agent until the test ends. It must be called in a synctest bubble.
+func (n *fakeNode) start(t *testing.T) {
+	var reconcile task.Signal
+	nodes := func() []overlay.Node { return locked(n, func() []overlay.Node { return slices.Clone(n.nodes) }) }
+	c := New(Options{
+		Log: slog.New(slog.DiscardHandler), Node: "self", Nodes: nodes, Reconcile: reconcile.Notify,
+		Objects:       func() ([]egress.Object, bool) { n.mu.Lock(); defer n.mu.Unlock(); return n.objects, n.synced },
+		ClusterRanges: func() []netip.Prefix { return nil }, Probes: func() []path.Path { return nil },
+		Interfaces: func() ([]netip.Addr, error) { return nil, nil },
+		Ping: func(_ context.Context, to netip.Addr) error {
+			if locked(n, func() bool { n.pings++; return n.dead[to] }) {
+				return errors.New("timeout")
+			}
+			return nil
+		},
+		Committed: func(context.Context, uint64) (egress.State, uint64, bool) {
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			return egress.State{Rules: n.rules, Selected: map[netip.Addr][]int{}}, n.version, n.synced
+		},
+	})
+	n.controller = c
+	tasks := c.Tasks()
+	tasks["reconcile"] = func(ctx context.Context) error {
+		for changed := reconcile.Subscribe(); ; {
+			routes := c.Routes(nodes(), locked(n, func() map[string][]netip.Prefix { return n.routes }))
+			rules := c.Rules(nodes())
+			locked(n, func() int { n.routes, n.rules = routes, rules; n.version++; return 0 })
+			c.RoutesInstalled()
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-changed:
+			}
+		}
+	}
+	for _, run := range tasks {
+		go func() { _ = run(t.Context()) }()
+	}
+}
+
+// change edits the cluster, waits, and returns the gateways that have routes.
+func (n *fakeNode) change(edit func(), wait time.Duration) string {
+	locked(n, func() int { edit(); return 0 })
+	n.controller.ObjectsChanged()
+	time.Sleep(wait)
+	synctest.Wait()
+	return locked(n, func() string { return fmt.Sprint(slices.Sorted(maps.Keys(n.routes))) })
+}
+
+func TestNodeFailsOverWithinFiveSecondsAndStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, a, b := newFakeNode(), netip.MustParseAddr("10.244.1.1"), netip.MustParseAddr("10.244.2.1")
+		n.start(t)
+		got := []string{
+			n.change(func() {}, time.Minute), n.change(func() { n.dead[a] = true }, 5*time.Second),
+			n.change(func() { n.dead[a] = false }, time.Minute), n.change(func() { n.dead[a], n.dead[b] = true, true }, time.Minute),
+		}
+		if want := []string{"[a]", "[b]", "[b]", "[b]"}; !slices.Equal(got, want) {
+			t.Errorf("got the gateways %q, want %q", got, want)
+		}
+		if s, problems := n.controller.Status()[0], n.controller.Diagnostics(); s.Available || s.Switches != 1 || len(problems) != 1 {
+			t.Errorf("with both gateways dead: got %+v and %v, want one switch and one problem", s, problems)
+		}
+	})
+}
+
+func TestPreferredGatewayWinsAlthoughItAdvertisesLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode()
+		n.nodes[1].EgressAddresses = ""
+		n.start(t)
+		got := []string{n.change(func() {}, 2*time.Second), n.change(func() { n.nodes[1].EgressAddresses = "192.0.2.1" }, time.Second)}
+		if want := []string{"[b]", "[a]"}; !slices.Equal(got, want) {
+			t.Errorf("got the gateways %q, want %q", got, want)
+		}
+	})
+}
+
+func TestRestartKeepsTheRoutesInTheKernel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode()
+		objects := n.objects
+		n.objects, n.synced = nil, false
+		n.routes = map[string][]netip.Prefix{"b": kithtest.Prefixes("198.51.100.0/24")}
+		n.start(t)
+		got := []string{n.change(func() {}, time.Minute), n.change(func() { n.objects, n.synced = objects, true }, time.Minute)}
+		if want := []string{"[b]", "[b]"}; !slices.Equal(got, want) {
+			t.Errorf("before and after the objects are listed: got the gateways %q, want %q", got, want)
+		}
+	})
+}
+
+func TestNothingRemainsAfterTheLastObject(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode()
+		n.start(t)
+		n.change(func() {}, time.Minute)
+		n.change(func() { n.objects = nil }, 2*time.Second)
+		gateways := n.change(func() { n.pings = 0 }, time.Minute)
+		report, known := n.controller.Report()
+		if gateways != "[]" || n.pings > 0 || n.rules.Internal != nil || report != "" || !known {
+			t.Errorf("got the gateways %s, %d pings, the rules %+v and the report %q, want none", gateways, n.pings, n.rules, report)
+		}
+	})
+}

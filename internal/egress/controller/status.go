@@ -1,0 +1,156 @@
+package controller
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/problems"
+)
+
+// firstReportTimeout is how long a new agent withholds its report while it waits for its gateways' first responses, so
+// that a restart does not change the objects' conditions.
+const firstReportTimeout = 10 * time.Second
+
+// updatePaths recomputes the path of each committed object, and the report.
+func (c *Controller) updatePaths() {
+	nodes := c.Nodes()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	objects, paths, confirmed := c.committed.Objects, map[string]egress.Path{}, true
+	candidates, own := c.candidates(objects, nodes), c.podCIDRs(nodes)
+	for _, o := range objects {
+		p := egress.PathOf(o, c.installed[o.Name], candidates, own)
+		if o.Accepted() && p.Gateway == "" && len(listedNodes([]egress.Object{o}, nodes)) > 0 {
+			p = egress.Path{Failure: "its routes are not installed yet", Unconfirmed: true}
+		}
+		paths[o.Name], confirmed = p, confirmed && !p.Unconfirmed
+	}
+	changed := !reflect.DeepEqual(paths, c.paths)
+	c.paths = paths
+	if wait := firstReportTimeout - time.Since(c.started); c.report == nil && !confirmed && wait > 0 {
+		time.AfterFunc(wait, c.kernelChanged.Notify)
+		return
+	}
+	if report := egress.Report(objects, paths); changed || c.report == nil || *c.report != report {
+		c.report = &report
+		c.StatusChanged.Notify()
+	}
+}
+
+// Report returns this node's egress.Report, and false while it is not known yet.
+func (c *Controller) Report() (string, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.report == nil {
+		return "", false
+	}
+	return *c.report, true
+}
+
+// Addresses returns the addresses that the rules in the kernel use for SNAT, and false while they are not known yet.
+func (c *Controller) Addresses() ([]netip.Addr, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.committed == nil {
+		return nil, false
+	}
+	return c.committed.Local, true
+}
+
+// Use describes how traffic from a pod to a destination leaves, given the object that applies to it. For another node's
+// pod, this node is the gateway.
+func (c *Controller) Use(o egress.Object, pod, destination netip.Addr) agentapi.GatewayUse {
+	local := anyContains(c.podCIDRs(c.Nodes()), pod)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p, known := c.paths[o.Name]
+	switch {
+	case !local && c.committed != nil:
+		p = egress.Path{Gateway: c.Node, Sources: c.committed.Local}
+	case !known:
+		p.Failure = "its routes are not installed yet"
+	}
+	use := agentapi.GatewayUse{Name: o.Name, Node: p.Gateway, Source: o.SourceLike(destination, p.Sources)}
+	if !use.Source.IsValid() { // otherwise, a failure concerns only the other IP family
+		use.Failure = cmp.Or(p.Failure, fmt.Sprintf("gateway %s has no address of the destination's IP family", p.Gateway))
+	}
+	return use
+}
+
+// Status returns the state of each object on this node, sorted by name.
+func (c *Controller) Status() []agentapi.EgressGateway {
+	state := c.state()
+	if len(state.Objects) == 0 {
+		return nil
+	}
+	own := c.podCIDRs(c.Nodes())
+	ips := make([][2]int, len(state.Objects)) // by IP family
+	for pod, objects := range state.Selected {
+		for _, i := range objects {
+			if anyContains(own, pod) {
+				ips[i][pod.BitLen()/128]++
+			}
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	byName := map[string]agentapi.EgressGateway{}
+	for i, o := range state.Objects {
+		p, known := c.paths[o.Name]
+		byName[o.Name] = agentapi.EgressGateway{
+			Name: o.Name, Accepted: o.Accepted(), Available: known && p.Failure == "", Node: p.Gateway, Sources: p.Sources,
+			Pods: max(ips[i][0], ips[i][1]), Switches: c.switches[o.Name],
+		}
+	}
+	var all []agentapi.EgressGateway
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		all = append(all, byName[name])
+	}
+	return all
+}
+
+// Diagnostics reports the objects whose traffic is dropped. That is an error if they select a local pod.
+func (c *Controller) Diagnostics() (all []agentapi.Problem) {
+	state, hasPods := c.state(), map[string]bool{}
+	for _, g := range c.Status() {
+		hasPods[g.Name] = g.Pods > 0
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, o := range state.Objects {
+		path := c.paths[o.Name]
+		p := agentapi.Problem{Code: agentapi.CodeEgressGatewayUnavailable, Object: "EgressGateway " + o.Name, Detail: path.Failure}
+		if !o.Accepted() {
+			p.Code, p.Detail = agentapi.CodeEgressGatewayRejected, o.Message
+		}
+		switch {
+		case hasPods[o.Name] && path.Unconfirmed:
+			p.Severity = agentapi.SeverityUnknown
+		case hasPods[o.Name]:
+			p.Severity = agentapi.SeverityError
+		case path.Unconfirmed:
+			p.Detail = ""
+		}
+		if p.Detail != "" {
+			all = append(all, problems.WithDefaults(p))
+		}
+		if len(path.UnknownNodes) > 0 && path.Gateway != "" {
+			all = append(all, problems.WithDefaults(agentapi.Problem{
+				Code: agentapi.CodeEgressGatewayNodeUnknown, Object: p.Object, Detail: "there is no Node named " + path.UnknownNodes[0],
+			}))
+		}
+		if ignored := state.Ineffective(o); len(ignored) > 0 {
+			all = append(all, problems.WithDefaults(agentapi.Problem{
+				Code: agentapi.CodeEgressDestinationIgnored, Object: p.Object, Detail: fmt.Sprintf("the destination %s is in the cluster or link-local", ignored[0]),
+			}))
+		}
+	}
+	return all
+}

@@ -1,0 +1,168 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/nodefirewall"
+	"github.com/kithnet/kith/internal/nodefirewall/firewalltest"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/policy/ruleset/sim"
+	"github.com/kithnet/kith/task"
+)
+
+// testNode runs a Controller in a synctest bubble, and is its table and its API server.
+type testNode struct {
+	*Controller
+	t        *testing.T
+	modified task.Signal
+
+	guard            sync.Mutex
+	objects          []nodefirewall.Object // nil while unknown
+	nodes            []overlay.Node
+	table            ruleset.Ruleset
+	lease            time.Time
+	apiErr, writeErr error
+	calls            int
+}
+
+func (n *testNode) lock() (unlock func()) { n.guard.Lock(); n.calls++; return n.guard.Unlock }
+
+func (n *testNode) Read(context.Context) (ruleset.Ruleset, error) {
+	defer n.lock()()
+	return n.table, nil
+}
+
+func (n *testNode) Sync(_ context.Context, want ruleset.Ruleset) (bool, error) {
+	defer n.lock()()
+	differed := !ruleset.Diff(n.table, want).Empty()
+	if n.writeErr == nil {
+		n.table = want
+	}
+	return differed, n.writeErr
+}
+
+func (n *testNode) ExtendLease(_ context.Context, until time.Time) (time.Time, error) {
+	defer n.lock()()
+	if until.After(n.lease) {
+		n.lease = until
+	}
+	return n.lease, nil
+}
+
+func (*testNode) Counts() (map[nodefirewall.Denial]uint64, error) { return nil, nil }
+
+func (n *testNode) Accepts(c nodefirewall.Connection) (bool, error) {
+	defer n.lock()()
+	return nodefirewall.Simulate(sim.Whole(n.table), c, time.Now())
+}
+
+func restrictingObjects(t *testing.T) []nodefirewall.Object {
+	return []nodefirewall.Object{firewalltest.Confirmed(firewalltest.Object(t, "a", "management: {from: [10.0.0.0/8]}"))}
+}
+
+func startTestNode(t *testing.T, inherited, objects []nodefirewall.Object) *testNode {
+	n := &testNode{t: t, objects: objects, nodes: []overlay.Node{{Name: "n1"}}, table: nodefirewall.Compile(nodefirewall.Input{Objects: inherited})}
+	n.Controller = &Controller{Options: Options{
+		Log: slog.New(slog.DiscardHandler), Node: "n1", LeaseDuration: 10 * time.Minute, Table: n, TableModified: n.modified.Subscribe(),
+		Logging:        func() nodefirewall.Logging { return nodefirewall.Logging{} },
+		Objects:        func() ([]nodefirewall.Object, bool) { defer n.lock()(); return n.objects, n.objects != nil },
+		Nodes:          func([]string) []overlay.Node { defer n.lock()(); return n.nodes },
+		CheckAPIServer: func(context.Context) error { defer n.lock()(); return n.apiErr },
+		Forbidden:      func() error { return nil }, APIServer: func() []netip.AddrPort { return nil }, LiveNodes: func() []string { return []string{"n1"} },
+	}}
+	go n.Run(t.Context())
+	go n.RenewLease(t.Context())
+	synctest.Wait()
+	return n
+}
+
+func (n *testNode) change(signal *task.Signal, do func()) {
+	unlock := n.lock()
+	do()
+	unlock()
+	signal.Notify()
+	synctest.Wait()
+}
+
+func (n *testNode) expectAfter(d time.Duration, want agentapi.ManagementState, wantProblems ...agentapi.Code) {
+	n.t.Helper()
+	time.Sleep(d)
+	synctest.Wait()
+	var codes []agentapi.Code
+	for _, p := range n.Diagnostics() {
+		codes = append(codes, p.Code)
+	}
+	got := n.Status().Management
+	defer n.lock()()
+	if hasLease := time.Now().Before(n.lease); got != want || hasLease != (want == agentapi.ManagementRestricted) || !slices.Equal(codes, wantProblems) {
+		n.t.Errorf("got %q, a lease: %t, and %v; want %q and %v", got, hasLease, codes, want, wantProblems)
+	}
+}
+
+func (n *testNode) kubeletVerdict() agentapi.CheckResult {
+	check, _ := n.Check(agentapi.Flow{Source: netip.MustParseAddr("192.0.2.9"), Destination: netip.MustParseAddr("192.0.2.1"), Protocol: 6, Port: 10250})
+	return check.Result
+}
+
+func TestManagementPortsReopenWithoutAPIServerAndCloseWithADelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startTestNode(t, nil, restrictingObjects(t))
+		n.expectAfter(time.Hour, agentapi.ManagementRestricted)
+		n.change(&n.InputChanged, func() { n.apiErr = errors.New("timeout") })
+		n.expectAfter(7*time.Minute, agentapi.ManagementRestricted)
+		n.expectAfter(3*time.Minute, agentapi.ManagementReopened, agentapi.CodeManagementReopened)
+		n.change(&n.InputChanged, func() { n.apiErr = nil })
+		n.expectAfter(2*time.Minute, agentapi.ManagementReopened, agentapi.CodeManagementReopened)
+		n.expectAfter(time.Minute, agentapi.ManagementRestricted)
+	})
+}
+
+func TestLeaseExpiresWhileACorrectionCannotBeWritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startTestNode(t, nil, restrictingObjects(t))
+		n.change(&n.modified, func() { n.writeErr = errors.New("out of memory") })
+		n.expectAfter(11*time.Minute, "", agentapi.CodeNodeFirewallNotEnforced)
+		n.change(&n.InputChanged, func() { n.writeErr = nil })
+		n.expectAfter(0, agentapi.ManagementRestricted)
+	})
+}
+
+func TestInheritedTableIsPreservedUntilObjectsAreKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startTestNode(t, restrictingObjects(t), nil)
+		n.change(&n.modified, func() { n.table = ruleset.Ruleset{} })
+		n.expectAfter(time.Minute, "", agentapi.CodePolicyTableModified)
+		if got := n.kubeletVerdict(); got != agentapi.CheckFailed || !n.Starting() {
+			t.Errorf("got %q and starting %t, want a denial while starting", got, n.Starting())
+		}
+		n.change(&n.InputChanged, func() { n.objects = []nodefirewall.Object{} })
+		before := n.calls
+		if time.Sleep(time.Hour); n.calls != before || n.Status() != nil || len(n.table.Chains) > 0 || n.Starting() {
+			t.Errorf("got %d calls, the status %v and %d chains without an object, want none", n.calls-before, n.Status(), len(n.table.Chains))
+		}
+	})
+}
+
+func TestFirewallFollowsLabelsAndOutlivesItsNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startTestNode(t, nil, []nodefirewall.Object{firewalltest.Object(t, "a", "nodeSelector: {matchLabels: {role: edge}}")})
+		for _, step := range []struct {
+			nodes []overlay.Node
+			want  agentapi.CheckResult
+		}{{[]overlay.Node{{Name: "n1", Labels: map[string]string{"role": "edge"}}}, agentapi.CheckFailed}, {nil, agentapi.CheckFailed}, {[]overlay.Node{{Name: "n1"}}, ""}} {
+			if n.change(&n.InputChanged, func() { n.nodes = step.nodes }); n.kubeletVerdict() != step.want {
+				t.Errorf("nodes %v: got %q, want %q", step.nodes, n.kubeletVerdict(), step.want)
+			}
+		}
+	})
+}

@@ -1,0 +1,84 @@
+package controller
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+const (
+	// renewalsPerLease lets a lease survive an outage of three quarters of its duration.
+	renewalsPerLease = 4
+	checkTimeout     = 10 * time.Second
+	checkRetryDelay  = 5 * time.Second
+)
+
+// renewalState is the outcome of the checks that the management restriction depends on.
+type renewalState struct {
+	until time.Time // when the lease may expire; zero before the first successful check
+	err   error     // of the last check
+	// recovering is true after the first successful check that follows an expiry.
+	recovering bool
+	// missing names the nodes that were not live at the last check, and unresponsive those that were not at the last two.
+	missing, unresponsive []string
+}
+
+// RenewLease checks the API server regularly while the management ports are restricted, until ctx is canceled.
+func (c *Controller) RenewLease(ctx context.Context) error {
+	var due <-chan time.Time
+	for changed := c.StatusChanged.Subscribe(); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-due:
+			due = nil
+		}
+		switch s, r := c.state(); {
+		case !s.needsLease(time.Now()):
+			due = nil
+			c.setRenewal(renewalState{})
+		case due == nil:
+			r = c.check(ctx, r)
+			if due = time.After(c.LeaseDuration / renewalsPerLease); r.err != nil {
+				due = time.After(checkRetryDelay)
+			}
+			c.setRenewal(r)
+			c.InputChanged.Notify()
+		}
+	}
+}
+
+func (c *Controller) setRenewal(r renewalState) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.renewal = r
+}
+
+func (c *Controller) check(ctx context.Context, before renewalState) renewalState {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if err := c.CheckAPIServer(ctx); err != nil {
+		if before.err == nil {
+			c.Log.Warn("failed to reach the API server over a new connection; the management ports open unless it recovers", "error", err)
+		}
+		before.err, before.recovering = err, false
+		return before
+	}
+	r := renewalState{until: time.Now().Add(c.LeaseDuration)}
+	if expired := !before.until.IsZero() && time.Now().After(before.until); expired && !before.recovering {
+		// If the restriction itself cut off the API server, this check succeeded only because the ports have opened.
+		// Closing them at once would leave the operator no time to correct it.
+		r.until, r.recovering = before.until, true
+	}
+	live := c.LiveNodes()
+	for _, n := range c.Nodes(nil) {
+		if slices.Contains(live, n.Name) {
+			continue
+		}
+		if r.missing = append(r.missing, n.Name); slices.Contains(before.missing, n.Name) {
+			r.unresponsive = append(r.unresponsive, n.Name)
+		}
+	}
+	return r
+}

@@ -1,0 +1,99 @@
+//go:build kernel
+
+package kernel
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/nodefirewall"
+	"github.com/kithnet/kith/internal/nodefirewall/firewalltest"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/nft"
+)
+
+// boot loads the boot script with the nft tool, and then reads the table as a starting agent does.
+func (l *lab) boot(in nodefirewall.Input) {
+	l.Helper()
+	l.must(l.table.Close())
+	cmd := exec.Command(cmp.Or(os.Getenv("KITH_NFT"), "nft"), "-f", "-")
+	cmd.Stdin, cmd.Stderr = strings.NewReader(nodefirewall.BootScript(in, time.Hour)), l.Output()
+	var err error
+	kithtest.Inside(l, l.node, func() { err = cmd.Run() })
+	l.must(err)
+	_, err = l.table.Read(l.Context())
+	l.must(err)
+}
+
+func TestNftToolLoadsBootRulesThatMatchReferenceEvaluator(t *testing.T) {
+	l, r := newLab(t), rand.New(rand.NewPCG(1, 0))
+	for range 15 {
+		in := firewalltest.RandomInput(t, r, time.Now())
+		in.Network.LostNodes = nil
+		in.Objects = append(slices.DeleteFunc(in.Objects, func(o nodefirewall.Object) bool { return o.Window != policy.Term{} }), firewalltest.Object(t, "closed", ""))
+		l.boot(in)
+		for range 30 {
+			c := randomConnection(r, identity.TCP, identity.TCP, identity.UDP, protocolGRE)
+			want := nodefirewall.Enforced(in.Objects, in.Network, in.Now).Decide(c).Allowed
+			l.expect(c, want)
+			if got, err := l.table.Accepts(c); got != want || err != nil {
+				t.Fatalf("%+v: got the prediction %t (%v), want %t", c, got, err, want)
+			}
+		}
+	}
+}
+
+// TestNftToolsBootTableIsAdoptedWithoutAGap uses small batches, so that recreating the table takes many commits.
+func TestNftToolsBootTableIsAdoptedWithoutAGap(t *testing.T) {
+	l := newLab(t, nft.BatchLimit(16<<10))
+	objects := []nodefirewall.Object{manyCIDRs(t, 2000), firewalltest.Confirmed(firewalltest.Object(t, "ssh", "management: {from: [192.0.2.200/32]}"))}
+	l.boot(nodefirewall.Input{Objects: objects, Network: firewalltest.Network(), Now: time.Now()})
+	denied := l.open(dial(outsideHosts()[0], nodeIPs, identity.UDP, 81))
+	defer denied.close()
+	var done atomic.Bool
+	var sender sync.WaitGroup
+	stop := func() { done.Store(true); sender.Wait() }
+	defer stop()
+	sender.Go(func() {
+		for !done.Load() {
+			unix.Write(denied.client, []byte{0})
+		}
+	})
+	kithtest.Eventually(t, "the flood has started", func() bool { return l.dropped() > 0 })
+	l.enforce(objects...)
+	stop()
+	if _, err := unix.Read(denied.server, make([]byte, 1)); err == nil {
+		t.Error("a denied packet arrived")
+	}
+	if left, err := l.table.newStandIn().exists(); left || err != nil || l.table.table.LacksOwner() {
+		t.Errorf("got a stand-in: %t (%v), and a table without an owner: %t; want neither", left, err, l.table.table.LacksOwner())
+	}
+	if expiry, err := l.table.ExtendLease(t.Context(), time.Time{}); err != nil || expiry.IsZero() || time.Until(expiry) > 10*time.Minute {
+		t.Errorf("got the expiry %s (%v), want the boot's lease of at most ten minutes", expiry, err)
+	}
+	l.expect(dial(outsideHosts()[0], nodeIPs, identity.TCP, 22), false)
+}
+
+func TestNodeFirewallRemovesTheStandInOfAKilledAgent(t *testing.T) {
+	l := newLab(t)
+	standIn := l.table.newStandIn()
+	_, err := standIn.sync(t.Context(), nodefirewall.Compile(nodefirewall.Input{Objects: []nodefirewall.Object{firewalltest.Object(t, "closed", "")}}))
+	l.must(err)
+	l.must(standIn.Close())
+	l.enforce()
+	if left, err := standIn.exists(); left || err != nil {
+		t.Errorf("got a stand-in: %t (%v), want none", left, err)
+	}
+}

@@ -1,0 +1,78 @@
+package kernel
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/nodefirewall"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/flow/hear"
+)
+
+// maxConnections keeps the response small under a flood of connections.
+const maxConnections = 1 << 15
+
+// Exposure describes the calling thread's network namespace, to which f applies.
+func Exposure(f nodefirewall.Filter) (e agentapi.Exposure, err error) {
+	established := map[[2]netip.AddrPort]bool{}
+	if e.Listeners, err = readSockets(established); err != nil {
+		return e, err
+	}
+	e.Listeners = slices.DeleteFunc(e.Listeners, func(l agentapi.Listener) bool {
+		addr := l.Address.Addr()
+		return addr.IsLoopback() || addr.IsLinkLocalUnicast() || f.IsPod(addr) || l.Protocol == "UDP" && slices.Contains(f.OpenUDPPorts(), l.Address.Port())
+	})
+	e.ManagementPorts = f.ManagementPorts()
+	err = hear.Tracked(func(c flow.Tracked) {
+		client := c.Source.Addr()
+		if c.Protocol != unix.IPPROTO_TCP || !c.Answered || client.IsLoopback() || client == c.Destination.Addr() || f.Contains(client) {
+			return
+		}
+		dialed := cmp.Or(c.Service, c.Destination)
+		toManagement := slices.Contains(e.ManagementPorts, dialed.Port()) && !f.IsPod(c.Destination.Addr())
+		if toManagement && len(e.ManagementClients) < maxConnections {
+			e.ManagementClients = append(e.ManagementClients, c.Source)
+		}
+		// Conntrack alone would not do: it keeps the abandoned connections of scanners for days.
+		if established[[2]netip.AddrPort{c.Destination, c.Source}] && !established[[2]netip.AddrPort{c.Source, dialed}] && len(e.Cut) < maxConnections {
+			if d := f.Decide(nodefirewall.Connection{Client: client, Protocol: unix.IPPROTO_TCP, Dialed: dialed, Server: c.Destination}); !d.Allowed {
+				e.Cut = append(e.Cut, agentapi.CutConnection{Client: c.Source, Dialed: dialed, Management: d.Unlisted})
+			}
+		}
+	})
+	return e, err
+}
+
+// readSockets returns the listeners, and adds the local and remote address of each connected socket to established.
+func readSockets(established map[[2]netip.AddrPort]bool) (all []agentapi.Listener, err error) {
+	for _, protocol := range []struct {
+		name  string
+		list  func(family uint8) ([]*netlink.Socket, error)
+		state uint8
+	}{{"TCP", netlink.SocketDiagTCP, netlink.TCP_LISTEN}, {"UDP", netlink.SocketDiagUDP, netlink.TCP_CLOSE}} {
+		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+			sockets, err := protocol.list(family)
+			if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+				return nil, fmt.Errorf("list %s sockets (kernel modules tcp_diag and udp_diag): %w", protocol.name, err)
+			}
+			for _, s := range sockets {
+				local, _ := netipx.FromStdAddr(s.ID.Source, int(s.ID.SourcePort), "")
+				remote, _ := netipx.FromStdAddr(s.ID.Destination, int(s.ID.DestinationPort), "")
+				if s.State == netlink.TCP_ESTABLISHED {
+					established[[2]netip.AddrPort{local, remote}] = true
+				} else if s.State == protocol.state {
+					all = append(all, agentapi.Listener{Protocol: protocol.name, Address: local})
+				}
+			}
+		}
+	}
+	return all, nil
+}
