@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// EgressAddressesAnnotation is the Node annotation in which an agent publishes the addresses of EgressGateways that
-// list its node and that are on its interfaces.
+// EgressAddressesAnnotation is the Node annotation in which an agent publishes the egress IPs that are on its node's
+// interfaces. It includes only the IPs of EgressGateways that list the node.
 const EgressAddressesAnnotation = "kith.network/egress-addresses"
 
 // EgressTable has the routes from pods to the destinations of EgressGateways.
@@ -70,7 +70,7 @@ func (m Mesh) EgressRoutes(nodes []Node) map[string][]netip.Prefix {
 				out[nodes[i].Name] = append(out[nodes[i].Name], cidrs...)
 			}
 			for _, cidr := range cidrs {
-				delete(routed, cidr) // the other lane has it too
+				delete(routed, cidr) // report each CIDR once, although both lanes have it
 			}
 		}
 	}

@@ -56,8 +56,9 @@ func (f *journalFile) readAndRecover(findLost func([]cni.Attachment) ([]cni.Atta
 	return st.encode()
 }
 
-// noteMissing leaves an empty damaged file as evidence that the journal was missing. It keeps the content of an
-// existing one, which may be the journal that an interrupted recovery set aside. A failure must not stop the recovery.
+// noteMissing creates an empty ".damaged" file as evidence that the journal was missing. If that file exists, only its
+// time is updated, because it may be the journal that an interrupted recovery set aside. Errors are ignored, because
+// they must not stop the recovery.
 func (f *journalFile) noteMissing() {
 	if kept := f.path + atomicfile.DamagedSuffix; errors.Is(os.Chtimes(kept, time.Time{}, time.Now()), os.ErrNotExist) {
 		_ = os.WriteFile(kept, nil, 0o600)

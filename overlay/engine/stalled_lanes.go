@@ -49,7 +49,8 @@ func (l *Lanes) observeStalls(o peerView, now time.Time) {
 	starting := l.sites.probes != nil && now.Sub(o.history.firstSeen) < firstLaneCheckWait
 	for lane, health := range o.probe.Lanes {
 		h := &o.history.lanes[lane]
-		// A node that receives no data completes a handshake only as the initiator, so its session can lapse briefly.
+		// A stalled peer is also kept just after its session has expired. A node that receives no data completes a
+		// handshake only as the initiator, so its session can lapse briefly.
 		justExpired := !o.lastHandshake[lane].IsZero() && now.Sub(h.noSessionSince) < keyFailureTimeout
 		h.keepPeer = (o.hasSession[lane] && o.mayBeStalled(lane) || justExpired && health.Stalled()) && !l.peerMayHaveLostKey(o, lane)
 		h.awaitsCheck = (health.Suspect || starting && health.Delivered.IsZero()) && !o.hasStalledLane()
@@ -64,9 +65,10 @@ func (l *Lanes) observeStalls(o peerView, now time.Time) {
 	}
 }
 
-// peerMayHaveLostKey reports whether a lane that looks stalled needs the repairs of key_recovery.go instead. The pair
-// is then cut off, and the peer's handshakes on the lane do not complete. In addition, the other lane is down too, or
-// the peer's probes arrive although it would send them only on this lane if it had the key.
+// peerMayHaveLostKey reports whether a lane that looks stalled may instead have lost its preshared key at the peer, and
+// needs the repairs of key_recovery.go. That requires a peer in another site that responds to no probes, and whose
+// handshakes on the lane do not complete. In addition, either the other lane is down too, or the peer's probes still
+// arrive. A peer that had the key would send its probes only on this lane.
 func (l *Lanes) peerMayHaveLostKey(o peerView, lane int) bool {
 	pending := o.history.lanes[lane].initiationPendingSince
 	return o.remoteSite && o.probe.Responsive.IsZero() && !pending.IsZero() &&
@@ -96,7 +98,7 @@ func (v peerView) describeLaneFaults(now time.Time) (out [claim.Lanes]string) {
 		switch {
 		case !v.probe.Silent.IsZero() && now.Sub(v.probe.Lanes[1-lane].Delivered) >= sessionEvidenceTTL:
 		case v.remoteSite && now.Sub(v.history.lanes[lane].stalledSince) < punchWindow:
-			// A failed attempt at NAT hole punching also interrupts the idle lane.
+			// Do not report the stall yet, because a failed attempt at NAT hole punching also interrupts the idle lane.
 		case health.SendStalled && health.ReceiveStalled:
 			out[lane] = "delivers no data in either direction"
 		case health.SendStalled:

@@ -51,8 +51,9 @@ func (g *GossipKeys) keepSecret(ctx context.Context, exists func() bool, deleted
 	}
 }
 
-// creationDelay lets the agents that have read the Secret restore it before a restarted agent generates a new key. A
-// node without any key does not wait, because it cannot join until the Secret exists.
+// creationDelay returns how long this agent waits before it creates a missing Secret. An agent that has read the Secret
+// waits less than a restarted agent, so that the keys are restored before a new key is generated. A node without any
+// key does not wait, because it cannot join until the Secret exists.
 func (g *GossipKeys) creationDelay() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -33,8 +33,9 @@ type LaneHealth struct {
 // Stalled reports whether the lane is stalled in either direction.
 func (h LaneHealth) Stalled() bool { return h.SendStalled || h.ReceiveStalled }
 
-// laneProbeFlag is set in the number of each probe of a lane check. The lowest bit is then the lane. The flag is part
-// of the number because agents that predate lane checks echo any number, but reject other changes to the packet.
+// laneProbeFlag is set in the number of each probe of a lane check. The number's lowest bit is then the lane. The flag
+// is part of the number because agents that predate lane checks echo any number, but reject other changes to the
+// packet.
 const laneProbeFlag = 1 << 63
 
 // Lane returns the lane on which p must be sent, or false if p follows the route.
@@ -116,7 +117,7 @@ func (t *Table) appendLaneProbes(probes []Probe, ps *pathState, now time.Time) [
 	c := &ps.lanes
 	if c.roundActive && ps.laneRoundDue(now) && c.endRound() {
 		t.lanesChanged = true
-		ps.nextSmallProbe = now.Add(t.config.Timeout) // the routes will have moved by then
+		ps.nextSmallProbe = now.Add(t.config.Timeout) // probe again once the routes have moved
 	}
 	if !ps.laneRoundDue(now) {
 		return probes

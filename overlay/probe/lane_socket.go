@@ -24,16 +24,16 @@ func openLaneSocket(devices [path.Lanes]string) (*laneSocket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a packet socket for lane checks, which needs the capability NET_RAW: %w", err)
 	}
-	// Packets that wait for a handshake are charged to the socket, and must not block those for other nodes. The
-	// default size stays if this fails.
+	// Enlarge the send buffer. Packets that wait for one node's handshake are charged to the socket, and must not block
+	// the packets for other nodes. The default size stays if this fails.
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, laneSendBuffer)
 	return &laneSocket{fd: fd, devices: devices}, nil
 }
 
 const laneSendBuffer = 16 << 20
 
-// send ignores errors, because an unsent packet counts as lost. It looks up the device each time, because the device
-// may have been recreated.
+// send sends one UDP packet on a lane. It ignores errors, because an unsent packet counts as lost. It looks up the
+// device each time, because the device may have been recreated.
 func (s *laneSocket) send(lane int, from, to netip.AddrPort, payload []byte) {
 	device, err := unix.NewIfreq(s.devices[lane])
 	if err != nil || unix.IoctlIfreq(s.fd, unix.SIOCGIFINDEX, device) != nil {

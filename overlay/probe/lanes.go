@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxMessageHalf is the size limit of each of the two packets' payloads that carry a message. A preshared key
-	// request does not fit in one packet on a relayed path.
+	// maxMessageHalf is the size limit of each half of a message. A message is split into two packets, because a
+	// preshared key request does not fit in one packet on a relayed path.
 	maxMessageHalf    = 1024
 	maxQueuedMessages = 64
 )

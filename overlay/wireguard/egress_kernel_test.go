@@ -41,7 +41,7 @@ type egressNetwork struct {
 	tables              map[*testNode]*nft.Table
 
 	mu      sync.Mutex
-	sources map[netip.Addr]bool // of all packets to the server's port
+	sources map[netip.Addr]bool // the source IPs of all packets to the server's port
 }
 
 const (
@@ -52,7 +52,8 @@ const (
 func serverIPs() []netip.Addr { return kithtest.Addrs("198.51.100.2", "2001:db8:5::2") }
 func egressIPs() []netip.Addr { return kithtest.Addrs("172.31.0.100", "fd00:31::100") }
 
-// configure runs a change in the node's namespace. The test guest has no shell and no ip command.
+// configure runs a change in the node's namespace. The change is a Go function, because the test guest has no shell and
+// no ip command.
 func (n *testNode) configure(change func() error) {
 	n.network.tb.Helper()
 	var err error

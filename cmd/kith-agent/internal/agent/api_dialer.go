@@ -15,13 +15,15 @@ const (
 	apiDialTimeout = 10 * time.Second
 	// apiFallbackDelay is the head start of each address of the API server over the next one.
 	apiFallbackDelay = time.Second
-	// apiDeadConnectionTimeout closes a connection whose packets are not acknowledged. By default, client-go takes 30 to
-	// 45 seconds to notice that, and the node enforces outdated policies meanwhile.
+	// apiDeadConnectionTimeout is how long packets may stay unacknowledged before the kernel closes the connection. By
+	// default, client-go takes 30 to 45 seconds to notice a dead connection, and the node enforces outdated policies
+	// meanwhile.
 	apiDeadConnectionTimeout = 20 * time.Second
 )
 
-// apiDialer connects to the API server. If its Service address fails, as after "nft flush ruleset" has removed
-// kube-proxy's rules, it tries the Service's endpoints. TLS still verifies the certificate against the Service address.
+// apiDialer connects to the API server. If the Service address fails, as after "nft flush ruleset" has removed
+// kube-proxy's rules, the dialer tries the Service's endpoints. TLS still verifies the certificate against the Service
+// address.
 type apiDialer struct {
 	service   string // host:port
 	endpoints func() []netip.AddrPort
@@ -45,7 +47,7 @@ func newAPIDialer(service string, endpoints func() []netip.AddrPort) apiDialer {
 // DialContext returns the first connection that succeeds, or the error of the first attempt that failed.
 func (d apiDialer) DialContext(ctx context.Context, network, address string) (_ net.Conn, firstErr error) {
 	addresses := []string{address}
-	if address == d.service { // and not an HTTP proxy
+	if address == d.service { // a connection to an HTTP proxy has no fallback
 		for _, endpoint := range d.endpoints() {
 			addresses = append(addresses, endpoint.String())
 		}
@@ -62,7 +64,7 @@ func (d apiDialer) DialContext(ctx context.Context, network, address string) (_ 
 		select {
 		case connected <- conn:
 		case <-ctx.Done():
-			_ = conn.Close() // it has carried no data
+			_ = conn.Close() // the connection is unused, so an error loses no data
 			failed <- ctx.Err()
 		}
 	}

@@ -20,8 +20,8 @@ const (
 	// the background for up to inputWriteTimeout, so that a later report has its result despite further changes.
 	inputReportDelay  = time.Second
 	inputWriteTimeout = 15 * time.Second
-	// maxListsWithoutWatch is the number of lists in a row after which a failing watch is reported. A restart of the API
-	// server causes fewer.
+	// maxListsWithoutWatch is the number of lists in a row after which a failing watch is reported. A restart of the
+	// API server causes fewer lists, so it is not reported.
 	maxListsWithoutWatch = 4
 )
 
@@ -29,12 +29,12 @@ const (
 type inputTracker struct {
 	monitor   apiwatch.Monitor
 	isWriting func() bool // false until the watches have synced
-	// awaitWritten returns nil once all that the watches have delivered is in the kernel.
+	// awaitWritten returns nil once every object that the watches have delivered is in the kernel.
 	awaitWritten func(context.Context) error
 
 	mu          sync.Mutex
 	written     map[string]string // the digest of each input in the kernel
-	writtenAsOf time.Time         // when the watches had those digests
+	writtenAsOf time.Time         // when the watches reported the digests in written
 }
 
 // inputs returns the value of agentapi.Report.Inputs.
@@ -86,7 +86,7 @@ func inputProblems(states []apiwatch.State, isStale func(apiwatch.State) bool) (
 		switch {
 		case apierrors.IsNotFound(s.Err):
 			all = append(all, missingCRDProblem(s))
-		case s.Digest == "" && !s.Auxiliary: // the agent is not ready, or reports that it may not list the kind
+		case s.Digest == "" && !s.Auxiliary: // never listed; readiness or another problem already reports that
 		case isStale(s) && s.Auxiliary:
 			auxiliary = append(auxiliary, s)
 		case isStale(s):

@@ -16,8 +16,8 @@ import (
 // for a restart of the API server.
 const apiUnreachableAfter = 20 * time.Second
 
-// apiReachability records whether the agent's connections to the API server fail. The watches keep dialing during an
-// outage, so it needs no requests of its own. The zero value is ready to use.
+// apiReachability records whether the agent's connections to the API server fail. It sends no requests of its own,
+// because the watches keep dialing during an outage. The zero value is ready to use.
 type apiReachability struct {
 	mu           sync.Mutex
 	failingSince time.Time // zero after any response

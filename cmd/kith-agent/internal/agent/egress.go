@@ -75,7 +75,7 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 		Nodes:         func() []overlay.Node { return ec.validatedNodes.List() },
 		ClusterRanges: func() []netip.Prefix { return ec.clusterRanges() },
 		Reconcile:     func() { ec.nodeWatch.Touch() },
-		// With a constant ID, all pings of a gateway share one conntrack entry.
+		// The process ID serves as a constant ICMP ID, so that all pings of a gateway share one conntrack entry.
 		Ping:      func(ctx context.Context, to netip.Addr) error { return inspect.Ping(ctx, to, uint16(os.Getpid())) },
 		Probes:    func() []path.Path { return ec.probes() },
 		Committed: ec.committedState, DeleteConnections: ec.deleteConnections,
@@ -83,7 +83,8 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 	return ec, nil
 }
 
-// inheritedGatewayPods returns the value of egresscontroller.Options.InheritedPods.
+// inheritedGatewayPods returns the IPs of the pods that EgressGateways select in the table that the previous agent left
+// in the kernel. It returns nil if that table has no sets for EgressGateways.
 func inheritedGatewayPods() (pods map[netip.Addr]bool, err error) {
 	err = withKernelTable(func(t sim.Table) error {
 		if _, exists := t.Set(ruleset.SetGatewayPods4); exists {
@@ -101,7 +102,8 @@ func inheritedGatewayPods() (pods map[netip.Addr]bool, err error) {
 	return pods, err
 }
 
-// interfaceAddresses lists the IPs of the node's interfaces, other than Kith's and those that are down or have no carrier.
+// interfaceAddresses lists the IPs of the node's interfaces. It skips Kith's own interfaces, and any interface that is
+// down or has no carrier.
 func interfaceAddresses() ([]netip.Addr, error) {
 	links, err := net.Interfaces()
 	if err != nil {
@@ -121,7 +123,8 @@ func interfaceAddresses() ([]netip.Addr, error) {
 	return all, err
 }
 
-// onObjectsChanged queues the new rules before it returns, because a starting pod waits only for that.
+// onObjectsChanged handles a change of the EgressGateways. It must queue the new rules before it returns, because a
+// starting pod assumes that they are queued once the watch has caught up.
 func (ec *egressComponent) onObjectsChanged() {
 	if ec.nodeWatch.HasSynced() {
 		ec.propagateNodes()
@@ -189,10 +192,10 @@ func (ec *egressComponent) watchAddresses(ctx context.Context) error {
 	ec.controller.InterfacesChanged()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		const scopeOffset = 3 // in struct ifaddrmsg; every pod's veth has an address of link scope
+		const scopeOffset = 3 // in struct ifaddrmsg; link scope is ignored, because every pod's veth has such an IP
 		return watcher.Run(ctx, func(m linkwatch.Message) bool {
 			if m.Header.Type == unix.RTM_NEWLINK || m.Header.Type == unix.RTM_DELLINK {
-				return !bytes.Contains(m.Data, []byte(compile.VethPrefix)) // in the interface's name
+				return !bytes.Contains(m.Data, []byte(compile.VethPrefix)) // ignore pods' veths, by name
 			}
 			return len(m.Data) > scopeOffset && m.Data[scopeOffset] != unix.RT_SCOPE_LINK
 		})
@@ -201,7 +204,7 @@ func (ec *egressComponent) watchAddresses(ctx context.Context) error {
 	return g.Wait()
 }
 
-// publishAddresses keeps the Node's annotation current, even if the Node is recreated.
+// publishAddresses keeps overlay.EgressAddressesAnnotation current on the local Node, even if the Node is recreated.
 func (ec *egressComponent) publishAddresses(ctx context.Context) error {
 	changed, nodes := ec.controller.StatusChanged.Subscribe(), ec.nodeWatch.Changed()
 	for {

@@ -68,7 +68,8 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 	}
 }
 
-// networkIsKnown reports whether the nodes come from the API server. Those from the disk cache may lack a new one.
+// networkIsKnown reports whether the Nodes and the API server's endpoints have been listed. Until then, the nodes come
+// from the disk cache, which may lack a new node.
 func (fc *firewallComponent) networkIsKnown() bool {
 	return fc.nodeWatch.HasSynced() && fc.apiServerWatch.HasSynced()
 }
@@ -90,7 +91,8 @@ func (fc *firewallComponent) tasks() map[string]task.Func {
 		"renew the management lease": c.RenewLease,
 		"record firewall flows":      recorder.Run,
 		"report the node firewall": func(ctx context.Context) error {
-			// The firewall does not wait for pods and policies, because a rebooted node is open until it is written.
+			// The firewall does not wait for pods and policies, because a rebooted node is open until the firewall's
+			// table is written.
 			if cache.WaitForCacheSync(ctx.Done(), fc.networkIsKnown) {
 				c.InputChanged.Notify()
 			}
@@ -99,7 +101,8 @@ func (fc *firewallComponent) tasks() map[string]task.Func {
 	}
 }
 
-// exposureHandler serves what kith policy suggest and kith policy apply need to know about the node.
+// exposureHandler serves the node's listening sockets and client connections (agentapi.Exposure), for kith policy
+// suggest and kith policy apply.
 func (fc *firewallComponent) exposureHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if !fc.networkIsKnown() {

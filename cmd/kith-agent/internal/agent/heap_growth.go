@@ -8,8 +8,8 @@ import (
 	"runtime/metrics"
 )
 
-// By default, Go lets the heap double between garbage collections. A large heap is mostly the cluster's pods and
-// policies, which rarely change, so the agent lets it grow by heapHeadroom instead, but by at least minGCPercent.
+// By default, Go lets the heap double between garbage collections. The agent lets it grow by only heapHeadroom bytes or
+// minGCPercent, whichever is more. A large heap is mostly the cluster's pods and policies, which rarely change.
 const (
 	heapHeadroom     = 16 << 20
 	minGCPercent     = 25

@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// keyAcceptancePoll is how often a node that has replaced its signing key reads the probe results, which have no event.
+// keyAcceptancePoll is how often a node that has replaced its signing key reads the probe results. The node polls,
+// because no event signals a peer's first response.
 const keyAcceptancePoll = time.Second
 
 // keyRefusal returns why this node must not start pods after replacing its signing key, or "" if it may. Only the

@@ -11,20 +11,20 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// prepareAPIServerWatch prepares the watch of the API server's endpoints, which starts with those of the previous
-// agent.
+// prepareAPIServerWatch prepares the watch of the API server's endpoints. The watch starts with the endpoints that the
+// previous agent stored.
 func (pc *policyComponent) prepareAPIServerWatch(api apiClients) {
 	stateDir := disk.Folder(pc.cfg.StateDir)
 	stored, err := stateDir.LoadAPIServer()
 	if err != nil {
 		pc.log.Warn("ignoring the stored endpoints of the API server", "error", err)
 	}
-	var saving sync.Mutex // makes the newest endpoints the last to be saved
+	var saving sync.Mutex // serializes saves, so that older endpoints cannot overwrite newer ones
 	pc.apiServerWatch = policykube.NewAPIServerWatch(api.typed.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault), stored, func() {
-		// If the Nodes are not listed yet, awaitInitialSync propagates the endpoints with them.
+		// If the Nodes are not listed yet, awaitInitialSync propagates the endpoints later.
 		if pc.nodeWatch.HasSynced() {
 			pc.propagateNodes()
-			pc.nodeWatch.Touch() // the routes to egress gateways exclude the endpoints
+			pc.nodeWatch.Touch() // recompute the routes to egress gateways, which exclude the endpoints
 		}
 		saving.Lock()
 		defer saving.Unlock()

@@ -19,7 +19,7 @@ type flowOutputs struct {
 	client       kubernetes.Interface
 	serviceNames *servicenames.Index
 
-	// Set by wireFlowOutputs. They are idle unless flowOutputTasks runs them.
+	// Set by wireFlowOutputs. Both always exist, but run only if the configuration enables them.
 	events   *denialevents.Writer
 	exporter *flowexport.Exporter
 }

@@ -63,7 +63,7 @@ func (pc *policyComponent) recordHistory(ctx context.Context) error {
 	if pc.history == nil || !pc.flowRecorder.Reports() || pc.awaitEnforcing(ctx) != nil {
 		return nil
 	}
-	progress, _ := os.ReadFile(filepath.Join(pc.cfg.StateDir, historyProgressFile)) // without it, the gap is only longer
+	progress, _ := os.ReadFile(filepath.Join(pc.cfg.StateDir, historyProgressFile)) // an error only widens the gap
 	pc.history.InspectionStarted = pc.fqdnTracker.InspectionStarted()
 	pc.history.Start(progress)
 	pc.history.Run(ctx)

@@ -36,7 +36,7 @@ func readKernelTraces() (k kernelTraces, err error) {
 		if strings.HasPrefix(i.Name, cni.HostPrefix) && len(i.Name) == len(cni.Key{}.HostInterface()) {
 			k.podInterfaces = append(k.podInterfaces, i.Name)
 		} else if i.Name == compile.Devices[0] {
-			// The device alone shows nothing, because kith-wireguard creates it on a new node too.
+			// Only an address shows that an agent has run, because kith-wireguard creates the device on a new node too.
 			addresses, _ := i.Addrs()
 			k.meshConfigured = slices.ContainsFunc(addresses, func(a net.Addr) bool {
 				prefix, ok := a.(*net.IPNet)
@@ -60,7 +60,7 @@ func (e *environment) recordDirectories() error {
 		e.log.Warn("cannot record Kith's directories on the node; a change of stateDir may go unnoticed, and kith uninstall --cleanup will need --config",
 			"directory", installrecord.Dir, "error", err)
 		if previous == "" {
-			return nil // without any record, a node that has lost its state would look like one whose stateDir has changed
+			return nil // skip the check: without a record, lost state would look like a changed stateDir
 		}
 	}
 	traces, err := readKernelTraces()
@@ -111,7 +111,7 @@ func checkStateDir(previous, configured string, traces kernelTraces) error {
 // findUnrecordedInterface returns a pod interface that the IPAM journal in stateDir does not list, or "".
 func findUnrecordedInterface(stateDir string, interfaces []string) (string, error) {
 	if len(interfaces) == 0 {
-		return "", nil // the journal may then be damaged, because no pod depends on it
+		return "", nil // no pod depends on the journal, so a damaged one must not cause an error
 	}
 	store, err := ipam.Open(filepath.Join(stateDir, "ipam"))
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 
 const (
 	widenedReason = "WidenedByOmission"
-	// widenedEventLifetime leaves time for the rate limit of Events and for a change of the leader. It is shorter than
-	// the interval at which events.Writer repeats an Event.
+	// widenedEventLifetime is how long an Event about an update stays pending. It leaves time for the rate limit of
+	// Events and for a change of the leader. It is shorter than the interval at which events.Writer repeats an Event.
 	widenedEventLifetime = 15 * time.Minute
 )
 
@@ -39,8 +39,8 @@ type widenedEvent struct {
 	expires time.Time
 }
 
-// objectEventTasks returns the tasks that create Events about widened objects and ignored audit annotations. These have
-// a rate limit of their own, so that tenants' annotations cannot delay an Event about a node.
+// objectEventTasks returns the tasks that create Events about widened objects and ignored audit annotations. These
+// Events have a rate limit of their own, so that tenants' annotations cannot delay an Event about a node.
 func (a *agent) objectEventTasks(audit *tenantAuditFilter) map[string]task.Func {
 	log := &wideningLog{}
 	look := func() []events.Event {

@@ -16,16 +16,18 @@ import (
 )
 
 const (
-	// guardTable drops unencrypted traffic to peers until the agent's own table does. The file creates it even without
-	// peers, because its presence shows that the file was loaded.
+	// guardTable is the table of the boot guard, which drops unencrypted traffic to peers until the agent's own table
+	// does. boot.nft creates the table even without peers, because the table shows that the file was loaded.
 	guardTable = "kith_boot"
-	// guardLifetime keeps an API proxy, a DNS server or an NFS server on a peer from locking the node out for good.
+	// guardLifetime is the time after which the peers in guardTable expire. Without it, a node that needs an API proxy,
+	// a DNS server or an NFS server on a peer would be locked out for good.
 	guardLifetime = 10 * time.Minute
 )
 
-// guardChains takes the lifetime in seconds and the rules for exempt sources. The output chain runs after DNAT. ICMPv6
-// types 133 to 137 are neighbor discovery. Only TCP replies follow an unencrypted request, because a forged UDP request
-// could make the node's own datagrams look like replies.
+// guardChains is the format string for the body of guardTable. Its arguments are the lifetime in seconds and the rules
+// for exempt sources. The output chain runs after DNAT. ICMPv6 types 133 to 137 are neighbor discovery. Replies to an
+// unencrypted request are accepted only for TCP, because a forged UDP request could make the node's own datagrams look
+// like replies.
 const guardChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]fs; }
 	set peers6 { type ipv6_addr; flags timeout; timeout %.0[1]fs; }
 	set same_site4 { type ipv4_addr; }
@@ -110,7 +112,8 @@ func (k *Keeper) guardOptions() []nft.Option {
 	return append(slices.Clone(k.nftOptions), nft.Named(guardTable))
 }
 
-// inspectGuard returns the coverage that guardTable shows.
+// inspectGuard derives the boot's coverage from guardTable. A missing table means that the boot is not covered, and a
+// table with chains but no peers means that the guard has expired.
 func (k *Keeper) inspectGuard() (coverage agentapi.BootCoverage, err error) {
 	r, err := nft.OpenReader(k.guardOptions()...)
 	if err != nil {

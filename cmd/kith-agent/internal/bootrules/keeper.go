@@ -47,14 +47,14 @@ const (
 	fileHeader      = "# Written by Kith's agent for kith-boot.service. Changes are overwritten.\n"
 	firewallHeading = "# Node firewall\n"
 
-	// minInterval limits the work that frequent changes of the mesh cause.
+	// minInterval is the minimum time between two updates of the file, because the mesh may change frequently.
 	minInterval = time.Second
 )
 
 // PersistentFiles returns the names of the files in Keeper.Dir that an uninstallation must remove.
 func PersistentFiles() []string { return []string{rulesFile, checkedFile, inUseFile} }
 
-// Keeper maintains the file, and ends the boot guard.
+// Keeper maintains the file boot.nft, and deletes the boot guard once the agent's own table has replaced it.
 type Keeper struct {
 	Log *slog.Logger
 	// Enabled is the key bootProtection. If it is false, the Keeper removes the file.
@@ -100,7 +100,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
-// reconcile reports whether it has left nothing to retry.
+// reconcile deletes the boot guard if possible, and updates the files. It returns false if it must be retried.
 func (k *Keeper) reconcile(ctx context.Context) bool {
 	if err := k.endGuard(ctx); err != nil && ctx.Err() == nil {
 		k.Log.Warn("failed to take over from the boot guard; retrying", "error", err)
@@ -135,7 +135,7 @@ func (k *Keeper) content() (text string, complete bool) {
 	if firewallKnown {
 		firewallPart = firewall
 	} else if !found {
-		return "", false // a boot with only the guard would be reported as covered
+		return "", false // write no file: a boot with only the guard would be reported as covered
 	}
 	return guardPart + firewallHeading + firewallPart, guardKnown && firewallKnown
 }
@@ -238,7 +238,7 @@ func readFile(path string) string {
 // updateFile gives a file the content, or removes the file if content is empty.
 func updateFile(path, content string) error {
 	if content == "" {
-		// On a read-only file system, removing a missing file fails with EROFS.
+		// Check for the file first. On a read-only file system, removing a missing file fails with EROFS.
 		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}

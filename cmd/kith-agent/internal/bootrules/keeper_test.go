@@ -21,7 +21,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// testKeeper has settable input, which is unknown while nil. It does not access the kernel while guardGone is set.
+// testKeeper is a Keeper whose input the test sets. A nil firewall or guard means that the input is unknown. The Keeper
+// does not access the kernel while guardGone is set.
 type testKeeper struct {
 	Keeper
 	firewall *string

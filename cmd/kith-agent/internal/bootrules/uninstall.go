@@ -15,7 +15,7 @@ import (
 const (
 	// installationName names the agents' DaemonSet and ConfigMap.
 	installationName = "kith"
-	// successorTimeout fits in the pod's grace period of five seconds.
+	// successorTimeout limits the API requests of RemoveIfAbandoned. It fits in the pod's grace period of five seconds.
 	successorTimeout = 3 * time.Second
 )
 
@@ -32,7 +32,8 @@ func (k *Keeper) RemoveIfAbandoned(ctx context.Context, client kubernetes.Interf
 }
 
 func isAbandoned(ctx context.Context, client kubernetes.Interface, pod types.NamespacedName) bool {
-	// A shutdown of the node stops the agent without deleting its pod. The agent may list pods, but not get them.
+	// The rules stay unless the pod is being deleted, because a shutdown of the node also stops the agent. The request
+	// is a list, because the agent's role does not allow it to get a pod.
 	pods, err := client.CoreV1().Pods(pod.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + pod.Name})
 	if err != nil || len(pods.Items) > 0 && pods.Items[0].DeletionTimestamp == nil {
 		return meansUninstalled(err)
@@ -42,12 +43,14 @@ func isAbandoned(ctx context.Context, client kubernetes.Interface, pod types.Nam
 		return err == nil || meansUninstalled(err)
 	}
 	configMap, err := client.CoreV1().ConfigMaps(pod.Namespace).Get(ctx, installationName, metav1.GetOptions{})
-	// An older agent rejects the key, so every rollback removes it. config.Parse would reject a later release's keys.
+	// A missing key bootProtection also reveals a rollback, because an older agent rejects that key. Only this key is
+	// parsed, because config.Parse would reject the keys of a later release.
 	var next struct{ BootProtection bool }
 	return err == nil && yaml.Unmarshal([]byte(configMap.Data["kith.yaml"]), &next) == nil && !next.BootProtection
 }
 
-// meansUninstalled includes denials, because Helm and kubectl delete the agents' account together with the DaemonSet.
+// meansUninstalled reports whether an API error shows that Kith has been uninstalled. A denied request counts, because
+// Helm and kubectl delete the agents' ServiceAccount together with the DaemonSet.
 func meansUninstalled(err error) bool {
 	return apierrors.IsNotFound(err) || apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err)
 }

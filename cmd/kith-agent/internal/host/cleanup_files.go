@@ -43,8 +43,8 @@ type stateFile struct {
 	content *regexp.Regexp
 }
 
-// genericStateFiles could be another program's, judging by name and content. They count as Kith's only next to one of
-// the distinctiveStateFiles.
+// genericStateFiles returns the state files whose name and content could also be another program's. Such a file counts
+// as Kith's only next to one of the distinctiveStateFiles, or in a directory that is named after Kith.
 func genericStateFiles() []stateFile {
 	return []stateFile{{signingKeyFile, signingKeyPattern}, {"ipam/lock", emptyPattern}, {"history-progress.json", historyProgressPattern}}
 }
@@ -57,7 +57,8 @@ func distinctiveStateFiles() []stateFile {
 	}
 }
 
-// isNamedAfterKith reports whether a directory is Kith's own, so that a file name identifies even a corrupt file.
+// isNamedAfterKith reports whether a directory's name marks it as Kith's own. In such a directory, a file is recognized
+// by its name alone, even if its content is corrupt.
 func isNamedAfterKith(dir string) bool { return strings.Contains(filepath.Base(dir), "kith") }
 
 func hasFileType(path string, types ...fs.FileMode) bool {
@@ -102,7 +103,7 @@ func findByName(dir string, names ...string) (paths []string) {
 // recognized after an interrupted removal.
 func findStateFiles(dir string) (paths []string) {
 	if !isNamedAfterKith(dir) && !slices.ContainsFunc(distinctiveStateFiles(), func(f stateFile) bool { return f.isIn(dir) }) {
-		return findLeftovers(filepath.Join(dir, wireguard.KeyFile)) // the first file that an agent writes
+		return findLeftovers(filepath.Join(dir, wireguard.KeyFile)) // the agent's first write may have been interrupted
 	}
 	for _, f := range slices.Concat(genericStateFiles(), distinctiveStateFiles()) {
 		path := filepath.Join(dir, f.name)

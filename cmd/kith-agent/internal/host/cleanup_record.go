@@ -18,7 +18,8 @@ import (
 )
 
 // findDirectories returns the node's install record, extended by the directories that an agent without a record may
-// have used: those of the request, the defaults, the runtime's, and the socket's in each conflist.
+// have used. It takes these directories from the request, the defaults, the container runtime's configuration, and the
+// socket path in each conflist.
 func (t *taskRunner) findDirectories(loopback []byte) (installrecord.Record, error) {
 	r, err := installrecord.Load(t.hostPath(installrecord.Dir))
 	if err != nil {
@@ -47,7 +48,8 @@ func (t *taskRunner) findDirectories(loopback []byte) (installrecord.Record, err
 	if digest := installrecord.Digest(loopback); !slices.Contains(r.LoopbackDigests, digest) {
 		r.LoopbackDigests = append(r.LoopbackDigests, digest)
 	}
-	// releaseAttachments runs the portmap plugin of the configured directory. The latest one comes last in the record.
+	// Set BinDir to the most recent directory that has the portmap plugin, because releaseAttachments runs the plugin
+	// from there. The most recent directory comes last in the record.
 	for _, dir := range r.BinDirs {
 		if _, err := os.Stat(t.hostPath(dir, cni.Portmap)); err == nil {
 			t.cfg.CNI.BinDir = dir
@@ -77,7 +79,7 @@ func (t *taskRunner) withAllRevisions(dirs []string) []string {
 // remove the evidence, and a second run must come to the same conclusion.
 func (t *taskRunner) saveFindings(r *installrecord.Record) error {
 	if r.ActiveStateDir == "" {
-		firewall, err := findKithFirewall() // not the interfaces, which kith-wireguard creates without an agent
+		firewall, err := findKithFirewall() // only an agent creates these rules, unlike the WireGuard devices
 		if err != nil {
 			return err
 		}

@@ -20,8 +20,9 @@ import (
 
 // deleteHostPorts deletes the NAT rules that the portmap plugin wrote for an attachment.
 //
-// It uses netlink where it can. portmap picks its backend by the programs on its PATH, which need not be the ones that
-// the container runtime gave it: k3s has its own iptables. A DEL would then fail, or succeed without deleting anything.
+// It uses netlink where it can, because a DEL to portmap may fail, or succeed without deleting anything. portmap picks
+// its backend by the programs on its PATH, and the container runtime may have used another PATH: k3s has its own
+// iptables.
 func (t *taskRunner) deleteHostPorts(ctx context.Context, a cachedAttachment) error {
 	if len(a.CapabilityArgs.PortMappings) == 0 {
 		return nil
@@ -41,7 +42,7 @@ func (t *taskRunner) deleteHostPorts(ctx context.Context, a cachedAttachment) er
 		return err
 	}
 	if err := t.deleteLegacyHostPorts(ctx, a, chain); err != nil {
-		// Not an error, because a retry would fail too, and the rest of the node can be cleaned.
+		// The failure is only a note, because a retry would fail too, and the rest of the node can be cleaned.
 		t.addNote("NAT rules of host ports may remain in iptables-legacy (%v): reboot the node", err)
 	}
 	return nil
@@ -88,11 +89,11 @@ func (t *taskRunner) deleteLegacyHostPorts(ctx context.Context, a cachedAttachme
 	if err != nil {
 		return err
 	}
-	// k3s puts its own iptables after the node's, or before it with --prefer-bundled-bin.
+	// Try both orders. k3s puts its own iptables after the node's on the PATH, or before it with --prefer-bundled-bin.
 	nodePath, k3sPath := os.Getenv("PATH"), t.hostPath(t.k3sDataDir(), "data/current/bin/aux")
 	for _, searchPath := range [][]string{{nodePath, k3sPath}, {k3sPath, nodePath}} {
 		args := argsWithSearchPath{&invoke.Args{Command: "DEL", ContainerID: a.ContainerID, IfName: a.IfName, Path: dir}, searchPath}
-		_ = invoke.ExecPluginWithoutResult(ctx, plugin, conf, args, nil) // only the outcome counts
+		_ = invoke.ExecPluginWithoutResult(ctx, plugin, conf, args, nil) // the check below shows whether DEL worked
 		if found, err := netwalk.HasLegacyChain("nat", chain); !found {
 			return err
 		}

@@ -27,8 +27,8 @@ func (t *taskRunner) checkPorts(wanted, installed cni.ReservedPorts) (free, busy
 	devicePorts := kithDevicePorts()
 	for _, p := range wanted {
 		ofAgent := t.HasAgent && slices.ContainsFunc(installed, func(i cni.ReservedPort) bool { return i.Protocol == p.Protocol && i.Port == p.Port })
-		// An agent that is not ready may be about to bind its ports. If one of them is free although the agent is
-		// ready, the agent still runs with an earlier configuration.
+		// Skip the ports of an agent that is not ready, because it may be about to bind them. The ports of a ready
+		// agent are tried, because they are free if the agent still runs with an earlier configuration.
 		if ofAgent && !t.AgentReady || p.Protocol == "udp" && slices.Contains(devicePorts, p.Port) {
 			continue
 		}
@@ -48,7 +48,8 @@ func (t *taskRunner) checkPorts(wanted, installed cni.ReservedPorts) (free, busy
 	return free, busy
 }
 
-// kithDevicePorts returns the listen ports of Kith's WireGuard devices. Kernel devices keep them without an agent.
+// kithDevicePorts returns the listen ports of Kith's WireGuard devices. A kernel device keeps its port bound while no
+// agent runs.
 func kithDevicePorts() []uint16 {
 	result := make(chan []uint16, 1)
 	go func() {
@@ -89,7 +90,8 @@ func respond(ctx context.Context, ports []nodetask.Port) error {
 	return nil
 }
 
-// startResponder listens on all addresses, as WireGuard does, because a hub's public address may lead to any of them.
+// startResponder responds to probes on a port until the result is closed. It listens on all addresses, as WireGuard
+// does, because a hub's public address may be forwarded to any local address.
 func startResponder(p nodetask.Port) (io.Closer, error) {
 	if p.Protocol == "tcp" {
 		return net.Listen("tcp", ":"+strconv.Itoa(int(p.Number))) // the kernel completes handshakes without an accept
@@ -98,7 +100,7 @@ func startResponder(p nodetask.Port) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The IPv6 option fails on a node without IPv6.
+	// Ignore an error from the IPv6 option, which fails on a node without IPv6.
 	_ = ipv6.NewPacketConn(conn).SetControlMessage(ipv6.FlagDst, true)
 	if err := ipv4.NewPacketConn(conn).SetControlMessage(ipv4.FlagDst, true); err != nil {
 		_ = conn.Close()

@@ -94,8 +94,8 @@ func (n Node) checkGatewayRules(c netwalk.Connection, from endpoint) agentapi.Ch
 	return newCheck(agentapi.CheckGateway, agentapi.CheckPassed, "SNAT to %s", got.Source)
 }
 
-// networkInterfaceOf returns the interface that has an IP. It is empty for the kinds of interface that only hold IPs,
-// whose packets leave through another one.
+// networkInterfaceOf returns the name of the interface that has an IP. It returns "" for loopback, dummy, macvlan and
+// ipvlan interfaces, because they only hold IPs, and the packets leave through another interface.
 func networkInterfaceOf(ip netip.Addr) string {
 	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	for _, a := range addresses {

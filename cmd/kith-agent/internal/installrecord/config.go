@@ -19,8 +19,9 @@ var ErrSettingsOmitted = errors.New("the new installation omits settings that th
 
 // RecordConfig records the configuration file of a starting agent. token is the agent's service account token.
 //
-// Within one installation, removing a key is a choice. After Kith's namespace was deleted, an omitted key more likely
-// means that the configuration was lost with it. RecordConfig then keeps the record, and returns ErrSettingsOmitted.
+// If a new installation omits a protected key of the recorded configuration, RecordConfig keeps the record and returns
+// ErrSettingsOmitted. The configuration was then probably lost together with Kith's namespace. Within one installation,
+// the removal of a key counts as deliberate.
 func RecordConfig(dir, file, token string) error {
 	values, err := configvalues.Parse(file)
 	if err != nil {

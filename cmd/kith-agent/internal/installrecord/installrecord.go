@@ -73,7 +73,7 @@ func (r *Record) AddConfig(cfg config.Config) {
 	r.ConfDirs = AppendNew(r.ConfDirs, cfg.CNI.ConfDir)
 }
 
-// AppendNew appends the directories that list does not contain yet. It skips those that are not absolute paths.
+// AppendNew appends the directories that list does not contain yet. It skips relative paths.
 func AppendNew(list []string, dirs ...string) []string {
 	for _, dir := range dirs {
 		if dir = filepath.Clean(dir); filepath.IsAbs(dir) && !slices.Contains(list, dir) {
@@ -124,8 +124,8 @@ func decode(data []byte) (r Record, err error) {
 	return r, nil
 }
 
-// Save writes the record to dir, unless the file already has that content. It does not create dir, which in a
-// container is of use only as a mount of the node's directory.
+// Save writes the record to dir, unless the file already has that content. It does not create dir. In a container, a
+// missing dir means that the node's directory is not mounted, so the record would not persist.
 func (r Record) Save(dir string) error {
 	body, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
@@ -145,7 +145,7 @@ func Update(dir string, change func(*Record)) error {
 	if err != nil {
 		return err
 	}
-	// A saved record has a directory, so this is the value that Load returns for a corrupt file.
+	// Load returns this exact value only for a corrupt file, because a saved record lists at least one directory.
 	if reflect.DeepEqual(r, Record{Damaged: true}) {
 		if err := atomicfile.SetAside(filepath.Join(dir, FileName)); err != nil {
 			return err

@@ -118,8 +118,9 @@ func ipOwners(sides map[string]cni.HostSide, recorded []cni.Attachment) map[neti
 	return owners
 }
 
-// agreesWithKernel reports whether a cached attachment has all IPs of its veth, and none of another veth. The cache has
-// no checksums. The kernel may lack IPs, because it flushes the routes and neighbor entries of a veth that is set down.
+// agreesWithKernel reports whether a cached attachment has all IPs of its veth, and none of another veth. This check
+// detects damage to the cache, which has no checksums. The attachment may have more IPs than the kernel, because the
+// kernel flushes the routes and neighbor entries of a veth that is set down.
 func agreesWithKernel(a cni.Attachment, side cni.HostSide, owners map[netip.Addr]string) bool {
 	for addr := range side.Neighbours {
 		if !slices.Contains(a.Addresses, addr) {

@@ -14,7 +14,8 @@ import (
 // RuntimeCacheDir is where the agent's container mounts the node's /var/lib/cni.
 const RuntimeCacheDir = "/host/var/lib/cni"
 
-// maxCacheFileBytes leaves room for the pod's annotations, which containerd includes in the file.
+// maxCacheFileBytes is the size above which a cache file is skipped. It leaves room for the pod's annotations, which
+// containerd includes in the file.
 const maxCacheFileBytes = 4 << 20
 
 // cachedResult is the format "cniCacheV1" of libcni (cachedInfo in libcni/api.go). The runtime writes one such file

@@ -31,7 +31,7 @@ import (
 // shell on the node.
 const reportPeriod = 24 * time.Hour
 
-// LoadKeys sets the mesh's damaged files aside, and then loads the node's keys. It generates those that are missing.
+// LoadKeys sets the mesh's damaged files aside, and then loads the node's keys. It generates any missing key.
 func LoadKeys(dir disk.Folder) (*wireguard.Keyring, disk.Signer, error) {
 	if err := dir.SetAsideDamaged(); err != nil {
 		return nil, disk.Signer{}, fmt.Errorf("keep a damaged state file: %w", err)

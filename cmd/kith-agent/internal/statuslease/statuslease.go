@@ -1,8 +1,9 @@
 // Package statuslease publishes the agent's status in a Lease, where the CLI reads it if pods/exec does not reach the
 // node.
 //
-// The status is not on the Node or the Pod, because every agent watches those, so each write would be sent to all
-// nodes. Only its own agent watches a Lease. The agent's pod owns it, so the garbage collector deletes both together.
+// The status is not on the Node or the Pod, because every agent watches all Nodes and Pods, and would receive each
+// write. Each agent watches only its own Lease. The agent's pod owns the Lease, so the garbage collector deletes both
+// together.
 //
 // The Lease is not renewed, so its content does not show that the agent is still running. A client that needs to know
 // sets agentapi.StatusRequestAnnotation, and waits for the next write.

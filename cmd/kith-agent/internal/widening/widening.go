@@ -47,8 +47,9 @@ func without(rules, others []rule) []rule {
 	})
 }
 
-// lostField returns an added rule without a field that replaces a removed rule with that field. Rules have no names, so
-// a replacement is either equal in the other field, or increases the number of rules without the field.
+// lostField returns an added rule that lacks a field and replaces a removed rule that had the field. Rules have no
+// names, so an added rule counts as a replacement in two cases: its other field equals that of the removed rule, or the
+// update increases the number of rules without the field.
 func lostField(removed, added []rule, hasField func(rule) bool, sameOtherField func(a, b rule) bool) (rule, bool) {
 	wasOpen, isOpen := slices.DeleteFunc(slices.Clone(removed), hasField), slices.DeleteFunc(slices.Clone(added), hasField)
 	for _, a := range isOpen {
@@ -87,7 +88,8 @@ func labelKeys(s metav1.LabelSelector) []string {
 	return keys
 }
 
-// ofSelector compares two selectors by the label key of each requirement.
+// ofSelector returns a clause if a selector has lost a requirement and gained no label key. before and after have the
+// label key of each requirement.
 func ofSelector(noun string, before, after []string) []string {
 	if len(after) >= len(before) || slices.ContainsFunc(after, func(key string) bool { return !slices.Contains(before, key) }) {
 		return nil
