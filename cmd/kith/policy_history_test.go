@@ -42,7 +42,7 @@ func shopHistory() history.History {
 	pool.Repeated, pool.LongLived = false, true
 	add(web, history.Egress, history.Endpoint{Kind: history.KindAPIServer}, 6443, "192.0.2.10/32")
 	add(web, history.Egress, history.Endpoint{Kind: history.KindDomain, Name: "pay.example.com"}, 443, "203.0.113.7/32", "2001:db8::7/128")
-	// before DNS was inspected
+	// This connection has no domain, because it was recorded before the pod's DNS responses were inspected.
 	add(web, history.Egress, history.Endpoint{Kind: history.KindExternal, Name: "203.0.113.7"}, 443, "203.0.113.7/32")
 	add(web, history.Ingress, workload("monitoring", "StatefulSet/prometheus", "prometheus"), 9090).PortNames = []string{"metrics"}
 	add(web, history.Ingress, history.Endpoint{Kind: history.KindExternal, Name: history.Many}, 8080, "198.51.100.0/24")

@@ -86,7 +86,7 @@ func (f *suggestTargetFlags) parseNames(ctx context.Context, known names.Catalog
 		case err != nil:
 			return nil, err
 		case n.Kind == names.Node && f.resolver.Client == nil && len(known.Objects) == 0:
-			// The manifests have not been read yet, and may have a namespace that is called node.
+			// Accept the name for now. The manifests have not been read yet, and may have a namespace called node.
 		case n.Kind != names.Namespace && !n.Kind.IsNamespaced():
 			return nil, fmt.Errorf("%s: policies select pods, so name a namespace, workload, Service or pod", text)
 		case f.allNamespaces && n.Namespace != "":
@@ -102,7 +102,8 @@ func (f *suggestTargetFlags) resolveTargets(ctx context.Context, found manifest.
 	r := suggest.NewTargetResolver(f.resolver, found, records)
 	known := r.Known
 	if f.resolver.Client != nil {
-		known = names.Catalog{} // each name must keep the namespace for which the records were read
+		// Parse the names without a catalog, so that each keeps the namespace for which the records were read.
+		known = names.Catalog{}
 	}
 	all, err := f.parseNames(ctx, known)
 	if err != nil {
@@ -114,7 +115,8 @@ func (f *suggestTargetFlags) resolveTargets(ctx context.Context, found manifest.
 			return err
 		}
 		if f.resolver.Client != nil && n.SingleNamespace() == "" {
-			// The records may include deleted namespaces, whose policies could not be applied.
+			// Drop the targets in deleted namespaces. The records may include such targets, but their policies could
+			// not be applied.
 			targets = slices.DeleteFunc(targets, func(t least.Target) bool { return !found.Catalog.HasNamespace(t.Namespace) })
 			if len(targets) == 0 {
 				return fmt.Errorf("%s matches only pods of deleted namespaces", n)

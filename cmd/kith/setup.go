@@ -105,7 +105,7 @@ func (c console) withSetup(cmd *cobra.Command, f *setupFlags, run func(context.C
 	return err
 }
 
-// describeProcess tells the operator of another command where to find this one.
+// describeProcess identifies this process as the lock's holder, so that the user of a blocked command can find it.
 func describeProcess(cmd *cobra.Command) string {
 	host, _ := os.Hostname()
 	return fmt.Sprintf("%s, process %d on %s, since %s", cmd.CommandPath(), os.Getpid(), cmp.Or(host, "an unknown host"), time.Now().UTC().Format(time.RFC3339))

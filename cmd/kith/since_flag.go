@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// addSinceFlags registers --since and --since-time. Either sets age to the age of the oldest record to use. A timestamp
-// also sets start, which unlike an age stays exact while the command runs.
+// addSinceFlags registers --since and --since-time. Both flags set age to the age of the oldest record to use. A
+// timestamp also sets start, because an age becomes inexact while the command runs.
 func addSinceFlags(cmd *cobra.Command, age *time.Duration, start *time.Time) {
 	setTime := func(text string) (err error) {
 		if *start, err = parseTimestamp(text); err != nil {

@@ -149,7 +149,8 @@ func (c console) prepareUninstall(ctx context.Context, s clusterSetup, f *uninst
 	return nil
 }
 
-// useSavedSettings takes the settings that neither the flags nor an installation provide from an earlier uninstall.
+// useSavedSettings completes the desired settings with those that an earlier uninstallation has saved. Flags and a
+// current installation take precedence.
 func (s *clusterSetup) useSavedSettings(ctx context.Context, f *setupFlags) error {
 	if f.configFile != "" {
 		s.desired.Config = cmp.Or(s.desired.Config, install.DefaultConfig)

@@ -25,8 +25,8 @@ func (r *reader) readEndpointSlice(at objectLocation) {
 	}
 }
 
-// addMissingAPIServer gives the cluster the API server endpoints of the other version of the manifests, or else
-// placeholders, unless it has its own.
+// addMissingAPIServer sets the API server's endpoints if the input has none. It uses the endpoints in the other version
+// of the manifests, or else placeholders.
 func (r *reader) addMissingAPIServer(other *reader) {
 	if len(r.cluster.APIServer) == 0 {
 		r.cluster.APIServer = other.cluster.APIServer

@@ -16,8 +16,8 @@ const (
 	nullLabelProblem = `has no value, so the selector may match more than intended: set one, or write "" for an empty value`
 )
 
-// nullSelectorFields returns the paths of the labels, and of the fields matchLabels and matchExpressions, that have no
-// value in an object's spec. An unset template value has that result, and most clients then drop the field.
+// nullSelectorFields returns the paths of the null labels in an object's spec, and of the null fields matchLabels and
+// matchExpressions. A template renders an unset value as null, and most clients then drop the field.
 func nullSelectorFields(object *yaml.Node) (labels, lists []string) {
 	visited := map[*yaml.Node]bool{} // aliases can repeat a node any number of times
 	var walk func(path string, node *yaml.Node)

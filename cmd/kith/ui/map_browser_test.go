@@ -26,7 +26,7 @@ func (b *browser) checkLinesAvoidBoxes(what string) {
 			...titles.map((e) => boxOf(e, "title of " + e.textContent, 2)),
 		];
 		const isNear = (p, box, margin) => p.x > box.left - margin && p.x < box.right + margin && p.y > box.top - margin && p.y < box.bottom + margin;
-		// getPointAtLength is too slow for hundreds of lines.
+		// Compute the points from the path data, because getPointAtLength is too slow for hundreds of lines.
 		const sample = (d) => {
 			const points = [];
 			for (const [, command, text] of d.matchAll(/([A-Za-z])([^A-Za-z]*)/g)) {

@@ -14,8 +14,8 @@ const ExitNoConnection = 3
 // ErrNoConnection means that a server did not respond.
 var ErrNoConnection = errors.New("no response")
 
-// Check runs a JSON list of requests concurrently, each as Ask, and returns an error for each one that fails. Unlike
-// Client it needs no streams, so a pod's exit code and termination message can carry the result.
+// Check runs Ask concurrently for each request in a JSON list, and returns an error for each request that fails. Unlike
+// Client, it uses no streams, so a pod can report the result in its exit code and termination message.
 func Check(ctx context.Context, requests string) error {
 	var questions []Question
 	if err := json.Unmarshal([]byte(requests), &questions); err != nil {

@@ -36,7 +36,7 @@ func (c *Client) QueryableAgents(ctx context.Context) ([]Agent, error) {
 		exec.Name = agents[i].Pod.Name
 	}
 	review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &exec}}
-	// If the review itself fails, each query reports its own error.
+	// A failed access review is ignored, because each query reports its own error later.
 	if review, err = c.API.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, review, metav1.CreateOptions{}); err == nil && !review.Status.Allowed {
 		r := NewResource("", "pods/exec").In(c.Namespace)
 		return nil, RequestError("create", r, apierrors.NewForbidden(r.GroupResource(), exec.Name, nil))
@@ -81,7 +81,8 @@ func (c *Client) queryWithCoverage(ctx context.Context, a Agent, q flow.Query) n
 	return n
 }
 
-// agentTraffic combines the agents' responses. The period begins when the last of them has complete records.
+// agentTraffic combines the agents' responses. The covered period begins at the time from which every agent has
+// complete records.
 func (f FlowSource) agentTraffic(nodes []nodeTraffic, since, now time.Time) Traffic {
 	t := Traffic{Coverage: Coverage{Sources: []Source{FromAgents}, Since: since, Until: now}}
 	var all []flow.Record
@@ -107,8 +108,8 @@ func (f FlowSource) agentTraffic(nodes []nodeTraffic, since, now time.Time) Traf
 	return t
 }
 
-// start returns the time from which the node's records are complete. For an older agent, that is only known to be no
-// later than its first allowed record.
+// start returns the time from which the node's records are complete. An older agent does not report that time, so start
+// uses the agent's first record of an allowed connection.
 func (n nodeTraffic) start(now time.Time) time.Time {
 	if n.coverage != nil {
 		return n.coverage.Since
@@ -122,8 +123,8 @@ func (n nodeTraffic) start(now time.Time) time.Time {
 // maxJoinDelay is the time after a Node's creation within which an agent is assumed to be the node's first.
 const maxJoinDelay = 2 * time.Minute
 
-// hasRecordsSinceJoining reports whether the node had no pods before its records begin. A node that an autoscaler has
-// just added then does not shorten the covered period.
+// hasRecordsSinceJoining reports whether the node's records go back to when it joined the cluster. Such a node had no
+// earlier pods, so it does not shorten the covered period, even if an autoscaler has just added it.
 func (n nodeTraffic) hasRecordsSinceJoining() bool {
 	return n.coverage != nil && !n.coverage.Evicted && n.Object != nil && n.coverage.Since.Sub(n.Object.CreationTimestamp.Time) < maxJoinDelay
 }
@@ -133,7 +134,7 @@ func (f FlowSource) nodeGap(n nodeTraffic, since time.Time) (gap Gap, found bool
 	gap.Node = n.Node
 	switch {
 	case n.err != nil:
-		// Even without current pods, the node may have the only records of a Job that has finished.
+		// An unresponsive node is a gap even if it runs none of f.Pods. It may have the only records of a finished Job.
 		gap.Unresponsive, gap.Reason = true, n.err.Error()
 	case !slices.ContainsFunc(f.Pods, func(p identity.Pod) bool { return p.Node == n.Node }):
 	case n.coverage == nil:
@@ -177,8 +178,8 @@ func (f FlowSource) workloadsOlderThan(node string, t time.Time) string {
 	return output.Abbreviate(slices.Compact(names))
 }
 
-// selectRecords returns the records of f.Namespaces. It turns the loss records of the nodes that run or ran their pods
-// into one gap per node, verdict and cause.
+// selectRecords returns the records of f.Namespaces. It also returns one gap per node, verdict and cause for the
+// records that were lost on nodes that run or ran pods of these namespaces.
 func (f FlowSource) selectRecords(all []flow.Record) (selected []flow.Record, gaps []Gap) {
 	isRelevant := map[string]bool{}
 	for _, p := range f.Pods {

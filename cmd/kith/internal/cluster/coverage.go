@@ -104,7 +104,7 @@ func (c Coverage) Lines(limit int) []string {
 		prefix string
 	}{{false, "Flow records are incomplete: "}, {true, "Minor gap: "}} {
 		gaps := slices.DeleteFunc(slices.Clone(c.Gaps), func(g Gap) bool { return g.Minor != severity.minor })
-		// The newest gaps decide which --since avoids them all.
+		// List the newest gaps, because the user needs their end times to choose a --since that avoids all gaps.
 		slices.SortStableFunc(gaps, func(a, b Gap) int { return cmp.Or(a.Until, c.Until).Compare(cmp.Or(b.Until, c.Until)) })
 		for _, g := range gaps[max(0, len(gaps)-limit):] {
 			lines = append(lines, severity.prefix+g.String())
@@ -129,7 +129,7 @@ func (c Coverage) Uses(s Source) bool { return slices.Contains(c.Sources, s) }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// formatDuration returns a duration in its largest unit of which it has at least two, rounded down.
+// formatDuration formats d in the largest unit that fits into d at least twice. It rounds down.
 func formatDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

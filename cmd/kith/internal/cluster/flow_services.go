@@ -6,8 +6,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// copyServices completes each ingress denial among n records with the Service in the copy that the client's node has of it. The denying
-// node sees the connection only after DNAT.
+// copyServices adds the Service to each ingress denial among n records. The denying node sees the connection only after
+// DNAT, so the Service comes from the copy of the record on the client's node.
 func copyServices(n int, recordAt func(i int) *flow.Record) {
 	type connectionKey struct {
 		node, protocol      string

@@ -133,8 +133,8 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 	return t
 }
 
-// newWorkloads lists the workloads of q.Pods about which the history of a namespace proves nothing: all their pods are
-// newer than its last check, and it has no entry for them.
+// newWorkloads lists the workloads of q.Pods that a namespace's history does not cover yet. Such a workload has no
+// entry, and all its pods were created after the history was last verified.
 func (q HistoryQuery) newWorkloads(namespace string, h history.History) string {
 	isNew := map[string]bool{}
 	for _, p := range q.Pods {
@@ -221,7 +221,8 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 		Time: e.LastSeen.Add(time.Duration(c.recordCount)), End: flow.End(e.Direction), Verdict: flow.Verdict(e.Verdict), Protocol: e.Protocol, Count: 1,
 		Summary: &flow.Summary{
 			First: e.FirstSeen, Repeated: e.Repeated, LongLived: e.LongLived, Scan: e.Scan,
-			// Agents look for open connections every LongLivedAfter, and mark those that they find twice.
+			// Agents look for open connections every LongLivedAfter, and mark a connection as long-lived when they find
+			// it twice. A younger entry may therefore still become long-lived.
 			Recent: e.FirstSeen.Add(2 * history.LongLivedAfter).After(verifiedUntil),
 		},
 	}
@@ -277,7 +278,8 @@ func (c *entryConverter) party(e history.Endpoint, peerCIDRs []netip.Prefix, at 
 	return p
 }
 
-// knownLabels returns the recorded labels of a workload, and the omitted ones that follow from the name of its Job.
+// knownLabels returns the recorded labels of a workload. For a Job, it restores the omitted job-name labels from the
+// Job's name.
 func knownLabels(e history.Endpoint) map[string]string {
 	job, isJob := strings.CutPrefix(e.Name, "Job/")
 	if !isJob || strings.Contains(job, history.Many) {

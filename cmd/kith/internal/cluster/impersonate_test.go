@@ -15,7 +15,8 @@ import (
 func TestImpersonationIsVerified(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		// groups returns the groups that the server reports when the request asks for the given ones. nil refuses it.
+		// groups maps the requested groups to the groups that the server reports. If it returns nil, the server refuses
+		// the request.
 		groups func(requested []string) []string
 		want   string
 	}{

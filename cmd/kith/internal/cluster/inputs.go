@@ -62,8 +62,8 @@ func (c *Client) ComparedReports(ctx context.Context, detail Detail, only ...str
 	}), nil
 }
 
-// recordInputs starts a history of each resource that the agents compile rules from. It omits those without a CRD,
-// which the agents report.
+// recordInputs starts a history of each resource that the agents compile rules from. It omits a resource whose CRD is
+// missing, because the agents report a missing CRD themselves.
 func (c *Client) recordInputs(ctx context.Context) (map[string]digestHistory, error) {
 	config := rest.CopyConfig(c.config)
 	config.Timeout = 0 // the watches must outlast the queries of all agents
@@ -150,7 +150,8 @@ func compareInputs(histories map[string]digestHistory, nodes []NodeStatus) Compa
 			if history == nil {
 				continue
 			}
-			// A ready node enforces no objects of a resource that it has never listed.
+			// A missing digest counts as an empty list, because a ready node enforces no objects of a resource that it
+			// has never listed.
 			if current, err := history.Contains(cmp.Or(input.Digest, empty)); err != nil {
 				result.Failed[input.Resource] = err
 			} else if !current {

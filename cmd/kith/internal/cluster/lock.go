@@ -72,7 +72,8 @@ func (l commandLock) lock(ctx context.Context) (context.Context, func(), error) 
 	return locked, func() { release(); <-released }, nil
 }
 
-// acquire creates the Lease. A takeover replaces it, so its UID identifies the holder.
+// acquire creates the Lease. It takes over an expired Lease by deleting and recreating it, so the Lease's UID
+// identifies the holder.
 func (l commandLock) acquire(ctx context.Context) (*coordinationv1.Lease, error) {
 	var first *coordinationv1.Lease
 	for start := time.Now(); ; {
@@ -119,7 +120,7 @@ func (l commandLock) hold(ctx context.Context, own *coordinationv1.Lease) error 
 		case <-ctx.Done():
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockExpiry)
 			defer cancel()
-			// A Lease that cannot be deleted expires.
+			// The error is ignored, because a Lease that remains expires after lockExpiry.
 			_ = l.leases.Delete(ctx, LockLease, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &own.UID}})
 			return nil
 		case <-time.After(lockRenewInterval):

@@ -47,8 +47,8 @@ func partyKey(p flow.Party) string {
 	return p.Address.String()
 }
 
-// MergeRecords returns the agents' recent records, and the records of the history that add something to them. No
-// connection is counted twice, which would make a single one look like regular traffic.
+// MergeRecords returns the agents' recent records, plus the history's records that add information. It counts no
+// connection twice, because a single connection would then look like regular traffic.
 func MergeRecords(stored, recent []flow.Record) []flow.Record {
 	firstByKind := map[connectionKind]time.Time{}
 	for _, r := range slices.Backward(recent) {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// WithPeerNamespaces returns known, the Namespaces of a snapshot, and the other namespaces that t refers to. It adds
-// none if the user may read the whole cluster, because they have then been deleted.
+// WithPeerNamespaces returns known, which holds the Namespaces of s, plus the other namespaces that t refers to. It
+// adds none if the user may read all Namespaces, because a namespace that s lacks has then been deleted.
 func (t Traffic) WithPeerNamespaces(s Snapshot, known []identity.Namespace) []identity.Namespace {
 	if !s.lacks("labels of other namespaces") {
 		return known
@@ -58,8 +58,8 @@ func (s Snapshot) lacks(description string) bool {
 	return slices.ContainsFunc(s.Unchecked, func(text string) bool { return strings.HasPrefix(text, description) })
 }
 
-// HostIPs returns the IPs of the nodes on which the snapshot's pods run, by namespace. Unlike the Nodes, they are
-// visible to a user of one namespace.
+// HostIPs returns the IPs of the nodes on which the snapshot's pods run, by namespace. It reads the pods' status,
+// because a user of one namespace may not read the Nodes.
 func (s Snapshot) HostIPs() map[string][]netip.Addr {
 	var pods struct {
 		Items []struct {

@@ -60,7 +60,8 @@ func (c *Client) Exposures(ctx context.Context, agents []Agent) (all []agentapi.
 // CheckNewConnection returns nil if the API server serves NodeFirewalls over a new connection.
 func (c *Client) CheckNewConnection(ctx context.Context) error {
 	config := rest.CopyConfig(c.config)
-	config.Dial = new(net.Dialer).DialContext // with its own dialer, a client shares no transport
+	// A custom dialer keeps client-go from reusing a cached transport and its open connections.
+	config.Dial = new(net.Dialer).DialContext
 	httpClient, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return err

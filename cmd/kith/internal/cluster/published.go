@@ -92,8 +92,9 @@ func inBackground[T any](query func() T) <-chan T {
 	return result
 }
 
-// replacesExec reports whether there is no point in waiting for exec any longer. A caller that needs full reports keeps
-// waiting, unless the node has no working tunnel, which exec needs to reach a node behind NAT.
+// replacesExec reports whether the caller should use the publication and stop waiting for exec. A caller that needs a
+// full report stops waiting only if the node has no working tunnel, because exec reaches a node behind NAT through the
+// tunnel.
 func (p publication) replacesExec(detail Detail) bool {
 	if p.err != nil || p.report == nil {
 		return false
@@ -135,7 +136,8 @@ func (c *Client) requestPublication(ctx context.Context, a Agent) publication {
 			return publication{err: errors.New("the agent did not respond to a request in its Lease")}
 		case <-time.After(leasePollInterval):
 		}
-		// Each publication differs from the previous one, because it contains the node's clock.
+		// A changed annotation is the agent's response. No two publications are equal, because each contains the node's
+		// clock.
 		lease, err := leases.Get(ctx, a.Pod.Name, metav1.GetOptions{})
 		switch {
 		case apierrors.IsForbidden(err):

@@ -23,7 +23,7 @@ var auditAnnotationPattern = regexp.MustCompile(`"kith\.network/(mode":"audit|en
 func (c *Client) IgnoresTenantAudit(ctx context.Context) (bool, error) {
 	file, err := c.API.CoreV1().ConfigMaps(c.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		// Locate changes its client's namespace, and other goroutines may be using c.
+		// Call Locate on a copy of the client. Locate changes the namespace, and other goroutines may be using c.
 		located := Client{API: c.API, Namespace: c.Namespace}
 		if _, err = located.Locate(ctx); err == nil {
 			file, err = c.API.CoreV1().ConfigMaps(located.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})

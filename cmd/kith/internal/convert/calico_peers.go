@@ -79,8 +79,8 @@ func (f field) calicoSelector(text string) dnfSelector {
 // calicoPods returns a podSelector for each alternative that can match a pod.
 func calicoPods(f field, alternatives []calicoAlternative) (out []podSelector) {
 	for _, a := range alternatives {
-		// Every pod has a namespace, and the orchestrator k8s, so terms on those are either always true or always
-		// false.
+		// Terms on the orchestrator or on the existence of a namespace are evaluated here. Their result is the same for
+		// all pods, because every pod has a namespace and the orchestrator k8s.
 		hasName, namespace := partitionTerms(a.namespace, func(t labelTerm) bool { return t.key == identity.NameLabel && len(t.values) == 0 })
 		orchestrator, pod := partitionTerms(a.object, func(t labelTerm) bool { return t.key == calicoOrchestratorLabel })
 		if allTermsMatch(slices.Concat(hasName, orchestrator), labels.Set{identity.NameLabel: "", calicoOrchestratorLabel: "k8s"}) {

@@ -18,7 +18,8 @@ type ciliumRule struct {
 	parsedRule
 	direction                      policy.Direction
 	includesNodes, includesOwnNode bool
-	// the peers, if any, that name the API server, include it as a part of the cluster, or match all external clients
+	// These fields are the rule's peers, if any, that name the API server, the whole cluster (which includes the API
+	// server), and all external clients.
 	apiServerField, clusterField, worldField field
 }
 

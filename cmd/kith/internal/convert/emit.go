@@ -65,7 +65,8 @@ func (a *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, prio
 		}
 		expanded := expandExcepts(r.Peers)
 		for i := range expanded {
-			expanded[i].OwnNamespace = false // a ClusterNetworkPolicy has none, and uses the peer's namespace selector
+			// A ClusterNetworkPolicy has no namespace of its own, so the peer's namespace selector applies.
+			expanded[i].OwnNamespace = false
 		}
 		for peers := range slices.Chunk(expanded, maxListLength) {
 			for _, chunk := range ports {

@@ -139,7 +139,8 @@ func TestCalicoFindingsMatchVerdicts(t *testing.T) {
 	}
 }
 
-// TestWiderConversionsNeedTheirFlag checks each Widening with all the others permitted, and with only itself.
+// TestWiderConversionsNeedTheirFlag converts each case twice: once with every Widening but its own permitted, and once
+// with only its own.
 func TestWiderConversionsNeedTheirFlag(t *testing.T) {
 	const web, db = ciliumWebPolicyPrefix, ciliumDBPolicyPrefix
 	const clusterDeny = "ccnp endpointSelector: {}, ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}]"

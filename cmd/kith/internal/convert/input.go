@@ -141,8 +141,8 @@ func (s *inputObject) kindAndName() string {
 	return fmt.Sprintf("%s %s", s.object.Kind, policy.Name{Namespace: s.namespace, Name: s.name})
 }
 
-// definition returns the parts of the object that affect traffic. Decoding fails on cyclic or excessive YAML aliases,
-// which the parsers would follow.
+// definition returns the parts of the object that affect traffic. It fails for cyclic or excessive YAML aliases, which
+// protects the parsers, because they follow aliases.
 func (s *inputObject) definition() (any, error) {
 	var fields map[string]any
 	if err := s.object.Node.Decode(&fields); err != nil {

@@ -38,8 +38,9 @@ func (a *tierAssigner) collectIsolators() {
 	}
 }
 
-// isolatorsOf returns the isolators that may apply to the section's pods, and whether the section's namespaces are
-// certain to be either inside or outside each of them. If one certainly isolates all the pods, it is the only result.
+// isolatorsOf returns the isolators that may apply to the section's pods. certain is true if it is known for each
+// isolator whether it covers the section's namespaces. An isolator that certainly isolates all the pods is returned
+// alone.
 func (a *tierAssigner) isolatorsOf(s ruleSection) (out []isolator, certain bool) {
 	assumed := s.origin.input.namespaceAssumed
 	certain = true
@@ -57,8 +58,8 @@ func (a *tierAssigner) isolatorsOf(s ruleSection) (out []isolator, certain bool)
 	return out, certain
 }
 
-// needsAdminAccept reports whether the section's allow rules go into the Admin tier. A NetworkPolicy would need a known
-// namespace, and must not select a pod that nothing else isolates.
+// needsAdminAccept reports whether the section's allow rules go into the Admin tier, because no NetworkPolicy can
+// express the rules. A NetworkPolicy needs a known namespace, and must not select a pod that nothing else isolates.
 func (a *tierAssigner) needsAdminAccept(s ruleSection) bool {
 	if _, fixed := s.subject.fixedNamespaces(); !fixed || s.isolates {
 		return !fixed
@@ -130,8 +131,8 @@ func (a *tierAssigner) namespacesNeedingCopies(d policy.Direction, remaining []r
 	return slices.Compact(out)
 }
 
-// isolatedSubsets returns selectors that together select those pods of subject in a namespace that isolators are
-// certain to isolate. No selector implies another.
+// isolatedSubsets returns selectors for the pods of subject in one namespace that an isolator is certain to isolate. No
+// returned selector implies another.
 func isolatedSubsets(subject podSelector, namespace string, isolators []isolator) (out []labels.Selector) {
 	if !subject.includesNamespace(namespace) {
 		return nil
@@ -148,9 +149,10 @@ func isolatedSubsets(subject podSelector, namespace string, isolators []isolator
 	return out
 }
 
-// emitClusterDefaultDeny emits the default deny of section i, which has no fixed list of namespaces, unless that of
-// another section includes it. The Baseline tier cannot deny ingress from networks, so each declared namespace also
-// gets a NetworkPolicy if the section selects all its pods. Doing so for other sections would multiply the output.
+// emitClusterDefaultDeny emits the default deny of section i, which has no fixed list of namespaces. It emits nothing
+// if another section's default deny covers the same pods. The Baseline tier cannot deny ingress from networks, so each
+// declared namespace also gets a NetworkPolicy if the section selects all its pods. Narrower sections get no such
+// NetworkPolicies, which would multiply the output.
 func (a *tierAssigner) emitClusterDefaultDeny(i int, remaining remainingRules) {
 	s := a.sections[i]
 	for j, t := range a.sections {

@@ -53,7 +53,8 @@ const (
 	DNSNames Widening = "dns-names"
 	// Layer7 allows a whole port where the original filters requests.
 	Layer7 Widening = "layer7"
-	// ExternalIngress applies an ingress denial only to pods where a ClusterNetworkPolicy must express it.
+	// ExternalIngress permits an ingress denial that blocks only pods, if a ClusterNetworkPolicy must express the
+	// denial. The ingress rules of that kind cannot match other sources.
 	ExternalIngress Widening = "external-ingress"
 	// ForwardedClients allows ingress from nodes along with ingress from everywhere outside the cluster.
 	ForwardedClients Widening = "forwarded-clients"

@@ -19,7 +19,8 @@ type filter struct {
 	// agentQuery matches at least the selected records. If isExact, it matches no others and has the user's limit.
 	agentQuery flow.Query
 	isExact    bool
-	// A record is selected if it matches always, and either all conditions or, if inverted, not all of them.
+	// A record is selected if the matcher always accepts it and it meets all conditions. If inverted is set, the record
+	// must fail at least one condition instead.
 	always     flow.Matcher
 	conditions []flow.Matcher
 	inverted   bool
@@ -121,7 +122,8 @@ func (f *filter) addOneEnd(ctx context.Context, r lookup.Resolver, flag string, 
 	return selectors, nil
 }
 
-// parseName parses a name. Only KIND/NAME gets the default namespace: a word or a label selector matches in all of them.
+// parseName parses a name. Only KIND/NAME gets the default namespace. A single word or a label selector matches in all
+// namespaces.
 func parseName(ctx context.Context, r lookup.Resolver, text string, s names.Syntax) (names.Name, error) {
 	n, err := r.Parse(ctx, text, s, names.Catalog{})
 	if n.Kind != names.Labels && strings.Contains(text, "/") {
@@ -196,7 +198,8 @@ func (f *filter) resolve(ctx context.Context, r lookup.Resolver, flag string, n 
 		u.problem = r.Check(ctx, n)
 	}
 	if lookup.MeansAPIServer(n) {
-		return end // it exists, even if the user may not read namespace default
+		// The API server exists, even if the user may not read its Service in namespace default.
+		return end
 	}
 	u.matches, u.searches = end.matchesEither, []flow.Query{{}}
 	if wider := end.agentSelectors(); wider != nil && flag != "--workload" {

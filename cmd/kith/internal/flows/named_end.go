@@ -16,8 +16,8 @@ import (
 type namedEnd struct {
 	names.Name
 	services []names.ServiceSpec
-	// literal, if not nil, matches a record's source as the agents read the name's text. That finds the pod db of a
-	// namespace svc that has been deleted, or that the user may not read.
+	// literal, if not nil, matches a record's source with the name's text as the agents interpret it. For example,
+	// svc/db then also matches the pod db in a namespace called svc, even if that namespace is deleted or unreadable.
 	literal flow.Matcher
 }
 

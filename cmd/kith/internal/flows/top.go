@@ -67,7 +67,8 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		if complete, err = collector.Cluster(ctx, k); err != nil {
 			return false, err
 		}
-		// The agents' times are exact, so an entry that only may have been used since then would be misleading.
+		// Drop the history's entries that were last recorded before --since. Such an entry may have been used later,
+		// but the agents' records show that with exact times.
 		stored.Records = slices.DeleteFunc(stored.Records, func(r flow.Record) bool { return r.Time.Before(v.Query.Since) })
 		stored.Until = time.Now()
 		stored.Sources = append(stored.Sources, cluster.FromAgents)

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// unconfirmedName is a name that the API server does not know, or could not be asked about. It is still valid if a
-// record has it, because records outlive pods.
+// unconfirmedName is a name that the API server does not know, or could not be asked about. The name is still valid if
+// it occurs in a flow record, because records outlive pods.
 type unconfirmedName struct {
 	flag      string // the flag with its value
 	problem   error  // the result of the lookup

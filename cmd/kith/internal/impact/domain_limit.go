@@ -8,8 +8,8 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// domainLimitEffects returns the policies in which a change closes or opens rules through their namespace's limit of
-// domain names, and a note for each that is closed afterward. They need not be among the changed policies.
+// domainLimitEffects returns the policies whose rules a change closes or reopens through the namespace's limit of
+// domain names. An affected policy need not have changed itself. notes describes what is closed after the change.
 func domainLimitEffects(before, after policy.Cluster) (affected []policy.Name, notes []string) {
 	was := map[policy.Name][]policykube.Problem{}
 	for _, p := range before.AllEnforced().Policies {

@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/diff"
 )
 
-// compareFirewalls adds the changes for hosts outside the cluster.
+// compareFirewalls adds to r how two versions of the NodeFirewalls differ for hosts outside the cluster.
 func (r *DiffReport) compareFirewalls(before, after []nodefirewall.Object, apiServer []netip.AddrPort) {
 	var network nodefirewall.Network
 	for _, endpoint := range apiServer {
@@ -52,7 +52,7 @@ func newFirewallChange(from nodefirewall.Change) Change {
 	return c
 }
 
-// describeClients lists the CIDRs or, if that is shorter, those that they leave out.
+// describeClients lists the CIDRs, or their complement if that list is shorter.
 func describeClients(cidrs []netip.Prefix) string {
 	var b netipx.IPSetBuilder
 	for _, cidr := range cidrs {
@@ -73,8 +73,9 @@ func describeClients(cidrs []netip.Prefix) string {
 	return prefix + output.Abbreviate(texts)
 }
 
-// firewallsToCompare returns the NodeFirewalls of m, and notes on those whose effect depends on an annotation. If
-// neither version has a confirmation, the cluster presumably keeps them, and each management list counts as confirmed.
+// firewallsToCompare returns the NodeFirewalls of m, with a note for each one whose effect depends on an annotation. If
+// neither m nor other has a confirmation annotation, every management list counts as confirmed, because the annotations
+// are then presumably kept only in the cluster.
 func firewallsToCompare(m, other manifest.Manifests) (objects []nodefirewall.Object, notes []string) {
 	confirmedInFiles := slices.ContainsFunc(slices.Concat(m.NodeFirewalls, other.NodeFirewalls), func(f manifest.NodeFirewall) bool { return f.Management.Confirmation != "" })
 	for _, f := range m.NodeFirewalls {

@@ -14,11 +14,12 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// checkPodAdmitted returns an error if admission refuses a DaemonSet's pods, so that a deleted one would not return.
+// checkPodAdmitted returns an error if admission refuses a DaemonSet's pods. The DaemonSet controller could then not
+// replace a deleted pod.
 func (i Installer) checkPodAdmitted(ctx context.Context, set *appsv1.DaemonSet) error {
 	pod := &corev1.Pod{ObjectMeta: *set.Spec.Template.ObjectMeta.DeepCopy(), Spec: set.Spec.Template.Spec}
 	pod.GenerateName = set.Name + "-"
-	// Policies often exempt the pods of DaemonSets.
+	// The pod names its DaemonSet as the owner, because admission policies often exempt the pods of DaemonSets.
 	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "DaemonSet", Name: set.Name, UID: set.UID, Controller: new(true)}}
 	_, err := i.API.CoreV1().Pods(Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	if !isAdmissionRefusal(err) {

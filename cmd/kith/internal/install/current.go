@@ -67,8 +67,9 @@ func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
 	return c, nil
 }
 
-// inferConfig sets Config without the agents' ConfigMap, so that a new configuration cannot turn node encryption off
-// by omission. After kith uninstall, it uses the saved settings. Otherwise the Nodes reveal encryptNodes.
+// inferConfig sets Config when the agents' ConfigMap is missing, so that a new configuration cannot turn node
+// encryption off by omission. After kith uninstall, it uses the saved settings. Otherwise it infers encryptNodes from
+// the Nodes' annotations.
 func (c *Current) inferConfig(ctx context.Context, k *cluster.Client) error {
 	if !c.Installed {
 		saved, err := Installer{Client: k}.SavedSettings(ctx)
@@ -136,7 +137,8 @@ func (c Current) CheckNotHelmManaged(advice string) error {
 // configCopyHint tells the operator where a deleted configuration survives.
 const configCopyHint = "A node with a running agent has a copy in the kubelet's directory, as pods/*/volumes/kubernetes.io~configmap/config/" + configKey
 
-// CheckConfigKnown returns an error if agents run but their ConfigMap is missing, so that Config is not theirs.
+// CheckConfigKnown returns an error if agents are installed but their ConfigMap is missing. Config may then differ from
+// the configuration that the agents use.
 func (c Current) CheckConfigKnown() error {
 	if c.Installed && c.configFile == nil {
 		return fmt.Errorf("the agents' ConfigMap %s is missing: restore their configuration with kith install --config FILE\n%s", cluster.DaemonSet, configCopyHint)
@@ -158,7 +160,7 @@ func (c Current) CheckSameManifests() error {
 	return nil
 }
 
-// Warnings describes what installing over the current objects does to settings that the list of changes omits.
+// Warnings describes the effects of a new installation on settings that do not appear in the list of changes.
 func (c Current) Warnings() []string {
 	if !c.Installed {
 		var kept []string

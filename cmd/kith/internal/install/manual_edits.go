@@ -29,7 +29,7 @@ func keepManualEdits(next *corev1.Container, installed corev1.Container) {
 	next.Resources.Requests = largerResources(next.Resources.Requests, installed.Resources.Requests)
 	next.Resources.Limits = largerResources(next.Resources.Limits, installed.Resources.Limits)
 	for name, limit := range next.Resources.Limits {
-		// The API server rejects a request above its limit.
+		// Raise the limit to the request, because the API server rejects a request above its limit.
 		if request := next.Resources.Requests[name]; request.Cmp(limit) > 0 {
 			next.Resources.Limits[name] = request
 		}

@@ -54,7 +54,8 @@ type rollout struct {
 	// changed holds the nodes that may run the change, and verified those on which it was seen to work.
 	changed  map[string]bool
 	verified []string
-	// unverified holds the nodes that an earlier attempt has reached, until their turn. They may still be broken.
+	// unverified holds the nodes that an earlier attempt has reached and may have broken, until this rollout updates
+	// each.
 	unverified map[string]bool
 }
 
@@ -146,7 +147,7 @@ func (r *rollout) finish(ctx context.Context) error {
 			return fmt.Errorf("delete DaemonSet %s/%s: %w", Namespace, wireGuardDaemonSet, err)
 		}
 	}
-	// The agents' DaemonSet comes last, because it marks the change as unfinished.
+	// Reset the agents' DaemonSet last, because its annotation marks the whole change as unfinished.
 	for _, name := range []string{wireGuardDaemonSet, cluster.DaemonSet} {
 		if err := r.setStrategy(ctx, name, appsv1.RollingUpdateDaemonSetStrategyType, nil); err != nil {
 			return err
@@ -178,8 +179,8 @@ func (r *rollout) run(ctx context.Context) error {
 	return nil
 }
 
-// readRevisions fails until the DaemonSet controller has recorded the current templates, and permanently if admission
-// refuses their pods.
+// readRevisions reads the current revision of each DaemonSet. It fails until the DaemonSet controller has recorded the
+// current templates. The error is permanent if admission refuses the new pods.
 func (r *rollout) readRevisions(ctx context.Context) error {
 	r.revisions = map[string]string{}
 	for _, name := range r.daemonSets {
@@ -335,7 +336,8 @@ func (r *rollout) prepare(ctx context.Context, b batch) ([]string, error) {
 		spec := r.template.Spec.DeepCopy()
 		spec.Containers, spec.InitContainers = spec.InitContainers[:1], nil
 		spec.NodeName = node
-		spec.PriorityClassName = "" // a full node would evict other pods for a critical one
+		// The pod has no priority class, because a full node would evict other pods for a critical one.
+		spec.PriorityClassName = ""
 		return runner.RunToCompletion(ctx, "pre-upgrade", *spec)
 	})
 	failed := runner.Clear(ctx)
@@ -354,7 +356,7 @@ func (r *rollout) prepare(ctx context.Context, b batch) ([]string, error) {
 }
 
 // replacePods deletes the outdated pods of one DaemonSet on the batch's nodes, and waits for their replacements. In a
-// verified batch, these must also be ready.
+// verified batch, it also waits until the replacements are ready.
 func (r *rollout) replacePods(ctx context.Context, name string, b batch) error {
 	var outdated map[types.UID]bool
 	return r.await(ctx, func() (pending waitState, err error) {

@@ -49,7 +49,8 @@ func (i Installer) objectsByKind(ctx context.Context) (map[string][]string, erro
 		plural, isKiths := strings.CutSuffix(crd.GetName(), "."+group)
 		kind, _, _ := unstructured.NestedString(crd.Object, "spec", "names", "kind")
 		versions, _, _ := unstructured.NestedStringSlice(crd.Object, "status", "storedVersions")
-		// A TrafficHistory protects nothing, and shows by itself that recording has stopped.
+		// An image need not support TrafficHistory. A history protects nothing, and shows by itself that recording has
+		// stopped.
 		if !isKiths || kind == "TrafficHistory" || len(versions) == 0 {
 			return nil
 		}
@@ -90,7 +91,8 @@ func askForKinds(ctx context.Context, runner *nodepod.Runner, node string) ([]st
 	if _, err := runner.Run(ctx, node, nodetask.Describe, nodetask.Request{}, &d); !lacksTask(err) {
 		return d.Kinds, err
 	}
-	// v0.3.0 has these kinds without the task Describe. It is also the first one with ProbePeers.
+	// The image lacks the task Describe. Among such images, only v0.3.0 supports the kinds below, and only v0.3.0 has
+	// the task ProbePeers.
 	_, err := runner.Run(ctx, node, nodetask.ProbePeers, nodetask.Request{}, new([]nodetask.Path))
 	if lacksTask(err) {
 		return nil, nil

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// pendingNodesError is the reason of a wait that depends on some nodes.
+// pendingNodesError names the nodes that a command is still waiting for, and the reason.
 type pendingNodesError struct {
 	nodes  []string
 	reason string

@@ -37,7 +37,7 @@ func (i Installer) purge(ctx context.Context, s Settings) error {
 		return err
 	}
 	if NodeTrafficOf(nodes) != (NodeTraffic{}) {
-		// An agent that does not confirm is no obstacle, because the cleanup removes the routes of its node.
+		// Continue even if an agent does not confirm, because the cleanup removes the routes of its node.
 		if _, err := i.limitNodeTraffic(ctx, ""); err != nil {
 			return err
 		}
@@ -55,7 +55,7 @@ func (i Installer) purge(ctx context.Context, s Settings) error {
 	}
 	report := cleanupReport{nodes: nodes, results: results, unfinished: unfinished, settings: s}
 	outcome := report.print(i)
-	// Keep the annotations of the other nodes, because they match the keys that are still on those nodes.
+	// Unfinished nodes keep their annotations, which match the keys that are still on their disks.
 	cleaned := slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool { return unfinished[n.Name] != "" })
 	if err := errors.Join(outcome, i.removeAPIState(ctx, cleaned)); err != nil {
 		return err
@@ -68,7 +68,8 @@ func (i Installer) purge(ctx context.Context, s Settings) error {
 	})
 }
 
-// taskPodPattern matches the name of a cleanup pod, which would keep equal failures of many nodes from being grouped.
+// taskPodPattern matches the name of a cleanup pod. The name is removed from errors, so that equal failures of many
+// nodes can be grouped.
 var taskPodPattern = regexp.MustCompile(`pod kith-cleanup-[a-z0-9]+`)
 
 // cleanNodes runs the cleanup on the nodes that are not in unfinished, and adds those on which it fails.
@@ -110,8 +111,8 @@ func (i Installer) cleanNodes(ctx context.Context, s Settings, nodes []corev1.No
 }
 
 // cleanupOrder returns the names of the nodes in groups, which are cleaned one after the other. If node traffic may
-// still use the mesh, the control plane comes last: a cleaned node can connect to the others, but they cannot connect
-// to it, and their kubelets may need a proxy or a registry there.
+// still use the mesh, the control plane comes last. Nodes that are not clean yet cannot connect to a cleaned node, and
+// their kubelets may need a proxy or a registry on the control plane.
 func cleanupOrder(nodes []corev1.Node) [][]string {
 	var first, last []string
 	usesMesh := NodeTrafficOf(nodes) != NodeTraffic{}
@@ -133,7 +134,8 @@ type cleanupReport struct {
 	settings   Settings
 }
 
-// print calls only those nodes clean that have verified it. It returns an error if the cleanup must be repeated.
+// print writes the outcome. It calls a node clean only if the node has verified its cleanup. It returns an error if the
+// cleanup must be repeated.
 func (r cleanupReport) print(i Installer) (err error) {
 	var unverified, unrecorded []string
 	for _, n := range r.nodes {

@@ -38,7 +38,7 @@ type NodeTraffic struct {
 	Sites bool
 }
 
-// NodeTrafficOf reads the agents' annotations.
+// NodeTrafficOf derives the NodeTraffic from the annotations that the agents have set on their Nodes.
 func NodeTrafficOf(nodes []corev1.Node) (t NodeTraffic) {
 	sites := map[string]bool{}
 	for _, n := range nodes {
@@ -51,8 +51,9 @@ func NodeTrafficOf(nodes []corev1.Node) (t NodeTraffic) {
 	return t
 }
 
-// MayEncryptNodes reports whether a node may route traffic to other nodes into the mesh. An earlier attempt to stop
-// that has removed the annotations, but an agent that was not running has kept its routes.
+// MayEncryptNodes reports whether a node may route traffic to other nodes into the mesh. It checks the configuration as
+// well as the annotations: an earlier uninstallation may have removed the annotations while a stopped agent kept its
+// routes.
 func MayEncryptNodes(nodes []corev1.Node, s Settings) bool {
 	values, _ := ParseValues(s.Config) // a Settings.Config is always valid YAML
 	text, _ := values["encryptNodes"].(string)
@@ -101,7 +102,9 @@ func (i Installer) limitNodeTraffic(ctx context.Context, value string) (unconfir
 		return nil, fmt.Errorf("change the annotation %s: %w", overlay.NodeTrafficAnnotation, err)
 	}
 	err = i.pollAndReport(ctx, min(i.Wait, confirmTimeout), func() error {
-		if err := annotate(); err != nil { // an agent's last write may have been under way
+		// Set the annotations again, because an agent's write may have been in flight when the agent lost its
+		// permission.
+		if err := annotate(); err != nil {
 			return err
 		}
 		var pending []string
@@ -181,8 +184,8 @@ func (i Installer) setNodeTraffic(ctx context.Context, value string) ([]corev1.N
 	return nodes, group.Wait()
 }
 
-// stillTunneling returns the agents that have not confirmed the annotation value, and the names of those of their nodes
-// that are reachable.
+// stillTunneling returns the agents that have not confirmed the annotation value. reachable names the nodes of these
+// agents, without the unreachable ones.
 func (i Installer) stillTunneling(ctx context.Context, agents []cluster.Agent, nodes []corev1.Node, value string) (left []cluster.Agent, reachable []string) {
 	byName := map[string]*corev1.Node{}
 	for j := range nodes {

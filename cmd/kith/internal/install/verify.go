@@ -36,8 +36,8 @@ type observation struct {
 	unrelated []status.Problem
 }
 
-// canRunPods reports whether a node can run pods on the host network. A Node that is NotReady only for lack of a pod
-// network can.
+// canRunPods reports whether a node can run pods on the host network. That includes a Node that is NotReady only
+// because it has no pod network.
 func canRunPods(n *corev1.Node) bool {
 	return !cluster.NodeUnreachable(n) && !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && (strings.Contains(c.Message, "container runtime is down") || strings.Contains(c.Message, "shutting down"))
@@ -160,12 +160,13 @@ func (c Change) canCause(code agentapi.Code) bool {
 	return false
 }
 
-// verifyBatch waits until the nodes of a batch work at least as well as before their update. Gossip is left to Verify:
-// pod traffic does not depend on it, and nodes with different gossip settings cannot exchange any.
+// verifyBatch waits until the nodes of a batch work at least as well as before their update. It leaves gossip to
+// Verify, because pod traffic does not depend on gossip, and nodes with different gossip settings cannot gossip with
+// each other.
 func (r *rollout) verifyBatch(ctx context.Context, nodes []string, before []status.Gap) error {
 	existed, faulty := map[status.Gap]bool{}, map[string]bool{}
 	for _, g := range before {
-		// A missing report is no reason to accept an agent that is not ready.
+		// An earlier AgentGap is not carried over: the new agent must be ready even if the old one sent no report.
 		if g.Kind != status.AgentGap && g.Kind != status.GossipGap {
 			existed[status.Gap{Kind: g.Kind, Node: g.Node, Peer: g.Peer}], faulty[g.Node] = true, true
 			faulty[g.Peer] = g.Peer != ""
@@ -252,7 +253,7 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 		}
 		last.gaps = append(last.gaps, last.undecided...)
 		for _, p := range last.problems {
-			// Waiting does not attach a pod: the operator must recreate it.
+			// Do not wait for PodNotAttached to clear, because it lasts until the operator recreates the pod.
 			if len(last.gaps) == 0 && p.Code != agentapi.CodePodNotAttached {
 				last.gaps = append(last.gaps, status.Gap{Kind: status.NodeGap, Node: p.Nodes[0], Detail: "kith status reports " + string(p.Code)})
 			}

@@ -27,10 +27,10 @@ type waitState struct {
 }
 
 // settleTime is the timeout of waits that involve neither an image pull nor an agent's start. It is shorter than the
-// general timeout, because a node may be broken meanwhile.
+// general timeout, because a node that the change has broken stays broken during the wait.
 func (i Installer) settleTime() time.Duration { return min(i.Wait, max(minSettleTime, i.Wait/4)) }
 
-// await polls until there are no gaps. Its timeout restarts whenever their number reaches a new low.
+// await polls until there are no gaps. Its timeout restarts whenever there are fewer gaps than ever before.
 func (i Installer) await(ctx context.Context, poll func() (waitState, error)) error {
 	progress, progressed, fewest := output.NewProgress(i.Out, i.settleTime()), time.Now(), math.MaxInt
 	return cluster.Poll(ctx, math.MaxInt64/2, func() error {

@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// WithServices returns known with the cluster's Services that n refers to, which a snapshot does not include.
+// WithServices returns known plus the cluster's Services that n refers to. It queries the API server, because a
+// snapshot has no Services.
 func (r Resolver) WithServices(ctx context.Context, n names.Name, known names.Catalog) (names.Catalog, error) {
 	if r.Client == nil || n.Kind != names.Service {
 		return known, nil

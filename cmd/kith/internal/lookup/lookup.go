@@ -166,7 +166,8 @@ func (r Resolver) notFound(ctx context.Context, n names.Name) error {
 		add(names.Namespace, "", metav1.ListOptions{})
 	}
 	for _, kind := range []names.Kind{names.Pod, names.Service, names.Deployment, names.StatefulSet, names.DaemonSet, names.CronJob} {
-		// Listing all pods of a large cluster takes too long for a suggestion.
+		// Pods are listed only within one namespace, because listing all pods of a large cluster takes too long for a
+		// suggestion.
 		if !noNamespace && (namespace != "" || slices.Contains(kindsOf(n.Kind), kind) && kind != names.Pod) {
 			add(kind, namespace, metav1.ListOptions{})
 		}
@@ -183,8 +184,8 @@ func (r Resolver) notFound(ctx context.Context, n names.Name) error {
 	return names.NotFound(n, known)
 }
 
-// similarLabelsFilter selects pods that help to correct the label selector n: those in other namespaces that it matches
-// or, if it covers all namespaces, those that have its first key.
+// similarLabelsFilter selects the pods from which to suggest a correction of the label selector n. If n has one
+// namespace, it selects the matching pods of all namespaces. Otherwise it selects the pods that have n's first key.
 func similarLabelsFilter(n names.Name) metav1.ListOptions {
 	if requirements, _ := n.Selector.Requirements(); n.SingleNamespace() == "" && len(requirements) > 0 {
 		return metav1.ListOptions{LabelSelector: requirements[0].Key()}

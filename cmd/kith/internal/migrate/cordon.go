@@ -10,7 +10,7 @@ import (
 const Taint = "kith.network/migrating"
 
 // cordonedByKith is the value of Taint if Kith cordoned the node. The taint has no value if the node was cordoned
-// already, or if release v0.2.0, which did not cordon, set it.
+// already. It also has none if release v0.2.0 set it, because that release did not cordon nodes.
 const cordonedByKith = "cordoned"
 
 func isMigrationTaint(t corev1.Taint) bool { return t.Key == Taint }

@@ -44,8 +44,8 @@ func (r *Runner) Clear(ctx context.Context) error {
 	return nil
 }
 
-// deletePod requests a graceful deletion, which lasts until the kubelet has stopped the pod, or an immediate one if the
-// kubelet cannot be expected to. since is the time of the first request.
+// deletePod deletes a pod gracefully, so that the pod remains until the kubelet has stopped it. It deletes the pod at
+// once if the pod never started, or if the kubelet is unreachable or too slow. since is the time of the first request.
 func (r *Runner) deletePod(ctx context.Context, pod *corev1.Pod, since time.Time) error {
 	options := metav1.DeleteOptions{}
 	terminating := pod.DeletionTimestamp != nil

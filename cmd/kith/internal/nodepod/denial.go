@@ -38,7 +38,7 @@ func failedServers(servers []netip.AddrPort, message string) []netip.AddrPort {
 // policyDenial returns the reason for which policies deny a client pod's connections to all of the servers. It returns
 // "" if they allow at least one.
 func policyDenial(c policy.Cluster, client *corev1.Pod, servers []netip.AddrPort) (reason string) {
-	// The client has exited, so the snapshot lacks it, and another pod may have its IP by now.
+	// Add the client to the snapshot, which lacks it because it has exited. Remove any pod that has reused its IP.
 	source := identity.Pod{Namespace: client.Namespace, Name: client.Name, Labels: client.Labels, Node: client.Spec.NodeName, Addresses: podIPs(client)}
 	c.Pods = append(slices.DeleteFunc(slices.Clone(c.Pods), func(p identity.Pod) bool {
 		return slices.ContainsFunc(p.Addresses, func(ip netip.Addr) bool { return slices.Contains(source.Addresses, ip) })

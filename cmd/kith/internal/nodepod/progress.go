@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// maxProgressReasons limits the lines of one printout, because a reason can contain a node's own addresses.
+// maxProgressReasons limits the lines of one printout. A reason can contain a node's own addresses, so there may be as
+// many reasons as nodes.
 const maxProgressReasons = 3
 
 // progressPrinter prints what the Runner's concurrent waits are waiting for, grouped by reason. The zero value prints
@@ -20,7 +21,7 @@ type progressPrinter struct {
 	out io.Writer
 
 	mu sync.Mutex
-	// reasons maps each node with a long wait to its latest reason. It has been collected since the time in collected.
+	// reasons maps each node with a long wait to its latest reason. collected is when the map was last reset.
 	reasons   map[string]string
 	collected time.Time
 	printed   time.Time
@@ -34,7 +35,8 @@ func (p *progressPrinter) waiting(node string, start time.Time, reason error) {
 	if p.out == nil || now.Sub(start) < output.ProgressInterval || now.Sub(p.printed) < output.ProgressInterval {
 		return
 	}
-	// Collect for a moment, so that the other waits poll too. An older collection is of waits that have ended.
+	// Collect reasons for a second before printing, so that the other waits can add theirs. Discard an old collection,
+	// because its waits have ended.
 	if now.Sub(p.collected) > output.ProgressInterval {
 		p.reasons, p.collected = map[string]string{}, now
 	}

@@ -90,8 +90,8 @@ func (c *clusterFacts) readCiliumFeatures(ctx context.Context, k *cluster.Client
 	}
 }
 
-// enabledKeys returns the feature's settings that turn it on. Besides "true", kube-proxy-replacement had the values
-// "strict", "partial" and "probe", and cluster-id is a number.
+// enabledKeys returns the settings that turn the feature on. It accepts any value that does not mean "off", because
+// kube-proxy-replacement had the values "strict", "partial" and "probe", and cluster-id is a number.
 func (f ciliumFeature) enabledKeys(settings map[string]string) (enabled []string) {
 	for _, key := range f.keys {
 		if value := strings.ToLower(strings.TrimSpace(settings[key])); !slices.Contains([]string{"", "false", "disabled", "0"}, value) {

@@ -42,7 +42,7 @@ func (c *clusterFacts) probePorts(ctx context.Context, runner *nodepod.Runner) {
 			n.noteProbeError(err)
 		}
 	})
-	// A probe fails also if the responder has stopped, and then says nothing about firewalls.
+	// Check that the responders still run. A failed probe to a stopped responder says nothing about firewalls.
 	c.forEachSupportedNode(ctx, func(n *node) {
 		if n.responderPod != "" {
 			if err := runner.CheckRunning(ctx, n.responderPod); err != nil {
@@ -70,7 +70,7 @@ func (n *node) isInSiteOf(other *node) bool {
 }
 
 // peersToProbe returns what the node with index i should probe: the next responding nodes of its site in name order,
-// and the public endpoints of hubs in other sites. Other nodes may be behind NAT.
+// and the public endpoints of hubs in other sites. It omits the other nodes of other sites, which may be behind NAT.
 func (c *clusterFacts) peersToProbe(i int) []nodetask.Peer {
 	n := c.nodes[i]
 	if !n.canProbe() {
@@ -122,7 +122,8 @@ func (c *clusterFacts) checkPorts(f findings, n *node) {
 	for _, p := range n.facts.BusyPorts {
 		remedy := fmt.Sprintf("Find it with \"ss -lntup\" and stop it, or change %s.", p.Setting)
 		if n.hasAgent && (c.configChanged.IsZero() || c.configChanged.After(n.agentCreated)) {
-			// An error would block the return to the previous configuration after an interrupted change.
+			// This is only a warning, because an error would block the return to the previous configuration after an
+			// interrupted change.
 			f.addWarning(problems.PreflightPortInUse, n.Name, "another process, or an agent with an earlier configuration, uses "+portName(p), "If it is not kith-agent: "+remedy)
 		} else {
 			f.addError(problems.PreflightPortInUse, n.Name, "another process uses "+portName(p), remedy)

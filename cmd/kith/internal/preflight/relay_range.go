@@ -9,7 +9,8 @@ import (
 )
 
 // checkRelayRange reports Service ranges that overlap the relay addresses. Once the cluster has a hub, the agents drop
-// all other traffic to those addresses. Pod CIDRs need no such check, because overlay.Grant rejects them there.
+// all but relayed traffic to the relay addresses. Pod CIDRs need no such check, because overlay.Grant rejects a pod
+// CIDR in that range.
 func (c *clusterFacts) checkRelayRange(f findings) {
 	add := f.addWarning
 	if slices.ContainsFunc(c.nodes, func(n *node) bool { return n.Endpoint != "" || n.Labels[overlay.SiteLabel] != "" }) {

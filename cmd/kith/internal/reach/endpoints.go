@@ -73,8 +73,8 @@ func hostEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manife
 	if !dotted {
 		return podEnds(ctx, r, pod, found)
 	}
-	// Cluster DNS names resolve to pods, which no domain rule matches. POD.SERVICE.NAMESPACE.svc is a pod of a headless
-	// Service.
+	// A cluster DNS name is not treated as a domain, because it resolves to pods, which no domain rule matches.
+	// POD.SERVICE.NAMESPACE.svc names a pod of a headless Service.
 	if parts := strings.Split(n.Name, "."); len(parts) > 3 && parts[3] == "svc" {
 		pod.Name, pod.Namespace = parts[0], parts[2]
 		return podEnds(ctx, r, pod, found)

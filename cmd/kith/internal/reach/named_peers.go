@@ -19,7 +19,8 @@ func namesAPIServer(n names.Name, known names.Catalog) bool {
 
 // noteNamedPeers prints what was assumed about the API server and the domains among ends.
 func (p Printer) noteNamedPeers(c policy.Cluster, ends []matrix.End) {
-	// If a policy names the API server, the note about its placeholders came with the manifests.
+	// Do not repeat the note about placeholders. manifest.Read has already returned it if a policy names the API
+	// server.
 	if slices.ContainsFunc(ends, matrix.End.IsAPIServer) && c.APIServerIsPlaceholder() && len(manifest.APIServerNotes(c)) == 0 {
 		fmt.Fprintln(p.Notes, "note:", manifest.PlaceholderAPIServerNote())
 	}

@@ -19,8 +19,8 @@ type causeFinder struct {
 	// publicIPs has the IPs from which each hub receives the packets of nodes in other sites, by hub and node.
 	publicIPs []map[string]netip.Addr
 	hasHub    bool
-	// cutOff contains the nodes that have a cause for the failure of all their tunnels, and withoutHub those that have
-	// one for their tunnels to other sites.
+	// cutOff contains the nodes for which a known cause explains the failure of all tunnels. withoutHub contains the
+	// nodes for which a known cause explains the failure of the tunnels to other sites.
 	cutOff, withoutHub map[string]bool
 }
 
@@ -166,7 +166,8 @@ func (f *causeFinder) siteMismatch(o observation) (agentapi.Problem, bool) {
 		p.Remedy = fmt.Sprintf("If it is in another network, "+relabel, b)
 		return problems.WithDefaults(p), true
 	}
-	// The API server reaches a node in the site of a hub at the node's own IP, so exec fails if that is behind NAT.
+	// If exec reaches a hub but not another node of the hub's site, that node is probably behind NAT. The API server
+	// connects to such a node at the node's own IP.
 	if f.nodes[a].Published {
 		a, b = b, a
 	}

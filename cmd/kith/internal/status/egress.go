@@ -51,7 +51,7 @@ func printEgressGateways(w io.Writer, nodes []cluster.NodeStatus) {
 }
 
 // missingEgressGateways returns a problem for each ready node that lacks an EgressGateway which another node reports.
-// An older agent cannot report this itself.
+// The CLI compares the reports, because an older agent does not know the kind and reports no problem.
 func missingEgressGateways(nodes []cluster.NodeStatus) (all []observation) {
 	names := map[string]bool{}
 	for _, n := range nodes {

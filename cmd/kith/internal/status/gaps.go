@@ -64,7 +64,8 @@ func meshGaps(r agentapi.Report, peers []string) (gaps []Gap) {
 		confirmed[w.Node] = w.Confirmed()
 	}
 	if totals.Confirmed == 0 && len(totals.Unconfirmed) == 0 {
-		totals.Confirmed = totals.Handshakes // the summary of an older agent has nothing closer
+		// An older agent's summary does not count confirmed tunnels, so its handshakes serve as an estimate.
+		totals.Confirmed = totals.Handshakes
 	}
 	const noTunnel = "no response through the tunnel from"
 	presumed := 0

@@ -62,8 +62,9 @@ func describeNodeFirewall(f *agentapi.NodeFirewall) [2]string {
 	return [2]string{cmp.Or(output.Abbreviate(names), "none"), strings.Join(ports, "; ")}
 }
 
-// CheckNodeFirewalls adds an error for the ready nodes that have rules of neither list of objects, which were read
-// before and after the reports. An agent that is too old, or whose watch is stuck, cannot report this itself.
+// CheckNodeFirewalls adds an error for the ready nodes whose rules match neither before nor after, which are the
+// NodeFirewalls as listed before and after the agents were queried. An agent that is too old, or whose watch is stuck,
+// cannot report the mismatch itself.
 func (c *Cluster) CheckNodeFirewalls(before, after []nodefirewall.Object) {
 	p := Problem{Problem: problems.WithDefaults(agentapi.Problem{
 		Code: agentapi.CodeNodeFirewallNotEnforced, Detail: "the node's rules are not those of the current NodeFirewalls",

@@ -127,7 +127,8 @@ func (d *FirewallDraft) addService(s *corev1.Service) {
 	delete(d.listeners, exposedPort{s.Spec.HealthCheckNodePort, corev1.ProtocolTCP})
 }
 
-// addPod adds a pod's hostPorts. The ports of a hostNetwork pod are among its node's sockets, if it listens on them.
+// addPod adds a pod's hostPorts. It skips a hostNetwork pod, because the node's sockets already include the ports on
+// which that pod listens.
 func (d *FirewallDraft) addPod(p *corev1.Pod) {
 	if p.Spec.HostNetwork || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
 		return
@@ -141,8 +142,9 @@ func (d *FirewallDraft) addPod(p *corev1.Pod) {
 	}
 }
 
-// protectedUse names what listens on a port of the nodes, if that normally has no clients outside the cluster. A rule
-// opens its port on every address, so one for a Service on the same port would expose it too.
+// protectedUse names the program that listens on a port of the nodes, if the program normally has no clients outside
+// the cluster. A rule opens its port on every address, so a rule for a Service on the same port would also expose the
+// program.
 func (d *FirewallDraft) protectedUse(p exposedPort) string {
 	const firstEphemeralPort, lastEphemeralPort = 32768, 60999
 	switch {
@@ -176,7 +178,8 @@ func (d *FirewallDraft) YAML() []byte {
 	var b bytes.Buffer
 	selector, _ := json.Marshal(d.selector) // cannot fail
 	name, matchAll := "nodes", "matchAll: [nodes]\n"
-	if string(selector) != "{}" { // drafts for different nodes must not replace each other
+	// The name includes a hash of the selector, so that drafts for different nodes do not replace each other.
+	if string(selector) != "{}" {
 		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE(selector))
 		matchAll = ""
 	}

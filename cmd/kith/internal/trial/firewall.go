@@ -104,7 +104,8 @@ func (f *firewallTrial) wait(parent context.Context, c confirmation) (keep bool,
 	return keep && err == nil, problems, err
 }
 
-// awaitPermanent waits until all nodes have the confirmed objects, and names the annotations that manifests lack.
+// awaitPermanent waits until all nodes have the confirmed objects. It first prints the confirmation annotations that
+// the user's manifests lack.
 func (f *firewallTrial) awaitPermanent(ctx context.Context, expiry time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(expiry), 2*connectTimeout))
 	defer cancel()

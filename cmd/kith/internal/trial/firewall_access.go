@@ -26,7 +26,8 @@ import (
 )
 
 const (
-	// minFirewallTrial leaves time for every kubelet to renew its Lease, which it does every ten seconds.
+	// minFirewallTrial is the shortest trial of a NodeFirewall. It leaves time for every kubelet to renew its Lease,
+	// which a kubelet does every ten seconds.
 	minFirewallTrial   = 30 * time.Second
 	connectTimeout     = 5 * time.Second
 	accessPollInterval = 2 * time.Second
@@ -37,7 +38,7 @@ type accessCheck struct {
 	*cluster.Client
 	out    io.Writer
 	agents []cluster.Agent
-	// before has the cluster's objects at the start, and exposures those of each agent's node.
+	// before has the cluster's NodeFirewalls at the start. exposures[i] is what the node of agents[i] exposed then.
 	before    []nodefirewall.Object
 	exposures []agentapi.Exposure
 	// unconfirmed has the trial's objects whose management list is not confirmed in the cluster yet.
@@ -59,7 +60,8 @@ func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewa
 	if a.agents, err = k.Agents(ctx); err != nil {
 		return nil, err
 	}
-	a.agents = slices.DeleteFunc(a.agents, func(agent cluster.Agent) bool { return agent.Object == nil }) // of deleted Nodes
+	// Skip the agents whose Node has been deleted.
+	a.agents = slices.DeleteFunc(a.agents, func(agent cluster.Agent) bool { return agent.Object == nil })
 	if err := cmp.Or(a.checkNothingExpires(objects), a.findUnconfirmed(objects)); err != nil {
 		return nil, err
 	}
@@ -242,7 +244,7 @@ func (a *accessCheck) awaitRules(ctx context.Context) error {
 	})
 }
 
-// nodesWithoutRules also updates a.publicPorts.
+// nodesWithoutRules returns the nodes that do not report that they enforce the objects. It also updates a.publicPorts.
 func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []cluster.NodeStatus) (behind []string) {
 	a.publicPorts = nil
 	for _, n := range nodes {
@@ -264,8 +266,8 @@ func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []c
 	return behind
 }
 
-// awaitListedClients waits until each unconfirmed list has admitted a connection that is not in known. This machine's
-// access alone proves nothing about a list: it may be a node, or be allowed by another rule.
+// awaitListedClients waits until each unconfirmed management list has admitted a connection that is not in known. This
+// machine's access alone proves nothing about a list, because the machine may be a node, or be allowed by another rule.
 func (a *accessCheck) awaitListedClients(ctx context.Context, known []agentapi.Exposure) error {
 	for _, o := range a.unconfirmed {
 		prompted := false
@@ -309,8 +311,8 @@ func (a *accessCheck) kubeletHeartbeats(ctx context.Context) (map[string]string,
 	return versions, cluster.RequestError("list", cluster.NewResource(coordinationv1.GroupName, "leases").In(corev1.NamespaceNodeLease), err)
 }
 
-// checkKubelets returns an error unless every kubelet has renewed its Lease. A kubelet may use a load balancer that
-// the agents and this machine bypass.
+// checkKubelets returns an error unless every kubelet has renewed its Lease. Kubelets need their own check, because
+// they may reach the API server through a load balancer that the agents and this machine bypass.
 func (a *accessCheck) checkKubelets(ctx context.Context, before map[string]string) error {
 	now, err := a.kubeletHeartbeats(ctx)
 	var silent []string

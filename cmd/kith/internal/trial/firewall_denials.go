@@ -17,14 +17,15 @@ import (
 )
 
 const (
-	// scannerPorts is the number of ports on which nothing listens that a client must try to count as a scanner.
+	// scannerPorts is the number of unserved ports that a client must try to count as a scanner.
 	scannerPorts = 5
-	// maxPrintedDenials keeps a scan from pushing the prompt off the screen.
+	// maxPrintedDenials limits the denials that are printed during a trial, so that a scan cannot push the prompt off
+	// the screen.
 	maxPrintedDenials = 20
 )
 
-// firewallDenials collects the records of the node firewall during a trial, and separates the clients that it has
-// broken from the scans that every public address receives.
+// firewallDenials collects the records of the node firewall during a trial. It separates the clients that the trial has
+// cut off from the port scans that every public address receives.
 type firewallDenials struct {
 	// filtersBefore has each node's firewall before the trial.
 	filtersBefore map[string]nodefirewall.Filter
@@ -36,7 +37,8 @@ type firewallDenials struct {
 
 func newFirewallDenials(a *accessCheck) *firewallDenials {
 	d := &firewallDenials{filtersBefore: map[string]nodefirewall.Filter{}, unservedPorts: map[netip.Addr][]uint16{}, distinct: map[string]flow.Record{}}
-	// What an unconfirmed trial denies must count again, so compare with the objects that it returns to.
+	// The baseline is the firewall after all earlier unconfirmed trials have expired. Otherwise, what such a trial
+	// denies would not count as a new denial.
 	at := time.Now()
 	for _, o := range a.before {
 		if o.InTrial && o.Window.Until.After(at) {
@@ -50,7 +52,8 @@ func newFirewallDenials(a *accessCheck) *firewallDenials {
 	return d
 }
 
-// add records r. If r is the first of its kind that the trial has caused, it returns the number of such kinds.
+// add records r. If r is a new distinct denial that the trial has caused, add returns the number of distinct denials so
+// far. Otherwise it returns 0.
 func (d *firewallDenials) add(r flow.Record) (count int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,8 +95,8 @@ func cutRecord(node string, c agentapi.CutConnection) flow.Record {
 	return r
 }
 
-// isExpected reports whether a denial is no reason to roll back. The purpose of a management list is to refuse new
-// clients, and some password guesser always has an SSH connection open.
+// isExpected reports whether a denial is no reason to roll back. Port scans are expected, and so are new clients that a
+// management list refuses. Cut SSH connections are expected too, because some password guesser always has one open.
 func (d *firewallDenials) isExpected(r flow.Record) bool {
 	toManagement := r.Why != nil && r.Tier == nodefirewall.ManagementTier
 	if r.Firewall == flow.TargetConnection {
@@ -121,12 +124,14 @@ func firewallQuery(since time.Time) flow.Query {
 	return flow.Query{Since: since, Firewall: true, Filter: flow.Filter{Verdict: flow.Denied}}
 }
 
-// follow prints new denials until ctx is done. Whether one is a problem is known only at the end of a scan.
+// follow prints new denials until ctx is done. It does not classify the denials, because a client may turn out to be a
+// scanner later.
 func (d *firewallDenials) follow(ctx context.Context, a *accessCheck, since time.Time) {
 	q := firewallQuery(since)
 	q.Follow = true
 	_ = a.Follow(ctx, a.agents, q, cluster.Follower{
-		Warn: func(string) {}, // the stream of the policies' records reports the same agents
+		// Warnings are dropped, because the stream of the policies' records warns about the same agents.
+		Warn: func(string) {},
 		OnRecord: func(r flow.Record) error {
 			d.addAndPrint(a.out, r)
 			return nil

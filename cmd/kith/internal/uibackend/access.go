@@ -27,7 +27,8 @@ func (ba *Backend) CheckAccess(ctx context.Context) error {
 	return err
 }
 
-// mayExecInAgents returns false only if the API server says so. Otherwise, the queries report their own errors.
+// mayExecInAgents reports whether the user may exec into the agents. It returns true if the access review fails,
+// because each query then reports its own error.
 func (ba *Backend) mayExecInAgents(ctx context.Context) bool {
 	review, err := ba.API.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
 		Spec: authorizationv1.SelfSubjectAccessReviewSpec{

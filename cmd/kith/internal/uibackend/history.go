@@ -59,7 +59,7 @@ func describeHistoryPeer(p flow.Party) ui.HistoryPeer {
 		}
 		return out
 	}
-	// A wider CIDR may start with an IP that never was a peer.
+	// Only a single IP becomes a target. The first IP of a wider CIDR may never have been a peer.
 	if cidrs := p.Summary.CIDRs; len(cidrs) > 0 && cidrs[0].IsSingleIP() {
 		out.Target = p.Address.String()
 		if p.Address.Is6() {
@@ -78,8 +78,8 @@ func describeHistoryPeer(p flow.Party) ui.HistoryPeer {
 	return out
 }
 
-// markSuperseded selects the entry that the map shows for each connection and direction, and marks the others. Times
-// are imprecise, so a denial remains until the connection was allowed later than the denial can have recurred.
+// markSuperseded selects the entry that the map shows for each connection and direction, and marks the others. An
+// entry's time is imprecise, so an allowed entry supersedes a denial only if it is newer by more than that imprecision.
 func markSuperseded(entries []ui.HistoryEntry) {
 	type connection struct {
 		client, server ui.HistoryPeer
