@@ -10,7 +10,7 @@ const (
 	CodeEgressGatewayUnavailable Code = "EgressGatewayUnavailable"
 	// CodeEgressGatewaysUnreadable means that the agent's RBAC role does not let it list EgressGateways.
 	CodeEgressGatewaysUnreadable Code = "EgressGatewaysUnreadable"
-	// CodeEgressGatewayNodeUnknown means that an EgressGateway lists a Node that does not exist, beside one that does.
+	// CodeEgressGatewayNodeUnknown means that some, but not all, of the Nodes that an EgressGateway lists do not exist.
 	CodeEgressGatewayNodeUnknown Code = "EgressGatewayNodeUnknown"
 	// CodeEgressDestinationIgnored means that a destination of an EgressGateway is never routed to a gateway.
 	CodeEgressDestinationIgnored Code = "EgressDestinationIgnored"

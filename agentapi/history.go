@@ -6,8 +6,8 @@ type History struct {
 	Entries int `json:"entries"`
 	// Coordinator is true for the agent that verifies the histories of all namespaces.
 	Coordinator bool `json:"coordinator,omitempty"`
-	// Reads and Writes count API requests. Conflicts counts the writes that another agent's write made fail, and Errors
-	// all other failures.
+	// Reads and Writes count API requests. Conflicts counts the writes that failed because another agent wrote first.
+	// Errors counts all other failures.
 	Reads     uint64 `json:"reads"`
 	Writes    uint64 `json:"writes"`
 	Conflicts uint64 `json:"conflicts"`

@@ -38,10 +38,10 @@ type NodeFirewall struct {
 	Audited         []string        `json:"audited,omitempty"`
 	Management      ManagementState `json:"management,omitempty"`
 	ManagementPorts []uint16        `json:"managementPorts,omitempty"`
-	// PublicManagementPorts are those that are open to all.
+	// PublicManagementPorts are the management ports that every address of an IP family may reach.
 	PublicManagementPorts []uint16 `json:"publicManagementPorts,omitempty"`
-	// Dropped and WouldDrop count the denied packets, and those that the audited objects would deny, by what they
-	// were addressed to: connection, served or unserved.
+	// Dropped counts the denied packets, and WouldDrop the packets that the audited objects would deny. The key is what
+	// a packet was addressed to: connection, served or unserved.
 	Dropped   map[string]uint64 `json:"dropped,omitempty"`
 	WouldDrop map[string]uint64 `json:"wouldDrop,omitempty"`
 }
@@ -55,8 +55,8 @@ type Exposure struct {
 	Listeners []Listener `json:"listeners"`
 	// ManagementPorts includes those that the NodeFirewalls on this node add.
 	ManagementPorts []uint16 `json:"managementPorts"`
-	// ManagementClients are the sources outside the cluster of the answered connections to these ports that conntrack
-	// knows, including recently closed ones.
+	// ManagementClients are the clients outside the cluster that have an answered connection to a management port. The
+	// list comes from conntrack, so it includes recently closed connections.
 	ManagementClients []netip.AddrPort `json:"managementClients,omitempty"`
 	// Cut lists the established TCP sockets whose clients the firewall denies, even if they are idle.
 	Cut []CutConnection `json:"cut,omitempty"`

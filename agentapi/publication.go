@@ -13,7 +13,7 @@ import (
 const (
 	// StatusAnnotation is the Lease annotation that contains the result of Report.Publication.
 	StatusAnnotation = "kith.network/status"
-	// StatusRequestAnnotation asks the agent to publish now. The agent removes it when it does.
+	// StatusRequestAnnotation asks the agent to publish now. The agent removes the annotation when it publishes.
 	StatusRequestAnnotation = "kith.network/status-requested"
 	// StatusLeaseLabel is on each of these Leases, with the value "true".
 	StatusLeaseLabel = "kith.network/agent-status"

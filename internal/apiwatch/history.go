@@ -12,11 +12,12 @@ import (
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// historyPageSize is larger than paging.PageSize, because a History needs only the objects' metadata.
+// historyPageSize is the number of objects per page in RecordHistory's list. It is larger than paging.PageSize, because
+// a History needs only the objects' metadata.
 const historyPageSize = 2000
 
-// History holds every Digest that a collection has had since RecordHistory was called. A node that reports one of them
-// has all changes from before that call, however fast the collection changes.
+// History holds every Digest that a collection has had since RecordHistory was called. A node that reports one of these
+// digests has all changes from before that call, however fast the collection changes.
 type History struct {
 	mu      sync.Mutex
 	digests map[string]bool

@@ -59,8 +59,8 @@ type Monitor struct {
 
 type monitorKey struct{}
 
-// Observe returns a context under which every Source that runs reports to m. The Monitor travels in the context, so
-// that no watch can be left out, and so that the exported constructors of the watches need no internal type.
+// Observe returns a context under which every Source that runs reports to m. Passing the Monitor in the context ensures
+// that no watch is left out. It also keeps this internal type out of the watches' exported constructors.
 func (m *Monitor) Observe(ctx context.Context) context.Context {
 	return context.WithValue(ctx, monitorKey{}, m)
 }

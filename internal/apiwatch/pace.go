@@ -25,10 +25,11 @@ const (
 	// after a silent watch.
 	staleMargin = 20 * time.Second
 
-	// listTimePerObject limits the precautionary lists of all nodes together to about 2,000 objects per second and
-	// resource.
+	// listTimePerObject is the time per node and object over which precautionary lists are spread. It limits these
+	// lists of all nodes together to about 2,000 objects per second and resource.
 	listTimePerObject = 500 * time.Microsecond
-	// pageTimeout exceeds the API server's own default limit of one minute.
+	// pageTimeout limits the request for one page of a list. It exceeds the API server's own default limit of one
+	// minute.
 	pageTimeout = 70 * time.Second
 
 	firstRetryDelay = 500 * time.Millisecond
@@ -51,7 +52,7 @@ func (p pace) watchDuration(s State) time.Duration {
 	return (period - rand.N(period/8)).Round(time.Second)
 }
 
-// listSpread returns the time over which the nodes spread one list each of a collection.
+// listSpread returns the period over which the nodes spread their lists of a collection with this many objects.
 func (p pace) listSpread(objects int) time.Duration {
 	return time.Duration(p.nodes) * time.Duration(objects) * listTimePerObject
 }

@@ -18,7 +18,8 @@ var (
 	errAhead       = errors.New("the API server's resource version went back, as after an etcd restore")
 	errInterrupted = errors.New("the watch was interrupted")
 	errSilent      = errors.New("the watch is silent")
-	// errUnconfirmed is not a failure, because a server need not send bookmarks.
+	// errUnconfirmed means that a watch ended on time, but did not confirm the store. That is not a failure, because a
+	// server need not send bookmarks.
 	errUnconfirmed = errors.New("the watch ended without reaching the API server's resource version")
 )
 

@@ -78,7 +78,8 @@ func (w *Watch[T]) Run(ctx context.Context) error {
 	return nil
 }
 
-// List returns the objects by name, and whether they are known: they have been listed, or the CRD is missing.
+// List returns the objects, sorted by name. known is true once a list has succeeded, or has shown that the CRD is
+// missing.
 func (w *Watch[T]) List() (all []T, known bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -58,7 +58,8 @@ func (w *Watch[T]) ApplyStatus(ctx context.Context, object *unstructured.Unstruc
 	})
 }
 
-// writeStatus returns nil if the object was changed or deleted meanwhile, because the watch then triggers a new write.
+// writeStatus calls write with a served API version. It returns nil if the object was changed or deleted meanwhile,
+// because the watch then triggers a new write.
 func (w *Watch[T]) writeStatus(name string, write func(schema.GroupVersionResource) error) error {
 	if err := w.client.withAnyVersion(write); err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 		return fmt.Errorf("write the status of %s/%s: %w", w.kind.Resource.Resource, name, err)

@@ -21,11 +21,14 @@ const PingInterval = time.Second
 
 const (
 	lostPingsUntilDown = 4
-	// lostPingsUntilFirstVerdict leaves time for the first tunnel probe, in case the gateway filters pings.
+	// lostPingsUntilFirstVerdict is the number of lost pings after which a gateway that has never replied is Down. It
+	// leaves time for the first tunnel probe, because the gateway may filter pings.
 	lostPingsUntilFirstVerdict = 7
-	// lostPingsUntilFiltered exceeds the time in which tunnel probes detect an outage.
+	// lostPingsUntilFiltered is the number of lost pings after which a gateway that still answers tunnel probes is
+	// assumed to filter pings, and is Up again. By then, the probes would have detected a real outage.
 	lostPingsUntilFiltered = 15
-	// agentTimeout exceeds the time that an agent needs to restart, because a switch resets connections.
+	// agentTimeout is how long tunnel probes may go unanswered before a gateway is AgentDown. It exceeds the time that
+	// an agent needs to restart, because switching gateways resets connections.
 	agentTimeout = time.Minute
 )
 

@@ -82,8 +82,9 @@ func (o Object) SelectsNamespace(labels Labels) bool {
 	return matches(o.Subject.NamespaceSelector, labels)
 }
 
-// matches evaluates a selector without validating it. No object has an invalid label key or value, so such a selector
-// still has an exact meaning. An unknown operator matches everything, so that the object fails closed.
+// matches evaluates a selector without validating it. No pod or namespace has an invalid label, so a selector with an
+// invalid key or value still has an exact meaning. An unknown operator matches everything, so that the object fails
+// closed.
 func matches(s metav1.LabelSelector, labels Labels) bool {
 	for key, want := range s.MatchLabels {
 		if got, ok := labels.Lookup(key); !ok || got != want {
@@ -106,7 +107,8 @@ func matches(s metav1.LabelSelector, labels Labels) bool {
 	})
 }
 
-// Parse converts a spec. An invalid one yields a rejected object with the widest scope that it could have meant.
+// Parse converts a spec. An invalid spec yields a rejected object with the widest scope that its author could have
+// meant.
 func Parse(spec Spec) Object {
 	var p specParser
 	o := Object{Subject: p.parseSubject(spec.Subject), Nodes: p.parseNodes(spec.Nodes), Addresses: p.parseAddresses(spec.Addresses)}

@@ -13,7 +13,8 @@ type Rules struct {
 	Local []netip.Addr
 	// Internal is the result of InternalRanges.
 	Internal []netip.Prefix
-	// Routed covers the allowed IPs that gateways have or may get on this node. They may send only replies from them.
+	// Routed covers the allowed IPs that gateways have or may get on this node. The rules accept a packet from these
+	// IPs through the tunnel only if it is a reply.
 	Routed []netip.Prefix
 	// Mark holds the bits of the packet mark that select the routes to gateways.
 	Mark uint32
@@ -22,7 +23,8 @@ type Rules struct {
 // Serves reports whether this node is one of the gateways of an accepted object.
 func (r Rules) Serves(o Object) bool { return o.Accepted() && slices.Contains(o.Nodes, r.Node) }
 
-// LocalAddresses returns the addresses that a node serves and has among those of its interfaces, sorted.
+// LocalAddresses returns the sorted addresses that are both on a node's interfaces and in an object that the node
+// serves.
 func LocalAddresses(objects []Object, node string, interfaces []netip.Addr) (out []netip.Addr) {
 	for _, o := range objects {
 		if (Rules{Node: node}).Serves(o) {

@@ -86,7 +86,7 @@ func joinOverlapping(all []Gap) (joined []Gap) {
 	slices.SortFunc(all, func(a, b Gap) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Cause, b.Cause), a.From.Compare(b.From))
 	})
-	ofAllNodes := 0 // these sort first
+	ofAllNodes := 0 // counts the gaps without a node, which sort first
 	for _, g := range all {
 		last := len(joined) - 1
 		switch {

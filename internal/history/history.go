@@ -45,8 +45,8 @@ type History struct {
 	NextCheck time.Time
 	Gaps      []Gap
 	Entries   []Entry
-	// Namespaces has the labels of the namespaces that the entries refer to, by name. Those of a missing one are
-	// unknown.
+	// Namespaces has the labels of the namespaces that the entries refer to, by name. The labels of a namespace that is
+	// not in the map are unknown.
 	Namespaces map[string]Namespace
 }
 

@@ -15,7 +15,8 @@ const (
 )
 
 const (
-	// reservedBytes is the part of MaxBytes for the gaps, with node names of the maximum length, and the header.
+	// reservedBytes is the part of MaxBytes that entries cannot use. It has room for the header, and for MaxGaps gaps
+	// with node names of the maximum length.
 	reservedBytes = MaxGaps*360 + 2048
 	// entryOverhead is the size of an entry's JSON without the values of its variable fields, with all flags set.
 	entryOverhead = 240
@@ -52,8 +53,8 @@ func (h *History) applyLimits() []Gap {
 	return gaps
 }
 
-// OverflowGap returns the gap that results from not storing e. It extends to the time until which agents would not
-// refresh the entry.
+// OverflowGap returns the gap that results from not storing e. The gap lasts until the entry's next refresh, because
+// agents do not try to store further connections of that kind before then.
 func OverflowGap(e Entry) Gap {
 	g := Gap{Cause: CauseOverflow, From: e.FirstSeen, Until: e.LastSeen.Truncate(time.Hour).Add(time.Hour + RefreshInterval)}
 	if e.Verdict == Denied {

@@ -30,7 +30,7 @@ func (s ServiceSpec) Object() Object {
 	return Object{Kind: Service, Namespace: s.Namespace, Name: s.Name}
 }
 
-// Pods returns the name of the pods that the Service selects. It returns false if the Service has no selector.
+// Pods returns a Name that matches the pods that the Service selects. It returns false if the Service has no selector.
 func (s ServiceSpec) Pods() (Name, bool) {
 	return Name{Kind: Labels, Namespace: s.Namespace, Selector: labels.SelectorFromSet(s.Selector)}, len(s.Selector) > 0
 }

@@ -23,7 +23,7 @@ func BootScript(in Input, lease time.Duration) string {
 		return ""
 	}
 	in.Logging, in.Network.LostNodes = Logging{}, nil
-	// The host's own configuration may have restored an older copy of the table.
+	// The script first deletes the table, because the host's own configuration may have restored an older copy.
 	script := fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\n", Table) + Compile(in).AsTable(Table)
 	if Enforced(in.Objects, in.Network, in.Now).Restricted {
 		script += fmt.Sprintf("add element inet %s %s { %d timeout %.0fs }\n", Table, LeaseSet, identity.TCP, min(lease, maxBootLease).Seconds())

@@ -23,7 +23,8 @@ func families() []family {
 	}
 }
 
-// match is a disjunction: a packet matches if it matches all expressions of one alternative. Each becomes a rule.
+// match is a disjunction: a packet matches if it matches all expressions of one alternative. Each alternative becomes a
+// rule.
 type match [][]ruleset.Expr
 
 func when(all ...ruleset.Expr) match { return match{all} }
@@ -55,8 +56,8 @@ func (m match) goTo(chain string) []ruleset.Rule {
 	return m.then(ruleset.Verdict{Kind: ruleset.Goto, Chain: chain})
 }
 
-// tableBuilder collects chains and sets. Lists are named by a hash of their elements and so never change, because
-// deleting from an interval set is slow.
+// tableBuilder collects chains and sets. A set of addresses or ports is named by a hash of its elements. An update
+// therefore replaces the set instead of editing it, because deleting from an interval set is slow.
 type tableBuilder struct{ ruleset.Ruleset }
 
 func (b tableBuilder) addChain(name string, rules ...[]ruleset.Rule) string {

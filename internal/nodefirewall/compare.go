@@ -19,7 +19,7 @@ type Change struct {
 	Nodes   string // describes the nodes by their labels
 	Allowed bool   // the new verdict
 	From    []netip.Prefix
-	// Ports has the protocol 0 for all protocols without ports.
+	// Ports are the affected ports. A range with the protocol 0 represents all protocols without ports.
 	Ports []PortRange
 	// OnlyToPods limits Ports, which are management ports, to connections that the node forwards to a pod.
 	OnlyToPods    bool
@@ -92,7 +92,8 @@ func describeNodes(all []Object, nodeLabels labels.Set) string {
 }
 
 func compareFilters(nodes string, before, after Filter) (changes []Change) {
-	// Many port ranges have the same sources, and a list may be long.
+	// The differences are cached by the rules that match. Many port ranges have the same sources, and a list of sources
+	// may be long.
 	cache := map[[2]string][2][]netip.Prefix{}
 	lostAndGained := func(s service) [2][]netip.Prefix {
 		key := [2]string{before.matchingRules(s), after.matchingRules(s)}

@@ -63,12 +63,14 @@ type packetView struct {
 	port   ruleset.Field
 }
 
-// conntrackView gives both directions of a connection the same verdict, by the port before DNAT.
+// conntrackView identifies a connection by its client and its port before DNAT, as conntrack has them. Both directions
+// therefore get the same verdict.
 func conntrackView() packetView {
 	return packetView{func(f family) ruleset.Field { return f.client }, ruleset.OriginalDestinationPort}
 }
 
-// headerView is for received packets without a conntrack entry, to which no DNAT applies.
+// headerView identifies a connection by the packet's headers. It is for received packets without a conntrack entry, to
+// which no DNAT applies.
 func headerView() packetView {
 	return packetView{func(f family) ruleset.Field { return f.source }, ruleset.DestinationPort}
 }
@@ -102,7 +104,7 @@ func (c compiler) addEnforcement() {
 		decide, when().goTo(c.addDenial(Denial{Target: flow.TargetConnection, Reply: true}))))
 	c.addBaseChain("output", "output", enforcePriority, reply)
 
-	// Traffic between pods pays only for the test of the conntrack status.
+	// The forward chain tests for DNAT first, so that direct traffic between pods costs only that one test.
 	c.addBaseChain("forward", "forward", enforcePriority, when(ruleset.Translated{}).goTo(c.addChain("translated",
 		inDirection(ruleset.Original).and(viaUnderlay(ruleset.InInterface)).goTo(c.addChain("to_backend", decide, c.denyServed(Denial{}))),
 		reply)))
@@ -170,7 +172,8 @@ func (c compiler) addFilter(f Filter, v packetView, reopened match) string {
 	if !f.Restricted || v.port == headerView().port {
 		return filter
 	}
-	// See Filter.aliasesManagementPort.
+	// The restriction also applies if DNAT leads from another port to a management port. See
+	// Filter.aliasesManagementPort.
 	alias := c.addHashedChain("alias", slices.Concat(c.portIn(v.port, ports), c.managementClients(f, packetView{v.client, ruleset.ServerPort}, reopened)).goTo(filter))
 	toManagement := when(ruleset.Translated{}).and(c.portIn(ruleset.ServerPort, ports)).and(c.addressIn("nodes", serverAddress, f.Nodes))
 	return c.addHashedChain("restricted", toManagement.goTo(alias), when().goTo(filter))

@@ -36,7 +36,7 @@ type rollout struct {
 // Conditions returns the conditions of each object, by name.
 func Conditions(all []Object, nodes []ReportingNode, n Network, now time.Time) map[string][]metav1.Condition {
 	rollouts, publicByVersion := map[string]rollout{}, map[string][]uint16{}
-	n.LostNodes = nil // the nodes report this themselves
+	n.LostNodes = nil // each node reports the ports that it has reopened for lost nodes
 	for _, node := range nodes {
 		selected := Select(all, node.Labels)
 		want := Version(selected)

@@ -60,7 +60,7 @@ func AsWritten(selected []Object, n Network) Filter {
 }
 
 // Audited returns the filter whose denials audit mode reports, and whether any object is audited. An expired object is
-// left out, or the remains of a trial would hide what a draft denies.
+// left out. Otherwise, an object left over from a trial would hide what a draft denies.
 func Audited(selected []Object, n Network, now time.Time) (Filter, bool) {
 	f := AsWritten(slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return o.Window.Lapsed(now) }), n)
 	return f, slices.ContainsFunc(f.Objects, func(o Object) bool { return !o.EnforcedAt(now) })
@@ -85,8 +85,8 @@ func (f Filter) PublicManagementPorts() []uint16 {
 	})
 }
 
-// AwaitedNodes returns the lost nodes for which the control plane ports are open to everybody. The operator rules this
-// out for a site by listing its address.
+// AwaitedNodes returns the lost nodes for which the control plane ports are open to everybody. A node is not awaited if
+// management.from lists one of its public addresses.
 func (f Filter) AwaitedNodes() (names []string) {
 	for _, n := range f.LostNodes {
 		if !slices.ContainsFunc(f.Objects, func(o Object) bool { return slices.ContainsFunc(n.Addresses, o.Management.Lists) }) {

@@ -70,7 +70,8 @@ func TestCompareListsExactlyTheChangedConnections(t *testing.T) {
 						return p.Protocol == 0 && c.Protocol == 47 || p.Protocol == c.Protocol && p.First <= port && port <= p.Last
 					})
 			})
-			// A change of a management port need not apply to pods, nor one of the DHCP port to the node.
+			// An unchanged verdict may be listed in two cases. A change of a management port need not apply to pods,
+			// and the node's own DHCP port is always open.
 			if was != is && !listed || was == is && listed && !toPod && port != 68 {
 				t.Fatalf("seed %d, %+v: got listed %t for a change from %t to %t: %+v", seed, c, listed, was, is, changes)
 			}

@@ -12,14 +12,15 @@ import (
 // LogGroup is the NFLOG group of the firewall. A packet's log prefix is the [Denial.Chain] that denied it.
 const LogGroup = 7956
 
-// OverflowSuffix follows the log prefix of a packet that exceeded the rate limit, and represents all others that did.
+// OverflowSuffix follows the log prefix of a packet that exceeded the rate limit. Such a packet represents all packets
+// over the limit.
 const OverflowSuffix = " overflow"
 
 const (
 	// repeatSeconds is how long further packets of a logged connection are not logged, so that retransmissions and
 	// audited transfers do not exhaust the rate limit.
 	repeatSeconds = 10
-	// The rate limits of each denial chain, in connections per second. A burst may use burstSeconds of them.
+	// The rate limits of each denial chain, in connections per second. The burst size is burstSeconds times the rate.
 	servedLogRate   = 100
 	unservedLogRate = 10
 	burstSeconds    = 5
@@ -142,7 +143,8 @@ func (c compiler) addLogging(d Denial) string {
 		}
 	}
 	overflow := c.addChain("overflow_"+d.Chain(), log(d.Chain()+OverflowSuffix, 1))
-	// The set is updated before the packet is logged, so that the agent finds the element. Only the first limit applies.
+	// The set is updated before the packet is logged, so that the agent finds the element. The log rule's own rate
+	// limit is twice as high as the overflow rule's, so it is never reached.
 	return c.addChain("log_"+d.Chain(), skipRepeats,
 		when(ruleset.Beyond{PerSecond: servedLogRate, Burst: burstSeconds * servedLogRate}).goTo(overflow), remember, log(d.Chain(), 2*servedLogRate))
 }

@@ -24,8 +24,8 @@ type Network struct {
 	// NATAddresses are the addresses from which nodes may appear, but which other hosts may share. They reach only the
 	// control plane ports.
 	NATAddresses []netip.Prefix
-	// LostNodes are the nodes behind NAT that do not respond. They may return from any address, and cannot announce it
-	// without the API server.
+	// LostNodes are the nodes behind NAT that do not respond. Such a node may return from any address, and must reach
+	// the API server to announce that address.
 	LostNodes      []NATNode
 	APIServerPorts []uint16
 	WireGuardPort  uint16 // of the first lane

@@ -27,7 +27,7 @@ const (
 	ConfirmedAnnotation = "kith.network/management-confirmed"
 	// TrialAnnotation marks the objects that kith policy apply has created or suspended.
 	TrialAnnotation = "kith.network/trial"
-	// TrialSuffix follows the name of a suspended object in that of its new version.
+	// TrialSuffix is appended to the name of a suspended object to form the name of its new version.
 	TrialSuffix = "-trial"
 	// LastAppliedAnnotation is where kubectl apply records the manifest.
 	LastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"

@@ -42,7 +42,7 @@ func Parse(u *unstructured.Unstructured) Object {
 		p.parseManagement(spec["management"])
 	}
 	if p.Management.Requested && len(p.Errors) == 0 {
-		// Users commit this digest, so its computation must never change.
+		// The computation of this digest must never change, because users keep the digest in their manifests.
 		p.Management.Digest = shortHash(selectorTerms(p.Selector), ipSet(p.Management.From).Prefixes(), p.Management.Ports)
 	}
 	p.parseRules(restoreNullLists(spec["ingress"], u.GetAnnotations()[LastAppliedAnnotation]))
@@ -234,7 +234,8 @@ func (p *parser) parseManagement(value any) {
 	m.Ports = sortedSet(m.Ports)
 }
 
-// parseAnnotations reads the mode and the enforcement window. Like a policy, an object with invalid ones is enforced.
+// parseAnnotations reads the mode and the enforcement window. Like a policy, an object with invalid annotations is
+// enforced.
 func (p *parser) parseAnnotations(all map[string]string) {
 	const prefix = "metadata.annotations."
 	if text, present := all[identity.ModeKey]; present {

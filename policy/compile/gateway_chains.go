@@ -72,7 +72,8 @@ func (r *exceptionRules) putGatewayChains() {
 	} {
 		g.addFamily()
 	}
-	// One commit blocks a pod's veth and deselects the pod, so a packet in flight may have matched no rule above.
+	// This rule drops packets from a closed veth. One commit both closes a pod's veth and deselects the pod, so a
+	// packet in flight may have matched no rule above.
 	r.add(chainGatewayGuard, rule.Drop(string(NoGateway), rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetOpened)))
 	for _, spec := range gatewayChains {
 		r.writer.desired.putChain(ruleset.Chain{ChainSpec: spec, Rules: r.rulesByChain[spec.Name]})
@@ -105,13 +106,15 @@ func (g gatewayRules) addFamily() {
 	}
 	if hasRoutes {
 		g.add(chainGatewayReplies, rule.Drop(string(Unsolicited), rule.InSet(routed, f.source)))
-		// gateway_replies has verified that such an error belongs to a connection through the gateway.
+		// ICMP errors from routed destinations may arrive through the tunnel. gateway_replies has already verified that
+		// such an error belongs to a connection through the gateway.
 		g.add(base.ChainMeshErrors, rule.Goto(base.ChainICMPErrorTypes, rule.InSet(routed, f.source), rule.NotInSet(f.source, g.internal)))
 	}
 	if slices.ContainsFunc(g.Objects, g.Serves) {
 		g.add(base.ChainFromMesh, rule.Jump(chainGatewayAdmit, selected))
 		for _, device := range Devices {
-			// Another table's DNAT, or a commit, can change whether an admitted packet is selected.
+			// The guard drops all other traffic from the tunnel to external IPs. A packet that was admitted may no
+			// longer be selected here, after a commit or another table's DNAT.
 			g.add(chainGatewayGuard, rule.Drop(string(NoGateway), rule.InInterface(device), rule.InSet(f.clusterSet, f.source), rule.NotInSet(f.destination, g.internal)))
 		}
 	}
@@ -144,7 +147,8 @@ func (g gatewayRules) addObject(o egress.Object) {
 		add(chainGatewayAdmit, rule.Accept(fromPod, toDestination))
 		add(chainGatewaySources, rule.New(fromPod, toDestination, ruleset.SourceNAT{To: source, RandomPort: true}))
 		add(chainGatewayLeaving, rule.Accept(ofPod, toDestination, rule.InSet(permitted, f.source)))
-		// The source node accepts only the destinations from this peer, so an error from elsewhere needs a new source.
+		// An ICMP error whose source is not one of the destinations gets the server's IP as its source. The pod's node
+		// accepts no other external source from this peer.
 		add(chainGatewayErrors, rule.Accept(ofPod, ofServer, rule.InSet(destinations, f.source), rule.NotInSet(f.source, g.internal)))
 		if !g.writer.cannotSetSource {
 			add(chainGatewayErrors, rule.Accept(ofPod, ofServer, reply, g.icmp, ruleset.SourceToServer{Field: f.source}))

@@ -139,8 +139,9 @@ func peersOf(p policy.Policy) (all []policy.Peer) {
 	return all
 }
 
-// addressVariants returns the variants of one party, and copies of them with an IP on each side of every CIDR boundary
-// that lies within the party's possible IPs. others are the variants of the other party, whose policies have the CIDRs.
+// addressVariants returns parties, which are the variants of one party, followed by copies with other IPs. It adds an
+// IP on each side of every CIDR boundary within the party's possible IPs. The CIDRs come from the policies that select
+// others, which are the variants of the other party.
 func addressVariants(parties, others []flow.Party, evaluators []*flowEvaluator) []flow.Party {
 	p := parties[0]
 	if p.Summary == nil {
@@ -152,7 +153,7 @@ func addressVariants(parties, others []flow.Party, evaluators []*flowEvaluator) 
 			isPossible := slices.ContainsFunc(p.Summary.CIDRs, func(c netip.Prefix) bool {
 				return c.Contains(p.Address) && c.Contains(a) && c.Overlaps(boundary) && c.Bits() < boundary.Bits()
 			})
-			// The widened CIDR of external hosts may include the pod network, where they cannot be.
+			// An external host gets no IP of the pod network, although its widened CIDR may include that network.
 			inPodNetwork := others[0].Summary != nil && slices.ContainsFunc(others[0].Summary.CIDRs, func(c netip.Prefix) bool { return c.Contains(a) })
 			if isPossible && (podName(p) != "" || !inPodNetwork) && !slices.Contains(addresses, a) {
 				addresses = append(addresses, a)

@@ -13,13 +13,14 @@ import (
 )
 
 // The kernel records a domain's open connections in a set of limited size, which all namespaces share if the domain is
-// in a ClusterNetworkPolicy. It adds only IPs that a pod has learned, so the tracker need not poll the set: it reads
-// the set after every trimInterval new IPs, and trims each namespace to maxOpenPerNamespace elements. One namespace can
-// then have at most maxOpenPerNamespace + maxEntriesPerNamespace + trimInterval, well below ruleset.LearnedSize.
+// in a ClusterNetworkPolicy. The kernel adds only IPs that a pod has learned, so the set needs no polling. The tracker
+// reads the set after every trimInterval new IPs, and trims each namespace to maxOpenPerNamespace elements. One
+// namespace can then have at most maxOpenPerNamespace + maxEntriesPerNamespace + trimInterval, well below
+// ruleset.LearnedSize.
 const (
 	maxOpenPerNamespace = 16384
 	trimInterval        = 8192
-	// trimBatch is the number of elements that are deleted while DNS responses wait.
+	// trimBatch is the number of elements that are deleted at a time. DNS responses wait during each batch.
 	trimBatch = 1024
 )
 

@@ -44,9 +44,9 @@ func (a recentAnswers) byExpiry() []resolvedName {
 	return slices.SortedFunc(maps.Keys(a), func(x, y resolvedName) int { return a[x].Compare(a[y]) })
 }
 
-// replayAnswers applies the recent answers of each pod to the domains that its rules have gained since before. The pod
-// may still have an answer in its cache, or a connection to its IP, when a policy is created or leaves audit mode.
-// t.mu must be held.
+// replayAnswers applies the recent answers of each pod to the domains that its rules have gained compared with the
+// listeners in before. The pod may still have an answer in its cache, or a connection to its IP, when a policy is
+// created or leaves audit mode. t.mu must be held.
 func (t *Tracker) replayAnswers(before map[netip.Addr]compile.Listener) {
 	now, batch := time.Now(), newWriteBatch()
 	for address, listener := range t.monitoredPods {

@@ -129,7 +129,7 @@ func (w *APIServerWatch) Run(ctx context.Context) error {
 
 // getAndWatch reads the slice, and then follows it until the watch ends.
 func (w *APIServerWatch) getAndWatch(ctx context.Context) error {
-	// The client sets the timeout, so that it also ends a silent watch.
+	// The timeout is on the client's side, so that it also ends a watch on which the server stays silent.
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute+rand.N(time.Minute))
 	defer cancel()
 	slice, err := w.slices.Get(ctx, apiServerSliceName, metav1.GetOptions{})

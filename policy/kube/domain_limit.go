@@ -73,7 +73,7 @@ func (l *DomainLimiter) Apply(c Change) (changes []Change) {
 	l.store(namespace, all)
 	available := policy.MaxNamespaceDomains
 	for _, p := range all {
-		// Skipping the policies that stay closed keeps a change cheap in a namespace with thousands of them.
+		// Policies that stay closed are skipped, so that a change is cheap in a namespace with thousands of policies.
 		if p != changed && p.used == 0 && p.smallestRule > available {
 			continue
 		}
@@ -104,8 +104,8 @@ func newLimitedPolicy(c Change) *limitedPolicy {
 	return p
 }
 
-// limitTo gives the policy a new share. It returns the resulting change, and reports whether other rules are closed
-// than before.
+// limitTo gives the policy a new share. It returns the resulting change, and reports whether the set of closed rules
+// has changed.
 func (p *limitedPolicy) limitTo(available int) (c Change, differs bool) {
 	limited, used := p.written.Put.WithinDomainLimit(available)
 	closed := rulesOverDomainLimit(limited)

@@ -26,7 +26,7 @@ type forwardingStore struct {
 // translated is a policy that is ready for the sink.
 type translated = paging.Compact[Change]
 
-// translate replaces a NetworkPolicy with its translation. It accepts its own result.
+// translate replaces a NetworkPolicy with its translation. It returns an already translated policy unchanged.
 func (s *forwardingStore) translate(obj any) (*translated, error) {
 	if t, ok := obj.(*translated); ok {
 		return t, nil

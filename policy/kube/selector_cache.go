@@ -14,8 +14,8 @@ const (
 	maxCachedSelectorBytes = 512
 )
 
-// selectorCache lets policies share equal selectors, which would otherwise take half of their memory. The zero value is
-// ready to use, and a nil cache shares nothing.
+// selectorCache lets policies share equal selectors, which would otherwise take half of the policies' memory. The zero
+// value is ready to use, and a nil cache shares nothing.
 type selectorCache struct {
 	mu         sync.Mutex
 	byEncoding map[string]labels.Selector

@@ -33,7 +33,7 @@ func (o *Observer) AddFirewall(records []flow.Record) {
 	o.eventsQueued.Notify()
 }
 
-// settleFirewall stores the merged repeats that are due, and reports whether more will be.
+// settleFirewall stores the merged repeats that are due, and reports whether any repeats are still being merged.
 func (o *Observer) settleFirewall(now time.Time) (more bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// maxOpenConnections limits the distinct connections of one scan, and maxExternalClients those of one server port
-	// whose clients are outside the cluster.
+	// maxOpenConnections limits the distinct connections of one scan. maxExternalClients limits the clients outside the
+	// cluster that a scan lists for one server port.
 	maxOpenConnections = 1 << 13
 	maxExternalClients = 64
 
@@ -47,8 +47,8 @@ func (o *Observer) recordOpenConnections(ctx context.Context) {
 }
 
 // ScanOpen passes the open connections of local pods to take, in batches. Of connections that differ only in the
-// client's port, it passes the one with the lowest. It skips those that the policies now deny. After an error, some
-// connections are missing.
+// client's port, it passes the one with the lowest port. It skips connections that the policies now deny. After an
+// error, some connections are missing.
 func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error {
 	scan := o.newOpenScan()
 	if err := o.Tracked(scan.add); err != nil {

@@ -20,7 +20,8 @@ func (r *recentServices) add(c flow.Connection) {
 	service := c.Service
 	c.Service = netip.AddrPort{}
 	if !service.IsValid() {
-		// A direct connection may reuse the source port of one to a Service.
+		// A direct connection erases the entry, because it may reuse the source port of an earlier connection to a
+		// Service.
 		delete(r.current, c)
 		delete(r.previous, c)
 		return

@@ -21,7 +21,7 @@ const (
 type mismatch struct {
 	agentapi.Disagreement
 	flow policy.Flow
-	// rulesWrong is true until a check no longer finds that the kernel's rules give the flow the wrong verdict.
+	// rulesWrong is true if the kernel's rules gave the flow the wrong verdict at the last check.
 	rulesWrong bool
 }
 

@@ -58,7 +58,7 @@ func (c *connectionPath) hasAPIServerPlaceholder() bool {
 }
 
 // dependsOnUnknownAPIServer reports whether the denial d could be wrong because the API server's endpoints are unknown.
-// Either the peer's IP may be one of them, or the peer is the API server and a rule may name its real IP or port.
+// Either the peer's IP may be an endpoint, or the peer is the API server and a rule may name its real IP or port.
 func (c *connectionPath) dependsOnUnknownAPIServer(d policy.Decision, f policy.Flow) bool {
 	peer := c.from
 	if d.Direction == policy.Egress {

@@ -27,7 +27,8 @@ func (c *connectionPath) gatewayUse(source Answer) *agentapi.GatewayUse {
 	return source.Passage.EgressGateway
 }
 
-// gatewayHop returns the hop for an egress gateway, and what the nodes agree on about it.
+// gatewayHop returns the hop for an egress gateway, and how the connection uses that gateway. The gateway's own
+// response takes precedence over that of the source's node.
 func (c *connectionPath) gatewayHop(h agentResponses) (Station, agentapi.GatewayUse) {
 	source := h.first()
 	use := *c.gatewayUse(source)

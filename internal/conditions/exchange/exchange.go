@@ -38,7 +38,8 @@ const (
 	// messagePrefix starts a message that carries a report. It is not valid JSON, so an older agent discards the
 	// message.
 	messagePrefix = "cluster-policies "
-	// maxReportLen has room for one byte per EgressGateway.
+	// maxReportLen is the length of the longest report that Receive accepts. It has room for one byte per
+	// EgressGateway.
 	maxReportLen = 640
 	// reportTimeout is how long the writer waits for a node's report. Agents resend theirs every five seconds.
 	reportTimeout = 15 * time.Second

@@ -50,7 +50,8 @@ type Options struct {
 	// DeleteConnections deletes the conntrack entries that match.
 	DeleteConnections func(match func(egress.Connection) bool) error
 	NoMasquerade      []netip.Prefix
-	// InheritedPods are the selected pod IPs in the previous agent's table. It is nil if that had no EgressGateway.
+	// InheritedPods are the selected pod IPs in the previous agent's table. It is nil if that table had no
+	// EgressGateway.
 	InheritedPods map[netip.Addr]bool
 }
 
@@ -69,8 +70,8 @@ type Controller struct {
 	mu         sync.Mutex
 	interfaces []netip.Addr // nil if they must be listed again
 	liveness   map[string]*egress.Liveness
-	// selected is the last result of egress.Select, and nil before the first. installed is the last one that is in the
-	// kernel.
+	// selected is the last result of egress.Select, or nil before the first call. installed is the last result whose
+	// routes are in the kernel.
 	selected, installed map[string]string
 	selectedAt          map[string]time.Time // when an object got its first gateway; absent if it was inherited
 	switches            map[string]uint64
@@ -156,7 +157,7 @@ func (c *Controller) internalRanges(nodes []overlay.Node) []netip.Prefix {
 }
 
 // settlingTime is how long an object's first gateway may still be replaced by a preferred one. The gateways advertise
-// their addresses at about the same time, and the fastest must not win.
+// their addresses at about the same time, and the order of spec.nodes must decide, not the order of those updates.
 const settlingTime = 10 * time.Second
 
 // Routes selects the gateways, and returns the destinations to route to each. current holds the routes in the kernel.
@@ -170,7 +171,7 @@ func (c *Controller) Routes(nodes []overlay.Node, current map[string][]netip.Pre
 	defer c.mu.Unlock()
 	if !reflect.DeepEqual(current, c.kernelRoutes) {
 		c.kernelRoutes, c.routesChanged = current, true
-		c.Reconcile() // Rules depends on them
+		c.Reconcile() // Rules depends on the kernel's routes
 	}
 	if !synced {
 		return current
@@ -184,7 +185,8 @@ func (c *Controller) Routes(nodes []overlay.Node, current map[string][]netip.Pre
 	return egress.Routes(objects, c.selected, internal)
 }
 
-// inheritSelection continues with the previous agent's gateways. It left no route if this node was the gateway.
+// inheritSelection recovers the previous agent's gateways from the routes that it left. A node has no route to itself,
+// so an object without a route is assumed to use this node, if it lists this node.
 func (c *Controller) inheritSelection(objects []egress.Object, routes map[string][]netip.Prefix) {
 	c.selected = egress.SelectionOf(objects, routes)
 	for _, o := range objects {

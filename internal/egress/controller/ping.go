@@ -35,7 +35,7 @@ func (c *Controller) pingGateways(ctx context.Context) error {
 	}
 }
 
-// pingTargets returns a mesh IP of each listed node. It is invalid if the node has none in a family of this node.
+// pingTargets returns a mesh IP of each listed node. The IP is invalid if that node shares no IP family with this one.
 func (c *Controller) pingTargets(objects []egress.Object) map[string]netip.Addr {
 	nodes, targets := c.Nodes(), map[string]netip.Addr{}
 	own := c.podCIDRs(nodes)

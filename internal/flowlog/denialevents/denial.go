@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// The pods of `kith test` have a namespace with such a name, and those of `kith install` have such a label. Their
-// denials are part of a test, and the command reports them.
+// testNamespace matches the namespaces of `kith test`, and testPodLabel marks the pods of `kith install`. These pods
+// get no Events, because their denials are part of a test whose result the command reports.
 var testNamespace = regexp.MustCompile(`^kith-test-[a-z0-9]{5}$`)
 
 const testPodLabel = "kith.network/node-task"
@@ -34,7 +34,7 @@ type denial struct {
 
 // denialsOf returns a denial for each end of r that is a local pod.
 func denialsOf(r flow.Record, local []cni.Attachment) (all []denial) {
-	// Without a reason, the policies changed or the pod was deleted before the record was made.
+	// r.Why is nil if the policies changed, or the pod was deleted, before the record was made.
 	if r.Lost > 0 || r.Verdict != flow.Denied || r.Why == nil || isTest(r) {
 		return nil
 	}
@@ -71,8 +71,8 @@ func isTest(r flow.Record) bool {
 	return r.Source.Port >= flow.FirstProbePort || isTestPod(r.Source.Who) || isTestPod(r.Destination.Who)
 }
 
-// findPod returns the local pod that p refers to. Its UID is the kubelet's, by which `kubectl describe` finds Events,
-// and which differs from the API object's for a static pod.
+// findPod returns the local pod that p refers to. The result has the UID that the kubelet uses, because `kubectl
+// describe` finds Events by that UID. For a static pod, it differs from the API object's UID.
 func findPod(local []cni.Attachment, p flow.Party) (cni.Pod, bool) {
 	i := slices.IndexFunc(local, func(a cni.Attachment) bool {
 		return p.Who != nil && a.Pod.Name == p.Pod && a.Pod.Namespace == p.Namespace && slices.Contains(a.Addresses, p.Address)
@@ -130,7 +130,8 @@ func reason(w *flow.Why) string {
 	return "no policy allows it"
 }
 
-// maxMessageBytes leaves room for limitNotice within the API server's limit of 1,024 bytes.
+// maxMessageBytes is the length at which an Event's message is cut. It leaves room for limitNotice within the API
+// server's limit of 1,024 bytes.
 const maxMessageBytes = 900
 
 // printable shortens a message and removes control characters, because parts of it come from DNS and from other nodes.

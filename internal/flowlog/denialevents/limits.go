@@ -14,16 +14,16 @@ import (
 const window = 10 * time.Minute
 
 const (
-	// maxPerPeer and maxPerPod end the Events of a port scan and of an address scan. maxPerPod applies to each client
-	// namespace separately.
+	// maxPerPeer limits a pod's Events about one peer, as in a port scan. maxPerPod limits its Events about all peers,
+	// as in an address scan, and applies to each client namespace separately.
 	maxPerPeer = 5
 	maxPerPod  = 15
 	// ownNames and foreignNames are the number of Event names that a client namespace may use in its own namespace,
 	// and in each other one.
 	ownNames     = 60
 	foreignNames = 20
-	// namesPerDenial is how many of those names one denial tries, and therefore about how many of a workload's pods
-	// get its Event. A denial gets no Event if other nodes have taken all that it tries.
+	// namesPerDenial is the number of Event names that one denial tries. About that many pods of a workload therefore
+	// get the Event. A denial gets no Event if other nodes have taken all the names that it tries.
 	namesPerDenial = 3
 )
 
@@ -84,7 +84,7 @@ func (d denial) maxRequests(nodes int) int {
 	return 2 * n
 }
 
-// id is the same for all pods of a workload with the same peer and port.
+// id identifies the denial across nodes. It is the same for all pods of a workload with the same peer and port.
 func (d denial) id() string { return d.workload + "\n" + d.peer + "\n" + d.port }
 
 // eventNames returns the names that the client namespace of d may use, in the order in which d tries them. All nodes

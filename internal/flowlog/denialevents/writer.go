@@ -41,7 +41,7 @@ const (
 	// together then make about 100 requests per second at most.
 	minDelay     = 100 * time.Millisecond
 	delayPerNode = 20 * time.Millisecond
-	// retryDelay follows a request that did not reach the API server.
+	// retryDelay is the delay after a request that did not reach the API server.
 	retryDelay     = 15 * time.Second
 	requestTimeout = 10 * time.Second
 	// maxInstanceBytes is the API server's limit for reportingInstance, which a node's name may exceed.
@@ -189,8 +189,9 @@ func (w *Writer) write(ctx context.Context, d denial) error {
 	return errLimited
 }
 
-// candidateNames returns those of the first namesPerDenial names of d that are not known to be taken. Names that this
-// node has used for other denials do not count, because they cannot hold an Event of d from another replica.
+// candidateNames returns the Event names to try for d: its first namesPerDenial names, without the names that are known
+// to be taken. A name that this node has used for another denial does not count toward namesPerDenial, because it
+// cannot hold another replica's Event for d.
 func (w *Writer) candidateNames(d denial) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -32,7 +32,8 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// SocketPath is in a volume that only the agent and the container "flows" mount.
+// SocketPath is the path of the Exporter's socket. It is in a volume that only the agent and the container "flows"
+// mount.
 const SocketPath = "/flow-export/socket"
 
 const (

@@ -37,7 +37,8 @@ func Print(ctx context.Context, socket string, out io.Writer) error {
 
 func printAll(ctx context.Context, socket string, out io.Writer) error {
 	for ctx.Err() == nil {
-		// A failure to connect is not logged, because it would appear among the records. The agent reports it.
+		// A failure to connect is not logged, because the message would appear among the records. The agent reports a
+		// stalled export instead.
 		if conn, err := net.Dial("unix", socket); err == nil {
 			err = printBatches(conn, out)
 			_ = conn.Close()

@@ -23,7 +23,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// The number of lookups in each period. Their results are reused for the rest of the period.
+// maxPerPod and maxPerNode limit the lookups in each period. A lookup's result is reused for the rest of the period.
 const (
 	period     = 2 * time.Second
 	maxPerPod  = 8

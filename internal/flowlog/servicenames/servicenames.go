@@ -197,7 +197,7 @@ func (s *store) insert(added *service) {
 	}
 }
 
-// remove deletes a Service, except from the addresses that another Service has been given meanwhile.
+// remove deletes a Service from the indexes. It keeps the entry of an IP or port that now belongs to another Service.
 func (s *store) remove(name string) {
 	old := s.byName[name]
 	if old == nil {

@@ -3,7 +3,7 @@
 // Invariant: an update carries the resource version and the metadata that were read, so it loses no other writer's
 // change.
 //
-// Out of scope: when to write, and what (package traffic).
+// Out of scope: when to write, and what (package recorder).
 package kube
 
 import (

@@ -12,15 +12,16 @@ import (
 )
 
 const (
-	// reportTimeout is the silence, and maxLag the age of unstored observations, after which a node gets a gap. Until
-	// then, the node holds back CompleteUntil.
+	// A node gets a gap if it has not reported for reportTimeout, or has an unstored observation older than maxLag.
+	// Until then, the node holds back CompleteUntil.
 	reportTimeout, maxLag = 45 * time.Second, 3 * time.Minute
 	// A history is checked after a quarter of its age, but within these limits. The upper one grows with the number of
 	// namespaces, so that checks cause at most one write per checkIntervalPerNamespace.
 	minCheckInterval, maxCheckInterval, checkIntervalPerNamespace = 15 * time.Second, 5 * time.Minute, 2 * time.Second
 	// CheckSpacing is the time between two calls of CheckNext.
 	CheckSpacing = 500 * time.Millisecond
-	// maxUnnoticedDowntime is the downtime of a coordinator that causes no gap in namespaces without pods on its node.
+	// maxUnnoticedDowntime is the longest downtime of a coordinator that causes no gap in namespaces without pods on
+	// its node.
 	maxUnnoticedDowntime = 2 * time.Minute
 )
 
@@ -74,8 +75,8 @@ func (r *Recorder) checkNamespacesOn(node string) {
 	}
 }
 
-// elect decides whether this node coordinates. Among the candidates that report, that is the one that can write and has
-// recorded the longest, because it knows the most about past pods.
+// elect decides whether this node coordinates. The coordinator is a candidate that reports and, if possible, can write.
+// Of several, the one that has recorded the longest wins, because it knows the most about past pods.
 func (r *Recorder) elect(now time.Time) {
 	c := &r.coordinator
 	if !slices.Contains(c.candidates, r.Node) {
@@ -94,7 +95,7 @@ func (r *Recorder) elect(now time.Time) {
 	reporting := slices.DeleteFunc(slices.Clone(c.candidates), func(node string) bool { return c.nodes[node] == nil || c.nodes[node].silent })
 	// A new candidate first waits for the reports of the others, which may have recorded longer.
 	c.active = slices.Contains(reporting, r.Node) && (len(reporting) == len(c.candidates) || now.Sub(c.collectingSince) > reportTimeout)
-	// A node that is cut off from most others would record gaps for nodes that work.
+	// A node does not coordinate if it reaches fewer than half of the nodes. It would record gaps for nodes that work.
 	c.active = c.active && 2*len(c.liveNodes) >= c.nodeCount
 	if able := slices.DeleteFunc(slices.Clone(reporting), func(node string) bool { return !c.nodes[node].latest.CanWrite }); len(able) > 0 {
 		reporting = able
@@ -192,7 +193,7 @@ func (r *Recorder) verify(name string, stored Object) verification {
 	}
 	from := latest(h.Since, h.CompleteUntil)
 	if from.After(now.Add(maxLag)) {
-		// A node whose clock is wrong has written these times, so nothing is verified.
+		// The stored times are in the future, so a node with a wrong clock wrote them. Verification starts over.
 		h.Since, h.CompleteUntil = earliest(h.Since, now.Add(-minCheckInterval)), time.Time{}
 		h.NextCheck, from = h.Since, h.Since
 	}
@@ -213,13 +214,14 @@ func (r *Recorder) verify(name string, stored Object) verification {
 	}
 	v.gaps = slices.DeleteFunc(gaps, func(g history.Gap) bool { return !g.Until.After(g.From) })
 	v.history, v.changed = h, true
-	// The margin lets another coordinator take over and reach every namespace.
+	// NextCheck is later than the planned check, so that another coordinator has time to take over and reach every
+	// namespace.
 	v.history.CompleteUntil, v.history.NextCheck = until, now.Add(r.checkInterval()*3/2+maxLag)
 	return v
 }
 
-// unobservedGap returns a gap for the time after from in which this node did not know the pods, if pods may have run
-// unrecorded and ended in that time. nextCheck is the history's.
+// unobservedGap returns a gap that starts at from, and ends where this node's knowledge of past pods begins. It returns
+// nil unless pods may have run unrecorded and ended in that period. nextCheck is the history's NextCheck.
 func (r *Recorder) unobservedGap(from, nextCheck time.Time) []history.Gap {
 	now, c := r.Now(), &r.coordinator
 	observedSince := latest(r.started, time.Unix(int64(r.placements.prunedUntil), 0)).Truncate(time.Second)

@@ -14,9 +14,10 @@ const (
 	maxRunNames = 16 // names of Jobs, and of pods without a controller, per namespace
 	// Beyond maxLabelSets per workload, labels with new values are omitted. Beyond maxGeneralLabelSets, all are.
 	maxLabelSets, maxGeneralLabelSets = 4, 16
-	// Peers per workload and direction.
+	// The limits on the peers of each kind, per workload and direction.
 	maxNodePeers, maxExternalPeers, maxDomainPeers = 8, 32, 64
-	// Denied or unanswered entries per peer, and per workload and direction.
+	// The limits on denied or unanswered entries: maxFailedPorts per peer, and maxFailedEntries per workload and
+	// direction.
 	maxFailedPorts, maxFailedEntries = 10, 64
 	// maxAnsweredPorts limits the ports per peer. Further ones cannot be generalized, and become a gap.
 	maxAnsweredPorts = 100
@@ -111,8 +112,8 @@ func (g *generalizer) generalizeWorkload(p history.Endpoint) history.Endpoint {
 	if !g.exceeds(p.String(), p.Key(), maxLabelSets) {
 		return p
 	}
-	// A workload keeps its name through rollouts, so a new label value is a version. Pod/* and Job/* are expected to
-	// differ.
+	// Pod/* and Job/* may have more label sets, because they represent unrelated pods. In any other workload, a label
+	// with a new value is taken for a version, and is omitted below.
 	if limit := maxGeneralLabelSets / 2; strings.HasSuffix(p.Name, "/"+history.Many) && !g.exceeds(p.String(), p.Key(), limit) {
 		return p
 	}
@@ -148,7 +149,8 @@ func portGroup(e history.Entry) string {
 	return strings.Join([]string{"ports", failureGroup(e), e.Peer.Key(), e.Protocol, outcome(e)}, "\t")
 }
 
-// outcome separates the counts of answered connections, so that failed attempts do not use up their limits.
+// outcome returns the part of a group's name that separates answered connections from failed attempts. Failed attempts
+// therefore do not use up the limits of answered connections.
 func outcome(e history.Entry) string {
 	if e.Answered {
 		return "answered"

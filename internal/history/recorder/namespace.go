@@ -45,7 +45,8 @@ type namespaceState struct {
 	generalizer *generalizer
 	labels      map[string]history.Namespace
 	gaps        []history.Gap
-	// lossGaps has the latest gap of each cause, without the joining that gaps is subject to.
+	// lossGaps has the latest gap of each cause, as extendGap created it. The copy in gaps may have been joined with
+	// other gaps.
 	lossGaps map[history.Cause]history.Gap
 	// unrecordedSince is the creation time of the oldest pod that was running before Start.
 	unrecordedSince time.Time
@@ -196,7 +197,8 @@ func (r *Recorder) Expire() {
 			r.dropNamespace(name)
 			continue
 		}
-		// An entry that returns costs only a read, so a full table is emptied early.
+		// Idle entries expire sooner once half of the capacity is used. That is cheap: if an expired entry is observed
+		// again, it costs only one read of the object.
 		idle := history.RefreshInterval
 		if r.entryCount > maxLocalEntries/2 || len(n.entries) > history.MaxEntries/2 {
 			idle = history.LongLivedAfter

@@ -12,7 +12,7 @@ type nodeCheck struct {
 	nameHash, objectID uint32
 	from, now          time.Time
 
-	// The results. run lowers until to the progress of the slowest node that reports. Gaps may extend beyond it.
+	// The results. run lowers until to the progress of the slowest node that reports. A gap may end later than until.
 	until         time.Time
 	gaps          []history.Gap
 	outdatedNodes []string
@@ -24,7 +24,8 @@ func (k *nodeCheck) run(c *coordinator, placed map[unique.Handle[string]]placeme
 			k.checkNode(c, node.Value(), latest(from, k.from), until)
 		}
 	}
-	// A node may still hold observations of pods that ended before this agent started.
+	// A node without a known placement also holds back until, if its report lists the namespace. It may have unstored
+	// observations of pods that ended before this agent started.
 	for node, p := range c.nodes {
 		if stored, _, listed := p.latest.progress(k.nameHash); listed && !p.silent && k.now.Sub(stored) < maxLag {
 			if _, wasChecked := placed[unique.Make(node)]; !wasChecked {
@@ -47,7 +48,8 @@ func (k *nodeCheck) checkNode(c *coordinator, node string, from, until time.Time
 			k.outdatedNodes = append(k.outdatedNodes, node)
 		}
 	}
-	// A new process records its own gap for the pods that it finds, but not for those that have ended.
+	// The coordinator adds the gap for pods that ended before the node's agent restarted. A new agent records its own
+	// gap only for the pods that are still running.
 	started := time.UnixMilli(p.latest.Started)
 	if until.Before(started) {
 		storedBefore, _, _ := p.beforeRestart.progress(k.nameHash)

@@ -100,7 +100,7 @@ func (r *Recorder) Ended(direction flow.End, event flow.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	key := keyOf(direction, event.Connection)
-	// Of repeated connections, another one may still get a reply.
+	// A repeated entry stays in probation when one connection ends unanswered, because another may still get a reply.
 	if e, isWaiting := r.probation.entries[key]; isWaiting && (event.Ending.Answered || !e.Repeated) {
 		e.Answered, e.Unanswered = event.Ending.Answered, !event.Ending.Answered
 		r.endProbation(key, e)

@@ -1,4 +1,4 @@
-// Package recorder maintains the TrafficHistory objects, whose format is package history.
+// Package recorder maintains the TrafficHistory objects, whose format package history defines.
 //
 //	flow records ─► probation ─► generalizer ─► local entries ─► SyncDue ─► TrafficHistory
 //	(observation.go, until conntrack shows a reply)   │          (sync.go)       ▲
@@ -16,7 +16,7 @@
 //   - Memory is bounded, per namespace and per node.
 //   - Failed requests are retried with a backoff, per namespace and per node.
 //
-// Out of scope: attributing connections (policy/observe), and the API requests (package kube).
+// Out of scope: attributing connections (policy/observe), and the API requests (internal/history/kube).
 package recorder
 
 import (
@@ -73,7 +73,7 @@ type Options struct {
 	Tracked  func(func(flow.Tracked)) error
 	// InspectionStarted, if not nil, receives a value when the agent starts to inspect a pod's DNS responses.
 	InspectionStarted <-chan struct{}
-	// SaveProgress stores the argument for Start in the next process.
+	// SaveProgress stores the recorder's progress on the node. The next process passes it to Start.
 	SaveProgress func([]byte) error
 }
 

@@ -21,7 +21,7 @@ const (
 	// Messages start with a prefix that is not valid JSON, so that an older agent discards them. reloadPrefix is
 	// followed by the name of a namespace whose object was replaced.
 	reportPrefix, reloadPrefix = "history-report-1 ", "history-reload-1 "
-	// maxReportedNamespaces makes a report fit in one message.
+	// maxReportedNamespaces limits the namespaces that a report lists, so that the report fits in one message.
 	maxReportedNamespaces = 85
 )
 

@@ -19,7 +19,7 @@ const (
 	replyLookupInterval = 5 * time.Second
 	// progressInterval is how often the progress is saved. After a crash, the gap starts at most this much too early.
 	progressInterval = 30 * time.Second
-	// flushTimeout is within the termination grace period of the agent's pod.
+	// flushTimeout limits the writes at shutdown. It is shorter than the termination grace period of the agent's pod.
 	flushTimeout       = 2500 * time.Millisecond
 	maxParallelFlushes = 8
 
@@ -61,7 +61,7 @@ func (r *Recorder) Start(progress []byte) {
 	r.started = r.Now()
 	r.downtime = r.started.Sub(saved.Saved)
 	for name, until := range saved.StoredUntil {
-		// the clock may have been set back
+		// The gap starts at least a second before now, even if the clock was set back.
 		r.namespace(name).unrecordedSince = earliest(until, r.started.Add(-time.Second))
 	}
 	for name, n := range r.namespaces {

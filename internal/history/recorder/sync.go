@@ -93,7 +93,8 @@ func (r *Recorder) sync(ctx context.Context, name string) {
 			e.storedLastSeen = job.storedLastSeen[key]
 		}
 	}
-	// Gaps are kept for as long as entries, in case the object is deleted.
+	// A stored gap stays in memory for as long as an idle entry does, so that both can be written again if the object
+	// is deleted.
 	now := r.Now()
 	n.gaps = slices.DeleteFunc(slices.Clone(n.gaps), func(g history.Gap) bool {
 		return slices.Contains(job.gaps, g) && now.Sub(g.Until) > history.RefreshInterval
@@ -163,7 +164,8 @@ func (j *syncJob) mergeInto(stored history.History, now time.Time) (history.Hist
 	before := indexEntries(stored.Entries)
 	update, storedKeys := j.asUpdate(stored, before)
 	after, changed := before, false
-	// The first test only saves the merge in the usual case. The second one ignores what did not fit or has expired.
+	// The first addsTo is an optimization: it skips the merge if nothing is new. The second one prevents a write if all
+	// that is new has expired or did not fit.
 	if isNew || addsTo(stored, before, update) {
 		if merged := history.Merge(stored, update, now); isNew || addsTo(stored, before, merged) {
 			stored, after, changed = merged, indexEntries(merged.Entries), true

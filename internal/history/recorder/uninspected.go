@@ -13,8 +13,8 @@ import (
 const uninspectedOpenTime = 10 * time.Second
 
 // recordUninspected marks the external connections that outlast the start of DNS inspection as long-lived, until ctx is
-// canceled. A domain rule would cut them, because the agent never saw their DNS answers. RecordOpen would notice them
-// only after history.LongLivedAfter, by which time a user may have previewed and applied such a rule.
+// canceled. A domain rule would cut these connections, because the agent never saw their DNS answers. RecordOpen would
+// mark them only after history.LongLivedAfter, by which time a user may have previewed and applied such a rule.
 func (r *Recorder) recordUninspected(ctx context.Context) {
 	for {
 		select {
@@ -22,7 +22,7 @@ func (r *Recorder) recordUninspected(ctx context.Context) {
 			return
 		case <-r.InspectionStarted:
 		}
-		// The delay also limits the scans while many pods start.
+		// The delay between the two scans also limits the rate of scans while many pods start.
 		if open := r.scanUnnamed(ctx, nil); sleep(ctx, uninspectedOpenTime) && len(open) > 0 {
 			r.scanUnnamed(ctx, open)
 		}

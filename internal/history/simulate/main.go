@@ -94,7 +94,7 @@ func liveHeapMiB() float64 {
 }
 
 // store keeps the objects in memory until api is set, and then counts the requests to the API server. It hides the
-// UIDs, so that the recorders do not take the copies for replacements.
+// UIDs, because a recorder would conclude from a new UID that its object was deleted and created again.
 type store struct {
 	api           recorder.Store
 	objects       map[string]history.History // as last written

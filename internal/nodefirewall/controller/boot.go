@@ -12,8 +12,8 @@ func (c *Controller) Failure() string {
 	return ""
 }
 
-// inUse reports whether an object selects the node. While the objects are unknown, it judges by what earlier agents
-// have left.
+// inUse reports whether an object selects the node. While the objects are unknown, it reports whether an earlier agent
+// left a table, or WasInUse is true.
 func (c *Controller) inUse(s state) bool {
 	if s.known {
 		return len(s.selected) > 0

@@ -30,7 +30,8 @@ func (c *Controller) Conditions(set func(context.Context, nodefirewall.Object, [
 	}
 }
 
-// labeledNodes returns every Node, sorted by name, because a firewall also selects nodes that run no agent and no pods.
+// labeledNodes returns every Node, sorted by name, with its labels and its report. It includes nodes without a report,
+// because a firewall also selects nodes that run no agent and no pods.
 func (c *Controller) labeledNodes(reporting []conditions.Node) (all []nodefirewall.ReportingNode) {
 	for _, n := range c.Nodes(nil) {
 		all = append(all, nodefirewall.ReportingNode{Node: conditions.Find(reporting, n.Name), Labels: n.Labels})

@@ -49,7 +49,8 @@ type Options struct {
 	// Objects returns all objects, and whether they are known. Forbidden returns an error if RBAC hides them.
 	Objects   func() ([]nodefirewall.Object, bool)
 	Forbidden func() error
-	// Nodes returns the validated nodes with at least the given labels, or nothing until they and APIServer are known.
+	// Nodes returns all validated nodes. Labels whose keys are not in labelKeys may be omitted. It returns nil until
+	// the Nodes and the API server's endpoints are known.
 	Nodes     func(labelKeys []string) []overlay.Node
 	APIServer func() []netip.AddrPort
 	// LiveNodes names the nodes whose agents respond.
@@ -101,7 +102,8 @@ func (c *Controller) state() (state, renewalState) {
 	return c.current, c.renewal
 }
 
-// settledState waits for a reconciliation in progress, whose rules may already be in the kernel.
+// settledState returns the state after any running reconciliation has finished. That reconciliation's rules may already
+// be in the kernel.
 func (c *Controller) settledState() state {
 	c.reconciling.Lock()
 	defer c.reconciling.Unlock()
@@ -175,7 +177,8 @@ func (c *Controller) publish(before, s state) {
 	}
 }
 
-// readInput updates s and, if the rules may have changed, c.want. It reports whether they may.
+// readInput updates s from the objects and the nodes. If the rules may have changed, it recompiles c.want and returns
+// true.
 func (c *Controller) readInput(s *state, unresponsive []string) bool {
 	all, known := c.Objects()
 	if !known {
@@ -191,7 +194,7 @@ func (c *Controller) readInput(s *state, unresponsive []string) bool {
 	if times := nodefirewall.Transitions(s.selected, now); len(times) > 0 {
 		s.nextTransition = times[0]
 	}
-	// Generations do not identify the rules, because they repeat after an etcd restore.
+	// The objects are compared in full, because a generation can repeat with other rules after an etcd restore.
 	if before.known && reflect.DeepEqual(before.selected, s.selected) &&
 		before.nextTransition.Equal(s.nextTransition) && reflect.DeepEqual(before.network, s.network) {
 		return false
@@ -242,7 +245,7 @@ func (c *Controller) writeTable(ctx context.Context) (differed bool, err error) 
 	return false, err
 }
 
-// Filter returns the enforced objects with the current network, also on a node that none selects.
+// Filter returns the enforced objects with the current network. The network is set even if no object selects this node.
 func (c *Controller) Filter() nodefirewall.Filter {
 	s, _ := c.state()
 	return nodefirewall.Enforced(s.selected, c.network(overlay.Node{}, c.Nodes(nil), nil), time.Now())

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// renewalsPerLease lets a lease survive an outage of three quarters of its duration.
+	// renewalsPerLease is the number of renewals within one LeaseDuration. With four, a lease survives an outage of
+	// three quarters of its duration.
 	renewalsPerLease = 4
 	checkTimeout     = 10 * time.Second
 	checkRetryDelay  = 5 * time.Second
@@ -19,7 +20,8 @@ type renewalState struct {
 	err   error     // of the last check
 	// recovering is true after the first successful check that follows an expiry.
 	recovering bool
-	// missing names the nodes that were not live at the last check, and unresponsive those that were not at the last two.
+	// missing names the nodes that were not live at the last check. unresponsive names the nodes that were missing at
+	// both of the last two checks.
 	missing, unresponsive []string
 }
 
@@ -67,8 +69,9 @@ func (c *Controller) check(ctx context.Context, before renewalState) renewalStat
 	}
 	r := renewalState{until: time.Now().Add(c.LeaseDuration)}
 	if expired := !before.until.IsZero() && time.Now().After(before.until); expired && !before.recovering {
-		// If the restriction itself cut off the API server, this check succeeded only because the ports have opened.
-		// Closing them at once would leave the operator no time to correct it.
+		// An expired lease is renewed only by the second successful check. If the restriction itself cut off the API
+		// server, the first check succeeded only because the ports had opened. Closing the ports at once would leave
+		// the operator no time to correct the restriction.
 		r.until, r.recovering = before.until, true
 	}
 	live := c.LiveNodes()

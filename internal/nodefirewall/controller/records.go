@@ -22,7 +22,8 @@ type Recorder struct {
 	ServiceName func(protocol string, destination netip.AddrPort) string
 	Store       func([]flow.Record)
 
-	// Records with equal details share them, because repeats are merged only then.
+	// node and verdicts are reused across records. flow.Ring merges repeats only if their Why and Audit pointers are
+	// equal.
 	node     *flow.Who
 	verdicts map[string]*flow.Audit
 	version  string // of the objects that verdicts come from
@@ -31,7 +32,8 @@ type Recorder struct {
 // Run records from the time at which the cluster first has an object, until ctx is canceled.
 func (r *Recorder) Run(ctx context.Context) error {
 	c := r.Controller
-	// Do not wait for the table, whose first packets may be the only ones of the connections that it cuts.
+	// Reading starts as soon as an object exists, without waiting for the table. A connection that the new table cuts
+	// may send no packets after the first ones.
 	for changed := c.InputChanged.Subscribe(); ctx.Err() == nil; {
 		if all, _ := c.Objects(); len(all) > 0 && c.Logging().Enabled {
 			break
@@ -106,7 +108,7 @@ func (r *Recorder) build(s state, d nodefirewall.Denial, p flow.Sight) flow.Reco
 	return record
 }
 
-// denial explains a denial by the kernel. It has no reason if f allows c, as it may just after a change.
+// denial explains a denial by the kernel. The result has no Reason if f allows c, which can happen just after a change.
 func (r *Recorder) denial(f nodefirewall.Filter, c nodefirewall.Connection) *flow.Audit {
 	why := flow.Why{Tier: nodefirewall.Kind, IsolatedBy: nodefirewall.Names(f.Objects)}
 	if d := f.Decide(c); !d.Allowed {

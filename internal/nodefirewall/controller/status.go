@@ -15,7 +15,7 @@ import (
 )
 
 // Starting reports whether the controller has not yet tried to write the rules. It is false if RBAC hides the objects,
-// so that an agent whose role predates them becomes ready.
+// so that an agent whose role predates NodeFirewalls becomes ready.
 func (c *Controller) Starting() bool {
 	s, _ := c.state()
 	return !s.known && c.Forbidden() == nil

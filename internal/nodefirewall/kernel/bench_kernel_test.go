@@ -121,7 +121,7 @@ func BenchmarkNodeFirewall(b *testing.B) {
 			add(name+"-10000/none", times[2][name]/times[0][name])
 		}
 		add("outside-udp-10000/10", times[2]["outside-udp"]/times[1]["outside-udp"])
-		add("pods-udp-10000/10", times[2]["pods-udp"]/times[1]["pods-udp"]) // the same rules, and so the noise
+		add("pods-udp-10000/10", times[2]["pods-udp"]/times[1]["pods-udp"]) // both have the same rules, so this ratio shows the noise
 		add("ns/pods-udp-none", times[0]["pods-udp"])
 	}
 	for unit, values := range samples {

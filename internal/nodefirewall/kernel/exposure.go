@@ -17,7 +17,8 @@ import (
 	"github.com/kithnet/kith/policy/flow/hear"
 )
 
-// maxConnections keeps the response small under a flood of connections.
+// maxConnections limits each list of connections in an Exposure. It keeps the response small under a flood of
+// connections.
 const maxConnections = 1 << 15
 
 // Exposure describes the calling thread's network namespace, to which f applies.
@@ -41,7 +42,8 @@ func Exposure(f nodefirewall.Filter) (e agentapi.Exposure, err error) {
 		if toManagement && len(e.ManagementClients) < maxConnections {
 			e.ManagementClients = append(e.ManagementClients, c.Source)
 		}
-		// Conntrack alone would not do: it keeps the abandoned connections of scanners for days.
+		// A connection counts as cut only if it has an established socket. A conntrack entry is not enough, because
+		// conntrack keeps the abandoned connections of scanners for days.
 		if established[[2]netip.AddrPort{c.Destination, c.Source}] && !established[[2]netip.AddrPort{c.Source, dialed}] && len(e.Cut) < maxConnections {
 			if d := f.Decide(nodefirewall.Connection{Client: client, Protocol: unix.IPPROTO_TCP, Dialed: dialed, Server: c.Destination}); !d.Allowed {
 				e.Cut = append(e.Cut, agentapi.CutConnection{Client: c.Source, Dialed: dialed, Management: d.Unlisted})

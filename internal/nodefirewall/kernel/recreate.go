@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// standInTable enforces the firewall while its table is recreated.
+// standInTable is the name of a temporary table that enforces the firewall while its table is recreated.
 const standInTable = nodefirewall.Table + "_standin"
 
 func (t *Table) newStandIn() *Table {
@@ -48,8 +48,9 @@ func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) 
 	return nil
 }
 
-// create writes a new table in place of any existing one. Package nft lets a new table block traffic until it is
-// complete, whereas it attaches the base chains of an update last. So create starts with a table that does nothing.
+// create writes a new table in place of any existing one. It first writes a table that does nothing, and then updates
+// that table to want. Package nft attaches the base chains of an update last, whereas it lets a new table block traffic
+// until the table is complete.
 func (t *Table) create(ctx context.Context, want ruleset.Ruleset) error {
 	const name = "placeholder"
 	inert := ruleset.Ruleset{Chains: map[string]*ruleset.Chain{name: {ChainSpec: ruleset.ChainSpec{Name: name}}}}
@@ -61,7 +62,8 @@ func (t *Table) create(ctx context.Context, want ruleset.Ruleset) error {
 	return t.table.Apply(ctx, ruleset.Diff(inert, want))
 }
 
-// removeStandIn deletes the stand-in, which an agent that was killed during recreate may also have left.
+// removeStandIn deletes standInTable. The table exists after recreate, or if an earlier agent was killed during
+// recreate.
 func (t *Table) removeStandIn(ctx context.Context) error {
 	if t.standInRemoved {
 		return nil

@@ -73,7 +73,7 @@ func (t *Table) openAndRead(ctx context.Context) (ruleset.Ruleset, error) {
 	return t.table.Read(ctx)
 }
 
-// Read returns the table's contents, without sets that Sync could not create. They are empty if there is no table.
+// Read returns the table's contents, without sets that Sync could not create. The result is empty if there is no table.
 func (t *Table) Read(ctx context.Context) (ruleset.Ruleset, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -258,7 +258,8 @@ func TestNodeFirewallTableIsRemovedWithTheLastObject(t *testing.T) {
 	}
 }
 
-// TestNftToolReloadsFirewallTable matters to hosts that save their ruleset and load it at boot.
+// TestNftToolReloadsFirewallTable checks that nft can load its own listing of the table. Some hosts save their ruleset
+// and load it at boot.
 func TestNftToolReloadsFirewallTable(t *testing.T) {
 	l := newLab(t)
 	l.enforce(firewalltest.Confirmed(firewalltest.Object(t, "web", `ingress: [{from: ["::/0", 10.0.0.0/8], ports: [{port: 80}, {port: 9, protocol: SCTP}]}], management: {from: [192.0.2.0/25]}`)),

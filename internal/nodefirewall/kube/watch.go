@@ -38,7 +38,7 @@ func NewWatch(client dynamic.Interface, onChange func()) *Watch {
 	})}
 }
 
-// List returns the objects by name, and whether they are known.
+// List returns the objects sorted by name, and whether they are known.
 func (w *Watch) List() (all []nodefirewall.Object, known bool) {
 	all, known = w.Watch.List()
 	nodefirewall.ResumeAbandoned(all)

@@ -94,7 +94,7 @@ func TestShapedPodDoesNotBlockResponsesToOthers(t *testing.T) {
 	l, neighbour := newTwoPodNetwork(t)
 	inspected := make(chan struct{}, 2*responses)
 	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { inspected <- struct{}{} })
-	// the minimum, so that it fills at once
+	// The send buffer gets the minimum size, so that it fills at once.
 	must(t, unix.SetsockoptInt(tap.sender.socket, unix.SOL_SOCKET, unix.SO_SNDBUF, 1))
 	l.runTap(tap)
 	must(t, tap.Listen(bothPodsFilter()))
@@ -103,7 +103,7 @@ func TestShapedPodDoesNotBlockResponsesToOthers(t *testing.T) {
 		must(t, err)
 		attrs := netlink.QdiscAttrs{LinkIndex: link.Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT}
 		must(t, netlink.QdiscAdd(&netlink.Tbf{QdiscAttrs: attrs, Rate: bytesPerSecond, Limit: 1 << 30, Buffer: netlink.Xmittime(bytesPerSecond, 1600)}))
-		// unblocks a failed tap
+		// Deleting the link unblocks the tap if the test fails.
 		t.Cleanup(func() { kithtest.Inside(t, l.node, func() { must(t, netlink.LinkDel(link)) }) })
 	})
 	sendResponses([]*testNetwork{l}, serverAddresses[1], 50, responses)

@@ -13,8 +13,8 @@ import (
 // limiter of a namespace keeps its state while pods come and go. t.mu must be held.
 func (t *captureTable) setNamespaces(want map[netip.Addr]string) error {
 	had, wanted := podsByNamespace(t.namespaces), podsByNamespace(want)
-	// Each commit changes one namespace, which keeps it within the socket's buffer. Deletions come first, because an IP
-	// may have moved to another namespace.
+	// Each commit changes one namespace, so that the batch fits in the socket's buffer. Deletions come first, because
+	// an IP may have moved to another namespace.
 	for namespace, pods := range had {
 		err := t.changeNamespaceElements(namespace, pods, want, t.nft.SetDeleteElements)
 		if wanted[namespace] == nil {
