@@ -16,8 +16,8 @@ const upstreamTestImages = "registry.k8s.io/e2e-test-images/"
 // networkSpecsImage is the agnhost image with the additional programs that Kubernetes' [sig-network] specs run. It is a
 // separate image so that other clusters do not load those programs.
 //
-// It also has the names of three other images. The specs use busybox and glibc-dns-testing only for sh, nc, dig and
-// getent, and nginx only as a pod that becomes ready and never receives a request.
+// The image also stands in for busybox, glibc-dns-testing and nginx. The specs use the first two only for sh, nc, dig
+// and getent, and nginx only as a pod that becomes ready and never receives a request.
 func (b *Builder) networkSpecsImage(ctx context.Context) (image.Image, error) {
 	if err := b.EnsurePackages(ctx, "wget"); err != nil {
 		return image.Image{}, err
@@ -46,9 +46,10 @@ func (b *Builder) invalidSegmentImage(ctx context.Context) (image.Image, error) 
 		Files: []image.File{{Path: "/server", Source: server}}}, err
 }
 
-// Upstream's server identifies a connection by the client's IP and the server's port. If a closing connection's FIN
-// arrives during another one's handshake, it injects the segment into the closed connection, and the spec fails on the
-// client's correct RST. The spec opens a connection at about the same time as it closes one.
+// compileInvalidSegment replaces connectionKeyUpstream with connectionKeyFixed, so that the server tells connections
+// apart by the client's port. Upstream uses the server's port, which all connections share. The spec opens a connection
+// while it closes another, so the unpatched server can inject the segment into the closed connection. The client then
+// correctly sends an RST, and the spec fails.
 const (
 	connectionKeyUpstream = "addr.String(), pkt.DestPort)"
 	connectionKeyFixed    = "addr.String(), pkt.SrcPort)"

@@ -20,7 +20,7 @@ const (
 )
 
 // WritePrebuilt writes a minimal checkout to dir: the manifests, the demo's Set, Kith's image and CLI, and the named
-// images. dir must be on the cache's file system.
+// images. dir must be on the cache's file system, because the artifacts are hard-linked.
 func (b *Builder) WritePrebuilt(ctx context.Context, dir string, images ...string) error {
 	set, err := b.Cluster(ctx, Demo)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 const (
 	// etcdData and etcdSnapshot are directories on the control plane node.
 	etcdData, etcdSnapshot = "/var/lib/etcd/member", "/var/lib/etcd/snapshot"
-	// revisionsAfterSnapshot is more than an idle test cluster writes in several minutes.
+	// revisionsAfterSnapshot is the number of revisions that SnapshotEtcd adds. An idle test cluster writes fewer in
+	// several minutes, so a restored etcd does not catch up during a test.
 	revisionsAfterSnapshot = 3000
 )
 

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// guestNetworkUnit is ordered like a distribution's network manager.
+	// guestNetworkUnit configures eth0. Like a distribution's network manager, it starts after network-pre.target.
 	guestNetworkUnit = `[Unit]
 DefaultDependencies=no
 After=network-pre.target

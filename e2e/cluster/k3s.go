@@ -57,8 +57,8 @@ func (p Profile) defaultProxy() Proxy {
 	return NFTables
 }
 
-// k3sServices returns a node's services as the K3s profile runs them. The added policy controller waits for
-// StartK3sPolicyController.
+// k3sServices returns a node's services as the K3s profile runs them. It adds a service for the policy controller,
+// which stays idle until StartK3sPolicyController is called.
 func (c *Cluster) k3sServices(n Node, upstream []node.Service) (services []node.Service) {
 	etc := func(name string) string { return filepath.Join(node.ConfigDir, name) }
 	policyController := node.Service{Name: k3sPolicyController, Args: []string{etc(k3sPolicyController),
@@ -146,7 +146,8 @@ func (c *Cluster) StopK3sPolicyController(ctx context.Context) error {
 	return c.annotateK3sArgs(ctx, k3sServerWithoutPolicies)
 }
 
-// copyAtomically copies a file with mode 0700, so that a node never runs part of a program.
+// copyAtomically copies a file, and gives the copy mode 0700. The copy appears only when it is complete, so that a node
+// never runs a partly written program.
 func copyAtomically(from, to string) error {
 	content, err := os.ReadFile(from)
 	if err != nil {
