@@ -7,6 +7,7 @@
 // Invariants:
 //   - Down kills only recorded processes, and leaves nothing behind.
 //   - Clusters with different names are isolated from each other.
+//   - No packet leaves a cluster through this machine, unless Spec.Open is set.
 //
 // Building the binaries and images is out of scope; see package artifacts.
 package cluster
@@ -60,6 +61,9 @@ type Spec struct {
 	Owner    Process // once this process exits, the next Up may remove the cluster; zero keeps the cluster until Down
 	// SmallStateDisks gives each node a small file system for /var/lib/kith, so that FillStateDisk can fill it.
 	SmallStateDisks bool
+	// Open lets packets for any destination reach this machine, which is the nodes' default gateway and may forward
+	// them. By default, only packets for MachineAddresses reach it.
+	Open bool
 }
 
 // Cluster is a running or partially started cluster. Its exported fields are saved in state.json.

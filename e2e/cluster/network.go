@@ -40,12 +40,17 @@ func (c *Cluster) underlayPrefixes() []netip.Prefix {
 func (c *Cluster) underlayAddrs(host byte) []netip.Addr {
 	var out []netip.Addr
 	for _, p := range c.underlayPrefixes() {
-		b := p.Addr().AsSlice()
-		b[len(b)-1] = host
-		a, _ := netip.AddrFromSlice(b)
-		out = append(out, a)
+		out = append(out, hostAddr(p, host))
 	}
 	return out
+}
+
+// hostAddr returns the IP in a subnet whose last byte is host.
+func hostAddr(subnet netip.Prefix, host byte) netip.Addr {
+	b := subnet.Addr().AsSlice()
+	b[len(b)-1] = host
+	a, _ := netip.AddrFromSlice(b)
+	return a
 }
 
 // These are the last bytes of IPs on the node network: of this machine, the first node, and the external host.
@@ -150,8 +155,13 @@ func (c *Cluster) makeBridge() error {
 }
 
 // attachRoot connects this machine's root network namespace to the node network, so that kubectl reaches the API
-// server.
+// server. It seals the link before creating it, so that no packet passes unfiltered.
 func (c *Cluster) attachRoot() error {
+	if !c.Open {
+		if err := c.seal(); err != nil {
+			return fmt.Errorf("seal it, which needs the bridge family of nftables: %w", err)
+		}
+	}
 	lan, err := netns.GetFromName(c.underlayNetns())
 	if err != nil {
 		return err

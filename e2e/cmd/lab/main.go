@@ -18,7 +18,7 @@ import (
 
 const usage = `usage: lab [flags] COMMAND [flags]
 
-  up                     bring the cluster up (-nodes, -cni, -stack, -proxy, -topology, -profile)
+  up                     bring the cluster up (-nodes, -cni, -stack, -proxy, -topology, -profile, -open)
   down                   take it down
   kubeconfig             print the path of its kubeconfig
   kubectl ARGUMENTS      run the matching kubectl against it
@@ -63,6 +63,7 @@ func run(ctx context.Context, args []string) error {
 	proxy := flags.String("proxy", "", "kube-proxy's mode: nftables or iptables (default nftables, or iptables with -profile k3s)")
 	profile := flags.String("profile", "", "k3s to imitate the processes, directories and add-ons of that distribution")
 	topology := flags.String("topology", string(cluster.Flat), "flat, or nat for hubs and sites behind NAT routers")
+	flags.BoolVar(&l.spec.Open, "open", false, "let packets for other networks reach this machine, which may forward them")
 	flags.DurationVar(&l.captureDuration, "for", 0, "how long to capture; 0: until interrupted")
 	if err := flags.Parse(args); err != nil {
 		return err
