@@ -3,8 +3,8 @@
 //
 // Sources are Go modules at the versions in versions.go, which the go command fetches and verifies, and a few Debian
 // packages. Each artifact is built once, and cached under a key of its version, build flags and toolchain. For the
-// demo, upstream release binaries are downloaded where possible (see package released). No image registry or container
-// engine is needed.
+// demo, QuickDemo prefers upstream's release binaries (see package released) and distributions' packages. No image
+// registry or container engine is needed.
 //
 // Package cluster runs the artifacts.
 package artifacts
@@ -37,6 +37,8 @@ type Builder struct {
 	start    time.Time
 	// source of upstream release binaries; if set, a download is tried before building a program
 	released *released.Source
+	// paths of programs from distributions' packages, by name; nil except in QuickDemo
+	packaged map[string]string
 }
 
 // New returns a Builder for the checkout that contains the working directory. The cache is $KITH_CACHE, or
@@ -83,8 +85,14 @@ func (b *Builder) Say(format string, args ...any) {
 
 // lock takes an exclusive lock on the cache, and returns the function that releases it. The lock is also released when
 // the process exits.
-func (b *Builder) lock() (func(), error) {
-	f, err := os.OpenFile(filepath.Join(b.Cache, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+func (b *Builder) lock() (func(), error) { return b.lockDir(b.Cache) }
+
+// lockDir is like lock for any directory, which it creates if necessary.
+func (b *Builder) lockDir(dir string) (func(), error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock parts: %w", err)
 	}
@@ -155,13 +163,18 @@ func hashTree(dir string) (string, error) {
 
 // runCommand runs a command and returns its standard output. On failure, the error includes all its output.
 func runCommand(ctx context.Context, dir string, env []string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	// Raise GOGC, because less frequent garbage collection saves the Go compiler a tenth of its CPU time.
-	cmd.Dir, cmd.Env = dir, slices.Concat([]string{"GOGC=400", "GOMEMLIMIT=1GiB"}, os.Environ(), env)
+	cmd := newCommand(ctx, dir, env, args)
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("%s: %w\n%s%s", strings.Join(args, " "), err, stdout.String(), stderr.String())
 	}
 	return stdout.String(), nil
+}
+
+func newCommand(ctx context.Context, dir string, env, args []string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	// Raise GOGC, because less frequent garbage collection saves the Go compiler a tenth of its CPU time.
+	cmd.Dir, cmd.Env = dir, slices.Concat([]string{"GOGC=400", "GOMEMLIMIT=1GiB"}, os.Environ(), env)
+	return cmd
 }

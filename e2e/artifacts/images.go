@@ -46,6 +46,10 @@ func (b *Builder) imageLocked(ctx context.Context, name string) (string, error) 
 }
 
 func (b *Builder) pauseImage(ctx context.Context) (image.Image, error) {
+	if b.packaged != nil { // the demo avoids upstream's pause, which needs gcc and Kubernetes' sources
+		files, err := b.userlandFiles(ctx)
+		return image.Image{Names: []string{PauseImage}, Entrypoint: []string{"/bin/sleep", "9999d"}, User: "65535:65535", Files: files}, err
+	}
 	pause, err := b.programLocked(ctx, "pause")
 	return image.Image{Names: []string{PauseImage}, Entrypoint: []string{"/pause"}, User: "65535:65535",
 		Files: []image.File{{Path: "/pause", Source: pause}}}, err

@@ -42,7 +42,7 @@ func (b *Builder) Kith(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	img, err := kithImage(ctx, root, tag, runtime.GOARCH)
+	img, err := b.kithImage(ctx, root, tag, runtime.GOARCH)
 	if err != nil {
 		return "", err
 	}
@@ -89,7 +89,7 @@ func (b *Builder) writeIndex(ctx context.Context, archive, repository, tag strin
 	images := map[string]image.Image{}
 	for _, architecture := range []string{"amd64", "arm64"} {
 		b.Say("building the Kith image for %s", architecture)
-		if images[architecture], err = kithImage(ctx, filepath.Dir(b.Module), tag, architecture); err != nil {
+		if images[architecture], err = b.kithImage(ctx, filepath.Dir(b.Module), tag, architecture); err != nil {
 			return err
 		}
 	}
@@ -103,12 +103,7 @@ func (b *Builder) writeIndex(ctx context.Context, archive, repository, tag strin
 // lockBuild serializes writers of the build directory. Readers need no lock: archives and manifests are replaced
 // atomically, and go build does not rewrite a program that is up to date.
 func (b *Builder) lockBuild(root string) (func(), error) {
-	local := *b
-	local.Cache = filepath.Join(root, "build")
-	if err := os.MkdirAll(local.Cache, 0o755); err != nil {
-		return nil, err
-	}
-	return local.lock()
+	return b.lockDir(filepath.Join(root, "build"))
 }
 
 // buildTag returns the image tag for the checkout: KithVersion plus a hash of the Go version, go.mod and the programs'
@@ -118,7 +113,7 @@ func buildTag(ctx context.Context, root string) (string, error) {
 	for _, field := range []string{"GoFiles", "IgnoredGoFiles", "EmbedFiles"} {
 		format += "{{range ." + field + "}}{{slice $.Dir (len $.Module.Dir)}}/{{.}}\n{{end}}"
 	}
-	list, err := runCommand(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux"}, "go", "list", "-deps", "-f", format+"{{end}}", "./cmd/...")
+	list, err := runCommand(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux", manyDownloads}, "go", "list", "-deps", "-f", format+"{{end}}", "./cmd/...")
 	if err != nil {
 		return "", fmt.Errorf("list the image's sources: %w", err)
 	}
@@ -161,7 +156,7 @@ func replaceFile(name, text string) error {
 }
 
 // kithImage builds the programs of the source tree at root, and returns their image without a name.
-func kithImage(ctx context.Context, root, version, architecture string) (image.Image, error) {
+func (b *Builder) kithImage(ctx context.Context, root, version, architecture string) (image.Image, error) {
 	bin := filepath.Join(root, "build", "image")
 	if architecture != runtime.GOARCH {
 		bin = filepath.Join(bin, architecture)
@@ -180,8 +175,8 @@ func kithImage(ctx context.Context, root, version, architecture string) (image.I
 			packages = append(packages, "./cmd/"+command.Name())
 		}
 	}
-	build := []string{"go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=" + version, "-o", bin}
-	if _, err := runCommand(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architecture}, append(build, packages...)...); err != nil {
+	build := []string{"-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=" + version, "-o", bin}
+	if err := b.goBuild(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architecture}, append(build, packages...)); err != nil {
 		return image.Image{}, fmt.Errorf("build the programs for %s: %w", architecture, err)
 	}
 	img := image.Image{Entrypoint: []string{"/kith-agent"}}

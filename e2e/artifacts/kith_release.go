@@ -73,7 +73,7 @@ func (b *Builder) ReleaseImage(ctx context.Context, r Release) (string, error) {
 		if err := b.Export(ctx, r.Modules, root, "go.mod", "go.sum"); err != nil {
 			return err
 		}
-		img, err := kithImage(ctx, root, r.Version, runtime.GOARCH)
+		img, err := b.kithImage(ctx, root, r.Version, runtime.GOARCH)
 		if err != nil {
 			return err
 		}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os/exec"
 	"strings"
+
+	"github.com/kithnet/kith/e2e/debian"
 )
 
 // NodePackages are the Debian packages whose programs nodes and test images use.
@@ -28,14 +30,7 @@ func (b *Builder) EnsurePackages(ctx context.Context, names ...string) error {
 		return nil
 	}
 	b.Say("installing Debian packages: %s", strings.Join(missing, " "))
-	env := []string{"DEBIAN_FRONTEND=noninteractive"}
-	// Wait for the dpkg lock instead of failing, in case another apt is running.
-	const lock = "DPkg::Lock::Timeout=600"
-	if _, err := runCommand(ctx, "", env, "apt-get", "update", "-q", "-o", lock); err != nil {
-		return fmt.Errorf("install packages: %w", err)
-	}
-	install := append([]string{"apt-get", "install", "-q", "-y", "-o", lock, "--no-install-recommends"}, missing...)
-	if _, err := runCommand(ctx, "", env, install...); err != nil {
+	if err := debian.Install(ctx, missing...); err != nil {
 		return fmt.Errorf("install packages: %w", err)
 	}
 	return nil

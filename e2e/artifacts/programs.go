@@ -35,7 +35,11 @@ const clampingRunc = "clamping-runc"
 // KubernetesCommands returns the names of the Kubernetes programs. A local build is one multi-call binary, whereas a
 // release has a binary for each.
 func KubernetesCommands() []string {
-	return []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet", "kubeadm", "kubectl"}
+	return append(kubernetesServers(), "kubeadm", "kubectl")
+}
+
+func kubernetesServers() []string {
+	return []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet"}
 }
 
 func kubernetesLDFlags() string {
@@ -67,6 +71,7 @@ func programSpecs() map[string]programSpec {
 	clamping.extraFiles = []string{"cmd/runc-clamp/clamp.go", "cmd/runc-clamp/inside.go", "cmd/runc-clamp/process.go"}
 	return map[string]programSpec{
 		"kubernetes":              {localDir: "upstream/kubernetes", pkg: ".", tags: "upstream", ldflags: k8s},
+		"kubernetes-servers":      {localDir: "upstream/kubernetes", pkg: ".", tags: "upstream servers", ldflags: k8s},
 		"kubectl":                 {localDir: "upstream/kubernetes", pkg: "k8s.io/kubernetes/cmd/kubectl", ldflags: k8s},
 		"agnhost":                 {localDir: "upstream/kubernetes", pkg: "k8s.io/kubernetes/test/images/agnhost", ldflags: k8s},
 		"netpol.test":             {localDir: "upstream/netpol", pkg: ".", tags: "upstream", ldflags: k8s, test: true},
@@ -115,14 +120,12 @@ func (b *Builder) programLocked(ctx context.Context, name string) (string, error
 	if name == "pause" {
 		return b.buildPause(ctx)
 	}
-	part := name
-	// Build kubectl separately from the multi-call binary: tests run it thousands of times, and it starts much faster
-	// without the servers' packages.
-	if slices.Contains(KubernetesCommands(), name) && name != "kubectl" {
-		part = "kubernetes"
+	if path := b.findProgram(ctx, name); path != "" {
+		return path, nil
 	}
-	if (name == "runc-clamp" || name == "runc") && b.released == nil {
-		part = clampingRunc
+	part := b.artifactOf(name)
+	if part == "kubernetes" && b.packaged != nil {
+		part = "kubernetes-servers"
 	}
 	p, ok := programSpecs()[part]
 	if !ok {
@@ -132,12 +135,36 @@ func (b *Builder) programLocked(ctx context.Context, name string) (string, error
 	if err != nil {
 		return "", fmt.Errorf("artifact %s: %w", part, err)
 	}
-	if b.released != nil && !b.isCached(part, key) {
-		if path := b.released.Program(ctx, name); path != "" {
-			return path, nil
-		}
-	}
 	return b.buildCached(part, key, func(out string) error { return b.compile(ctx, p, out) })
+}
+
+// artifactOf returns the name of the artifact that contains a program.
+func (b *Builder) artifactOf(program string) string {
+	switch {
+	// Build kubectl separately from the multi-call binary: tests run it thousands of times, and it starts much faster
+	// without the servers' packages.
+	case slices.Contains(KubernetesCommands(), program) && program != "kubectl":
+		return "kubernetes"
+	case (program == "runc-clamp" || program == "runc") && b.released == nil:
+		return clampingRunc
+	}
+	return program
+}
+
+// findProgram returns the path of a program that is packaged, already built or downloadable. It returns "" if the
+// program must be compiled.
+func (b *Builder) findProgram(ctx context.Context, name string) string {
+	if path := b.packaged[name]; path != "" {
+		return path
+	}
+	part := b.artifactOf(name)
+	if key, err := b.programKey(part, programSpecs()[part]); err == nil && b.isCached(part, key) {
+		return b.cachePath(part, key)
+	}
+	if b.released == nil {
+		return ""
+	}
+	return b.released.Program(ctx, name)
 }
 
 func (b *Builder) programKey(name string, p programSpec) (string, error) {
@@ -186,16 +213,15 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 		}
 		dir = joined
 	}
-	args := []string{"go", "build"}
-	if p.test {
-		args = []string{"go", "test", "-c", "-vet=off"}
-	}
-	args = append(args, "-trimpath", "-tags", p.tags, "-ldflags", strings.TrimSpace("-s -w "+p.ldflags), "-o", out, p.pkg)
+	args := []string{"-trimpath", "-tags", p.tags, "-ldflags", strings.TrimSpace("-s -w " + p.ldflags), "-o", out, p.pkg}
 	cgo := "CGO_ENABLED=0"
 	if p.cgo {
 		cgo = "CGO_ENABLED=1"
 	}
-	_, err := runCommand(ctx, dir, []string{cgo}, args...)
+	if !p.test {
+		return b.goBuild(ctx, dir, []string{cgo}, args)
+	}
+	_, err := runCommand(ctx, dir, []string{cgo}, append([]string{"go", "test", "-c", "-vet=off"}, args...)...)
 	return err
 }
 

@@ -7,13 +7,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-
-	"github.com/kithnet/kith/e2e/released"
 )
 
 // Set is a directory with everything that a test cluster runs: programs in bin, the reference CNI plugins in cni, and
 // the archives that every node imports in images.
-type Set struct{ Dir string }
+type Set struct {
+	Dir string
+	// ContainerdV1 is true if containerd is a 1.x release, which has another configuration format.
+	ContainerdV1 bool
+}
 
 // Bin returns the directory of programs, or the path of the named program.
 func (s Set) Bin(name ...string) string {
@@ -30,27 +32,23 @@ func (s Set) Images() string { return filepath.Join(s.Dir, "images") }
 type Purpose string
 
 const (
-	Tests Purpose = "tests" // everything that the test suites use, built from source
-	Demo  Purpose = "demo"  // only what the demo needs; release binaries are downloaded if possible
+	Tests Purpose = "tests" // everything that the test suites use
+	Demo  Purpose = "demo"  // only what the demo needs, which is also enough for some suites
 )
-
-// DownloadsEnv is the environment variable that, when set to "off", builds the demo's programs instead of downloading
-// them.
-const DownloadsEnv = "KITH_DOWNLOADS"
 
 // contents returns the names of the artifacts in each directory of a Set.
 func (p Purpose) contents() (bin, cni, images []string) {
-	bin = append([]string{"node", "runc-clamp", "runc", "containerd", "containerd-shim-runc-v2", "ctr", "etcd"}, KubernetesCommands()...)
+	bin = append([]string{"node", "runc-clamp", "runc", "containerd", "containerd-shim-runc-v2", "ctr", "etcd", "kubectl"}, kubernetesServers()...)
 	images = []string{"pause", "coredns", "busybox"}
 	if p == Tests {
-		bin = append(bin, "kubernetes")
+		bin = append(bin, "kubernetes", "kubeadm")
 		cni = []string{"loopback", "ptp", "host-local", "portmap", "bandwidth"}
 		images = append(images, "agnhost")
 	}
 	return bin, cni, images
 }
 
-// Cluster builds or downloads the artifacts of a test cluster, and returns them as a Set.
+// Cluster builds the artifacts of a test cluster at their pinned versions, and returns them as a Set.
 func (b *Builder) Cluster(ctx context.Context, purpose Purpose) (Set, error) {
 	if usePrebuilt() {
 		dir, err := b.prebuiltPath(prebuiltSet)
@@ -64,11 +62,6 @@ func (b *Builder) Cluster(ctx context.Context, purpose Purpose) (Set, error) {
 		return Set{}, err
 	}
 	defer unlock()
-	if purpose == Demo && os.Getenv(DownloadsEnv) != "off" {
-		downloading := *b
-		downloading.released = released.New(filepath.Join(b.Cache, "released"), upstreamReleases(), b.Say)
-		b = &downloading
-	}
 	paths := map[string]string{}
 	bin, cni, images := purpose.contents()
 	for _, dir := range []struct {

@@ -2,6 +2,7 @@ package artifacts
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -19,23 +20,50 @@ func (b *Builder) Tool(ctx context.Context, name string) (string, error) {
 	if !ok {
 		return "", fmt.Errorf("no tool is called %q", name)
 	}
-	prefix := filepath.Join(b.Cache, "tools", strings.ReplaceAll(spec, "=", "-"))
-	program, complete := filepath.Join(prefix, "bin", name), filepath.Join(prefix, ".complete")
-	if _, err := os.Stat(complete); err == nil {
-		return program, nil
-	}
-	if _, err := exec.LookPath("micromamba"); err != nil {
+	program, err := b.CondaProgram(ctx, spec, name)
+	if errors.Is(err, errNoMicromamba) {
 		if program, err = exec.LookPath(name); err != nil {
 			return "", fmt.Errorf("%s is needed: add it to the PATH, or add micromamba, which installs it from conda-forge", name)
 		}
-		return program, nil
 	}
-	b.Say("installing %s", spec)
+	return program, err
+}
+
+var errNoMicromamba = errors.New("micromamba is not in the PATH")
+
+// CondaProgram returns the path of a program from a conda-forge package, such as "etcd=3.4.16". It installs the package
+// into the cache once, which needs micromamba. The stages of make test must therefore not call it.
+func (b *Builder) CondaProgram(ctx context.Context, spec, program string) (string, error) {
+	bin, err := b.installConda(ctx, spec)
+	if err != nil {
+		return "", fmt.Errorf("install %s from conda-forge: %w", spec, err)
+	}
+	return filepath.Join(bin, program), nil
+}
+
+// installConda installs conda-forge packages into one prefix in the cache, and returns the directory of their programs.
+func (b *Builder) installConda(ctx context.Context, specs ...string) (string, error) {
+	dir := filepath.Join(b.Cache, "conda")
+	unlock, err := b.lockDir(dir)
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	prefix := filepath.Join(dir, strings.ReplaceAll(strings.Join(specs, "_"), "=", "-"))
+	bin, complete := filepath.Join(prefix, "bin"), filepath.Join(prefix, ".complete")
+	if _, err := os.Stat(complete); err == nil {
+		return bin, nil
+	}
+	if _, err := exec.LookPath("micromamba"); err != nil {
+		return "", errNoMicromamba
+	}
+	b.Say("installing %s from conda-forge", strings.Join(specs, ", "))
 	if err := os.RemoveAll(prefix); err != nil {
 		return "", err
 	}
-	if _, err := runCommand(ctx, "", nil, "micromamba", "create", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge", spec); err != nil {
+	create := []string{"micromamba", "create", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge"}
+	if _, err := runCommand(ctx, "", nil, append(create, specs...)...); err != nil {
 		return "", err
 	}
-	return program, os.WriteFile(complete, nil, 0o644)
+	return bin, os.WriteFile(complete, nil, 0o644)
 }

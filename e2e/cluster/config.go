@@ -30,6 +30,9 @@ type templateValues struct {
 }
 
 func (c *Cluster) renderTemplate(w io.Writer, name string) error {
+	if name == "containerd.toml" && c.Set.ContainerdV1 {
+		name = "containerd-v1.toml"
+	}
 	t, err := template.ParseFS(templateFiles, "files/"+name)
 	if err != nil {
 		return err

@@ -1,8 +1,7 @@
-// Package debian downloads Debian packages with the host's apt, and extracts them into a directory without installing
-// them.
+// Package debian downloads Debian packages with the host's apt, and installs them or extracts them into a directory.
 //
-// No maintainer script runs, so no service starts. The network is used only to download packages and to update apt's
-// package lists. Installing packages is the job of package artifacts. Other distributions are not supported.
+// Extracting runs no maintainer script, so no service starts. The network is used only to download packages and to
+// update apt's package lists. Other distributions are not supported.
 package debian
 
 import (
@@ -15,6 +14,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // ErrUnknown is returned when none of the requested packages is in apt's lists, even after an update.
@@ -64,6 +65,14 @@ func resolveMetapackage(ctx context.Context, metas []string) string {
 	return ""
 }
 
+// Install installs packages on this machine.
+func Install(ctx context.Context, names ...string) error {
+	if err := aptGet(ctx, "", "update", "-qq"); err != nil {
+		return err
+	}
+	return aptGet(ctx, "", append([]string{"install", "-q", "-y", "--no-install-recommends"}, names...)...)
+}
+
 // Unpack extracts one package into dir.
 func Unpack(ctx context.Context, name, dir string) error {
 	return downloadAndExtract(ctx, dir, "download", "-qq", name)
@@ -81,10 +90,36 @@ func UnpackAll(ctx context.Context, dir string, names ...string) error {
 // UnpackRelease extracts packages of another Debian release into dir, with all their dependencies including the C
 // library. It downloads them from this machine's Debian mirror, and leaves the machine's package lists unchanged.
 func UnpackRelease(ctx context.Context, dir, release string, names ...string) error {
-	out, err := exec.CommandContext(ctx, "apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").Output()
-	mirrors := strings.Fields(string(out))
-	if err != nil || len(mirrors) == 0 {
-		return errors.Join(fmt.Errorf("find packages of %s: apt's lists name no mirror of Debian: run apt-get update", release), err)
+	return unpackFromRelease(ctx, dir, release, append([]string{"install", "-y", "--no-install-recommends", "--download-only"}, names...))
+}
+
+// UnpackFrom is like UnpackRelease, but omits the packages' dependencies.
+func UnpackFrom(ctx context.Context, dir, release string, names ...string) error {
+	return unpackFromRelease(ctx, dir, release, append([]string{"download"}, names...))
+}
+
+// findMirror returns the URL of this machine's Debian mirror. It updates apt's lists if they name none, as on a new
+// machine.
+func findMirror(ctx context.Context) (string, error) {
+	for updated := false; ; updated = true {
+		out, err := exec.CommandContext(ctx, "apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").Output()
+		if mirrors := strings.Fields(string(out)); len(mirrors) > 0 {
+			return mirrors[0], nil
+		}
+		if err != nil || updated {
+			return "", errors.Join(errors.New("apt's sources name no mirror of Debian"), err)
+		}
+		if err := aptGet(ctx, "", "update", "-qq"); err != nil {
+			return "", err
+		}
+	}
+}
+
+// unpackFromRelease is downloadAndExtract with the package lists of another release.
+func unpackFromRelease(ctx context.Context, dir, release string, args []string) error {
+	mirror, err := findMirror(ctx)
+	if err != nil {
+		return fmt.Errorf("find packages of %s: %w", release, err)
 	}
 	state, err := os.MkdirTemp("", "kith-apt-")
 	if err != nil {
@@ -92,7 +127,7 @@ func UnpackRelease(ctx context.Context, dir, release string, names ...string) er
 	}
 	defer os.RemoveAll(state)
 	sources, installed, lists := filepath.Join(state, "sources.list"), filepath.Join(state, "status"), filepath.Join(state, "lists")
-	source := fmt.Appendf(nil, "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n", mirrors[0], release)
+	source := fmt.Appendf(nil, "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n", mirror, release)
 	err = errors.Join(os.WriteFile(sources, source, 0o644), os.WriteFile(installed, nil, 0o644), os.MkdirAll(filepath.Join(lists, "partial"), 0o700))
 	if err != nil {
 		return fmt.Errorf("find packages of %s: %w", release, err)
@@ -102,7 +137,7 @@ func UnpackRelease(ctx context.Context, dir, release string, names ...string) er
 	if err := aptGet(ctx, "", append(isolatedOptions, "update")...); err != nil {
 		return err
 	}
-	return downloadAndExtract(ctx, dir, slices.Concat(isolatedOptions, []string{"install", "-y", "--no-install-recommends", "--download-only"}, names)...)
+	return downloadAndExtract(ctx, dir, slices.Concat(isolatedOptions, args)...)
 }
 
 // downloadAndExtract runs an apt-get command that downloads packages, and extracts them into dir.
@@ -132,7 +167,16 @@ func downloadAndExtract(ctx context.Context, dir string, args ...string) error {
 
 // aptGet runs apt-get. Downloaded packages go to the directory downloads, unless it is empty.
 func aptGet(ctx context.Context, downloads string, args ...string) error {
-	// If another apt process holds the lock, wait for it instead of failing.
+	// Concurrent test stages take turns, because apt-get fails at once if another one has locked the package lists.
+	turn, err := os.Open("/etc/apt")
+	if err != nil {
+		return fmt.Errorf("this needs Debian's apt: %w", err)
+	}
+	defer turn.Close()
+	if err := unix.Flock(int(turn.Fd()), unix.LOCK_EX); err != nil {
+		return fmt.Errorf("lock %s: %w", turn.Name(), err)
+	}
+	// If another apt process holds dpkg's lock, wait for it instead of failing.
 	options := []string{"-o", "DPkg::Lock::Timeout=600", "-o", "APT::Sandbox::User=root"}
 	if downloads != "" {
 		options = append(options, "-o", "Dir::Cache::archives="+downloads)

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -20,6 +21,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/demo"
+	"github.com/kithnet/kith/e2e/internal/progress"
 )
 
 func main() {
@@ -35,23 +37,21 @@ func run(ctx context.Context) error {
 	if os.Geteuid() != 0 {
 		return errors.New("namespaces and mounts need root")
 	}
-	builder, err := artifacts.New(os.Stdout)
+	out := progress.New(os.Stdout)
+	defer out.Stop()
+	builder, err := artifacts.New(out)
 	if err != nil {
 		return err
 	}
 	dir := filepath.Join(builder.Cache, "run")
 	if name := os.Getenv("KITH_E2E_CLUSTER"); name != "" {
-		c, err := cluster.Open(dir, name, os.Stdout)
+		c, err := cluster.Open(dir, name, out)
 		if err != nil {
 			return err
 		}
 		return runWithCapture(ctx, c, builder, func() error { return nil })
 	}
-	set, err := builder.Cluster(ctx, artifacts.Demo)
-	if err != nil {
-		return err
-	}
-	archive, err := builder.Kith(ctx)
+	set, archive, err := builder.QuickDemo(ctx)
 	if err != nil {
 		return err
 	}
@@ -63,8 +63,8 @@ func run(ctx context.Context) error {
 	if !keepCluster() {
 		spec.Owner = cluster.Self()
 	}
-	fmt.Printf("\nStarting a cluster of %d nodes without a CNI plugin, then applying deploy/kith.yaml with encryptNodes: true\n", spec.Nodes)
-	c, err := cluster.Up(ctx, dir, spec, set, os.Stdout)
+	fmt.Fprintf(out, "\nStarting a cluster of %d nodes without a CNI plugin, then applying deploy/kith.yaml with encryptNodes: true\n", spec.Nodes)
+	c, err := cluster.Up(ctx, dir, spec, set, out)
 	if err == nil {
 		err = runWithCapture(ctx, c, builder, func() error {
 			return c.InstallWithConfig(ctx, archive, filepath.Join(filepath.Dir(builder.Module), "deploy", "kith.yaml"), "encryptNodes: true", "flows: {history: true}")
@@ -85,15 +85,15 @@ func runWithCapture(ctx context.Context, c *cluster.Cluster, builder *artifacts.
 	if err := install(); err != nil {
 		return err
 	}
-	mismatches, err := runDemo(ctx, c)
+	mismatches, err := runDemo(ctx, c, builder.Progress)
 	if err != nil {
 		return err
 	}
 	return errors.Join(reportMismatches(mismatches), checkEncryption(capture), printStatus(ctx, c, cliPath(builder)))
 }
 
-func runDemo(ctx context.Context, c *cluster.Cluster) (mismatches int, err error) {
-	d := demo.Demo{Cluster: c, Out: os.Stdout}
+func runDemo(ctx context.Context, c *cluster.Cluster, out io.Writer) (mismatches int, err error) {
+	d := demo.Demo{Cluster: c, Out: out}
 	if _, err := unix.IoctlGetTermios(int(os.Stdout.Fd()), unix.TCGETS); err == nil && os.Getenv("NO_COLOR") == "" {
 		d.Paint = demo.Terminal()
 	}
