@@ -1,4 +1,4 @@
-# A kind cluster without a CNI, ready for Kith:
+# A kind cluster without a CNI, ready for Kith. `make kind` does the equivalent of:
 #
 #   kind create cluster --config deploy/kind/cluster.yaml
 #   make image
@@ -9,7 +9,6 @@ apiVersion: kind.x-k8s.io/v1alpha4
 name: kith
 networking:
   disableDefaultCNI: true
-  podSubnet: 192.168.0.0/16
 nodes:
 - role: control-plane
 - role: worker

@@ -61,19 +61,16 @@ kubeadmConfigPatches: ["kind: ClusterConfiguration\n", "kind: KubeletConfigurati
 }
 
 // TestShippedConfigsHaveStandardLayout checks that the files in deploy/kind disable the default CNI, and have three
-// nodes and the usual pod subnet.
+// nodes and kind's default pod subnet.
 func TestShippedConfigsHaveStandardLayout(t *testing.T) {
-	for name, subnet := range map[string]string{
-		"cluster.yaml":    "192.168.0.0/16",
-		"dual-stack.yaml": "192.168.0.0/16,fd00:192:168::/56",
-	} {
+	for _, name := range []string{"cluster.yaml", "dual-stack.yaml"} {
 		file, err := os.ReadFile("../../deploy/kind/" + name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		cluster := decodeYAML(t, file)
 		networking, _ := cluster["networking"].(map[string]any)
-		if networking["disableDefaultCNI"] != true || networking["podSubnet"] != subnet {
+		if networking["disableDefaultCNI"] != true || networking["podSubnet"] != nil {
 			t.Errorf("%s: networking is %v", name, networking)
 		}
 		var roles []any

@@ -2,14 +2,13 @@ package kind
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
-
-	"golang.org/x/sys/unix"
-
-	"github.com/kithnet/kith/e2e/artifacts"
+	"strings"
 )
 
 // publicImage is the default node image of the pinned kind version.
@@ -28,31 +27,20 @@ type dockerEngine struct {
 	proxyMode        string
 }
 
-// findEngine returns an engine and a node image. It prefers the user's engine with the public image. Otherwise it
-// starts an engine and builds an image.
-func findEngine(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (dockerEngine, string, error) {
-	user := userEngine()
-	if user.isResponding(ctx) {
-		b.Say("pulling %s", publicImage)
-		if _, err := user.runDocker(ctx, "pull", publicImage); err == nil {
-			return user, publicImage, nil
-		}
-		b.Say("the public node image cannot be pulled")
-	}
-	d, err := startDaemon(ctx, b, set)
-	if err != nil {
-		return dockerEngine{}, "", err
-	}
-	image, err := nodeImage(ctx, b, set, d)
-	return d.engine(), image, err
-}
+// canStartEngine reports whether this process can start a private Docker engine.
+func canStartEngine() bool { return runtime.GOOS == "linux" && os.Geteuid() == 0 }
 
 func userEngine() dockerEngine { return dockerEngine{} }
 
-func (e dockerEngine) isResponding(ctx context.Context) bool {
-	_, err := e.runDocker(ctx, "version", "--format", "{{.Server.Version}}")
-	return err == nil
+// check returns an error unless the engine responds.
+func (e dockerEngine) check(ctx context.Context) error {
+	if _, err := e.runDocker(ctx, "version", "--format", "{{.Server.Version}}"); err != nil {
+		return fmt.Errorf("cannot use Docker (start it and give this user access, or run sudo make demo, which needs no Docker): %w", err)
+	}
+	return nil
 }
+
+func (e dockerEngine) isResponding(ctx context.Context) bool { return e.check(ctx) == nil }
 
 func (e dockerEngine) runDocker(ctx context.Context, args ...string) (string, error) {
 	return runCommand(e.command(ctx, e.lookPath("docker"), args...))
@@ -107,10 +95,10 @@ scheduler: {extraArgs: [{name: leader-elect, value: 'false'}]}
 	}
 }
 
-func (e dockerEngine) overrides(name string) configOverrides {
+func (e dockerEngine) overrides(ctx context.Context, name string) configOverrides {
 	add := configOverrides{name: name, apiServerAddress: e.apiServerAddress, proxyMode: e.proxyMode, patches: slowHostPatches()}
-	var fs unix.Statfs_t
-	if unix.Statfs("/sys/fs/cgroup", &fs) != nil || fs.Type != unix.CGROUP2_SUPER_MAGIC {
+	// Ask the engine for the cgroup version, because it may run in a virtual machine.
+	if version, _ := e.runDocker(ctx, "info", "--format", "{{.CgroupVersion}}"); strings.TrimSpace(version) != "2" {
 		add.patches = append(add.patches, "kind: KubeletConfiguration\nfailCgroupV1: false\n")
 	}
 	return add

@@ -3,11 +3,12 @@
 // Up takes a standard kind configuration file and an artifacts.Builder. It returns a running cluster, with a kubeconfig
 // that works from this machine, and methods that run commands on its nodes.
 //
-// It uses the user's Docker engine if that works and can pull kind's public node image. Otherwise it starts an engine
-// from unpacked Debian packages, in separate network and mount namespaces, and builds the node image from debootstrap
-// and the artifacts.
+// Up is for tests. It starts a private Docker engine from unpacked Debian packages, in separate network and mount
+// namespaces, and builds the node image from debootstrap and the artifacts. QuickStart is for users: it uses their
+// engine and kind's public node image.
 //
 // Invariants:
+//   - The private engine's network namespace has no default route, so no packet leaves a cluster through the host.
 //   - An engine started by Up adds only one veth to the host's network namespace, for access to the API servers.
 //   - Nothing is installed as a service.
 //   - Down stops only what Up started, by recorded PID, and leaves only the cache.
@@ -39,7 +40,8 @@ type Cluster struct {
 
 	engine      dockerEngine
 	kindPath    string
-	kubectlPath string // kubectl of the same version as the nodes
+	kubectlPath string // kubectl of the same version as the nodes; if empty, the control plane node's is used
+	kubeconfig  string
 	outsideIPs  []netip.Addr
 }
 
@@ -59,11 +61,11 @@ func Up(ctx context.Context, b *artifacts.Builder, name, configFile string) (*Cl
 	if err != nil {
 		return nil, err
 	}
-	engine, image, err := findEngine(ctx, b, set)
+	engine, image, err := startPrivateEngine(ctx, b, set)
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{Name: name, engine: engine, kindPath: program, kubectlPath: set.Bin("kubectl")}
+	c := &Cluster{Name: name, engine: engine, kindPath: program, kubectlPath: set.Bin("kubectl"), kubeconfig: kubeconfigPath(name)}
 	b.Say("creating kind cluster %s", name)
 	if err := c.create(ctx, configFile, image); err != nil {
 		return nil, fmt.Errorf("kind cluster %s: %w", name, err)
@@ -79,15 +81,19 @@ func (c *Cluster) create(ctx context.Context, configFile, image string) error {
 	if err != nil {
 		return err
 	}
-	config, err := applyOverrides(file, c.engine.overrides(c.Name))
+	config, err := applyOverrides(file, c.engine.overrides(ctx, c.Name))
 	if err != nil {
 		return fmt.Errorf("%s: %w", configFile, err)
 	}
-	path := filepath.Join(runDir, c.Name+".yaml")
+	dir, err := os.MkdirTemp("", "kith-kind-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	path := filepath.Join(dir, "config.yaml")
 	if err := os.WriteFile(path, config, 0o600); err != nil {
 		return err
 	}
-	defer os.Remove(path)
 	args := []string{"create", "cluster", "--name", c.Name, "--config", path, "--kubeconfig", c.Kubeconfig(), "--wait", "0s"}
 	if image != "" {
 		args = append(args, "--image", image)
@@ -99,43 +105,26 @@ func (c *Cluster) create(ctx context.Context, configFile, image string) error {
 // Down deletes the named cluster if it exists. If Up started a Docker engine, and that engine has no clusters left,
 // Down stops it too.
 func Down(ctx context.Context, b *artifacts.Builder, name string) error {
-	unlock, err := lockRunDir()
-	if err != nil {
-		return err
-	}
-	defer unlock()
 	program, err := b.Program(ctx, "kind")
 	if err != nil {
 		return err
 	}
-	own, running := runningDaemon()
-	engines := []dockerEngine{userEngine()}
-	if running {
-		engines = append(engines, own.engine())
+	if err = userEngine().check(ctx); err == nil {
+		err = deleteCluster(ctx, userEngine(), program, name, "")
+	} else if canStartEngine() {
+		err = nil // the cluster may be on the private engine
 	}
-	for _, e := range engines {
-		if err := deleteCluster(ctx, e, program, name); err != nil {
-			return fmt.Errorf("kind cluster %s: %w", name, err)
-		}
+	if err == nil && canStartEngine() {
+		err = deletePrivateCluster(ctx, b, program, name)
 	}
-	if !running {
-		return nil
-	}
-	left, err := listClusters(ctx, own.engine(), program)
 	if err != nil {
-		return err
+		return fmt.Errorf("kind cluster %s: %w", name, err)
 	}
-	if len(left) > 0 {
-		b.Say("the engine stays for %s", strings.Join(left, ", "))
-		return nil
-	}
-	return own.stop(ctx)
+	return nil
 }
 
-func deleteCluster(ctx context.Context, e dockerEngine, program, name string) error {
-	if !e.isResponding(ctx) {
-		return nil
-	}
+// deleteCluster deletes a cluster if it exists, and removes it from a kubeconfig, by default the user's.
+func deleteCluster(ctx context.Context, e dockerEngine, program, name, kubeconfig string) error {
 	if err := removeOutside(ctx, e, name); err != nil {
 		return err
 	}
@@ -143,15 +132,8 @@ func deleteCluster(ctx context.Context, e dockerEngine, program, name string) er
 	if err != nil || !slices.Contains(names, name) {
 		return err
 	}
-	if _, err := e.runKind(ctx, program, "delete", "cluster", "--name", name, "--kubeconfig", kubeconfigPath(name)); err != nil {
-		return err
-	}
-	for _, suffix := range []string{"", ".lock"} {
-		if err := os.Remove(kubeconfigPath(name) + suffix); err != nil && !os.IsNotExist(err) {
-			return err
-		}
-	}
-	return nil
+	_, err = e.runKind(ctx, program, "delete", "cluster", "--name", name, "--kubeconfig", kubeconfig)
+	return err
 }
 
 func listClusters(ctx context.Context, e dockerEngine, program string) ([]string, error) {
@@ -178,8 +160,8 @@ func (c *Cluster) Load(ctx context.Context, archive string) error {
 	return err
 }
 
-// Kubeconfig is the path of an administrator's kubeconfig.
-func (c *Cluster) Kubeconfig() string { return kubeconfigPath(c.Name) }
+// Kubeconfig is the path of an administrator's kubeconfig. It is empty if the cluster is in the user's own kubeconfig.
+func (c *Cluster) Kubeconfig() string { return c.kubeconfig }
 
 // Kubectl runs kubectl against the cluster and returns its standard output.
 func (c *Cluster) Kubectl(ctx context.Context, args ...string) (string, error) {
@@ -195,6 +177,10 @@ func (c *Cluster) Apply(ctx context.Context, manifests string) error {
 }
 
 func (c *Cluster) kubectlCommand(ctx context.Context, args []string) *exec.Cmd {
+	if c.kubectlPath == "" {
+		inNode := []string{"exec", "--interactive", c.Name + "-control-plane", "kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf"}
+		return c.engine.command(ctx, c.engine.lookPath("docker"), append(inNode, args...)...)
+	}
 	return exec.CommandContext(ctx, c.kubectlPath, append([]string{"--kubeconfig", c.Kubeconfig()}, args...)...)
 }
 
@@ -213,8 +199,14 @@ func (c *Cluster) Install(ctx context.Context, archive, manifest string) error {
 	if err := c.Load(ctx, archive); err != nil {
 		return fmt.Errorf("install Kith: %w", err)
 	}
+	objects, err := os.ReadFile(manifest)
+	if err == nil {
+		err = c.Apply(ctx, string(objects))
+	}
+	if err != nil {
+		return fmt.Errorf("install Kith: %w", err)
+	}
 	for _, step := range [][]string{
-		{"apply", "-f", manifest},
 		{"-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s"},
 		{"wait", "--for=condition=Ready", "node", "--all", "--timeout=600s"},
 		{"-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=600s"},

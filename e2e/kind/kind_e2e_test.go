@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -41,7 +42,7 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 	}
 	down() // remove any cluster that a killed test left behind
 	t.Cleanup(down)
-	cluster, err := kind.Up(ctx, builder, clusterName, filepath.Join(deploy, "kind", "dual-stack.yaml"))
+	cluster, err := kind.Up(ctx, builder, clusterName, withCustomPodSubnet(t, filepath.Join(deploy, "kind", "dual-stack.yaml")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,8 +51,32 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 			saveClusterState(t, cluster, filepath.Join(filepath.Dir(builder.Module), "build", "logs", "kind-cluster.log"))
 		}
 	})
+	checkSealed(t, cluster)
 	runQuickStart(t, cluster, filepath.Dir(builder.Module))
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
+}
+
+// withCustomPodSubnet returns a copy of a kind configuration with pods in 192.168.0.0/16, as in many kubeadm guides.
+// The clusters of package cluster cover kind's default subnets.
+func withCustomPodSubnet(t *testing.T, config string) string {
+	text, err := os.ReadFile(config)
+	before, after, found := strings.Cut(string(text), "networking:\n")
+	if !found {
+		t.Fatalf("%s has no networking section (%v)", config, err)
+	}
+	edited := filepath.Join(t.TempDir(), "config.yaml")
+	if err := os.WriteFile(edited, []byte(before+"networking:\n  podSubnet: 192.168.0.0/16,fd00:192:168::/56\n"+after), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return edited
+}
+
+// checkSealed checks that the engine's network namespace routes only to its own links, and not through the host.
+func checkSealed(t *testing.T, cluster *kind.Cluster) {
+	routes, err := cluster.Shell(t.Context(), "", "docker run --rm --network host --entrypoint sh "+artifacts.AgnhostImage+" -ec 'ip -4 route; ip -6 route'")
+	if err != nil || routes == "" || strings.Contains(routes, " via ") {
+		t.Fatalf("want only directly connected routes in the engine's namespace, got (%v):\n%s", err, routes)
+	}
 }
 
 // saveClusterState writes the cluster's state to a file rather than to the log, so that the test's output ends with the

@@ -23,7 +23,7 @@ func runQuickStart(t *testing.T, cluster *kind.Cluster, root string) {
 	}
 	_, section, _ := strings.Cut(string(readme), "\n## Quick start\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	doneByHarness := regexp.MustCompile(`^(git clone|kind create|kind delete|sudo |make test)`)
+	doneByHarness := regexp.MustCompile(`^(git clone|kind create|kind delete|make kind-down|sudo |make test)`)
 	var script strings.Builder
 	promises := 0
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
@@ -32,6 +32,9 @@ func runQuickStart(t *testing.T, cluster *kind.Cluster, root string) {
 			text, prints := strings.CutPrefix(comment, `prints "`)
 			switch {
 			case doneByHarness.MatchString(command):
+			case strings.TrimSpace(command) == "make kind":
+				// Shell presents the private engine as the user's, so make kind finds the cluster and installs Kith.
+				fmt.Fprintln(&script, "make kind KIND_FLAGS=-name="+cluster.Name)
 			case prints:
 				promises++
 				fmt.Fprintf(&script, "test \"$(%s)\" = \"%s\n", command, text)

@@ -1,6 +1,6 @@
 // Command kind implements `make kind`: it creates or deletes a kind cluster that runs Kith.
 //
-//	go run ./cmd/kind up [-config FILE] [-name NAME] [-cni kith|none]
+//	go run ./cmd/kind up [-config FILE] [-name NAME] [-cni kith|none] [-image IMAGE]
 //	go run ./cmd/kind down [-name NAME]
 package main
 
@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/progress"
 	"github.com/kithnet/kith/e2e/kind"
 )
 
@@ -39,29 +40,32 @@ func run(ctx context.Context, args []string) error {
 	name := flags.String("name", "kith", "the cluster's name")
 	config := flags.String("config", filepath.Join(root, "deploy", "kind", "cluster.yaml"), "kind's configuration `file`")
 	cni := flags.String("cni", "kith", "`kith`, or none to leave it to you")
+	image := flags.String("image", "", "the node `image` (default: that of the pinned kind version)")
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
 	}
-	builder, err := artifacts.New(os.Stderr)
+	out := progress.New(os.Stderr)
+	defer out.Stop()
+	builder, err := artifacts.New(out)
 	if err != nil {
 		return err
 	}
 	switch args[0] {
 	case "up":
-		return createCluster(ctx, builder, upOptions{name: *name, config: *config, cni: *cni, root: root})
+		return createCluster(ctx, builder, upOptions{name: *name, config: *config, cni: *cni, image: *image, root: root})
 	case "down":
 		return kind.Down(ctx, builder, *name)
 	}
 	return fmt.Errorf("%q is neither up nor down", args[0])
 }
 
-type upOptions struct{ name, config, cni, root string }
+type upOptions struct{ name, config, cni, image, root string }
 
 func createCluster(ctx context.Context, builder *artifacts.Builder, r upOptions) error {
 	if r.cni != "kith" && r.cni != "none" {
 		return fmt.Errorf("cni %q is neither kith nor none", r.cni)
 	}
-	cluster, err := kind.Up(ctx, builder, r.name, r.config)
+	cluster, err := kind.QuickStart(ctx, builder, r.name, r.config, r.image)
 	if err != nil {
 		return err
 	}
@@ -71,9 +75,13 @@ func createCluster(ctx context.Context, builder *artifacts.Builder, r upOptions)
 			return err
 		}
 		builder.Say("installing Kith")
-		if err := cluster.Install(ctx, image, filepath.Join(r.root, "deploy", "kith.yaml")); err != nil {
+		if err := cluster.Install(ctx, image, filepath.Join(r.root, "build", "kith.yaml")); err != nil {
 			return err
 		}
+	}
+	if cluster.Kubeconfig() == "" {
+		builder.Say("the cluster is up, and kubectl's current context is kind-%s; delete it with make kind-down", r.name)
+		return nil
 	}
 	builder.Say("the cluster is up")
 	fmt.Printf("export KUBECONFIG=%s\n", cluster.Kubeconfig())

@@ -1,0 +1,18 @@
+//go:build !linux
+
+package kind
+
+import (
+	"context"
+	"errors"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+)
+
+func startPrivateEngine(context.Context, *artifacts.Builder, artifacts.Set) (dockerEngine, string, error) {
+	return dockerEngine{}, "", errors.ErrUnsupported
+}
+
+func deletePrivateCluster(context.Context, *artifacts.Builder, string, string) error {
+	return errors.ErrUnsupported
+}
