@@ -11,5 +11,5 @@
 //   - Objects with overlapping destinations use one gateway, because a WireGuard allowed IP belongs to one peer.
 //   - No route contains an address of the cluster, so a gateway cannot send as a pod or a node.
 //
-// Out of scope: watching objects (policy/kube), nftables (policy/compile) and installing routes (overlay).
+// Out of scope: watching objects (internal/egress/kube), nftables (policy/compile) and installing routes (overlay).
 package egress

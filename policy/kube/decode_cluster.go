@@ -7,9 +7,9 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	policyv1alpha2 "sigs.k8s.io/network-policy-api/apis/v1alpha2"
 
+	"github.com/kithnet/kith/internal/crdwatch"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -46,7 +46,7 @@ func (d *specDecoder) addSchemaProblem(field string, err error) {
 }
 
 func (d *specDecoder) decodeSpec(v any) policyv1alpha2.ClusterNetworkPolicySpec {
-	fields, err := decodeValue[map[string]any](v)
+	fields, err := crdwatch.Decode[map[string]any](v)
 	if err != nil {
 		d.addSchemaProblem("spec", err)
 		return policyv1alpha2.ClusterNetworkPolicySpec{
@@ -64,7 +64,7 @@ func (d *specDecoder) decodeSpec(v any) policyv1alpha2.ClusterNetworkPolicySpec 
 }
 
 func decodeField[T any](r *specDecoder, fields map[string]any, name string) T {
-	out, err := decodeValue[T](fields[name])
+	out, err := crdwatch.Decode[T](fields[name])
 	if err != nil {
 		r.addSchemaProblem("spec."+name, err)
 	}
@@ -75,33 +75,20 @@ func decodeField[T any](r *specDecoder, fields map[string]any, name string) T {
 // peers, which is invalid, so translation makes it fail closed. If the action is invalid too, the rule denies
 // everything.
 func decodeRules[T any](r *specDecoder, fields map[string]any, name string) []T {
-	list, err := decodeValue[[]any](fields[name])
+	list, err := crdwatch.Decode[[]any](fields[name])
 	if err != nil {
 		r.addSchemaProblem("spec."+name, err)
 		return make([]T, 1)
 	}
 	rules := make([]T, len(list))
 	for i, v := range list {
-		if rules[i], err = decodeValue[T](v); err != nil {
+		if rules[i], err = crdwatch.Decode[T](v); err != nil {
 			r.addSchemaProblem(fmt.Sprintf("spec.%s[%d]", name, i), err)
 			rule, _ := v.(map[string]any)
-			rules[i], _ = decodeValue[T](map[string]any{"action": rule["action"]})
+			rules[i], _ = crdwatch.Decode[T](map[string]any{"action": rule["action"]})
 		}
 	}
 	return rules
-}
-
-// decodeValue converts the unstructured value v to T. On error it returns the zero T, never a partial result.
-func decodeValue[T any](v any) (T, error) {
-	var box struct {
-		Value T `json:"value"`
-	}
-	err := runtime.DefaultUnstructuredConverter.FromUnstructured(map[string]any{"value": v}, &box)
-	if err != nil {
-		var nothing T
-		return nothing, err
-	}
-	return box.Value, nil
 }
 
 // readConditions returns the status conditions of u. It skips malformed conditions, which can only come from other
@@ -111,7 +98,7 @@ func readConditions(u *unstructured.Unstructured) []metav1.Condition {
 	list, _ := status["conditions"].([]any)
 	var out []metav1.Condition
 	for _, v := range list {
-		if c, err := decodeValue[metav1.Condition](v); err == nil {
+		if c, err := crdwatch.Decode[metav1.Condition](v); err == nil {
 			out = append(out, c)
 		}
 	}

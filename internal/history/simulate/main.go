@@ -19,7 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/kithnet/kith/internal/history"
-	traffickube "github.com/kithnet/kith/internal/history/kube"
+	historykube "github.com/kithnet/kith/internal/history/kube"
 	"github.com/kithnet/kith/internal/history/recorder"
 )
 
@@ -62,7 +62,7 @@ func run(ctx context.Context) error {
 	s := &store{objects: map[string]history.History{}}
 	c := newCluster(in.Nodes, s)
 	c.warmUp(ctx)
-	api := traffickube.Store{Client: agent.CoreV1().RESTClient()}
+	api := historykube.Store{Client: agent.CoreV1().RESTClient()}
 	for name, h := range s.objects {
 		if _, err := admin.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}); err != nil {
 			return err

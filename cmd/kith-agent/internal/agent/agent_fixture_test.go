@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/egress"
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
+	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
@@ -55,7 +56,7 @@ func newTestAgent() *agent {
 		pods:        &podComponent{environment: env},
 		egress:      &egressComponent{environment: env},
 	}
-	a.egress.watch, _ = policykube.NewGatewayWatch(nil, nil, nil, nil) // never fails, and is not run
+	a.egress.watch = egresskube.NewWatch(nil, nil, nil) // is not run
 	a.egress.controller = egresscontroller.New(egresscontroller.Options{
 		Objects: func() ([]egress.Object, bool) { return nil, true },
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/internal/egress"
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
+	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	"github.com/kithnet/kith/internal/linkwatch"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
@@ -28,7 +29,6 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 	"github.com/kithnet/kith/policy/enforce"
-	policykube "github.com/kithnet/kith/policy/kube"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/ruleset/sim"
@@ -40,7 +40,7 @@ type egressComponent struct {
 	*environment
 	egressDeps
 
-	watch      *policykube.GatewayWatch
+	watch      *egresskube.Watch
 	controller *egresscontroller.Controller
 }
 
@@ -63,9 +63,7 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 	if err != nil {
 		return nil, err
 	}
-	if ec.watch, err = policykube.NewGatewayWatch(api.dynamic, api.metadata, env.log, ec.onObjectsChanged); err != nil {
-		return nil, err
-	}
+	ec.watch = egresskube.NewWatch(api.dynamic, api.metadata, ec.onObjectsChanged)
 	ec.watch.InUse = func() bool {
 		return inherited != nil || !ec.nodeWatch.HasSynced() || slices.ContainsFunc(ec.nodeWatch.List(), func(n overlay.Node) bool { return n.EgressAddresses != "" })
 	}

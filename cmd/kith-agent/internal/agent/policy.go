@@ -11,6 +11,7 @@ import (
 	identitykube "github.com/kithnet/kith/identity/kube"
 	"github.com/kithnet/kith/internal/conditions/exchange"
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
+	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	"github.com/kithnet/kith/internal/history/recorder"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/overlay/engine"
@@ -79,7 +80,7 @@ type policyDeps struct {
 	sendToNodeOfPod func(pod netip.Addr, message []byte)
 	propagateNodes  func()
 	egress          *egresscontroller.Controller
-	egressWatch     *policykube.GatewayWatch
+	egressWatch     *egresskube.Watch
 	traceFlows      func([]policy.Flow) ([]agentapi.Passage, error) // evaluates flows against the kernel's table
 }
 
