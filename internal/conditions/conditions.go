@@ -16,6 +16,8 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // Report is what a node's kernel enforces. A part is empty if the agent predates that kind.
@@ -132,12 +134,5 @@ func (r *Rollout) Enforced(w Wording) metav1.Condition {
 // Abbreviate joins the first five items for a condition's message, and counts the rest.
 func Abbreviate[T any](all []T) string {
 	const maxItems = 5
-	var parts []string
-	for _, v := range all[:min(len(all), maxItems)] {
-		parts = append(parts, fmt.Sprint(v))
-	}
-	if len(all) > maxItems {
-		return fmt.Sprintf("%s and %d more", strings.Join(parts, ", "), len(all)-maxItems)
-	}
-	return strings.Join(parts, ", ")
+	return phrase.List(all, maxItems)
 }

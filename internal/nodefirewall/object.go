@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -177,14 +178,7 @@ func shortHash(parts ...any) string {
 // abbreviate joins the first five items, and counts the rest.
 func abbreviate[T any](items []T, separator string) string {
 	const maxItems = 5
-	var texts []string
-	for _, item := range items[:min(len(items), maxItems)] {
-		texts = append(texts, fmt.Sprint(item))
-	}
-	if len(items) > maxItems {
-		texts = append(texts, fmt.Sprintf("and %d more", len(items)-maxItems))
-	}
-	return strings.Join(texts, separator)
+	return phrase.Join(items, separator, maxItems)
 }
 
 func anyContains(prefixes []netip.Prefix, addr netip.Addr) bool {

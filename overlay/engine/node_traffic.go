@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/path"
@@ -62,9 +63,7 @@ func NodeRouteProblems(conflicts []overlay.RouteConflict, err error) (out []agen
 		if c.Table == overlay.MainTable {
 			p.Detail = fmt.Sprintf("ip rule %d, with %s", c.Rule, p.Detail)
 		}
-		if more := len(c.CIDRs) - 1; more > 0 {
-			p.Detail += fmt.Sprintf(" and %d more", more)
-		}
+		p.Detail += phrase.AndMore(" ", len(c.CIDRs)-1)
 		out = append(out, p)
 	}
 	return out

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/path"
@@ -83,12 +83,8 @@ func Silent(paths []path.Path, members []overlay.Member, now time.Time) string {
 		return ""
 	}
 	slices.Sort(names)
-	more := ""
-	if n := len(names) - maxListedNodes; n > 0 {
-		names, more = names[:maxListedNodes], fmt.Sprintf(" and %d more", n)
-	}
-	return fmt.Sprintf("Pods here and on %s%s do not reach each other: the nodes are alive, but do not respond through the tunnel. "+
-		"Check that firewalls between them allow WireGuard's UDP ports.", strings.Join(names, ", "), more)
+	return fmt.Sprintf("Pods here and on %s do not reach each other: the nodes are alive, but do not respond through the tunnel. "+
+		"Check that firewalls between them allow WireGuard's UDP ports.", phrase.List(names, maxListedNodes))
 }
 
 // maxListedNodes is the maximum number of node names in a message.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 )
@@ -116,9 +117,7 @@ func conflictProblem(c overlay.RouteConflict) agentapi.Problem {
 		Effect: "Traffic on this node does not reach the pod IPs that it covers.",
 		Remedy: "Delete the route, or the interface or address that it belongs to.",
 	})
-	if more := len(c.CIDRs) - 1; more > 0 {
-		p.Detail += fmt.Sprintf(" and %d more", more)
-	}
+	p.Detail += phrase.AndMore(" ", len(c.CIDRs)-1)
 	if c.Table != overlay.MainTable && c.Rule > 0 {
 		p.Remedy = fmt.Sprintf("Exclude the cluster's pod range in the software that added the rule, or run `%s rule add to POD_RANGE lookup main priority %d`.",
 			ipCommand(c.CIDRs[0]), c.Rule-1)

@@ -3,10 +3,10 @@ package enforce
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -56,10 +56,7 @@ func (e *Enforcer) recordDrift(have ruleset.Ruleset, t, own ruleset.Transaction)
 	if len(all) == 0 {
 		return
 	}
-	what := strings.Join(all[:min(len(all), maxDriftDetails)], ", ")
-	if more := len(all) - maxDriftDetails; more > 0 {
-		what += fmt.Sprintf(", and %d more", more)
-	}
+	what := phrase.Join(all, ", ", maxDriftDetails)
 	now := time.Now()
 	e.mu.Lock()
 	before := e.status.Undone
@@ -82,13 +79,6 @@ func (e *Enforcer) Diagnostics() []agentapi.Problem {
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
 		Code: agentapi.CodePolicyTableModified,
 		Detail: fmt.Sprintf("another process modified the nftables table inet %s %s, last at %s: %s",
-			ruleset.Table, formatOccurrenceCount(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
+			ruleset.Table, phrase.Times(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
 	})}
-}
-
-func formatOccurrenceCount(n uint64) string {
-	if n == 1 {
-		return "once"
-	}
-	return fmt.Sprintf("%d times", n)
 }

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/internal/conditions"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -137,7 +138,7 @@ func acceptedCondition(problems []Problem) metav1.Condition {
 			line = strings.ToValidUTF8(line[:maxProblemBytes], "") + "..."
 		}
 		if message.Len()+len(line) > maxMessageBytes {
-			fmt.Fprintf(&message, "\nand %d more", len(problems)-i)
+			message.WriteString(phrase.AndMore("\n", len(problems)-i))
 			break
 		}
 		if i > 0 {

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -87,11 +88,7 @@ type Left struct {
 
 // String formats the connections and the reason as one line.
 func (l Left) String() string {
-	times := "once"
-	if l.Count != 1 {
-		times = fmt.Sprintf("%d times", l.Count)
-	}
-	return fmt.Sprintf("%s → %s %s, %s: %s", l.From, l.To, l.Port, times, l.Why)
+	return fmt.Sprintf("%s → %s %s, %s: %s", l.From, l.To, l.Port, phrase.Times(l.Count), l.Why)
 }
 
 // Suggest generates policies for q. It returns an error if a target does not exist, or if the generated policies fail

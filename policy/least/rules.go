@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -269,8 +270,5 @@ func (cs *clusterSnapshot) sharedSelector(namespace string, workloads []*workloa
 // joinNames joins names with commas, and abbreviates a long list.
 func joinNames(names []string) string {
 	const maxNames = 5
-	if len(names) > maxNames {
-		return fmt.Sprintf("%s and %d others", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
-	}
-	return strings.Join(names, ", ")
+	return phrase.ListWithOthers(names, maxNames)
 }

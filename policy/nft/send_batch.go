@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy/internal/transition"
 )
 
@@ -153,10 +154,7 @@ func (t *Table) describeFlushError(err error) error {
 	if f.cause != nil {
 		return t.describeSendError(f)
 	}
-	first, more := f.rejected[0], ""
-	if n := len(f.rejected); n > 1 {
-		more = fmt.Sprintf(", and %d more", n-1)
-	}
+	first, more := f.rejected[0], phrase.AndMore(", ", len(f.rejected)-1)
 	if first.detail != "" {
 		more = ": " + first.detail + more
 	}

@@ -11,6 +11,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // maxNodes is the maximum number of nodes that are tested by default, because the number of connections grows with the
@@ -45,7 +47,7 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 	if err != nil {
 		return t, err
 	}
-	o.Say(fmt.Sprintf("starting %s in namespace %s", pluralize(2*len(nodes), "pod"), own.Name))
+	o.Say(fmt.Sprintf("starting %s in namespace %s", phrase.Count(2*len(nodes), "pod"), own.Name))
 	if err := t.createObjects(ctx); err != nil {
 		return t, err
 	}
@@ -187,13 +189,13 @@ func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 		return false
 	})
 	t.topology.setPodIPs(podsByName)
-	r.Says = pluralize(len(t.topology.Nodes), "node")
+	r.Says = phrase.Count(len(t.topology.Nodes), "node")
 	if len(r.Failures) > 0 {
 		r.Outcome, r.Next = Failed, diagnosticCommand(Start)
 	}
 	t.addResult(r)
 	if len(skipped) > 0 {
-		t.addResult(Result{Check: Start, Title: "pods on the other nodes", Outcome: NotRun, Says: pluralize(len(skipped), "node"), Failures: skipped})
+		t.addResult(Result{Check: Start, Title: "pods on the other nodes", Outcome: NotRun, Says: phrase.Count(len(skipped), "node"), Failures: skipped})
 	}
 	if len(t.topology.Nodes) == 0 {
 		first := r.Failures[0]

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // Outcome is the result of a check, such as passed or failed.
@@ -80,7 +81,7 @@ func diagnosticCommand(check string) string {
 // evaluateCheck compares the replies with those that the check expects. It returns the result and the first failed
 // connection.
 func evaluateCheck(c Check, replies []echo.Reply) (r Result, first Way) {
-	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Says: pluralize(len(c.Ways), "connection"), connections: len(c.Ways)}
+	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Says: phrase.Count(len(c.Ways), "connection"), connections: len(c.Ways)}
 	if len(c.Ways) == 0 {
 		r.Outcome, r.Says = NotRun, c.NotRun
 		return r, first
@@ -97,14 +98,7 @@ func evaluateCheck(c Check, replies []echo.Reply) (r Result, first Way) {
 	}
 	if len(r.Failures) > 0 {
 		r.Outcome, r.Next = Failed, diagnosticCommand(c.Name)
-		r.Says = fmt.Sprintf("%d of %s failed", len(r.Failures), pluralize(len(c.Ways), "connection"))
+		r.Says = fmt.Sprintf("%d of %s failed", len(r.Failures), phrase.Count(len(c.Ways), "connection"))
 	}
 	return r, first
-}
-
-func pluralize(n int, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return fmt.Sprintf("%d %s", n, what)
 }

@@ -6,11 +6,12 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // checkAgentsReady returns the result of the Agents check, with a failure for each node whose agent is not ready.
 func checkAgentsReady(agents []Agent, nodes []Node) Result {
-	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Says: pluralize(len(nodes), "node")}
+	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Says: phrase.Count(len(nodes), "node")}
 	for _, n := range nodes {
 		i := slices.IndexFunc(agents, func(a Agent) bool { return a.Node == n.Name })
 		switch a := agents[i]; {
@@ -54,7 +55,7 @@ func checkTunnel(before, after []Agent, nodes []string, minBytes int64) Result {
 			}
 		}
 	}
-	r.Says = fmt.Sprintf("verified on %d of %s, MTU %d", known, pluralize(len(nodes), "node"), mtu)
+	r.Says = fmt.Sprintf("verified on %d of %s, MTU %d", known, phrase.Count(len(nodes), "node"), mtu)
 	switch {
 	case len(r.Failures) > 0:
 		r.Outcome, r.Next = Failed, diagnosticCommand(Tunnel)
@@ -117,7 +118,7 @@ func checkNodeTraffic(agents []Agent, nodes []string) (r Result, applies bool) {
 			}
 		}
 	}
-	if r.Says = "verified the routes to " + pluralize(routes, "peer"); len(r.Failures) > 0 {
+	if r.Says = "verified the routes to " + phrase.Count(routes, "peer"); len(r.Failures) > 0 {
 		r.Outcome, r.Next = Failed, diagnosticCommand(NodeTraffic)
 	}
 	return r, applies && routes > 0

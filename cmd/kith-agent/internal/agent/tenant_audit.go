@@ -2,10 +2,8 @@ package agent
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,6 +12,7 @@ import (
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/events"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	policykube "github.com/kithnet/kith/policy/kube"
@@ -94,16 +93,13 @@ func (f *tenantAuditFilter) diagnostics() []agentapi.Problem {
 		return nil
 	}
 	var names []string
-	for _, e := range all[:min(len(all), maxNames)] {
+	for _, e := range all {
 		name := e.Object.Name
 		if e.Object.Kind != "Namespace" {
 			name = e.Object.Namespace + "/" + name
 		}
 		names = append(names, e.Object.Kind+" "+name)
 	}
-	detail := "policy.tenantAudit overrides the annotations of " + strings.Join(names, ", ")
-	if len(all) > maxNames {
-		detail += fmt.Sprintf(" and %d more", len(all)-maxNames)
-	}
+	detail := "policy.tenantAudit overrides the annotations of " + phrase.List(names, maxNames)
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeAuditIgnored, Detail: detail})}
 }

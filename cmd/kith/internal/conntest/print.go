@@ -9,6 +9,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/connectivity"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // maxFailuresShown is the number of failed connections that the table lists per check. -o json lists all of them.
@@ -35,7 +36,7 @@ func PrintResult(w io.Writer, r connectivity.Result) {
 	fmt.Fprintf(w, "%s %s%s  %s\n", outcomeSymbol(r.Outcome), r.Title, strings.Repeat(" ", max(0, 42-len([]rune(r.Title)))), summary)
 	for i, f := range r.Failures {
 		if i == maxFailuresShown {
-			fmt.Fprintf(w, "    and %d more, which -o json lists\n", len(r.Failures)-i)
+			fmt.Fprintf(w, "%s, which -o json lists\n", phrase.AndMore("    ", len(r.Failures)-i))
 			break
 		}
 		fmt.Fprintf(w, "    %s\n", failureLine(f))

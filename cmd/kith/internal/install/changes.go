@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/configvalues"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // Change is a configuration key whose value differs between two configurations.
@@ -82,7 +83,7 @@ func CheckOmittedKeys(file string, changes []Change) error {
 	return fmt.Errorf("%s replaces the whole configuration and omits %s, so nothing was changed\n"+
 		"to keep the installed %s, add to the file: %s\n"+
 		"to return to the default, write the default in the file, or run while Kith is installed: kith config unset %s",
-		file, strings.Join(keys, ", "), plural(len(keys), "value"), strings.Join(settings, "; "), strings.Join(keys, " "))
+		file, strings.Join(keys, ", "), phrase.Plural(len(keys), "value"), strings.Join(settings, "; "), strings.Join(keys, " "))
 }
 
 // CheckStateDirKept returns an error if a configuration moves the state directory of running agents. An agent that
@@ -117,11 +118,4 @@ func (c Current) checkHasSettings(applied Settings) error {
 		return fmt.Errorf("%w:\n  %s\nMake the change with that tool, or stop it and repeat this command", ErrSettingsReplaced, strings.Join(lines, "\n  "))
 	}
 	return c.CheckConfigKnown()
-}
-
-func plural(n int, noun string) string {
-	if n == 1 {
-		return noun
-	}
-	return noun + "s"
 }

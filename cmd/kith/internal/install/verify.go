@@ -17,6 +17,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 )
 
@@ -292,7 +293,7 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 	if len(last.unreachable) > 0 {
 		return false, fmt.Errorf("the installation works on the %d reachable %s, but %w: %s\n"+
 			"Kubernetes updates a node when it returns; then run kith status --wait. If it will not return, delete its Node",
-			len(last.reachable), plural(len(last.reachable), "node"), ErrUnreachableNodes, output.Abbreviate(last.unreachable))
+			len(last.reachable), phrase.Plural(len(last.reachable), "node"), ErrUnreachableNodes, output.Abbreviate(last.unreachable))
 	}
 	return len(untested) == 0, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/term"
 
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -41,10 +42,7 @@ func EndpointName(p flow.Party) string {
 // Abbreviate joins names with commas. If there are more than twelve, it lists the first twelve and counts the rest.
 func Abbreviate(names []string) string {
 	const maxNames = 12
-	if len(names) <= maxNames {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d others", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
+	return phrase.ListWithOthers(names, maxNames)
 }
 
 // DefaultWidth is the table width in columns if the terminal's width is unknown.

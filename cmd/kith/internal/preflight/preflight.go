@@ -17,6 +17,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // Options describe the installation to check.
@@ -105,14 +106,7 @@ func (r Report) Print(w io.Writer) {
 		}
 		fmt.Fprintf(w, "  Remedy: %s\n\n", p.Remedy)
 	}
-	fmt.Fprintf(w, "Preflight checked %s: %s, %s.\n", pluralize(r.Nodes, "node"), pluralize(r.errorCount(), "error"), pluralize(len(r.Problems)-r.errorCount(), "warning"))
-}
-
-func pluralize(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
+	fmt.Fprintf(w, "Preflight checked %s: %s, %s.\n", phrase.Count(r.Nodes, "node"), phrase.Count(r.errorCount(), "error"), phrase.Count(len(r.Problems)-r.errorCount(), "warning"))
 }
 
 // findings maps each problem to the nodes that it affects.

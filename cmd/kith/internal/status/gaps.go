@@ -9,6 +9,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // GapKind is the part of a node that a Gap concerns.
@@ -105,7 +106,7 @@ func DescribeGaps(gaps []Gap) []string {
 		lines = append(lines, output.Abbreviate(nodes[text])+": "+text)
 	}
 	if slices.Sort(lines); len(lines) > maxLines {
-		return append(lines[:maxLines], fmt.Sprintf("and %d more", len(lines)-maxLines))
+		return append(lines[:maxLines], phrase.AndMore("", len(lines)-maxLines))
 	}
 	return lines
 }

@@ -1,0 +1,64 @@
+// Package phrase formats counts and abbreviated lists for messages.
+//
+// Out of scope: irregular plurals, escaping, and how many items a message shows.
+package phrase
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Plural returns noun, followed by an s unless n is 1.
+func Plural(n int, noun string) string {
+	if n == 1 {
+		return noun
+	}
+	return noun + "s"
+}
+
+// Count returns a number with its noun, such as "1 node" or "2 nodes".
+func Count(n int, noun string) string { return fmt.Sprintf("%d %s", n, Plural(n, noun)) }
+
+// Times returns how often something happened, such as "once" or "2 times".
+func Times(n uint64) string {
+	if n == 1 {
+		return "once"
+	}
+	return fmt.Sprintf("%d times", n)
+}
+
+// AndMore returns the end of a list that omits n items: separator, followed by "and N more". It returns "" unless n is
+// positive.
+func AndMore(separator string, n int) string {
+	if n <= 0 {
+		return ""
+	}
+	return fmt.Sprintf("%sand %d more", separator, n)
+}
+
+// List joins the first limit items with commas, and counts the rest: "a, b and 3 more".
+func List[T any](items []T, limit int) string {
+	return joinFirst(items, ", ", limit) + AndMore(" ", len(items)-limit)
+}
+
+// ListWithOthers is like [List], with another ending: "a, b and 3 others".
+func ListWithOthers(items []string, limit int) string {
+	text := joinFirst(items, ", ", limit)
+	if len(items) > limit {
+		text += fmt.Sprintf(" and %d others", len(items)-limit)
+	}
+	return text
+}
+
+// Join is like [List], but puts separator between the items and also before the count: "a; b; and 3 more".
+func Join[T any](items []T, separator string, limit int) string {
+	return joinFirst(items, separator, limit) + AndMore(separator, len(items)-limit)
+}
+
+func joinFirst[T any](items []T, separator string, limit int) string {
+	texts := make([]string, min(len(items), limit))
+	for i := range texts {
+		texts[i] = fmt.Sprint(items[i])
+	}
+	return strings.Join(texts, separator)
+}
