@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 var hintExpiry = time.Unix(1000, 0)
@@ -97,7 +99,7 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 // TestIPOwnershipIsIndependentOfAnnouncementOrder randomly interleaves hints (pod IP announcements) and API events, and
 // expects the same final table. Only the API events of each pod stay in order.
 func TestIPOwnershipIsIndependentOfAnnouncementOrder(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testscale.Seeds(t, 300) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		var sequences [][]func(*Table)
 		for i := range 5 {

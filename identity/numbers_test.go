@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 // collidingKey returns a key whose first eight candidate numbers come from a set of six, including the reserved 0 and
@@ -21,7 +23,7 @@ func collidingKey(r *rand.Rand) Key {
 }
 
 func TestIdentityNumbersAreIndependentOfInsertionOrder(t *testing.T) {
-	for seed := range uint64(100) {
+	for seed := range testscale.Seeds(t, 100) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		keys := map[Key]struct{}{}
 		for range 12 {
@@ -77,7 +79,7 @@ func expectUniqueNumbers(t *testing.T, n *Numbers) {
 }
 
 func TestAddAndRemoveReportRenumberedKeys(t *testing.T) {
-	r := rand.New(rand.NewPCG(7, 0))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 7), 0))
 	n := NewNumbers()
 	reported := map[Key]uint32{}
 	for range 400 {

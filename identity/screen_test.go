@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 func podCIDRsByNode() map[string][]netip.Prefix {
@@ -90,7 +91,7 @@ func TestPodsWithRejectedIPsAreReported(t *testing.T) {
 // TestFilteredIPOwnershipIsIndependentOfEventOrder feeds nodes and pods in random orders through the pod IP filter
 // (Screen) into a Table, and expects the same owner for each IP.
 func TestFilteredIPOwnershipIsIndependentOfEventOrder(t *testing.T) {
-	r := rand.New(rand.NewPCG(9, 9))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 9), 9))
 	pods := []identity.Pod{
 		podOnNode("honest", "n2", "10.244.2.5"), podOnNode("liar", "n1", "10.244.2.5", "10.244.1.9"), podOnNode("nowhere", "", "10.244.1.9"),
 		podOnNode("nobody's", "n3", "10.244.1.8"),

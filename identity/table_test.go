@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 func testIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}) }
@@ -52,7 +54,7 @@ func snapshotTable(t *Table) map[string]string {
 }
 
 func TestIdentityTableIsIndependentOfEventOrder(t *testing.T) {
-	for seed := range uint64(150) {
+	for seed := range testscale.Seeds(t, 150) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		pods, namespaces := map[PodKey]Pod{}, map[string]Namespace{}
 		got := NewTable()

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 )
 
@@ -322,7 +323,7 @@ func TestAddressesAnnotationRoundTrips(t *testing.T) {
 // TestGrantedPodCIDRsNeverOverlap generates Nodes with overlapping CIDRs, and checks that the granted CIDRs are
 // disjoint, that earlier grants are kept, and that input order does not matter.
 func TestGrantedPodCIDRsNeverOverlap(t *testing.T) {
-	r := rand.New(rand.NewPCG(7, 8))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 7), 8))
 	for range 300 {
 		var nodes []Node
 		for i := range 6 {

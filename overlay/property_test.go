@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay/claim"
 )
@@ -49,7 +50,7 @@ func randomPaths(r *rand.Rand) map[string]Path {
 }
 
 func TestComputeIgnoresInputOrder(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 1), 2))
 	for range 300 {
 		nodes, claims := randomNodes(r)
 		paths := randomPaths(r)
@@ -69,7 +70,7 @@ func TestComputeIgnoresInputOrder(t *testing.T) {
 }
 
 func TestAllowedIPsNeverOverlap(t *testing.T) {
-	r := rand.New(rand.NewPCG(3, 4))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 3), 4))
 	for range 300 {
 		nodes, claims := randomNodes(r)
 		m, _ := Compute(testLocal(), nodes, claims, randomPaths(r))
@@ -91,7 +92,7 @@ func TestAllowedIPsNeverOverlap(t *testing.T) {
 // TestApplyingPlanProducesDesiredMesh applies random plans to a model of the kernel, and checks the invariants after
 // every step and the result at the end.
 func TestApplyingPlanProducesDesiredMesh(t *testing.T) {
-	r := rand.New(rand.NewPCG(5, 6))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 5), 6))
 	for range 1000 {
 		nodes, claims := randomNodes(r)
 		have, _ := Compute(testLocal(), nodes, claims, randomPaths(r))

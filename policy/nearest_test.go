@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -12,7 +13,7 @@ import (
 // to allowing a flow) lists a mismatch, and that an allowed flow has no near miss.
 func TestNearMissIsReportedOnlyForDeniedFlows(t *testing.T) {
 	nearMisses := 0
-	for s := range uint64(150) {
+	for s := range testscale.Seeds(t, 150) {
 		r := random.New(s)
 		c := random.Cluster(r)
 		for range 40 {

@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 )
 
@@ -257,7 +258,7 @@ func TestOpenFailsWhileStoreIsLocked(t *testing.T) {
 // TestStoreMatchesReferenceMapAfterRandomOperations compares the store with a plain map after random allocations,
 // releases and restarts.
 func TestStoreMatchesReferenceMapAfterRandomOperations(t *testing.T) {
-	for seed := range uint64(50) {
+	for seed := range testscale.Seeds(t, 50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		disk := &memoryJournal{}
 		cidrs := []string{"10.1.0.0/28", "10.2.0.0/29", "fd00::/64"}
@@ -333,7 +334,7 @@ func (j *failingJournal) rewrite(data []byte) error {
 }
 
 func TestStoreStaysConsistentAfterWriteErrors(t *testing.T) {
-	for seed := range uint64(50) {
+	for seed := range testscale.Seeds(t, 50) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		disk := &memoryJournal{}
 		s := openMemoryStore(t, disk, "10.1.0.0/26")

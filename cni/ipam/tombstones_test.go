@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 )
 
@@ -37,7 +38,7 @@ func openStoreOnDisk(t *testing.T, d *failingJournal, tombstones Tombstones) *St
 // uses more containers than IPs, and reuses container IDs, so that a lost release or a stale tombstone causes a
 // difference.
 func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
-	for seed := range uint64(100) {
+	for seed := range testscale.Seeds(t, 100) {
 		rng, full, tombstones := rand.New(rand.NewPCG(seed, 2)), false, tombstoneSet{}
 		disk := &failingJournal{journalWriter: &memoryJournal{}, shouldFail: func() bool { return full }}
 		s, live := openStoreOnDisk(t, disk, tombstones), map[string]string{}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 func TestObjectIsStaleUntilListedVersionIsDelivered(t *testing.T) {
@@ -84,7 +86,7 @@ func (s *fakeAPIServer) listVersions(context.Context) (Listing, error) {
 // TestCatchUpWaitsForLaggingWatch delays watch events randomly while objects keep changing. When CatchUp returns, the
 // delivered state must be at least as recent as the server's state at the time of the call.
 func TestCatchUpWaitsForLaggingWatch(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testscale.Seeds(t, 300) {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			s := &fakeAPIServer{version: 8, objects: map[string]string{}}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 )
 
@@ -60,7 +61,7 @@ func TestNewerObjectCannotTakeAGatewayFromAnOlderOne(t *testing.T) {
 // TestRoutesAreDisjointAndAvoidTheCluster also checks that a restart recovers the selection from the routes.
 func TestRoutesAreDisjointAndAvoidTheCluster(t *testing.T) {
 	internal := InternalRanges(kithtest.Prefixes("10.4.5.0/24", "10.9.0.7/32"))
-	for seed := range uint64(300) {
+	for seed := range testscale.Seeds(t, 300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		var objects []Object
 		for i := range 1 + r.IntN(6) {

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 func testTime() time.Time { return time.Date(2026, 3, 10, 12, 1, 0, 0, time.UTC) }
@@ -118,7 +120,7 @@ func randomHistory(r *rand.Rand, entries, gaps int) History {
 }
 
 func TestMergeIsIdempotentBoundedAndLosesNothingSilently(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testscale.Seeds(t, 20) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		entries := r.IntN(40)
 		if seed == 0 {

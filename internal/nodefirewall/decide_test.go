@@ -13,6 +13,7 @@ import (
 	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/nodefirewall/firewalltest"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -28,7 +29,7 @@ func randomConnection(r *rand.Rand) nodefirewall.Connection {
 }
 
 func TestCompiledRulesMatchReferenceAtAnyLaterTime(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testscale.Seeds(t, 300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		in := firewalltest.RandomInput(t, r, testTime)
 		table, hasLease := nodefirewall.Compile(in), seed%4 > 0
@@ -51,7 +52,7 @@ func TestCompiledRulesMatchReferenceAtAnyLaterTime(t *testing.T) {
 
 func TestCompareListsExactlyTheChangedConnections(t *testing.T) {
 	network := nodefirewall.Network{PodCIDRs: firewalltest.Network().PodCIDRs}
-	for seed := range uint64(200) {
+	for seed := range testscale.Seeds(t, 200) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		var versions [2][]nodefirewall.Object
 		for v := range versions {

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 )
 
@@ -182,7 +183,7 @@ func TestHighestEpochWinsInAnyOrder(t *testing.T) {
 	final := []Node{a.nodeObject(a.sign(a.claim(3))), b.nodeObject(b.sign(b.claim(7)))}
 	twin := a.claim(4)
 	twin.Settled++
-	r := rand.New(rand.NewPCG(1, 2))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 1), 2))
 	var want []string
 	for round := range 200 {
 		l := NewStore(gossipPort)

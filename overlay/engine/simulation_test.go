@@ -2,15 +2,16 @@ package engine
 
 import (
 	"bytes"
+	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 // simulate runs a scenario, and returns a description of its failure and the injected faults, or "" if it passed.
@@ -24,20 +25,19 @@ func simulate(t *testing.T, layout topology, seed uint64, trace io.Writer, scena
 	return failure
 }
 
-// forSeeds runs a scenario once for each random seed from 0 to count-1. The environment variable KITH_MESH_SEEDS
-// overrides count, and KITH_MESH_SEED runs only the given seed, with a trace.
-func forSeeds(t *testing.T, count uint64, layouts []topology, scenario func(*simulation)) {
-	first, name, trace := uint64(0), t.Name(), io.Writer(nil)
-	if n, ok := numberFromEnv(t, "KITH_MESH_SEEDS"); ok {
-		count = n
-	}
-	if n, ok := numberFromEnv(t, "KITH_MESH_SEED"); ok {
-		first, count, trace = n, 1, t.Output()
+var tracedSeed = flag.Int("trace-seed", -1, "run only this `seed` of the mesh simulation, and print its trace")
+
+// forSeeds runs a scenario once for each random seed. short is the number of seeds in make test.
+func forSeeds(t *testing.T, short int, layouts []topology, scenario func(*simulation)) {
+	first, count := testscale.Seed(t, 0), uint64(testscale.Override(t, "KITH_MESH_SEEDS", testscale.Count(t, short)))
+	name, trace := t.Name(), io.Writer(nil)
+	if seed := testscale.Override(t, "KITH_MESH_SEED", *tracedSeed); seed >= 0 {
+		first, count, trace = uint64(seed), 1, t.Output()
 	}
 	run := func(t *testing.T, from, to uint64) {
 		for seed := from; seed < to; seed++ {
 			if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, trace, scenario); failure != "" {
-				t.Errorf("%s\nfor a trace: KITH_MESH_SEED=%d go test ./overlay/engine -run '^%s$'", failure, seed, name)
+				t.Errorf("%s\nfor a trace: go test ./overlay/engine -run '^%s$' -trace-seed %d", failure, name, seed)
 			}
 		}
 	}
@@ -46,21 +46,12 @@ func forSeeds(t *testing.T, count uint64, layouts []topology, scenario func(*sim
 		run(t, first, first+count)
 		return
 	}
-	for from := uint64(0); from < count; from += batch {
+	for from := first; from < first+count; from += batch {
 		t.Run(fmt.Sprint("from seed ", from), func(t *testing.T) {
 			t.Parallel()
-			run(t, from, min(from+batch, count))
+			run(t, from, min(from+batch, first+count))
 		})
 	}
-}
-
-func numberFromEnv(t *testing.T, name string) (uint64, bool) {
-	text := os.Getenv(name)
-	n, err := strconv.ParseUint(text, 10, 64)
-	if text != "" && err != nil {
-		t.Fatalf("%s is %q, want a number", name, text)
-	}
-	return n, text != ""
 }
 
 func singleSiteTopologies() []topology { return []topology{"nn", "nnn"} }
@@ -109,7 +100,11 @@ func runRandomFaultScenario(s *simulation) {
 // TestMeshRecoversFromRandomFaults requires that, after the last fault, every pair carries traffic within 15 seconds
 // and regains its preshared keys, and that no pair loses the protection of a key that both nodes still have.
 func TestMeshRecoversFromRandomFaults(t *testing.T) {
-	forSeeds(t, 50, allTopologies(), runRandomFaultScenario)
+	seeds := 50
+	if testscale.Full() {
+		seeds = 1000 // forSeeds scales this to 10,000
+	}
+	forSeeds(t, seeds, allTopologies(), runRandomFaultScenario)
 }
 
 func TestSimulationIsDeterministic(t *testing.T) {

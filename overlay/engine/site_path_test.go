@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 )
@@ -113,7 +114,7 @@ func (p *natPair) verifyRecovery(t *testing.T, after string) {
 }
 
 func TestHolePunchingLosesNoPacket(t *testing.T) {
-	for seed := range uint64(100) {
+	for seed := range testscale.Seeds(t, 100) {
 		p := newNATPair(seed)
 		p.verifyRecovery(t, "the start") // hole punching fails at first, as with symmetric NATs
 		p.run(punchBackoffPeriods * punchPeriod)
@@ -133,7 +134,7 @@ func TestRelayFailsOverToSecondHub(t *testing.T) {
 		"the first hub died":                {{false, true}, {false, true}},
 		"one site lost its path to the hub": {{true, true}, {false, true}},
 	} {
-		for seed := range uint64(100) {
+		for seed := range testscale.Seeds(t, 100) {
 			p := newNATPair(seed)
 			p.verifyRecovery(t, "the start")
 			p.reachesHub = reaches

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/disk"
@@ -62,7 +63,7 @@ func TestLostPresharedKeysRecoverAcrossSites(t *testing.T) {
 // TestNegotiationAcrossSitesKeepsTunnelUp delays messages and handshakes at random, and checks that the negotiation
 // never breaks the tunnel that carries it.
 func TestNegotiationAcrossSitesKeepsTunnelUp(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range testscale.Seeds(t, 30) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		all := newTwoSiteNodes(t)
 		var queued [2][][]byte

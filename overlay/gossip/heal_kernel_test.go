@@ -15,7 +15,7 @@ func TestHundredMembersConvergeAfterMassJoin(t *testing.T) { runMassJoin(t, 100)
 // TestPartitionsOfAnyShapeHeal partitions the members in several ways until each side declares the others dead, and
 // checks that they converge afterwards.
 func TestPartitionsOfAnyShapeHeal(t *testing.T) {
-	count, strict := clusterSizeFromEnv(t, 6)
+	count, strict := clusterSize(t, 6)
 	c := newTestCluster(t, 61)
 	c.network.setLossRate(0.02)
 	intervals := c.config("a", 1).Intervals

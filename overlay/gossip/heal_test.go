@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"flag"
 	"fmt"
 	"net/netip"
 	"os"
@@ -11,17 +12,19 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// clusterSizeFromEnv returns the number of members for a test, and whether to enforce its time limits. Setting
-// KITH_MEMBERS overrides the number and enforces the limits, which needs a dedicated machine.
-func clusterSizeFromEnv(t *testing.T, defaultCount int) (members int, strict bool) {
+var memberCount = flag.String("members", os.Getenv("KITH_MEMBERS"), "`number` of members; also enforces time limits, which needs an idle machine")
+
+// clusterSize returns the number of members for a test, and whether to enforce its time limits. Setting
+// -members overrides the number and enforces the limits, which needs a dedicated machine.
+func clusterSize(t *testing.T, defaultCount int) (members int, strict bool) {
 	t.Helper()
-	text := os.Getenv("KITH_MEMBERS")
+	text := *memberCount
 	if text == "" {
 		return defaultCount, false
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 4 || n > 250 {
-		t.Fatalf("KITH_MEMBERS=%s: want a number from 4 to 250", text)
+		t.Fatalf("-members=%s: want a number from 4 to 250", text)
 	}
 	return n, true
 }
@@ -79,7 +82,7 @@ func TestMembersConvergeAfterMassJoin(t *testing.T) { runMassJoin(t, 20) }
 
 func runMassJoin(t *testing.T, defaultCount int) {
 	t.Helper()
-	count, strict := clusterSizeFromEnv(t, defaultCount)
+	count, strict := clusterSize(t, defaultCount)
 	c := newTestCluster(t, 60)
 	c.network.setLossRate(0.05)
 	c.startAll(count, Intervals{})

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/overlay/claim"
 )
 
@@ -314,7 +315,7 @@ func (c *simCluster) awaitGeneration(what string, generation uint32) {
 }
 
 func TestRotationsLoseNoPackets(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range testscale.Seeds(t, 40) {
 		w := newSimCluster(t, seed, 2+int(seed%5))
 		w.awaitFullMesh()
 		w.frequentRotations = seed%2 == 1
@@ -334,7 +335,7 @@ func TestRotationsLoseNoPackets(t *testing.T) {
 // TestOfflineNodeCatchesUp checks that key rotations continue while a node is offline, and that after it returns, the
 // node catches up and can start a rotation.
 func TestOfflineNodeCatchesUp(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range testscale.Seeds(t, 40) {
 		w := newSimCluster(t, seed, 4)
 		w.awaitFullMesh()
 		missed := 1 + uint32(seed%7)

@@ -44,6 +44,7 @@ func TestDeviceUsesRequestedMode(t *testing.T) {
 	}
 }
 
+//kith:guest
 func TestMeshCarriesIPv4AndIPv6(t *testing.T) {
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
 		t.Run(family.String(), func(t *testing.T) {
@@ -58,6 +59,7 @@ func TestMeshCarriesIPv4AndIPv6(t *testing.T) {
 	}
 }
 
+//kith:guest
 func TestRestartedAgentFindsNothingToChange(t *testing.T) {
 	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	l.mustReachAll()

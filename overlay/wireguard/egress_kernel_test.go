@@ -283,6 +283,7 @@ func (l *egressNetwork) mustDialServers() (all []net.Conn) {
 	return all
 }
 
+//kith:guest
 func TestEgressGatewayUsesOnlyItsAddresses(t *testing.T) {
 	l := newEgressNetwork(t)
 	l.startEgressServer()

@@ -46,6 +46,8 @@ func TestErrorForDisabledIPv6MentionsKernelOption(t *testing.T) {
 
 // TestListingPeersSucceedsBeforeKernelDevicesExist checks that in kernel mode Peers returns no error before the devices
 // exist. Otherwise a node that does not need wireguard-go would log a warning that wireguard-go is not running.
+//
+//kith:guest
 func TestListingPeersSucceedsBeforeKernelDevicesExist(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	l.mode = wireguard.Kernel

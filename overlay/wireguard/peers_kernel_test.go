@@ -14,6 +14,8 @@ import (
 
 // TestManyPeerChangesNeedOnlyOneApply checks that a single Apply call is enough even if the peer changes do not fit in
 // one netlink message.
+//
+//kith:guest
 func TestManyPeerChangesNeedOnlyOneApply(t *testing.T) {
 	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
 	n.reconcile()

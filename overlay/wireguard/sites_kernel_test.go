@@ -53,6 +53,8 @@ func (s siteNetwork) relayThroughHub(lane int) {
 
 // TestHubRelaysTrafficOnBothDevices checks traffic that is relayed through a hub, as a tunnel inside a tunnel. The
 // inner tunnel first uses the same WireGuard device as the outer tunnel, and then the other device.
+//
+//kith:guest
 func TestHubRelaysTrafficOnBothDevices(t *testing.T) {
 	l := newSiteNetwork(t)
 	for lane := range claim.Lanes {

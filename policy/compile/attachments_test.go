@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -133,7 +134,7 @@ func TestNamedPortResolvesPerPodInIPBlock(t *testing.T) {
 // Compiler and all indexes are empty.
 func TestDeletingAllInputLeavesNoState(t *testing.T) {
 	empty := NewCompiler().Ruleset().String()
-	for seed := range uint64(60) {
+	for seed := range testscale.Seeds(t, 60) {
 		in := firstNodeInput(random.Cluster(random.New(seed)))
 		c := NewCompiler()
 		for _, p := range []Input{in, {}} {

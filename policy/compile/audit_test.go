@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -30,7 +31,7 @@ func withRandomModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
 // the verdict if the audited policies were enforced.
 func TestAuditedPoliciesStayOutOfRuleset(t *testing.T) {
 	audited, differ := 0, 0
-	for seed := range uint64(80) {
+	for seed := range testscale.Seeds(t, 80) {
 		r := random.New(seed)
 		cluster := withRandomModes(random.Cluster(r), r)
 		cluster.Answers = nil

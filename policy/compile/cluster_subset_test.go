@@ -6,6 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -14,7 +15,7 @@ import (
 // result on the subset from Compiler.Part as on the complete cluster.
 func TestClusterSubsetGivesSameVerdictAsWholeCluster(t *testing.T) {
 	denied := 0
-	for seed := range uint64(60) {
+	for seed := range testscale.Seeds(t, 60) {
 		r := random.New(seed)
 		cluster := random.Cluster(r)
 		cluster.Answers = nil

@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -96,7 +96,7 @@ func shuffledEvents(in Input, r *rand.Rand) []inputEvent {
 // superseded events. The final ruleset, and the result of applying all committed transactions in turn, must both equal
 // the result of Compile.
 func TestIncrementalResultIsIndependentOfEventOrder(t *testing.T) {
-	for seed := range uint64(80) {
+	for seed := range testscale.Seeds(t, 80) {
 		r := random.New(seed)
 		cluster := random.Cluster(r)
 		in := firstNodeInput(cluster)
@@ -139,7 +139,7 @@ func TestIncrementalResultIsIndependentOfEventOrder(t *testing.T) {
 }
 
 func TestDiffTurnsOneRulesetIntoAnother(t *testing.T) {
-	for seed := range uint64(60) {
+	for seed := range testscale.Seeds(t, 60) {
 		r := random.New(seed)
 		a, b := Compile(firstNodeInput(random.Cluster(r))), Compile(firstNodeInput(random.Cluster(r)))
 		applyTransaction(t, a, ruleset.Diff(a, b))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -46,7 +47,7 @@ func TestEgressGatewaysMatchGoldenTransaction(t *testing.T) {
 
 func TestIncrementalGatewayRulesEqualAFreshCompilation(t *testing.T) {
 	apps := []string{"coffeeshop", "payment-processor", "tea"}
-	for seed := range uint64(30) {
+	for seed := range testscale.Seeds(t, 30) {
 		r, in, attachments := rand.New(rand.NewPCG(seed, 0)), coffeeCluster(), coffeeCluster().Attachments
 		c := CompilerOf(in)
 		for step := range 30 {

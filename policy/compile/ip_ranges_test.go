@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -59,7 +60,7 @@ func TestIPBlockOmitsExceptedCIDRsAndCoversTunnelIPsOfMatchingNodes(t *testing.T
 }
 
 func TestRangeSubtractionRemovesExactlyTheExcludedIPs(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 0))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 1), 0))
 	for range 300 {
 		whole := randomLastOctetRange(r)
 		holes := []addrRange{randomLastOctetRange(r), randomLastOctetRange(r)}
@@ -81,7 +82,7 @@ func TestRangeSubtractionRemovesExactlyTheExcludedIPs(t *testing.T) {
 }
 
 func TestSplitRangesCoverSameIPsAndPortsWithoutOverlap(t *testing.T) {
-	r := rand.New(rand.NewPCG(2, 0))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 2), 0))
 	for range 60 {
 		var boxes []addrPortRange
 		for range r.IntN(6) {

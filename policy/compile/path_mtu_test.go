@@ -7,13 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // TestNewPathMTUsReplaceEarlierOnes checks that the ruleset depends only on the last call of SetProved, which sets the
 // confirmed path MTUs, and that repeating the call writes nothing.
 func TestNewPathMTUsReplaceEarlierOnes(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
+	random := rand.New(rand.NewPCG(testscale.Seed(t, 1), 2))
 	addrs := mustAddrs("172.18.0.3", "172.18.0.4", "2001:db8::3", "2001:db8::4")
 	c := CompilerOf(coffeeCluster())
 	have := c.Ruleset()

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -23,7 +23,7 @@ import (
 // clock events.
 func TestTimeBasedChainsAreDeletedOnceAllSchedulesHavePassed(t *testing.T) {
 	start, lapsed := time.Unix(1_800_000_000, 0), 0
-	for seed := range uint64(60) {
+	for seed := range testscale.Seeds(t, 60) {
 		r := random.New(seed)
 		cluster := random.Cluster(r)
 		cluster.Answers = nil

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -15,7 +16,7 @@ import (
 func TestSubjectIndexFindsEachPolicyOnce(t *testing.T) {
 	selectors := []string{"*", "app=a", "app=b", "app=", "app", "!app", "app!=a", "app in (a,b)", "app in (a,a)", "app notin (b)",
 		"app=a,tier=x", "app in (a,b),tier=x", "app in (a,b,c,d,e,f,g,h,i)"}
-	c, r := NewCompiler(), rand.New(rand.NewPCG(1, 2))
+	c, r := NewCompiler(), rand.New(rand.NewPCG(testscale.Seed(t, 1), 2))
 	c.PutNamespace(identity.Namespace{Name: "shop"})
 	for step := range 1000 {
 		p := policy.Policy{Namespace: "shop", Name: fmt.Sprint(r.IntN(12)), Subject: mustSelector(t, selectors[r.IntN(len(selectors))]), Ingress: isolatingRules()}

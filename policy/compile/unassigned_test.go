@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -18,7 +19,7 @@ func tableWithCIDRs(cidrs []netip.Prefix) ruleset.Ruleset {
 }
 
 func TestUnassignedCIDRsAreTableCIDRsMinusNodeCIDRs(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
+	random := rand.New(rand.NewPCG(testscale.Seed(t, 1), 2))
 	address := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{255, 255, 255, byte(i)}) }
 	randomCIDRs := func() (out []netip.Prefix) {
 		for range random.IntN(6) {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 func addr(s string) netip.Addr { return netip.MustParseAddr(s) }
@@ -130,7 +132,7 @@ func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
 // remaining entries fit within LowWater percent of the table or within the minimum shares, and that one scan evicts at
 // most MostEnds entries.
 func TestEvictionKeepsMinimumShareAndReachesTarget(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 1))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 1), 1))
 	for range 300 {
 		capacity, total := 1+r.IntN(5000), 0
 		counts := make([]int, r.IntN(110))

@@ -1,17 +1,15 @@
 package diff
 
 import (
-	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"os"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"testing"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -181,21 +179,17 @@ func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*End {
 	})
 }
 
-// TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares Between with policy.Decide on random policy changes. The
-// environment variable KITH_CHANGES sets the number of changes.
+// TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares Between with policy.Decide on random policy changes.
 func TestDiffContainsExactlyTheFlowsWhoseVerdictChanges(t *testing.T) {
 	const parts = 4
-	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("KITH_CHANGES"), "250"), 10, 32)
-	if err != nil {
-		t.Fatal(err)
-	}
+	firstSeed, seeds := testscale.Seed(t, 0), testscale.Override(t, "KITH_CHANGES", testscale.Count(t, 250))
 	var flowsChecked, changes atomic.Int64
 	t.Run("seeds", func(t *testing.T) {
 		for part := range uint64(parts) {
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
-				for seed := part; seed < seeds && !t.Failed(); seed += parts {
-					n, m := checkRandomChange(t, seed)
+				for seed := part; seed < uint64(seeds) && !t.Failed(); seed += parts {
+					n, m := checkRandomChange(t, firstSeed+seed)
 					flowsChecked.Add(int64(n))
 					changes.Add(int64(m))
 				}

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/random"
@@ -56,7 +57,7 @@ func flowRecords(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 // policy.Decide for a recorded flow, or reports that the result is uncertain.
 func TestRecordedFlowVerdictsMatchReferenceEvaluator(t *testing.T) {
 	certain, uncertain, changed := 0, 0, 0
-	for seed := range uint64(200) {
+	for seed := range testscale.Seeds(t, 200) {
 		r := random.New(seed)
 		before := random.Cluster(r)
 		after := before

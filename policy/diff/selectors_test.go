@@ -1,16 +1,14 @@
 package diff
 
 import (
-	"cmp"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -51,13 +49,10 @@ func randomEdit(r *rand.Rand, before []policy.Policy) []policy.Policy {
 // evaluates their connections with policy.Decide. Every decision that changes must be covered by a selector line with
 // the same rules and port, so an empty diff implies that no decision changes.
 func TestSelectorLinesCoverEveryChangedDecision(t *testing.T) {
-	seeds, err := strconv.Atoi(cmp.Or(os.Getenv("KITH_CHANGES"), "250"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	firstSeed, seeds := testscale.Seed(t, 0), testscale.Override(t, "KITH_CHANGES", testscale.Count(t, 250))
 	var unchanged, changes int
-	for seed := range seeds {
-		r := random.New(uint64(seed))
+	for seed := firstSeed; seed < firstSeed+uint64(seeds); seed++ {
+		r := random.New(seed)
 		first := random.Cluster(r)
 		before := first.Policies
 		if len(before) == 0 {
@@ -133,7 +128,7 @@ func TestCompareIgnoresEquivalentRewrite(t *testing.T) {
 		}
 		return &out
 	}
-	for seed := range uint64(40) {
+	for seed := range testscale.Seeds(t, 40) {
 		before, after := policy.Cluster{Policies: random.Cluster(random.New(seed)).Policies}, policy.Cluster{}
 		for _, p := range before.Policies {
 			p.Name = "new-" + p.Name

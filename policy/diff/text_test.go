@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -14,7 +15,7 @@ import (
 // CIDR, and no sample IP of any other CIDR that a policy mentions.
 func TestCIDRSummaryCoversExactlyTheGivenNetworks(t *testing.T) {
 	networks := 0
-	for seed := range uint64(200) {
+	for seed := range testscale.Seeds(t, 200) {
 		r := random.New(seed)
 		c := random.Cluster(r)
 		ends := slices.DeleteFunc(Between(c, policy.Cluster{Policies: c.Policies}).Ends, func(e *End) bool { return e.Sort != Network })

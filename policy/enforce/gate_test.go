@@ -11,6 +11,7 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -43,7 +44,7 @@ func TestADDAppliesEarlierPolicyAndLabelChanges(t *testing.T) {
 			c.PutPolicy(policy.Policy{Namespace: "shop", Name: "red-only", Subject: labels.Everything(), Ingress: &policy.Rules{own}})
 		},
 	}
-	for seed := range uint64(30) {
+	for seed := range testscale.Seeds(t, 30) {
 		table := &memoryTable{}
 		e, _ := startEnforcer(t, table)
 		e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })

@@ -24,6 +24,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	policykube "github.com/kithnet/kith/policy/kube"
@@ -277,7 +278,7 @@ func TestADDWaitsForDeferredLabels(t *testing.T) {
 // pod and namespace ends in its latest state, and nothing stays deferred.
 func TestDeferredLabelChangesConvergeToAPIState(t *testing.T) {
 	held := 0
-	for seed := range uint64(100) {
+	for seed := range testscale.Seeds(t, 100) {
 		r := random.New(seed)
 		c := random.Cluster(r)
 		in := sim.Input(c, c.Nodes[0].Name)

@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -28,7 +29,7 @@ func domainPolicyChange(name policy.Name, created int, counts ...int) Change {
 // TestDomainLimiterAgreesWithLimitDomains checks that, after any sequence of changes, an agent has closed and reported
 // the same rules as the CLI does.
 func TestDomainLimiterAgreesWithLimitDomains(t *testing.T) {
-	r, limiter := rand.New(rand.NewPCG(1, 2)), DomainLimiter{}
+	r, limiter := rand.New(rand.NewPCG(testscale.Seed(t, 1), 2)), DomainLimiter{}
 	written, delivered, sideEffects := map[policy.Name]policy.Policy{}, map[policy.Name]Change{}, 0
 	for step := range 1000 {
 		c := Change{Name: policy.Name{Namespace: fmt.Sprint("n", r.IntN(2)), Name: fmt.Sprint("p", r.IntN(5))}}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 	"github.com/kithnet/kith/policy/random"
@@ -83,7 +84,7 @@ func allEndpoints(c policy.Cluster) []matrix.End {
 func TestMatrixAgreesWithReferenceEvaluator(t *testing.T) {
 	ports := []matrix.Port{{Protocol: identity.TCP, Number: 80}, {Protocol: identity.UDP, Number: 53}, {Protocol: 1}}
 	cells, twice, hairpins := 0, 0, 0
-	for seed := range uint64(60) {
+	for seed := range testscale.Seeds(t, 60) {
 		r := random.New(seed)
 		c := random.Cluster(r)
 		c.Answers = nil
@@ -149,7 +150,7 @@ func TestTrafficWithinWorkloadIsEvaluatedBetweenTwoReplicas(t *testing.T) {
 func TestGroupMembersHaveEqualConnectivity(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	grouped := 0
-	for seed := range uint64(100) {
+	for seed := range testscale.Seeds(t, 100) {
 		r := random.New(seed)
 		c := random.Replicated(r)
 		m, all := matrix.New(c), allEndpoints(c)

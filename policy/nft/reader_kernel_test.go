@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -29,7 +30,7 @@ func openReader(t testing.TB, ns int) *Reader {
 // TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset checks that simulating a flow against a View of the
 // kernel's table gives the same verdict as simulating it against the ruleset that was written.
 func TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset(t *testing.T) {
-	for seed := range uint64(12) {
+	for seed := range testscale.Seeds(t, 12) {
 		ns := kithtest.NewNamespace(t)
 		table, reader := openTable(t, ns), openReader(t, int(ns))
 		r := random.New(seed)

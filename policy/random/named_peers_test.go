@@ -3,6 +3,7 @@ package random
 import (
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -10,7 +11,7 @@ import (
 // the seeds and sizes of the simulator's test, and counts the flows whose decision changes without the peers' IPs.
 func TestFlowsDependOnAPIServerAndNetworkPolicyDomains(t *testing.T) {
 	var toAPIServer, fromAPIServer, toDomain int
-	for seed := range uint64(150) {
+	for seed := range testscale.Seeds(t, 150) {
 		r := New(seed + 1)
 		c := Cluster(r)
 		noAPIServer, noAnswers := c, c

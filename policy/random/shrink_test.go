@@ -3,13 +3,14 @@ package random
 import (
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 )
 
 // TestShrinkKeepsOnlyTheFailingPeer checks that Shrink reduces a cluster to the one peer that makes the test fail,
 // without modifying its input.
 func TestShrinkKeepsOnlyTheFailingPeer(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range testscale.Seeds(t, 30) {
 		c := Cluster(New(seed))
 		nodes := func(c policy.Cluster) int {
 			n := 0

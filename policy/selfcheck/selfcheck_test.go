@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -174,7 +175,7 @@ func TestPolicyChangeRacesAreNotMismatches(t *testing.T) {
 		{isolatingPolicy("a", "db", policy.Ingress), isolatingPolicy("b", "web", policy.Egress)}, {isolatingPolicy("a", "web", policy.Egress, allowAllRule), isolatingPolicy("b", "db", policy.Ingress)},
 	}
 	differed := 0
-	for seed := range uint64(300) {
+	for seed := range testscale.Seeds(t, 300) {
 		synctest.Test(t, func(t *testing.T) {
 			w, random := newFakeNode(t), rand.New(rand.NewPCG(seed, 0))
 			change := func() { w.setPolicies(states[random.IntN(len(states))]...) }

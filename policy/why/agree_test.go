@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/random"
@@ -17,7 +18,7 @@ import (
 // that no hop reports a difference between the kernel and the policies.
 func TestCorrectRulesNeverCauseKernelPolicyMismatch(t *testing.T) {
 	requests := 0
-	for s := range uint64(60) {
+	for s := range testscale.Seeds(t, 60) {
 		r := random.New(s)
 		c := random.Cluster(r)
 		c.Answers = nil

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 )
@@ -246,7 +247,7 @@ func TestManifestsOfAllKindsProduceExpectedClusterAndNotes(t *testing.T) {
 func TestOrderOfFilesDoesNotMatter(t *testing.T) {
 	documents := regexp.MustCompile(`(?m)^---$`).Split(allKindsYAML, -1)
 	want := mustRead(t, allKindsYAML)
-	r := rand.New(rand.NewPCG(1, 1))
+	r := rand.New(rand.NewPCG(testscale.Seed(t, 1), 1))
 	for range 20 {
 		dir := t.TempDir()
 		r.Shuffle(len(documents), func(i, j int) { documents[i], documents[j] = documents[j], documents[i] })

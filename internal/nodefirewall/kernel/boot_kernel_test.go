@@ -19,6 +19,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/nodefirewall/firewalltest"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/nft"
@@ -38,7 +39,7 @@ func (l *lab) boot(in nodefirewall.Input) {
 }
 
 func TestNftToolLoadsBootRulesThatMatchReferenceEvaluator(t *testing.T) {
-	l, r := newLab(t), rand.New(rand.NewPCG(1, 0))
+	l, r := newLab(t), rand.New(rand.NewPCG(testscale.Seed(t, 1), 0))
 	for range 15 {
 		in := firewalltest.RandomInput(t, r, time.Now())
 		in.Network.LostNodes = nil

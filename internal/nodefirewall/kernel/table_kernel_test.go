@@ -5,7 +5,6 @@ package kernel
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -13,14 +12,11 @@ import (
 	"os/exec"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/kithnet/kith/kithtest"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -31,6 +27,8 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/nodefirewall/firewalltest"
+	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/nft"
 )
@@ -47,11 +45,11 @@ func randomConnection(r *rand.Rand, protocols ...identity.Protocol) nodefirewall
 
 // TestNodeFirewallMatchesReferenceEvaluator updates one table to a series of random firewalls. It checks new
 // connections, both directions of open ones, and the prediction that kith why makes from the kernel's rules.
+//
+//kith:guest
 func TestNodeFirewallMatchesReferenceEvaluator(t *testing.T) {
-	seed, seedErr := strconv.Atoi(cmp.Or(os.Getenv("KITH_SEED"), "1"))
-	rounds, roundsErr := strconv.Atoi(cmp.Or(os.Getenv("KITH_FIREWALLS"), "30"))
-	l, r := newLab(t), rand.New(rand.NewPCG(uint64(seed), 0))
-	l.must(errors.Join(seedErr, roundsErr))
+	seed, rounds := testscale.Seed(t, 1), testscale.Override(t, "KITH_FIREWALLS", testscale.Count(t, 30))
+	l, r := newLab(t), rand.New(rand.NewPCG(seed, 0))
 	open, verdicts := map[socketPair]nodefirewall.Connection{}, map[bool]int{}
 	for range 10 {
 		c := randomConnection(r, identity.UDP)
@@ -129,6 +127,7 @@ func TestNodeFirewallDecidesUntrackedPacketsByTheirHeaders(t *testing.T) {
 	l.expect(dial(firewalltest.Clients()[2], nodeIPs, identity.TCP, 81), true)
 }
 
+//kith:guest
 func TestNodeFirewallReopensOnlyManagementPortsWithoutLease(t *testing.T) {
 	l := newLab(t)
 	l.enforce(firewalltest.Confirmed(firewalltest.Object(t, "ssh", "management: {from: [192.0.2.200/32]}")))
@@ -208,6 +207,7 @@ func TestNodeFirewallUpdatesNeitherLeakNorDrop(t *testing.T) {
 	}
 }
 
+//kith:guest
 func TestNodeFirewallLogsServedPortsDespiteAScan(t *testing.T) {
 	l := newLab(t)
 	cut := l.open(dial(outsideHosts()[1], loadBalancerIPs, identity.UDP, 53))

@@ -3,19 +3,21 @@
 package kernel
 
 import (
+	"flag"
 	"net"
 	"net/netip"
-	"os"
 	"runtime"
-	"strconv"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy/conntrack"
 )
+
+var connectionCount = flag.Int("connections", 40_000, "number of conntrack entries in the test of the scan's memory")
 
 // enterNewNetns locks the test's goroutine to its thread and moves the thread to a new network namespace. The thread is
 // never unlocked, so it exits when the test ends.
@@ -123,13 +125,7 @@ func TestDeleteSparesNewEntryWithSameTuple(t *testing.T) {
 // to evict (Selection) retain little memory.
 func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 	enterNewNetns(t)
-	count := 40_000
-	if text := os.Getenv("KITH_CONNECTIONS"); text != "" {
-		var err error
-		if count, err = strconv.Atoi(text); err != nil {
-			t.Fatal(err)
-		}
-	}
+	count := testscale.Override(t, "KITH_CONNECTIONS", *connectionCount)
 	table := New("/proc/sys")
 	createEntries(t, "10.244.1.5", "10.244.1.6", count)
 	createEntries(t, "10.244.1.7", "10.244.1.6", 100)

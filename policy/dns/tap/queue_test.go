@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 // TestQueueIsRoundRobinAndBoundedPerPod checks that a pod with a full queue delays each other pod by only one response
@@ -35,7 +37,7 @@ func TestQueueIsRoundRobinAndBoundedPerPod(t *testing.T) {
 // TestEachHeldResponseIsForwardedOnce interleaves put, take, release and releaseOverdue randomly. It checks that every
 // held response (a response that only the tap can deliver to the pod) is forwarded exactly once.
 func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range testscale.Seeds(t, 200) {
 		r, q, now := rand.New(rand.NewPCG(seed, 0)), newFairQueue(), time.Unix(0, 0)
 		sent, total := map[*byte]int{}, 0
 		send := func(a capturedResponse) { sent[&a.packet[0]]++ }

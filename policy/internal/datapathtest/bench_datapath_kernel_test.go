@@ -3,6 +3,7 @@
 package datapathtest
 
 import (
+	"flag"
 	"net/netip"
 	"os"
 	"runtime"
@@ -20,6 +21,8 @@ import (
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
+
+var otherTable = flag.String("table", os.Getenv("KITH_TABLE"), "`file` with another nftables table for BenchmarkWay to compare")
 
 // addKubeProxyChains simulates kube-proxy, to give the benchmark a realistic baseline: it adds a rule that uses
 // conntrack, and empty NAT chains.
@@ -189,7 +192,7 @@ func measureCPUTime(b *testing.B, do func()) time.Duration {
 
 // BenchmarkWay compares the CPU cost of traffic between two pods of a node in five configurations, measured
 // alternately: without Kith, with no isolating policy, and with both pods isolated: as is, with the conntrack events
-// that flow records need, and with the fast path off. KITH_TABLE optionally names a file with another table to compare,
+// that flow records need, and with the fast path off. -table optionally names a file with another table to compare,
 // such as the output of "nft list table inet kith" from an older agent.
 func BenchmarkWay(b *testing.B) {
 	isolated := func(l *lab) {
@@ -208,7 +211,7 @@ func BenchmarkWay(b *testing.B) {
 			isolated(l)
 		}),
 	}
-	if file := os.Getenv("KITH_TABLE"); file != "" {
+	if file := *otherTable; file != "" {
 		text, err := os.ReadFile(file)
 		must(b, "read the other table", err)
 		paths = append(paths, newBenchPath(b, "other", func(l *lab) { nfttest.RunNft(b, l.router.ns, string(text), "-f", "-") }))

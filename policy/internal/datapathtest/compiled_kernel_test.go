@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -34,8 +35,8 @@ func gatewayRules() egress.Rules {
 func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {
 	l := newLab(t)
 	l.createUnownedTable()
-	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
-	for i := range intFromEnv(t, "KITH_CLUSTERS", 8) {
+	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
+	for i := range testscale.Override(t, "KITH_CLUSTERS", testscale.Count(t, 8)) {
 		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 2))}
 		in := l.compilerInput(r.cluster(l))
 		if (seed+i)%2 == 0 {
@@ -49,7 +50,7 @@ func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {
 		nfttest.RunNft(t, other, want.String(), "-f", "-")
 		nfttest.CheckRuleset(t, openTable(t, other), want)
 		if t.Failed() {
-			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1\n%s", seed+i, shown)
+			t.Fatalf("KITH_SEED=%d\n%s", seed+i, shown)
 		}
 	}
 }
@@ -58,7 +59,7 @@ func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {
 // that the kernel's table equals the compiler's ruleset.
 func TestIncrementalCommitsKeepKernelInSync(t *testing.T) {
 	l := newLab(t)
-	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
 	r := randomGenerator{rand.New(rand.NewPCG(uint64(seed), 3))}
 	c := compile.NewCompiler()
 	nfttest.MustRead(t, l.table)

@@ -69,6 +69,7 @@ func TestPodRemovalDropsPacketsInFlight(t *testing.T) {
 	})
 }
 
+//kith:guest
 func TestIPVSPacketsInFlightAreDroppedOnPodRemoval(t *testing.T) {
 	requireIPVS(t)
 	forEachIPFamily(t, func(t *testing.T, family int) {

@@ -46,6 +46,8 @@ func (l *lab) compilePolicies(policies ...policy.Policy) ruleset.Ruleset {
 
 // TestFastPathSkipsPolicyEvaluation writes a deny policy while leaving the fast path on, which the real enforcer never
 // does. Open connections must keep working, which proves that their stamp (conntrack mark) bypasses policy evaluation.
+//
+//kith:guest
 func TestFastPathSkipsPolicyEvaluation(t *testing.T) {
 	services := parseAddrs("10.96.0.10", "fd00:96::10")
 	forEachIPFamily(t, func(t *testing.T, family int) {
@@ -71,6 +73,8 @@ func TestFastPathSkipsPolicyEvaluation(t *testing.T) {
 
 // TestFastPathStillBlocksSpoofingAndTunnelLeaks checks that a connection on the fast path can carry neither a spoofed
 // packet nor a packet that leaves the node outside the tunnel.
+//
+//kith:guest
 func TestFastPathStillBlocksSpoofingAndTunnelLeaks(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -169,6 +173,8 @@ func TestConnectionsWithVariableVerdictStayOffFastPath(t *testing.T) {
 
 // TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround checks a connection that still has the stamp (conntrack
 // mark) from when it was allowed. It must stay denied when the generation number in that stamp is reused.
+//
+//kith:guest
 func TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround(t *testing.T) {
 	l := newLab(t)
 	a := l.startAgent(smallStampMask)
@@ -193,6 +199,8 @@ func TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround(t *testing.T) {
 
 // TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections checks that an agent restart keeps the generation if the
 // policies are unchanged, and that no stamp (conntrack mark) written under an earlier agent admits a denied connection.
+//
+//kith:guest
 func TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections(t *testing.T) {
 	l := newLab(t)
 	a := l.startAgent(smallStampMask)

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/internal/nfttest"
@@ -130,7 +131,9 @@ func floodCases() []floodCase {
 }
 
 // TestRulesetUpdatesUnderFloodLeakNoPacket switches between two rulesets under heavy traffic, and checks that no packet
-// that both rulesets deny is delivered. KITH_COMMITS sets the number of switches per case.
+// that both rulesets deny is delivered.
+//
+//kith:guest
 func TestRulesetUpdatesUnderFloodLeakNoPacket(t *testing.T) {
 	for _, c := range floodCases() {
 		t.Run(c.name, func(t *testing.T) {
@@ -149,7 +152,7 @@ func TestRulesetUpdatesUnderFloodLeakNoPacket(t *testing.T) {
 			nfttest.Reconcile(t, l.table, rulesets[0])
 			changes := [2]ruleset.Transaction{ruleset.Diff(rulesets[0], rulesets[1]), ruleset.Diff(rulesets[1], rulesets[0])}
 
-			stop, commits := l.startFlood(denied, allowed), intFromEnv(t, "KITH_COMMITS", 200)/c.costPerChange
+			stop, commits := l.startFlood(denied, allowed), testscale.Override(t, "KITH_COMMITS", testscale.Count(t, 200))/c.costPerChange
 			for i := range commits {
 				must(t, "apply", l.table.Apply(t.Context(), changes[i%2]))
 				// Pause after every other change, to cover two paths. A pause usually lets the cleanup delete the

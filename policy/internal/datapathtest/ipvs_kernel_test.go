@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 )
@@ -131,14 +132,16 @@ func requireIPVS(t *testing.T) {
 
 // TestIPVSDoesNotBypassPolicies checks that egress and ingress policies apply to traffic that IPVS forwards, although
 // it never traverses the forward hook.
+//
+//kith:guest
 func TestIPVSDoesNotBypassPolicies(t *testing.T) {
 	requireIPVS(t)
 	const flowsEach, wordsEach = 150, 30
 	l := newLab(t)
 	l.startEchoServers()
 	l.addIPVSServices()
-	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
-	clusters := intFromEnv(t, "KITH_CLUSTERS", 4)
+	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
+	clusters := testscale.Override(t, "KITH_CLUSTERS", testscale.Count(t, 4))
 	var counts verdictCounts
 	for i := 0; counts.needMoreClusters(i, clusters); i++ {
 		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}
@@ -154,7 +157,7 @@ func TestIPVSDoesNotBypassPolicies(t *testing.T) {
 			counts.count(want)
 		}
 		if len(mismatched) > 0 {
-			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1: %s", seed+i, describeMismatches(c, mismatched))
+			t.Fatalf("KITH_SEED=%d: %s", seed+i, describeMismatches(c, mismatched))
 		}
 	}
 	t.Logf("%d flows are allowed, %d are denied, from seed %d", counts.allowed, counts.denied, seed)
@@ -162,6 +165,8 @@ func TestIPVSDoesNotBypassPolicies(t *testing.T) {
 
 // TestIPVSConnectionIsBlockedByNewPolicy checks that a new denial also drops the client's packets on an open IPVS
 // connection.
+//
+//kith:guest
 func TestIPVSConnectionIsBlockedByNewPolicy(t *testing.T) {
 	requireIPVS(t)
 	forEachIPFamily(t, func(t *testing.T, family int) {
@@ -193,6 +198,8 @@ func TestIPVSConnectionIsBlockedByNewPolicy(t *testing.T) {
 
 // TestIPVSEgressPolicyMatchesBackendNotServiceIP checks that an egress ClusterNetworkPolicy matches the IPVS backend,
 // although the Service IP is a local address of the node.
+//
+//kith:guest
 func TestIPVSEgressPolicyMatchesBackendNotServiceIP(t *testing.T) {
 	requireIPVS(t)
 	forEachIPFamily(t, func(t *testing.T, family int) {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 )
@@ -79,12 +80,11 @@ func isDelivered(t testing.TB, from, to int, want bool) bool {
 }
 
 // TestOpenConnectionsFollowEachPolicyChange repeatedly replaces all policies. After each change, every open connection
-// must carry packets in both directions or in neither, as policy.Decide specifies. KITH_SEQUENCES sets the number of
-// changes, and KITH_SEED the seed.
+// must carry packets in both directions or in neither, as policy.Decide specifies.
 func TestOpenConnectionsFollowEachPolicyChange(t *testing.T) {
 	l := newLab(t)
 	l.enforcePolicies()
-	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
 	r := randomGenerator{rand.New(rand.NewPCG(uint64(seed), 4))}
 	var conns []socketPair
 	ends := l.endpoints()[3:]
@@ -99,7 +99,7 @@ func TestOpenConnectionsFollowEachPolicyChange(t *testing.T) {
 		}
 		conns = append(conns, h)
 	}
-	changes := intFromEnv(t, "KITH_SEQUENCES", 50)
+	changes := testscale.Override(t, "KITH_SEQUENCES", testscale.Count(t, 50))
 	var counts verdictCounts
 	for i := 0; counts.needMoreClusters(i, changes); i++ {
 		c := r.cluster(l)

@@ -227,6 +227,8 @@ func TestOtherICMPErrorsReachNodeSockets(t *testing.T) {
 
 // TestDontFragmentIsSetOnlyOnMTUProbes checks that the DF bit is set on WireGuard packets with the ECN codepoint
 // ECT(1), which marks path MTU probes, and on no other packets.
+//
+//kith:guest
 func TestDontFragmentIsSetOnlyOnMTUProbes(t *testing.T) {
 	s := newPathMTULab(t, 0)
 	for name, c := range map[string]struct {

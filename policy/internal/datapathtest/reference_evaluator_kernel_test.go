@@ -5,38 +5,24 @@ package datapathtest
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
 
-// intFromEnv returns the integer in an environment variable, or fallback if it is unset. Tests use it for longer runs
-// and to reproduce a failure.
-func intFromEnv(t testing.TB, name string, fallback int) int {
-	t.Helper()
-	s := os.Getenv(name)
-	if s == "" {
-		return fallback
-	}
-	n, err := strconv.Atoi(s)
-	must(t, "read "+name, err)
-	return n
-}
-
 // TestKernelVerdictsMatchReferenceEvaluator checks on random clusters that real packets are delivered or dropped as
-// policy.Decide specifies. KITH_CLUSTERS sets the number of clusters, and KITH_SEED the first seed.
+// policy.Decide specifies.
 func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 	const flowsEach = 60
 	l := newLab(t)
 	l.startEchoServers()
 	l.addNodePorts()
-	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
-	clusters := intFromEnv(t, "KITH_CLUSTERS", 8)
+	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
+	clusters := testscale.Override(t, "KITH_CLUSTERS", testscale.Count(t, 8))
 	var counts verdictCounts
 	var named namedPeerCounts
 	for i := 0; counts.needMoreClusters(i, clusters); i++ {
@@ -59,7 +45,7 @@ func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 				l.enforce(c, l.attachments())
 				return len(c.Pods) == pods && len(l.findMismatches(mismatched[:1], func(f testFlow) bool { return l.referenceAllows(c, f) })) > 0
 			})
-			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1, shrunk for the first flow: %s", seed+i, describeMismatches(c, mismatched))
+			t.Fatalf("KITH_SEED=%d, shrunk for the first flow: %s", seed+i, describeMismatches(c, mismatched))
 		}
 	}
 	t.Logf("%d flows are allowed, %d are denied, from seed %d", counts.allowed, counts.denied, seed)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -173,7 +174,7 @@ func TestExternalChangesAreReportedAsProblems(t *testing.T) {
 // TestSelfCheckRaisesNoFalseAlarms checks that no problem is reported when connections are opened while pods and
 // policies change at random.
 func TestSelfCheckRaisesNoFalseAlarms(t *testing.T) {
-	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
 	a := newObservedLab(t, nil)
 	r := randomGenerator{rand.New(rand.NewPCG(uint64(seed), 4))}
 	before := a.cluster()

@@ -42,6 +42,8 @@ func maxWindowSegment(f testFlow, flags byte, seq, acknowledged uint32, marker s
 // transfer bypassed conntrack, the RST's sequence number would appear to lie in the past, the RST would be dropped, and
 // the peer would hang. Instead of sending real data, the test advances the sequence number by about half a window per
 // segment.
+//
+//kith:guest
 func TestTCPResetIsDeliveredAfterLongTransfer(t *testing.T) {
 	l := newAllowAllLab(t)
 	client, server := l.pods[0], l.pods[1]
@@ -95,6 +97,8 @@ func (l *lab) redirectToIFB(pod *labHost) {
 // conntrack's five-day timeout for established connections. If only one direction bypassed conntrack, the data in the
 // other direction would look unacknowledged. The entry would then expire after 300 s, and the next segment would get a
 // reset.
+//
+//kith:guest
 func TestBandwidthLimitKeepsConntrackEstablishedTimeout(t *testing.T) {
 	l := newAllowAllLab(t)
 	l.redirectToIFB(l.pods[0])

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -80,12 +81,12 @@ func TestPodToNodeTrafficFollowsPolicyWithAndWithoutConntrack(t *testing.T) {
 	l := newLab(t)
 	l.addNodeLocalDNSIP()
 	l.startEchoServers()
-	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
 	for _, tracked := range []string{"tracked", "untracked"} {
 		if tracked == "untracked" {
 			l.notrackPodToNode()
 		}
-		clusters := intFromEnv(t, "KITH_CLUSTERS", 6)
+		clusters := testscale.Override(t, "KITH_CLUSTERS", testscale.Count(t, 6))
 		var counts verdictCounts
 		for i := 0; counts.needMoreClusters(i, clusters); i++ {
 			r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}
@@ -102,7 +103,7 @@ func TestPodToNodeTrafficFollowsPolicyWithAndWithoutConntrack(t *testing.T) {
 			l.enforce(c, l.attachments())
 			flows := r.flowsToNode(l, flowsEach)
 			if mismatched := l.findMismatches(flows, func(f testFlow) bool { return l.referenceAllows(c, f) }); len(mismatched) > 0 {
-				t.Fatalf("%s, KITH_SEED=%d KITH_CLUSTERS=1: %s", tracked, seed+i, describeMismatches(c, mismatched))
+				t.Fatalf("%s, KITH_SEED=%d: %s", tracked, seed+i, describeMismatches(c, mismatched))
 			}
 			for _, f := range flows {
 				counts.count(l.referenceAllows(c, f))

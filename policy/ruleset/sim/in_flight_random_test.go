@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -138,14 +139,14 @@ func randomRollout(r *rand.Rand) (run *rollout, states []policy.Cluster, log []s
 func TestRandomUpdatesAreSafeInFlight(t *testing.T) {
 	var seen viewCoverage
 	copies := 0
-	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount)/3; s++ {
+	for s := range testscale.Seeds(t, clusterCount/3) {
 		r := random.New(s)
 		run, states, log, err := randomRollout(r)
 		for i := 0; i < *flowsPerCluster/3 && err == nil; i++ {
 			err = run.checkFlow(random.Flow(r, *pickFrom(r, states)), &seen)
 		}
 		if err != nil {
-			t.Fatalf("-seed %d, updates %v: %v\n%s", s, log, err, random.Describe(states[0]))
+			t.Fatalf("KITH_SEED=%d, updates %v: %v\n%s", s, log, err, random.Describe(states[0]))
 		}
 		copies += run.updatesViaCopies
 	}

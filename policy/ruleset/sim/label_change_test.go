@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/random"
@@ -58,7 +59,7 @@ func (c labelChange) widensAccess(f policy.Flow) bool {
 // was denied before.
 func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
 	undeferred := 0
-	for s := range uint64(1500) {
+	for s := range testscale.Seeds(t, 1500) {
 		r := random.New(s)
 		c := randomLabelChange(r)
 		if slices.ContainsFunc(c.before.Nodes, func(n policy.Node) bool { return c.mustWait(compile.CompilerOf(Input(c.before, n.Name))) }) {
@@ -80,7 +81,7 @@ func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
 // TestLabelChangeWaitsOnlyForNamespacesOfLocalPods checks that a node defers a label change only until the policies of
 // namespaces with local pods have synced, and never waits for other namespaces.
 func TestLabelChangeWaitsOnlyForNamespacesOfLocalPods(t *testing.T) {
-	for s := range uint64(400) {
+	for s := range testscale.Seeds(t, 400) {
 		r := random.New(s)
 		c := random.Cluster(r)
 		p := c.Pods[r.IntN(len(c.Pods))]
@@ -126,7 +127,7 @@ func TestLabelChangeThatEscapesDenyRuleIsDeferred(t *testing.T) {
 // TestUpdateWithUnchangedLabelsIsNeverDeferred checks that updates with unchanged labels, such as the frequent status
 // updates, are not deferred.
 func TestUpdateWithUnchangedLabelsIsNeverDeferred(t *testing.T) {
-	for s := range uint64(50) {
+	for s := range testscale.Seeds(t, 50) {
 		c := random.Cluster(random.New(s))
 		compiler := compile.CompilerOf(Input(c, c.Nodes[0].Name))
 		for _, p := range c.Pods {

@@ -3,6 +3,7 @@ package sim
 import (
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/random"
@@ -11,7 +12,7 @@ import (
 // TestPerNodeSimulationsAgreeWithReferenceEvaluator checks that a flow passes the local simulations of all nodes
 // exactly if policy.Decide allows it.
 func TestPerNodeSimulationsAgreeWithReferenceEvaluator(t *testing.T) {
-	for s := range uint64(60) {
+	for s := range testscale.Seeds(t, 60) {
 		r := random.New(s)
 		c := random.Cluster(r)
 		all, local := Compile(c), map[string]*Paths{}

@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -23,7 +24,7 @@ func TestRandomClustersCoverAllRuleShapes(t *testing.T) {
 		"port dispatch to many classes": regexp.MustCompile(`vmap @ways_`),
 		"a denial by a class":           regexp.MustCompile(`@ports_\S+ .* goto \S+_denied_`),
 	}
-	for seed := range uint64(150) {
+	for seed := range testscale.Seeds(t, 150) {
 		paths := Compile(random.Cluster(random.New(seed)))
 		for name, shape := range shapes {
 			if hasRuleMatching(paths.Ruleset("node1"), shape) {

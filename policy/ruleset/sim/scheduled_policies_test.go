@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -32,7 +33,7 @@ func withRandomSchedules(c policy.Cluster, r *rand.Rand, start time.Time) policy
 // verdicts of the policies in effect at that time.
 func TestScheduledPoliciesStartAndExpireWithoutTableUpdate(t *testing.T) {
 	start, changed := time.Unix(1_800_000_000, 0), 0
-	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount)/5; s++ {
+	for s := range testscale.Seeds(t, clusterCount/5) {
 		r := random.New(s)
 		c := withRandomSchedules(random.Cluster(r), r, start)
 		paths := Compile(c)

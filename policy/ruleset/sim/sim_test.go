@@ -7,21 +7,21 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
 
-var (
-	clusterCount    = flag.Int("clusters", 150, "how many random clusters")
-	flowsPerCluster = flag.Int("flows", 60, "how many random flows in each")
-	firstSeed       = flag.Uint64("seed", 1, "the first cluster's seed")
-)
+// clusterCount is the number of random clusters in make test.
+const clusterCount = 150
+
+var flowsPerCluster = flag.Int("flows", 60, "how many random flows in each")
 
 // TestCompiledRulesAgreeWithReferenceEvaluator compares the simulated verdicts of the compiled rules with
 // policy.Decide, on random clusters.
 func TestCompiledRulesAgreeWithReferenceEvaluator(t *testing.T) {
 	allowed := 0
-	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount); s++ {
+	for s := range testscale.Seeds(t, clusterCount) {
 		r := random.New(s)
 		c := random.Cluster(r)
 		paths := Compile(c)
@@ -36,13 +36,13 @@ func TestCompiledRulesAgreeWithReferenceEvaluator(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d clusters from seed %d, %d flows each, %d allowed", *clusterCount, *firstSeed, *flowsPerCluster, allowed)
+	t.Logf("%d clusters from seed %d, %d flows each, %d allowed", testscale.Count(t, clusterCount), testscale.Seed(t, 0), *flowsPerCluster, allowed)
 }
 
 // TestForgedPodIPsChangeNoVerdict checks that no verdict changes when a pod's status lists IPs that do not belong to
 // that pod.
 func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
-	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount)/3; s++ {
+	for s := range testscale.Seeds(t, clusterCount/3) {
 		r := random.New(s)
 		c := random.Cluster(r)
 		screen, homes := identity.NewScreen(), map[string][]netip.Prefix{}

@@ -78,6 +78,7 @@ func (l nodeLab) requireDropped(conns []net.Conn, readable func() int64) {
 	})
 }
 
+//kith:guest
 func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 	l := newNodeLab(t)
 	l.enableEncryption(l.client)
@@ -155,6 +156,7 @@ func TestRouteLookupWithoutProtocolUsesTunnel(t *testing.T) {
 	}
 }
 
+//kith:guest
 func TestIPVSToNodeAddressUsesTheTunnel(t *testing.T) {
 	if _, err := netlink.GenlFamilyGet("IPVS"); err != nil && os.Getenv("KITH_IPVS") != "required" {
 		t.Skip("NOT CHECKED here: this kernel has no IPVS; the guest's has")
@@ -197,6 +199,7 @@ func (l nodeLab) readUntil(conn net.Conn, text string) {
 	}
 }
 
+//kith:guest
 func TestRebootedNodeReachesPeerBeforeItsAgentStarts(t *testing.T) {
 	l := newNodeLab(t)
 	l.overwriteMarks(0x84000001)
@@ -232,6 +235,7 @@ func TestRebootedNodeReachesPeerBeforeItsAgentStarts(t *testing.T) {
 	}
 }
 
+//kith:guest
 func TestAddressesMissingFromNodeStatusStayReachable(t *testing.T) {
 	l := newNodeLab(t)
 	l.enableEncryption(l.client)
@@ -274,6 +278,8 @@ func TestConnectionsToFloatingIPSurviveEnablingEncryption(t *testing.T) {
 // TestForgedCleartextPacketCannotDivertConnectionFromTunnel checks that a forged unencrypted packet cannot make a node
 // send a connection's packets outside the tunnel. The client's node forges the packets, so it has routes but no
 // nftables table.
+//
+//kith:guest
 func TestForgedCleartextPacketCannotDivertConnectionFromTunnel(t *testing.T) {
 	l := newNodeLab(t)
 	l.applyRoutes(l.client)
@@ -318,6 +324,7 @@ func TestForgedCleartextPacketCannotDivertConnectionFromTunnel(t *testing.T) {
 	}
 }
 
+//kith:guest
 func TestMasqueradingKeepsPrivilegedSourcePortsBelow1024(t *testing.T) {
 	l := newNodeLab(t)
 	port := 831

@@ -222,6 +222,8 @@ func (p *pathMTULab) awaitFullSizePacket() []byte {
 
 // TestForgedICMPDoesNotLowerConfirmedPathMTU checks that forged ICMP errors do not lower the tunnel's path MTU once
 // unfragmented probes have confirmed it, and that the kernel accepts ICMP errors again when no path MTU is confirmed.
+//
+//kith:guest
 func TestForgedICMPDoesNotLowerConfirmedPathMTU(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {

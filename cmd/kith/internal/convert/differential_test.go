@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -138,7 +139,7 @@ func TestConvertedPoliciesMatchModel(t *testing.T) {
 	c := clusterWith(t, "")
 	for family, generate := range map[string]func(*rand.Rand, policy.Direction) modelPolicies{familyCilium: randomCiliumPolicies, familyCalico: randomCalicoPolicies} {
 		counts := map[Status]int{}
-		for seed := range uint64(modelSeeds) {
+		for seed := range testscale.Seeds(t, modelSeeds) {
 			r, d := random.New(seed), bothDirections()[seed%2]
 			m := generate(r, d)
 			if r.IntN(2) == 0 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 	"github.com/kithnet/kith/policy/random"
@@ -19,7 +20,7 @@ import (
 func TestGroupedTableAgreesWithPerPodVerdicts(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	onlyFrom, onlyTo := 0, 0
-	for seed := range uint64(150) {
+	for seed := range testscale.Seeds(t, 150) {
 		r := random.New(seed)
 		m, all := matrixAndEndpoints(random.Replicated(r))
 		q := resolvedQuery{matrix: m, from: randomSubset(r, all), to: randomSubset(r, all), ports: []matrix.Port{port}}

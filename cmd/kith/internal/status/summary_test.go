@@ -13,6 +13,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/kithtest"
 )
 
@@ -79,7 +80,7 @@ func printToString(c Cluster, now time.Time) string {
 // same table and problems as full reports.
 func TestSummarizedReportsPrintSameStatusAsFullReports(t *testing.T) {
 	now := time.Now()
-	for seed := range uint64(50) {
+	for seed := range testscale.Seeds(t, 50) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		full, summary := meshStatus(agentapi.MaxSummaryPeers, now, func(_, _ int) pathFault {
 			if random.IntN(8) > 0 {
