@@ -100,8 +100,11 @@ func bootQEMU(ctx context.Context, kernel Kernel, j Job, m vmRun) error {
 	if j.Verbose {
 		level = "loglevel=7"
 	}
+	// One host thread runs both virtual CPUs in turn. With a thread per CPU, QEMU 7.2 can keep a translation of code that
+	// the other CPU is patching, including the patch's temporary breakpoint. The kernel then hangs or panics on that
+	// breakpoint. Linux patches itself for ordinary events, such as the first TCP connection.
 	cmd := exec.CommandContext(ctx, "qemu-system-x86_64",
-		"-accel", "tcg,thread=multi", "-cpu", "qemu64", "-M", "q35", "-smp", "2", "-m", strconv.Itoa(memory),
+		"-accel", "tcg,thread=single", "-cpu", "qemu64", "-M", "q35", "-smp", "2", "-m", strconv.Itoa(memory),
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", kernel.imagePath(), "-initrd", m.initramfsPath(),
 		"-append", "rdinit=/init console=ttyS0 panic=-1 oops=panic mitigations=off audit=0 nokaslr tsc=nowatchdog clocksource=tsc "+

@@ -4,10 +4,13 @@ package guest_test
 
 import (
 	"bytes"
+	"cmp"
+	"flag"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +18,8 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/guest"
 )
+
+var guestRun = flag.String("guest-run", os.Getenv("KITH_GUEST_RUN"), "`pattern` of the tests to run in the guest")
 
 // packageTimeout limits one package's tests in the guest. They take two minutes on an idle machine.
 const packageTimeout = 20 * time.Minute
@@ -26,59 +31,60 @@ const repoRoot = "../.."
 // WireGuard. On the host, those tests use wireguard-go. KITH_WIREGUARD=kernel makes them fail instead of falling back
 // to wireguard-go.
 func TestMeshKernelTestsPassInGuest(t *testing.T) {
-	runPackage(t, "overlay/wireguard", guest.Job{Env: []string{"KITH_WIREGUARD=kernel"}})
+	runPackage(t, "overlay/wireguard", ".", "KITH_WIREGUARD=kernel")
 }
 
 // TestPolicyKernelTestsPassInGuest runs the kernel tests of policy/nft and policy/internal/datapathtest on a stock
 // distribution kernel, which is older than many hosts' kernels. Checks that use the nft tool run only on the host,
 // because older nft versions write rules that this kernel rejects.
 func TestPolicyKernelTestsPassInGuest(t *testing.T) {
-	env := []string{"KITH_NFT=absent", "KITH_IPVS=required", "KITH_IFB=required"}
-	for _, name := range []string{"KITH_SEED", "KITH_CLUSTERS", "KITH_SEQUENCES"} {
-		env = append(env, name+"="+os.Getenv(name))
-	}
 	for _, pkg := range []string{"policy/nft", "policy/internal/datapathtest"} {
-		t.Run(filepath.Base(pkg), func(t *testing.T) { runPackage(t, pkg, guest.Job{Env: env}) })
+		t.Run(filepath.Base(pkg), func(t *testing.T) {
+			runPackage(t, pkg, ".", "KITH_NFT=absent", "KITH_IPVS=required", "KITH_IFB=required")
+		})
 	}
 }
 
 // TestAgentKernelTestsPassInGuest runs the agent's test of forged ICMP errors with in-kernel WireGuard, which fragments
 // its packets according to the kernel's cached path MTU. It also runs the node encryption tests.
 func TestAgentKernelTestsPassInGuest(t *testing.T) {
-	runPackage(t, "cmd/kith-agent/internal/agent", guest.Job{
-		Args: []string{"-test.run=TestForgedICMPDoesNotLowerConfirmedPathMTU|" + nodeEncryptionTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
-	})
+	const pkg = "cmd/kith-agent/internal/agent"
+	runPackage(t, pkg, markedTests(t, pkg), "KITH_WIREGUARD=kernel", "KITH_IPVS=required")
 }
 
 // TestFirewallKernelTestsPassInGuest runs the node firewall's tests on a kernel that attaches conntrack entries to
 // NFLOG messages, and has no owned tables.
 func TestFirewallKernelTestsPassInGuest(t *testing.T) {
-	runPackage(t, "internal/nodefirewall/kernel", guest.Job{Args: []string{"-test.run=^TestNodeFirewall"}, Env: []string{"KITH_FIREWALLS=5"}})
+	runPackage(t, "internal/nodefirewall/kernel", "^TestNodeFirewall", "KITH_SCALE=0.15")
 }
 
-// nodeEncryptionTests is a -test.run pattern for the agent's node encryption tests.
-const nodeEncryptionTests = "TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
-	"TestIPVSToNodeAddressUsesTheTunnel|" +
-	"TestRebootedNodeReachesPeerBeforeItsAgentStarts|" +
-	"TestAddressesMissingFromNodeStatusStayReachable|" +
-	"TestForgedCleartextPacketCannotDivertConnectionFromTunnel|" +
-	"TestMasqueradingKeepsPrivilegedSourcePortsBelow1024"
+// TestGuestSurvivesKernelCodePatching checks the emulator's settings. With a host thread per virtual CPU, this guest
+// hangs.
+func TestGuestSurvivesKernelCodePatching(t *testing.T) {
+	runJob(t, guest.Job{Program: compile(t, "testdata/patchkernel", "build"), Args: []string{"200"}})
+}
 
-// runWithRetry runs the job, and retries up to twice after a known emulator fault. While the kernel patches its own
-// code on one virtual CPU, the other CPU can hit the temporary int3 breakpoint, which does not happen on real hardware.
-// The guest's init process prevents the most frequent patches (see pinNetfilterHooks and pinWireGuardSocket in package
-// init).
-func runWithRetry(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error) {
+// markedTests returns a -test.run pattern for the tests of a package that have the directive //kith:guest, or "" if
+// there are none. The directive marks a test that needs kernel WireGuard, IPVS or IFB devices, which the host may lack,
+// or whose subject differs between kernel versions.
+func markedTests(t *testing.T, pkg string) string {
 	t.Helper()
-	for try := 1; ; try++ {
-		var console bytes.Buffer
-		code, err := guest.Run(t.Context(), kernel, job, io.MultiWriter(t.Output(), &console))
-		if err == nil || try == 3 || !strings.Contains(console.String(), "Oops: int3") {
-			relogFailures(t, console.String())
-			return code, err
-		}
-		t.Logf("THE EMULATOR FAILED, running all tests again: %v", err)
+	files, err := filepath.Glob(filepath.Join(repoRoot, pkg, "*_kernel_test.go"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("found no kernel tests in %s (%v)", pkg, err)
 	}
+	marked := regexp.MustCompile(`(?m)^//kith:guest\nfunc (\w+)`)
+	var patterns []string
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range marked.FindAllSubmatch(source, -1) {
+			patterns = append(patterns, "^"+string(m[1])+"$")
+		}
+	}
+	return strings.Join(patterns, "|")
 }
 
 // relogFailures logs the last console lines of each failed test again, because they are buried in thousands of lines of
@@ -93,17 +99,50 @@ func relogFailures(t *testing.T, console string) {
 	}
 }
 
-// runPackage compiles a package's tests, including kernel tests, and runs them in a guest. KITH_GUEST_RUN selects a
-// subset.
-func runPackage(t *testing.T, pkg string, job guest.Job) {
+// runPackage runs the marked tests of a package in a guest, with the variables in env. At full length, it runs the tests
+// that match fullPattern instead.
+func runPackage(t *testing.T, pkg, fullPattern string, env ...string) {
 	t.Helper()
-	job.Program = filepath.Join(t.TempDir(), "tests")
-	compile := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-tags", "kernel", "-c", "-o", job.Program, "./"+pkg)
-	compile.Dir = repoRoot
-	compile.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH=amd64")
-	if out, err := compile.CombinedOutput(); err != nil {
-		t.Fatalf("compile the tests of %s: %v\n%s", pkg, err, out)
+	pattern := cmp.Or(*guestRun, markedTests(t, pkg))
+	if os.Getenv("KITH_SCALE") == "full" {
+		pattern = cmp.Or(*guestRun, fullPattern)
 	}
+	if pattern == "" {
+		t.Skipf("NOT CHECKED here, but with KITH_SCALE=full: %s has no test with //kith:guest", pkg)
+	}
+	// The caller's settings come first, because a Go program uses the first of duplicate variables. The scale "full" is
+	// not passed on, because emulation is too slow for more cases per test.
+	for _, name := range []string{"KITH_SEED", "KITH_SCALE", "KITH_CLUSTERS", "KITH_SEQUENCES"} {
+		if value := os.Getenv(name); value != "" && value != "full" {
+			env = append([]string{name + "=" + value}, env...)
+		}
+	}
+	job := guest.Job{
+		Program: compile(t, filepath.Join(repoRoot, pkg), "test", "-vet=off", "-tags=kernel", "-c"),
+		Args:    []string{"-test.v", "-test.run=" + pattern, "-test.timeout=" + (packageTimeout - 30*time.Second).String()},
+		Env:     env, Timeout: packageTimeout,
+	}
+	if data := filepath.Join(repoRoot, pkg, "testdata"); fileExists(data) {
+		job.Files = map[string]string{"testdata": data}
+	}
+	runJob(t, job)
+}
+
+// compile runs the go command with args in dir, and returns the path of the static program that it built.
+func compile(t *testing.T, dir string, args ...string) string {
+	t.Helper()
+	program := filepath.Join(t.TempDir(), "tests")
+	cmd := exec.CommandContext(t.Context(), "go", append(args, "-ldflags=-s -w", "-o", program)...)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH=amd64")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("compile %s: %v\n%s", dir, err, out)
+	}
+	return program
+}
+
+// runJob runs a program in a guest, and requires the exit code 0.
+func runJob(t *testing.T, job guest.Job) {
+	t.Helper()
 	builder, err := artifacts.New(t.Output())
 	if err != nil {
 		t.Fatal(err)
@@ -112,23 +151,11 @@ func runPackage(t *testing.T, pkg string, job guest.Job) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if only := os.Getenv("KITH_GUEST_RUN"); only != "" {
-		job.Args = append(job.Args, "-test.run="+only)
-	}
-	job.Args = append(job.Args, "-test.v", "-test.timeout="+(packageTimeout-30*time.Second).String())
-	job.Timeout = packageTimeout
-	if data := filepath.Join(repoRoot, pkg, "testdata"); fileExists(data) {
-		if job.Files == nil {
-			job.Files = map[string]string{}
-		}
-		job.Files["testdata"] = data
-	}
-	code, err := runWithRetry(t, kernel, job)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if code != 0 {
-		t.Errorf("the tests of %s exited with code %d in the guest", pkg, code)
+	var console bytes.Buffer
+	code, err := guest.Run(t.Context(), kernel, job, io.MultiWriter(t.Output(), &console))
+	relogFailures(t, console.String())
+	if err != nil || code != 0 {
+		t.Errorf("got exit code %d and error %v from the guest, want 0", code, err)
 	}
 }
 

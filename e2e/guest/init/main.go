@@ -1,5 +1,5 @@
-// Command init is PID 1 of a test guest. It mounts the standard file systems, loads the kernel modules, registers the
-// netfilter hooks, runs the program as root, writes its exit code to the second serial port and powers off.
+// Command init is PID 1 of a test guest. It mounts the standard file systems, loads the kernel modules, runs the
+// program as root, writes its exit code to the second serial port and powers off.
 //
 // It must not return: the kernel panics when PID 1 exits, and the host reports a guest without a result.
 package main
@@ -32,7 +32,7 @@ func main() {
 
 func run() (int, error) {
 	started := time.Now()
-	for _, step := range []func() error{mountAll, disableConsoleCRLF, loadModules, loopbackUp, pinNetfilterHooks, pinWireGuardSocket} {
+	for _, step := range []func() error{mountAll, disableConsoleCRLF, loadModules, loopbackUp} {
 		if err := step(); err != nil {
 			return 0, err
 		}

@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/google/nftables"
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/e2e/guest/job"
@@ -82,50 +80,6 @@ func loopbackUp() error {
 	request.SetUint16(unix.IFF_UP)
 	if err := unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, request); err != nil {
 		return fmt.Errorf("loopback up: %w", err)
-	}
-	return nil
-}
-
-// pinNetfilterHooks keeps every IPv4 and IPv6 netfilter hook, and the netdev ingress hook, registered until the guest
-// powers off. This avoids a panic under emulation. When a hook gains its first or loses its last user in any namespace,
-// the kernel patches its own code (nf_hooks_needed in net/netfilter/core.c), and a second emulated CPU can hit the
-// patch's temporary breakpoint.
-func pinNetfilterHooks() error {
-	conn, err := nftables.New()
-	if err != nil {
-		return fmt.Errorf("hold packet hooks: %w", err)
-	}
-	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "guest"})
-	for name, hook := range map[string]*nftables.ChainHook{
-		"prerouting": nftables.ChainHookPrerouting, "input": nftables.ChainHookInput, "forward": nftables.ChainHookForward,
-		"output": nftables.ChainHookOutput, "postrouting": nftables.ChainHookPostrouting,
-	} {
-		conn.AddChain(&nftables.Chain{
-			Name: name, Table: table, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityFilter,
-		})
-	}
-	conn.AddChain(&nftables.Chain{
-		Name: "ingress", Table: conn.AddTable(&nftables.Table{Family: nftables.TableFamilyNetdev, Name: "guest"}), Device: "lo",
-		Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookIngress, Priority: nftables.ChainPriorityFilter,
-	})
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("hold packet hooks: %w", err)
-	}
-	return nil
-}
-
-// pinWireGuardSocket keeps a WireGuard socket open, so that the kernel does not patch its own code later, which can
-// panic an emulated guest. Opening the first and closing the last WireGuard socket patches packet allocation
-// (memalloc_socks_key in net/core/sock.c) and UDP reception (udp_encap_needed_key).
-func pinWireGuardSocket() error {
-	device := &netlink.Wireguard{LinkAttrs: netlink.NewLinkAttrs()}
-	device.Name = "guest"
-	err := netlink.LinkAdd(device)
-	if err == nil {
-		err = netlink.LinkSetUp(device)
-	}
-	if err != nil {
-		return fmt.Errorf("hold a WireGuard socket: %w", err)
 	}
 	return nil
 }
