@@ -7,18 +7,16 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
 )
 
 const (
-	// javaScriptToolsDir has the pinned versions of ESLint and TypeScript, and ESLint's configuration.
+	// javaScriptToolsDir has the pinned versions of ESLint and TypeScript, and ESLint's configuration. ESLint stays
+	// at version 9, because version 10 does not run on Debian 12's Node.js.
 	javaScriptToolsDir = "tools/javascript"
 	eslintConfig       = "eslint.config.js"
-	// nodeSpec selects conda-forge's Node.js, because Debian 12's is too old for ESLint.
-	nodeSpec = "nodejs=24"
 )
 
 // isUncheckedJavaScript reports whether a file is exempt from ESLint and tsc. Do not add files to the list.
@@ -58,28 +56,26 @@ func checkJavaScript(ctx context.Context, r runner) error {
 	config := filepath.Join(dir, eslintConfig)
 	typed := slices.Clone(files)
 	typed[slices.Index(typed, path.Join(javaScriptToolsDir, eslintConfig))] = config
-	bin, env := filepath.Join(dir, "node_modules", ".bin"), nodeEnv(dir)
+	bin := filepath.Join(dir, "node_modules", ".bin")
 	return r.runAll(ctx,
-		command{env: env, args: append([]string{filepath.Join(bin, "eslint"), "--config", config, "--max-warnings", "0"}, files...)},
-		command{env: env, args: append([]string{
+		command{args: append([]string{filepath.Join(bin, "eslint"), "--config", config, "--max-warnings", "0"}, files...)},
+		command{args: append([]string{
 			filepath.Join(bin, "tsc"), "--allowJs", "--checkJs", "--strict", "--noEmit", "--skipLibCheck", "--target", "es2023", "--module", "preserve",
 		}, typed...)},
 	)
 }
 
-func nodeEnv(toolsDir string) []string {
-	return []string{"PATH=" + filepath.Join(toolsDir, "node", "bin") + string(os.PathListSeparator) + os.Getenv("PATH")}
-}
-
-// installJavaScriptTools installs Node.js and the npm packages into the cache, once for each content of
-// javaScriptToolsDir, and returns the directory. Without micromamba, it uses the Node.js in the PATH.
+// installJavaScriptTools installs the npm packages into the cache, once for each content of javaScriptToolsDir, and
+// returns the directory. It installs Debian's Node.js if the machine has none.
 func (r runner) installJavaScriptTools(ctx context.Context) (string, error) {
+	if err := r.ensureProgram(ctx, "npm", "nodejs", "npm"); err != nil {
+		return "", fmt.Errorf("ESLint and tsc need Node.js 18.18 or later: %v", err)
+	}
 	cache, err := cacheDir()
 	if err != nil {
 		return "", err
 	}
 	sources, digest := map[string][]byte{}, sha256.New()
-	digest.Write([]byte(nodeSpec))
 	for _, name := range []string{"package.json", "package-lock.json", eslintConfig} {
 		if sources[name], err = os.ReadFile(filepath.Join(r.root, javaScriptToolsDir, name)); err != nil {
 			return "", err
@@ -98,25 +94,8 @@ func (r runner) installJavaScriptTools(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	npm, err := r.installNode(ctx, filepath.Join(dir, "node"))
-	if err != nil {
-		return "", err
-	}
-	if err := r.run(ctx, command{env: nodeEnv(dir), args: []string{npm, "ci", "--prefix", dir, "--ignore-scripts", "--no-audit", "--no-fund"}}); err != nil {
+	if err := r.run(ctx, command{args: []string{"npm", "ci", "--prefix", dir, "--ignore-scripts", "--no-audit", "--no-fund"}}); err != nil {
 		return "", err
 	}
 	return dir, os.WriteFile(complete, nil, 0o644)
-}
-
-// installNode installs Node.js under prefix if micromamba is available, and returns the path of npm.
-func (r runner) installNode(ctx context.Context, prefix string) (string, error) {
-	if _, err := exec.LookPath("micromamba"); err == nil {
-		create := []string{"micromamba", "create", "-q", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge", nodeSpec}
-		return filepath.Join(prefix, "bin", "npm"), r.run(ctx, command{args: create})
-	}
-	npm, err := exec.LookPath("npm")
-	if err != nil {
-		return "", errors.New("ESLint and tsc need Node.js: add it and npm to the PATH, or add micromamba, which installs them from conda-forge")
-	}
-	return npm, nil
 }
