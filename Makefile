@@ -8,11 +8,13 @@ PROXY ?=
 PROFILE ?=
 TOPOLOGY ?= flat
 NAME  ?= lab
+OPEN  ?=
 STAGES ?=
 BENCH ?= .
 RUNS ?= 5
 SIZES ?= 100,1000
 SCALE_FLAGS ?=
+KIND_FLAGS ?=
 BIN ?= bin
 REGISTRY ?=
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo development)
@@ -27,21 +29,25 @@ GOENV := PATH="$(PATH)" go env
 export CGO_ENABLED := 0
 export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false)
 
-LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE)
+LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
-.PHONY: help demo test test-full lint bench bench-peers bench-scale curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help demo test test-full stages lint bench bench-peers bench-scale curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
 
 demo: go root ## Start a three-node cluster and demonstrate policies (KEEP=1 keeps the cluster)
-	@go -C e2e run ./cmd/demo
+	@echo "Compiling the standard library"; GOGC=400 go build net/http
+	@echo "Compiling the demo"; GOGC=400 go -C e2e run ./cmd/demo
 
 test: go ## Run the tests that CI runs, or some stages (STAGES="lint unit")
 	@go -C tools run ./check $(STAGES)
 
-test-full: go ## Also run soak tests, mutants, ClusterNetworkPolicy conformance and version matrices (STAGES="soak")
+test-full: go ## Run every stage at full length, except those that have passed on this commit
 	@go -C tools run ./check -full $(STAGES)
+
+stages: go ## List the stages of make test-full
+	@go -C tools run ./check -full -list
 
 lint: go ## Run gofmt, vet, staticcheck and govulncheck
 	@go -C tools run ./check lint vuln
@@ -61,21 +67,21 @@ bench-scale: go root ## Measure agents against a real API server with simulated 
 curves: go root ## Measure scaling with policies, pods and nodes, and update docs/performance.md
 	@go -C tools run ./curves
 
-cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|none STACK=ipv4|ipv6|dual PROXY=nftables|iptables TOPOLOGY=flat|nat PROFILE=k3s NAME=lab)
+cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|none STACK=ipv4|ipv6|dual PROXY=nftables|iptables TOPOLOGY=flat|nat PROFILE=k3s NAME=lab OPEN=1)
 	@$(LAB) up
 
 cluster-down: go root ## Delete that cluster
 	@$(LAB) down
 
-kind: go root ## Create a kind cluster with Kith
-	@go -C e2e run ./cmd/kind up
+kind: go ## Create a kind cluster with Kith
+	@go -C e2e run ./cmd/kind up $(KIND_FLAGS)
 
-kind-down: go root ## Delete the kind cluster
-	@go -C e2e run ./cmd/kind down
+kind-down: go ## Delete the kind cluster
+	@go -C e2e run ./cmd/kind down $(KIND_FLAGS)
 
 conformance: go root ## Run the ClusterNetworkPolicy conformance suite and write build/conformance.yaml
 	@mkdir -p build
-	@KITH_CONFORMANCE_REPORT=$(CURDIR)/build/conformance.yaml VERSION=$(VERSION) go -C e2e test -tags e2e -count=1 -v -timeout 40m -run '^TestClusterNetworkPolicyConformsToUpstream$$' .
+	@VERSION=$(VERSION) go -C e2e test -tags e2e -count=1 -v -timeout 40m ./internal/conformance -report=$(CURDIR)/build/conformance.yaml
 
 image: go ## Build build/kith-image.tar for this machine's architecture, without a container engine
 	@go -C e2e run ./cmd/image

@@ -5,6 +5,11 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      stage:
+        description: One stage of make test-full to run instead of make test
+        type: string
+        default: ""
 
 permissions:
   contents: read
@@ -21,7 +26,7 @@ jobs:
         --sysctl net.ipv6.conf.all.disable_ipv6=0 --sysctl net.ipv6.conf.default.disable_ipv6=0
       # Test nodes mount overlayfs, whose upper layer cannot be on the container's own overlayfs.
       volumes: ["/mnt/kith:/root/.cache/kith"]
-    timeout-minutes: 150
+    timeout-minutes: ${{ inputs.stage && 240 || 150 }}
     env:
       KITH_CACHE: /root/.cache/kith
     steps:
@@ -30,10 +35,18 @@ jobs:
           fetch-depth: 0 # the compat and upgrade stages build earlier releases
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
+        if: inputs.stage
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make test
+        if: ${{ !inputs.stage }}
+      - run: |
+          echo "LOG_SUFFIX=-$(echo "$STAGES" | tr : -)" >>"$GITHUB_ENV"
+          make test-full
+        if: inputs.stage
+        env:
+          STAGES: ${{ inputs.stage }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs
+          name: logs${{ env.LOG_SUFFIX }}
           path: build/logs

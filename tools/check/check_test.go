@@ -122,65 +122,11 @@ func TestPrefixWriterPrefixesEachLine(t *testing.T) {
 	}
 }
 
-func TestStageQueuesRunConcurrentlyAndRoundsSequentially(t *testing.T) {
-	start, guest := make(chan bool), false
-	run := func(do func()) func(context.Context, runner) error {
-		return func(context.Context, runner) error { do(); return nil }
-	}
-	results := runner{root: t.TempDir(), out: io.Discard}.runRounds(t.Context(), []stageRound{
-		{{{"guest", "", run(func() { start <- true; guest = true })}}, {{"kernel", "", run(func() { <-start })}}},
-		{{{"cluster", "", run(func() {
-			if !guest {
-				t.Error("the second round began before the first had ended")
-			}
-		})}}},
-	})
-	for i, name := range []string{"guest", "kernel", "cluster"} {
-		if results[i].name != name || results[i].err != nil {
-			t.Errorf("%v", results[i])
-		}
-	}
-}
-
-func TestUnknownStageErrorListsValidStages(t *testing.T) {
-	err := runStages(context.Background(), &bytes.Buffer{}, []string{"untit"})
-	if !strings.Contains(errorText(err), `there is no stage "untit": lint, vuln,`) {
-		t.Errorf("got %v", err)
-	}
-}
-
-func TestRequestedStagesAreSelectedInPlanOrder(t *testing.T) {
-	for args, want := range map[string]string{
-		"": strings.Join(stageNames(standardPlan()), " "), "-full": strings.Join(append(stageNames(standardPlan()), stageNames(extendedPlan())...), " "),
-		"soak lint": "lint soak", "-full mutants": "mutants",
-	} {
-		rounds, err := selectStages(strings.Fields(args))
-		if got := strings.Join(stageNames(rounds), " "); err != nil || got != want {
-			t.Errorf("%q: got %q (%v), want %q", args, got, err, want)
-		}
-	}
-}
-
 func TestCompileErrorAppearsInSummary(t *testing.T) {
 	const line = "main.go:3:2: undefined: x\n"
 	f := newFailureCollector()
 	if _, _ = io.WriteString(f, line); f.String() != line {
 		t.Errorf("got %q, want %q", f, line)
-	}
-}
-
-func TestKernelStageSelectsOnlyKernelTests(t *testing.T) {
-	root, err := repositoryRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	packages, err := kernelPackages(root)
-	if err != nil || len(packages) == 0 {
-		t.Errorf("got %q, %v", packages, err)
-	}
-	tests, err := kernelTestPattern(root, packages)
-	if err != nil || !strings.Contains(tests, "TestKernelVerdictsMatchReferenceEvaluator") || strings.Contains(tests, "TestRulesRoundTripThroughKernelExprs") {
-		t.Errorf("want the kernel tests and no unit test: %s (%v)", tests, err)
 	}
 }
 

@@ -1,9 +1,13 @@
 // Command check implements make test, make test-full and make lint.
 //
-//	go run ./check [-full] [STAGE...]
+//	go run ./check [-full] [-list] [STAGE[:OPTION]...]
 //
 // Without names it runs the stages of make test, and with -full all stages. Every stage runs, also after a failure, and
 // writes its output to build/logs/STAGE.log. The output ends with a table of results and the failed assertions.
+// -list prints the selected stages instead of running them.
+//
+// Results are recorded per commit. Without names, -full skips the stages that have passed on the commit, so that an
+// interrupted run resumes.
 //
 // A stage that cannot run on this machine reports why. With CI=true that is a failure, unless the stage needs the
 // internet.
@@ -12,6 +16,7 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -50,20 +55,58 @@ type stageResult struct {
 	failures string
 }
 
-func runStages(ctx context.Context, out io.Writer, wanted []string) error {
+const (
+	statusPassed = "passed"
+	statusFailed = "FAILED"
+	statusNotRun = "NOT RUN"
+)
+
+func (r stageResult) status() string {
+	switch {
+	case r.err == nil:
+		return statusPassed
+	case errors.As(r.err, &cannotRunError{}):
+		return statusNotRun
+	}
+	return statusFailed
+}
+
+func runStages(ctx context.Context, out io.Writer, args []string) error {
+	flags := flag.NewFlagSet("check", flag.ContinueOnError)
+	full := flags.Bool("full", false, "run the stages of make test-full")
+	list := flags.Bool("list", false, "print the stages instead of running them")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	names, resume := flags.Args(), *full && flags.NArg() == 0
+	if resume {
+		names = strings.Fields(fullPlan)
+	} else if len(names) == 0 {
+		names = strings.Fields(standardPlan)
+	}
+	plan, err := selectStages(names)
+	if err != nil {
+		return err
+	}
+	if *list {
+		for _, s := range plan {
+			fmt.Fprintf(out, "%-18s %s\n", s.name, s.description)
+		}
+		return nil
+	}
 	root, err := repositoryRoot()
 	if err != nil {
 		return err
 	}
-	rounds, err := selectStages(wanted)
-	if err != nil {
-		return err
+	store, err := openResultStore(ctx, root, os.Environ())
+	if err != nil && resume {
+		fmt.Fprintf(out, "This run neither uses nor records results: %v.\n", err)
 	}
 	if requireRoot() == nil {
 		warnAboutInotifyLimit(inotifyLimitFile, out)
 	}
 	start := time.Now()
-	results := runner{root: root, out: out}.runRounds(ctx, rounds)
+	results := runner{root: root, out: out, results: store, resume: resume}.runPlan(ctx, plan)
 	fmt.Fprintf(out, "\nFinished in %s. The full logs are in %s.\n", time.Since(start).Round(time.Second), logDir)
 	return summarize(out, results)
 }
@@ -87,20 +130,18 @@ func repositoryRoot() (string, error) {
 // summarize prints the table of stages and the output of failed tests. It returns an error if the run has failed.
 func summarize(out io.Writer, results []stageResult) error {
 	var failed, notRun []string
-	fmt.Fprintf(out, "\n%-15s %-10s %8s\n", "STAGE", "RESULT", "TIME")
+	fmt.Fprintf(out, "\n%-18s %-10s %8s\n", "STAGE", "RESULT", "TIME")
 	for _, r := range results {
 		var cannot cannotRunError
-		status := "passed"
 		switch {
 		case errors.As(r.err, &cannot):
-			status = "NOT RUN"
 			if !cannot.allowedInCI {
 				notRun = append(notRun, r.name)
 			}
 		case r.err != nil:
-			status, failed = "FAILED", append(failed, r.name)
+			failed = append(failed, r.name)
 		}
-		fmt.Fprintf(out, "%-15s %-10s %8s\n", r.name, status, r.elapsed.Round(100*time.Millisecond))
+		fmt.Fprintf(out, "%-18s %-10s %8s\n", r.name, r.status(), r.elapsed.Round(100*time.Millisecond))
 		if cannot.reason != "" {
 			fmt.Fprintf(out, "%10s %s\n", "", cannot.reason)
 		}

@@ -11,37 +11,20 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
 const logDir = "build/logs"
 
-func logPath(stage string) string { return logDir + "/" + stage + ".log" }
+func logPath(stage string) string { return logDir + "/" + fileName(stage) + ".log" }
+
+// fileName replaces the colons in a stage's name, because GitHub refuses them in the files of an artifact.
+func fileName(stage string) string { return strings.ReplaceAll(stage, ":", "-") }
 
 // cacheDir returns the directory in which downloaded tools are stored between runs.
 func cacheDir() (string, error) {
 	home, err := os.UserHomeDir()
 	return cmp.Or(os.Getenv("KITH_CACHE"), filepath.Join(home, ".cache", "kith")), err
-}
-
-// runRounds runs the rounds in order, and returns the results in the order of the plan.
-func (r runner) runRounds(ctx context.Context, rounds []stageRound) []stageResult {
-	var all []stageResult
-	for _, queues := range rounds {
-		results := make([][]stageResult, len(queues))
-		var running sync.WaitGroup
-		for i, stages := range queues {
-			running.Go(func() {
-				for _, s := range stages {
-					results[i] = append(results[i], r.runStage(ctx, s))
-				}
-			})
-		}
-		running.Wait()
-		all = append(all, slices.Concat(results...)...)
-	}
-	return all
 }
 
 func (r runner) runStage(ctx context.Context, s stage) stageResult {
@@ -56,7 +39,7 @@ func (r runner) runStage(ctx context.Context, s stage) stageResult {
 	defer prefixed.flush()
 	out := io.MultiWriter(log, failed, prefixed)
 	fmt.Fprintln(out, s.description)
-	if err = s.run(ctx, runner{root: r.root, out: out}); err != nil {
+	if err = s.execute(ctx, runner{root: r.root, out: out, env: s.env}); err != nil {
 		fmt.Fprintln(out, err)
 	}
 	if errors.As(err, &cannotRunError{}) {
@@ -65,10 +48,33 @@ func (r runner) runStage(ctx context.Context, s stage) stageResult {
 	return stageResult{s.name, time.Since(start), errors.Join(err, log.Close()), failed.String()}
 }
 
+// execute calls the stage's run function, or prepares and runs its tests.
+func (s stage) execute(ctx context.Context, r runner) error {
+	if s.run != nil {
+		return s.run(ctx, r)
+	}
+	if s.prepare != nil {
+		env, err := s.prepare(ctx, r)
+		if err != nil {
+			return err
+		}
+		r.env = slices.Concat(r.env, env)
+	}
+	var errs []error
+	for _, g := range s.tests {
+		errs = append(errs, r.runGoTest(ctx, g))
+	}
+	return errors.Join(errs...)
+}
+
 // runner runs commands in the repository.
 type runner struct {
 	root string
 	out  io.Writer
+	env  []string // added to the environment of every command
+	// results records the stages' results, unless it is nil. With resume, a stage that has passed does not run again.
+	results *resultStore
+	resume  bool
 }
 
 // command is one program invocation. dir is relative to the repository's root.
@@ -79,13 +85,13 @@ type command struct {
 }
 
 func (r runner) run(ctx context.Context, c command) error {
-	fmt.Fprintf(r.out, "$ %s\n", strings.Join(append(slices.Clone(c.env), c.args...), " "))
+	fmt.Fprintf(r.out, "$ %.500s\n", strings.Join(slices.Concat(r.env, c.env, c.args), " "))
 	cmd := exec.CommandContext(ctx, c.args[0], c.args[1:]...)
 	cmd.Dir = filepath.Join(r.root, c.dir)
 	cmd.Stdout = r.out
 	cmd.Stderr = r.out
 	// Compilers, linters, tests and kubectl use less CPU time if they collect garbage less often.
-	cmd.Env = slices.Concat([]string{"GOGC=400"}, os.Environ(), c.env)
+	cmd.Env = slices.Concat([]string{"GOGC=400"}, os.Environ(), r.env, c.env)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	// Give interrupted tests time to tear down their clusters.
 	cmd.WaitDelay = 2 * time.Minute

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"slices"
+	"strings"
+)
+
+// goTest describes the tests that a stage runs in one module. It selects packages and files, never test names, so that
+// a new test runs without being listed.
+type goTest struct {
+	module string // the module's directory; empty for the root module
+	tag    string // build tag, if any
+	// packages lists directories relative to the module. An entry that ends in /... includes its subdirectories.
+	packages []string
+	// onlyFiles and exceptFiles are optional patterns for the base names of test files.
+	onlyFiles, exceptFiles string
+	// race enables the race detector for the packages that import context or sync. The detector would needlessly slow
+	// down the other packages' property tests.
+	race  bool
+	flags []string
+}
+
+// compiles reports whether go test compiles f into one of g's test binaries.
+func (g goTest) compiles(f testFile) bool {
+	return f.module == g.module && (f.tag == "" || f.tag == g.tag) && slices.ContainsFunc(g.packages, func(pattern string) bool {
+		dir, recursive := strings.CutSuffix(pattern, "/...")
+		return f.pkg == dir || recursive && strings.HasPrefix(f.pkg, dir+"/")
+	})
+}
+
+// runs reports whether g runs the tests of f.
+func (g goTest) runs(f testFile) bool {
+	matches := func(pattern string) bool {
+		ok, err := path.Match(pattern, path.Base(f.name))
+		return ok && err == nil
+	}
+	return g.compiles(f) && (g.onlyFiles == "" || matches(g.onlyFiles)) && !matches(g.exceptFiles)
+}
+
+// commandLine returns the go test command without its packages, and the packages in which g selects a test. vet is
+// disabled, because the lint stage already analyzes every dependency.
+func (g goTest) commandLine(files []testFile) (args, packages []string) {
+	var selected, skipped []string
+	for _, f := range files {
+		if g.runs(f) {
+			selected, packages = append(selected, f.tests...), append(packages, f.pkg)
+		} else if g.compiles(f) {
+			skipped = append(skipped, f.tests...)
+		}
+	}
+	args = append([]string{"go", "test", "-vet=off", "-tags=" + g.tag}, g.flags...)
+	if g.onlyFiles != "" {
+		args = append(args, "-run", "^("+strings.Join(selected, "|")+")$")
+	} else if len(skipped) > 0 {
+		// -skip applies to every package, so it must not name a test that another package also declares.
+		skipped = slices.DeleteFunc(skipped, func(name string) bool { return slices.Contains(selected, name) })
+		args = append(args, "-skip", "^("+strings.Join(skipped, "|")+")$")
+	}
+	slices.Sort(packages)
+	return args, slices.Compact(packages)
+}
+
+func (r runner) runGoTest(ctx context.Context, g goTest) error {
+	files, err := findTestFiles(os.DirFS(r.root))
+	if err != nil {
+		return err
+	}
+	args, packages := g.commandLine(files)
+	if len(packages) == 0 {
+		return fmt.Errorf("found no tests in %s", strings.Join(g.packages, " "))
+	}
+	if !g.race {
+		return r.run(ctx, command{dir: g.module, args: slices.Concat(args, packages)})
+	}
+	if err := r.ensureProgram(ctx, "gcc", "gcc", "libc6-dev"); err != nil {
+		if os.Getenv("CI") == "true" {
+			return err
+		}
+		fmt.Fprintf(r.out, "%v: this runs WITHOUT the race detector.\n", err)
+		return r.run(ctx, command{args: slices.Concat(args, packages)})
+	}
+	concurrent, sequential, err := r.splitByConcurrency(ctx, packages)
+	if err != nil {
+		return err
+	}
+	return r.runAll(ctx,
+		command{args: slices.Concat(args, sequential)},
+		command{args: slices.Concat(args, []string{"-race"}, concurrent), env: []string{"CGO_ENABLED=1"}},
+	)
+}
+
+// splitByConcurrency classifies packages of the root module as concurrent if they import context or sync.
+func (r runner) splitByConcurrency(ctx context.Context, packages []string) (concurrent, sequential []string, err error) {
+	list := exec.CommandContext(ctx, "go", append([]string{"list", "-f", `{{.ImportPath}} {{join .Imports " "}}`}, packages...)...)
+	list.Dir, list.Stderr = r.root, r.out
+	out, err := list.Output()
+	for line := range strings.Lines(string(out)) {
+		if name, imports, _ := strings.Cut(line, " "); strings.Contains(imports, "context") || strings.Contains(imports, "sync") {
+			concurrent = append(concurrent, name)
+		} else {
+			sequential = append(sequential, name)
+		}
+	}
+	return concurrent, sequential, err
+}
