@@ -23,11 +23,13 @@ type packageRule struct {
 	// default.
 	edge bool
 	// imports lists the product packages that the package may import. An entry that ends in /... includes its
-	// subpackages.
+	// subpackages. Every package may import internal/phrase.
 	imports []string
+	// exceptions lists the imports that this package may have although its role forbids them. Each needs a comment.
+	exceptions []string
 }
 
-// packageRules has a rule for every product package. Each of them must also be listed in ARCHITECTURE.md.
+// packageRules has a rule for every product package.
 var packageRules = map[string]packageRule{
 	"identity":                        {pure: true, imports: []string{"internal/peerkeys"}},
 	"identity/announce":               {imports: []string{"identity"}},
@@ -57,7 +59,6 @@ var packageRules = map[string]packageRule{
 	"policy/observe":                  {controller: true, imports: []string{"agentapi", "identity", "internal/egress", "internal/problems", "policy", "policy/compile", "policy/flow", "task"}},
 	"policy/selfcheck":                {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "policy/ruleset", "task"}},
 	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy", "policy/compile", "policy/dns", "policy/ruleset", "task"}},
-	"policy/kube":                     {imports: []string{"agentapi", "identity", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/paging", "internal/peerkeys", "internal/problems", "policy", "task"}},
 	"policy/random":                   {imports: []string{"identity", "policy"}},
 	"policy/internal/datapathtest":    {},                                                // has only tests
 	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it
@@ -150,23 +151,33 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/widening":      {pure: true, imports: []string{"internal/nodefirewall", "internal/egress"}},
 	"internal/configvalues":                 {pure: true},
 	"cmd/kith-agent/internal/installrecord": {imports: []string{"config", "internal/atomicfile", "internal/configvalues"}},
-	"internal/flowlog/denialevents":         {edge: true, imports: []string{"cni", "policy/flow", "task"}},
+	"internal/flowlog/denialevents":         {imports: []string{"cni", "policy/flow", "task"}},
 	"internal/egress/controller":            {controller: true, imports: []string{"agentapi", "internal/conditions", "internal/conditions/writer", "internal/egress", "internal/problems", "overlay", "overlay/path", "task"}},
 	"internal/nodefirewall/firewalltest":    {imports: []string{"internal/nodefirewall", "kithtest"}},
 	"internal/nodefirewall/controller":      {controller: true, imports: []string{"agentapi", "internal/nodefirewall", "identity", "internal/conditions", "internal/conditions/writer", "internal/problems", "overlay", "policy/flow", "policy/ruleset", "task"}},
-	"internal/nodefirewall/kernel":          {imports: []string{"agentapi", "internal/nodefirewall", "policy/flow", "policy/flow/hear", "policy/nft", "policy/ruleset", "task"}},
-	"internal/nodefirewall/kube":            {edge: true, imports: []string{"internal/nodefirewall", "internal/apiwatch", "internal/crdwatch", "task"}},
-	"internal/flowlog/flowexport":           {edge: true, imports: []string{"agentapi", "internal/problems", "policy/flow", "task"}},
-	"internal/flowlog/podsocket":            {edge: true, imports: []string{"cni", "policy/flow"}},
-	"internal/flowlog/servicenames":         {edge: true, imports: []string{"internal/apiwatch", "internal/paging"}},
-	"internal/history/recorder":             {imports: []string{"agentapi", "identity", "internal/history", "internal/problems", "policy", "policy/flow", "policy/observe", "task"}},
-	"internal/history/kube":                 {imports: []string{"internal/history/recorder", "internal/history"}},
-	"internal/history/simulate":             {imports: []string{"internal/history/...", "identity", "internal/history", "policy", "policy/flow", "policy/observe"}},
+	"internal/nodefirewall/kube":            {imports: []string{"internal/nodefirewall", "internal/apiwatch", "internal/crdwatch", "task"}},
+	"internal/flowlog/flowexport":           {imports: []string{"agentapi", "internal/problems", "policy/flow", "task"}},
+	"internal/flowlog/podsocket":            {imports: []string{"cni", "policy/flow"}},
+	"internal/flowlog/servicenames":         {imports: []string{"internal/apiwatch", "internal/paging"}},
 	"cmd/kith-agent/internal/neighborproxy": {edge: true, imports: []string{"cni"}},
 	"cmd/kith-agent/internal/statuslease":   {edge: true, imports: []string{"agentapi", "internal/apiwatch", "task"}},
 	"cmd/kith-agent/internal/hostport":      {edge: true, imports: []string{"cmd/kith-agent/internal/localpod"}},
 	"cmd/kith-agent/internal/localpod":      {pure: true, imports: []string{"agentapi", "cni", "internal/problems"}},
 	"cmd/kith-agent/internal/localpod/kube": {edge: true, imports: []string{"cmd/kith-agent/internal/localpod", "cni", "internal/apiwatch"}},
+	"internal/phrase":                       {pure: true},
+	"internal/testscale":                    {}, // only tests may import it
+	"internal/egress/kube":                  {imports: []string{"internal/apiwatch", "internal/crdwatch", "internal/egress", "policy"}},
+
+	// The firewall's table uses the nftables and NFLOG clients of the policy table.
+	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "policy/flow", "policy/ruleset", "task"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},
+	// The recorder implements observe.Sink, and uses its types.
+	"internal/history/recorder": {imports: []string{"agentapi", "identity", "internal/history", "internal/problems", "policy", "policy/flow", "task"}, exceptions: []string{"policy/observe"}},
+	// The store implements an interface of the recorder, and uses its types.
+	"internal/history/kube": {imports: []string{"internal/history"}, exceptions: []string{"internal/history/recorder"}},
+	// The simulator is a program, so it wires packages together as cmd does.
+	"internal/history/simulate": {imports: []string{"identity", "internal/history", "policy", "policy/flow"}, exceptions: []string{"internal/history/...", "policy/observe"}},
+	// The released name GatewayWatch forwards to the egress gateway's edge.
+	"policy/kube": {imports: []string{"agentapi", "identity", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/paging", "internal/peerkeys", "internal/problems", "policy", "task"}, exceptions: []string{"internal/egress/kube"}},
 }
 
 // impureImports lists the imports that a pure package must not have. An entry that ends in / includes its subpackages.
@@ -191,13 +202,13 @@ func TestImportsFollowPackageRules(t *testing.T) {
 	for _, f := range productFiles(t) {
 		r, known := packageRules[f.dir]
 		if !known {
-			t.Errorf("%s: package %s has no rule: add it to packageRules in architecture_test.go, and to ARCHITECTURE.md", f.name, f.dir)
+			t.Errorf("%s: package %s has no rule: add it to packageRules in architecture_test.go", f.name, f.dir)
 			continue
 		}
 		for _, imported := range f.imports() {
 			relative, inModule := strings.CutPrefix(imported, modulePrefix)
 			switch {
-			case inModule && !importAllowed(relative, r.imports):
+			case inModule && !importAllowed(relative, slices.Concat(r.imports, r.exceptions, []string{"internal/phrase"})):
 				t.Errorf("%s: %s may not import %s", f.name, f.dir, relative)
 			case strings.HasPrefix(imported, "github.com/spf13/") && f.dir != "cmd/kith":
 				t.Errorf("%s: commands and flags belong in cmd/kith; %s takes options and writers", f.name, f.dir)
@@ -306,8 +317,14 @@ func TestEveryPackageWithRuleExistsAndIsInArchitectureDoc(t *testing.T) {
 		if !seen[dir] {
 			t.Errorf("%s is in packageRules but does not exist", dir)
 		}
-		if seen[dir] && !strings.Contains(drawing, dir) {
-			t.Errorf("ARCHITECTURE.md does not list %s", dir)
+		// A program is listed as cmd/NAME, and a feature as internal/NAME. A single package under internal is a helper.
+		parts := strings.Split(dir, "/")
+		home := parts[0]
+		if home == "cmd" || home == "internal" && len(parts) > 2 {
+			home += "/" + parts[1]
+		}
+		if home != "internal" && !strings.Contains(drawing, "`"+home+"`") {
+			t.Errorf("ARCHITECTURE.md does not list %s, the home of %s", home, dir)
 		}
 	}
 }

@@ -18,18 +18,39 @@ func TestTopLevelDirectoriesHaveNoImportCycle(t *testing.T) {
 	}
 }
 
-// importGraph records the imports between top-level directories. graph[from][to] describes one example of an import
-// from directory from to directory to.
+// TestCoreImportsOnlyTheModelOfAFeature checks that cni, identity, overlay and policy import no controller or edge of a
+// feature. Those are the packages below internal/FEATURE.
+func TestCoreImportsOnlyTheModelOfAFeature(t *testing.T) {
+	graph := topLevelImports(t)
+	for _, dir := range []string{"cni", "identity", "overlay", "policy"} {
+		for to, example := range graph[dir] {
+			if strings.Count(to, "/") > 1 && !packageRules[to].shared {
+				t.Errorf("%s, which is not a feature's model", example)
+			}
+		}
+	}
+}
+
+// graphNode returns the node of a package in an importGraph: its top-level directory, or the package itself if it is
+// under internal.
+func graphNode(pkg string) string {
+	if top, _, _ := strings.Cut(pkg, "/"); top != "internal" {
+		return top
+	}
+	return pkg
+}
+
+// importGraph records the imports between nodes. graph[from][to] describes one example of an import.
 type importGraph map[string]map[string]string
 
 func topLevelImports(t *testing.T) importGraph {
 	graph := importGraph{}
 	for _, f := range goFiles(t) {
-		from, _, _ := strings.Cut(f.dir, "/")
+		from := graphNode(f.dir)
 		for _, imported := range f.imports() {
 			pkg, inRepository := strings.CutPrefix(imported, modulePrefix)
-			to, _, _ := strings.Cut(pkg, "/")
-			if f.isTest || !inRepository || to == from {
+			to := graphNode(pkg)
+			if f.isTest || !inRepository || to == from || importAllowed(pkg, packageRules[f.dir].exceptions) {
 				continue
 			}
 			if graph[from] == nil {
