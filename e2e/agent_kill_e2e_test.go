@@ -72,7 +72,7 @@ func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 // their connections. A policy admits only the clients to the servers.
 func startFlowPods(ctx context.Context, t *testing.T) {
 	t.Helper()
-	archive, err := sharedCluster.builder.Image(ctx, "flows")
+	archive, err := sharedCluster.Builder.Image(ctx, "flows")
 	if err == nil {
 		err = sharedCluster.Load(ctx, archive)
 	}
@@ -236,7 +236,7 @@ func agentStates(ctx context.Context, t *testing.T) map[string]agentState {
 			t.Fatalf("agent pod: %q", line)
 		}
 		a := agentState{restartCount: f[2], containerReady: f[3], nftWrites: -1}
-		if r, err := fetchAgentStatus(f[0]); err == nil {
+		if r, err := sharedCluster.FetchAgentStatus(f[0]); err == nil {
 			a.nftWrites = r.Apply.Writes
 		}
 		all[f[0]] = a

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +14,7 @@ import (
 // TestAgentMetricsReportHealthyCluster checks that each agent's metrics report that the agent is ready, a handshake
 // with every peer, and the usage of pod IPs and of the conntrack table.
 func TestAgentMetricsReportHealthyCluster(t *testing.T) {
-	runBesideConformance(t, mostlyIdle)
+	runInParallel(t, mostlyIdle)
 	for _, n := range sharedCluster.Members {
 		want := []string{
 			"\nkith_ready 1\n", fmt.Sprintf("\nkith_members{state=\"alive\"} %d\n", len(sharedCluster.Members)), "\nkith_peers_silent 0\n",
@@ -49,8 +48,8 @@ func TestAgentMetricsReportHealthyCluster(t *testing.T) {
 // TestNoAlertFiresOnHealthyCluster checks that Debian's Prometheus scrapes an agent and evaluates all of the chart's
 // alert rules, and that none of them fires.
 func TestNoAlertFiresOnHealthyCluster(t *testing.T) {
-	runBesideConformance(t, mostlyIdle)
-	prometheus := fixture.StartPrometheus(t, filepath.Dir(sharedCluster.builder.Module), sharedCluster.Members[0].Name)
+	runInParallel(t, mostlyIdle)
+	prometheus := fixture.StartPrometheus(t, sharedCluster.RepoRoot, sharedCluster.Members[0].Name)
 	var scraped struct {
 		Data struct {
 			ActiveTargets []struct{ Health, LastError string }

@@ -205,7 +205,7 @@ func TestMirrorPodsAreLimitedToAllowedNamespaces(t *testing.T) {
 // renderMirrorPodPolicy renders the chart's admission policy for the given mirrorPodNamespaces.
 func renderMirrorPodPolicy(t *testing.T, namespaces ...string) string {
 	t.Helper()
-	file := filepath.Join(filepath.Dir(sharedCluster.builder.Module), "deploy", "helm", "kith", "templates", "mirrorpods.yaml")
+	file := filepath.Join(sharedCluster.RepoRoot, "deploy", "helm", "kith", "templates", "mirrorpods.yaml")
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)

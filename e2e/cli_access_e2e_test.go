@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const restrictedPodTemplate = `
@@ -24,7 +26,7 @@ spec:
 // TestCLIWorksWithinRBACLimits runs the CLI as the administrator of one namespace, as a user with the chart's read-only
 // ClusterRole, and as a user who may view the agents but not exec into them.
 func TestCLIWorksWithinRBACLimits(t *testing.T) {
-	runBesideConformance(t, mostlyIdle)
+	runInParallel(t, mostlyIdle)
 	ctx := t.Context()
 	undoOnCleanup(t, func(ctx context.Context) error {
 		_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "delete", "namespace,clusterrolebinding,rolebinding", "restricted", "--ignore-not-found", "--wait=false")
@@ -40,7 +42,6 @@ func TestCLIWorksWithinRBACLimits(t *testing.T) {
 		applyYAML(ctx, t, fmt.Sprintf(restrictedPodTemplate, name, sharedCluster.Members[i%len(sharedCluster.Members)].Name))
 	}
 	kubectl(ctx, t, "-n", "restricted", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
-	program := kithCLIPath(ctx, t)
 	const denied, unchecked = "restricted/client restricted/server 8080/TCP deny", "missing RBAC permission: list clusternetworkpolicies"
 	for _, tt := range []struct {
 		user, args string
@@ -60,7 +61,7 @@ func TestCLIWorksWithinRBACLimits(t *testing.T) {
 		{"viewer", "gossip rotate", 1, []string{`cannot get resource "secrets"`}},
 		{"viewer", "test", 2, []string{`cannot get resource "endpointslices"`}},
 	} {
-		code, out := runCLI(t, program, tt.args+" --as "+tt.user)
+		out, code := sharedCluster.For(t).TryKith(strings.Fields(tt.args + " --as " + tt.user)...)
 		t.Logf("kith %s --as %s\n%.1500s", tt.args, tt.user, out)
 		if code != tt.code || slices.ContainsFunc(tt.want, func(want string) bool { return !strings.Contains(out, want) }) {
 			t.Errorf("kith %s --as %s: code %d, want %d and %q", tt.args, tt.user, code, tt.code, tt.want)
@@ -74,16 +75,14 @@ func TestCLIWorksWithinRBACLimits(t *testing.T) {
 // TestStatusReportsBlockedPorts checks that kith status exits with 1 and reports the problem while a node's firewall
 // drops the gossip port or the WireGuard ports.
 func TestStatusReportsBlockedPorts(t *testing.T) {
-	if !shortOrSoak(false, true) {
-		t.Skip("partitions the cluster twice; set KITH_SOAK=1")
-	}
-	program, node := kithCLIPath(t.Context(), t), sharedCluster.Members[len(sharedCluster.Members)-1].Name
+	fixture.SkipUnlessFull(t, "partitions the cluster twice")
+	node := sharedCluster.Members[len(sharedCluster.Members)-1].Name
 	await := func(t *testing.T, wantCode int, want string) {
 		t.Helper()
 		for start := time.Now(); ; time.Sleep(time.Second) {
-			code, out := runCLI(t, program, "status")
+			out, code := sharedCluster.For(t).TryKith("status")
 			if code == wantCode && strings.Contains(out, want) {
-				if code, summary := runCLI(t, program, "status --summary"); code != wantCode || !strings.Contains(summary, want) || !strings.Contains(summary, " degraded paths") {
+				if summary, code := sharedCluster.For(t).TryKith("status", "--summary"); code != wantCode || !strings.Contains(summary, want) || !strings.Contains(summary, " degraded paths") {
 					t.Errorf("with --summary: code %d, want %d and %q\n%s", code, wantCode, want, summary)
 				}
 				t.Logf("exit code %d after %s\n%s", code, time.Since(start).Round(time.Second), out)

@@ -76,7 +76,7 @@ func connectivityFaults() []connectivityFault {
 // corresponding check and no other. All faults are active at once. Their nodes and ports are chosen so that no fault
 // affects the `kith test` run for another fault.
 func TestConnectivityCommandFailsOnlyAffectedCheck(t *testing.T) {
-	program, all := kithCLIPath(t.Context(), t), connectivityFaults()
+	program, all := sharedCluster.CLI.Path, connectivityFaults()
 	codes, found, failed := make([]int, len(all)), make([]basics.Found, len(all)), make([]error, len(all))
 	for _, b := range all {
 		b.inject(t)
@@ -104,7 +104,7 @@ func TestConnectivityCommandFailsOnlyAffectedCheck(t *testing.T) {
 	}
 	// `kith test` has deleted its namespaces by now, so `kith flows` must show their flows only with --include-tests.
 	for args, want := range map[string]bool{"flows --denied": false, "flows top": false, "flows --denied --last 0 --include-tests": true} {
-		if code, out := runCLI(t, program, args); code != 0 || strings.Contains(out, "kith-test-") != want {
+		if out, code := sharedCluster.For(t).TryKith(strings.Fields(args)...); code != 0 || strings.Contains(out, "kith-test-") != want {
 			t.Errorf("kith %s: code %d, want test flows: %t\n%s", args, code, want, out)
 		}
 	}

@@ -18,13 +18,14 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestDryRunPredictsRealDenials checks `kith policy dry-run` against each policy of the demo. The command must predict
 // which recorded connections become denied when the policy is applied, and which become allowed again when the policy
 // is deleted.
 func TestDryRunPredictsRealDenials(t *testing.T) {
-	runBesideConformance(t, cpuBound)
+	runInParallel(t, cpuBound)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	t.Cleanup(func() {
@@ -39,7 +40,7 @@ func TestDryRunPredictsRealDenials(t *testing.T) {
 	kubectl(ctx, t, "apply", "-f", "demo/manifests/workloads.yaml")
 	kubectl(ctx, t, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	kubectl(ctx, t, "-n", "shop", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
-	program, pods := kithCLIPath(ctx, t), demoPodIPs(ctx, t)
+	program, pods := sharedCluster.CLI.Path, demoPodIPs(ctx, t)
 	if stopped := failingPairsAfterRetry(ctx, t, pods); len(stopped) > 0 {
 		t.Fatalf("got no response on %v without policies", stopped)
 	}
@@ -48,7 +49,7 @@ func TestDryRunPredictsRealDenials(t *testing.T) {
 		t.Fatal(err)
 	}
 	files = slices.DeleteFunc(files, func(file string) bool { return filepath.Base(file) == "workloads.yaml" })
-	for _, file := range files[:shortOrSoak(3, len(files))] {
+	for _, file := range files[:fixture.ShortOrFull(3, len(files))] {
 		denied, _ := runDryRun(ctx, t, program, "-f", file)
 		kubectl(ctx, t, "apply", "-f", file)
 		// Poll, because a NetworkPolicy has no status that shows when the nodes enforce it.

@@ -32,7 +32,7 @@ spec: {podSelector: {matchLabels: {app: server}}, policyTypes: [Ingress]}
 // lists the connections that the policy denies. Because there are denials, --yes-if-quiet must not keep the policy.
 // After the trial expires, a previously open connection still works. Once the operator confirms, the policy stays.
 func TestAppliedPolicyExpiresUnlessConfirmed(t *testing.T) {
-	runBesideConformance(t, mostlyIdle)
+	runInParallel(t, mostlyIdle)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	t.Cleanup(func() {
@@ -48,7 +48,7 @@ func TestAppliedPolicyExpiresUnlessConfirmed(t *testing.T) {
 	if err := os.WriteFile(file, []byte(denyServerIngressPolicy), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	program := kithCLIPath(ctx, t)
+	program := sharedCluster.CLI.Path
 	apply := func(answer string, args ...string) (code int, output string) {
 		cmd := exec.CommandContext(ctx, program, append([]string{"policy", "apply", "-f", file, basics.RequestTimeout}, args...)...)
 		cmd.Env, cmd.Stdin = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig()), strings.NewReader(answer)

@@ -61,7 +61,7 @@ const intruderApp = "intruder Pod/thief 1 run=thief\nintruder/thief > three-tier
 // starts over with other namespaces and another label key.
 func loadSampleApps(t *testing.T, count int) *sampleApps {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(filepath.Dir(sharedCluster.builder.Module), "policy", "least", "testdata", "applications.txt"))
+	text, err := os.ReadFile(filepath.Join(sharedCluster.RepoRoot, "policy", "least", "testdata", "applications.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}

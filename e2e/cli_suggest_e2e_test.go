@@ -4,8 +4,8 @@ package e2e
 
 import (
 	"bytes"
-	"cmp"
 	"context"
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/reach"
 )
 
@@ -29,14 +30,15 @@ type runningApps struct {
 	oneOffPaths map[string]reach.Way
 }
 
+var applicationCount = fixture.Flag(flag.Int, "applications", "KITH_APPLICATIONS", fixture.Count(1, 5), "applications to suggest policies for; 50 need KITH_E2E_NODES=4")
+
 // TestSuggestedPoliciesAllowOnlyObservedTraffic checks that the policies that `kith policy suggest` generates for
-// running applications allow all their traffic and deny everything else. KITH_APPLICATIONS sets the number of
-// applications.
+// running applications allow all their traffic and deny everything else.
 func TestSuggestedPoliciesAllowOnlyObservedTraffic(t *testing.T) {
-	runBesideConformance(t, mostlyIdle)
+	runInParallel(t, mostlyIdle)
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // 50 applications can take 15 minutes
 	defer cancel()
-	count := mustAtoi(t, cmp.Or(os.Getenv("KITH_APPLICATIONS"), shortOrSoak("1", "5")))
+	count := *applicationCount
 	a := startApplications(ctx, t, count)
 	for range 4 {
 		a.generateTraffic(t)
@@ -53,7 +55,7 @@ func TestSuggestedPoliciesAllowOnlyObservedTraffic(t *testing.T) {
 	for _, w := range open {
 		t.Errorf("allowed, although the applications do not use it: %s", w)
 	}
-	for enforced := time.Now(); time.Since(enforced) < shortOrSoak(time.Second, time.Minute); {
+	for enforced := time.Now(); time.Since(enforced) < fixture.ShortOrFull(time.Second, time.Minute); {
 		a.generateTraffic(t)
 	}
 	t.Logf("%d applications use %d paths between %d workloads; of %d others, %d are denied", count, len(a.regularPaths), len(a.workloads), len(others), len(others)-len(open))
@@ -147,7 +149,7 @@ func (a *runningApps) randomUnusedPaths(count int) (unused []reach.Way) {
 		usedPorts[workloadOf[w.To.Name]] = append(usedPorts[workloadOf[w.To.Name]], w.At)
 	}
 	used[a.externalHost.Name] = false
-	random := rand.New(rand.NewPCG(1, 2))
+	random := rand.New(rand.NewPCG(uint64(fixture.Seed()), 2))
 	// Limit the tries, because a small number of applications may have fewer than count unused paths.
 	for tries := 0; len(unused) < count && tries < 100*count; tries++ {
 		w := reach.Way{From: endpoints[1+random.IntN(len(endpoints)-1)], To: endpoints[random.IntN(len(endpoints))]}
@@ -183,7 +185,7 @@ func (a *runningApps) blockedPaths(others []reach.Way) (all []string) {
 func (a *runningApps) runSuggest(ctx context.Context, t *testing.T) (policies, stderr string) {
 	t.Helper()
 	args := slices.DeleteFunc(a.namespaces(), func(ns string) bool { return ns == "app-intruder" })
-	cmd := exec.CommandContext(ctx, kithCLIPath(ctx, t), append([]string{"policy", "suggest", basics.RequestTimeout, "--allow-gaps", "--since", time.Since(a.started).String()}, args...)...)
+	cmd := exec.CommandContext(ctx, sharedCluster.CLI.Path, append([]string{"policy", "suggest", basics.RequestTimeout, "--allow-gaps", "--since", time.Since(a.started).String()}, args...)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
 	var notes bytes.Buffer
 	cmd.Stderr = &notes

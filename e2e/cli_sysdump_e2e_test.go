@@ -27,7 +27,7 @@ func TestSysdumpHasNodeStateButNoSecrets(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	secrets := collectSecrets(ctx, t)
-	program := kithCLIPath(ctx, t)
+	program := sharedCluster.CLI.Path
 	all := runSysdump(ctx, t, program, "--request-timeout=2m")
 	if all["missing.txt"] != "Nothing is missing.\n" {
 		t.Errorf("missing:\n%s", all["missing.txt"])

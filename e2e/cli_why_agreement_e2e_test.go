@@ -3,18 +3,19 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // The test has four pods: a and b run on one node, c and d on another. Each pod has a hostPort and a NodePort Service,
@@ -105,19 +106,16 @@ type whyComparison struct {
 	counts map[string]int // number of cases, counted both under the key "verdict" and under "kind verdict"
 }
 
+var (
+	whyCases = fixture.Flag(flag.Int, "why-cases", "KITH_WHY_CASES", fixture.Count(36, 200), "random connections to compare with kith why")
+	whySeed  = fixture.Flag(flag.Int, "why-seed", "KITH_WHY_SEED", fixture.Seed(), "seed of those connections")
+)
+
 // TestWhyAgreesWithRealConnections picks random sources, destinations, policies and faults. `kith why` must never
-// contradict a real connection, and may be unsure about at most 5% of the connections. KITH_WHY_CASES sets the number
-// of cases (200 for a full run), and KITH_WHY_SEED the seed.
+// contradict a real connection, and may be unsure about at most 5% of the connections.
 func TestWhyAgreesWithRealConnections(t *testing.T) {
-	number := func(name, otherwise string) int {
-		n, err := strconv.Atoi(cmp.Or(os.Getenv(name), otherwise))
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
-		return n
-	}
-	cases, seed := number("KITH_WHY_CASES", shortOrSoak("36", "200")), number("KITH_WHY_SEED", "1")
-	w := whyComparison{whyFixture: newWhyFixture(t.Context(), t, kithCLIPath(t.Context(), t)), random: rand.New(rand.NewPCG(uint64(seed), 0)), counts: map[string]int{}}
+	cases, seed := *whyCases, *whySeed
+	w := whyComparison{whyFixture: newWhyFixture(t.Context(), t), random: rand.New(rand.NewPCG(uint64(seed), 0)), counts: map[string]int{}}
 	w.deployPodsAndServices()
 	w.checkProbeFlag()
 	faults, policies := whyFaults(), whyPolicySpecs()
@@ -305,7 +303,7 @@ func (w *whyComparison) compareWithRealConnection(c whyCase, slots chan struct{}
 }
 
 func (w *whyComparison) runWhyJSON(c whyCase, flags ...string) (r whyResult) {
-	code, out := w.runKith(w.Context(), append([]string{"why", "-n", "why", "-o", "json", c.from, c.to + ":" + c.port}, flags...)...)
+	out, code := w.cli.TryKith(append([]string{"why", "-n", "why", "-o", "json", c.from, c.to + ":" + c.port}, flags...)...)
 	if err := json.Unmarshal([]byte(out), &r); err != nil || code != map[string]int{"stops": 1, "unclear": 2}[r.Verdict] {
 		w.Errorf("%v: exit code %d, %v\n%s", c, code, err, out)
 	}

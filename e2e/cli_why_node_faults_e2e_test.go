@@ -22,8 +22,8 @@ type nodeFault struct {
 func TestWhyReportsFaultyNodeAndCause(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	s := newWhyFixture(ctx, t, kithCLIPath(ctx, t))
-	s.requestTimeout = "3s"
+	s := newWhyFixture(ctx, t)
+	s.cli.CLI.RequestTimeout = 3 * time.Second
 	applyYAML(ctx, t, agnhostPod("why", "front", s.nearNode)+agnhostPod("why", "back", s.farNode))
 	kubectl(ctx, t, "-n", "why", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	s.discoverAddresses(ctx)

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -22,14 +21,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 // whyFixture holds the pods, Services and nodes that the tests of kith why use.
 type whyFixture struct {
 	*testing.T
-	kithPath          string
-	requestTimeout    string // value of the CLI's --request-timeout
+	cli               *fixture.Cluster // runs the CLI
 	nearNode, farNode string
 	placeholderPairs  []string          // alternating placeholders and their values, as for strings.NewReplacer
 	placeholders      *strings.Replacer // expands NEAR, FAR, OUTSIDE, FREE, and REUSED (the IP of the pod "back")
@@ -42,18 +41,17 @@ type whyFixture struct {
 // the hop and the reason. If a policy denies the connection, `kith flows` must have a record with the same policy and
 // direction. Tests that run concurrently do not affect the results.
 func TestWhyExplainsEachScenario(t *testing.T) {
-	program := kithCLIPath(t.Context(), t)
-	runBesideConformance(t, cpuBound)
+	runInParallel(t, cpuBound)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	start := time.Now()
-	s := newWhyFixture(ctx, t, program)
+	s := newWhyFixture(ctx, t)
 	s.deployScenarios(ctx)
 	all := slices.Concat(policyScenarios(), serviceAndPodScenarios())
 	t.Logf("%d scenarios deployed after %s", len(all), time.Since(start).Round(time.Millisecond))
 	s.forEachScenario(len(all), all, s.checkRealConnection)
 	t.Logf("connected after %s", time.Since(start).Round(time.Millisecond))
-	s.awaitDenialRecords(ctx, all)
+	s.awaitDenialRecords(all)
 	t.Logf("recorded after %s", time.Since(start).Round(time.Millisecond))
 	const concurrency = 4 // limited, because each run of kith why lists the cluster's objects and queries two agents
 	s.forEachScenario(concurrency, all, s.checkWhyOutput)
@@ -61,9 +59,10 @@ func TestWhyExplainsEachScenario(t *testing.T) {
 }
 
 // newWhyFixture creates the test's namespaces, and deletes them with their contents on cleanup.
-func newWhyFixture(ctx context.Context, t *testing.T, program string) *whyFixture {
+func newWhyFixture(ctx context.Context, t *testing.T) *whyFixture {
 	t.Helper()
-	s := &whyFixture{T: t, kithPath: program, requestTimeout: "30s", nearNode: sharedCluster.Members[1].Name, farNode: sharedCluster.Members[2].Name}
+	s := &whyFixture{T: t, cli: sharedCluster.For(t), nearNode: sharedCluster.Members[1].Name, farNode: sharedCluster.Members[2].Name}
+	s.cli.CLI.Kubeconfig, s.cli.CLI.RequestTimeout = sharedCluster.Kubeconfig(), 30*time.Second
 	cidr := netip.MustParsePrefix(kubectl(ctx, t, "get", "node", s.farNode, "-o", "jsonpath={.spec.podCIDR}"))
 	free := cidr.Addr()
 	for cidr.Contains(free.Next()) { // find the last IP of the pod CIDR, which is never allocated to a pod
@@ -281,12 +280,12 @@ type flowRecord struct {
 // awaitDenialRecords waits until kith flows has a record with the right direction and policy for every denied scenario.
 // Records are sampled when concurrent tests make many connections, so it repeats the connections whose records are
 // missing.
-func (f *whyFixture) awaitDenialRecords(ctx context.Context, all []whyScenario) {
+func (f *whyFixture) awaitDenialRecords(all []whyScenario) {
 	f.Helper()
 	missing, out := []whyScenario(nil), ""
 	for start := time.Now(); time.Since(start) < 3*time.Minute; time.Sleep(time.Second) {
 		f.forEachScenario(len(missing), missing, f.checkRealConnection)
-		_, out = f.runKith(ctx, "flows", "--denied", "--since", "10m", "-n", "why", "-o", "json")
+		out, _ = f.cli.TryKith("flows", "--denied", "--since", "10m", "-n", "why", "-o", "json")
 		var records []flowRecord
 		for d := json.NewDecoder(strings.NewReader(out)); ; {
 			var r flowRecord
@@ -353,7 +352,7 @@ func (f *whyFixture) checkWhyOutput(scenario whyScenario) {
 // runWhy runs kith why and returns the first line of its output, and an error if the output does not match the
 // scenario.
 func (f *whyFixture) runWhy(scenario whyScenario) (first string, err error) {
-	code, out := f.runKith(f.Context(), "why", "-n", "why", scenario.from, scenario.to)
+	out, code := f.cli.TryKith("why", "-n", "why", scenario.from, scenario.to)
 	first, rest, _ := strings.Cut(out, "\n")
 	at := ""
 	for _, sign := range []string{"✗", "?"} {
@@ -374,18 +373,6 @@ func (f *whyFixture) runWhy(scenario whyScenario) (first string, err error) {
 		return first, fmt.Errorf("the output shows no flow record of the denial:\n%s", out)
 	}
 	return first, nil
-}
-
-// runKith runs the CLI, and returns its exit code and combined output.
-func (f *whyFixture) runKith(ctx context.Context, args ...string) (code int, out string) {
-	f.Helper()
-	cmd := exec.CommandContext(ctx, f.kithPath, append(args, "--request-timeout="+f.requestTimeout)...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
-	text, err := cmd.CombinedOutput()
-	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
-		f.Error(err)
-	}
-	return cmd.ProcessState.ExitCode(), string(text)
 }
 
 func (f *whyFixture) outsideIP() string { return sharedCluster.OutsideAddresses()[0].String() }

@@ -5,9 +5,6 @@ package e2e
 import (
 	"context"
 	"encoding/json"
-	"net"
-	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -20,29 +17,11 @@ import (
 // kubectl exec this often would starve the agents of the CPU time they need to answer gossip probes.
 const memberPollInterval = 100 * time.Millisecond
 
-// fetchAgentStatus queries a node's agent over its Unix socket, which needs neither the network nor the API server.
-func fetchAgentStatus(node string) (r fixture.AgentStatus, err error) {
-	root, err := sharedCluster.Root(node)
-	if err != nil {
-		return r, err
-	}
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(root, "run/kith/agent.sock"))
-	}
-	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
-	answer, err := client.Get("http://agent/v1/status")
-	if err != nil {
-		return r, err
-	}
-	defer answer.Body.Close()
-	return r, json.NewDecoder(answer.Body).Decode(&r)
-}
-
 // allAgentStatuses returns the status of every node's agent.
 func allAgentStatuses(t *testing.T) (all []fixture.AgentStatus) {
 	t.Helper()
 	for _, n := range sharedCluster.Members {
-		r, err := fetchAgentStatus(n.Name)
+		r, err := sharedCluster.FetchAgentStatus(n.Name)
 		if err != nil {
 			t.Fatalf("query the agent of %s: %v", n.Name, err)
 		}
@@ -58,7 +37,7 @@ func awaitAgentStatuses(ctx context.Context, t *testing.T, what string, match fu
 	for {
 		var all []fixture.AgentStatus
 		for _, n := range sharedCluster.Members {
-			if r, err := fetchAgentStatus(n.Name); err == nil {
+			if r, err := sharedCluster.FetchAgentStatus(n.Name); err == nil {
 				all = append(all, r)
 			}
 		}

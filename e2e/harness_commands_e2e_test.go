@@ -6,13 +6,11 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
-	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
@@ -43,27 +41,6 @@ func runOnNode(t *testing.T, node string, args ...string) string {
 func commandOutput(ctx context.Context, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput()
 	return string(out), err
-}
-
-// kithCLIPath returns the path of the kith CLI binary that was built for the image.
-func kithCLIPath(_ context.Context, t *testing.T) string {
-	t.Helper()
-	archive, err := sharedCluster.buildImage()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return filepath.Join(filepath.Dir(archive), "image", "kith")
-}
-
-// runCLI runs kith against the shared cluster and returns its exit code and combined output.
-func runCLI(t *testing.T, program, args string) (int, string) {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), program, append(strings.Fields(args), basics.RequestTimeout, "--kubeconfig", sharedCluster.Kubeconfig())...)
-	out, err := cmd.CombinedOutput()
-	if cmd.ProcessState == nil {
-		t.Fatal(err)
-	}
-	return cmd.ProcessState.ExitCode(), string(out)
 }
 
 // undoOnCleanup registers f as a cleanup with a one-minute timeout, and reports its error.

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestConnectionsSurviveKillingWireGuard repeatedly kills wireguard-go on every node. The process must be restarted
@@ -29,7 +31,7 @@ func TestConnectionsSurviveKillingWireGuard(t *testing.T) {
 		t.Fatal(err)
 	}
 	var longest time.Duration
-	kills := shortOrSoak(2, 6)
+	kills := fixture.Count(2, 6)
 	for range kills {
 		for _, n := range sharedCluster.Members {
 			longest = max(longest, killWireGuardGo(t, n.Name))

@@ -194,7 +194,7 @@ func runAttacker(ctx context.Context, t *testing.T, maliciousNode, victim string
 	}
 	program := filepath.Join(t.TempDir(), "liar")
 	build := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags", "e2e", "-o", program, "./overlay/gossip")
-	build.Dir = filepath.Dir(sharedCluster.builder.Module)
+	build.Dir = sharedCluster.RepoRoot
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the attacker: %v: %s", err, out)
 	}

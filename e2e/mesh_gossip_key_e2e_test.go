@@ -17,7 +17,7 @@ import (
 func TestGossipKeyRotationLosesNoMember(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	program := kithCLIPath(ctx, t)
+	program := sharedCluster.CLI.Path
 	old := commonGossipKey(t)
 	// Let membership recover from earlier tests.
 	for start := time.Now(); firstNonAliveMember(t) != "" && time.Since(start) < waitTimeout; {

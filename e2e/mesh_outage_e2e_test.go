@@ -4,8 +4,8 @@ package e2e
 
 import (
 	"context"
+	"flag"
 	"net/netip"
-	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -32,18 +32,14 @@ const (
 	nodeRestartTimeout = 4 * time.Minute
 )
 
-// TestPolicyStaysEnforcedDuringOutages partitions nodes and blocks the API server, each for the duration in
-// KITH_E2E_OUTAGE, while datagrams flow between pods on all pairs of nodes. Denied traffic must never be delivered, and
-// no pod traffic may cross the underlay unencrypted. Flows that an outage does not affect must continue, and the
-// affected flows must recover in time.
+var outageLength = fixture.Flag(flag.Duration, "outage", "KITH_E2E_OUTAGE", fixture.ShortOrFull(12*time.Second, 30*time.Second), "length of each outage")
+
+// TestPolicyStaysEnforcedDuringOutages partitions nodes and blocks the API server, each for outageLength, while
+// datagrams flow between pods on all pairs of nodes. Denied traffic must never be delivered, and no pod traffic may
+// cross the underlay unencrypted. Flows that an outage does not affect must continue, and the affected flows must
+// recover in time.
 func TestPolicyStaysEnforcedDuringOutages(t *testing.T) {
-	length := shortOrSoak(12*time.Second, 30*time.Second)
-	if text := os.Getenv("KITH_E2E_OUTAGE"); text != "" {
-		var err error
-		if length, err = time.ParseDuration(text); err != nil {
-			t.Fatalf("KITH_E2E_OUTAGE: %v", err)
-		}
-	}
+	length := *outageLength
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout+3*length)
 	defer cancel()
 	w := newFlowFixture(ctx, t, outageSendInterval)
@@ -194,7 +190,7 @@ func (ff *flowFixture) awaitAllMembersAlive(since time.Time) time.Duration {
 	for {
 		converged := 0
 		for _, n := range sharedCluster.Members {
-			if r, err := fetchAgentStatus(n.Name); err == nil && allMembersAlive(r) {
+			if r, err := sharedCluster.FetchAgentStatus(n.Name); err == nil && allMembersAlive(r) {
 				converged++
 			}
 		}
@@ -269,7 +265,7 @@ func (ff *flowFixture) killAgentAndAwaitMesh(node string) {
 	start := time.Now()
 	ff.killAgent(node)
 	for {
-		r, err := fetchAgentStatus(node)
+		r, err := sharedCluster.FetchAgentStatus(node)
 		if err == nil && r.Started.After(start) && allMembersAlive(r) && len(r.Peers) == len(sharedCluster.Members)-1 {
 			ff.Logf("%s: agent killed, the next one is in the mesh after %s without the API server; not ready because: %q", node,
 				time.Since(start).Round(time.Millisecond), r.Reasons)
@@ -325,7 +321,7 @@ func (ff *flowFixture) awaitRecovery(ctx context.Context, start time.Time, resta
 	ready := map[string]bool{}
 	for len(ready) < len(sharedCluster.Members) {
 		for _, n := range sharedCluster.Members {
-			if r, err := fetchAgentStatus(n.Name); !ready[n.Name] && err == nil && r.Ready && allMembersAlive(r) {
+			if r, err := sharedCluster.FetchAgentStatus(n.Name); !ready[n.Name] && err == nil && r.Ready && allMembersAlive(r) {
 				ready[n.Name] = true
 				ff.Logf("%s enforces and sees all others %s after the API server came back", n.Name, time.Since(start).Round(100*time.Millisecond))
 			}
@@ -404,7 +400,7 @@ func memberSummary(r fixture.AgentStatus) string {
 // mustAgentStatus returns the status of a node's agent, and fails the test on error.
 func (ff *flowFixture) mustAgentStatus(node string) fixture.AgentStatus {
 	ff.Helper()
-	r, err := fetchAgentStatus(node)
+	r, err := sharedCluster.FetchAgentStatus(node)
 	fixture.MustDo(ff, "ask "+node+"'s agent", err)
 	return r
 }

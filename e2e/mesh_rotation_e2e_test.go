@@ -6,15 +6,14 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -75,6 +74,8 @@ const (
 	phaseAgentStopped = "with a stopped agent"
 )
 
+var rotationCount = fixture.Flag(flag.Int, "rotations", "KITH_E2E_ROTATIONS", fixture.Count(1, 4), "key rotations under traffic")
+
 // TestKeyRotationLosesNoPackets rotates all keys repeatedly, once with a stopped agent, under steady traffic between
 // pods on all nodes. No pod packet may cross the underlay unencrypted, and no datagram may be lost.
 //
@@ -82,10 +83,7 @@ const (
 // machine is short of CPU and its queues overflow. In that case the test tolerates loss, and requires only that no
 // stream is interrupted for longer than maxStreamInterruption.
 func TestKeyRotationLosesNoPackets(t *testing.T) {
-	rotations := shortOrSoak(1, 4)
-	if n, err := strconv.Atoi(os.Getenv("KITH_E2E_ROTATIONS")); err == nil {
-		rotations = n
-	}
+	rotations := *rotationCount
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout+time.Duration(rotations)*time.Minute)
 	defer cancel()
 	r := newRotationFixture(ctx, t)

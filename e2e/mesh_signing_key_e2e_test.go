@@ -50,7 +50,7 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 	// into a Pending pod.
 	kubectl(ctx, t, "-n", "kith-system", "wait", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim,
 		"--for=jsonpath={.status.phase}=Running", "--timeout=600s")
-	out, err := exec.CommandContext(ctx, kithCLIPath(ctx, t), "mesh", "accept", victim, basics.RequestTimeout, "--kubeconfig", sharedCluster.Kubeconfig()).CombinedOutput()
+	out, err := exec.CommandContext(ctx, sharedCluster.CLI.Path, "mesh", "accept", victim, basics.RequestTimeout, "--kubeconfig", sharedCluster.Kubeconfig()).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -9,6 +9,6 @@ import (
 )
 
 func TestBasicPodNetworkingWorks(t *testing.T) {
-	runBesideConformance(t, cpuBound)
-	basics.Run(t, sharedCluster.Cluster, kithCLIPath(t.Context(), t))
+	runInParallel(t, cpuBound)
+	basics.Run(t, &sharedCluster.Cluster, sharedCluster.CLI.Path)
 }

@@ -30,7 +30,7 @@ func TestOnlyHostPortPodsRequireFirewallTools(t *testing.T) {
 		}
 	})
 	waitServiceAccounts(ctx, t, noToolsNamespace)
-	awaitTerminatingNamespaces(ctx, t)
+	sharedCluster.For(t).AwaitTerminatingNamespaces()
 	before := linksAndPodRoutes(t, node)
 	runOnNode(t, node, "sh", "-c", "mv /opt/cni/bin/kith-cni "+movedCNIPath+" && printf '%s' \"$1\" > /opt/cni/bin/kith-cni && chmod 755 /opt/cni/bin/kith-cni",
 		"sh", emptyPathWrapper)

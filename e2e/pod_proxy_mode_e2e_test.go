@@ -40,7 +40,7 @@ func TestServicesWorkAfterSwitchingKubeProxyMode(t *testing.T) {
 	}
 	t.Run("Services", func(t *testing.T) {
 		t.Parallel()
-		basics.Services(t, sharedCluster.Cluster, kithCLIPath(t.Context(), t))
+		basics.Services(t, &sharedCluster.Cluster, sharedCluster.CLI.Path)
 	})
 	t.Run("Policies", func(t *testing.T) {
 		t.Parallel()

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -48,7 +47,7 @@ func (f nodeFixture) startPod(t *testing.T, pod, ports string) netip.Addr {
 	return netip.MustParseAddr(kubectl(t.Context(), t, "-n", f.namespace, "get", "pod", pod, "-o", "jsonpath={.status.podIP}"))
 }
 
-func (nodeFixture) await(t *testing.T, what string, match func() bool) {
+func (nodeFixture) awaitTrue(t *testing.T, what string, match func() bool) {
 	t.Helper()
 	fixture.Poller{Timeout: 2 * time.Minute, Interval: 200 * time.Millisecond}.Await(t, what, func() error {
 		if !match() {
@@ -60,15 +59,15 @@ func (nodeFixture) await(t *testing.T, what string, match func() bool) {
 
 func (f nodeFixture) awaitProblem(t *testing.T, text string) {
 	t.Helper()
-	f.await(t, fmt.Sprintf("the agent reports %q", text), func() bool {
-		r, _ := fetchAgentStatus(f.node)
+	f.awaitTrue(t, fmt.Sprintf("the agent reports %q", text), func() bool {
+		r, _ := sharedCluster.FetchAgentStatus(f.node)
 		return strings.Contains(strings.Join(r.Problems, "\n"), text)
 	})
 }
 
 func (f nodeFixture) awaitPortReachable(t *testing.T, addr netip.Addr, port string) {
 	t.Helper()
-	f.await(t, "the peer connects to "+net.JoinHostPort(addr.String(), port), func() bool {
+	f.awaitTrue(t, "the peer connects to "+net.JoinHostPort(addr.String(), port), func() bool {
 		_, err := sharedCluster.ExecRun(f.clientNode, "timeout", "1", "bash", "-c", ": </dev/tcp/"+addr.String()+"/"+port)
 		return err == nil
 	})
@@ -86,7 +85,7 @@ func TestNodeToleratesChangesByOtherSoftware(t *testing.T) {
 	t.Run("previous CNI plugin", f.checkPreviousPlugin)
 	t.Run("reserved host port", func(t *testing.T) {
 		f.createPod(t, "vpn", "{containerPort: 51820, hostPort: 51820, protocol: UDP}")
-		f.await(t, "ADD fails and names the setting", func() bool {
+		f.awaitTrue(t, "ADD fails and names the setting", func() bool {
 			return strings.Contains(kubectl(t.Context(), t, "-n", f.namespace, "get", "events", "--field-selector=involvedObject.name=vpn"), "wireguard.port")
 		})
 		f.awaitProblem(t, "/vpn: hostPort 51820/UDP")
@@ -131,7 +130,7 @@ func (f nodeFixture) checkPreviousPlugin(t *testing.T) {
 	old := f.startPod(t, "old", "")
 	defer kubectl(t.Context(), t, "-n", f.namespace, "delete", "pod", "old", "--timeout=180s")
 	runOnNode(t, f.node, "rm", file, kithConflist)
-	f.await(t, "Kith's file is restored", func() bool { _, err := sharedCluster.ExecRun(f.node, "test", "-s", kithConflist); return err == nil })
+	f.awaitTrue(t, "Kith's file is restored", func() bool { _, err := sharedCluster.ExecRun(f.node, "test", "-s", kithConflist); return err == nil })
 	f.awaitProblem(t, "/old: has the IP "+old.String())
 	f.awaitPortReachable(t, f.startPod(t, "fresh", ""), "8080")
 	if events := kubectl(t.Context(), t, "-n", f.namespace, "get", "events", "--field-selector=involvedObject.name=fresh"); strings.Contains(events, old.String()) {
@@ -201,7 +200,7 @@ func (f nodeFixture) checkCrashLoop(t *testing.T) {
 	defer func() {
 		runOnNode(t, f.node, "rmdir", lock)
 		kubectl(t.Context(), t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+f.node)
-		f.await(t, "the new agent is ready", func() bool { r, _ := fetchAgentStatus(f.node); return r.Ready })
+		f.awaitTrue(t, "the new agent is ready", func() bool { r, _ := sharedCluster.FetchAgentStatus(f.node); return r.Ready })
 		kubectl(t.Context(), t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=180s")
 		f.awaitPortReachable(t, f.webIP, "8080")
 		if after := f.nodeField(t, conditions); after != before {
@@ -211,30 +210,9 @@ func (f nodeFixture) checkCrashLoop(t *testing.T) {
 	if err := sharedCluster.Kill(f.node, "kith-agent"); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(shortOrSoak(16*time.Second, time.Minute))
-	if _, err := fetchAgentStatus(f.node); err == nil {
+	time.Sleep(fixture.ShortOrFull(16*time.Second, time.Minute))
+	if _, err := sharedCluster.FetchAgentStatus(f.node); err == nil {
 		t.Error("the agent is running")
 	}
 	f.awaitPortReachable(t, f.webIP, "8080")
-}
-
-func TestNodeStartsPodsAfterReregisteringWithNewPodCIDR(t *testing.T) {
-	if os.Getenv("KITH_E2E_REREGISTER") == "" {
-		t.Skip("this test cuts off a node's existing pods: run it alone, with KITH_E2E_REREGISTER=1")
-	}
-	f := newNodeFixture(t, "new-cidr")
-	kubectl(t.Context(), t, "delete", "node", f.node)
-	if err := sharedCluster.Kill(f.node, "kubelet"); err != nil {
-		t.Fatal(err)
-	}
-	f.await(t, "the Node has another pod CIDR", func() bool {
-		text, _ := sharedCluster.Kubectl(t.Context(), "get", "node", f.node, "-o", "jsonpath={.spec.podCIDR}")
-		cidr, err := netip.ParsePrefix(text)
-		return err == nil && !cidr.Contains(f.webIP)
-	})
-	f.awaitProblem(t, "/web: its IP "+f.webIP.String()+" is outside")
-	f.awaitPortReachable(t, f.startPod(t, "fresh", ""), "8080")
-	f.await(t, "the Node has an Event", func() bool {
-		return strings.Contains(kubectl(t.Context(), t, "get", "events", "-A", "--field-selector=reason=PodOutsideCIDR"), f.node)
-	})
 }

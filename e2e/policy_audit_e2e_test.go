@@ -43,7 +43,7 @@ type auditRunner struct {
 // flows recorded as would-deny in audit mode, the flows blocked once the policies are enforced, and the flows that
 // `kith policy matrix` evaluates as denied.
 func TestAuditModePredictsEnforcement(t *testing.T) {
-	runBesideConformance(t, mostlyIdle)
+	runInParallel(t, mostlyIdle)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	namespaces := []string{"audited-x", "audited-y", "audited-z", "audited-gryffindor", "audited-slytherin", "audited-hufflepuff", "audited-ravenclaw"}
@@ -60,7 +60,7 @@ func TestAuditModePredictsEnforcement(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	base := auditRunner{T: t, restClient: client.Discovery().RESTClient(), kithPath: kithCLIPath(ctx, t), denials: &auditDenials{byCase: map[string]map[string]bool{}}}
+	base := auditRunner{T: t, restClient: client.Discovery().RESTClient(), kithPath: sharedCluster.CLI.Path, denials: &auditDenials{byCase: map[string]map[string]bool{}}}
 	base.denials.followFlowRecords(ctx, t, base.kithPath)
 	known := watchPodNetns(ctx, t)
 	netpol, cnp := base, base
@@ -104,7 +104,7 @@ func (a auditRunner) withT(t *testing.T) *auditRunner {
 // records.
 func (a *auditRunner) runCases(ctx context.Context, suite string, cases []auditCase) {
 	a.Parallel()
-	if !shortOrSoak(false, true) { // outside soak runs, run only every third case
+	if !fixture.Full() { // a short run has only every third case
 		var some []auditCase
 		for three := range slices.Chunk(cases, 3) {
 			some = append(some, three[0])

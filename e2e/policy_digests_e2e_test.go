@@ -9,15 +9,15 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestDirectDigestsSettingStopsNodeAnnotationWrites turns the setting policy.directDigests on and off. By default, each
 // agent reports the policies that it enforces in an annotation on its Node. With the setting, agents must stop updating
 // that annotation, and still be counted in a policy's Enforced condition.
 func TestDirectDigestsSettingStopsNodeAnnotationWrites(t *testing.T) {
-	if !shortOrSoak(false, true) {
-		t.Skip("restarts all agents twice; set KITH_SOAK=1")
-	}
+	fixture.SkipUnlessFull(t, "restarts all agents twice")
 	ctx := t.Context()
 	await := func(want string, args ...string) {
 		t.Helper()

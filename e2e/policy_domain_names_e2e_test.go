@@ -119,7 +119,7 @@ addressType: IPv4
 ports: [{port: 8080}]
 endpoints: [{addresses: [%s]}]
 `, sharedCluster.OutsideAddresses()[0]))
-	program, all := kithCLIPath(ctx, t), ""
+	program, all := sharedCluster.CLI.Path, ""
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(time.Second) {
 		// Ignore the result: DNS may not know the name yet, and the policy denies the connection.
 		_, _ = sharedCluster.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", "far.tiers.svc.cluster.local.:8080", "--timeout=1s")

@@ -4,12 +4,8 @@ package e2e
 
 import (
 	"context"
-	"fmt"
-	"os"
+	"flag"
 	"runtime"
-	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,53 +13,25 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// concernsTamperedPod reports whether a log line or Event is about the pod whose nftables rules
-// TestStatusReportsKernelPolicyMismatch removes on purpose.
-func concernsTamperedPod(line string) bool { return strings.Contains(line, "selfcheck/back:8080") }
+// tamperedPod is the pod whose nftables rules TestStatusReportsKernelPolicyMismatch removes on purpose.
+const tamperedPod = "selfcheck/back:8080"
 
-// loggedDisagreements returns the log lines in which a running agent reports that the kernel's verdict on a connection
-// differs from the policies.
-func loggedDisagreements(ctx context.Context) ([]string, error) {
-	logs, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "logs", "daemonset/kith", "-c", "agent", "--all-pods", "--prefix", "--tail=-1")
-	return slices.DeleteFunc(strings.Split(logs, "\n"), func(line string) bool {
-		return !strings.Contains(line, "verdict differs from the policies")
-	}), err
-}
-
-// unexpectedDisagreements returns an error if an agent raised KernelDisagrees (the kernel's verdict differs from the
-// policies) for a connection whose rules no test tampered with. It reads both Events, which outlive agent restarts, and
-// the logs, which have cases too recent for an Event.
-func unexpectedDisagreements(ctx context.Context) error {
-	found, err := loggedDisagreements(ctx)
-	if err != nil {
-		return fmt.Errorf("check for KernelDisagrees: %w", err)
-	}
-	events, err := sharedCluster.Kubectl(ctx, "get", "events", "-A", "--field-selector=reason=KernelDisagrees", "-o",
-		`jsonpath={range .items[*]}{.eventTime} {.involvedObject.name}: {.message}{"\n"}{end}`)
-	if err != nil {
-		return fmt.Errorf("check for KernelDisagrees: %w", err)
-	}
-	found = append(found, strings.FieldsFunc(events, func(r rune) bool { return r == '\n' })...)
-	if found = slices.DeleteFunc(found, concernsTamperedPod); len(found) > 0 {
-		return fmt.Errorf("unexpected KernelDisagrees:\n%s", strings.Join(found, "\n"))
-	}
-	return nil
-}
+var connectivityRuns = fixture.Flag(flag.Int, "connectivity-runs", "KITH_TEST_RUNS", fixture.ShortOrFull(0, 20), "runs of kith test under CPU load")
 
 // TestConnectivityCommandRaisesNoVerdictMismatch checks that `kith test` causes no false KernelDisagrees alarm under
-// CPU load. It runs `kith test` KITH_TEST_RUNS times, four at once, with one busy loop for every two CPUs.
+// CPU load. It runs `kith test` repeatedly, four at once, with one busy loop for every two CPUs.
 func TestConnectivityCommandRaisesNoVerdictMismatch(t *testing.T) {
-	setting := os.Getenv("KITH_TEST_RUNS")
-	if setting == "" {
-		t.Skip("NOT CHECKED here, but in make test-full: set KITH_TEST_RUNS")
+	runs := *connectivityRuns
+	if runs == 0 {
+		fixture.SkipUnlessFull(t, "saturates the machine for minutes")
 	}
-	runs, err := strconv.Atoi(setting)
-	if err != nil || runs < 1 {
-		t.Fatalf("KITH_TEST_RUNS=%q: want a positive number", setting)
+	if runs < 1 {
+		t.Fatalf("-connectivity-runs=%d: want a positive number", runs)
 	}
-	program := kithCLIPath(t.Context(), t)
+	program := sharedCluster.CLI.Path
 	var busy sync.WaitGroup
 	defer busy.Wait()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout+time.Duration(runs)*time.Minute)
@@ -91,7 +59,7 @@ func TestConnectivityCommandRaisesNoVerdictMismatch(t *testing.T) {
 	_ = group.Wait() // the runs report their own failures
 	// an agent rechecks a mismatching flow record two seconds later, and only then raises the alarm
 	time.Sleep(5 * time.Second)
-	if err := unexpectedDisagreements(t.Context()); err != nil {
+	if err := sharedCluster.CheckNoDisagreement(t.Context(), tamperedPod); err != nil {
 		t.Error(err)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -50,7 +49,7 @@ func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
 	applyYAML(ctx, t, agnhostPod("selfcheck", "front", sharedCluster.Members[0].Name)+agnhostPod("selfcheck", "back", node)+selfcheckPolicy)
 	kubectl(ctx, t, "-n", "selfcheck", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	address := kubectl(ctx, t, "-n", "selfcheck", "get", "pod", "back", "-o", "jsonpath={.status.podIP}")
-	program := kithCLIPath(ctx, t)
+	program := sharedCluster.CLI.Path
 	connects := func() bool { return podConnects(ctx, t, "selfcheck", "front", address+":8080", time.Second) }
 	if connects() {
 		t.Fatal("the isolated pod is reachable")
@@ -104,7 +103,7 @@ func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
 	if connects() {
 		t.Error("the isolated pod is reachable after the repair")
 	}
-	if logged, err := loggedDisagreements(ctx); !slices.ContainsFunc(logged, concernsTamperedPod) {
+	if logged, err := sharedCluster.LoggedDisagreements(ctx); !strings.Contains(strings.Join(logged, "\n"), tamperedPod) {
 		t.Errorf("the check for unexpected disagreements would miss this one: found %q, error %v", logged, err)
 	}
 }

@@ -27,10 +27,10 @@ import (
 )
 
 var (
-	podStartCount    = shortOrSoak(72, 240)
-	agentKillCount   = shortOrSoak(6, 50)
-	labelChangeCount = shortOrSoak(10, 50)
-	minIPReuses      = shortOrSoak(10, 50)
+	podStartCount    = max(72, fixture.Count(72, 240)) // fewer pods would not reuse enough IPs
+	agentKillCount   = fixture.Count(6, 50)
+	labelChangeCount = 2 * fixture.Count(5, 25) // even, because every second change restores the label
+	minIPReuses      = fixture.ShortOrFull(10, 50)
 )
 
 const (
@@ -399,7 +399,7 @@ func (ff *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod 
 	node := func(i int) string { return sharedCluster.Members[i%len(sharedCluster.Members)].Name }
 	found := ff.netnsIndex.watch()
 	// A short run creates few pods, so it puts them all on one node to make that node reuse IPs.
-	pod := ff.createPod(ctx, windowNamespace, "target", node(shortOrSoak(1, n)))
+	pod := ff.createPod(ctx, windowNamespace, "target", node(fixture.ShortOrFull(1, n)))
 	select {
 	case e := <-found:
 		s := startedPod{pod: pod.Name, netns: e, probeFlows: ff.startTargetFlows(e, node(n+n/len(sharedCluster.Members)))}
@@ -511,14 +511,14 @@ func (ff *flowFixture) checkFlowsDuring(event func()) {
 
 func (ff *flowFixture) checkAgentKills(ctx context.Context) {
 	ff.checkFlowsDuring(func() {
-		killed := 0
+		killed, random := 0, rand.New(rand.NewPCG(uint64(fixture.Seed()), 0))
 		for killed < agentKillCount {
 			for _, n := range sharedCluster.Members {
 				ff.killAgent(n.Name)
 				killed++
 			}
 			// Vary the point in the agent's startup at which it is killed.
-			time.Sleep(rand.N(2 * time.Second))
+			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond)
 		}
 		ff.Logf("%d agents killed", killed)
 	})
@@ -550,7 +550,7 @@ func (ff *flowFixture) awaitAgentsReady(ctx context.Context) {
 	ff.Helper()
 	for _, n := range sharedCluster.Members {
 		for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
-			r, err := fetchAgentStatus(n.Name)
+			r, err := sharedCluster.FetchAgentStatus(n.Name)
 			if err == nil && r.Ready {
 				break
 			}
@@ -673,6 +673,7 @@ func (ff *flowFixture) checkAPIServerStopped(ctx context.Context) {
 }
 
 func (ff *flowFixture) checkRollingRestart(ctx context.Context) {
+	fixture.SkipUnlessFull(ff.T, "repeats the rolling restart of the upgrade stage")
 	ff.checkFlowsDuring(func() {
 		_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "rollout", "restart", "daemonset/kith")
 		fixture.MustDo(ff, "restart agents", err)

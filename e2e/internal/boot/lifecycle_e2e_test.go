@@ -9,11 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 func TestSavedRulesOutliveTheAgentButNotTheInstallation(t *testing.T) {
-	c := startTestCluster(t, cluster.Spec{Name: "bootrm", Nodes: 1, Stack: cluster.IPv4})
+	c := withBootProtection(fixture.Up(t, cluster.Spec{Name: "bootrm", Nodes: 1, Stack: cluster.IPv4}, artifacts.Tests))
 	node := c.Members[0].Name
 	c.awaitSavedRules(node, "kith_firewall")
 	expectRules := func(after string, want error) {
@@ -44,7 +46,7 @@ func TestSavedRulesOutliveTheAgentButNotTheInstallation(t *testing.T) {
 
 	c.checkNotReadyWithoutFirewall(node)
 
-	c.MustKubectl("delete", "--ignore-not-found", "-f", c.deployFile("uninstall.yaml"))
+	c.MustKubectl("delete", "--ignore-not-found", "-f", c.DeployFile("uninstall.yaml"))
 	expectRules("an uninstallation", fs.ErrNotExist)
 }
 
@@ -53,7 +55,7 @@ func (c testCluster) checkNotReadyWithoutFirewall(node string) {
 	role := c.MustKubectl("get", "clusterrole/kith", "-o", "json")
 	c.Must(c.Apply(c.T.Context(), strings.ReplaceAll(role, `"nodefirewalls"`, `"others"`)))
 	c.Must(c.Restart(node))
-	c.await("the agent is not ready without its firewall", func() error {
+	c.Await("the agent is not ready without its firewall", func() error {
 		out, err := c.ExecRun(node, "curl", "-s", "--noproxy", "*", "http://127.0.0.1:7949/readyz")
 		if !strings.Contains(out, "the node firewall is not loaded") || !strings.Contains(out, "forbidden") {
 			return fmt.Errorf("got %q (%v)", out, err)

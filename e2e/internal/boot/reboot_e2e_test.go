@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/guest"
 	"github.com/kithnet/kith/e2e/internal/fixture"
@@ -55,7 +56,7 @@ while true; do read uptime _ </proc/uptime; echo "` + marker + `$id $uptime" >/d
 // the first boot, the agent takes over from the saved rules. In the second, the API server is unreachable until the
 // guard has expired.
 func TestBootUnitProtectsARebootedNode(t *testing.T) {
-	c := startTestCluster(t, cluster.Spec{Name: "boot", Nodes: 2, Stack: cluster.IPv4})
+	c := withBootProtection(fixture.Up(t, cluster.Spec{Name: "boot", Nodes: 2, Stack: cluster.IPv4}, artifacts.Tests))
 	c.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
 	c.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
 	c.awaitSavedRules(guestNode, "kith_firewall")
@@ -94,7 +95,7 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	}
 	t.Logf("the first marker was readable at an uptime of %.0f s; the guard: %s", earliest, run("nft list chain inet kith_boot to_peer | grep drop"))
 	before := c.answers("allowed")
-	c.await("the allowed port answers without an agent", func() error {
+	c.Await("the allowed port answers without an agent", func() error {
 		if c.answers("allowed") == before {
 			return fmt.Errorf("no answer after the first %d", before)
 		}
@@ -115,12 +116,12 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 
 // bootGuest moves the worker to a guest with the shipped unit, and returns a function that runs a command there.
 func (c testCluster) bootGuest() func(command string) string {
-	kernel, err := guest.Fetch(c.T.Context(), c.builder)
+	kernel, err := guest.Fetch(c.T.Context(), c.Builder)
 	c.Must(err)
-	unit, err := os.ReadFile(c.deployFile("kith-boot.service"))
+	unit, err := os.ReadFile(c.DeployFile("kith-boot.service"))
 	c.Must(err)
 	system, err := c.MoveToSystemdGuest(c.T.Context(), guestNode, kernel, guest.Systemd{
-		Builder: c.builder, Enable: []string{"kith-boot.service", "nftables.service", "sender.service"},
+		Builder: c.Builder, Enable: []string{"kith-boot.service", "nftables.service", "sender.service"},
 		Files: map[string]string{
 			"etc/systemd/system/kith-boot.service": string(unit),
 			"etc/systemd/system/sender.service":    senderUnit,
@@ -144,7 +145,7 @@ func (c testCluster) bootGuest() func(command string) string {
 }
 
 func (c testCluster) awaitGuardDeleted(run func(string) string) {
-	c.await("the agent has deleted the boot guard", func() error {
+	c.Await("the agent has deleted the boot guard", func() error {
 		if tables := run("nft list tables"); strings.Contains(tables, "kith_boot") {
 			return fmt.Errorf("got %s", tables)
 		}
@@ -186,7 +187,7 @@ func (c testCluster) receiveMarkers() *atomic.Pointer[string] {
 // awaitNewMarker waits for a marker from any boot but the one with the given ID.
 func (c testCluster) awaitNewMarker(last *atomic.Pointer[string], exceptBoot string) {
 	last.Store(nil)
-	c.await("a marker arrives", func() error {
+	c.Await("a marker arrives", func() error {
 		if got := last.Load(); got == nil || strings.HasPrefix(*got, marker+exceptBoot+" ") {
 			return fmt.Errorf("none from a boot other than %q", exceptBoot)
 		}

@@ -10,15 +10,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
-	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/guest"
 	"github.com/kithnet/kith/e2e/internal/fixture"
@@ -55,7 +52,7 @@ spec:
 // TestEncryptionAndPolicyWorkOnDebianKernel runs the server pod in the QEMU guest, so that Debian's kernel decrypts the
 // traffic and enforces the policy.
 func TestEncryptionAndPolicyWorkOnDebianKernel(t *testing.T) {
-	l := startTestCluster(t)
+	l := startWithGuestWorker(t)
 	l.Must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
 	var targets []string
 	for _, ip := range l.runFlowsPod("server", guestNode, "serve", ":9000") {
@@ -76,7 +73,7 @@ func TestEncryptionAndPolicyWorkOnDebianKernel(t *testing.T) {
 	l.MustKubectl("delete", "pod", "denied", "--wait=false")
 
 	l.Must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "none")))
-	l.await("the policy cuts the open connections", l.checkClientStalled)
+	l.Await("the policy cuts the open connections", l.checkClientStalled)
 	// Read the echo count before and after a status request to the guest. A response shows that the guest is running,
 	// so that an unchanged count is due to the policy and not to a slow guest.
 	cut, err := l.readFlowState("client")
@@ -130,38 +127,29 @@ func (c testCluster) checkEgressGateway() {
 // testCluster is a two-node cluster whose worker runs in a QEMU guest.
 type testCluster struct{ *fixture.Cluster }
 
-func startTestCluster(t *testing.T) testCluster {
+func startWithGuestWorker(t *testing.T) testCluster {
 	ctx := t.Context()
-	builder, err := artifacts.New(t.Output())
-	fixture.Must(t, err)
-	set, err := builder.Cluster(ctx, artifacts.Tests)
-	fixture.Must(t, err)
-	kith, err := builder.Kith(ctx)
-	fixture.Must(t, err)
-	flows, err := builder.Image(ctx, "flows")
-	fixture.Must(t, err)
-	kernel, err := guest.Fetch(ctx, builder)
+	kernel, err := guest.Fetch(ctx, fixture.NewBuilder(t))
 	fixture.Must(t, err)
 	spec := cluster.Spec{Name: "dist", Nodes: 2, Stack: cmp.Or(cluster.Stack(os.Getenv("KITH_E2E_STACK")), cluster.IPv4)}
-	l := testCluster{fixture.StartCluster(t, builder, set, spec)}
-	l.Must(errors.Join(l.Load(ctx, kith), l.Load(ctx, flows)))
+	l := testCluster{fixture.Up(t, spec, artifacts.Tests)}
+	l.Poller = fixture.Poller{Timeout: 6 * time.Minute, Interval: 2 * time.Second}
+	l.CLI.RequestTimeout = time.Minute
+	l.Must(l.BuildKith(ctx))
+	l.LoadKith()
+	l.LoadImage("flows")
 	l.MustKubectl("cordon", guestNode) // keeps CoreDNS off the emulated CPU
 	l.Must(l.MoveToGuest(ctx, guestNode, kernel))
 	fixture.RaiseEmulatorPriority(t, l.Members[1].Process.PID)
-	l.MustKubectl("apply", "-f", filepath.Join(l.RepoRoot, "deploy", "kith.yaml"))
+	l.MustKubectl("apply", "-f", l.DeployFile("kith.yaml"))
 	l.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
 	l.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=15m")
 	release := l.MustKubectl("get", "node", guestNode, "-o", "jsonpath={.status.nodeInfo.kernelVersion}")
 	if "linux-image-"+release != kernel.Package {
 		t.Fatalf("%s runs Linux %s, want %s", guestNode, release, kernel.Package)
 	}
-	builder.Say("Kith is ready on Linux %s", release)
+	l.Builder.Say("Kith is ready on Linux %s", release)
 	return l
-}
-
-func (c testCluster) await(what string, check func() error) {
-	c.T.Helper()
-	fixture.Poller{Timeout: 6 * time.Minute, Interval: 2 * time.Second}.Await(c.T, what, check)
 }
 
 // runFlowsPod starts a pod that runs the flows program, and returns the pod's IPs.
@@ -183,7 +171,7 @@ func (c testCluster) readFlowState(pod string) (s fixture.FlowState, err error) 
 
 func (c testCluster) awaitFlowState(pod, what string, done func(fixture.FlowState) bool) {
 	c.T.Helper()
-	c.await(what, func() error {
+	c.Await(what, func() error {
 		if s, err := c.readFlowState(pod); err != nil || !done(s) {
 			return fmt.Errorf("%+v (%v)", s, err)
 		}
@@ -211,7 +199,7 @@ func (c testCluster) awaitGuestStatus(what string, done func(fixture.AgentStatus
 	c.T.Helper()
 	agent := c.MustKubectl("-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
 		"--field-selector=spec.nodeName="+guestNode, "-o", "jsonpath={.items[0].metadata.name}")
-	c.await(what, func() error {
+	c.Await(what, func() error {
 		out, err := c.Kubectl(c.T.Context(), "-n", "kith-system", "exec", agent, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
 		if err := errors.Join(err, json.Unmarshal([]byte(out), &r)); err != nil || !done(r) {
 			return fmt.Errorf("%s (%v)", out, err)
@@ -222,9 +210,6 @@ func (c testCluster) awaitGuestStatus(what string, done func(fixture.AgentStatus
 }
 
 func (c testCluster) rotateKeys(before fixture.AgentStatus) {
-	kith := filepath.Join(c.RepoRoot, "build", "image", "kith")
-	if out, err := exec.CommandContext(c.T.Context(), kith, "mesh", "rotate", basics.RequestTimeout, "--kubeconfig", c.Kubeconfig()).CombinedOutput(); err != nil {
-		c.T.Fatalf("kith mesh rotate: %v\n%s", err, out)
-	}
+	c.RunKith(0, "mesh", "rotate")
 	c.awaitGuestStatus("the guest sends with new keys", func(r fixture.AgentStatus) bool { return r.Keys.Settled > before.Keys.Generation })
 }

@@ -9,16 +9,12 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
-	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
@@ -34,18 +30,12 @@ type testCluster struct {
 	firstDatagrams atomic.Int32 // received from "flows once"
 }
 
-func startTestCluster(t *testing.T, spec cluster.Spec, settings ...string) *testCluster {
-	builder, err := artifacts.New(t.Output())
-	fixture.Must(t, err)
-	set, err := builder.Cluster(t.Context(), artifacts.Tests)
-	fixture.Must(t, err)
-	kith, err := builder.Kith(t.Context())
-	fixture.Must(t, err)
-	flows, err := builder.Image(t.Context(), "flows")
-	fixture.Must(t, err)
-	c := &testCluster{Cluster: fixture.StartCluster(t, builder, set, spec)}
-	c.Must(errors.Join(c.FenceHost(), c.Load(t.Context(), flows)))
-	c.Must(c.InstallWithConfig(t.Context(), kith, filepath.Join(c.RepoRoot, "deploy", "kith.yaml"), settings...))
+// withExternalServers installs Kith with the given settings, and starts the external host's servers and source log.
+func withExternalServers(base *fixture.Cluster, settings ...string) *testCluster {
+	c := &testCluster{Cluster: base}
+	c.Poller.Interval = 200 * time.Millisecond // short, because Await also measures failovers
+	c.LoadImage("flows")
+	c.Must(c.InstallKith(c.T.Context(), settings...))
 	c.sources = c.LogSources(guardedPort)
 	c.Must(errors.Join(c.serve(c.OutsideNetns(), guardedPort), c.serve(c.OutsideNetns(), freePort)))
 	return c
@@ -95,13 +85,6 @@ func (c *testCluster) step(name string, do func()) {
 	}
 }
 
-func (c *testCluster) await(what string, check func() error) {
-	c.T.Helper()
-	fixture.Poller{Timeout: 3 * time.Minute, Interval: 200 * time.Millisecond}.Await(c.T, what, check)
-}
-
-func (c *testCluster) node(i int) string { return c.Members[i].Name }
-
 // setAddresses adds IPs to a node's interface, or deletes them.
 func (c *testCluster) setAddresses(operation string, node int, addresses []netip.Addr) {
 	c.T.Helper()
@@ -110,7 +93,7 @@ func (c *testCluster) setAddresses(operation string, node int, addresses []netip
 		if a.Is6() && operation == "add" {
 			script += " nodad preferred_lft 0" // not a source for the node's own traffic
 		}
-		c.MustExec(c.node(node), "sh", "-ec", script)
+		c.MustExec(c.NodeName(node), "sh", "-ec", script)
 	}
 }
 
@@ -132,7 +115,7 @@ func gatewayYAML(name, destinations, nodes string, addresses []netip.Addr) strin
 // awaitStatus waits until an object's conditions have the given reasons, followed by its gateways.
 func (c *testCluster) awaitStatus(name, want string) {
 	c.T.Helper()
-	c.await(name+" has the status "+want, func() error {
+	c.Await(name+" has the status "+want, func() error {
 		got, err := c.Kubectl(c.T.Context(), "get", "egressgateway", name, "-o", "jsonpath={.status.conditions[*].reason} {.status.gateways}")
 		if err != nil || strings.TrimSpace(got) != want {
 			status, _ := c.Kubectl(c.T.Context(), "get", "egressgateway", name, "-o", "jsonpath={.status}")
@@ -140,22 +123,6 @@ func (c *testCluster) awaitStatus(name, want string) {
 		}
 		return nil
 	})
-}
-
-// awaitOutput runs the CLI until it exits with the given code and prints all texts, and returns its output.
-func (c *testCluster) awaitOutput(args string, exitCode int, texts ...string) string {
-	c.T.Helper()
-	var out []byte
-	c.await(fmt.Sprintf("kith %s prints %q", args, texts), func() error {
-		cmd := exec.CommandContext(c.T.Context(), filepath.Join(c.RepoRoot, "build", "image", "kith"), append(strings.Fields(args), "--kubeconfig", c.Kubeconfig())...)
-		out, _ = cmd.CombinedOutput()
-		if cmd.ProcessState.ExitCode() != exitCode || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(string(out), text) }) {
-			time.Sleep(time.Second)
-			return fmt.Errorf("got exit code %d, want %d:\n%s", cmd.ProcessState.ExitCode(), exitCode, out)
-		}
-		return nil
-	})
-	return string(out)
 }
 
 // testPod is a pod that only has a sandbox, from whose network namespace the test connects.
@@ -167,8 +134,8 @@ type testPod struct {
 func (c *testCluster) startPod(name, app string, node int) testPod {
 	c.T.Helper()
 	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: default, labels: {app: %s, name: %[1]s}},
-  spec: {nodeName: %[3]s, terminationGracePeriodSeconds: 1, containers: [{name: idle, image: %q}]}}`, name, app, c.node(node), artifacts.PauseImage)))
-	return testPod{c, name, c.PodNetns(c.node(node), name)}
+  spec: {nodeName: %[3]s, terminationGracePeriodSeconds: 1, containers: [{name: idle, image: %q}]}}`, name, app, c.NodeName(node), artifacts.PauseImage)))
+	return testPod{c, name, c.PodNetns(c.NodeName(node), name)}
 }
 
 func dialFrom(netns, protocol string, to netip.AddrPort) (conn net.Conn, err error) {
@@ -199,7 +166,7 @@ func requireSource(conn net.Conn, timeout time.Duration, want []netip.Addr) erro
 func (p testPod) connect(protocol string, port uint16, want []netip.Addr) (all []net.Conn) {
 	p.T.Helper()
 	for _, ip := range p.OutsideAddresses() {
-		p.await(fmt.Sprintf("%s reaches %s from one of %v", p.name, ip, want), func() error {
+		p.Await(fmt.Sprintf("%s reaches %s from one of %v", p.name, ip, want), func() error {
 			conn, err := dialFrom(p.netns, protocol, netip.AddrPortFrom(ip, port))
 			if err != nil {
 				return err
@@ -226,7 +193,7 @@ func (c *testCluster) requireOpen(all []net.Conn, want []netip.Addr) {
 // awaitBlocked waits until the pod no longer reaches the external host.
 func (p testPod) awaitBlocked() {
 	p.T.Helper()
-	p.await(p.name+" is cut off", func() error {
+	p.Await(p.name+" is cut off", func() error {
 		conn, err := dialFrom(p.netns, "tcp", netip.AddrPortFrom(p.OutsideAddresses()[0], guardedPort))
 		if err == nil {
 			return errors.Join(errors.New("it still connects"), conn.Close())

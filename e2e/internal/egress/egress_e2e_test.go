@@ -36,15 +36,15 @@ type flatCluster struct {
 }
 
 func TestSelectedPodsLeaveOnlyFromGatewayAddresses(t *testing.T) {
-	c := flatCluster{testCluster: startTestCluster(t, cluster.Spec{Name: "egress", Nodes: 4, Stack: cluster.Dual})}
+	c := flatCluster{testCluster: withExternalServers(fixture.Start(t, cluster.Spec{Name: "egress", Nodes: 4, Stack: cluster.Dual}))}
 	c.first, c.second = c.SpareAddresses(0), c.SpareAddresses(1)
-	c.permitted, c.nodes = slices.Concat(c.first, c.second), yamlList(c.node(firstGateway), c.node(secondGateway))
+	c.permitted, c.nodes = slices.Concat(c.first, c.second), yamlList(c.NodeName(firstGateway), c.NodeName(secondGateway))
 	c.step("first packet", func() {
 		c.setAddresses("add", firstGateway, c.first)
 		c.setAddresses("add", secondGateway, c.second)
 		c.Must(c.Apply(t.Context(), gatewayYAML("billing", everything, c.nodes, c.permitted)))
 		c.selected, c.plain = c.startPod("selected", "billing", sourceNode), c.startPod("plain", "web", sourceNode)
-		c.awaitStatus("billing", "Accepted Enforced Available "+c.node(firstGateway))
+		c.awaitStatus("billing", "Accepted Enforced Available "+c.NodeName(firstGateway))
 		c.selected.connect("tcp", guardedPort, c.first)
 		c.selected.sendContinuously()
 		c.startPod("on-first", "billing", firstGateway).connect("tcp", guardedPort, c.first)
@@ -74,10 +74,10 @@ func (c *flatCluster) startManyPods() {
 		for i := start; i < start+batch; i++ {
 			objects = append(objects, fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: once-%d, namespace: default, labels: {app: billing, once: "%[1]d"}},
   spec: {nodeName: %s, restartPolicy: Never, automountServiceAccountToken: false, containers: [{name: once, image: %q, args: %s}]}}`,
-				i, c.node(i%len(c.Members)), artifacts.FlowsImage, yamlList(append([]string{"once"}, targets...)...)))
+				i, c.NodeName(i%len(c.Members)), artifacts.FlowsImage, yamlList(append([]string{"once"}, targets...)...)))
 		}
 		c.Must(c.Apply(c.T.Context(), strings.Join(objects, "\n---\n")))
-		c.await("the pods have connected", func() error {
+		c.Await("the pods have connected", func() error {
 			time.Sleep(time.Second)
 			if phases := c.MustKubectl("get", "pods", "-l", "once", "-o", "jsonpath={.items[*].status.phase}"); strings.Count(phases, "Succeeded") != batch {
 				return errors.New(phases)
@@ -90,16 +90,16 @@ func (c *flatCluster) startManyPods() {
 }
 
 func (c *flatCluster) checkDiagnostics() {
-	gateway := c.node(firstGateway)
+	gateway := c.NodeName(firstGateway)
 	for i, ip := range c.OutsideAddresses() {
 		to := netip.AddrPortFrom(ip, guardedPort).String()
-		c.awaitOutput("why selected "+to, 0, fmt.Sprintf("leaves the cluster through %s, from %s", gateway, c.first[i]), "encrypted to the gateway", "SNAT to")
-		c.awaitOutput("why on-first "+to+" --probe", 0, "the destination sees "+c.first[i].String(), "a real connection succeeded")
+		c.AwaitKith("why selected "+to, 0, fmt.Sprintf("leaves the cluster through %s, from %s", gateway, c.first[i]), "encrypted to the gateway", "SNAT to")
+		c.AwaitKith("why on-first "+to+" --probe", 0, "the destination sees "+c.first[i].String(), "a real connection succeeded")
 	}
-	c.awaitOutput("flows --from default/selected", 0, fmt.Sprintf("via gateway %s from %s", gateway, c.first[0]))
-	c.awaitOutput("status", 0, "EGRESS GATEWAY", c.first[0].String())
+	c.AwaitKith("flows --from default/selected", 0, fmt.Sprintf("via gateway %s from %s", gateway, c.first[0]))
+	c.AwaitKith("status", 0, "EGRESS GATEWAY", c.first[0].String())
 	archive := filepath.Join(c.T.TempDir(), "dump.tar.gz")
-	c.awaitOutput("sysdump --file "+archive, 0)
+	c.AwaitKith("sysdump --file "+archive, 0)
 	for file, want := range map[string]string{"*/egressgateways.yaml": "name: billing", "*/metrics.txt": `kith_egress_gateway_available{name="billing"} 1`} {
 		if out, err := exec.Command("tar", "-xzOf", archive, "--wildcards", file).CombinedOutput(); !strings.Contains(string(out), want) {
 			c.T.Errorf("the sysdump's %s lacks %q (%v)", file, want, err)
@@ -113,7 +113,7 @@ func (c *flatCluster) checkNodePortAndPolicy() {
 	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: selected, namespace: default}, spec: {type: NodePort,
   ipFamilyPolicy: RequireDualStack, externalTrafficPolicy: Local, selector: {name: selected}, ports: [{port: %d, nodePort: %d}]}}`, freePort, nodePort)))
 	for _, ip := range c.Members[sourceNode].Addresses {
-		c.await("the NodePort responds", func() error {
+		c.Await("the NodePort responds", func() error {
 			conn, err := dialFrom(c.OutsideNetns(), "tcp", netip.AddrPortFrom(ip, nodePort))
 			if err != nil {
 				return err
@@ -136,11 +136,11 @@ func (c *flatCluster) checkPathMTU() {
 	c.Must(c.Apply(c.T.Context(), gatewayYAML("far", `["198.51.100.7/32", "2001:db8:5::7/128"]`, c.nodes, c.permitted)))
 	pod := c.startPod("far", "far", sourceNode)
 	for i, server := range []netip.Addr{netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:5::7")} {
-		c.MustExec(c.node(firstGateway), "ip", "route", "add", server.String(), "via", c.OutsideAddresses()[i].String())
+		c.MustExec(c.NodeName(firstGateway), "ip", "route", "add", server.String(), "via", c.OutsideAddresses()[i].String())
 		_, err := c.OutsideRun(c.T.Context(), "sh", "-ec", fmt.Sprintf(`echo 1 >/proc/sys/net/ipv4/ip_forward; echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
 			ip route add %s dev eth0 mtu lock %d`, server, mtu))
 		c.Must(err)
-		c.await("the pod learns the path MTU to "+server.String(), func() error {
+		c.Await("the pod learns the path MTU to "+server.String(), func() error {
 			conn, err := dialFrom(pod.netns, "udp", netip.AddrPortFrom(server, freePort))
 			c.Must(err)
 			defer conn.Close()
@@ -162,7 +162,7 @@ func (c *flatCluster) relabel() {
 		for _, app := range []string{"billing", "web"} {
 			c.MustKubectl("label", "--overwrite", "pod", pod.name, "app="+app)
 			for _, conn := range flows {
-				c.await("the flow follows app="+app, func() error {
+				c.Await("the flow follows app="+app, func() error {
 					return requireSource(conn, 200*time.Millisecond, map[string][]netip.Addr{"billing": c.first, "web": c.Members[node].Addresses}[app])
 				})
 			}
@@ -176,7 +176,7 @@ func (c *flatCluster) relabel() {
 		c.selected.connect("tcp", guardedPort, c.first)
 	}
 	c.MustKubectl("label", "--overwrite", "pod", "selected", "app=billing")
-	c.awaitOutput("why selected "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 0, "EgressGateway billing")
+	c.AwaitKith("why selected "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 0, "EgressGateway billing")
 	c.MustKubectl("delete", "egressgateways", "--field-selector", "metadata.name!=billing")
 }
 
@@ -193,22 +193,22 @@ func (c *flatCluster) applyRejectedObjects() {
 			c.T.Errorf("got %v for %s, want an error about %s", err, object, want)
 		}
 	}
-	c.Must(c.Apply(c.T.Context(), gatewayYAML("conflict", everything, yamlList(c.node(secondGateway)), c.second)))
+	c.Must(c.Apply(c.T.Context(), gatewayYAML("conflict", everything, yamlList(c.NodeName(secondGateway)), c.second)))
 	c.Must(c.Apply(c.T.Context(), gatewayYAML("invalid", yamlList(c.OutsideAddresses()[0].String()+"/24"), c.nodes, c.first)))
 	for name, reason := range map[string]string{"conflict": "Conflict", "invalid": "Invalid"} {
 		c.startPod(name, name, sourceNode).awaitBlocked()
 		c.awaitStatus(name, reason+" Rejected Rejected")
-		c.awaitOutput("why "+name+" "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 1, "it is rejected")
+		c.AwaitKith("why "+name+" "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 1, "it is rejected")
 	}
-	c.awaitOutput("status", 1, "EgressGatewayRejected", "has host bits")
+	c.AwaitKith("status", 1, "EgressGatewayRejected", "has host bits")
 	c.requireOpen(open, c.first)
 	c.plain.connect("tcp", freePort, c.Members[sourceNode].Addresses)
 	c.MustKubectl("delete", "pod", "conflict", "invalid")
 	c.MustKubectl("delete", "egressgateway", "conflict", "invalid")
 
-	kubelet, err := c.KubeletConfig(c.node(sourceNode))
+	kubelet, err := c.KubeletConfig(c.NodeName(sourceNode))
 	c.Must(err)
-	if _, err := c.Kubectl(c.T.Context(), "--kubeconfig", kubelet, "annotate", "node", c.node(sourceNode), "kith.network/egress-addresses="+c.first[0].String()); err == nil || !strings.Contains(err.Error(), "kith-annotations") {
+	if _, err := c.Kubectl(c.T.Context(), "--kubeconfig", kubelet, "annotate", "node", c.NodeName(sourceNode), "kith.network/egress-addresses="+c.first[0].String()); err == nil || !strings.Contains(err.Error(), "kith-annotations") {
 		c.T.Errorf("a kubelet advertised an egress address: got %v, want a denial", err)
 	}
 }
@@ -220,18 +220,18 @@ func (c *flatCluster) restartAllAgents() {
 
 func (c *flatCluster) restartAgents() {
 	open := c.selected.connect("tcp", guardedPort, c.first)
-	c.Must(c.Signal(c.node(firstGateway), "kith-agent", unix.SIGSTOP))
+	c.Must(c.Signal(c.NodeName(firstGateway), "kith-agent", unix.SIGSTOP))
 	for range 12 { // longer than the tunnel probes need to notice
 		time.Sleep(time.Second)
 		c.requireOpen(open, c.first)
 	}
-	c.Must(c.Signal(c.node(firstGateway), "kith-agent", unix.SIGCONT))
-	c.Must(errors.Join(c.Kill(c.node(firstGateway), "kith-agent"), c.Kill(c.node(sourceNode), "kith-agent")))
-	c.awaitOutput("status", 0)
+	c.Must(c.Signal(c.NodeName(firstGateway), "kith-agent", unix.SIGCONT))
+	c.Must(errors.Join(c.Kill(c.NodeName(firstGateway), "kith-agent"), c.Kill(c.NodeName(sourceNode), "kith-agent")))
+	c.AwaitKith("status", 0)
 	c.requireOpen(open, c.first)
 	for _, node := range []int{sourceNode, firstGateway, sourceNode} {
 		closing := c.selected.connect("tcp", guardedPort, c.first)
-		c.MustExec(c.node(node), "conntrack", "-F")
+		c.MustExec(c.NodeName(node), "conntrack", "-F")
 		for _, conn := range closing {
 			conn.Close()
 		}
@@ -241,7 +241,7 @@ func (c *flatCluster) restartAgents() {
 func (c *flatCluster) failOver() {
 	onSecond := c.startPod("on-second", "billing", secondGateway)
 	flows := slices.Concat(c.selected.connect("udp", guardedPort, c.first), onSecond.connect("udp", guardedPort, c.first))
-	c.Must(c.Cut(c.node(firstGateway)))
+	c.Must(c.Cut(c.NodeName(firstGateway)))
 	start := time.Now()
 	open := c.selected.connect("tcp", guardedPort, c.second)
 	elapsed := time.Since(start)
@@ -249,31 +249,31 @@ func (c *flatCluster) failOver() {
 		c.T.Errorf("the failover took %s, want at most 10s", elapsed)
 	}
 	for _, conn := range flows {
-		c.await("the UDP flow continues", func() error { return requireSource(conn, 200*time.Millisecond, c.second) })
+		c.Await("the UDP flow continues", func() error { return requireSource(conn, 200*time.Millisecond, c.second) })
 	}
-	c.awaitStatus("billing", "Accepted AgentDown Available "+c.node(secondGateway))
+	c.awaitStatus("billing", "Accepted AgentDown Available "+c.NodeName(secondGateway))
 	open = append(open, onSecond.connect("tcp", guardedPort, c.second)...)
 
-	c.Must(c.Heal(c.node(firstGateway)))
-	c.awaitOutput("status", 0)
+	c.Must(c.Heal(c.NodeName(firstGateway)))
+	c.AwaitKith("status", 0)
 	c.restartAllAgents()
-	c.awaitStatus("billing", fmt.Sprintf("Accepted Enforced Available %s,%s", c.node(firstGateway), c.node(secondGateway)))
-	c.awaitOutput("status", 0)
+	c.awaitStatus("billing", fmt.Sprintf("Accepted Enforced Available %s,%s", c.NodeName(firstGateway), c.NodeName(secondGateway)))
+	c.AwaitKith("status", 0)
 	c.requireOpen(open, c.second)
 
-	c.Must(c.Restart(c.node(secondGateway))) // which also removes its addresses
+	c.Must(c.Restart(c.NodeName(secondGateway))) // which also removes its addresses
 	start = time.Now()
 	c.selected.connect("tcp", guardedPort, c.first)
 	c.T.Logf("new connections work %s after the gateway was rebooted", time.Since(start))
-	c.Must(c.Cut(c.node(firstGateway)))
+	c.Must(c.Cut(c.NodeName(firstGateway)))
 	c.selected.awaitBlocked()
 	c.awaitStatus("billing", "Accepted AgentDown NoGateway")
-	c.awaitOutput("status --node "+c.node(sourceNode), 1, "EgressGatewayUnavailable")
-	c.awaitOutput("why selected "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 1, "EgressGateway billing", "no")
+	c.AwaitKith("status --node "+c.NodeName(sourceNode), 1, "EgressGatewayUnavailable")
+	c.AwaitKith("why selected "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 1, "EgressGateway billing", "no")
 	c.plain.connect("tcp", freePort, c.Members[sourceNode].Addresses)
-	c.Must(c.Heal(c.node(firstGateway)))
+	c.Must(c.Heal(c.NodeName(firstGateway)))
 	c.selected.connect("tcp", guardedPort, c.first)
-	c.awaitOutput("status", 0)
+	c.AwaitKith("status", 0)
 }
 
 func (c *flatCluster) moveFloatingIP() {
@@ -282,22 +282,22 @@ func (c *flatCluster) moveFloatingIP() {
 	c.setAddresses("add", secondGateway, c.first)
 	_, err := c.OutsideRun(c.T.Context(), "ip", "neighbor", "flush", "all") // in place of a gratuitous ARP
 	c.Must(err)
-	c.awaitStatus("billing", "Accepted Enforced Available "+c.node(secondGateway))
+	c.awaitStatus("billing", "Accepted Enforced Available "+c.NodeName(secondGateway))
 	for _, conn := range flows {
-		c.await("the UDP flow continues", func() error { return requireSource(conn, 200*time.Millisecond, c.first) })
+		c.Await("the UDP flow continues", func() error { return requireSource(conn, 200*time.Millisecond, c.first) })
 	}
 }
 
 // useSecondInterface gives the first gateway an address on an interface that does not lead to the destination.
 func (c *flatCluster) useSecondInterface() {
 	const address = "192.0.2.10"
-	c.MustExec(c.node(firstGateway), "sh", "-ec", "ip link add eth1 up type veth peer name eth2; ip link set eth2 up; ip address add "+address+"/24 dev eth1")
+	c.MustExec(c.NodeName(firstGateway), "sh", "-ec", "ip link add eth1 up type veth peer name eth2; ip link set eth2 up; ip address add "+address+"/24 dev eth1")
 	c.Must(c.Apply(c.T.Context(), gatewayYAML("second", `["198.51.100.7/32"]`, c.nodes, []netip.Addr{netip.MustParseAddr(address)})))
 	c.MustKubectl("patch", "egressgateway", "billing", "--type=merge", "-p", `{"spec": {"except": ["198.51.100.0/24"]}}`)
 	c.startPod("second", "second", sourceNode)
-	c.awaitStatus("second", "Accepted Enforced Available "+c.node(firstGateway))
-	c.awaitOutput("why second 198.51.100.7:443", 2, address+" is on eth1, but the packet leaves through eth0")
-	c.MustExec(c.node(firstGateway), "ip", "link", "set", "eth2", "down") // eth1 loses its carrier
+	c.awaitStatus("second", "Accepted Enforced Available "+c.NodeName(firstGateway))
+	c.AwaitKith("why second 198.51.100.7:443", 2, address+" is on eth1, but the packet leaves through eth0")
+	c.MustExec(c.NodeName(firstGateway), "ip", "link", "set", "eth2", "down") // eth1 loses its carrier
 	c.awaitStatus("second", "Accepted Enforced NoGateway")
 	c.MustKubectl("delete", "pod/second", "egressgateway/second")
 }
@@ -306,10 +306,10 @@ func (c *flatCluster) removeObjects() {
 	flows := c.selected.connect("udp", freePort, c.first)
 	c.MustKubectl("delete", "egressgateway", "billing")
 	for _, conn := range flows {
-		c.await("the UDP flow leaves from the node", func() error { return requireSource(conn, 200*time.Millisecond, c.Members[sourceNode].Addresses) })
+		c.Await("the UDP flow leaves from the node", func() error { return requireSource(conn, 200*time.Millisecond, c.Members[sourceNode].Addresses) })
 	}
 	for _, n := range c.Members {
-		c.await(n.Name+" has nothing left", func() error {
+		c.Await(n.Name+" has nothing left", func() error {
 			state := c.MustExec(n.Name, "sh", "-ec", "nft list table inet kith; ip rule; ip -6 rule; ip route show table all")
 			annotations := c.MustKubectl("get", "node", n.Name, "-o", "jsonpath={.metadata.annotations}")
 			if strings.Contains(state, "gateway") || strings.Contains(state, " 7953") || strings.Contains(annotations, "egress-addresses") {
@@ -326,19 +326,19 @@ func (c *flatCluster) removeObjects() {
 // TestPodsBehindNATLeaveThroughAHub also turns on encryptNodes, and rotates the keys under an open connection.
 func TestPodsBehindNATLeaveThroughAHub(t *testing.T) {
 	const hub = 3
-	c := startTestCluster(t, cluster.Spec{Name: "egnat", Nodes: 4, Topology: cluster.Sites, Stack: cluster.IPv4}, "encryptNodes: true")
+	c := withExternalServers(fixture.Start(t, cluster.Spec{Name: "egnat", Nodes: 4, Topology: cluster.Sites, Stack: cluster.IPv4}), "encryptNodes: true")
 	c.permitted = c.Members[hub].Addresses // a cloud node's own IP
 	var open []net.Conn
 	c.step("first packet", func() {
-		c.Must(c.Apply(t.Context(), gatewayYAML("billing", `["0.0.0.0/0"]`, yamlList(c.node(hub)), c.permitted)))
+		c.Must(c.Apply(t.Context(), gatewayYAML("billing", `["0.0.0.0/0"]`, yamlList(c.NodeName(hub)), c.permitted)))
 		for node := range c.Members {
 			pod := c.startPod(fmt.Sprint("pod-", node), "billing", node)
 			open = append(open, pod.connect("tcp", guardedPort, c.permitted)...)
 			pod.sendContinuously()
 		}
-		c.awaitStatus("billing", "Accepted Enforced Available "+c.node(hub))
-		c.awaitOutput("status", 0, "12 of 12 also encrypt traffic to node IPs")
-		c.awaitOutput("why pod-2 "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 0, "from "+c.permitted[0].String())
+		c.awaitStatus("billing", "Accepted Enforced Available "+c.NodeName(hub))
+		c.AwaitKith("status", 0, "12 of 12 also encrypt traffic to node IPs")
+		c.AwaitKith("why pod-2 "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 0, "from "+c.permitted[0].String())
 	})
 	c.step("key rotation", func() {
 		capture, err := c.Capture()
@@ -354,12 +354,12 @@ func TestPodsBehindNATLeaveThroughAHub(t *testing.T) {
 // rotateKeys starts a key rotation, and waits until every node sends with its new key.
 func (c *testCluster) rotateKeys() {
 	read := func() (s fixture.ClusterStatus) {
-		c.Must(json.Unmarshal([]byte(c.awaitOutput("status -o json", 0)), &s))
+		c.Must(json.Unmarshal([]byte(c.AwaitKith("status -o json", 0)), &s))
 		return s
 	}
 	before := read().Nodes[0].Report.Keys.Generation
-	c.awaitOutput("mesh rotate", 0)
-	c.await("all nodes send with new keys", func() error {
+	c.AwaitKith("mesh rotate", 0)
+	c.Await("all nodes send with new keys", func() error {
 		for _, n := range read().Nodes {
 			if n.Report.Keys.Settled <= before {
 				return fmt.Errorf("%s has the keys %+v, want a generation after %d", n.Node, n.Report.Keys, before)

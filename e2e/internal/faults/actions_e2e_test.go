@@ -267,7 +267,7 @@ func rotateMeshKeys(f *runningFault) (func() error, error) {
 		})
 	})
 	return nil, f.awaitEvery(cliInterval, "the rotation starts", func() error {
-		out, err := f.runKith("mesh", "rotate", "-o", "json")
+		out, err := f.cluster.KithOutput("mesh", "rotate", "-o", "json")
 		if err != nil {
 			return err
 		}
@@ -287,7 +287,7 @@ func rotateGossipKey(f *runningFault) (func() error, error) {
 		})
 	})
 	// Retrying is safe, because the command resumes an interrupted rotation.
-	return nil, f.awaitEvery(cliInterval, "the rotation completes", func() error { _, err := f.runKith("gossip", "rotate"); return err })
+	return nil, f.awaitEvery(cliInterval, "the rotation completes", func() error { _, err := f.cluster.KithOutput("gossip", "rotate"); return err })
 }
 
 // killAction builds an action that kills a program. The fault counts as repaired once the kubelet has restarted the

@@ -3,7 +3,6 @@
 package faults
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -75,19 +74,11 @@ func (n *node) netnsPath() string { return "/run/netns/" + n.name }
 
 type pod struct{ name, uid string }
 
-// buildOutputs holds the binaries and images that the clusters run.
-type buildOutputs struct {
-	builder                  *artifacts.Builder
-	clusterArtifacts         artifacts.Set
-	repoRoot, image, cliPath string
-}
-
 // testCluster is a cluster with Kith, pods, policies and traffic. Its methods return errors instead of failing the
 // test, because actions run in their own goroutines.
 type testCluster struct {
-	buildOutputs
 	ctx       context.Context
-	cluster   *cluster.Cluster
+	cluster   *fixture.Cluster
 	nodes     []*node
 	traffic   *trafficGenerator
 	sandboxes *sandboxLog
@@ -101,32 +92,21 @@ type testCluster struct {
 	rebootMu sync.RWMutex
 }
 
-func buildAll(t *testing.T) buildOutputs {
-	builder, err := artifacts.New(t.Output())
-	fixture.Must(t, err)
-	b := buildOutputs{builder: builder, repoRoot: filepath.Dir(builder.Module), cliPath: filepath.Join(t.TempDir(), "kith")}
-	b.clusterArtifacts, err = builder.Cluster(t.Context(), artifacts.Tests)
-	fixture.Must(t, err)
-	b.image, err = builder.Kith(t.Context())
-	fixture.Must(t, err)
+// startUnderTraffic starts a cluster of the given topology, with Kith, the pods, the policies and their traffic.
+func startUnderTraffic(t *testing.T, topology topology) *testCluster {
+	spec := cluster.Spec{Name: fixture.ClusterName("rnd") + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name, SmallStateDisks: true}
+	started := fixture.Up(t, spec, artifacts.Tests)
+	started.Must(started.BuildKith(t.Context()))
 	// Use a copy of the CLI, in case the checkout is rebuilt during a long run.
-	cli, err := os.ReadFile(filepath.Join(b.repoRoot, "build", "image", "kith"))
-	fixture.Must(t, errors.Join(err, os.WriteFile(b.cliPath, cli, 0o755)))
-	return b
-}
-
-func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testCluster {
-	l := &testCluster{buildOutputs: b, ctx: t.Context(), traffic: &trafficGenerator{}}
-	spec := cluster.Spec{Name: cmp.Or(os.Getenv("KITH_E2E_NAME"), "rnd") + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
-		Stack: cluster.IPv4, SmallStateDisks: true}
-	started := fixture.StartCluster(t, b.builder, b.clusterArtifacts, spec)
-	l.cluster = started.Cluster
+	cli := filepath.Join(t.TempDir(), "kith")
+	fixture.RunCommand(t, "", nil, "cp", started.CLI.Path, cli)
+	started.CLI.Path = cli
+	l := &testCluster{ctx: t.Context(), cluster: started, traffic: &trafficGenerator{}}
 	t.Cleanup(func() { // registered after the cluster's cleanup, so it runs before the cluster is stopped
 		for _, n := range l.nodes {
 			l.closeNodeSockets(n)
 		}
 	})
-	fixture.Must(t, l.cluster.FenceHost())
 	var logs []string
 	for i, member := range l.cluster.Members {
 		if (member.NAT != "") != (topology.nodes[i] == behindNAT) {
@@ -146,7 +126,7 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	}
 	l.sandboxes = newSandboxLog(logs)
 	addFlows(l.traffic, l.nodes)
-	fixture.Must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, manifestWithWireGuard(t, b.repoRoot)))
+	fixture.Must(t, l.cluster.InstallKith(l.ctx, "encryptNodes: true", "wireguard: {implementation: "+*wireGuardFlag+"}"))
 	l.startEgressGateway(started)
 	fixture.Must(t, runUntilError(l.addInboundFlows, l.startEndpoints, l.startTraffic))
 	return l
@@ -460,24 +440,10 @@ func (c *testCluster) requireAgentReady(n *node) error {
 	return c.runOnNode(n, "curl --silent --fail --noproxy '*' --max-time 1 http://127.0.0.1:7949/readyz")
 }
 
-// runKith runs the CLI and returns its standard output.
-func (c *testCluster) runKith(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(c.ctx, waitTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, c.cliPath, append(args, "--kubeconfig", c.cluster.Kubeconfig())...)
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		err = fmt.Errorf("kith %s: %w: %s", strings.Join(args, " "), err, &stderr)
-	}
-	return string(out), err
-}
-
 func (c *testCluster) runStatus() (run statusRun) {
 	var err error
 	run.from = time.Now()
-	run.output, err = c.runKith("status", "-o", "json")
+	run.output, err = c.cluster.KithOutput("status", "-o", "json")
 	run.to = time.Now()
 	if err != nil {
 		run.exitCode = -1

@@ -4,8 +4,8 @@ package faults
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -36,50 +36,52 @@ func (t topology) actions() []*action {
 	return slices.DeleteFunc(allActions(), func(a *action) bool { return !slices.ContainsFunc(t.nodes, a.runsOn) })
 }
 
-// runOptions are read from the KITH_FAULT_* and KITH_SOAK environment variables.
+var (
+	seedsFlag    = fixture.Flag(flag.String, "seeds", "KITH_FAULT_SEEDS", fmt.Sprintf("%d-%d", fixture.Seed(), fixture.Seed()+fixture.Count(1, 10)-1), "seeds, such as 1-3,7")
+	actionsFlag  = fixture.Flag(flag.Int, "actions", "KITH_FAULT_ACTIONS", fixture.ShortOrFull(15, 30), "actions per seed")
+	topologyFlag = fixture.Flag(flag.String, "topology", "KITH_FAULT_TOPOLOGY", fixture.ShortOrFull("flat", ""), "flat, nat, or empty for both")
+	roundsFlag   = fixture.Flag(flag.String, "rounds", "KITH_FAULT_ROUNDS", "", "rounds to replay, such as 2-3")
+	onlyFlag     = fixture.Flag(flag.String, "only", "KITH_FAULT_ONLY", "", "actions to draw from, such as reboot,full-disk")
+	// The default is wireguard-go on every host. With kernel WireGuard, kill-wireguard kills only idle processes, so a
+	// seed would not mean the same faults on all machines.
+	wireGuardFlag = fixture.Flag(flag.String, "wireguard", "KITH_FAULT_WIREGUARD", "userspace", "userspace or kernel")
+)
+
+// runOptions are the parsed flags.
 type runOptions struct {
 	topologies  []topology
 	seeds       []int
 	actionCount int
 	onlyActions string // comma-separated action names; empty for all
 	rounds      []int  // numbers of the rounds to run; empty for all
-	soak        bool
 }
 
 func readOptions(t *testing.T) runOptions {
-	o := runOptions{topologies: topologies(), onlyActions: os.Getenv("KITH_FAULT_ONLY"), soak: os.Getenv("KITH_SOAK") == "1"}
-	seeds, count := "1", "15"
-	if o.soak {
-		seeds, count = "1-10", "30"
+	o := runOptions{topologies: topologies(), onlyActions: *onlyFlag, actionCount: *actionsFlag}
+	o.seeds, o.rounds = parseRanges(t, "-seeds", *seedsFlag), parseRanges(t, "-rounds", *roundsFlag)
+	if len(o.seeds) == 0 || o.actionCount < 1 || slices.Contains(o.rounds, 0) {
+		t.Fatalf("got -seeds=%s -actions=%d -rounds=%s, want at least one seed and one action, and rounds from 1", *seedsFlag, o.actionCount, *roundsFlag)
 	}
-	o.seeds, o.rounds = parseRangesFromEnv(t, "KITH_FAULT_SEEDS", seeds), parseRangesFromEnv(t, "KITH_FAULT_ROUNDS", "")
-	counts := parseRangesFromEnv(t, "KITH_FAULT_ACTIONS", count)
-	if o.actionCount = counts[0]; len(counts) > 1 {
-		t.Fatalf("KITH_FAULT_ACTIONS: got %d, want one number", counts)
-	}
-	if name := cluster.Topology(os.Getenv("KITH_FAULT_TOPOLOGY")); name != "" {
+	if name := cluster.Topology(*topologyFlag); name != "" {
 		if o.topologies = slices.DeleteFunc(o.topologies, func(t topology) bool { return t.name != name }); len(o.topologies) == 0 {
-			t.Fatalf("KITH_FAULT_TOPOLOGY: got %q, want %s or %s", name, cluster.Flat, cluster.Sites)
+			t.Fatalf("-topology: got %q, want %s or %s", name, cluster.Flat, cluster.Sites)
 		}
 	}
 	return o
 }
 
-// parseRangesFromEnv parses an environment variable of numbers and ranges, such as 1-3,7.
-func parseRangesFromEnv(t *testing.T, variable, fallback string) (all []int) {
-	for part := range strings.FieldsFuncSeq(cmp.Or(os.Getenv(variable), fallback), func(r rune) bool { return r == ',' }) {
+// parseRanges parses the value of a flag that has numbers and ranges, such as 1-3,7.
+func parseRanges(t *testing.T, name, value string) (all []int) {
+	for part := range strings.FieldsFuncSeq(value, func(r rune) bool { return r == ',' }) {
 		from, to, _ := strings.Cut(part, "-")
 		first, err1 := strconv.Atoi(from)
 		last, err2 := strconv.Atoi(cmp.Or(to, from))
-		if err1 != nil || err2 != nil || first < 1 || last < first {
-			t.Fatalf("%s: got %q, want a positive number or a range such as 1-10", variable, part)
+		if err1 != nil || err2 != nil || last < first {
+			t.Fatalf("%s: got %q, want a number or a range such as 1-10", name, part)
 		}
 		for n := first; n <= last; n++ {
 			all = append(all, n)
 		}
-	}
-	if len(all) == 0 && fallback != "" {
-		t.Fatalf("%s has no number", variable)
 	}
 	return all
 }
@@ -93,7 +95,7 @@ func (o runOptions) plans(t *testing.T, topology topology) map[int]faultPlan {
 		for name := range strings.SplitSeq(o.onlyActions, ",") {
 			i := slices.IndexFunc(all, func(a *action) bool { return a.name == name })
 			if i < 0 {
-				t.Fatalf("KITH_FAULT_ONLY: the topology %s has no action %q", topology.name, name)
+				t.Fatalf("-only: the topology %s has no action %q", topology.name, name)
 			}
 			table = append(table, all[i])
 		}
@@ -102,7 +104,7 @@ func (o runOptions) plans(t *testing.T, topology topology) map[int]faultPlan {
 	for _, seed := range o.seeds {
 		plans[seed] = newPlan(seed, o.actionCount, table, topology.nodes)
 		if len(o.rounds) > 0 && slices.Max(o.rounds) > len(plans[seed]) {
-			t.Fatalf("KITH_FAULT_ROUNDS: seed %d has only %d rounds", seed, len(plans[seed]))
+			t.Fatalf("-rounds: seed %d has only %d rounds", seed, len(plans[seed]))
 		}
 	}
 	return plans
@@ -111,20 +113,19 @@ func (o runOptions) plans(t *testing.T, topology topology) map[int]faultPlan {
 func (o runOptions) replayCommand(topology topology, seed, round int) string {
 	only := ""
 	if o.onlyActions != "" {
-		only = " KITH_FAULT_ONLY=" + o.onlyActions
+		only = " -only=" + o.onlyActions
 	}
-	return fmt.Sprintf("KITH_FAULT_TOPOLOGY=%s KITH_FAULT_SEEDS=%d KITH_FAULT_ACTIONS=%d%s KITH_FAULT_ROUNDS=%d "+
-		"go -C e2e test -tags e2e -count=1 -v -timeout 1h -run TestInvariantsHoldUnderRandomFaults ./internal/faults", topology.name, seed, o.actionCount, only, round)
+	return fmt.Sprintf("go -C e2e test -tags e2e -count=1 -v -timeout 1h -run TestInvariantsHoldUnderRandomFaults ./internal/faults "+
+		"-topology=%s -seeds=%d -actions=%d%s -rounds=%d", topology.name, seed, o.actionCount, only, round)
 }
 
 func TestInvariantsHoldUnderRandomFaults(t *testing.T) {
 	o := readOptions(t)
-	b := buildAll(t)
 	for _, topology := range o.topologies {
 		t.Run(string(topology.name), func(t *testing.T) {
 			plans := o.plans(t, topology)
 			t.Parallel()
-			l := startTestCluster(t, b, topology)
+			l := startUnderTraffic(t, topology)
 			for _, seed := range o.seeds {
 				usable := true
 				t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { usable = l.runSeed(t, o, topology, seed, plans[seed]) })
@@ -146,20 +147,20 @@ func (c *testCluster) runSeed(t *testing.T, o runOptions, topology topology, see
 		if len(o.rounds) > 0 && !slices.Contains(o.rounds, number) {
 			continue
 		}
-		// A delayed error is normally caught by a later round. The last round of a soak run has no successor, so it
+		// A delayed error is normally caught by a later round. The last round of a full run has no successor, so it
 		// keeps watching for a while instead.
 		var minQuiet time.Duration
-		if o.soak && number == len(p) && seed == o.seeds[len(o.seeds)-1] {
+		if fixture.Full() && number == len(p) && seed == o.seeds[len(o.seeds)-1] {
 			minQuiet = healthyLimit
 		}
-		logDir := filepath.Join(c.repoRoot, "build", "logs", fmt.Sprintf("faults-%s-seed%d-round%d", topology.name, seed, number))
+		logDir := filepath.Join(c.cluster.RepoRoot, "build", "logs", fmt.Sprintf("faults-%s-seed%d-round%d", topology.name, seed, number))
 		result := c.runRound(steps, minQuiet, logDir)
 		t.Logf("round %d: %s", number, result.history.summary())
 		if result.err != nil {
 			result.violations = append(result.violations, result.err.Error())
 		}
 		if len(result.violations) > 0 {
-			t.Errorf("seed %d failed in round %d:\n%s\n\nsequence:\n%s\nlogs and timeline: %s\nreplay, or omit KITH_FAULT_ROUNDS for all rounds:\n  %s",
+			t.Errorf("seed %d failed in round %d:\n%s\n\nsequence:\n%s\nlogs and timeline: %s\nreplay, or omit -rounds for all rounds:\n  %s",
 				seed, number, strings.Join(result.violations, "\n"), p[:number], logDir, o.replayCommand(topology, seed, number))
 		}
 		if result.err != nil {

@@ -13,13 +13,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/e2e/artifacts"
-	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
@@ -30,21 +27,17 @@ type testCluster struct {
 	strangers []netip.Addr
 }
 
-func startTestCluster(t *testing.T, spec cluster.Spec) *testCluster {
-	builder, err := artifacts.New(t.Output())
-	fixture.Must(t, err)
-	set, err := builder.Cluster(t.Context(), artifacts.Tests)
-	fixture.Must(t, err)
-	kith, err := builder.Kith(t.Context())
-	fixture.Must(t, err)
-	c := &testCluster{Cluster: fixture.StartCluster(t, builder, set, spec)}
-	c.Must(c.FenceHost())
-	c.Must(c.InstallWithConfig(t.Context(), kith, filepath.Join(c.RepoRoot, "deploy", "kith.yaml"), "policy: {reopenManagementAfter: 40s}"))
+// withExternalOperator installs Kith and adds the strangers. From then on, the CLI runs on the external host and
+// confirms every prompt.
+func withExternalOperator(base *fixture.Cluster) *testCluster {
+	c := &testCluster{Cluster: base}
+	c.CLI.Outside, c.CLI.Stdin = true, "y\n"
+	c.Must(c.InstallKith(c.T.Context(), "policy: {reopenManagementAfter: 40s}"))
 	c.strangers = c.SpareAddresses(0)
 	for _, a := range c.strangers {
 		c.onOutside(fmt.Sprintf("ip address add %s dev eth0 nodad preferred_lft 0", a))
 	}
-	c.mustKith("status --wait", 0)
+	c.MustKith("status --wait", 0)
 	return c
 }
 
@@ -54,44 +47,8 @@ func (c *testCluster) onOutside(script string) {
 	c.Must(err)
 }
 
-func (c *testCluster) await(what string, check func() error) {
-	c.T.Helper()
-	fixture.Poller{Timeout: 4 * time.Minute, Interval: 500 * time.Millisecond}.Await(c.T, what, check)
-}
-
-func (c *testCluster) node(i int) string { return c.Members[i].Name }
-
 func (c *testCluster) nodePort(i int, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(c.Members[i].Addresses[0], port)
-}
-
-// kith runs the CLI on the external host, and answers yes. It returns an error unless it exits with the given code and
-// prints all texts.
-func (c *testCluster) kith(args string, exitCode int, texts ...string) (stdout string, err error) {
-	var out, errs strings.Builder
-	cmd := c.OutsideCommand(c.T.Context(), append([]string{filepath.Join(c.RepoRoot, "build", "image", "kith"), "--kubeconfig", c.Kubeconfig()}, strings.Fields(args)...)...)
-	cmd.Stdin = strings.NewReader("y\n")
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	err = cmd.Run()
-	if all := out.String() + errs.String(); cmd.ProcessState.ExitCode() != exitCode || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(all, text) }) {
-		return "", fmt.Errorf("kith %s: got %v, want exit code %d and %q:\n%s", args, err, exitCode, texts, all)
-	}
-	return out.String(), nil
-}
-
-func (c *testCluster) mustKith(args string, exitCode int, texts ...string) string {
-	c.T.Helper()
-	out, err := c.kith(args, exitCode, texts...)
-	c.Must(err)
-	if strings.HasPrefix(args, "policy apply") {
-		c.T.Logf("kith %s\n%s", args, out)
-	}
-	return out
-}
-
-func (c *testCluster) awaitKith(args string, exitCode int, texts ...string) {
-	c.T.Helper()
-	c.await(fmt.Sprintf("kith %s prints %q", args, texts), func() error { _, err := c.kith(args, exitCode, texts...); return err })
 }
 
 const webRule = "ingress: [{ports: [{port: 80}, {port: 443}]}]"
@@ -115,7 +72,7 @@ func (c *testCluster) restrictedSpec() string {
 // awaitReasons waits until the conditions of an object's current generation have the given reasons.
 func (c *testCluster) awaitReasons(name, want string) {
 	c.T.Helper()
-	c.await(name+" is "+want, func() error {
+	c.Await(name+" is "+want, func() error {
 		got, err := c.Kubectl(c.T.Context(), "get", "nodefirewall", name, "--request-timeout=10s", "-o",
 			"jsonpath={.metadata.generation}|{.status.conditions[0].observedGeneration}|{.status.conditions[*].reason}|{.status.conditions[*].message}")
 		if parts := strings.Split(got, "|"); err != nil || parts[0] != parts[1] || parts[2] != want {
@@ -185,7 +142,7 @@ func (c *testCluster) checkPort(protocol string, to netip.AddrPort, wantOpen boo
 
 func (c *testCluster) awaitPort(to netip.AddrPort, wantOpen bool) {
 	c.T.Helper()
-	c.await(fmt.Sprintf("%s is open: %t", to, wantOpen), func() error { return c.checkPort("tcp", to, wantOpen) })
+	c.Await(fmt.Sprintf("%s is open: %t", to, wantOpen), func() error { return c.checkPort("tcp", to, wantOpen) })
 }
 
 // scan sends a SYN from a stranger to every TCP port, and returns those that respond, even with a reset.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // exposedObjects publishes a pod and a hostNetwork pod of one node through hostPorts and Services. Its arguments are
@@ -44,9 +45,9 @@ type entryPoint struct {
 }
 
 func (c *testCluster) exposeEverything() (all []entryPoint) {
-	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(exposedObjects, c.node(1), artifacts.PauseImage)))
-	c.serve(c.PodNetns(c.node(1), "web"), 80, 8080)
-	c.serve(c.PodNetns(c.node(1), "host"), 22, 443, 9000)
+	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(exposedObjects, c.NodeName(1), artifacts.PauseImage)))
+	c.serve(c.PodNetns(c.NodeName(1), "web"), 80, 8080)
+	c.serve(c.PodNetns(c.NodeName(1), "host"), 22, 443, 9000)
 	balancer := c.SpareAddresses(1)
 	c.MustKubectl("patch", "service", "balanced", "--subresource=status", "-p", fmt.Sprintf(`{"status":{"loadBalancer":{"ingress":[{"ip":"%s"},{"ip":"%s"}]}}}`, balancer[0], balancer[1]))
 	add := func(protocol string, ip netip.Addr, staysOpen bool, ports ...uint16) {
@@ -81,10 +82,10 @@ func (c *testCluster) checkEntryPoints(all []entryPoint, wantOpen func(entryPoin
 func TestScanFindsOnlyAllowedPorts(t *testing.T) {
 	for _, proxy := range []cluster.Proxy{cluster.NFTables, cluster.IPTables} {
 		t.Run(string(proxy), func(t *testing.T) {
-			c := startTestCluster(t, cluster.Spec{Name: "fwscan", Nodes: 2, Stack: cluster.Dual, Proxy: proxy})
+			c := withExternalOperator(fixture.Start(t, cluster.Spec{Name: "fwscan", Nodes: 2, Stack: cluster.Dual, Proxy: proxy}))
 			all := c.exposeEverything()
 			allOpen := func() error { return c.checkEntryPoints(all, func(entryPoint) bool { return true }) }
-			c.await("everything is open", allOpen)
+			c.Await("everything is open", allOpen)
 			c.draftAndAudit(allOpen)
 
 			kept, keptErr := c.dial("tcp", c.nodePort(1, 80))
@@ -97,22 +98,22 @@ func TestScanFindsOnlyAllowedPorts(t *testing.T) {
 			if keeps, leaks := echoes(kept, time.Minute), echoes(cut, 2*time.Second); !keeps || leaks {
 				t.Errorf("got the allowed connection working: %t, and the denied one: %t; want only the first", keeps, leaks)
 			}
-			c.await("only the allowed ports are open", func() error { return c.checkEntryPoints(all, func(e entryPoint) bool { return e.staysOpen }) })
+			c.Await("only the allowed ports are open", func() error { return c.checkEntryPoints(all, func(e entryPoint) bool { return e.staysOpen }) })
 			for _, ip := range slices.Concat(c.Members[0].Addresses, c.Members[1].Addresses) {
 				c.requireScan(ip, 22, 80, 443, 6443, 9345)
 			}
 			c.checkDiagnostics()
-			c.mustKith("test", 0)
+			c.MustKith("test", 0)
 
 			c.MustKubectl("apply", "-f", c.firewallFile("typo", "ingress: [{from: [10.0.0.5/8]}, {ports: [{port: 9000}]}]"))
 			c.awaitReasons("typo", "Invalid Enforced NotRequested")
-			c.awaitKith("status", 0, "NodeFirewallInvalid", "has host bits set")
+			c.AwaitKith("status", 0, "NodeFirewallInvalid", "has host bits set")
 			c.awaitPort(c.nodePort(1, 9000), true)
 			c.Must(c.checkPort("tcp", c.nodePort(1, 10250), false))
 
 			c.MustKubectl("delete", "nodefirewalls", "--all")
-			c.await("everything is open again", allOpen)
-			if tables := c.MustExec(c.node(1), "nft", "list", "tables"); strings.Contains(tables, "kith_firewall") {
+			c.Await("everything is open again", allOpen)
+			if tables := c.MustExec(c.NodeName(1), "nft", "list", "tables"); strings.Contains(tables, "kith_firewall") {
 				t.Errorf("got %s, want no table without an object", tables)
 			}
 		})
@@ -120,28 +121,28 @@ func TestScanFindsOnlyAllowedPorts(t *testing.T) {
 }
 
 func (c *testCluster) draftAndAudit(allOpen func() error) {
-	draft := c.mustKith("policy suggest --node-firewall", 0, "    - {port: 8443, protocol: TCP} # default/balanced", "    - {port: 30080, protocol: UDP} # default/cluster",
-		"    - {port: 8081, protocol: TCP} # default/web", "    - {port: 9000, protocol: TCP} # "+c.node(1), "# - {port: 10250, protocol: TCP}")
+	draft := c.MustKith("policy suggest --node-firewall", 0, "    - {port: 8443, protocol: TCP} # default/balanced", "    - {port: 30080, protocol: UDP} # default/cluster",
+		"    - {port: 8081, protocol: TCP} # default/web", "    - {port: 9000, protocol: TCP} # "+c.NodeName(1), "# - {port: 10250, protocol: TCP}")
 	c.Must(c.Apply(c.T.Context(), draft))
-	c.awaitKith("status", 0, "nodes (audit)")
-	c.await("audit mode drops nothing", allOpen)
-	c.awaitKith("flows --firewall --audit", 0, c.node(1)+":10250 TCP", "would be denied")
-	c.mustKith("flows --firewall --audit --port 30080", 0, "No matching flows")
+	c.AwaitKith("status", 0, "nodes (audit)")
+	c.Await("audit mode drops nothing", allOpen)
+	c.AwaitKith("flows --firewall --audit", 0, c.NodeName(1)+":10250 TCP", "would be denied")
+	c.MustKith("flows --firewall --audit --port 30080", 0, "No matching flows")
 	c.MustKubectl("delete", "nodefirewall", "nodes")
 }
 
 // checkDiagnostics runs after the scans, which must not have displaced the earlier records.
 func (c *testCluster) checkDiagnostics() {
 	for family, client := range c.strangers {
-		c.mustKith(fmt.Sprintf("why %s node/%s:80", client, c.node(1)), 0, "rule 0 of NodeFirewall web allows it")
-		for _, to := range []any{"node/" + c.node(0) + ":30080", "node/" + c.node(1) + ":8081", "node/" + c.node(1) + ":10250", netip.AddrPortFrom(c.SpareAddresses(1)[family], 8443)} {
-			c.mustKith(fmt.Sprintf("why %s %s", client, to), 1, "no rule of NodeFirewall web allows it")
+		c.MustKith(fmt.Sprintf("why %s node/%s:80", client, c.NodeName(1)), 0, "rule 0 of NodeFirewall web allows it")
+		for _, to := range []any{"node/" + c.NodeName(0) + ":30080", "node/" + c.NodeName(1) + ":8081", "node/" + c.NodeName(1) + ":10250", netip.AddrPortFrom(c.SpareAddresses(1)[family], 8443)} {
+			c.MustKith(fmt.Sprintf("why %s %s", client, to), 1, "no rule of NodeFirewall web allows it")
 		}
 	}
-	c.mustKith("flows --firewall --denied --port 30080", 0, "open connection", ":30080 UDP  denied at the node firewall", "via Service default/cluster")
-	c.mustKith("flows top --firewall --port 8443", 0, ":8443")
-	c.mustKith("flows --denied", 0, "No matching flows", "--firewall shows them")
-	if metrics := c.MustExec(c.node(1), "curl", "-s", "--noproxy", "*", "http://127.0.0.1:7949/metrics"); !regexp.MustCompile(`firewall_dropped_packets_total\{target="unserved"\} \d{6}`).MatchString(metrics) {
+	c.MustKith("flows --firewall --denied --port 30080", 0, "open connection", ":30080 UDP  denied at the node firewall", "via Service default/cluster")
+	c.MustKith("flows top --firewall --port 8443", 0, ":8443")
+	c.MustKith("flows --denied", 0, "No matching flows", "--firewall shows them")
+	if metrics := c.MustExec(c.NodeName(1), "curl", "-s", "--noproxy", "*", "http://127.0.0.1:7949/metrics"); !regexp.MustCompile(`firewall_dropped_packets_total\{target="unserved"\} \d{6}`).MatchString(metrics) {
 		c.T.Errorf("got no count of the two scans in the metrics:\n%s", metrics)
 	}
 }

@@ -87,7 +87,6 @@ func bootGuest(t *testing.T) labGuest {
 
 // writeCheckout writes the artifacts, the demo, the lab command and the cluster tests to dir.
 func writeCheckout(t *testing.T, builder *artifacts.Builder, dir string) {
-	t.Setenv(artifacts.DownloadsEnv, "off")
 	fixture.Must(t, builder.WritePrebuilt(t.Context(), dir, "flows"))
 	for _, args := range [][]string{
 		{"build", "-o", dir + "/", "./cmd/demo", "./cmd/lab"},

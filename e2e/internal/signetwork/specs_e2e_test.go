@@ -3,10 +3,10 @@
 package signetwork
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -30,6 +30,8 @@ const (
 	parallelSpecs = "4"
 )
 
+var specPattern = fixture.Flag(flag.String, "specs", "KITH_SPECS", "", "regular expression that limits the specs")
+
 func TestNetworkSpecsPassWithoutNodeEncryption(t *testing.T) { runSuite(t, unencrypted, "signet") }
 
 func TestNetworkSpecsPassWithNodeEncryption(t *testing.T) { runSuite(t, encrypted, "sigcrypt") }
@@ -45,16 +47,16 @@ func runSuite(t *testing.T, m mode, clusterName string) {
 	fixture.Must(t, err)
 	planned, excluded, err := planSpecs(string(manual), m, listSpecs(t, binary))
 	fixture.Must(t, err)
-	if pattern := os.Getenv("KITH_SPECS"); pattern != "" {
+	if pattern := *specPattern; pattern != "" {
 		wanted, err := regexp.Compile(pattern)
 		fixture.Must(t, err)
 		if planned = slices.DeleteFunc(planned, func(spec string) bool { return !wanted.MatchString(spec) }); len(planned) == 0 {
-			t.Fatalf("KITH_SPECS=%s matches no spec", pattern)
+			t.Fatalf("-specs=%s matches no spec", pattern)
 		}
-		t.Logf("KITH_SPECS limits this run to %d specs", len(planned))
+		t.Logf("-specs limits this run to %d specs", len(planned))
 	}
 
-	c := startCluster(t, builder, m, cmp.Or(os.Getenv("KITH_E2E_NAME"), clusterName))
+	c := startIsolated(t, m, clusterName)
 	failures := checkResults(planned, runSpecs(c, ginkgo, binary, planned))
 	for _, err := range failures {
 		t.Error(err)
@@ -87,34 +89,21 @@ func readReport(t *testing.T, path string) (all []specResult) {
 	return all
 }
 
-// startCluster starts an isolated cluster with Kith and the specs' images, and waits until node encryption is in the
+// startIsolated starts an isolated cluster with Kith and the specs' images, and waits until node encryption is in the
 // given mode.
-func startCluster(t *testing.T, builder *artifacts.Builder, m mode, name string) *fixture.Cluster {
-	set, err := builder.Cluster(t.Context(), artifacts.Tests)
-	fixture.Must(t, err)
-	kith, err := builder.Kith(t.Context())
-	fixture.Must(t, err)
-	c := fixture.StartCluster(t, builder, set, cluster.Spec{Name: name, Nodes: nodeCount, Stack: cluster.IPv4, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
+func startIsolated(t *testing.T, m mode, name string) *fixture.Cluster {
+	c := fixture.Start(t, cluster.Spec{Name: name, Nodes: nodeCount, Stack: cluster.IPv4, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
 	isolate(c)
-	install := c.Install
-	if m == encrypted {
-		install = c.InstallWithNodeEncryption
-	}
-	c.Must(install(t.Context(), kith, filepath.Join(c.RepoRoot, "deploy", "kith.yaml")))
-	for _, image := range []string{"network-specs", "invalid-segment"} {
-		archive, err := builder.Image(t.Context(), image)
-		c.Must(err)
-		c.Must(c.Load(t.Context(), archive))
-	}
-	poller := fixture.Poller{Timeout: 5 * time.Minute, Interval: time.Second}
-	poller.Await(t, "the nodes' routes match encryptNodes", func() error { return checkNodeRoutes(c, m) })
+	c.Must(c.InstallKith(t.Context(), fmt.Sprint("encryptNodes: ", m == encrypted)))
+	c.LoadImage("network-specs")
+	c.LoadImage("invalid-segment")
+	c.Await("the nodes' routes match encryptNodes", func() error { return checkNodeRoutes(c, m) })
 	return c
 }
 
 // isolate leaves the cluster without a route out of its network namespaces. Nodes need a default route to reach
 // ClusterIPs, so theirs leads to the cluster's external host, which has none.
 func isolate(c *fixture.Cluster) {
-	c.Must(c.FenceHost())
 	_, err := c.OutsideRun(c.T.Context(), "ip", "route", "delete", "default")
 	c.Must(err)
 	for _, n := range c.Members {

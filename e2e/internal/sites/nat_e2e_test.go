@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/echo"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
@@ -19,33 +20,33 @@ import (
 // and a site behind symmetric NAT, with encryptNodes on. Neither the underlay nor the hub may see relayed traffic
 // unencrypted.
 func TestHubsRelayBetweenNATSites(t *testing.T) {
-	l := startTestCluster(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites})
-	l.Must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifestPath()))
-	l.startServers()
-	home, symmetric := l.members[1], l.members[2]
-	hub := l.awaitRelay(home, symmetric)
-	l.checkNoCleartext("across sites", func() {})
+	l := echo.On(fixture.Start(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites}))
+	l.Must(l.InstallKith(t.Context(), "encryptNodes: true"))
+	l.StartServers()
+	home, symmetric := l.Servers[1], l.Servers[2]
+	hub := awaitRelay(l, home, symmetric)
+	l.CheckNoCleartext("across sites", func() {})
 
-	search, err := l.SearchNode(hub, cleartextMarker)
+	search, err := l.SearchNode(hub, echo.CleartextMarker)
 	l.Must(err)
-	toHub := pathsBetween(home, l.memberByName(hub))
-	l.awaitPaths(append(pathsBetween(home, symmetric), toHub...))
+	toHub := echo.PathsBetween(home, memberByName(l, hub))
+	l.AwaitPaths(append(echo.PathsBetween(home, symmetric), toHub...))
 	found, err := search.Stop()
 	l.Must(err)
-	for _, r := range pathsBetween(home, symmetric) {
-		if found[r.name] > 0 {
-			t.Errorf("the hub can read %s", r.name)
+	for _, r := range echo.PathsBetween(home, symmetric) {
+		if found[r.Name] > 0 {
+			t.Errorf("the hub can read %s", r.Name)
 		}
 	}
-	if found[toHub[0].name] == 0 {
-		t.Errorf("the capture on the hub does not show %s, so it proves nothing", toHub[0].name)
+	if found[toHub[0].Name] == 0 {
+		t.Errorf("the capture on the hub does not show %s, so it proves nothing", toHub[0].Name)
 	}
-	l.awaitOutput(fmt.Sprintf("why default/pod-1 default/pod-2:%d", podPort), "gets through", "relayed by ", "Encrypted: yes")
-	l.awaitOutput("status --matrix", "1376", "via ")
+	l.AwaitKith(fmt.Sprintf("why default/pod-1 default/pod-2:%d", echo.PodPort), fixture.AnyExitCode, "gets through", "relayed by ", "Encrypted: yes")
+	l.AwaitKith("status --matrix", fixture.AnyExitCode, "1376", "via ")
 }
 
-func (c *testCluster) memberByName(name string) *testNode {
-	for _, m := range c.members {
+func memberByName(c *echo.Cluster, name string) *echo.Node {
+	for _, m := range c.Servers {
 		if m.Name == name {
 			return m
 		}
@@ -56,14 +57,14 @@ func (c *testCluster) memberByName(name string) *testNode {
 
 // awaitRelay waits for a healthy mesh, and returns the name of the hub that relays between nodes a and b. As a side
 // effect it verifies that pods/exec works on every node, because kith status uses it.
-func (c *testCluster) awaitRelay(a, b *testNode) (hub string) {
+func awaitRelay(c *echo.Cluster, a, b *echo.Node) (hub string) {
 	c.T.Helper()
-	c.awaitPeers("all pairs are connected", func(from string, to fixture.Peer) bool {
+	c.AwaitPeers("all pairs are connected", func(from string, to fixture.Peer) bool {
 		if from == a.Name && to.Node == b.Name {
 			hub = to.Via
-			return hub != "" && isFullyEncrypted(from, to)
+			return hub != "" && echo.IsFullyEncrypted(from, to)
 		}
-		return isFullyEncrypted(from, to)
+		return echo.IsFullyEncrypted(from, to)
 	})
 	return hub
 }
@@ -71,71 +72,72 @@ func (c *testCluster) awaitRelay(a, b *testNode) (hub string) {
 // TestConnectionsSurviveNATAndHubFaults uses two hubs, two sites behind port-preserving NAT and one behind symmetric
 // NAT, and disrupts the network while connections are open.
 func TestConnectionsSurviveNATAndHubFaults(t *testing.T) {
-	l := startTestCluster(t, cluster.Spec{Name: "faults", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites})
+	fixture.SkipUnlessFull(t, "needs five nodes for several minutes")
+	l := echo.On(fixture.Start(t, cluster.Spec{Name: "sites", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites}))
 	l.MustKubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
 	l.MustKubectl("label", "nodes", "--all", "kith.network/site-")
-	l.Must(l.Load(t.Context(), l.image))
-	l.MustKubectl("apply", "-f", l.manifestPath())
+	l.LoadKith()
+	l.MustKubectl("apply", "-f", l.DeployFile("kith.yaml"))
 	l.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
-	l.startServers()
-	l.runGuideCommands()
-	l.awaitPaths(l.allPaths())
-	l.reconfigureAgents("encryptNodes: true")
-	home, symmetric, office := l.members[1], l.members[2], l.members[4]
+	l.StartServers()
+	runGuideCommands(l)
+	l.AwaitPaths(l.AllPaths())
+	l.ReconfigureAgents("encryptNodes: true")
+	home, symmetric, office := l.Servers[1], l.Servers[2], l.Servers[4]
 	direct := func(from string, to fixture.Peer) bool {
-		return isFullyEncrypted(from, to) && (to.Via == "" || from == symmetric.Name || to.Node == symmetric.Name)
+		return echo.IsFullyEncrypted(from, to) && (to.Via == "" || from == symmetric.Name || to.Node == symmetric.Name)
 	}
-	streams := l.openStreams()
-	l.awaitPeers("the port-preserving sites have a direct path", direct)
-	l.checkStreamsSurvive("hole punching", streams)
-	out, err := l.runKith("test")
+	streams := l.OpenStreams()
+	l.AwaitPeers("the port-preserving sites have a direct path", direct)
+	l.CheckStreamsSurvive("hole punching", streams)
+	out, err := l.KithOutput("test")
 	if t.Log(out); err != nil || !strings.Contains(out, "traffic to node IPs is encrypted") {
 		t.Errorf("want a passed check of node traffic: %v", err)
 	}
 
-	l.rotateKeys()
-	l.rotateKeys()
-	l.checkStreamsSurvive("two key rotations", streams)
-	for _, m := range []*testNode{home, symmetric, office} {
+	l.RotateKeys()
+	l.RotateKeys()
+	l.CheckStreamsSurvive("two key rotations", streams)
+	for _, m := range []*echo.Node{home, symmetric, office} {
 		l.Must(l.FlushNAT(m.Name))
 	}
-	l.checkStreamsSurvive("the NATs lost their state", streams)
-	l.awaitPeers("the path is direct after the flush", direct)
+	l.CheckStreamsSurvive("the NATs lost their state", streams)
+	l.AwaitPeers("the path is direct after the flush", direct)
 	l.Must(l.RenumberNAT(home.Name))
-	l.checkStreamsSurvive("a site's address changed", streams)
-	l.awaitPeers("the path is direct at the new address", direct)
+	l.CheckStreamsSurvive("a site's address changed", streams)
+	l.AwaitPeers("the path is direct at the new address", direct)
 
-	hub := l.awaitRelay(home, symmetric)
+	hub := awaitRelay(l, home, symmetric)
 	l.MustKubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint=192.0.2.300")
-	l.awaitOutput("status", "HubEndpointInvalid", "relayed by "+hub)
-	l.checkStreamsSurvive("a malformed endpoint", streams)
-	l.MustKubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint="+l.memberByName(hub).Addresses[0].String())
-	l.checkDuplicateAddress(home)
-	l.checkStreamsSurvive("a duplicate address", streams)
+	l.AwaitKith("status", fixture.AnyExitCode, "HubEndpointInvalid", "relayed by "+hub)
+	l.CheckStreamsSurvive("a malformed endpoint", streams)
+	l.MustKubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint="+memberByName(l, hub).Addresses[0].String())
+	checkDuplicateAddress(l, home)
+	l.CheckStreamsSurvive("a duplicate address", streams)
 
-	hub = l.awaitRelay(home, symmetric)
+	hub = awaitRelay(l, home, symmetric)
 	l.Must(l.Cut(hub))
-	l.checkStreamsSurvive("the hub was cut off", streamsWithoutNode(streams, hub))
+	l.CheckStreamsSurvive("the hub was cut off", echo.StreamsWithoutNode(streams, hub))
 	l.Must(l.Heal(hub))
-	if now := l.awaitRelay(home, symmetric); now == hub {
+	if now := awaitRelay(l, home, symmetric); now == hub {
 		t.Errorf("the relay is still %s", hub)
 	}
-	l.checkStreamsSurvive("the hub returned", streams)
+	l.CheckStreamsSurvive("the hub returned", streams)
 }
 
 // checkDuplicateAddress registers a second Node with m's IP, checks that kith status reports the duplicate and that m
 // stays reachable, and removes that Node.
-func (c *testCluster) checkDuplicateAddress(m *testNode) {
+func checkDuplicateAddress(c *echo.Cluster, m *echo.Node) {
 	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
 		"status": {"addresses": [{"type": "InternalIP", "address": %q}]}}`, m.Addresses[0])))
-	c.awaitOutput("status", "DuplicateNodeAddress")
-	c.awaitPaths(pathsBetween(c.members[0], m))
+	c.AwaitKith("status", fixture.AnyExitCode, "DuplicateNodeAddress")
+	c.AwaitPaths(echo.PathsBetween(c.Servers[0], m))
 	c.MustKubectl("delete", "node", "twin")
 }
 
 // runGuideCommands runs the kubectl commands of both setups in docs/install/sites.md, with this cluster's names and
 // IPs.
-func (c *testCluster) runGuideCommands() {
+func runGuideCommands(c *echo.Cluster) {
 	guide, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "install", "sites.md"))
 	c.Must(err)
 	// Map the guide's example names to this cluster. The first and the fourth node are on the public network, so they

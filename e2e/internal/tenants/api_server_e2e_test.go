@@ -56,7 +56,7 @@ func TestNetworkPolicyAllowsAPIServer(t *testing.T) {
 	s := newAPIPeerScenario(t)
 	awaitConnects(t, "operator", s.service, s.kubelet, s.impostor)
 	awaitConnects(t, "impostor", s.operator)
-	apply(t, fmt.Sprintf(apiPeerPolicy, "api-server"))
+	shared.For(t).MustApply(fmt.Sprintf(apiPeerPolicy, "api-server"))
 	s.awaitEnforced(t)
 	t.Run("CLI", s.checkCLI)
 	t.Run("ChangedEndpoint", s.checkChangedEndpoint)
@@ -68,8 +68,8 @@ func TestNetworkPolicyAllowsAPIServer(t *testing.T) {
 func newAPIPeerScenario(t *testing.T) apiPeerScenario {
 	createNamespace(t, apiPeerNamespace)
 	worker := shared.Members[len(shared.Members)-1].Name
-	apply(t, fmt.Sprintf(apiPeerPod, "operator", "app: operator", worker, artifacts.AgnhostImage))
-	apply(t, fmt.Sprintf(apiPeerPod, "impostor", "kith.network/peer: api-server", worker, artifacts.AgnhostImage))
+	shared.For(t).MustApply(fmt.Sprintf(apiPeerPod, "operator", "app: operator", worker, artifacts.AgnhostImage))
+	shared.For(t).MustApply(fmt.Sprintf(apiPeerPod, "impostor", "kith.network/peer: api-server", worker, artifacts.AgnhostImage))
 	awaitPods(t, apiPeerNamespace)
 	field := func(namespace, object, path string) string {
 		return kubectl(t, "-n", namespace, "get", object, "-o", "jsonpath={"+path+"}")
@@ -93,14 +93,14 @@ func connectFromAPIPeerPod(t *testing.T, pod, address string) error {
 func awaitConnects(t *testing.T, pod string, addresses ...string) {
 	t.Helper()
 	for _, address := range addresses {
-		eventually(t, func() error { return connectFromAPIPeerPod(t, pod, address) })
+		fixture.Eventually(t, func() error { return connectFromAPIPeerPod(t, pod, address) })
 	}
 }
 
 func awaitTimesOut(t *testing.T, pod string, addresses ...string) {
 	t.Helper()
 	for _, address := range addresses {
-		eventually(t, func() error {
+		fixture.Eventually(t, func() error {
 			if err := connectFromAPIPeerPod(t, pod, address); err == nil || !strings.Contains(err.Error(), "TIMEOUT") {
 				return fmt.Errorf("%s to %s: got %v, want a timeout", pod, address, err)
 			}
@@ -116,7 +116,7 @@ func (s apiPeerScenario) awaitEnforced(t *testing.T) {
 	awaitTimesOut(t, "impostor", s.operator)
 	awaitConnects(t, "operator", s.service, s.endpoint.String())
 	// The proxy subresource makes the API server connect to the pod, as it does to a webhook.
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		_, err := shared.Kubectl(t.Context(), "get", "--request-timeout=10s", "--raw", "/api/v1/namespaces/api-peer/pods/operator:8080/proxy/hostname")
 		return err
 	})
@@ -125,25 +125,25 @@ func (s apiPeerScenario) awaitEnforced(t *testing.T) {
 func (s apiPeerScenario) checkCLI(t *testing.T) {
 	const placeholderNote, rule = "placeholder endpoints", "egress rule 0 of api-peer/operator"
 	check := []string{"policy", "check", "-n", apiPeerNamespace, "--from", "operator", "--to", "api-server", "--port", "443"}
-	checkContains(t, s.tenant.runKith(t, 0, check...), "allow: ", rule, placeholderNote)
-	out := clusterAdmin().runKith(t, 0, check...)
-	if checkContains(t, out, "allow: ", rule, s.endpoint.Addr().String()); strings.Contains(out, placeholderNote) {
+	fixture.CheckContains(t, s.tenant.cli(t).RunKith(0, check...), "allow: ", rule, placeholderNote)
+	out := clusterAdmin().cli(t).RunKith(0, check...)
+	if fixture.CheckContains(t, out, "allow: ", rule, s.endpoint.Addr().String()); strings.Contains(out, placeholderNote) {
 		t.Error("the cluster's administrator got placeholder endpoints")
 	}
-	out, _ = s.tenant.tryKith(t, "why", "operator", "api-server")
-	checkContains(t, out, rule+" allows it", "placeholder IP")
+	out, _ = s.tenant.cli(t).TryKith("why", "operator", "api-server")
+	fixture.CheckContains(t, out, rule+" allows it", "placeholder IP")
 	t.Log(out)
-	checkContains(t, clusterAdmin().runKith(t, 0, "why", "-n", apiPeerNamespace, "operator", "api-server"), rule+" allows it")
-	checkContains(t, clusterAdmin().runKith(t, 0, "why", "-n", apiPeerNamespace, "api-server", "operator:8080"), "ingress rule 0 of api-peer/operator")
-	out, _ = clusterAdmin().tryKith(t, "why", "-n", apiPeerNamespace, "operator", s.kubelet)
-	checkContains(t, out, "the API server's port")
+	fixture.CheckContains(t, clusterAdmin().cli(t).RunKith(0, "why", "-n", apiPeerNamespace, "operator", "api-server"), rule+" allows it")
+	fixture.CheckContains(t, clusterAdmin().cli(t).RunKith(0, "why", "-n", apiPeerNamespace, "api-server", "operator:8080"), "ingress rule 0 of api-peer/operator")
+	out, _ = clusterAdmin().cli(t).TryKith("why", "-n", apiPeerNamespace, "operator", s.kubelet)
+	fixture.CheckContains(t, out, "the API server's port")
 	s.awaitMarkedRecords(t)
 }
 
 // awaitMarkedRecords waits for the records of connections to and from the API server, which the policy must explain.
 func (s apiPeerScenario) awaitMarkedRecords(t *testing.T) {
-	eventually(t, func() error {
-		out, _ := clusterAdmin().tryKith(t, "flows", "-n", apiPeerNamespace, "-o", "json")
+	fixture.Eventually(t, func() error {
+		out, _ := clusterAdmin().cli(t).TryKith("flows", "-n", apiPeerNamespace, "-o", "json")
 		seen := map[string]bool{}
 		for line := range strings.Lines(out) {
 			marked := strings.Contains(line, `"apiServer":true`)
@@ -185,15 +185,15 @@ func (s apiPeerScenario) checkMisuse(t *testing.T) {
 	const field, fix = "spec.egress[0].to[0].podSelector.matchLabels.kith.network/peer", "use api-server"
 	file := filepath.Join(t.TempDir(), "policy.yaml")
 	fixture.Must(t, os.WriteFile(file, fmt.Appendf(nil, apiPeerPolicy, "apiserver"), 0o600))
-	out, code := s.tenant.tryKith(t, "policy", "matrix", "-f", file)
-	if checkContains(t, out, field, fix); code == 0 {
+	out, code := s.tenant.cli(t).TryKith("policy", "matrix", "-f", file)
+	if fixture.CheckContains(t, out, field, fix); code == 0 {
 		t.Error("the CLI accepts the invalid policy")
 	}
 	t.Cleanup(func() { fixture.Must(t, shared.Apply(context.Background(), fmt.Sprintf(apiPeerPolicy, "api-server"))) })
 	_, err := s.tenant.kubectl(t, "apply", "-f", file)
 	fixture.Must(t, err)
 	awaitTimesOut(t, "operator", s.service)
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		out, err := s.tenant.kubectl(t, "events", "--for", "networkpolicy/operator")
 		if !strings.Contains(out, "PolicyRefused") || !strings.Contains(out, field) || !strings.Contains(out, fix) {
 			return fmt.Errorf("the tenant sees no Event with the field and the fix (%v):\n%s", err, out)
@@ -206,8 +206,8 @@ func (s apiPeerScenario) checkMisuse(t *testing.T) {
 func (s apiPeerScenario) checkRestartWithoutPermission(t *testing.T) {
 	const code = "APIServerEndpointsUnknown"
 	awaitStatus := func(wantProblem bool) {
-		eventually(t, func() error {
-			if out, _ := clusterAdmin().tryKith(t, "status"); strings.Contains(out, code) != wantProblem || !strings.Contains(out, shared.Members[0].Name) {
+		fixture.Eventually(t, func() error {
+			if out, _ := clusterAdmin().cli(t).TryKith("status"); strings.Contains(out, code) != wantProblem || !strings.Contains(out, shared.Members[0].Name) {
 				return fmt.Errorf("want %s: %t, got:\n%s", code, wantProblem, out)
 			}
 			return nil
@@ -230,12 +230,12 @@ func (s apiPeerScenario) checkRestartWithoutPermission(t *testing.T) {
 // checkOlderAgent rolls back to v0.2.0, which reads the reserved key as an ordinary label.
 func (s apiPeerScenario) checkOlderAgent(t *testing.T) {
 	release, dir := artifacts.Releases()[2], t.TempDir()
-	image, err := shared.builder.ReleaseImage(t.Context(), release)
+	image, err := shared.Builder.ReleaseImage(t.Context(), release)
 	fixture.Must(t, err)
-	fixture.Must(t, shared.builder.Export(t.Context(), release.Commit, dir, "deploy/kith.yaml"))
+	fixture.Must(t, shared.Builder.Export(t.Context(), release.Commit, dir, "deploy/kith.yaml"))
 	t.Cleanup(func() {
-		fixture.Must(t, installKith(context.Background()))
-		_, err := shared.Kubectl(context.Background(), "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", fmt.Sprint("--timeout=", waitTimeout))
+		fixture.Must(t, shared.InstallKith(context.Background(), agentSettings))
+		_, err := shared.Kubectl(context.Background(), "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", fmt.Sprint("--timeout=", fixture.WaitTimeout))
 		fixture.Must(t, err)
 	})
 	fixture.Must(t, shared.Install(t.Context(), image, filepath.Join(dir, "deploy", "kith.yaml")))

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // The namespaces and external names of TestNetworkPolicyAllowsDomains.
@@ -26,7 +27,7 @@ type domainClient struct{ namespace, name string }
 
 func startDomainClient(t *testing.T, namespace, name string) domainClient {
 	t.Helper()
-	apply(t, fmt.Sprintf(`
+	shared.For(t).MustApply(fmt.Sprintf(`
 apiVersion: v1
 kind: Pod
 metadata: {name: %s, namespace: %s}
@@ -54,7 +55,7 @@ func (c domainClient) connect(t *testing.T, host string) error {
 func (c domainClient) awaitAllowed(t *testing.T, hosts ...string) {
 	t.Helper()
 	for _, host := range hosts {
-		eventually(t, func() error { return c.connect(t, host) })
+		fixture.Eventually(t, func() error { return c.connect(t, host) })
 	}
 }
 
@@ -62,7 +63,7 @@ func (c domainClient) awaitAllowed(t *testing.T, hosts ...string) {
 func (c domainClient) awaitDenied(t *testing.T, hosts ...string) {
 	t.Helper()
 	for _, host := range hosts {
-		eventually(t, func() error {
+		fixture.Eventually(t, func() error {
 			if err := c.connect(t, host); err == nil || !strings.Contains(err.Error(), "TIMEOUT") {
 				return fmt.Errorf("%s to %s: got %v, want a timeout", c, host, err)
 			}
@@ -87,7 +88,7 @@ func (c domainClient) holdConnection(t *testing.T, ip netip.Addr) (awaitEchoes f
 	return func() {
 		t.Helper()
 		want := echoes() + 2
-		eventually(t, func() error {
+		fixture.Eventually(t, func() error {
 			if got := echoes(); got < want {
 				return fmt.Errorf("the long-lived connection has %d echoes, want %d", got, want)
 			}
@@ -123,20 +124,20 @@ func TestNetworkPolicyAllowsDomains(t *testing.T) {
 	createNamespace(t, domainsNamespace)
 	client := startDomainClient(t, domainsNamespace, "client")
 
-	apply(t, domainPolicy(domainsNamespace, "names", "audit", exactName))
+	shared.For(t).MustApply(domainPolicy(domainsNamespace, "names", "audit", exactName))
 	for name, want := range map[string]string{exactName: "", subdomainName: "", parentName: "denied", otherName: "denied"} {
 		awaitAuditVerdict(t, client, name, want)
 	}
 	awaitEchoes := client.holdConnection(t, addresses[exactName]) // the pod has just resolved it
 	awaitEchoes()
 
-	apply(t, domainPolicy(domainsNamespace, "names", "enforce", exactName))
+	shared.For(t).MustApply(domainPolicy(domainsNamespace, "names", "enforce", exactName))
 	client.awaitDenied(t, parentName, otherName)
 	awaitEchoes() // before the pod resolves the name again
 	client.awaitAllowed(t, exactName, subdomainName)
 
 	greedy := exceedDomainLimit(t)
-	apply(t, domainPolicy(domainsNamespace, "names", "enforce", exactName, otherName))
+	shared.For(t).MustApply(domainPolicy(domainsNamespace, "names", "enforce", exactName, otherName))
 	client.awaitAllowed(t, otherName)
 	second := startDomainClient(t, domainsNamespace, "second")
 	second.awaitDenied(t, addresses[otherName].String(), parentName)
@@ -157,11 +158,11 @@ func TestNetworkPolicyAllowsDomains(t *testing.T) {
 // is empty if the audited policy would allow the connection too.
 func awaitAuditVerdict(t *testing.T, client domainClient, name, want string) {
 	t.Helper()
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		if err := client.connect(t, name); err != nil {
 			return err
 		}
-		out, _ := clusterAdmin().tryKith(t, "flows", "-n", client.namespace, "--last", "0", "-o", "json")
+		out, _ := clusterAdmin().cli(t).TryKith("flows", "-n", client.namespace, "--last", "0", "-o", "json")
 		for line := range strings.Lines(out) {
 			var r struct {
 				Destination struct{ Domain string }
@@ -191,14 +192,14 @@ func exceedDomainLimit(t *testing.T) domainClient {
 	}
 	createNamespace(t, greedyNamespace)
 	client, admin := startDomainClient(t, greedyNamespace, "client"), namespaceUser(t, greedyNamespace, "admin")
-	apply(t, domainPolicy(greedyNamespace, "a-older", "enforce", names(200, exactName)...))
-	apply(t, domainPolicy(greedyNamespace, "b-newer", "enforce", names(200, otherName)...))
-	apply(t, domainPolicy(greedyNamespace, "c-oversized", "enforce", names(3000, parentName)...))
+	shared.For(t).MustApply(domainPolicy(greedyNamespace, "a-older", "enforce", names(200, exactName)...))
+	shared.For(t).MustApply(domainPolicy(greedyNamespace, "b-newer", "enforce", names(200, otherName)...))
+	shared.For(t).MustApply(domainPolicy(greedyNamespace, "c-oversized", "enforce", names(3000, parentName)...))
 	client.awaitDenied(t, otherName, parentName)
 	client.awaitAllowed(t, exactName, subdomainName)
 	const problem = "spec.egress[1]: with the domain names of this rule (%d), the namespace's NetworkPolicies exceed their limit of 256"
 	for policy, count := range map[string]int{"b-newer": 200, "c-oversized": 3000} {
-		eventually(t, func() error {
+		fixture.Eventually(t, func() error {
 			out, err := admin.kubectl(t, "events", "--for", "networkpolicy/"+policy)
 			if err == nil && !strings.Contains(out, fmt.Sprintf(problem, count)) {
 				err = fmt.Errorf("the Events of %s lack the problem:\n%s", policy, out)
@@ -206,7 +207,7 @@ func exceedDomainLimit(t *testing.T) domainClient {
 			return err
 		})
 	}
-	out, _ := admin.tryKith(t, "why", greedyNamespace+"/client", netip.AddrPortFrom(shared.OutsideAddresses()[0], externalEchoPort).String())
-	checkContains(t, out, "b-newer is not enforced as written", "(200)")
+	out, _ := admin.cli(t).TryKith("why", greedyNamespace+"/client", netip.AddrPortFrom(shared.OutsideAddresses()[0], externalEchoPort).String())
+	fixture.CheckContains(t, out, "b-newer is not enforced as written", "(200)")
 	return client
 }

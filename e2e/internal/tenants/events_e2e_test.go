@@ -60,13 +60,13 @@ type denialScene struct {
 func TestDenialsAppearInEventsFlowsAndExport(t *testing.T) {
 	createNamespace(t, "denial-client")
 	createNamespace(t, "denial-server")
-	apply(t, fmt.Sprintf(denialManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
+	shared.For(t).MustApply(fmt.Sprintf(denialManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
 	s := denialScene{clientUser: namespaceUser(t, "denial-client", "view"), serverUser: namespaceUser(t, "denial-server", "view")}
 	awaitPods(t, "denial-client")
 	awaitPods(t, "denial-server")
 	s.podIP = kubectl(t, "-n", "denial-server", "get", "pod", "db", "-o", "jsonpath={.status.podIP}")
 	s.serviceIP = kubectl(t, "-n", "denial-server", "get", "service", "store", "-o", "jsonpath={.spec.clusterIP}")
-	eventually(t, func() error { return connectFrom(t, "friend", s.serviceIP, 80) })
+	fixture.Eventually(t, func() error { return connectFrom(t, "friend", s.serviceIP, 80) })
 	t.Run("Events", s.testEvents)
 	t.Run("Service name", s.testServiceName)
 	t.Run("export", s.testExport)
@@ -80,7 +80,7 @@ func connectFrom(t *testing.T, client, ip string, port int) error {
 // awaitDenialEvent repeats a connection until `kubectl describe pod` shows the message to u, and returns that output.
 func awaitDenialEvent(t *testing.T, u user, pod, message string, connect func() error) (description string) {
 	t.Helper()
-	eventually(t, func() (err error) {
+	fixture.Eventually(t, func() (err error) {
 		_ = connect()
 		if description, err = u.kubectl(t, "describe", "pod", pod); err == nil && !strings.Contains(description, message) {
 			err = fmt.Errorf("%q is missing from:\n%s", message, description)
@@ -92,7 +92,7 @@ func awaitDenialEvent(t *testing.T, u user, pod, message string, connect func() 
 }
 
 func (s denialScene) testEvents(t *testing.T) {
-	clusterAdmin().runKith(t, 1, "why", "denial-client/web", "denial-server/db:7777", "--probe")
+	clusterAdmin().cli(t).RunKith(1, "why", "denial-client/web", "denial-server/db:7777", "--probe")
 	scan := func() error {
 		_, err := shared.Kubectl(t.Context(), "-n", "denial-client", "exec", "scanner", "--",
 			"sh", "-c", `i=1000; while [ $i -lt 1060 ]; do nc -z -w 1 $0 $i & i=$((i+1)); done; wait`, s.podIP)
@@ -105,7 +105,7 @@ func (s denialScene) testEvents(t *testing.T) {
 	onClient := awaitDenialEvent(t, s.clientUser, "web",
 		"was denied at ingress: the destination's policies do not allow it.", fromWeb)
 	// Not checked: the Service, which the first record of a denial may lack on a busy node.
-	checkContains(t, onClient, "Connection to Pod denial-server/db on 8080/TCP")
+	fixture.CheckContains(t, onClient, "Connection to Pod denial-server/db on 8080/TCP")
 	awaitDenialEvent(t, s.clientUser, "locked",
 		"was denied at egress: no rule of NetworkPolicy denial-client/no-egress allows it.",
 		func() error { return connectFrom(t, "locked", s.serviceIP, 80) })
@@ -123,9 +123,9 @@ func (s denialScene) testEvents(t *testing.T) {
 func (s denialScene) testServiceName(t *testing.T) {
 	for client, decision := range map[string]string{"friend": "allowed at egress", "web": "denied at ingress", "locked": "denied at egress"} {
 		query := []string{"flows", "--pod", "denial-client/" + client, "--port", "8080"}
-		eventually(t, func() error {
+		fixture.Eventually(t, func() error {
 			_ = connectFrom(t, client, s.serviceIP, 80)
-			out, _ := clusterAdmin().tryKith(t, query...)
+			out, _ := clusterAdmin().cli(t).TryKith(query...)
 			for line := range strings.Lines(out) {
 				if strings.Contains(line, decision) && strings.Contains(line, "via Service denial-server/store") {
 					t.Log(line)
@@ -134,14 +134,14 @@ func (s denialScene) testServiceName(t *testing.T) {
 			}
 			return fmt.Errorf("no flow that was %s names the Service:\n%s", decision, out)
 		})
-		checkContains(t, clusterAdmin().runKith(t, 0, append(query, "-o", "wide")...), "via Service denial-server/store", s.serviceIP)
-		checkContains(t, clusterAdmin().runKith(t, 0, append(query, "-o", "json")...), `"serviceName":"denial-server/store"`)
+		fixture.CheckContains(t, clusterAdmin().cli(t).RunKith(0, append(query, "-o", "wide")...), "via Service denial-server/store", s.serviceIP)
+		fixture.CheckContains(t, clusterAdmin().cli(t).RunKith(0, append(query, "-o", "json")...), `"serviceName":"denial-server/store"`)
 	}
 }
 
 func (s denialScene) testExport(t *testing.T) {
 	t.Cleanup(func() {
-		unset := exec.CommandContext(context.Background(), shared.cliPath, "config", "unset", "flows.export", "--kubeconfig", shared.Kubeconfig())
+		unset := exec.CommandContext(context.Background(), shared.CLI.Path, "config", "unset", "flows.export", "--kubeconfig", shared.Kubeconfig())
 		if out, err := unset.CombinedOutput(); err != nil {
 			t.Errorf("kith config unset: %v\n%s", err, out)
 		}
@@ -149,12 +149,12 @@ func (s denialScene) testExport(t *testing.T) {
 			t.Errorf("the export's container or volume remains (%v):\n%s", err, out)
 		}
 	})
-	clusterAdmin().runKith(t, 0, "config", "set", "flows.export=denied")
+	clusterAdmin().cli(t).RunKith(0, "config", "set", "flows.export=denied")
 	node := shared.Members[1].Name
 	pod := kubectl(t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+node, "-o", "name")
 	pod = strings.TrimSpace(pod)
 	awaitExport := func(port, starts int) (lines []string) {
-		eventually(t, func() error {
+		fixture.Eventually(t, func() error {
 			_ = connectFrom(t, "web", s.podIP, port)
 			out, err := shared.Kubectl(t.Context(), "-n", "kith-system", "logs", pod, "-c", "flows")
 			if err != nil || !strings.Contains(out, fmt.Sprintf(`"port":%d,`, port)) || strings.Count(out, "the agent started") != starts {

@@ -93,7 +93,7 @@ func setCorefile(ctx context.Context, corefile string) error {
 	for _, args := range [][]string{
 		{"patch", "configmap", "coredns", "--patch", string(patch)},
 		{"rollout", "restart", "deployment/coredns"},
-		{"rollout", "status", "deployment/coredns", fmt.Sprint("--timeout=", waitTimeout)},
+		{"rollout", "status", "deployment/coredns", fmt.Sprint("--timeout=", fixture.WaitTimeout)},
 	} {
 		if _, err := shared.Kubectl(ctx, append([]string{"-n", "kube-system"}, args...)...); err != nil {
 			return err

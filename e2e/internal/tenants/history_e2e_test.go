@@ -79,7 +79,7 @@ type historyScene struct {
 
 func TestTrafficHistoryIsCompleteOrHasGaps(t *testing.T) {
 	createNamespace(t, "history")
-	apply(t, fmt.Sprintf(historyManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
+	shared.For(t).MustApply(fmt.Sprintf(historyManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
 	s := historyScene{viewer: namespaceUser(t, "history", "view")}
 	awaitPods(t, "history")
 	s.serverIP = kubectl(t, "-n", "history", "get", "pod", "db", "-o", "jsonpath={.status.podIP}")
@@ -98,9 +98,9 @@ func (s historyScene) inClient(t *testing.T, script string) error {
 	return err
 }
 
-func (s historyScene) await(t *testing.T, condition string, met func(storedHistory) bool) (h storedHistory) {
+func (s historyScene) awaitHistory(t *testing.T, condition string, met func(storedHistory) bool) (h storedHistory) {
 	t.Helper()
-	fixture.Poller{Timeout: waitTimeout, Interval: 2 * time.Second}.Require(t, func() error {
+	fixture.Poller{Timeout: fixture.WaitTimeout, Interval: 2 * time.Second}.Require(t, func() error {
 		text, err := s.viewer.kubectl(t, "get", "--raw", "/apis/kith.network/v1alpha1/namespaces/history/traffichistories/kith")
 		if err != nil {
 			return err
@@ -115,16 +115,16 @@ func (s historyScene) await(t *testing.T, condition string, met func(storedHisto
 }
 
 func (s historyScene) testNewConnection(t *testing.T) {
-	eventually(t, func() error { return s.inClient(t, "nc -z -w 2 $0 8080") })
+	fixture.Eventually(t, func() error { return s.inClient(t, "nc -z -w 2 $0 8080") })
 	connected := time.Now()
-	h := s.await(t, "a history that is complete after the connection", func(h storedHistory) bool { return h.CompleteUntil.After(connected) })
+	h := s.awaitHistory(t, "a history that is complete after the connection", func(h storedHistory) bool { return h.CompleteUntil.After(connected) })
 	hasPortName := func(e storedEntry) bool { return slices.Equal(e.PortNames, []string{"http"}) }
 	if !h.hasConnection(8080, hasPortName) || h.Endpoints["history/Pod/db"].Labels["app"] != "db" || len(h.Gaps) > 0 {
 		t.Errorf("got %+v, want the connection and no gaps", h)
 	}
 	table, err := s.viewer.kubectl(t, "get", "traffichistory")
 	fixture.Must(t, err)
-	checkContains(t, table, "COMPLETE-UNTIL", "kith")
+	fixture.CheckContains(t, table, "COMPLETE-UNTIL", "kith")
 }
 
 func (s historyScene) testWriteAccess(t *testing.T) {
@@ -165,11 +165,11 @@ func (s historyScene) testWriteAccess(t *testing.T) {
 func (s historyScene) testRestart(t *testing.T) {
 	// The server would close an idle connection only after a request, and the client sends none.
 	fixture.Must(t, s.inClient(t, "(sleep 900 | nc $0 8443) >/dev/null 2>&1 & nc -z -w 2 $0 9000"))
-	before := s.await(t, "any history", func(storedHistory) bool { return true })
+	before := s.awaitHistory(t, "any history", func(storedHistory) bool { return true })
 	restarted := time.Now()
 	restartAgents(t)
 	ready := time.Now()
-	h := s.await(t, "a history that is complete after the restart", func(h storedHistory) bool { return h.CompleteUntil.After(ready) })
+	h := s.awaitHistory(t, "a history that is complete after the restart", func(h storedHistory) bool { return h.CompleteUntil.After(ready) })
 	if !h.Since.Equal(before.Since) || !h.hasConnection(8080, nil) || !h.hasConnection(9000, nil) || !h.hasConnection(8443, func(e storedEntry) bool { return e.LongLived }) {
 		t.Errorf("got %+v, want the earlier connections and the open one", h)
 	}
@@ -179,13 +179,13 @@ func (s historyScene) testRestart(t *testing.T) {
 		}
 	}
 	t.Logf("gaps after the restart: %+v", h.Gaps)
-	checkContains(t, clusterAdmin().runKith(t, 0, "flows", "-n", "history", "-o", "json"), `"alreadyOpen":true`, `"port":8443`)
+	fixture.CheckContains(t, clusterAdmin().cli(t).RunKith(0, "flows", "-n", "history", "-o", "json"), `"alreadyOpen":true`, `"port":8443`)
 }
 
 func (s historyScene) testPortScan(t *testing.T) {
 	fixture.Must(t, s.inClient(t, "nc -z -w 1 $0 10000-12000; true"))
 	scanned := time.Now()
-	h := s.await(t, "a history that is complete after the scan", func(h storedHistory) bool { return h.CompleteUntil.After(scanned) })
+	h := s.awaitHistory(t, "a history that is complete after the scan", func(h storedHistory) bool { return h.CompleteUntil.After(scanned) })
 	if len(h.Entries) > 40 || !slices.ContainsFunc(h.Entries, func(e storedEntry) bool { return e.Scan }) || !h.hasConnection(8080, nil) || !h.hasConnection(8443, nil) {
 		t.Errorf("got %+v, want few entries, with the scan and the real connections", h)
 	}
@@ -199,7 +199,7 @@ func (s historyScene) testQuota(t *testing.T) {
 	t.Cleanup(func() {
 		_, _ = shared.Kubectl(context.Background(), "-n", "history", "delete", "quota", "none", "--ignore-not-found")
 	})
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		if kubectl(t, "-n", "history", "get", "quota", "none", "-o", "jsonpath={.status.hard}") == "" {
 			return fmt.Errorf("the quota on %s is not active", resource)
 		}
@@ -210,8 +210,8 @@ func (s historyScene) testQuota(t *testing.T) {
 	fixture.Must(t, s.inClient(t, "nc -z -w 2 $0 8443"))
 	awaitProblem := func(want bool) {
 		t.Helper()
-		eventually(t, func() error {
-			if out, _ := clusterAdmin().tryKith(t, "status"); strings.Contains(out, "HistoryWriteFailed") != want {
+		fixture.Eventually(t, func() error {
+			if out, _ := clusterAdmin().cli(t).TryKith("status"); strings.Contains(out, "HistoryWriteFailed") != want {
 				return fmt.Errorf("want HistoryWriteFailed: %t, got:\n%s", want, out)
 			}
 			return nil
@@ -219,7 +219,7 @@ func (s historyScene) testQuota(t *testing.T) {
 	}
 	awaitProblem(true)
 	kubectl(t, "-n", "history", "delete", "quota", "none")
-	h := s.await(t, "a new history", func(h storedHistory) bool { return h.CompleteUntil.After(deleted) && h.hasConnection(8443, nil) })
+	h := s.awaitHistory(t, "a new history", func(h storedHistory) bool { return h.CompleteUntil.After(deleted) && h.hasConnection(8443, nil) })
 	t.Logf("since %v; gaps: %+v", h.Since, h.Gaps)
 	awaitProblem(false)
 }

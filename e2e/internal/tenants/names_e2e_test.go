@@ -44,7 +44,7 @@ func TestAllCommandsAcceptTheSameNames(t *testing.T) {
 	followed := followFlows(t, "-n", "names", "--from", "deploy/web")
 	awaitFollowed := func(want string) {
 		t.Helper()
-		eventually(t, func() error {
+		fixture.Eventually(t, func() error {
 			if out := followed(); !strings.Contains(out, want) {
 				return fmt.Errorf("%q is missing from:\n%s", want, out)
 			}
@@ -52,11 +52,11 @@ func TestAllCommandsAcceptTheSameNames(t *testing.T) {
 		})
 	}
 	awaitFollowed("--from deploy/web matches nothing yet")
-	apply(t, fmt.Sprintf(namesManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
+	shared.For(t).MustApply(fmt.Sprintf(namesManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
 	awaitPods(t, "names")
 	oldPod := kubectl(t, "-n", "names", "get", "pods", "-l", "app=web", "-o", "jsonpath={.items[0].metadata.name}")
-	eventually(t, func() error {
-		if out, _ := admin.tryKith(t, "flows", "--denied", "--pod", oldPod); !strings.Contains(out, "names/closed") {
+	fixture.Eventually(t, func() error {
+		if out, _ := admin.cli(t).TryKith("flows", "--denied", "--pod", oldPod); !strings.Contains(out, "names/closed") {
 			return fmt.Errorf("no denial yet:\n%s", out)
 		}
 		return nil
@@ -64,28 +64,28 @@ func TestAllCommandsAcceptTheSameNames(t *testing.T) {
 	awaitFollowed(oldPod)
 
 	pair := []string{"-n", "names", "--from", "deploy/web", "--to", "svc/db"}
-	checkContains(t, admin.runKith(t, 1, "why", "-n", "names", "deploy/web", "svc/db:80"), "names/closed")
-	checkContains(t, tenant.runKith(t, 0, "policy", "check", "--from", "deploy/web", "--to", "svc/db", "--port", "80"), "deny: names/"+oldPod, "8080/TCP")
-	checkContains(t, admin.runKith(t, 0, append([]string{"flows", "--denied", "--last", "1"}, pair...)...), oldPod, "names/closed")
-	checkContains(t, admin.runKith(t, 0, append([]string{"flows", "top"}, pair...)...), "names/Deployment/web")
-	checkContains(t, admin.runKith(t, 0, "flows", "-A", "-l", "app=web", "--to", "svc/db", "--last", "1"), oldPod)
-	checkContains(t, admin.runKith(t, 0, "policy", "suggest", "--allow-gaps", "--rare", "--egress", "-n", "names", "deploy/web"), "app: web")
-	checkContains(t, tenant.runKith(t, 0, "policy", "matrix", "--from", "deploy/web", "--to", "svc/db", "--ports", "8080", "-o", "list"), oldPod+" names/store 8080/TCP deny")
-	checkContains(t, tenant.runKith(t, 0, "__complete", "flows", "--to", "svc/"), "svc/db")
+	fixture.CheckContains(t, admin.cli(t).RunKith(1, "why", "-n", "names", "deploy/web", "svc/db:80"), "names/closed")
+	fixture.CheckContains(t, tenant.cli(t).RunKith(0, "policy", "check", "--from", "deploy/web", "--to", "svc/db", "--port", "80"), "deny: names/"+oldPod, "8080/TCP")
+	fixture.CheckContains(t, admin.cli(t).RunKith(0, append([]string{"flows", "--denied", "--last", "1"}, pair...)...), oldPod, "names/closed")
+	fixture.CheckContains(t, admin.cli(t).RunKith(0, append([]string{"flows", "top"}, pair...)...), "names/Deployment/web")
+	fixture.CheckContains(t, admin.cli(t).RunKith(0, "flows", "-A", "-l", "app=web", "--to", "svc/db", "--last", "1"), oldPod)
+	fixture.CheckContains(t, admin.cli(t).RunKith(0, "policy", "suggest", "--allow-gaps", "--rare", "--egress", "-n", "names", "deploy/web"), "app: web")
+	fixture.CheckContains(t, tenant.cli(t).RunKith(0, "policy", "matrix", "--from", "deploy/web", "--to", "svc/db", "--ports", "8080", "-o", "list"), oldPod+" names/store 8080/TCP deny")
+	fixture.CheckContains(t, tenant.cli(t).RunKith(0, "__complete", "flows", "--to", "svc/"), "svc/db")
 	for _, args := range []string{
 		"why names/deploy/wbe names/svc/db", "flows --from names/deploy/wbe", "flows top -n names --workload deploy/wbe",
 		"policy check --from names/deploy/wbe --to names/svc/db --port 80", "policy suggest names/deploy/wbe",
 	} {
-		checkContains(t, admin.runKith(t, 2, strings.Fields(args)...), "did you mean names/deploy/web?")
+		fixture.CheckContains(t, admin.cli(t).RunKith(2, strings.Fields(args)...), "did you mean names/deploy/web?")
 	}
-	checkContains(t, admin.runKith(t, 2, "flows", "-n", "nmaes"), "did you mean names?")
-	checkContains(t, tenant.runKith(t, 2, "policy", "check", "--from", "deploy/web", "--to", "kube-system/deploy/coredns", "--port", "53"), "missing RBAC permission")
+	fixture.CheckContains(t, admin.cli(t).RunKith(2, "flows", "-n", "nmaes"), "did you mean names?")
+	fixture.CheckContains(t, tenant.cli(t).RunKith(2, "policy", "check", "--from", "deploy/web", "--to", "kube-system/deploy/coredns", "--port", "53"), "missing RBAC permission")
 
 	kubectl(t, "-n", "names", "rollout", "restart", "deployment/web")
-	kubectl(t, "-n", "names", "wait", "--for=delete", "pod/"+oldPod, fmt.Sprint("--timeout=", waitTimeout))
+	kubectl(t, "-n", "names", "wait", "--for=delete", "pod/"+oldPod, fmt.Sprint("--timeout=", fixture.WaitTimeout))
 	awaitFollowed(kubectl(t, "-n", "names", "get", "pods", "-l", "app=web", "-o", "jsonpath={.items[0].metadata.name}"))
-	checkContains(t, admin.runKith(t, 0, "flows", "--pod", "names/"+oldPod, "--last", "1"), oldPod)
-	checkContains(t, admin.runKith(t, 0, "flows", "--pod", "names/"+oldPod, "--port", "1"), "No matching flows")
+	fixture.CheckContains(t, admin.cli(t).RunKith(0, "flows", "--pod", "names/"+oldPod, "--last", "1"), oldPod)
+	fixture.CheckContains(t, admin.cli(t).RunKith(0, "flows", "--pod", "names/"+oldPod, "--port", "1"), "No matching flows")
 	if out := followed(); strings.Contains(out, "web-other") {
 		t.Errorf("deploy/web matched the pod web-other:\n%s", out)
 	}
@@ -97,7 +97,7 @@ func followFlows(t *testing.T, args ...string) func() string {
 	file, err := os.Create(filepath.Join(t.TempDir(), "flows"))
 	fixture.Must(t, err)
 	defer file.Close()
-	cmd := clusterAdmin().kithCommand(t, append([]string{"flows", "-f"}, args...)...)
+	cmd := clusterAdmin().cli(t).KithCommand(append([]string{"flows", "-f"}, args...)...)
 	cmd.Stdout, cmd.Stderr = file, file
 	fixture.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context kills it

@@ -57,11 +57,11 @@ func TestDryRunReportsWhatADomainRuleOrACrashWouldHide(t *testing.T) {
 	address, node := serveExternalDomains(t, "cached.example.com")["cached.example.com"], shared.Members[1].Name
 	createNamespace(t, "risks")
 	viewer := namespaceUser(t, "risks", "view")
-	apply(t, fmt.Sprintf(cachingClient, artifacts.BusyboxImage, node, address, externalEchoPort, externalHTTPPort))
+	shared.For(t).MustApply(fmt.Sprintf(cachingClient, artifacts.BusyboxImage, node, address, externalEchoPort, externalHTTPPort))
 	awaitPods(t, "risks")
 	awaitHistory := func(condition string, met func(storedHistory) bool) {
 		t.Helper()
-		fixture.Poller{Timeout: waitTimeout, Interval: 3 * time.Second}.Await(t, condition, func() error {
+		fixture.Poller{Timeout: fixture.WaitTimeout, Interval: 3 * time.Second}.Await(t, condition, func() error {
 			var h storedHistory
 			text, err := viewer.kubectl(t, "get", "traffichistory", "kith", "-o", "json")
 			if err == nil && (json.Unmarshal([]byte(text), &h) != nil || !met(h)) {
@@ -76,21 +76,21 @@ func TestDryRunReportsWhatADomainRuleOrACrashWouldHide(t *testing.T) {
 	}
 	awaitEntry("the lasting connection", func(e storedEntry) bool { return e.Port == externalEchoPort })
 
-	apply(t, fmt.Sprintf(cachedDomainPolicy, "audit"))
+	shared.For(t).MustApply(fmt.Sprintf(cachedDomainPolicy, "audit"))
 	awaitEntry("a long-lived connection", func(e storedEntry) bool { return e.Port == externalEchoPort && e.LongLived })
 	kubectl(t, "-n", "risks", "exec", "client", "--", "busybox", "touch", "/resolve")
 	awaitEntry("a connection after the answer expired", func(e storedEntry) bool { return e.DomainExpired })
 
 	enforced := filepath.Join(t.TempDir(), "policy.yaml")
 	fixture.Must(t, os.WriteFile(enforced, fmt.Appendf(nil, cachedDomainPolicy, "enforce"), 0o600))
-	out := viewer.runKith(t, 1, "policy", "dry-run", "-f", enforced)
-	checkContains(t, out, fmt.Sprintf("cached.example.com (after the DNS answer expired) %d/TCP", externalHTTPPort), fmt.Sprintf(" %d/TCP", externalEchoPort))
+	out := viewer.cli(t).RunKith(1, "policy", "dry-run", "-f", enforced)
+	fixture.CheckContains(t, out, fmt.Sprintf("cached.example.com (after the DNS answer expired) %d/TCP", externalHTTPPort), fmt.Sprintf(" %d/TCP", externalEchoPort))
 
 	killed := time.Now()
 	fixture.Must(t, shared.Kill(node, "kith-agent"))
 	awaitHistory("a gap for the crash", func(h storedHistory) bool { return h.hasGap(node, "AgentCrashed", killed.Add(-time.Second)) })
-	if out, _ := viewer.tryKith(t, "policy", "dry-run", "-f", enforced); !strings.Contains(out, "Flow records are incomplete: risks on "+node) {
+	if out, _ := viewer.cli(t).TryKith("policy", "dry-run", "-f", enforced); !strings.Contains(out, "Flow records are incomplete: risks on "+node) {
 		t.Errorf("got no significant gap after the crash:\n%s", out)
 	}
-	kubectl(t, "-n", "kith-system", "rollout", "status", "daemonset/kith", fmt.Sprint("--timeout=", waitTimeout))
+	kubectl(t, "-n", "kith-system", "rollout", "status", "daemonset/kith", fmt.Sprint("--timeout=", fixture.WaitTimeout))
 }

@@ -111,27 +111,27 @@ func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 	tu.awaitHistoryVerified(t, time.Now())
 	kubectl(t, "-n", "orders", "exec", "deployment/web", "--", "busybox", "rm", "/skip-domain")
 	awaitTutorialRequests(t)
-	checkContains(t, tu.run(t, 2), "Source: the traffic history, covering", "pay.example.com:8080")
+	fixture.CheckContains(t, tu.run(t, 2), "Source: the traffic history, covering", "pay.example.com:8080")
 	checkAgentsAloneReportRestart(t)
 
 	tu.run(t, 3)
 	suggested, err := os.ReadFile(filepath.Join(tu.dir, "policies", "allow.yaml"))
 	fixture.Must(t, err)
 	t.Logf("allow.yaml:\n%s", suggested)
-	checkContains(t, string(suggested), "kith.network/peer: api-server", "kith.network/domain: pay.example.com", "port: 5432")
+	fixture.CheckContains(t, string(suggested), "kith.network/peer: api-server", "kith.network/domain: pay.example.com", "port: 5432")
 	if strings.Contains(string(suggested), "ipBlock") {
 		t.Error("the policies contain an IP")
 	}
-	denyOnly := namespaceUser(t, "orders", "view").runKith(t, 1, "policy", "dry-run", "-f", filepath.Join(tu.dir, "policies", "default-deny.yaml"))
-	checkContains(t, denyOnly, "Would be denied:", "orders/web → orders-data/db 5432/TCP", "orders/web → pay.example.com 8080/TCP")
-	checkContains(t, tu.run(t, 4), "No recorded connection is affected.", "Minor gap: orders on", "Not checked, for lack of permission")
+	denyOnly := namespaceUser(t, "orders", "view").cli(t).RunKith(1, "policy", "dry-run", "-f", filepath.Join(tu.dir, "policies", "default-deny.yaml"))
+	fixture.CheckContains(t, denyOnly, "Would be denied:", "orders/web → orders-data/db 5432/TCP", "orders/web → pay.example.com 8080/TCP")
+	fixture.CheckContains(t, tu.run(t, 4), "No recorded connection is affected.", "Minor gap: orders on", "Not checked, for lack of permission")
 
 	tu.run(t, 5)
 	awaitTutorialDenial(t, "orders", "web", "http://tracker.example.com.:8080/")
 	awaitTutorialDenial(t, "orders", "frontend", fmt.Sprintf("http://%s:8080/", addresses["pay.example.com"]))
 	awaitTutorialDenial(t, "orders-data", "db", "http://web.orders/hostname")
 	tu.awaitTop(t, nil, "tracker.example.com:8080", "orders-data/Deployment/db")
-	checkContains(t, tu.run(t, 6), "PolicyDenied", "denied at ingress")
+	fixture.CheckContains(t, tu.run(t, 6), "PolicyDenied", "denied at ingress")
 	if failures := awaitTutorialRequests(t); failures != failuresAtStart {
 		t.Errorf("%d wanted requests failed:\n%s", failures-failuresAtStart, tutorialLogs(t))
 	}
@@ -142,15 +142,15 @@ func startTutorialApplication(t *testing.T) {
 	createNamespace(t, "orders")
 	createNamespace(t, "orders-data")
 	controlPlane, worker := shared.Members[0].Name, shared.Members[1].Name
-	apply(t, fmt.Sprintf(tutorialDatabase, artifacts.BusyboxImage, controlPlane))
+	shared.For(t).MustApply(fmt.Sprintf(tutorialDatabase, artifacts.BusyboxImage, controlPlane))
 	awaitPods(t, "orders-data")
-	apply(t, fmt.Sprintf(tutorialApplication, artifacts.BusyboxImage, controlPlane, worker))
-	kubectl(t, "-n", "orders", "wait", "--for=condition=Available", "deployments", "--all", fmt.Sprint("--timeout=", waitTimeout))
+	shared.For(t).MustApply(fmt.Sprintf(tutorialApplication, artifacts.BusyboxImage, controlPlane, worker))
+	kubectl(t, "-n", "orders", "wait", "--for=condition=Available", "deployments", "--all", fmt.Sprint("--timeout=", fixture.WaitTimeout))
 }
 
 func readTutorialSteps(t *testing.T) map[int]string {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join(shared.repoRoot, "docs", "policy", "tutorial.md"))
+	page, err := os.ReadFile(filepath.Join(shared.RepoRoot, "docs", "policy", "tutorial.md"))
 	fixture.Must(t, err)
 	steps, commandBlock := map[int]string{}, regexp.MustCompile("(?s)```sh\n(.*?)```")
 	for _, section := range strings.Split(string(page), "\n## ")[1:] {
@@ -173,7 +173,7 @@ func (tu tutorial) run(t *testing.T, step int) string {
 	const prelude = `code=0; kith() { "$KITH" --request-timeout=1m "$@" || code=$?; }; kubectl() { "$KUBECTL" "$@" || code=$?; }` + "\n"
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", prelude+tu.steps[step]+"exit $code")
 	cmd.Dir = tu.dir
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+tu.admin.kubeconfig, "KITH="+shared.cliPath, "KUBECTL="+shared.Set.Bin("kubectl"))
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+tu.admin.kubeconfig, "KITH="+shared.CLI.Path, "KUBECTL="+shared.Set.Bin("kubectl"))
 	out, err := cmd.CombinedOutput()
 	t.Logf("step %d:\n%s", step, out)
 	if err != nil {
@@ -186,8 +186,8 @@ func (tu tutorial) run(t *testing.T, step int) string {
 // awaitTop waits until the output of `kith flows top` contains all the texts.
 func (tu tutorial) awaitTop(t *testing.T, flags []string, texts ...string) {
 	t.Helper()
-	fixture.Poller{Timeout: waitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
-		out, _ := tu.admin.tryKith(t, append([]string{"flows", "top", "--limit", "0"}, flags...)...)
+	fixture.Poller{Timeout: fixture.WaitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
+		out, _ := tu.admin.cli(t).TryKith(append([]string{"flows", "top", "--limit", "0"}, flags...)...)
 		for _, text := range texts {
 			if !strings.Contains(out, text) {
 				return fmt.Errorf("%q is missing from:\n%s", text, out)
@@ -200,7 +200,7 @@ func (tu tutorial) awaitTop(t *testing.T, flags []string, texts ...string) {
 func (tu tutorial) awaitHistoryVerified(t *testing.T, until time.Time) {
 	t.Helper()
 	const checkInterval = 5 * time.Minute
-	fixture.Poller{Timeout: checkInterval + waitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
+	fixture.Poller{Timeout: checkInterval + fixture.WaitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
 		text, err := tu.admin.kubectl(t, "get", "traffichistory", "kith", "-o", "jsonpath={.completeUntil}")
 		if verified, _ := time.Parse(time.RFC3339, strings.TrimSpace(text)); err == nil && !verified.After(until) {
 			err = fmt.Errorf("the history is verified until %q, want after %s", text, until)
@@ -214,17 +214,17 @@ func (tu tutorial) awaitHistoryVerified(t *testing.T, until time.Time) {
 func checkAgentsAloneReportRestart(t *testing.T) {
 	t.Helper()
 	const gap = "so earlier connections of orders/web are missing"
-	out, suggestCode := clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress", "--source", "agents")
-	checkContains(t, out, "port: 5432", gap)
-	out, dryRunCode := clusterAdmin().tryKith(t, "policy", "dry-run", "--delete", "orders/record-domains", "--source", "agents")
-	checkContains(t, out, gap)
+	out, suggestCode := clusterAdmin().cli(t).TryKith("policy", "suggest", "orders/web", "--egress", "--source", "agents")
+	fixture.CheckContains(t, out, "port: 5432", gap)
+	out, dryRunCode := clusterAdmin().cli(t).TryKith("policy", "dry-run", "--delete", "orders/record-domains", "--source", "agents")
+	fixture.CheckContains(t, out, gap)
 	if suggestCode != 1 || dryRunCode != 2 {
 		t.Errorf("got exit codes %d from suggest and %d from dry-run, want 1 and 2", suggestCode, dryRunCode)
 	}
-	out, _ = clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress", "--source", "agents", "--since", "1s")
-	checkContains(t, out, "port: 5432")
-	out, _ = clusterAdmin().tryKith(t, "policy", "suggest", "orders/web", "--egress")
-	checkContains(t, out, "port: 5432", "Source: the traffic history and the agents' recent records")
+	out, _ = clusterAdmin().cli(t).TryKith("policy", "suggest", "orders/web", "--egress", "--source", "agents", "--since", "1s")
+	fixture.CheckContains(t, out, "port: 5432")
+	out, _ = clusterAdmin().cli(t).TryKith("policy", "suggest", "orders/web", "--egress")
+	fixture.CheckContains(t, out, "port: 5432", "Source: the traffic history and the agents' recent records")
 }
 
 func tutorialLogs(t *testing.T) string {
@@ -240,7 +240,7 @@ func awaitTutorialRequests(t *testing.T) (failures int) {
 		return tutorialLogs(t) + kubectl(t, "-n", "orders-data", "exec", "deployment/db", "--", "cat", "/received")
 	}
 	before := progress()
-	fixture.Poller{Timeout: waitTimeout, Interval: 2 * time.Second}.Require(t, func() error {
+	fixture.Poller{Timeout: fixture.WaitTimeout, Interval: 2 * time.Second}.Require(t, func() error {
 		now := progress()
 		for _, success := range []string{"ok api", "ok domain", "ok web", "query"} {
 			if strings.Count(now, success) < strings.Count(before, success)+2 {
@@ -256,7 +256,7 @@ func awaitTutorialRequests(t *testing.T) (failures int) {
 // awaitTutorialDenial waits until a request from a Deployment's pod times out.
 func awaitTutorialDenial(t *testing.T, namespace, deployment, url string) {
 	t.Helper()
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		const terminated = "143"
 		out := kubectl(t, "-n", namespace, "exec", "deployment/"+deployment, "--", "sh", "-c", "timeout 5 wget -qO /dev/null "+url+"; echo $?")
 		if !strings.Contains(out, terminated) {

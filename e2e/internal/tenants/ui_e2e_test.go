@@ -33,7 +33,7 @@ spec: {nodeName: %[2]s, terminationGracePeriodSeconds: 1, containers: [{name: ma
 
 func TestUIShowsHistoryToViewerOfOneNamespace(t *testing.T) {
 	createNamespace(t, "ui")
-	apply(t, fmt.Sprintf(uiManifest, artifacts.AgnhostImage, shared.Members[1].Name, shared.Members[0].Name))
+	shared.For(t).MustApply(fmt.Sprintf(uiManifest, artifacts.AgnhostImage, shared.Members[1].Name, shared.Members[0].Name))
 	url := serveUI(t, namespaceUser(t, "ui", "view"))
 	awaitPods(t, "ui")
 	serverIP := kubectl(t, "-n", "ui", "get", "pod", "db", "-o", "jsonpath={.status.podIP}")
@@ -43,7 +43,7 @@ func TestUIShowsHistoryToViewerOfOneNamespace(t *testing.T) {
 		Port      int
 	}
 	type entry struct{ Source, Destination peer }
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		if _, err := shared.Kubectl(t.Context(), "-n", "ui", "exec", "web", "--",
 			"sh", "-c", `nc -z -w 2 $0 8080 && nc -z -w 2 $KUBERNETES_SERVICE_HOST 443`, serverIP); err != nil {
 			return err
@@ -68,16 +68,16 @@ func TestUIShowsHistoryToViewerOfOneNamespace(t *testing.T) {
 		"why?from=ui/Pod/web&to=ui/Pod/db:8080/TCP": {"Not checked"},
 		"suggest?workload=ui/Pod/db&end=ingress":    {"history"},
 	} {
-		checkContains(t, requestUI(t, http.MethodGet, url+path, ""), want...)
+		fixture.CheckContains(t, requestUI(t, http.MethodGet, url+path, ""), want...)
 	}
 	const defaultDeny = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: deny}\nspec: {podSelector: {}, policyTypes: [Ingress, Egress]}"
-	checkContains(t, requestUI(t, http.MethodPost, url+"rehearse", defaultDeny), `"title":"Would be denied"`, "8080/TCP", "traffic history")
+	fixture.CheckContains(t, requestUI(t, http.MethodPost, url+"rehearse", defaultDeny), `"title":"Would be denied"`, "8080/TCP", "traffic history")
 }
 
 // serveUI runs `kith ui` as u until the test ends, and returns its URL.
 func serveUI(t *testing.T, u user) string {
 	t.Helper()
-	cmd := u.kithCommand(t, "ui")
+	cmd := u.cli(t).KithCommand("ui")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	fixture.Must(t, err)

@@ -1,9 +1,8 @@
 // Package upgrade tests installation, upgrade, rollback and uninstallation with real earlier builds of Kith.
 //
-// The earlier builds come from the Git history. Helm and the oldest supported API server come from conda-forge, and the
-// tests install them with micromamba. The log shows the longest traffic gap of each rollout.
-// TestUpgradeKeepsConnectionsAndPolicies runs one scenario by default, and every combination of release and installer
-// with KITH_UPGRADES=all.
+// The earlier builds come from the Git history. The log shows the longest traffic gap of each rollout. By default the
+// tests upgrade from the latest release's manifest. KITH_SCALE=full adds every combination of release and installer,
+// and the oldest supported API server. It needs micromamba, because Helm and that server come from conda-forge.
 //
 // Checks of the rendered chart that need no API server are in deploy/test.
 package upgrade

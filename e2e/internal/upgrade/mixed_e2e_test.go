@@ -50,9 +50,9 @@ func (s *upgradeScenario) upgradeOneNode(t *testing.T, node cluster.Node) {
 		t.Fatalf("got %d matches for the agents' update strategy in the manifest, want 1", n)
 	}
 	s.kubectl.apply(t, strings.Replace(string(manifest), rolling, "type: OnDelete\n    rollingUpdate:\n", 1))
-	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", "--timeout="+waitTimeout.String())
+	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", "--timeout="+fixture.WaitTimeout.String())
 	generation := s.kubectl.run(t, "-n", "kith-system", "get", "daemonset/kith", "-o", "jsonpath={.metadata.generation}")
-	s.kubectl.run(t, "-n", "kith-system", "wait", "daemonset/kith", "--for=jsonpath={.status.observedGeneration}="+generation, "--timeout="+waitTimeout.String())
+	s.kubectl.run(t, "-n", "kith-system", "wait", "daemonset/kith", "--for=jsonpath={.status.observedGeneration}="+generation, "--timeout="+fixture.WaitTimeout.String())
 	s.kubectl.run(t, "-n", "kith-system", "delete", s.agentPod(t, node))
 }
 
@@ -62,7 +62,7 @@ func (s *upgradeScenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 	_, err := s.runCLI(t, initiator, "mesh", "rotate", "--local")
 	fixture.Must(t, err)
 	for _, node := range s.Members {
-		eventually(t, func() error {
+		fixture.Eventually(t, func() error {
 			if got := s.awaitHealthyStatus(t, node).Keys; got.Settled < want {
 				return fmt.Errorf("rotation from %s: got keys %+v on %s, want generation %d settled", initiator.Name, got, node.Name, want)
 			}
@@ -74,7 +74,7 @@ func (s *upgradeScenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 // awaitHealthyStatus waits until a node's agent is ready and reports no error, and returns its status.
 func (s *upgradeScenario) awaitHealthyStatus(t *testing.T, node cluster.Node) (status fixture.AgentStatus) {
 	t.Helper()
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		out, err := s.runCLI(t, node, "status", "--local", "-o", "json")
 		if err != nil {
 			return err

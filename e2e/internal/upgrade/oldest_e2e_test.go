@@ -29,7 +29,8 @@ spec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: De
 // TestKithInstallsOnOldestSupportedKubernetes installs, upgrades and uninstalls Kith on the oldest supported API
 // server, without any nodes.
 func TestKithInstallsOnOldestSupportedKubernetes(t *testing.T) {
-	kubectl := startAPIServer(t)
+	fixture.SkipUnlessFull(t, "needs Helm and an old API server from conda-forge")
+	kubectl := startOldestAPIServer(t)
 	kubectl.run(t, "apply", "-f", "deploy/kith.yaml")
 	kubectl.apply(t, networksPolicy)
 	checkPolicy := kubectl.snapshotObjects(t, networksPolicy)
@@ -46,7 +47,7 @@ func TestKithInstallsOnOldestSupportedKubernetes(t *testing.T) {
 	_, err := kubectl.tryRun(t, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"kith-system"}}`,
 		"replace", "--raw", "/api/v1/namespaces/kith-system/finalize", "-f", "-")
 	fixture.Must(t, err)
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		_, err := kubectl.tryRun(t, "", "delete", "crd", clusterPolicyCRD)
 		return err
 	})
@@ -70,7 +71,7 @@ func TestKithInstallsOnOldestSupportedKubernetes(t *testing.T) {
 func testAdmission(t *testing.T, kubectl clusterTool) {
 	const agent = "--as=system:serviceaccount:kith-system:kith"
 	kubectl.apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: n1}\n")
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		return kubectl.expectRejection(t, "only create the Secret", "", agent, "-n", "kith-system", "create", "secret", "generic", "other", "--dry-run=server")
 	})
 	kubectl.run(t, agent, "-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x", "--dry-run=server")
@@ -83,7 +84,7 @@ func testAdmission(t *testing.T, kubectl clusterTool) {
 
 func testPolicyReader(t *testing.T, kubectl clusterTool) {
 	kubectl.run(t, "create", "clusterrolebinding", "reader", "--clusterrole=kith-policy-reader", "--user=reader")
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		_, err := kubectl.tryRun(t, "", "--as=reader", "get", "-A", "namespaces,nodes,pods,services,endpointslices,networkpolicies,"+clusterPolicyCRD)
 		return err
 	})
@@ -119,13 +120,26 @@ func testFirstHelmRelease(t *testing.T, kubectl clusterTool) {
 	check()
 }
 
-// startAPIServer runs etcd and the API server on the loopback address until the test ends.
-func startAPIServer(t *testing.T) clusterTool {
+func startOldestAPIServer(t *testing.T) clusterTool {
 	t.Helper()
-	store, server := condaProgram(t, etcdPackage, "etcd"), condaProgram(t, oldestKubernetesPackage, "kube-apiserver")
+	return startAPIServer(t, condaProgram(t, etcdPackage, "etcd"), condaProgram(t, oldestKubernetesPackage, "kube-apiserver"), condaProgram(t, oldestKubectlPackage, "kubectl"))
+}
+
+// startCurrentAPIServer runs the API server of the test clusters, which needs nothing from conda-forge.
+func startCurrentAPIServer(t *testing.T) clusterTool {
+	t.Helper()
+	set, err := fixture.NewBuilder(t).Cluster(t.Context(), artifacts.Demo)
+	fixture.Must(t, err)
+	return startAPIServer(t, set.Bin("etcd"), set.Bin("kube-apiserver"), set.Bin("kubectl"))
+}
+
+// startAPIServer runs etcd and the API server on the loopback address until the test ends. Its arguments are the paths
+// of etcd, kube-apiserver and kubectl.
+func startAPIServer(t *testing.T, store, server, client string) clusterTool {
+	t.Helper()
 	dir, token := t.TempDir(), rand.Text()
 	port := testport.Reserve(t).Port()
-	kubectl := clusterTool{condaProgram(t, oldestKubectlPackage, "kubectl"), filepath.Join(dir, "kubeconfig")}
+	kubectl := clusterTool{client, filepath.Join(dir, "kubeconfig")}
 	fixture.Must(t, os.WriteFile(kubectl.kubeconfig, fmt.Appendf(nil, `
 clusters: [{name: test, cluster: {server: "https://127.0.0.1:%d", certificate-authority: apiserver.crt}}]
 users: [{name: test, user: {token: %q}}]
@@ -140,7 +154,7 @@ current-context: test
 		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/16",
 		"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file=apiserver.key",
 		"--service-account-signing-key-file=apiserver.key")
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		_, err := kubectl.tryRun(t, "", "get", "--raw", "/readyz")
 		return err
 	})

@@ -30,12 +30,20 @@ func kithObject(name, spec string, topLevelLines ...string) string {
 }
 
 func TestAPIServerGuardsAgainstMistakes(t *testing.T) {
+	t.Run("current", func(t *testing.T) { testGuards(t, startCurrentAPIServer(t)) })
+	t.Run("oldest", func(t *testing.T) {
+		fixture.SkipUnlessFull(t, "needs an old API server from conda-forge")
+		testGuards(t, startOldestAPIServer(t))
+	})
+}
+
+func testGuards(t *testing.T, kubectl clusterTool) {
 	root, err := artifacts.RepoRoot()
 	fixture.Must(t, err)
-	s := guardedServer{startAPIServer(t), root, filepath.Join(cmp.Or(os.Getenv("KITH_E2E_BUILD"), filepath.Join(root, "deploy")), "kith.yaml")}
+	s := guardedServer{kubectl, root, filepath.Join(cmp.Or(os.Getenv("KITH_E2E_BUILD"), filepath.Join(root, "deploy")), "kith.yaml")}
 	s.expect(t, accepted, "create -f "+s.manifest, "")
 	// The API server loads admission policies asynchronously.
-	s.await(t, warned("has no value"), "apply --dry-run=server -f -", nullLabelPolicy)
+	s.awaitOutcome(t, warned("has no value"), "apply --dry-run=server -f -", nullLabelPolicy)
 	t.Run("null values are refused", s.testNullValues)
 	t.Run("widening causes a warning", s.testWidening)
 	t.Run("emptying a field of a policy causes a warning", s.testEmptiedPolicies)
@@ -48,7 +56,7 @@ func TestAPIServerGuardsAgainstMistakes(t *testing.T) {
 }
 
 func (s guardedServer) testNullValues(t *testing.T) {
-	s.await(t, accepted, "apply -f -", kithObject("old", `nodeSelector: {matchLabels: {a: ""}}`)+kithObject("old", "subject: {namespaces: {matchLabels: {a: b}}}"))
+	s.awaitOutcome(t, accepted, "apply -f -", kithObject("old", `nodeSelector: {matchLabels: {a: ""}}`)+kithObject("old", "subject: {namespaces: {matchLabels: {a: b}}}"))
 	for _, spec := range []string{
 		"nodeSelector: {matchLabels: {a: }}",
 		"nodeSelector: {matchLabels: }",
@@ -104,7 +112,7 @@ func (s guardedServer) testEmptiedPolicies(t *testing.T) {
 func (s guardedServer) testDroppedSettings(t *testing.T) {
 	const patch = "patch -n kith-system configmap kith --patch-file=/dev/stdin"
 	s.expect(t, accepted, patch, `data: {kith.yaml: "encryptNodes: true\npolicy:\n  tenantAudit: false"}`)
-	s.await(t, warned("omits encryptNodes"), patch+" --dry-run=server", `data: {kith.yaml: "# encryptNodes: false"}`)
+	s.awaitOutcome(t, warned("omits encryptNodes"), patch+" --dry-run=server", `data: {kith.yaml: "# encryptNodes: false"}`)
 	s.expect(t, warned("omits tenantAudit"), patch+" --dry-run=server", `data: {kith.yaml: "encryptNodes: true"}`)
 	s.expect(t, accepted, patch, `data: {kith.yaml: "{encryptNodes: false, policy: {tenantAudit: true}}"}`)
 }
@@ -134,6 +142,7 @@ func (s guardedServer) testExplicit(t *testing.T) {
 }
 
 func (s guardedServer) testHelm(t *testing.T) {
+	fixture.SkipUnlessFull(t, "needs Helm")
 	chart := t.TempDir()
 	fixture.Must(t, os.Mkdir(filepath.Join(chart, "templates"), 0o755))
 	fixture.Must(t, os.WriteFile(filepath.Join(chart, "Chart.yaml"), []byte("apiVersion: v2\nname: web\nversion: 1.0.0"), 0o644))
@@ -161,14 +170,14 @@ func (s guardedServer) testLargestObject(t *testing.T) {
 
 func (s guardedServer) testDowngrade(t *testing.T) {
 	const relabel = "label --dry-run=server --overwrite -n kith-system daemonset/kith app.kubernetes.io/version="
-	s.await(t, refused("would not enforce"), relabel+"v0.2.0", "")
+	s.awaitOutcome(t, refused("would not enforce"), relabel+"v0.2.0", "")
 	s.expect(t, accepted, relabel+"v0.20.0", "")
 	s.expect(t, accepted, "delete nodefirewalls --all --wait=false", "")
-	s.await(t, refused("would not enforce EgressGateway"), relabel+"v0.2.0", "")
+	s.awaitOutcome(t, refused("would not enforce EgressGateway"), relabel+"v0.2.0", "")
 	s.expect(t, accepted, "delete egressgateways --all --wait=false", "")
-	s.await(t, accepted, relabel+"v0.2.0", "")
+	s.awaitOutcome(t, accepted, relabel+"v0.2.0", "")
 	s.expect(t, accepted, "create -f -", kithObject("web", "nodeSelector: {}"))
-	s.await(t, refused("would not enforce NodeFirewall web"), relabel+"v0.1.0", "")
+	s.awaitOutcome(t, refused("would not enforce NodeFirewall web"), relabel+"v0.1.0", "")
 }
 
 func (s guardedServer) testCRDs(t *testing.T) {
@@ -185,7 +194,7 @@ func (s guardedServer) testCRDs(t *testing.T) {
 	s.expect(t, accepted, "label -n kith-system daemonset/kith updated=without-the-crd", "")
 	s.expect(t, kept, "delete --ignore-not-found --wait=false -f "+s.manifest, "")
 	s.expect(t, accepted, "get nodefirewall web", "")
-	s.await(t, accepted, "delete --ignore-not-found crd "+strings.Join(all, " "), "")
+	s.awaitOutcome(t, accepted, "delete --ignore-not-found crd "+strings.Join(all, " "), "")
 }
 
 // guardedServer is an API server with Kith's manifest, and without controllers.
@@ -226,7 +235,7 @@ func (s guardedServer) expect(t *testing.T, want outcome, args, stdin string) {
 	}
 }
 
-func (s guardedServer) await(t *testing.T, want outcome, args, stdin string) {
+func (s guardedServer) awaitOutcome(t *testing.T, want outcome, args, stdin string) {
 	t.Helper()
 	poller := fixture.Poller{Timeout: 2 * time.Minute, Interval: time.Second}
 	if err := poller.Until(t.Context(), func() error { return s.check(t, want, args, stdin) }); err != nil {

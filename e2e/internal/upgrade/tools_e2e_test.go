@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/internal/fixture"
@@ -24,41 +23,15 @@ const (
 	etcdPackage             = "etcd=3.4.16"
 )
 
-const (
-	chartDir    = "deploy/helm/kith"
-	waitTimeout = 3 * time.Minute
-)
-
-func eventually(t *testing.T, check func() error) {
-	t.Helper()
-	fixture.Poller{Timeout: waitTimeout, Interval: 250 * time.Millisecond}.Require(t, check)
-}
-
-func newBuilder(t *testing.T) *artifacts.Builder {
-	t.Helper()
-	builder, err := artifacts.New(os.Stderr)
-	fixture.Must(t, err)
-	return builder
-}
+const chartDir = "deploy/helm/kith"
 
 // condaProgram returns the path of a program from a conda-forge package. It installs the package into the artifacts
 // cache on first use.
 func condaProgram(t *testing.T, spec, program string) string {
 	t.Helper()
-	prefix := filepath.Join(newBuilder(t).Cache, "conda", strings.ReplaceAll(spec, "=", "-"))
-	complete := filepath.Join(prefix, ".complete")
-	if _, err := os.Stat(complete); err != nil {
-		if _, err := exec.LookPath("micromamba"); err != nil {
-			t.Fatalf("this test installs %s from conda-forge: install micromamba and add it to PATH", spec)
-		}
-		fixture.Must(t, os.RemoveAll(prefix))
-		create := exec.CommandContext(t.Context(), "micromamba", "create", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge", spec)
-		if out, err := create.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", create, err, out)
-		}
-		fixture.Must(t, os.WriteFile(complete, nil, 0o644))
-	}
-	return filepath.Join(prefix, "bin", program)
+	path, err := fixture.NewBuilder(t).CondaProgram(t.Context(), spec, program)
+	fixture.Must(t, err)
+	return path
 }
 
 // clusterTool is kubectl or Helm, configured for one cluster. It runs in the root of the checkout.
@@ -101,7 +74,7 @@ func (c clusterTool) expectRejection(t *testing.T, message, stdin string, args .
 // service account of a new namespace.
 func (c clusterTool) apply(t *testing.T, manifest string) {
 	t.Helper()
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		_, err := c.tryRun(t, manifest, "apply", "-f", "-")
 		return err
 	})
@@ -140,7 +113,7 @@ func (c clusterTool) checkUninstalled(t *testing.T) {
 func exportRelease(t *testing.T, r artifacts.Release) string {
 	t.Helper()
 	dir := t.TempDir()
-	fixture.Must(t, newBuilder(t).Export(t.Context(), r.Commit, dir, "deploy"))
+	fixture.Must(t, fixture.NewBuilder(t).Export(t.Context(), r.Commit, dir, "deploy"))
 	return dir
 }
 

@@ -88,8 +88,8 @@ func newTrafficGenerator(t *testing.T, c *cluster.Cluster, kubectl clusterTool) 
 // awaitPod waits until a pod is ready, and returns its network namespace.
 func (tr *trafficGenerator) awaitPod(t *testing.T, name string) (end *window.End) {
 	t.Helper()
-	eventually(t, func() error {
-		ip := tr.kubectl.run(t, "wait", "pod/"+name, "--for=condition=Ready", "--timeout="+waitTimeout.String(), "-o", "jsonpath={.status.podIP}")
+	fixture.Eventually(t, func() error {
+		ip := tr.kubectl.run(t, "wait", "pod/"+name, "--for=condition=Ready", "--timeout="+fixture.WaitTimeout.String(), "-o", "jsonpath={.status.podIP}")
 		e, ok := tr.podsByIP.Load(strings.TrimSpace(ip))
 		if !ok {
 			return fmt.Errorf("pod %s: no network namespace has the IP %q", name, ip)
@@ -125,7 +125,7 @@ func (tr *trafficGenerator) startDeniedFlow(t *testing.T, from, to *window.End) 
 func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
 	t.Helper()
 	now := time.Now()
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		for _, f := range flows {
 			if !f.Count().LastSent.After(now) {
 				return fmt.Errorf("%s flow %s has stopped: %+v", protocol, f, f.Count())

@@ -4,8 +4,8 @@ package upgrade
 
 import (
 	"context"
+	"flag"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -18,19 +18,18 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
+var upgradesFlag = fixture.Flag(flag.String, "upgrades", "KITH_UPGRADES", fixture.ShortOrFull("", "all"), "all tests every release with every installer")
+
 // TestUpgradeKeepsConnectionsAndPolicies installs a release on two nodes, upgrades to the checkout and uninstalls,
 // under allowed and denied traffic. The upgrade from the latest release's manifest pauses halfway, to test nodes that
-// run different versions. With KITH_UPGRADES=all the test covers every release and installer, and also rolls back to
+// run different versions. With KITH_SCALE=full the test covers every release and installer, and also rolls back to
 // each release but the first.
 func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
-	mode := os.Getenv("KITH_UPGRADES")
+	mode := *upgradesFlag
 	if mode != "" && mode != "all" {
-		t.Fatalf("KITH_UPGRADES=%s: use all, or leave it unset", mode)
+		t.Fatalf("-upgrades=%s: use all, or leave it unset", mode)
 	}
-	if os.Geteuid() != 0 {
-		t.Fatal("this test creates network namespaces and mounts: run it as root")
-	}
-	image, err := newBuilder(t).Kith(t.Context())
+	image, err := fixture.NewBuilder(t).Kith(t.Context())
 	fixture.Must(t, err)
 	releases := artifacts.Releases()
 	for i, release := range releases {
@@ -80,20 +79,16 @@ type upgradeScenario struct {
 
 func newScenario(t *testing.T, release artifacts.Release, image string) *upgradeScenario {
 	t.Helper()
-	builder := newBuilder(t)
+	old, err := fixture.NewBuilder(t).ReleaseImage(t.Context(), release)
+	fixture.Must(t, err)
 	// Use the Demo artifact set, which has the fewest images to import.
-	t.Setenv(artifacts.DownloadsEnv, "off")
-	set, err := builder.Cluster(t.Context(), artifacts.Demo)
-	fixture.Must(t, err)
-	old, err := builder.ReleaseImage(t.Context(), release)
-	fixture.Must(t, err)
-	c := fixture.StartCluster(t, builder, set, cluster.Spec{Name: "upgrade", Nodes: 2, Stack: cluster.IPv4}).Cluster
+	c := fixture.Up(t, cluster.Spec{Name: fixture.ClusterName("upgrade"), Nodes: 2}, artifacts.Demo).Cluster
 	t.Cleanup(func() {
 		if t.Failed() {
 			logCluster(t, c)
 		}
 	})
-	s := &upgradeScenario{Cluster: c, kubectl: clusterTool{set.Bin("kubectl"), c.Kubeconfig()}}
+	s := &upgradeScenario{Cluster: c, kubectl: clusterTool{c.Set.Bin("kubectl"), c.Kubeconfig()}}
 	s.kubectl.run(t, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
 	fixture.Must(t, c.Load(t.Context(), old))
 	fixture.Must(t, c.Load(t.Context(), image))
@@ -123,7 +118,7 @@ func (s *upgradeScenario) install(t *testing.T, release artifacts.Release, helmP
 		namespace := helmInstall(t, helm, release)
 		return installerSteps{
 			upgrade: func() {
-				helm.run(t, "upgrade", "kith", chartDir, namespace, "--reuse-values", "-f", "build/values.yaml", "--timeout="+waitTimeout.String())
+				helm.run(t, "upgrade", "kith", chartDir, namespace, "--reuse-values", "-f", "build/values.yaml", "--timeout="+fixture.WaitTimeout.String())
 			},
 			rollback:  func() { helm.run(t, "rollback", "kith", namespace) },
 			uninstall: func() { helm.run(t, "uninstall", "kith", namespace) },
@@ -152,15 +147,15 @@ func (s *upgradeScenario) install(t *testing.T, release artifacts.Release, helmP
 
 func (s *upgradeScenario) waitRollout(t *testing.T) {
 	t.Helper()
-	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset", "--timeout="+waitTimeout.String())
+	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset", "--timeout="+fixture.WaitTimeout.String())
 }
 
 func (s *upgradeScenario) startWorkloads(t *testing.T) {
 	t.Helper()
 	s.kubectl.apply(t, userObjects)
 	s.waitRollout(t)
-	s.kubectl.run(t, "wait", "node", "--all", "--for=condition=Ready", "--timeout="+waitTimeout.String())
-	s.kubectl.run(t, "wait", clusterPolicyCRD+"/banned", "--for=condition=Enforced", "--timeout="+waitTimeout.String())
+	s.kubectl.run(t, "wait", "node", "--all", "--for=condition=Ready", "--timeout="+fixture.WaitTimeout.String())
+	s.kubectl.run(t, "wait", clusterPolicyCRD+"/banned", "--for=condition=Enforced", "--timeout="+fixture.WaitTimeout.String())
 	first, second := s.Members[0], s.Members[1]
 	pods := podManifest("app1", "app", first) + podManifest("app2", "app", second) +
 		podManifest("banned", "banned", first) + podManifest("unlisted", "unlisted", second)
@@ -256,7 +251,7 @@ func (s *upgradeScenario) checkRestart(t *testing.T) {
 func (s *upgradeScenario) checkUninstall(t *testing.T, command func()) {
 	t.Helper()
 	command()
-	eventually(t, func() error {
+	fixture.Eventually(t, func() error {
 		if pods := s.kubectl.run(t, "-n", "kith-system", "get", "pods", "-o", "name"); pods != "" {
 			return fmt.Errorf("pods remain after uninstalling:\n%s", pods)
 		}

@@ -1,0 +1,2 @@
+// Package uninstall tests each way to remove Kith, and changes of Kith's directories.
+package uninstall
