@@ -126,7 +126,8 @@ func (c testCluster) bootGuest() func(command string) string {
 			"etc/systemd/system/kith-boot.service": string(unit),
 			"etc/systemd/system/sender.service":    senderUnit,
 			"etc/sender.sh":                        fmt.Sprintf(senderScript, c.Members[0].Addresses[0]),
-			// Debian's unit flushes the ruleset. With the delay, it does so after any unit that does not wait for it.
+			// Debian's nftables.service flushes the ruleset. The delay makes that flush erase Kith's rules unless
+			// kith-boot.service is ordered after it.
 			"etc/systemd/system/nftables.service.d/slow.conf": "[Service]\nExecStartPre=/bin/sleep 10\n",
 		},
 	})

@@ -91,7 +91,7 @@ func (c *testCluster) setAddresses(operation string, node int, addresses []netip
 	for _, a := range addresses {
 		script := fmt.Sprintf("ip address %s %s/%d dev eth0", operation, a, a.BitLen())
 		if a.Is6() && operation == "add" {
-			script += " nodad preferred_lft 0" // not a source for the node's own traffic
+			script += " nodad preferred_lft 0" // deprecated, so that the node's own traffic does not use it
 		}
 		c.MustExec(c.NodeName(node), "sh", "-ec", script)
 	}
@@ -162,7 +162,7 @@ func requireSource(conn net.Conn, timeout time.Duration, want []netip.Addr) erro
 	return nil
 }
 
-// connect returns a connection to each IP of the external host, once it sees one of the wanted sources.
+// connect returns a connection to each IP of the external host, once that host sees one of the wanted sources.
 func (p testPod) connect(protocol string, port uint16, want []netip.Addr) (all []net.Conn) {
 	p.T.Helper()
 	for _, ip := range p.OutsideAddresses() {

@@ -129,8 +129,8 @@ func (c *flatCluster) checkNodePortAndPolicy() {
 	c.MustKubectl("delete", "networkpolicy", "selected")
 }
 
-// checkPathMTU makes the external host a router with a small MTU. It is not a destination, so the gateway must rewrite
-// the source of its ICMP errors.
+// checkPathMTU makes the external host a router with a small MTU. The router is not among the EgressGateway's
+// destinations, so the gateway must rewrite the source of the router's ICMP errors.
 func (c *flatCluster) checkPathMTU() {
 	const mtu = 1300
 	c.Must(c.Apply(c.T.Context(), gatewayYAML("far", `["198.51.100.7/32", "2001:db8:5::7/128"]`, c.nodes, c.permitted)))
@@ -221,7 +221,7 @@ func (c *flatCluster) restartAllAgents() {
 func (c *flatCluster) restartAgents() {
 	open := c.selected.connect("tcp", guardedPort, c.first)
 	c.Must(c.Signal(c.NodeName(firstGateway), "kith-agent", unix.SIGSTOP))
-	for range 12 { // longer than the tunnel probes need to notice
+	for range 12 { // longer than the tunnel probes need to notice the stopped agent
 		time.Sleep(time.Second)
 		c.requireOpen(open, c.first)
 	}
@@ -261,7 +261,7 @@ func (c *flatCluster) failOver() {
 	c.AwaitKith("status", 0)
 	c.requireOpen(open, c.second)
 
-	c.Must(c.Restart(c.NodeName(secondGateway))) // which also removes its addresses
+	c.Must(c.Restart(c.NodeName(secondGateway))) // the reboot also removes the node's egress addresses
 	start = time.Now()
 	c.selected.connect("tcp", guardedPort, c.first)
 	c.T.Logf("new connections work %s after the gateway was rebooted", time.Since(start))
@@ -323,7 +323,8 @@ func (c *flatCluster) removeObjects() {
 	}
 }
 
-// TestPodsBehindNATLeaveThroughAHub also turns on encryptNodes, and rotates the keys under an open connection.
+// TestPodsBehindNATLeaveThroughAHub makes a hub the gateway of the pods at every site, with encryptNodes on. It then
+// rotates the keys under an open connection.
 func TestPodsBehindNATLeaveThroughAHub(t *testing.T) {
 	const hub = 3
 	c := withExternalServers(fixture.Start(t, cluster.Spec{Name: "egnat", Nodes: 4, Topology: cluster.Sites, Stack: cluster.IPv4}), "encryptNodes: true")

@@ -29,7 +29,7 @@ func damageAction(files, script string, restart func(*runningFault) (func() erro
 		forEachFile := func(script string) error {
 			return f.runOnNode(f.target, fmt.Sprintf("cd /var/lib; for file in %s; do %s; done", files, script))
 		}
-		// A running agent could overwrite the damage.
+		// Stop the agent first, because a running agent could overwrite the damaged files.
 		stopped, err := f.signal(f.target, agentProgram, unix.SIGSTOP)
 		if err != nil {
 			return nil, err

@@ -57,7 +57,7 @@ func (c *testCluster) addInboundFlows() (err error) {
 		c.traffic.addFlow(allowed, udp, c.outside, n.hostNetwork, publicPort)
 		c.traffic.addFlow(denied, udp, c.outside, n.hostNetwork, closedPort)
 		c.traffic.addFlow(denied, udp, c.outside, n.hostNetwork, toggledPort)
-		// The pod's port is the allowed one, but the NodePort is not.
+		// This flow is denied because the firewall matches the NodePort, and allows only the number of the pod's port.
 		c.traffic.addFlow(denied, udp, c.outside, n.untrustedPod, publicPort)
 		c.traffic.findUDPFlow(c.outside, n.untrustedPod, publicPort).nodePort = netip.AddrPortFrom(n.ip, uint16(firstNodePort+n.index))
 		err = errors.Join(err, c.applyStep(fmt.Sprintf(nodePortService, n.name, publicPort, firstNodePort+n.index))())
@@ -95,7 +95,7 @@ func addNodeFirewall(f *runningFault) (func() error, error) {
 func (f *flow) isInbound() bool { return f.from.node.kind == externalHost }
 
 // beforeFirewall reports whether a packet from the external host was for a process of a rebooted node whose agent was
-// not ready yet. The manual documents that gap. Pods have none.
+// not ready yet. The manual documents that gap. Traffic to pods has no such gap.
 func (h *roundHistory) beforeFirewall(p probe) bool {
 	return p.flow.isInbound() && slices.ContainsFunc(h.faults, func(f faultRecord) bool { return p.flow.to == f.target.hostNetwork && f.isBooting(p.sent) })
 }

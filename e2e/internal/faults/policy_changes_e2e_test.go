@@ -37,7 +37,7 @@ type policyChange struct {
 
 // awaitVerdict waits until a normally denied flow has the verdict of a change that the API server has just accepted,
 // and records that change. The flow counts as denied if it does not arrive while an allowed control flow between the
-// same endpoints does. Once it is denied as wanted, each of its packets that arrives is a violation.
+// same endpoints does. After a wanted denial has taken effect, each packet of the flow that arrives is a violation.
 func (f *runningFault) awaitVerdict(probe *flow, want verdict) error {
 	const evidence = 4 // number of control packets that must arrive without a probe packet in between
 	change := &policyChange{flow: probe, want: want, interval: interval{time.Now(), time.Now()}}

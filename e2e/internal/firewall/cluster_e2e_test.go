@@ -23,7 +23,7 @@ import (
 
 type testCluster struct {
 	*fixture.Cluster
-	// strangers are further addresses of the external host, which no management list has.
+	// strangers are further addresses of the external host, one per IP family. No management.from list contains them.
 	strangers []netip.Addr
 }
 

@@ -131,7 +131,8 @@ func (c *testCluster) draftAndAudit(allOpen func() error) {
 	c.MustKubectl("delete", "nodefirewall", "nodes")
 }
 
-// checkDiagnostics runs after the scans, which must not have displaced the earlier records.
+// checkDiagnostics checks kith why, kith flows and the metrics. It runs after the port scans, whose flow records must
+// not have displaced the earlier records.
 func (c *testCluster) checkDiagnostics() {
 	for family, client := range c.strangers {
 		c.MustKith(fmt.Sprintf("why %s node/%s:80", client, c.NodeName(1)), 0, "rule 0 of NodeFirewall web allows it")

@@ -85,7 +85,8 @@ func (c *testCluster) trialsDistinguishClientsFromScans() {
 	c.Must(err)
 	c.Must(idle.(*net.TCPConn).SetKeepAlive(false))
 	wait := c.startKith(apply, 1, "may be real clients", c.NodeName(1)+":9000", c.NodeName(1)+":2200")
-	// A probe that connects just before the rules arrive loses its FIN, and the next trial would report its socket.
+	// Probe only after the rules are enforced. A probe that connects just before that loses its FIN, and the next trial
+	// would report the server's socket as a client.
 	c.awaitReasons("web", "Accepted Enforced NotRequested")
 	c.Must(c.checkPort("tcp", c.nodePort(1, 9000), false))
 	wait()
@@ -100,7 +101,8 @@ func (c *testCluster) trialsDistinguishClientsFromScans() {
 }
 
 func (c *testCluster) wrongListRollsBackWithoutAgent() {
-	// The trial adds a rule, whose end shows that the old version is back and not merely that the lease has expired.
+	// The trial also opens port 10250. When that port closes, the old version is back. The management ports cannot show
+	// that, because they also reopen when the lease expires.
 	wait := c.startKith("policy apply --confirm 40s -f "+c.firewallFile("web", "ingress: [{ports: [{port: 10250}]}], management: {from: [198.51.100.0/24]}"), 1)
 	c.awaitPort(c.nodePort(0, 6443), false)
 	c.awaitPort(c.nodePort(0, 10250), true)

@@ -93,8 +93,8 @@ func (c k3sCluster) awaitOnNode(i int, script string) {
 	})
 }
 
-// checkPolicyController runs k3s's network policy controller, and then disables it. Its rules remain until they are
-// deleted as the manual describes, or the node reboots.
+// checkPolicyController runs k3s's network policy controller, and then disables it. The controller's rules remain until
+// they are deleted as the manual describes, or the node reboots.
 func (c k3sCluster) checkPolicyController() {
 	c.Must(c.StartK3sPolicyController(c.T.Context(), c.Builder))
 	for i := range c.Members {

@@ -123,7 +123,8 @@ func (d drainTest) moveDatabaseToSecondWorker() {
 	d.waitForDatabaseOn(2)
 }
 
-// checkNodeState compares a node with a list of those of the words "migrated", "tainted" and "cordoned" that apply.
+// checkNodeState checks a node's migration label, taint and cordon. want has the words "migrated", "tainted" and
+// "cordoned" that must apply, in that order.
 func (d drainTest) checkNodeState(node int, want string) {
 	d.T.Helper()
 	got := d.MustKubectl("get", "node", d.NodeName(node), "-o", `go-template={{if index .metadata.labels "kith.network/migrated"}}migrated {{end}}`+
@@ -165,7 +166,7 @@ func (d drainTest) cordonReleasesBudget() {
 	released := make(chan error)
 	go func() {
 		_, _ = d.Kubectl(ctx, "wait", "node/"+node, "--for=jsonpath={.spec.unschedulable}=true", "--timeout=-1s")
-		_, err := d.Kubectl(context.Background(), "delete", "pdb/db") // also after a failure, for the next subtests
+		_, err := d.Kubectl(context.Background(), "delete", "pdb/db") // even after a failure: the budget would block later subtests
 		released <- err
 	}()
 	defer func() { cancel(); d.Must(<-released) }()
@@ -183,7 +184,7 @@ func (d drainTest) foreignCordonIsKept() {
 }
 
 // earlierDrainIsResumed starts from the state that an interrupted drain of v0.2.0 leaves: a taint without a value, no
-// cordon, no node plugin, and a pod that cannot terminate without it.
+// cordon, no node plugin, and a pod that cannot terminate without the plugin.
 func (d drainTest) earlierDrainIsResumed() {
 	node := d.NodeName(1)
 	d.waitForDatabaseOn(1)
@@ -205,7 +206,7 @@ func (d drainTest) deadNodeIsSkipped() {
 	d.KubectlWithTimeout("rollout", "status", "daemonset/csi")
 	d.Must(d.Cut(dead))
 
-	// The Node is still Ready at first, so the command finds out during the drain.
+	// The Node is still Ready at first, so the command notices the dead node only during the drain.
 	const timeout = 3 * time.Minute
 	start := time.Now()
 	out := d.RunKith(1, "migrate", "rollback", "--yes", "--node", dead, "--timeout="+timeout.String())

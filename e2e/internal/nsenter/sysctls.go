@@ -7,7 +7,7 @@ import (
 
 // ResetInheritedSysctls restores the kernel's defaults in the calling thread's network namespace, which must be new.
 // A namespace inherits the host's IPv4 interface settings (devinet_init_net in net/ipv4/devinet.c), and distributions,
-// Docker and VPNs change those.
+// Docker and VPNs change those settings.
 func ResetInheritedSysctls() error {
 	for scope, sourceRoute := range map[string]string{"all": "0", "default": "1"} {
 		// forwarding comes first, because changing it also changes accept_redirects.

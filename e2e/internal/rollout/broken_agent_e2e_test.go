@@ -26,7 +26,7 @@ func TestUninstallNamesBrokenAgentAndReinstallKeepsConfig(t *testing.T) {
 		}
 		return nil
 	})
-	for range 2 { // Helm's hook is retried
+	for range 2 { // Helm retries its hook, and the second run must fail too
 		fixture.CheckContains(t, c.RunKith(1, "uninstall", "--prepare", "--yes", "--timeout=10s"), "the agents on "+c.NodeName(1)+" have not confirmed")
 	}
 

@@ -74,7 +74,8 @@ func untouchedNodes(c *fixture.Cluster, before []string) (nodes []int) {
 
 func checkWrongCNIDirectoryFails(c *fixture.Cluster) {
 	config := fixture.WriteTempFile(c.T, "cni: {confDir: /var/lib/other/net.d}")
-	// Require ready agents first, so that the next command fails because of the Nodes even on a slow machine.
+	// Wait for ready agents first. On a slow machine, the next command would otherwise time out on the agents instead
+	// of the NotReady Nodes.
 	_ = c.KithCommand("install", "--image", c.Image, "--skip-preflight", "--config", config, "--timeout=1s").Run()
 	c.KubectlWithTimeout("-n", "kith-system", "rollout", "status", "daemonset/kith")
 	fixture.CheckContains(c.T, c.RunKith(1, "install", "--skip-preflight", "--timeout=15s"), "NotReady", "cni.confDir", "Waiting")
@@ -136,7 +137,7 @@ func checkBlockedPortStopsRollout(c *fixture.Cluster) {
 		_, err := c.ExecRun(c.NodeName(untouched[1]), "sh", "-c", "ss -Hlun | grep :51820")
 		return err
 	})
-	c.RunOnNode(untouched[1], "nft add table inet blocker") // for the deferred deletion
+	c.RunOnNode(untouched[1], "nft add table inet blocker") // the reboot removed the table that the deferred call deletes
 	fixture.CheckContains(c.T, c.RunKith(1, "status"), "install --rollback")
 
 	fixture.CheckContains(c.T, c.RunKith(0, "install", "--rollback"), "Kith is ready")
@@ -195,7 +196,7 @@ func checkPodsFromBeforeCleanupAreReported(c *fixture.Cluster) {
 
 // TestInstallAfterKubectlRollbackKeepsNodesReady rolls back to the last release whose CNI plugin makes a Node NotReady
 // while its agent is replaced. kubectl leaves the version label of the newer manifests in place, so the next upgrade
-// must not rely on it.
+// must not rely on that label.
 func TestInstallAfterKubectlRollbackKeepsNodesReady(t *testing.T) {
 	l := fixture.StartForInstaller(t, cluster.Spec{Name: "rollout", Nodes: 1})
 	l.MustKubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")

@@ -260,7 +260,7 @@ func (c *statusCluster) checkRoutingRule(t *testing.T) {
 	fixture.Must(t, err)
 }
 
-// checkFlushedRuleset deletes kube-proxy's rules, and keeps it from restoring them.
+// checkFlushedRuleset deletes kube-proxy's rules, and stops kube-proxy so that it cannot restore the rules.
 func (c *statusCluster) checkFlushedRuleset(t *testing.T) {
 	fixture.Must(t, c.Signal(c.hub, "kube-proxy", unix.SIGSTOP))
 	_, err := c.ExecRun(c.hub, "nft", "flush", "ruleset")

@@ -162,7 +162,8 @@ func (s apiPeerScenario) awaitMarkedRecords(t *testing.T) {
 }
 
 // checkChangedEndpoint adds the external host to the EndpointSlice. The endpoint is not ready, so kube-proxy sends it
-// no requests. The API server's reconciler removes it again within ten seconds, and the agent after its drain time.
+// no requests. The API server's reconciler removes the endpoint within ten seconds, and the agent stops allowing it
+// after the drain time.
 func (s apiPeerScenario) checkChangedEndpoint(t *testing.T) {
 	added := netip.AddrPortFrom(shared.OutsideAddresses()[0], s.endpoint.Port())
 	var listener net.Listener

@@ -59,7 +59,7 @@ func (c domainClient) awaitAllowed(t *testing.T, hosts ...string) {
 	}
 }
 
-// awaitDenied waits until connections to each host time out, which a failure of DNS does not count as.
+// awaitDenied waits until connections to each host time out. A DNS failure does not count as a denial.
 func (c domainClient) awaitDenied(t *testing.T, hosts ...string) {
 	t.Helper()
 	for _, host := range hosts {

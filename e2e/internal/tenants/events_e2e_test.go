@@ -104,7 +104,7 @@ func (s denialScene) testEvents(t *testing.T) {
 		"Connection from Pod denial-client/web on 8080/TCP was denied at ingress: no rule of NetworkPolicy denial-server/secret-name allows it.", fromWeb)
 	onClient := awaitDenialEvent(t, s.clientUser, "web",
 		"was denied at ingress: the destination's policies do not allow it.", fromWeb)
-	// Not checked: the Service, which the first record of a denial may lack on a busy node.
+	// The Service's name is not checked, because the first record of a denial may lack it on a busy node.
 	fixture.CheckContains(t, onClient, "Connection to Pod denial-server/db on 8080/TCP")
 	awaitDenialEvent(t, s.clientUser, "locked",
 		"was denied at egress: no rule of NetworkPolicy denial-client/no-egress allows it.",

@@ -136,7 +136,7 @@ func (s historyScene) testWriteAccess(t *testing.T) {
 			}
 		}
 	}
-	// The namespace has no pods, so the agents leave its object alone.
+	// The namespace has no pods, so the agents do not write its TrafficHistory.
 	createNamespace(t, "history-empty")
 	const agentUser = "--as=system:serviceaccount:kith-system:kith"
 	writeAsAgent := func(verb, name, metadata string, version int) error {
@@ -163,7 +163,8 @@ func (s historyScene) testWriteAccess(t *testing.T) {
 }
 
 func (s historyScene) testRestart(t *testing.T) {
-	// The server would close an idle connection only after a request, and the client sends none.
+	// The connection to port 8443 stays open. The client sends no request, and the server's idle timeout starts only
+	// after a request.
 	fixture.Must(t, s.inClient(t, "(sleep 900 | nc $0 8443) >/dev/null 2>&1 & nc -z -w 2 $0 9000"))
 	before := s.awaitHistory(t, "any history", func(storedHistory) bool { return true })
 	restarted := time.Now()

@@ -105,7 +105,8 @@ func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 
 	tu.run(t, 1)
 	tu.awaitTop(t, []string{"--verdict", "allowed"}, "pay.example.com:8080", "API server:", "orders-data/Deployment/db:5432", "orders/Deployment/web:8080")
-	// A starting agent takes any open connection for a long-lived one, which for a domain makes the dry run inconclusive.
+	// Pause the requests to the domain during the restart. A starting agent records any open connection as long-lived,
+	// and a long-lived connection to a domain makes the dry run inconclusive.
 	kubectl(t, "-n", "orders", "exec", "deployment/web", "--", "busybox", "touch", "/skip-domain")
 	restartAgents(t)
 	tu.awaitHistoryVerified(t, time.Now())
@@ -209,8 +210,8 @@ func (tu tutorial) awaitHistoryVerified(t *testing.T, until time.Time) {
 	})
 }
 
-// checkAgentsAloneReportRestart checks the commands without the history. They must include the open connection to the
-// database, and must not report success.
+// checkAgentsAloneReportRestart runs suggest and dry-run on the agents' records alone, without the history. Both
+// commands must include the open connection to the database, and must not report success.
 func checkAgentsAloneReportRestart(t *testing.T) {
 	t.Helper()
 	const gap = "so earlier connections of orders/web are missing"

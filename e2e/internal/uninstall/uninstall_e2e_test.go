@@ -221,8 +221,8 @@ func checkUninstallWithSites(c *fixture.Cluster) {
 	c.MustKubectl("annotate", "node", c.NodeName(0), "mesh.kith.network/endpoint-")
 }
 
-// checkCleanupWithoutRecord deletes the nodes' records, which released agents do not write, and the configuration that
-// a plain uninstall saves.
+// checkCleanupWithoutRecord cleans up when nothing names the state directory. It deletes the nodes' records of their
+// directories, which older agents do not write, and the configuration that a plain uninstall saves.
 func checkCleanupWithoutRecord(c *fixture.Cluster) {
 	config := "encryptNodes: true\nstateDir: " + sharedStateDir
 	rollOutManifest(c, renderManifest(c, config))
@@ -245,8 +245,9 @@ func connectPods(c *fixture.Cluster) error {
 	return err
 }
 
-// checkDirectoryChangesByManifest changes the directories with kubectl, so that only the nodes can notice. It follows
-// the manual's procedure to move the state directory, and then cleans up without any configuration.
+// checkDirectoryChangesByManifest changes the directories with kubectl, which bypasses the checks of the CLI and the
+// chart, so only the agents can refuse a change. It follows the manual's procedure to move the state directory, and
+// then cleans up without any configuration.
 func checkDirectoryChangesByManifest(c *fixture.Cluster) {
 	moved := "stateDir: " + movedStateDir
 	first, second := renderManifest(c, "stateDir: "+sharedStateDir), renderManifest(c, moved)

@@ -204,7 +204,7 @@ type guardedServer struct {
 	manifest string
 }
 
-// outcome is the expected result of kubectl. Without text, it must print no warning.
+// outcome is the expected result of kubectl. If text is empty, kubectl must print no warning.
 type outcome struct {
 	fails bool
 	text  string
