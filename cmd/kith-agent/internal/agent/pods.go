@@ -91,7 +91,7 @@ func (pc *podComponent) tasks() map[string]task.Func {
 	return map[string]task.Func{
 		"watch local pods":        pc.podWatch.Run,
 		"check local pods":        pc.checkPods,
-		"answer ARP and NDP":      pc.runGatewayResponder,
+		"answer ARP and NDP":      pc.runNeighborProxy,
 		"write CNI configuration": pc.writeCNIConfig,
 	}
 }

@@ -57,14 +57,14 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 	})
 }
 
-// runGatewayResponder replies to the ARP and NDP requests of virtual machines that are bridged to a pod's interface. It
+// runNeighborProxy replies to the ARP and NDP requests of virtual machines that are bridged to a pod's interface. It
 // does not need the API server.
-func (pc *podComponent) runGatewayResponder(ctx context.Context) error {
+func (pc *podComponent) runNeighborProxy(ctx context.Context) error {
 	var responder neighborproxy.Responder
 	defer responder.Close()
 	return pc.runOnPodChange(ctx, nil, func() time.Time {
 		if err := responder.Sync(pc.ipam.List()); err != nil {
-			pc.log.Warn("cannot answer ARP and NDP for the gateway; only bridged virtual machines need this", "error", err)
+			pc.log.Warn("cannot answer ARP and NDP for the pods' next hop; only bridged virtual machines need this", "error", err)
 		}
 		return time.Time{}
 	})

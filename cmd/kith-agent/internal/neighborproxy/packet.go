@@ -24,7 +24,7 @@ const (
 // neighborProtocol describes how to recognize and reply to an ARP request or an IPv6 neighbor solicitation.
 type neighborProtocol struct {
 	etherType []byte
-	// requestFields are the values that identify a request for the gateway. Only they are checked against the frame's
+	// requestFields are the values that identify a request for the next hop. Only they are checked against the frame's
 	// length, so buildReply must not read past the last field.
 	requestFields []packetField
 	buildReply    func(request []byte) []byte
@@ -37,32 +37,32 @@ type packetField struct {
 }
 
 func neighborProtocolFor(pod netip.Addr) neighborProtocol {
-	gateway, mac := cni.Gateway(pod).AsSlice(), cni.HostMAC()
+	nextHop, mac := cni.Gateway(pod).AsSlice(), cni.HostMAC()
 	if pod.Is4() {
 		header := func(operation byte) []byte { return []byte{0, 1, 8, 0, 6, 4, 0, operation} }
 		return neighborProtocol{
 			etherType:     []byte{0x08, 0x06},
-			requestFields: []packetField{{0, header(arpRequest)}, {24, gateway}},
+			requestFields: []packetField{{0, header(arpRequest)}, {24, nextHop}},
 			buildReply: func(request []byte) []byte {
 				sender := request[8:18] // the sender's MAC and IP addresses
-				return slices.Concat(header(arpReply), mac[:], gateway, sender)
+				return slices.Concat(header(arpReply), mac[:], nextHop, sender)
 			},
 		}
 	}
 	return neighborProtocol{
 		etherType:     []byte{0x86, 0xdd},
-		requestFields: []packetField{{6, []byte{unix.IPPROTO_ICMPV6, 255}}, {40, []byte{typeNeighborSolicitation, 0}}, {48, gateway}},
+		requestFields: []packetField{{6, []byte{unix.IPPROTO_ICMPV6, 255}}, {40, []byte{typeNeighborSolicitation, 0}}, {48, nextHop}},
 		buildReply: func(request []byte) []byte {
 			sender := request[8:24]
-			message := slices.Concat([]byte{typeNeighborAdvertisement, 0, 0, 0, routerSolicitedOverrideFlags, 0, 0, 0}, gateway, []byte{2, 1}, mac[:])
+			message := slices.Concat([]byte{typeNeighborAdvertisement, 0, 0, 0, routerSolicitedOverrideFlags, 0, 0, 0}, nextHop, []byte{2, 1}, mac[:])
 			size := byte(len(message))
-			binary.BigEndian.PutUint16(message[2:], checksum(slices.Concat(gateway, sender, []byte{0, size, 0, unix.IPPROTO_ICMPV6}, message)))
-			return slices.Concat([]byte{0x60, 0, 0, 0, 0, size, unix.IPPROTO_ICMPV6, 255}, gateway, sender, message)
+			binary.BigEndian.PutUint16(message[2:], checksum(slices.Concat(nextHop, sender, []byte{0, size, 0, unix.IPPROTO_ICMPV6}, message)))
+			return slices.Concat([]byte{0x60, 0, 0, 0, 0, size, unix.IPPROTO_ICMPV6, 255}, nextHop, sender, message)
 		},
 	}
 }
 
-// replyFrame returns the Ethernet frame that replies to a request for the gateway, or nil for any other frame.
+// replyFrame returns the Ethernet frame that replies to a request for the next hop, or nil for any other frame.
 func (p neighborProtocol) replyFrame(frame []byte, to cni.MAC) []byte {
 	for _, f := range p.requestFields {
 		if !bytes.HasPrefix(frame[min(ethernetHeaderLen+f.offset, len(frame)):], f.value) {
@@ -73,7 +73,7 @@ func (p neighborProtocol) replyFrame(frame []byte, to cni.MAC) []byte {
 	return slices.Concat(to[:], from[:], p.etherType, p.buildReply(frame[ethernetHeaderLen:]))
 }
 
-// socketFilter returns a classic BPF program that passes only requests for the gateway to user space.
+// socketFilter returns a classic BPF program that passes only requests for the next hop to user space.
 func (p neighborProtocol) socketFilter() []unix.SockFilter {
 	var program []unix.SockFilter
 	for _, f := range p.requestFields {

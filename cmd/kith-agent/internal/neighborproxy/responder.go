@@ -1,4 +1,5 @@
-// Package neighborproxy responds to ARP requests and IPv6 neighbor solicitations for the pods' gateway address.
+// Package neighborproxy responds to ARP requests and IPv6 neighbor solicitations for the next hop of the pods' default
+// route (cni.Gateway).
 //
 // A pod never sends such requests, because it has a permanent neighbor entry. A virtual machine that is bridged to the
 // pod's interface does. The kernel cannot respond without also letting pods fill the node's neighbor table, so the
@@ -8,7 +9,7 @@
 //
 // Invariants:
 //   - Nothing is learned from a request.
-//   - Only the gateway is advertised, and only to the attachment's MAC address.
+//   - Only the next hop is advertised, and only to the attachment's MAC address.
 //   - Each interface has its own sockets and rate limit, so one pod cannot delay another's replies.
 //
 // Out of scope: DHCP, router advertisements, and source validation, which the policy table applies to a VM as to a pod.

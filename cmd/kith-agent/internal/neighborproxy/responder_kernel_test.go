@@ -22,9 +22,9 @@ func runCommand(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// TestBridgedGuestResolvesTheGateway checks that a bridged VM can resolve its gateway. As in KubeVirt's bridge binding,
+// TestBridgedGuestResolvesNextHop checks that a bridged VM can resolve its next hop. As in KubeVirt's bridge binding,
 // the guest takes over the pod's MAC and IP addresses and has no permanent neighbor entries.
-func TestBridgedGuestResolvesTheGateway(t *testing.T) {
+func TestBridgedGuestResolvesNextHop(t *testing.T) {
 	pod := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "aaa", IfName: "eth0"}, Netns: kithtest.Sandbox(t)}, 1420)
 	pod.Addresses, pod.Complete = kithtest.Addrs("10.1.0.2", "fd00::2"), true
 	guest := kithtest.Sandbox(t)
