@@ -52,7 +52,7 @@ func (a *agent) writeConditions(ctx context.Context) error {
 }
 
 func (a *agent) membership() exchange.Membership {
-	m := exchange.Membership{Live: a.mesh.respondingNodes()}
+	m := exchange.Membership{Live: a.mesh.liveNodes()}
 	migration := overlay.Migration{Interfaces: a.cfg.Migration.Interfaces, Nodes: a.cfg.Migration.Nodes}
 	for _, n := range a.mesh.validatedNodes.List() {
 		m.All = append(m.All, n.Name)

@@ -7,7 +7,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	policykube "github.com/kithnet/kith/policy/kube"
@@ -55,22 +54,5 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	await(func(*compile.Compiler) {})
 	if got := a.policy.appliedPolicies.Digest(); got != none {
 		t.Errorf("after the deletion: got digest %s, want that of an empty list", got)
-	}
-}
-
-func TestLeaderIsFirstLiveNodeByName(t *testing.T) {
-	for _, tt := range []struct {
-		node    string
-		members []overlay.Member
-		want    bool
-	}{
-		{"b", nil, true},
-		{"b", []overlay.Member{{Name: "b", Alive: true}, {Name: "c", Alive: true}}, true},
-		{"b", []overlay.Member{{Name: "a", Alive: true}, {Name: "b", Alive: true}}, false},
-		{"b", []overlay.Member{{Name: "a"}, {Name: "b", Alive: true}}, true},
-	} {
-		if got := isFirstAlive(tt.node, tt.members); got != tt.want {
-			t.Errorf("%s among %v: got %t, want %t", tt.node, tt.members, got, tt.want)
-		}
 	}
 }

@@ -26,11 +26,10 @@ func (a *agent) diagnostics() []agentapi.Problem {
 	return a.lastingProblems.escalate(append(all, a.policy.problems.Diagnostics()...))
 }
 
-// currentEvents returns an Event for each problem code. Problems that all agents observe are reported only by the first
-// live member of the mesh.
+// currentEvents returns an Event for each problem code. Problems that all agents observe are reported only by the
+// leader.
 func (a *agent) currentEvents() []events.Event {
-	m := a.mesh.joined.Get()
-	isLeader := m != nil && isFirstAlive(a.node, m.gossip.Members())
+	isLeader := a.mesh.isLeader()
 	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
 		// Omit rejected policies, ignored audit annotations and self-check mismatches, which get one Event each. Omit
 		// cluster-wide problems unless this agent is the leader, and those that may not be problems at all.

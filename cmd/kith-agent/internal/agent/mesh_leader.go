@@ -1,63 +1,49 @@
 package agent
 
-import "github.com/kithnet/kith/overlay"
+import (
+	"slices"
 
-// conditionWriter returns the node whose agent writes the status conditions of ClusterNetworkPolicies: the first live
-// node by name. A node that responds through the tunnel counts as alive, so that agents agree on the writer even while
-// gossip is partitioned.
-func (mc *meshComponent) conditionWriter() string {
-	m := mc.joined.Get()
-	if m == nil {
-		return mc.node
-	}
-	writer := firstAlive(mc.node, m.gossip.Members())
-	for _, p := range m.prober.Paths() {
-		if !p.Responsive.IsZero() {
-			writer = min(writer, p.Node)
-		}
-	}
-	return writer
-}
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/path"
+)
 
-// liveNodes returns this node and the live members, or nothing until this node has joined the mesh.
+// liveNodes returns the sorted names of the nodes whose agents are alive, including this node. It returns nil until
+// this node has joined the mesh. Conditions, Events, the traffic history and the node firewall all use this view.
 func (mc *meshComponent) liveNodes() []string {
 	m := mc.joined.Get()
 	if m == nil {
 		return nil
 	}
-	live := []string{mc.node}
-	for _, member := range m.gossip.Members() {
-		if member.Alive && member.Name != mc.node {
-			live = append(live, member.Name)
-		}
-	}
-	return live
+	return liveNodeNames(mc.node, m.gossip.Members(), m.prober.Paths())
 }
 
-// respondingNodes is like liveNodes, but adds the nodes that respond through the tunnel while gossip is partitioned. It
-// may repeat a name.
-func (mc *meshComponent) respondingNodes() []string {
-	all := mc.liveNodes()
-	for _, p := range mc.probePaths() {
-		if !p.Responsive.IsZero() {
-			all = append(all, p.Node)
-		}
-	}
-	return all
-}
-
-// isFirstAlive reports whether node's name sorts before those of all other live members. The agent on the first node is
-// the leader, which reports cluster-wide problems.
-func isFirstAlive(node string, members []overlay.Member) bool {
-	return firstAlive(node, members) == node
-}
-
-// firstAlive returns the name that sorts first among node and the live members.
-func firstAlive(node string, members []overlay.Member) string {
+// liveNodeNames returns self, the live members and the nodes that respond to probes, sorted and without duplicates.
+// Probes count so that agents agree on the leader even while gossip is partitioned.
+func liveNodeNames(self string, members []overlay.Member, paths []path.Path) []string {
+	live := []string{self}
 	for _, m := range members {
 		if m.Alive {
-			node = min(node, m.Name)
+			live = append(live, m.Name)
 		}
 	}
-	return node
+	for _, p := range paths {
+		if !p.Responsive.IsZero() {
+			live = append(live, p.Node)
+		}
+	}
+	slices.Sort(live)
+	return slices.Compact(live)
 }
+
+// leader returns the node whose agent writes status conditions and cluster-wide Events: the first live node by name.
+// That rule must not change, because agents of different versions must agree during a rollout. Until this node has
+// joined the mesh, leader returns this node.
+func (mc *meshComponent) leader() string {
+	if live := mc.liveNodes(); len(live) > 0 {
+		return live[0]
+	}
+	return mc.node
+}
+
+// isLeader reports whether this node has joined the mesh and is the leader.
+func (mc *meshComponent) isLeader() bool { return mc.joined.Get() != nil && mc.leader() == mc.node }

@@ -44,7 +44,7 @@ type widenedEvent struct {
 func (a *agent) objectEventTasks(audit *tenantAuditFilter) map[string]task.Func {
 	log := &wideningLog{}
 	look := func() []events.Event {
-		if a.mesh.joined.Get() == nil || a.mesh.conditionWriter() != a.node {
+		if !a.mesh.isLeader() {
 			return nil
 		}
 		return append(log.events(), audit.events()...)
