@@ -9,17 +9,16 @@
 package podsocket
 
 import (
-	"encoding/binary"
 	"net/netip"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/containernetworking/plugins/pkg/ns"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/sockdiag"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -79,60 +78,19 @@ func (r *Resolver) originalDestination(c flow.Connection, pods []cni.Attachment)
 	return r.results[c]
 }
 
-// The layout of struct inet_diag_req_v2 and of the start of struct inet_diag_msg (linux/inet_diag.h).
-const (
-	requestLen, requestStatesAt, requestSourcePortAt = 56, 4, 8
-	replyPortsAt, replySourceAt, replyRemoteAt       = 4, 8, 24
-	replyMinLen                                      = replyRemoteAt + 16
-	// connectedStates selects ESTABLISHED, which is also the state of a connected UDP socket, and SYN_SENT.
-	connectedStates = 1<<unix.BPF_TCP_ESTABLISHED | 1<<unix.BPF_TCP_SYN_SENT
-)
+// maxSocketsPerLookup limits the sockets that are read for one port, so that a pod cannot make a lookup expensive.
+const maxSocketsPerLookup = 32
 
 // remoteAddresses returns the destinations of the sockets of one family that have the source of c, in the calling
-// thread's network namespace. An IPv6 socket may have an IPv4 connection. It reads only the first part of the dump, so
-// that a pod with many sockets cannot make it expensive.
-func remoteAddresses(family uint8, c flow.Connection) ([]netip.AddrPort, error) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = unix.Close(fd) }()
-	body := make([]byte, requestLen)
-	body[0], body[1] = family, c.Protocol
-	binary.NativeEndian.PutUint32(body[requestStatesAt:], connectedStates)
-	binary.BigEndian.PutUint16(body[requestSourcePortAt:], c.Source.Port())
-	header, err := binary.Append(nil, binary.NativeEndian, unix.NlMsghdr{
-		Len: unix.NLMSG_HDRLEN + requestLen, Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP,
+// thread's network namespace. An IPv6 socket may have an IPv4 connection.
+func remoteAddresses(family uint8, c flow.Connection) (remotes []netip.AddrPort, err error) {
+	sockets, err := sockdiag.List(sockdiag.Query{
+		Family: family, Protocol: c.Protocol, States: sockdiag.Established | sockdiag.SynSent, LocalPort: c.Source.Port(), Limit: maxSocketsPerLookup,
 	})
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Sendto(fd, append(header, body...), 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
-		return nil, err
-	}
-	// The kernel queues the first part before sendto returns.
-	buffer := make([]byte, 8<<10)
-	n, _, err := unix.Recvfrom(fd, buffer, unix.MSG_DONTWAIT)
-	if err != nil {
-		return nil, err
-	}
-	messages, err := syscall.ParseNetlinkMessage(buffer[:n])
-	var remotes []netip.AddrPort
-	for _, m := range messages {
-		if m.Header.Type != unix.SOCK_DIAG_BY_FAMILY || len(m.Data) < replyMinLen {
-			continue
-		}
-		if parseAddress(family, m.Data[replySourceAt:], m.Data[replyPortsAt:]) == c.Source {
-			remotes = append(remotes, parseAddress(family, m.Data[replyRemoteAt:], m.Data[replyPortsAt+2:]))
+	for _, s := range sockets {
+		if s.Local == c.Source {
+			remotes = append(remotes, s.Remote)
 		}
 	}
 	return remotes, err
-}
-
-func parseAddress(family uint8, ip, port []byte) netip.AddrPort {
-	address := netip.AddrFrom16([16]byte(ip)).Unmap()
-	if family == unix.AF_INET {
-		address = netip.AddrFrom4([4]byte(ip))
-	}
-	return netip.AddrPortFrom(address, binary.BigEndian.Uint16(port))
 }

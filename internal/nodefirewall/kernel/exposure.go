@@ -2,17 +2,15 @@ package kernel
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 
-	"github.com/vishvananda/netlink"
-	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/nodefirewall"
+	"github.com/kithnet/kith/internal/sockdiag"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/hear"
 )
@@ -56,22 +54,19 @@ func Exposure(f nodefirewall.Filter) (e agentapi.Exposure, err error) {
 // readSockets returns the listeners, and adds the local and remote address of each connected socket to established.
 func readSockets(established map[[2]netip.AddrPort]bool) (all []agentapi.Listener, err error) {
 	for _, protocol := range []struct {
-		name  string
-		list  func(family uint8) ([]*netlink.Socket, error)
-		state uint8
-	}{{"TCP", netlink.SocketDiagTCP, netlink.TCP_LISTEN}, {"UDP", netlink.SocketDiagUDP, netlink.TCP_CLOSE}} {
+		name   string
+		number uint8
+	}{{"TCP", unix.IPPROTO_TCP}, {"UDP", unix.IPPROTO_UDP}} {
 		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-			sockets, err := protocol.list(family)
-			if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+			sockets, err := sockdiag.List(sockdiag.Query{Family: family, Protocol: protocol.number, States: sockdiag.Established | sockdiag.Listening(protocol.number)})
+			if err != nil {
 				return nil, fmt.Errorf("list %s sockets (kernel modules tcp_diag and udp_diag): %w", protocol.name, err)
 			}
 			for _, s := range sockets {
-				local, _ := netipx.FromStdAddr(s.ID.Source, int(s.ID.SourcePort), "")
-				remote, _ := netipx.FromStdAddr(s.ID.Destination, int(s.ID.DestinationPort), "")
-				if s.State == netlink.TCP_ESTABLISHED {
-					established[[2]netip.AddrPort{local, remote}] = true
-				} else if s.State == protocol.state {
-					all = append(all, agentapi.Listener{Protocol: protocol.name, Address: local})
+				if s.State == sockdiag.Established {
+					established[[2]netip.AddrPort{s.Local, s.Remote}] = true
+				} else {
+					all = append(all, agentapi.Listener{Protocol: protocol.name, Address: s.Local})
 				}
 			}
 		}
