@@ -11,15 +11,17 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // writeLinks writes each interface with its IPs and its traffic and drop counters.
 func writeLinks(_ context.Context, w io.Writer) error {
-	all, err := netlink.LinkList()
+	all, err := nldump.Links()
 	if err != nil {
 		return fmt.Errorf("list interfaces: %w", err)
 	}
-	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	addresses, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("list addresses: %w", err)
 	}
@@ -47,7 +49,7 @@ func writeLinks(_ context.Context, w io.Writer) error {
 // writeRoutes writes the policy routing rules and the routes of all tables.
 func writeRoutes(_ context.Context, w io.Writer) error {
 	names := map[int]string{}
-	all, err := netlink.LinkList()
+	all, err := nldump.Links()
 	if err != nil {
 		return fmt.Errorf("list interfaces: %w", err)
 	}
@@ -55,14 +57,14 @@ func writeRoutes(_ context.Context, w io.Writer) error {
 		names[l.Attrs().Index] = l.Attrs().Name
 	}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		rules, err := netlink.RuleList(family)
+		rules, err := nldump.Rules(family)
 		if err != nil {
 			return fmt.Errorf("list rules: %w", err)
 		}
 		for _, r := range rules {
 			fmt.Fprintf(w, "%s\n", r)
 		}
-		found, err := netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+		found, err := nldump.RoutesOfAllTables(family)
 		if err != nil {
 			return fmt.Errorf("list routes: %w", err)
 		}
@@ -115,7 +117,7 @@ func addressText(ip net.IP) string {
 
 // writeNeighbors writes the number of neighbor entries, and then each entry.
 func writeNeighbors(_ context.Context, w io.Writer) error {
-	all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
+	all, err := nldump.Neighbors(0, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("list neighbours: %w", err)
 	}

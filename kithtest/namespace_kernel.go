@@ -13,6 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // NewNamespace creates a network namespace with the kernel's default sysctls, which is released when the test ends.
@@ -89,10 +91,7 @@ func deleteVeths(ns netns.NsHandle) error {
 		return err
 	}
 	defer h.Close()
-	links, err := h.LinkList()
-	for errors.Is(err, netlink.ErrDumpInterrupted) {
-		links, err = h.LinkList()
-	}
+	links, err := nldump.Retry(h.LinkList)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // differences collects descriptions of mismatches between the kernel and an attachment.
@@ -105,7 +106,7 @@ func checkLink(diff *differences, link netlink.Link, mac cni.MAC) {
 }
 
 func checkHasAddress(diff *differences, link netlink.Link, addr netip.Addr) {
-	addrs, err := netlink.AddrList(link, familyOf(addr))
+	addrs, err := nldump.Addresses(link, familyOf(addr))
 	if err != nil {
 		diff.add("addresses of %s: %v", link.Attrs().Name, err)
 		return
@@ -117,7 +118,7 @@ func checkHasAddress(diff *differences, link netlink.Link, addr netip.Addr) {
 }
 
 func checkNeighbour(diff *differences, link netlink.Link, want *netlink.Neigh) {
-	neighs, err := netlink.NeighList(link.Attrs().Index, want.Family)
+	neighs, err := nldump.Neighbors(link.Attrs().Index, want.Family)
 	if err != nil {
 		diff.add("neighbours on %s: %v", link.Attrs().Name, err)
 		return
@@ -133,7 +134,7 @@ func checkNeighbour(diff *differences, link netlink.Link, want *netlink.Neigh) {
 }
 
 func checkRoute(diff *differences, link netlink.Link, want *netlink.Route) {
-	routes, err := netlink.RouteList(link, want.Family)
+	routes, err := nldump.Routes(link, want.Family)
 	if err != nil {
 		diff.add("routes on %s: %v", link.Attrs().Name, err)
 		return

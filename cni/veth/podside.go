@@ -12,13 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // ReadPodSide returns the state of the pod's end of an attachment's veth.
 func (l *Links) ReadPodSide(a cni.Attachment) (cni.PodSide, error) {
 	side := cni.PodSide{Unmanaged: true}
 	err := l.withPodLink(a, func(link netlink.Link, addresses []netip.Addr) error {
-		neighbors, err := netlink.NeighList(link.Attrs().Index, netlink.FAMILY_ALL)
+		neighbors, err := nldump.Neighbors(link.Attrs().Index, netlink.FAMILY_ALL)
 		if err != nil {
 			return fmt.Errorf("list neighbors: %w", err)
 		}
@@ -82,7 +83,7 @@ func (l *Links) withPodLink(a cni.Attachment, do func(netlink.Link, []netip.Addr
 }
 
 func assignedAddresses(link netlink.Link, candidates []netip.Addr) ([]netip.Addr, error) {
-	assigned, err := netlink.AddrList(link, netlink.FAMILY_ALL)
+	assigned, err := nldump.Addresses(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // delayPerNotification is the pause after each notification. It limits the agent CPU time that a pod with NET_ADMIN can
@@ -95,7 +96,7 @@ func (w *PodWatch) TakeChanged() func(hostInterface string) bool {
 	w.mu.Unlock()
 	names := map[string]bool{}
 	if len(namespaces) > 0 {
-		links, err := netlink.LinkList()
+		links, err := nldump.Links()
 		lost = lost || err != nil
 		for _, link := range links {
 			names[link.Attrs().Name] = namespaces[link.Attrs().NetNsID]

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // Restore returns an attachment's host-side veth to the state that Create set up. It does not recreate a missing veth,
@@ -88,9 +89,8 @@ func (l *Links) Forwarding() (ipv4, ipv6 bool, err error) {
 }
 
 // Read returns the state of all host-side veths, keyed by name. A change during the call is signaled on Changed.
-func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
-	var links []netlink.Link
-	err := retryInterruptedDump(ctx, func() (err error) { links, err = netlink.LinkList(); return err })
+func (w *Watch) Read(context.Context) (map[string]cni.HostSide, error) {
+	links, err := nldump.Links()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
 	}
@@ -107,23 +107,14 @@ func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
 	watched := maps.Clone(names)
 	w.namesByIndex.Store(&watched)
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
-		if err := w.readRoutes(ctx, family, names, sides); err != nil {
+		if err := w.readRoutes(family, names, sides); err != nil {
 			return nil, fmt.Errorf("list routes: %w", err)
 		}
-		if err := readNeighbours(ctx, family, names, sides); err != nil {
+		if err := readNeighbours(family, names, sides); err != nil {
 			return nil, fmt.Errorf("list neighbours: %w", err)
 		}
 	}
 	return sides, nil
-}
-
-// retryInterruptedDump repeats a netlink dump until no concurrent change interrupts it, or ctx is canceled.
-func retryInterruptedDump(ctx context.Context, list func() error) error {
-	err := list()
-	for errors.Is(err, netlink.ErrDumpInterrupted) && ctx.Err() == nil {
-		err = list()
-	}
-	return err
 }
 
 // readLinkState returns a veth's flags, MAC address and sysctls, without routes and neighbor entries.
@@ -144,14 +135,10 @@ func (w *Watch) readLinkState(link netlink.Link) cni.HostSide {
 
 // readRoutes adds the host routes of each veth to sides. It lets the kernel filter by routing protocol, because the
 // node may have a million other routes.
-func (w *Watch) readRoutes(ctx context.Context, family int, names map[int]string, sides map[string]cni.HostSide) error {
+func (w *Watch) readRoutes(family int, names map[int]string, sides map[string]cni.HostSide) error {
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN, Protocol: unix.RTPROT_BOOT, Type: unix.RTN_UNICAST}
 	mask := netlink.RT_FILTER_TABLE | netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE
-	var routes []netlink.Route
-	err := retryInterruptedDump(ctx, func() (err error) {
-		routes, err = w.handle.RouteListFiltered(family, filter, mask)
-		return err
-	})
+	routes, err := nldump.Retry(func() ([]netlink.Route, error) { return w.handle.RouteListFiltered(family, filter, mask) })
 	if errors.Is(err, unix.ENOENT) { // the kernel creates the main table only with its first route
 		return nil
 	}
@@ -172,9 +159,8 @@ func (w *Watch) readRoutes(ctx context.Context, family int, names map[int]string
 	return nil
 }
 
-func readNeighbours(ctx context.Context, family int, names map[int]string, sides map[string]cni.HostSide) error {
-	var all []netlink.Neigh
-	err := retryInterruptedDump(ctx, func() (err error) { all, err = netlink.NeighList(0, family); return err })
+func readNeighbours(family int, names map[int]string, sides map[string]cni.HostSide) error {
+	all, err := nldump.Neighbors(0, family)
 	if err != nil {
 		return err
 	}

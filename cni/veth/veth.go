@@ -31,6 +31,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // Links manages the veth pairs of this node's attachments. All of its state is in the kernel.
@@ -202,11 +203,8 @@ func (l *Links) Delete(_ context.Context, hostInterface string) error {
 }
 
 // List returns the host-side names of all pod veths.
-func (l *Links) List(ctx context.Context) ([]string, error) {
-	links, err := netlink.LinkList()
-	for errors.Is(err, netlink.ErrDumpInterrupted) && ctx.Err() == nil {
-		links, err = netlink.LinkList()
-	}
+func (l *Links) List(context.Context) ([]string, error) {
+	links, err := nldump.Links()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
 	}

@@ -5,6 +5,8 @@ import (
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // Message is a netlink response: the fixed header of its subsystem, such as struct nfgenmsg, and attributes.
@@ -15,7 +17,7 @@ type Message struct {
 
 // Request sends a netlink message and returns the responses. The message consists of the subsystem's fixed header, and
 // the attributes that encode adds. The responses' fixed header is assumed to have the same size as header. If there is
-// no response, Request returns unix.ENODATA, except for a dump.
+// no response, Request returns unix.ENODATA, except for a dump. It repeats an interrupted dump.
 func Request(conn *netlink.Conn, h netlink.Header, header []byte, encode func(*netlink.AttributeEncoder)) ([]Message, error) {
 	encoder := netlink.NewAttributeEncoder()
 	encode(encoder)
@@ -24,7 +26,13 @@ func Request(conn *netlink.Conn, h netlink.Header, header []byte, encode func(*n
 		return nil, err
 	}
 	h.Flags |= netlink.Request
-	responses, err := conn.Execute(netlink.Message{Header: h, Data: slices.Concat(header, body)})
+	responses, err := nldump.Retry(func() ([]netlink.Message, error) {
+		responses, err := conn.Execute(netlink.Message{Header: h, Data: slices.Concat(header, body)})
+		if slices.ContainsFunc(responses, func(m netlink.Message) bool { return m.Header.Flags&netlink.DumpInterrupted != 0 }) {
+			return nil, nldump.ErrInterrupted
+		}
+		return responses, err
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -47,11 +48,11 @@ func (i *Interfaces) Addresses() (_ []overlay.Placed, err error) {
 }
 
 func listAddresses() ([]overlay.Placed, error) {
-	all, err := retryInterruptedDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	all, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list local addresses: %w", err)
 	}
-	links, err := retryInterruptedDump(netlink.LinkList)
+	links, err := nldump.Links()
 	if err != nil {
 		return nil, fmt.Errorf("list local interfaces: %w", err)
 	}

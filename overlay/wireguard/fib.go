@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -37,13 +38,13 @@ func readFIB(links *netlink.Handle, src netip.Addr, cidrs []netip.Prefix) (fib, 
 		family = netlink.FAMILY_V6
 	}
 	var err error
-	f.rules, err = retryInterruptedDump(func() ([]netlink.Rule, error) { return links.RuleList(family) })
+	f.rules, err = nldump.Retry(func() ([]netlink.Rule, error) { return links.RuleList(family) })
 	if lacksPolicyRouting(err) {
 		f.rules = []netlink.Rule{{Table: unix.RT_TABLE_MAIN, Goto: -1, SuppressPrefixlen: -1}}
 	} else if err != nil {
 		return f, fmt.Errorf("list routing rules: %w", err)
 	}
-	f.routes, err = retryInterruptedDump(func() (routes []netlink.Route, err error) {
+	f.routes, err = nldump.Retry(func() (routes []netlink.Route, err error) {
 		err = links.RouteListFilteredIter(family, &netlink.Route{}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			if r.Dst != nil && (r.Protocol == routeProtocol || slices.ContainsFunc(cidrs, toPrefix(*r.Dst).Overlaps)) {
 				routes = append(routes, r)

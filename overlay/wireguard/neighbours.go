@@ -8,6 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -59,7 +60,7 @@ func (n *Neighbours) Keep(reached []netip.Addr) error {
 
 // linksUsingARP reports, by link index, whether the kernel resolves neighbors on that link.
 func linksUsingARP() (map[int]bool, error) {
-	links, err := netlink.LinkList()
+	links, err := nldump.Links()
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
@@ -77,7 +78,7 @@ func nextHops(reached []netip.Addr) (map[neighborKey]struct{}, error) {
 			out[neighborKey{link, addr.Unmap()}] = struct{}{}
 		}
 	}
-	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
+	routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
@@ -102,7 +103,7 @@ func nextHops(reached []netip.Addr) (map[neighborKey]struct{}, error) {
 }
 
 func listNeighbors() (map[neighborKey]netlink.Neigh, error) {
-	all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
+	all, err := nldump.Neighbors(0, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list neighbor entries: %w", err)
 	}

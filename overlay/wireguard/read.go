@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 )
@@ -132,7 +133,7 @@ func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route,
 	// Report a device whose sysctls were modified as down, so that the next plan has a SetUp step, which restores the
 	// sysctls.
 	into.Up = link.Attrs().Flags&net.FlagUp != 0 && l.sysctls.hasDeviceSettings(l.name)
-	addrs, err := l.rtnetlink.AddrList(link, netlink.FAMILY_ALL)
+	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return l.rtnetlink.AddrList(link, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses of %s: %w", l.name, err)
 	}
@@ -173,22 +174,11 @@ func (s *sharedState) readUnreachable() (own []netip.Prefix, fallbacks []overlay
 	return own, fallbacks, nil
 }
 
-// retryInterruptedDump repeats a netlink dump that was interrupted by a concurrent change, which is common when pods
-// start and stop.
-func retryInterruptedDump[T any](list func() (T, error)) (T, error) {
-	for {
-		all, err := list()
-		if !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return all, err
-		}
-	}
-}
-
 // listOwnRoutes returns Kith's routes of one type, from all tables.
 func (s *sharedState) listOwnRoutes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
 	filter.Protocol = routeProtocol
 	mask |= netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE | netlink.RT_FILTER_TABLE
-	return retryInterruptedDump(func() ([]netlink.Route, error) {
+	return nldump.Retry(func() ([]netlink.Route, error) {
 		return s.rtnetlink.RouteListFiltered(netlink.FAMILY_ALL, filter, mask)
 	})
 }

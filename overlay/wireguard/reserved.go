@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -40,10 +41,7 @@ func Reserved() ([]overlay.Reserved, error) {
 // Gateways returns the next hops of this node's routes. It omits next hops that are pods, which are legitimately inside
 // a pod CIDR.
 func Gateways() ([]netip.Addr, error) {
-	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
-	for errors.Is(err, netlink.ErrDumpInterrupted) {
-		routes, err = netlink.RouteList(nil, netlink.FAMILY_ALL)
-	}
+	routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}

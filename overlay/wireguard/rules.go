@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -90,7 +91,7 @@ func (s *sharedState) readRules() ([]overlay.Rule, error) {
 
 // listRules lists all routing rules of a family by priority. A kernel without policy routing has none.
 func (s *sharedState) listRules(family overlay.Family) ([]netlink.Rule, error) {
-	rules, err := retryInterruptedDump(func() ([]netlink.Rule, error) { return s.rtnetlink.RuleList(netlinkFamily(family)) })
+	rules, err := nldump.Retry(func() ([]netlink.Rule, error) { return s.rtnetlink.RuleList(netlinkFamily(family)) })
 	if err != nil && !lacksPolicyRouting(err) {
 		return nil, fmt.Errorf("list routing rules: %w", err)
 	}

@@ -12,25 +12,25 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 
 // UnderlayMTU returns the MTU of the interface that has addr.
 func UnderlayMTU(addr netip.Addr) (int, error) {
-	links, err := net.Interfaces()
+	addresses, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return 0, fmt.Errorf("find the interface of %s: %w", addr, err)
 	}
-	for _, link := range links {
-		addrs, err := link.Addrs()
+	for _, a := range addresses {
+		if toPrefix(*a.IPNet).Addr() != addr.Unmap() {
+			continue
+		}
+		link, err := netlink.LinkByIndex(a.LinkIndex)
 		if err != nil {
 			return 0, fmt.Errorf("find the interface of %s: %w", addr, err)
 		}
-		for _, a := range addrs {
-			if n, ok := a.(*net.IPNet); ok && toPrefix(*n).Addr() == addr.Unmap() {
-				return link.MTU, nil
-			}
-		}
+		return link.Attrs().MTU, nil
 	}
 	return 0, fmt.Errorf("find the interface of %s: the address is not assigned", addr)
 }

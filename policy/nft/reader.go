@@ -33,7 +33,8 @@ func (r *Reader) Close() error { return r.socket.conn.Close() }
 // Look calls fn with a View of the table. If a transaction was committed meanwhile, it calls fn again, so that the last
 // call sees one consistent version of the table. A missing or dormant table appears to have no chains.
 func (r *Reader) Look(fn func(*View) error) error {
-	for range maxDumpAttempts {
+	const maxAttempts = 50
+	for range maxAttempts {
 		before, err := r.generation()
 		if err != nil {
 			return err
@@ -43,7 +44,8 @@ func (r *Reader) Look(fn func(*View) error) error {
 			err = fn(v)
 		}
 		after, gerr := r.generation()
-		if before == after || gerr != nil {
+		// An interrupted dump ends the loop, because socket.dump has already retried it.
+		if before == after || gerr != nil || errors.Is(err, errDumpInterrupted) {
 			return errors.Join(err, gerr)
 		}
 	}

@@ -11,14 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/nldump"
 )
 
-const (
-	socketBufferBytes = 8 << 20
-	// maxDumpAttempts limits the retries of a dump. The kernel interrupts a dump whenever a transaction is committed in
-	// any table.
-	maxDumpAttempts = 50
-)
+const socketBufferBytes = 8 << 20
 
 // socket is a netlink socket for nftables. The kernel processes a message synchronously, so its responses are queued by
 // the time the send call returns.
@@ -147,18 +143,16 @@ func (s *socket) discardStaleResponses() error {
 	}
 }
 
-var errDumpInterrupted = errors.New("concurrent nftables transactions repeatedly interrupted the dump")
+// errDumpInterrupted means that a transaction was committed during a dump, in any table of the network namespace.
+var errDumpInterrupted = fmt.Errorf("concurrent nftables transactions repeatedly interrupted the dump: %w", nldump.ErrInterrupted)
 
 // dump returns all objects of a message type that match the filter attributes. It retries an interrupted dump.
 func (s *socket) dump(typ uint16, filter ...netlink.Attribute) ([]nfnetlink.Attributes, error) {
-	err := errDumpInterrupted
-	for range maxDumpAttempts {
-		var out []nfnetlink.Attributes
-		if out, err = s.request(typ, netlink.Dump, filter...); !errors.Is(err, errDumpInterrupted) {
-			return out, err
-		}
+	out, err := nldump.Retry(func() ([]nfnetlink.Attributes, error) { return s.request(typ, netlink.Dump, filter...) })
+	if err != nil {
+		return nil, err
 	}
-	return nil, err
+	return out, nil
 }
 
 // request sends one message and returns the responses. With errDumpInterrupted, it returns the inconsistent result too.

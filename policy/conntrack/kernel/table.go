@@ -22,6 +22,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
@@ -171,7 +172,7 @@ func dump(req *nl.NetlinkRequest, do func(conntrack.Connection, func() conntrack
 
 // Own returns the IPs of the interfaces in this network namespace. Connections from these IPs belong to the node.
 func (Table) Own() ([]netip.Addr, error) {
-	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	all, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("list the node's addresses: %w", err)
 	}

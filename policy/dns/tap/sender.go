@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/policy/dns"
 )
 
@@ -95,7 +96,7 @@ func (s *packetSender) lookupMAC(at neighborKey) (net.HardwareAddr, error) {
 	if at.pod.Is6() {
 		family = netlink.FAMILY_V6
 	}
-	all, err := s.netlinkHandle.NeighList(at.ifindex, family)
+	all, err := nldump.Retry(func() ([]netlink.Neigh, error) { return s.netlinkHandle.NeighList(at.ifindex, family) })
 	if err != nil {
 		return nil, fmt.Errorf("list neighbors of interface %d: %w", at.ifindex, err)
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 // kithRouteProtocol is the rtnetlink protocol number on all routes and routing rules that the agent creates.
@@ -71,19 +73,19 @@ func removeKithNetwork() error {
 
 // findKithNetwork describes Kith's interfaces, routes, routing rules and firewall rules.
 func findKithNetwork() (found []string, err error) {
-	links, errLinks := dumpWithRetry(netlink.LinkList)
+	links, errLinks := nldump.Links()
 	for _, l := range links {
 		if isKithLink(l.Attrs().Name) {
 			found = append(found, "interface "+l.Attrs().Name)
 		}
 	}
-	routes, errRoutes := dumpWithRetry(allRoutes)
+	routes, errRoutes := allRoutes()
 	for _, r := range routes {
 		if r.Protocol == kithRouteProtocol {
 			found = append(found, "the route to "+r.Dst.String())
 		}
 	}
-	rules, errRules := dumpWithRetry(allRoutingRules)
+	rules, errRules := allRoutingRules()
 	for _, r := range rules {
 		if r.Protocol == kithRouteProtocol {
 			found = append(found, fmt.Sprint("routing rule ", r.Priority))
@@ -96,19 +98,10 @@ func findKithNetwork() (found []string, err error) {
 	return append(found, firewall...), nil
 }
 
-// dumpWithRetry repeats a netlink dump, up to ten times, while concurrent changes interrupt it.
-func dumpWithRetry[T any](list func() ([]T, error)) ([]T, error) {
-	all, err := list()
-	for i := 0; i < 10 && errors.Is(err, netlink.ErrDumpInterrupted); i++ {
-		all, err = list()
-	}
-	return all, err
-}
-
 // deleteMatching deletes the selected objects of a netlink dump. It ignores missing objects, because deleting one
 // object can delete others.
 func deleteMatching[T any](kind string, list func() ([]T, error), selected func(T) bool, del func(T) error) error {
-	all, err := dumpWithRetry(list)
+	all, err := list()
 	if err != nil {
 		return fmt.Errorf("list each %s: %w", kind, err)
 	}
@@ -125,11 +118,11 @@ func deleteMatching[T any](kind string, list func() ([]T, error), selected func(
 }
 
 func deleteLinks(selected func(netlink.Link) bool) error {
-	return deleteMatching("interface", netlink.LinkList, selected, netlink.LinkDel)
+	return deleteMatching("interface", nldump.Links, selected, netlink.LinkDel)
 }
 
 func allRoutes() ([]netlink.Route, error) {
-	return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	return nldump.RoutesOfAllTables(netlink.FAMILY_ALL)
 }
 
 func deleteRoutes(selected func(netlink.Route) bool) error {
@@ -140,7 +133,7 @@ func deleteRoutes(selected func(netlink.Route) bool) error {
 	})
 }
 
-func allRoutingRules() ([]netlink.Rule, error) { return netlink.RuleList(netlink.FAMILY_ALL) }
+func allRoutingRules() ([]netlink.Rule, error) { return nldump.Rules(netlink.FAMILY_ALL) }
 
 func deleteRoutingRules() error {
 	return deleteMatching("routing rule", allRoutingRules, func(r netlink.Rule) bool { return r.Protocol == kithRouteProtocol }, func(r netlink.Rule) error {
@@ -158,7 +151,7 @@ func deleteRoutingRules() error {
 // NTF_EXT_LEARNED. The kernel resolves the neighbors again when needed. EVPN daemons use the same flag, but their
 // entries are static and are kept.
 func deletePinnedNeighbors() error {
-	neighbors := func() ([]netlink.Neigh, error) { return netlink.NeighList(0, netlink.FAMILY_ALL) }
+	neighbors := func() ([]netlink.Neigh, error) { return nldump.Neighbors(0, netlink.FAMILY_ALL) }
 	return deleteMatching("neighbor entry", neighbors, func(n netlink.Neigh) bool {
 		isIP := n.Family == unix.AF_INET || n.Family == unix.AF_INET6
 		return isIP && n.Flags&netlink.NTF_EXT_LEARNED != 0 && n.State&(netlink.NUD_NOARP|netlink.NUD_PERMANENT) == 0

@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/internal/nodetask"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/wireguard"
@@ -101,7 +102,7 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 		f.MTU, err = wireguard.UnderlayMTU(f.Underlay)
 	}
 	f.UnderlayError = errorText(err)
-	routes, err := dumpWithRetry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("list routes: %w", err)
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 func (t *taskRunner) isPodIP(addr netip.Addr) bool {
@@ -21,7 +23,7 @@ func (t *taskRunner) isPodIP(addr netip.Addr) bool {
 // leases. It keeps that plugin's network between nodes. The plugin recreates its bridge if it is asked to add another
 // pod.
 func (t *taskRunner) detachPreviousPlugin(ctx context.Context) error {
-	routes, err := dumpWithRetry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("list routes: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -97,7 +98,7 @@ func (n Node) checkGatewayRules(c netwalk.Connection, from endpoint) agentapi.Ch
 // networkInterfaceOf returns the name of the interface that has an IP. It returns "" for loopback, dummy, macvlan and
 // ipvlan interfaces, because they only hold IPs, and the packets leave through another interface.
 func networkInterfaceOf(ip netip.Addr) string {
-	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	addresses, _ := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	for _, a := range addresses {
 		if !a.IP.Equal(ip.AsSlice()) {
 			continue

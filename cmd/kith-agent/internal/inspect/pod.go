@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/nldump"
 )
 
 func nodeFacingSide(pod cni.Attachment) netwalk.Side {
@@ -68,14 +69,14 @@ func kernelBypassReason(pod cni.Attachment) string {
 	if err != nil || link.Attrs().OperState == netlink.OperDown {
 		return "" // netwalk reports a missing or down interface later
 	}
-	links, _ := netlink.LinkList()
+	links, _ := nldump.Links()
 	if link.Attrs().MasterIndex != 0 || slices.ContainsFunc(links, func(l netlink.Link) bool {
 		device, ok := l.(*netlink.Tuntap)
 		return ok && device.Mode == netlink.TUNTAP_MODE_TAP
 	}) {
 		return "a bridge or TAP device suggests a virtual machine, which Kith cannot inspect"
 	}
-	addresses, err := netlink.AddrList(link, netlink.FAMILY_ALL)
+	addresses, err := nldump.Addresses(link, netlink.FAMILY_ALL)
 	if err == nil && !slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IP.IsGlobalUnicast() }) {
 		return pod.IfName + " has no IP address: it was removed, or a sandboxed runtime took it over"
 	}
