@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"maps"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -19,6 +18,7 @@ import (
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
@@ -103,13 +103,14 @@ func inheritedGatewayPods() (pods map[netip.Addr]bool, err error) {
 // interfaceAddresses lists the IPs of the node's interfaces. It skips Kith's own interfaces, and any interface that is
 // down or has no carrier.
 func interfaceAddresses() ([]netip.Addr, error) {
-	links, err := net.Interfaces()
+	links, err := nldump.Links()
 	if err != nil {
 		return nil, err
 	}
 	usable := map[string]bool{}
 	for _, link := range links {
-		usable[link.Name] = link.Flags&net.FlagRunning != 0 && !strings.HasPrefix(link.Name, kithInterfacePrefix)
+		attrs := link.Attrs()
+		usable[attrs.Name] = attrs.RawFlags&unix.IFF_RUNNING != 0 && !strings.HasPrefix(attrs.Name, kithInterfacePrefix)
 	}
 	placed, err := new(wireguard.Interfaces).Addresses()
 	var all []netip.Addr
