@@ -17,7 +17,6 @@
 package exchange
 
 import (
-	"bytes"
 	"context"
 	"maps"
 	"math/rand/v2"
@@ -27,6 +26,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/internal/conditions"
+	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/task"
 )
 
@@ -35,9 +35,6 @@ const (
 	// makes each value unique, so that a program that compares annotations does not conclude that nodes have the same
 	// policies.
 	markerPrefix = "direct:"
-	// messagePrefix starts a message that carries a report. It is not valid JSON, so an older agent discards the
-	// message.
-	messagePrefix = "cluster-policies "
 	// maxReportLen is the length of the longest report that Receive accepts. It has room for one byte per
 	// EgressGateway.
 	maxReportLen = 640
@@ -90,7 +87,7 @@ func (e *Exchange) Publish(ctx context.Context, report conditions.Report) error 
 			return ctx.Err()
 		case <-time.After(rand.N(time.Duration(1+len(annotations)) * jitterPerNode)):
 		}
-		e.Send(writer, []byte(messagePrefix+report.String()))
+		e.Send(writer, peermessage.EnforcementReport.Encode([]byte(report.String())))
 	}
 	return e.Nodes.PublishEnforced(ctx, markerPrefix+e.Node)
 }
@@ -122,15 +119,13 @@ func (e *Exchange) recordLocked(node string, report conditions.Report) {
 	}
 }
 
-// Receive handles a message from an authenticated node, and reports whether it was a report message.
-func (e *Exchange) Receive(node string, message []byte) bool {
-	report, ok := bytes.CutPrefix(message, []byte(messagePrefix))
-	if ok && len(report) <= maxReportLen {
+// Receive handles the body of a peermessage.EnforcementReport from an authenticated node.
+func (e *Exchange) Receive(node string, report []byte) {
+	if len(report) <= maxReportLen {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.recordLocked(node, conditions.ParseReport(string(report)))
 	}
-	return ok
 }
 
 // Membership names the cluster's nodes. Each list is in any order, and may repeat a name.

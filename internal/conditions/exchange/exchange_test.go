@@ -15,6 +15,7 @@ import (
 
 	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/internal/conditions/writer"
+	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/kube"
 )
@@ -86,7 +87,9 @@ func (a *fakeAgent) send(to string, message []byte) {
 	defer a.cluster.mu.Unlock()
 	a.cluster.messageCount++
 	if peer := a.cluster.agents[to]; peer != nil && peer.exchange != nil && a.cluster.isolatedNode != a.name && a.cluster.isolatedNode != to {
-		peer.exchange.Receive(a.name, message)
+		if kind, body := peermessage.Decode(message); kind == peermessage.EnforcementReport {
+			peer.exchange.Receive(a.name, body)
+		}
 	}
 }
 
@@ -330,9 +333,9 @@ func TestConditionsStayCorrectDuringUpgradeAndRollback(t *testing.T) {
 	})
 }
 
-func TestReceiveIgnoresUnrelatedAndOversizedMessages(t *testing.T) {
+func TestReceiveIgnoresOversizedReport(t *testing.T) {
 	var e Exchange
-	if e.Receive("a", []byte(`{"source":"10.0.0.1:80"}`)) || !e.Receive("a", append([]byte(messagePrefix), make([]byte, maxReportLen+1)...)) || len(e.reportByNode) > 0 {
-		t.Errorf("Receive misclassified a message or recorded a digest; got digests %q, want none", e.reportByNode)
+	if e.Receive("a", make([]byte, maxReportLen+1)); len(e.reportByNode) > 0 {
+		t.Errorf("got reports %q, want none", e.reportByNode)
 	}
 }

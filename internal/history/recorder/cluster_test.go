@@ -14,6 +14,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/history"
+	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/observe"
 )
@@ -79,7 +80,8 @@ func (c *testCluster) start(name string) {
 		},
 		Send: func(to string, message []byte) {
 			if r := c.nodes[to].Recorder; r != nil {
-				r.Receive(name, message)
+				kind, body := peermessage.Decode(message)
+				r.Receive(name, kind, body)
 			}
 		},
 		ScanOpen: func(_ context.Context, take func([]observe.Observation)) error {

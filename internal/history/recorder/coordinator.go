@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/internal/history"
+	"github.com/kithnet/kith/internal/peermessage"
 )
 
 const (
@@ -130,10 +131,10 @@ func (r *Recorder) CheckNext(ctx context.Context) {
 		return history.Merge(result.history, history.History{Gaps: result.gaps}, r.Now()), true
 	})
 	for _, node := range result.outdatedNodes {
-		if message := []byte(reloadPrefix + name); node == r.Node {
-			r.Receive(node, message)
+		if node == r.Node {
+			r.Receive(node, peermessage.HistoryReload, []byte(name))
 		} else {
-			r.Send(node, message)
+			r.Send(node, peermessage.HistoryReload.Encode([]byte(name)))
 		}
 	}
 	r.mu.Lock()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/history"
+	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/observe"
 )
@@ -311,9 +312,7 @@ func FuzzReceivedMessagesAreHarmless(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		c := newTestCluster(t)
 		c.kill("b")
-		if !c.nodes["a"].Receive("b", append([]byte(reportPrefix), body...)) || c.nodes["a"].Receive("b", append([]byte("{"), body...)) {
-			t.Error("a message was given to the wrong component")
-		}
+		c.nodes["a"].Receive("b", peermessage.HistoryReport, body)
 		c.run(5 * time.Minute)
 		c.checkGaps("b NotReporting ongoing")
 	})

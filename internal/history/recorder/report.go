@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/kithnet/kith/internal/peermessage"
 )
 
 const (
@@ -18,9 +20,6 @@ const (
 	// pipelineDelay is the time that a connection may take from the kernel to the Recorder.
 	pipelineDelay = 2 * time.Second
 
-	// Messages start with a prefix that is not valid JSON, so that an older agent discards them. reloadPrefix is
-	// followed by the name of a namespace whose object was replaced.
-	reportPrefix, reloadPrefix = "history-report-1 ", "history-reload-1 "
 	// maxReportedNamespaces limits the namespaces that a report lists, so that the report fits in one message.
 	maxReportedNamespaces = 85
 )
@@ -68,12 +67,12 @@ func (r *Recorder) SendReport() {
 	r.coordinator.liveNodes, r.coordinator.nodeCount, r.coordinator.candidates = live, nodeCount, candidates
 	r.noteReport(r.Node, own)
 	r.mu.Unlock()
-	message := bytes.NewBufferString(reportPrefix)
-	_ = binary.Write(message, binary.BigEndian, own.reportHeader) // fixed-size values and a buffer cannot fail
-	_ = binary.Write(message, binary.BigEndian, own.namespaces)
+	body := new(bytes.Buffer)
+	_ = binary.Write(body, binary.BigEndian, own.reportHeader) // fixed-size values and a buffer cannot fail
+	_ = binary.Write(body, binary.BigEndian, own.namespaces)
 	for _, node := range candidates {
 		if node != r.Node {
-			r.Send(node, message.Bytes())
+			r.Send(node, peermessage.HistoryReport.Encode(body.Bytes()))
 		}
 	}
 }
@@ -118,23 +117,19 @@ func (r *Recorder) storedUntil(now time.Time) map[string]time.Time {
 	return all
 }
 
-// Receive handles a message from an authenticated node, and reports whether it was meant for the Recorder.
-func (r *Recorder) Receive(node string, message []byte) bool {
-	if name, ok := bytes.CutPrefix(message, []byte(reloadPrefix)); ok {
+// Receive handles the body of a peermessage.HistoryReport or HistoryReload from an authenticated node.
+func (r *Recorder) Receive(node string, kind peermessage.Kind, body []byte) {
+	if kind == peermessage.HistoryReload {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if n := r.namespaces[string(name)]; n != nil {
+		if n := r.namespaces[string(body)]; n != nil {
 			r.markPending(n, r.Now())
 		}
-		return true
-	}
-	body, ok := bytes.CutPrefix(message, []byte(reportPrefix))
-	if !ok {
-		return false
+		return
 	}
 	reader, p := bytes.NewReader(body), report{received: r.Now()}
 	if binary.Read(reader, binary.BigEndian, &p.reportHeader) != nil {
-		return true
+		return
 	}
 	size := binary.Size(reportedNamespace{})
 	p.namespaces = make([]reportedNamespace, min(reader.Len()/size, maxReportedNamespaces))
@@ -143,5 +138,4 @@ func (r *Recorder) Receive(node string, message []byte) bool {
 		defer r.mu.Unlock()
 		r.noteReport(node, p)
 	}
-	return true
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/history"
 	"github.com/kithnet/kith/internal/history/recorder"
+	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/observe"
@@ -57,7 +58,10 @@ func newCluster(nodes int, s recorder.Store) *cluster {
 		r := recorder.New(recorder.Options{
 			Log: slog.Default(), Node: name, Now: func() time.Time { return c.now }, Store: s,
 			Nodes: func() ([]string, int) { return c.nodeNames, nodes },
-			Send:  func(to string, message []byte) { c.recorders[slices.Index(c.nodeNames, to)].Receive(name, message) },
+			Send: func(to string, message []byte) {
+				kind, body := peermessage.Decode(message)
+				c.recorders[slices.Index(c.nodeNames, to)].Receive(name, kind, body)
+			},
 		})
 		r.NamespacesChanged(identity.NamespaceChange{All: true, Put: c.namespaces})
 		r.Start(nil)

@@ -74,7 +74,7 @@ func TestEnforcedConditionOfEveryKindFollowsTheNodes(t *testing.T) {
 			}
 			e := exchange.Exchange{Node: "n1", Nodes: annotations, Writer: func() string { return "n1" }}
 			if tt.sent != "" {
-				e.Receive("n2", []byte("cluster-policies "+tt.sent))
+				e.Receive("n2", []byte(tt.sent))
 			}
 			membership := func() exchange.Membership {
 				return exchange.Membership{All: []string{"n1", "n2"}, Live: strings.Fields("n1 " + tt.live), Unmigrated: strings.Fields(tt.unmigrated)}

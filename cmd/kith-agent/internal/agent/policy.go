@@ -13,6 +13,7 @@ import (
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	"github.com/kithnet/kith/internal/history/recorder"
+	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
@@ -188,11 +189,17 @@ func (pc *policyComponent) setNetwork(n compile.Network, fits func(netip.Prefix)
 	pc.input.Network(n, fits)
 }
 
-// onPeerMessage dispatches a message from another agent: a policy digest, a message about the traffic history, or else
-// a message for the flow recorder.
+// onPeerMessage passes a message from another agent to the component that handles its kind.
 func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
-	if !pc.digestExchange.Receive(from.Name, message) && (pc.history == nil || !pc.history.Receive(from.Name, message)) {
-		pc.flowRecorder.Hear(from.Name, from.CIDRs, message)
+	switch kind, body := peermessage.Decode(message); kind {
+	case peermessage.DenialNotice:
+		pc.flowRecorder.Hear(from.Name, from.CIDRs, body)
+	case peermessage.EnforcementReport:
+		pc.digestExchange.Receive(from.Name, body)
+	case peermessage.HistoryReport, peermessage.HistoryReload:
+		if pc.history != nil {
+			pc.history.Receive(from.Name, kind, body)
+		}
 	}
 }
 

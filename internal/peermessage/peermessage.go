@@ -1,0 +1,39 @@
+// Package peermessage lists the kinds of message that agents send to each other through the tunnel. A message is the
+// prefix of its kind, followed by a body.
+//
+// Invariants:
+//   - A released prefix never changes, because agents of different versions exchange messages during a rollout.
+//   - No prefix is the start of another prefix or of valid JSON. An agent takes a message of an unknown kind for a
+//     malformed denial notice, and discards it.
+//
+// Out of scope: the formats of the bodies, and delivery (identity/announce).
+package peermessage
+
+import "bytes"
+
+// Kind is a kind of message. Its value is the prefix.
+type Kind string
+
+const (
+	// DenialNotice is JSON that tells a pod's node about a denied connection. It is the only kind without a prefix.
+	DenialNotice Kind = ""
+	// EnforcementReport tells the writer of conditions what a node enforces.
+	EnforcementReport Kind = "cluster-policies "
+	// HistoryReport tells a possible coordinator how much of the traffic history a node has stored.
+	HistoryReport Kind = "history-report-1 "
+	// HistoryReload names a namespace whose TrafficHistory was replaced.
+	HistoryReload Kind = "history-reload-1 "
+)
+
+// Encode returns the message with the given body.
+func (k Kind) Encode(body []byte) []byte { return append([]byte(k), body...) }
+
+// Decode returns the kind and the body of a message.
+func Decode(message []byte) (Kind, []byte) {
+	for _, kind := range []Kind{EnforcementReport, HistoryReport, HistoryReload} {
+		if body, ok := bytes.CutPrefix(message, []byte(kind)); ok {
+			return kind, body
+		}
+	}
+	return DenialNotice, message
+}
