@@ -149,10 +149,18 @@ func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *ap
 	return all, nil
 }
 
-// checkInstallation adds the problems with the agents' ConfigMap and with the admission policies. It omits what the
-// user may not read.
+// checkInstallation adds the problems with the agents' ConfigMap and with the admission policies. It names each check
+// that it could not make. A failed read of the ConfigMap also fails the status, unless the user may not read it.
 func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet, all *status.Cluster) {
-	if missing, err := install.MissingAdmissionPolicies(ctx, k, set); err == nil && len(missing) > 0 {
+	const settingsCheck = "the agents use the current configuration"
+	notChecked := func(check string, err error) {
+		if k.Warn != nil {
+			k.Warn(fmt.Sprintf("not checked: whether %s (%v)", check, err))
+		}
+	}
+	if missing, err := install.MissingAdmissionPolicies(ctx, k, set); err != nil {
+		notChecked("Kith's admission policies exist", err)
+	} else if len(missing) > 0 {
 		all.AddMissingAdmissionPolicies(missing)
 	}
 	for _, v := range set.Spec.Template.Spec.Volumes {
@@ -162,12 +170,16 @@ func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.Daemo
 		switch object, err := k.API.CoreV1().ConfigMaps(set.Namespace).Get(ctx, v.ConfigMap.Name, metav1.GetOptions{}); {
 		case apierrors.IsNotFound(err):
 			all.AddMissingConfigMap(set.Namespace + "/" + v.ConfigMap.Name)
-		case err == nil:
+		case apierrors.IsForbidden(err):
+			notChecked(settingsCheck, cluster.RequestError("get", cluster.NewResource("", "configmaps").In(set.Namespace), err))
+		case err != nil:
+			all.AddFailedRead("ConfigMap "+set.Namespace+"/"+v.ConfigMap.Name, err)
+		default:
 			// The file may have keys that only a newer CLI knows.
 			if want, err := config.Parse(object.Name, []byte(object.Data[path.Base(config.DefaultPath)])); err == nil {
 				all.CheckSettings(want, set)
-			} else if k.Warn != nil {
-				k.Warn("not checked: whether the agents use the current configuration (" + err.Error() + ")")
+			} else {
+				notChecked(settingsCheck, err)
 			}
 		}
 	}

@@ -23,22 +23,17 @@ func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 			nodesByResources[resources] = append(nodesByResources[resources], n.Node)
 		}
 	}
-	add := func(p agentapi.Problem, nodes []string) {
-		p.Code = problems.CodeNodeBehind
-		c.addProblem(p, nodes)
-	}
 	for _, resource := range slices.Sorted(maps.Keys(result.Failed)) {
 		if err := result.Failed[resource]; apierrors.IsForbidden(err) {
 			forbidden = append(forbidden, resource)
 		} else {
-			add(agentapi.Problem{
-				Severity: agentapi.SeverityUnknown, Detail: "cannot read the API server's " + resource + ": " + err.Error(),
-				Effect: "The nodes may enforce outdated rules.", Remedy: "Run the command again.",
-			}, c.nodeNames())
+			c.AddFailedRead(resource, err)
 		}
 	}
 	for _, resources := range slices.Sorted(maps.Keys(nodesByResources)) {
-		add(agentapi.Problem{Detail: "the node has not applied the API server's current " + resources}, nodesByResources[resources])
+		c.addProblem(agentapi.Problem{
+			Code: problems.CodeNodeBehind, Detail: "the node has not applied the API server's current " + resources,
+		}, nodesByResources[resources])
 	}
 	if len(forbidden) > 0 {
 		warnings = append(warnings, "you may not list and watch "+strings.Join(forbidden, ", ")+", so only the agents' own checks show that these are current")
@@ -47,6 +42,14 @@ func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 		warnings = append(warnings, "the agents on "+output.Abbreviate(result.OldAgents)+" are too old to be compared with the API server")
 	}
 	return warnings
+}
+
+// AddFailedRead adds a problem of severity unknown: the nodes could not be compared with the named objects.
+func (c *Cluster) AddFailedRead(objects string, err error) {
+	c.addProblem(agentapi.Problem{
+		Code: problems.CodeNodeBehind, Severity: agentapi.SeverityUnknown, Detail: "cannot read the API server's " + objects + ": " + err.Error(),
+		Effect: "The nodes may enforce outdated rules.", Remedy: "Run the command again.",
+	}, c.nodeNames())
 }
 
 // CheckMeshIsCovered adds an error for each node that has tunnels but was not queried, as when the DaemonSet no longer
