@@ -33,6 +33,7 @@ type fakeNode struct {
 	rules      egress.Rules
 	version    uint64
 	pings      int
+	probes     []path.Path
 	controller *Controller
 }
 
@@ -62,8 +63,9 @@ func (n *fakeNode) start(t *testing.T) {
 	c := New(Options{
 		Log: slog.New(slog.DiscardHandler), Node: "self", Nodes: nodes, Reconcile: reconcile.Notify,
 		Objects:       func() ([]egress.Object, bool) { n.mu.Lock(); defer n.mu.Unlock(); return n.objects, n.synced },
-		ClusterRanges: func() []netip.Prefix { return nil }, Probes: func() []path.Path { return nil },
-		Interfaces: func() ([]netip.Addr, error) { return nil, nil },
+		ClusterRanges: func() []netip.Prefix { return nil },
+		Probes:        func() []path.Path { return locked(n, func() []path.Path { return n.probes }) },
+		Interfaces:    func() ([]netip.Addr, error) { return nil, nil },
 		Ping: func(_ context.Context, to netip.Addr) error {
 			if locked(n, func() bool { n.pings++; return n.dead[to] }) {
 				return errors.New("timeout")
@@ -118,6 +120,25 @@ func TestNodeFailsOverWithinFiveSecondsAndStays(t *testing.T) {
 		}
 		if s, problems := n.controller.Status()[0], n.controller.Diagnostics(); s.Available || s.Switches != 1 || len(problems) != 1 {
 			t.Errorf("with both gateways dead: got %+v and %v, want one switch and one problem", s, problems)
+		}
+	})
+}
+
+func TestGatewayIsUnavailableWhileItsAgentIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode()
+		n.nodes[2].EgressAddresses = "" // b cannot take over
+		n.start(t)
+		silent := []path.Path{{Node: "a", Silent: time.Now()}}
+		for _, step := range []struct {
+			agent  string
+			probes []path.Path
+			want   bool
+		}{{"restarting", silent, true}, {"down", silent, false}, {"back", nil, true}} {
+			gateways := n.change(func() { n.probes = step.probes }, 40*time.Second)
+			if got := n.controller.Status()[0].Available; got != step.want || gateways != "[a]" {
+				t.Errorf("the agent is %s: got available %t through %s, want %t through a", step.agent, got, gateways, step.want)
+			}
 		}
 	})
 }

@@ -104,8 +104,10 @@ func (c *Controller) Status() []agentapi.EgressGateway {
 	byName := map[string]agentapi.EgressGateway{}
 	for i, o := range state.Objects {
 		p, known := c.paths[o.Name]
+		// A gateway without an agent drops the traffic of new pods. Its path has no Failure, because older pods still use it.
+		agentDown := c.liveness[p.Gateway] != nil && c.liveness[p.Gateway].Health == egress.AgentDown
 		byName[o.Name] = agentapi.EgressGateway{
-			Name: o.Name, Accepted: o.Accepted(), Available: known && p.Failure == "", Node: p.Gateway, Sources: p.Sources,
+			Name: o.Name, Accepted: o.Accepted(), Available: known && p.Failure == "" && !agentDown, Node: p.Gateway, Sources: p.Sources,
 			Pods: max(ips[i][0], ips[i][1]), Switches: c.switches[o.Name],
 		}
 	}
