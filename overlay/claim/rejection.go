@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 )
 
@@ -104,8 +105,15 @@ func (s *Store) countRejection(node string, err error) error {
 	if s.nodes[node] == nil {
 		node = ""
 	}
-	s.rejected[rejectionKey{node, causeOf(err)}]++
+	key := rejectionKey{node, causeOf(err)}
+	s.rejected[key]++
+	s.unresolved[key]++
 	return err
+}
+
+// resolveRejections removes a node's rejections from the result of Unresolved.
+func (s *Store) resolveRejections(node string) {
+	maps.DeleteFunc(s.unresolved, func(key rejectionKey, _ uint64) bool { return key.node == node })
 }
 
 // anonymizeRejections adds a deleted node's rejection counts to the counts for unknown nodes, which have the empty
@@ -120,9 +128,15 @@ func (s *Store) anonymizeRejections(node string) {
 }
 
 // Rejected returns the rejection counts since the Store was created, sorted by node and cause.
-func (s *Store) Rejected() []Rejections {
-	out := make([]Rejections, 0, len(s.rejected))
-	for key, n := range s.rejected {
+func (s *Store) Rejected() []Rejections { return sortedRejections(s.rejected) }
+
+// Unresolved is like Rejected, but a node's counts start again when the Store adopts a new signing key or UID for the
+// node, and end when the Node is deleted.
+func (s *Store) Unresolved() []Rejections { return sortedRejections(s.unresolved) }
+
+func sortedRejections(counts map[rejectionKey]uint64) []Rejections {
+	out := make([]Rejections, 0, len(counts))
+	for key, n := range counts {
 		out = append(out, Rejections{Node: key.node, Cause: key.cause, Count: n})
 	}
 	slices.SortFunc(out, func(a, b Rejections) int {

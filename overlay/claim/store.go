@@ -27,6 +27,7 @@ type Store struct {
 	pending           pendingRecords
 	verifyRateLimiter Budget
 	rejected          map[rejectionKey]uint64
+	unresolved        map[rejectionKey]uint64
 	acceptances       map[string]Acceptance
 	pinningDisabled   bool
 	revision          uint64
@@ -69,6 +70,7 @@ func NewStore(port uint16) *Store {
 		pending:           pendingRecords{records: make(map[string][]byte)},
 		verifyRateLimiter: Budget{Burst: 4096, PerSecond: 512},
 		rejected:          make(map[rejectionKey]uint64),
+		unresolved:        make(map[rejectionKey]uint64),
 	}
 }
 
@@ -92,6 +94,7 @@ func (s *Store) SetNodes(nodes []Node) []Rejection {
 			delete(s.nodes, name)
 			s.revision++
 			s.anonymizeRejections(name)
+			s.resolveRejections(name)
 		}
 	}
 	return rejections
@@ -108,6 +111,7 @@ func (s *Store) setNode(n *Node) error {
 	} else if a == nil || a.uid != n.UID || a.keyAnnotation != n.SigningKey {
 		a = &nodeState{uid: n.UID, keyAnnotation: n.SigningKey, verifyRateLimiter: Budget{Burst: 64, PerSecond: 4}, revision: &s.revision}
 		s.nodes[n.Name] = a
+		s.resolveRejections(n.Name)
 		s.revision++
 		if n.SigningKey == "" {
 			return nil

@@ -55,7 +55,7 @@ func (c *Claims) Diagnostics() []agentapi.Problem {
 	for _, change := range c.store.KeyChanges() {
 		out = append(out, keyChangeProblem(change))
 	}
-	for _, r := range c.store.Rejected() {
+	for _, r := range c.store.Unresolved() {
 		if r.Cause.Stale() {
 			continue
 		}
