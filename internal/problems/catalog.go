@@ -478,6 +478,9 @@ var policyProblems = []Entry{
 		Code: agentapi.CodeHistoryWriteFailed, Severity: agentapi.SeverityWarning,
 		Meaning: "The agent cannot write a namespace's TrafficHistory object.",
 		Effect:  "The history lacks this node's new connections, and gets a gap if this lasts.",
-		Remedy:  "If the CRD or a permission is missing, apply Kith's manifest or chart again. Otherwise remove the quota or webhook that the message names, or upgrade the agent if the object has a newer format.",
+		Remedy: "After a timeout or a failed connection, check the API server; the agent retries by itself. " +
+			"If the error is Unauthorized, delete the agent's pod to replace its token. " +
+			"If the CRD or a permission is missing, apply Kith's manifest or chart again. " +
+			"Remove a quota or webhook that the message names, and upgrade the agent if the object has a newer format.",
 	},
 }
