@@ -90,12 +90,17 @@ func (i *Installer) Install(ctx context.Context, current Current, s Settings) er
 	if err := r.begin(ctx, current); err != nil {
 		return err
 	}
+	withBootRules, err := r.agentsLosingBootProtection(ctx, s.Config)
+	if err != nil {
+		return r.stop(ctx, err)
+	}
 	if err = i.applyAll(ctx, current, s, objects); err == nil {
 		err = r.run(ctx)
 	}
 	if err != nil {
 		return r.stop(ctx, err)
 	}
+	i.warnOfBootRules(withBootRules, r.keepsBootRules)
 	return r.finish(context.WithoutCancel(ctx))
 }
 
