@@ -18,22 +18,22 @@ func agentConfig(at objectLocation) string {
 func (r *reader) readAgentConfig(at objectLocation) {
 	values, err := configvalues.Parse(agentConfig(at))
 	if err != nil {
-		r.addFieldError(at, "data", "kith.yaml: "+err.Error())
+		r.decoder.addFieldError(at, "data", "kith.yaml: "+err.Error())
 	}
-	r.cluster.IgnoreTenantAudit = r.cluster.IgnoreTenantAudit || values.IgnoresTenantAudit()
+	r.objects.cluster.IgnoreTenantAudit = r.objects.cluster.IgnoreTenantAudit || values.IgnoresTenantAudit()
 }
 
 // ignoredAuditAnnotations names the objects whose annotations the agents ignore. It must run before Cluster.SetAside.
-func (r *reader) ignoredAuditAnnotations() (names []string) {
-	if !r.cluster.IgnoreTenantAudit {
+func (o *objectSet) ignoredAuditAnnotations() (names []string) {
+	if !o.cluster.IgnoreTenantAudit {
 		return nil
 	}
-	for _, n := range r.cluster.Namespaces {
+	for _, n := range o.cluster.Namespaces {
 		if policy.Audits(n.Mode) {
 			names = append(names, "Namespace "+n.Name)
 		}
 	}
-	for _, p := range r.cluster.Policies {
+	for _, p := range o.cluster.Policies {
 		if _, overridden := p.WithoutTenantAudit(); overridden {
 			names = append(names, p.Key().String())
 		}

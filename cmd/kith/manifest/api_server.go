@@ -15,24 +15,24 @@ import (
 // readEndpointSlice reads the EndpointSlice default/kubernetes, and ignores all others.
 func (r *reader) readEndpointSlice(at objectLocation) {
 	name := kindAndName(at.node, "EndpointSlice")
-	if name != "EndpointSlice default/kubernetes" && (name != "EndpointSlice kubernetes" || r.defaultNamespace != "default") {
-		r.ignoredKinds["EndpointSlice"]++
+	if name != "EndpointSlice default/kubernetes" && (name != "EndpointSlice kubernetes" || r.decoder.defaultNamespace != "default") {
+		r.notes.ignoredKinds["EndpointSlice"]++
 		return
 	}
 	var o discoveryv1.EndpointSlice
-	if r.decodeObject(&at, "EndpointSlice", &o) {
-		r.cluster.APIServer = policykube.APIServerEndpoints(&o)
+	if r.decoder.decodeObject(&at, "EndpointSlice", &o) {
+		r.objects.cluster.APIServer = policykube.APIServerEndpoints(&o)
 	}
 }
 
 // addMissingAPIServer sets the API server's endpoints if the input has none. It uses the endpoints in the other version
 // of the manifests, or else placeholders.
-func (r *reader) addMissingAPIServer(other *reader) {
-	if len(r.cluster.APIServer) == 0 {
-		r.cluster.APIServer = other.cluster.APIServer
+func (o *objectSet) addMissingAPIServer(other *objectSet) {
+	if len(o.cluster.APIServer) == 0 {
+		o.cluster.APIServer = other.cluster.APIServer
 	}
-	if len(r.cluster.APIServer) == 0 {
-		r.cluster.APIServer = policy.PlaceholderAPIServer()
+	if len(o.cluster.APIServer) == 0 {
+		o.cluster.APIServer = policy.PlaceholderAPIServer()
 	}
 }
 
@@ -56,8 +56,8 @@ func APIServerNotes(c policy.Cluster) []string {
 const misspelledKeysNote = "peers that select pods by an ordinary label, because its key is none of " + peerkeys.Peer + ", " + peerkeys.Domain + " and " + peerkeys.SubdomainsOf
 
 // misspelledReservedKeys lists the policies that have a peer with a key that resembles a reserved key.
-func (r *reader) misspelledReservedKeys() (found []string) {
-	for _, p := range r.cluster.AllEnforced().Policies {
+func (o *objectSet) misspelledReservedKeys() (found []string) {
+	for _, p := range o.cluster.AllEnforced().Policies {
 		for _, key := range peerLabelKeys(p) {
 			prefix, name, _ := strings.Cut(strings.ToLower(key), "/")
 			resembles := func(word string) bool { return strings.Contains(name, word) }

@@ -9,17 +9,17 @@ import (
 )
 
 // catalog returns the objects that names can refer to. It omits terminated pods.
-func (r *reader) catalog() (c names.Catalog) {
-	for _, ns := range r.cluster.Namespaces {
+func (o *objectSet) catalog() (c names.Catalog) {
+	for _, ns := range o.cluster.Namespaces {
 		c.Objects = append(c.Objects, names.Object{Kind: names.Namespace, Name: ns.Name})
 	}
-	for _, n := range r.cluster.Nodes {
+	for _, n := range o.cluster.Nodes {
 		c.Objects = append(c.Objects, names.Object{Kind: names.Node, Name: n.Name})
 	}
-	for _, w := range r.workloads {
+	for _, w := range o.workloads {
 		c.Objects = append(c.Objects, names.Object{Kind: names.Kind(w.kind), Namespace: w.template.Namespace, Name: w.template.Name})
 	}
-	for _, p := range r.pods {
+	for _, p := range o.pods {
 		pod := names.Object{Kind: names.Pod, Namespace: p.Namespace, Name: p.Name, Labels: p.Labels, Controller: flow.Workload(p.Name, p.Labels)}
 		if p.owner != nil {
 			pod.Controller = p.owner.Kind + "/" + p.owner.Name
@@ -28,7 +28,7 @@ func (r *reader) catalog() (c names.Catalog) {
 			c.Objects = append(c.Objects, pod)
 		}
 	}
-	for _, s := range r.services {
+	for _, s := range o.services {
 		spec := names.ServiceSpec{Namespace: s.Metadata.Namespace, Name: s.Metadata.Name, Selector: s.Spec.Selector, ExternalName: s.Spec.ExternalName}
 		for _, p := range s.Spec.Ports {
 			spec.Ports = append(spec.Ports, names.ServicePort{

@@ -58,30 +58,30 @@ func parseSpecSchema(definition, version string) (*crdSchema, error) {
 }
 
 // clusterPolicySchema returns the schema of a ClusterNetworkPolicy's spec. It parses the CRD on first use.
-func (r *reader) clusterPolicySchema() *crdSchema {
-	if r.specSchema == nil {
+func (d *objectDecoder) clusterPolicySchema() *crdSchema {
+	if d.specSchema == nil {
 		found, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), policykube.ClusterVersions()[0])
 		if err != nil {
-			r.validationErrors = append(r.validationErrors, err)
+			d.validationErrors = append(d.validationErrors, err)
 			found = &crdSchema{}
 		}
-		r.specSchema = found
+		d.specSchema = found
 	}
-	return r.specSchema
+	return d.specSchema
 }
 
 // validateSpec reports the schema violations in the object's spec. To avoid duplicate errors, it skips fields for which
-// one was recorded at or after index since of r.validationErrors.
-func (r *reader) validateSpec(at objectLocation, l *crdSchema, since int) {
+// one was recorded at or after index since of d.validationErrors.
+func (d *objectDecoder) validateSpec(at objectLocation, l *crdSchema, since int) {
 	var violations []Mistake
 	_, spec := childNode(at.node, "spec")
 	l.validate("spec", spec, func(field, problem string) {
-		if !r.alreadyReported(field, since) {
+		if !d.alreadyReported(field, since) {
 			violations = append(violations, Mistake{Field: field, Problem: problem})
 		}
 	})
 	for _, m := range violations {
-		r.addFieldError(at, m.Field, m.Problem)
+		d.addFieldError(at, m.Field, m.Problem)
 	}
 }
 

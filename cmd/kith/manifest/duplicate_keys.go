@@ -11,8 +11,8 @@ import (
 // rejectDuplicateKeys reports duplicate mapping keys in an object of any kind. If a --- separator is missing, the keys
 // of two objects end up in one mapping, and many YAML parsers silently keep only the last value. If the object is a
 // List, list is its items node, which is skipped because each item is checked separately.
-func (r *reader) rejectDuplicateKeys(at objectLocation, list *yaml.Node) {
-	r.checkKeysBelow(at, nil, at.node, list)
+func (d *objectDecoder) rejectDuplicateKeys(at objectLocation, list *yaml.Node) {
+	d.checkKeysBelow(at, nil, at.node, list)
 }
 
 // fieldPath is the path of a field, as a linked list from the last segment to the first. This avoids building a string
@@ -33,13 +33,13 @@ func (p *fieldPath) String() string {
 	return strings.TrimPrefix(p.parent.String()+"."+p.key, ".")
 }
 
-func (r *reader) checkKeysBelow(at objectLocation, parent *fieldPath, node, except *yaml.Node) {
+func (d *objectDecoder) checkKeysBelow(at objectLocation, parent *fieldPath, node, except *yaml.Node) {
 	if node == except {
 		return
 	}
 	if node.Kind == yaml.SequenceNode {
 		for i, n := range node.Content {
-			r.checkKeysBelow(at, &fieldPath{parent: parent, index: i}, n, except)
+			d.checkKeysBelow(at, &fieldPath{parent: parent, index: i}, n, except)
 		}
 	}
 	if node.Kind != yaml.MappingNode {
@@ -51,12 +51,12 @@ func (r *reader) checkKeysBelow(at objectLocation, parent *fieldPath, node, exce
 		name := normalizeKey(key)
 		if first, twice := lines[name]; twice && key.Kind == yaml.ScalarNode {
 			full := &fieldPath{parent: parent, key: name}
-			r.addErrorAtLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.lineOffset+first, missingSeparatorHint(parent.String(), name)))
+			d.addErrorAtLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.lineOffset+first, missingSeparatorHint(parent.String(), name)))
 			continue
 		}
 		lines[name] = key.Line
 		if value.Kind == yaml.MappingNode || value.Kind == yaml.SequenceNode {
-			r.checkKeysBelow(at, &fieldPath{parent: parent, key: name}, value, except)
+			d.checkKeysBelow(at, &fieldPath{parent: parent, key: name}, value, except)
 		}
 	}
 }

@@ -15,20 +15,20 @@ const (
 
 // policiesAllowingClusterIPs returns the policies whose ingress ipBlocks allow pods, and those whose ipBlocks allow
 // nodes. It ignores /0 blocks, which clearly intend to allow everything.
-func (r *reader) policiesAllowingClusterIPs(podCIDRs []netip.Prefix) (pods, nodes []string) {
+func (o *objectSet) policiesAllowingClusterIPs(podCIDRs []netip.Prefix) (pods, nodes []string) {
 	var ranges []netip.Prefix
-	for _, n := range r.cluster.Nodes {
+	for _, n := range o.cluster.Nodes {
 		ranges = append(ranges, n.PodCIDRs...)
 	}
 	if len(ranges) == 0 {
 		ranges = podCIDRs
 	}
-	for _, p := range r.cluster.Policies {
+	for _, p := range o.cluster.Policies {
 		blocks := allowedIngressBlocks(p)
-		if slices.ContainsFunc(blocks, func(b policy.Block) bool { return r.blockContainsPods(b, ranges) }) {
+		if slices.ContainsFunc(blocks, func(b policy.Block) bool { return o.blockContainsPods(b, ranges) }) {
 			pods = append(pods, p.Key().String())
 		}
-		if slices.ContainsFunc(blocks, r.blockContainsNodes) {
+		if slices.ContainsFunc(blocks, o.blockContainsNodes) {
 			nodes = append(nodes, p.Key().String())
 		}
 	}
@@ -53,16 +53,16 @@ func allowedIngressBlocks(p policy.Policy) []policy.Block {
 
 // blockContainsPods reports whether b contains the IP of a known pod, or could contain the IP of a future pod. The
 // latter is assumed if b overlaps one of the pod CIDRs in ranges, and none of b's exceptions overlaps that CIDR.
-func (r *reader) blockContainsPods(b policy.Block, ranges []netip.Prefix) bool {
+func (o *objectSet) blockContainsPods(b policy.Block, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(cidr netip.Prefix) bool {
 		return b.CIDR.Overlaps(cidr) && !slices.ContainsFunc(b.Except, cidr.Overlaps)
-	}) || slices.ContainsFunc(r.pods, func(p parsedPod) bool { return slices.ContainsFunc(p.Addresses, b.Contains) })
+	}) || slices.ContainsFunc(o.pods, func(p parsedPod) bool { return slices.ContainsFunc(p.Addresses, b.Contains) })
 }
 
 // blockContainsNodes reports whether an Accept rule with ipBlock b would allow traffic that a node itself sends to pods
 // through the WireGuard mesh.
-func (r *reader) blockContainsNodes(b policy.Block) bool {
-	return slices.ContainsFunc(r.cluster.Nodes, func(n policy.Node) bool {
+func (o *objectSet) blockContainsNodes(b policy.Block) bool {
+	return slices.ContainsFunc(o.cluster.Nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.Mesh, func(mesh netip.Addr) bool { return b.Contains(n.Behind(mesh, policy.Accept)) })
 	})
 }

@@ -18,7 +18,6 @@
 package manifest
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -29,8 +28,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/internal/names"
@@ -100,8 +97,8 @@ func Read(s Source) (Manifests, error) {
 	if err != nil {
 		return Manifests{}, err
 	}
-	out := r.finish(s.PodCIDRs, &reader{})
-	return out, errors.Join(r.validationErrors...)
+	out := r.finish(s.PodCIDRs, &objectSet{})
+	return out, errors.Join(r.decoder.validationErrors...)
 }
 
 // ReadVersions reads two versions of a cluster, for comparison. Each version consists of the shared source plus one of
@@ -120,17 +117,15 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		}
 	}
 	for v, r := range readers {
-		if out[v] = r.finish(shared.PodCIDRs, readers[1-v]); len(r.validationErrors) > 0 {
-			return out, errors.Join(r.validationErrors...)
+		if out[v] = r.finish(shared.PodCIDRs, readers[1-v].objects); len(r.decoder.validationErrors) > 0 {
+			return out, errors.Join(r.decoder.validationErrors...)
 		}
 	}
 	return out, nil
 }
 
 func loadFiles(s Source, files []inputFile, once pipeCache) (*reader, error) {
-	r := newReader(cmp.Or(s.Namespace, "default"))
-	r.keepSources, r.sources = s.Keep, map[policy.Name][]byte{}
-	r.intercept, r.evaluatesFirewalls = s.Intercept, s.NodeFirewalls
+	r := newReader(s)
 	r.readLiveObjects(s.Listed)
 	for _, f := range files {
 		data, err := once.read(f.name, s)
@@ -233,41 +228,4 @@ func listFiles(paths []string) ([]inputFile, error) {
 
 func isManifest(name string) bool {
 	return !strings.HasPrefix(name, ".") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
-}
-
-// readFile reads the objects in a file. An invalid file that was found in a directory is skipped, unless it may contain
-// objects that affect policy.
-func (r *reader) readFile(f inputFile, data []byte) {
-	if !f.inDirectory && len(bytes.TrimSpace(data)) == 0 {
-		r.emptyFiles = append(r.emptyFiles, f.name)
-	}
-	mistakes, objects := len(r.validationErrors), len(r.seenObjects)
-	r.readDocuments(f, data)
-	if f.inDirectory && len(r.validationErrors) > mistakes && len(r.seenObjects) == objects && !mayAffectPolicy(data) {
-		r.validationErrors = r.validationErrors[:mistakes]
-		r.unreadFiles = append(r.unreadFiles, f.name)
-	}
-}
-
-// readDocuments reads all documents of a file, and collects their errors.
-func (r *reader) readDocuments(f inputFile, data []byte) {
-	for p := range parseChunks(data) {
-		if p.tooLarge != nil {
-			r.addErrorAtLine(objectLocation{file: f.name, lineOffset: p.lineOffset}, 1, "", p.tooLarge.Error()+"; split it with ---")
-		}
-		for _, node := range p.documents {
-			at := objectLocation{file: f.name, inDirectory: f.inDirectory && p.preset == (metav1.TypeMeta{}), fromAPIServer: f.live, node: node, lineOffset: p.lineOffset}
-			if bytes.Contains(p.text, []byte("<<")) {
-				r.expandMergeKeys(at)
-			}
-			r.readDocument(at, p.preset)
-		}
-		if p.err != nil {
-			m := yamlSyntaxError(f.name, p.err)
-			if m.Line += p.lineOffset; bytes.Contains(p.text, []byte("{{")) {
-				m.Problem = templateProblem
-			}
-			r.validationErrors = append(r.validationErrors, m)
-		}
-	}
 }

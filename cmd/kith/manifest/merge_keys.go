@@ -18,8 +18,8 @@ const (
 	mergeDone
 )
 
-func (r *reader) expandMergeKeys(at objectLocation) {
-	m := mergeKeyExpander{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { r.addErrorAtLine(at, line, "", problem) }}
+func (d *objectDecoder) expandMergeKeys(at objectLocation) {
+	m := mergeKeyExpander{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { d.addErrorAtLine(at, line, "", problem) }}
 	m.expand(at.node)
 }
 

@@ -25,7 +25,7 @@ func mayBeNodeFirewall(t metav1.TypeMeta) bool {
 
 func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 	if !r.evaluatesFirewalls {
-		r.skippedFirewalls = append(r.skippedFirewalls, at.describe(t.Kind))
+		r.notes.skippedFirewalls = append(r.notes.skippedFirewalls, at.describe(t.Kind))
 		return
 	}
 	var o struct {
@@ -36,11 +36,11 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 		Spec              json.RawMessage `json:"spec"`
 		Status            json.RawMessage `json:"status"`
 	}
-	if r.rejectExplicitInSpec(at, t.Kind) || !r.decodeObject(&at, nodefirewall.Kind, &o) {
+	if r.decoder.rejectExplicitInSpec(at, t.Kind) || !r.decoder.decodeObject(&at, nodefirewall.Kind, &o) {
 		return
 	}
 	if t.APIVersion != nodefirewall.APIVersion || t.Kind != nodefirewall.Kind {
-		r.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not supported: use %s %s", t.APIVersion, t.Kind, nodefirewall.APIVersion, nodefirewall.Kind))
+		r.decoder.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not supported: use %s %s", t.APIVersion, t.Kind, nodefirewall.APIVersion, nodefirewall.Kind))
 		return
 	}
 	var spec any
@@ -60,10 +60,10 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 	f := NodeFirewall{nodefirewall.Parse(&u), u}
 	const maxErrors = 20
 	for _, e := range f.Errors[:min(len(f.Errors), maxErrors)] {
-		r.addFieldError(at, e.Field, e.Message)
+		r.decoder.addFieldError(at, e.Field, e.Message)
 	}
 	if len(f.Errors) == 0 {
-		explicitRules{r, at, o.Explicit, o.MatchAll}.checkFirewall(f)
+		explicitRules{r.decoder, at, o.Explicit, o.MatchAll}.checkFirewall(f)
 	}
-	r.firewalls = append(r.firewalls, f)
+	r.objects.firewalls = append(r.objects.firewalls, f)
 }

@@ -48,25 +48,25 @@ func nullSelectorFields(object *yaml.Node) (labels, lists []string) {
 }
 
 // rejectNullSelectorFields reports the result of nullSelectorFields, except for the fields that have an error at or
-// after index since of r.validationErrors.
-func (r *reader) rejectNullSelectorFields(at objectLocation, since int) {
+// after index since of d.validationErrors.
+func (d *objectDecoder) rejectNullSelectorFields(at objectLocation, since int) {
 	labels, lists := nullSelectorFields(at.node)
 	for _, field := range labels {
-		r.addFieldError(at, field, nullLabelProblem)
+		d.addFieldError(at, field, nullLabelProblem)
 	}
 	for _, field := range lists {
-		if !r.alreadyReported(field, since) {
-			r.addFieldError(at, field, "has no value: set one, or remove the field")
+		if !d.alreadyReported(field, since) {
+			d.addFieldError(at, field, "has no value: set one, or remove the field")
 		}
 	}
 }
 
 // rejectExplicitInSpec reports whether the fields explicit or matchAll are misplaced, and records an error if so.
-func (r *reader) rejectExplicitInSpec(at objectLocation, kind string) (misplaced bool) {
+func (d *objectDecoder) rejectExplicitInSpec(at objectLocation, kind string) (misplaced bool) {
 	at.name = kindAndName(at.node, kind)
 	for _, field := range []string{"explicit", "matchAll"} {
 		if valueAt(at.node, "spec", field) != nil {
-			r.addFieldError(at, "spec."+field, "belongs beside spec, at the top level of the object")
+			d.addFieldError(at, "spec."+field, "belongs beside spec, at the top level of the object")
 			misplaced = true
 		}
 	}
@@ -75,7 +75,7 @@ func (r *reader) rejectExplicitInSpec(at objectLocation, kind string) (misplaced
 
 // explicitRules applies an object's fields explicit and matchAll as the CRDs do.
 type explicitRules struct {
-	reader   *reader
+	decoder  *objectDecoder
 	at       objectLocation
 	explicit bool
 	matchAll []string
@@ -84,7 +84,7 @@ type explicitRules struct {
 func (e explicitRules) checkMatchAll(valid ...string) {
 	for i, value := range e.matchAll {
 		if !slices.Contains(valid, value) {
-			e.reader.addFieldError(e.at, fmt.Sprintf("matchAll[%d]", i), fmt.Sprintf("is %.64q: use %s", value, strings.Join(valid, " or ")))
+			e.decoder.addFieldError(e.at, fmt.Sprintf("matchAll[%d]", i), fmt.Sprintf("is %.64q: use %s", value, strings.Join(valid, " or ")))
 		}
 	}
 }
@@ -92,7 +92,7 @@ func (e explicitRules) checkMatchAll(valid ...string) {
 // matchesAll reports a field that matches all nodes, ports, namespaces or pods, unless the object allows that.
 func (e explicitRules) matchesAll(field, what string) {
 	if e.explicit && !slices.Contains(e.matchAll, what) {
-		e.reader.addFieldError(e.at, field, fmt.Sprintf("matches all %[1]s, and explicit is set: name some, or add %[1]s to matchAll", what))
+		e.decoder.addFieldError(e.at, field, fmt.Sprintf("matches all %[1]s, and explicit is set: name some, or add %[1]s to matchAll", what))
 	}
 }
 
@@ -113,14 +113,14 @@ func (e explicitRules) checkFirewall(f NodeFirewall) {
 			e.matchesAll(field, "ports")
 		}
 		if rule.From == nil && e.explicit {
-			e.reader.addFieldError(e.at, field, `omits from, and explicit is set: list the clients, or write [0.0.0.0/0, "::/0"]`)
+			e.decoder.addFieldError(e.at, field, `omits from, and explicit is set: list the clients, or write [0.0.0.0/0, "::/0"]`)
 		}
 	}
 }
 
 // checkEgressGateway validates the fields and selectors of an EgressGateway, which affects no verdict.
 func (r *reader) checkEgressGateway(at objectLocation) {
-	r.ignoredKinds[gatewayKind]++
+	r.notes.ignoredKinds[gatewayKind]++
 	var o struct {
 		metav1.TypeMeta   `json:",inline"`
 		metav1.ObjectMeta `json:"metadata"`
@@ -129,16 +129,16 @@ func (r *reader) checkEgressGateway(at objectLocation) {
 		Spec              egress.Spec   `json:"spec"`
 		Status            egress.Status `json:"status"`
 	}
-	if isTemplate(at.node) || r.rejectExplicitInSpec(at, gatewayKind) || !r.decodeObject(&at, gatewayKind, &o, "status") {
+	if isTemplate(at.node) || r.decoder.rejectExplicitInSpec(at, gatewayKind) || !r.decoder.decodeObject(&at, gatewayKind, &o, "status") {
 		return
 	}
-	r.rejectNullSelectorFields(at, len(r.validationErrors))
-	e := explicitRules{r, at, o.Explicit, o.MatchAll}
+	r.decoder.rejectNullSelectorFields(at, len(r.decoder.validationErrors))
+	e := explicitRules{r.decoder, at, o.Explicit, o.MatchAll}
 	e.checkMatchAll("namespaces", "pods")
 	if s := o.Spec.Subject; s.Pods != nil {
 		for _, field := range []string{"namespaceSelector", "podSelector"} {
 			if pods := valueAt(at.node, "spec", "subject", "pods"); pods != nil && !hasField(pods, field) {
-				r.addFieldError(at, "spec.subject.pods."+field, "is missing")
+				r.decoder.addFieldError(at, "spec.subject.pods."+field, "is missing")
 			}
 		}
 		e.checkSelector("spec.subject.pods.namespaceSelector", "namespaces", s.Pods.NamespaceSelector)
@@ -146,6 +146,6 @@ func (r *reader) checkEgressGateway(at objectLocation) {
 	} else if s.Namespaces != nil {
 		e.checkSelector("spec.subject.namespaces", "namespaces", *s.Namespaces)
 	} else {
-		r.addFieldError(at, "spec.subject", "must have either namespaces or pods")
+		r.decoder.addFieldError(at, "spec.subject", "must have either namespaces or pods")
 	}
 }

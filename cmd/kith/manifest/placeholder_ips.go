@@ -16,13 +16,13 @@ import (
 //
 // When two versions of the manifests are compared, other holds the other version. A pod then gets the same IP in both,
 // and never an IP that belongs to something else in the other version.
-func (r *reader) assignPlaceholderIPs(podCIDRs []netip.Prefix, other *reader) int {
+func (o *objectSet) assignPlaceholderIPs(podCIDRs []netip.Prefix, other *objectSet) (int, error) {
 	a := ipAllocator{taken: map[netip.Addr]bool{}, next: map[netip.Prefix]netip.Addr{}}
 	byNode := map[string][]netip.Prefix{}
-	for _, n := range r.cluster.Nodes {
+	for _, n := range o.cluster.Nodes {
 		byNode[n.Name] = n.PodCIDRs
 	}
-	a.reserveAll(r)
+	a.reserveAll(o)
 	counterparts := map[identity.PodKey]parsedPod{}
 	for _, p := range other.pods {
 		if !slices.ContainsFunc(slices.Concat(p.Addresses, p.replicaIPs), func(address netip.Addr) bool { return a.taken[address] }) {
@@ -30,10 +30,10 @@ func (r *reader) assignPlaceholderIPs(podCIDRs []netip.Prefix, other *reader) in
 		}
 	}
 	a.reserveAll(other)
-	allNodes := slices.Concat(r.cluster.Nodes, other.cluster.Nodes)
+	allNodes := slices.Concat(o.cluster.Nodes, other.cluster.Nodes)
 	added := 0
-	for i := range r.pods {
-		p := &r.pods[i]
+	for i := range o.pods {
+		p := &o.pods[i]
 		if len(p.Addresses) > 0 || p.hostNetwork || p.finished {
 			continue
 		}
@@ -53,12 +53,11 @@ func (r *reader) assignPlaceholderIPs(podCIDRs []netip.Prefix, other *reader) in
 			continue
 		}
 		if len(p.Addresses) == 0 {
-			r.validationErrors = append(r.validationErrors, fmt.Errorf("assign an IP to pod %s: no free address in %v", p.Key(), cidrs))
-			return added
+			return added, fmt.Errorf("assign an IP to pod %s: no free address in %v", p.Key(), cidrs)
 		}
 		added++
 	}
-	return added
+	return added, nil
 }
 
 // ipAllocator allocates unused placeholder IPs.
@@ -73,11 +72,11 @@ func (a *ipAllocator) reserve(all []netip.Addr) {
 	}
 }
 
-func (a *ipAllocator) reserveAll(r *reader) {
-	for _, n := range r.cluster.Nodes {
+func (a *ipAllocator) reserveAll(o *objectSet) {
+	for _, n := range o.cluster.Nodes {
 		a.reserve(n.All())
 	}
-	for _, p := range r.pods {
+	for _, p := range o.pods {
 		a.reserve(slices.Concat(p.Addresses, p.hostIPs, p.replicaIPs))
 	}
 }

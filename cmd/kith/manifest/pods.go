@@ -35,26 +35,26 @@ func (p parsedPod) secondReplica() identity.Pod {
 
 func (r *reader) readPod(at objectLocation) {
 	var o corev1.Pod
-	if !r.decodeObject(&at, "Pod", &o, "spec", "status") {
+	if !r.decoder.decodeObject(&at, "Pod", &o, "spec", "status") {
 		return
 	}
 	var addresses []netip.Addr
 	for i, ip := range o.Status.PodIPs {
-		addresses = r.appendParsedIP(at, fmt.Sprintf("status.podIPs[%d].ip", i), ip.IP, addresses)
+		addresses = r.decoder.appendParsedIP(at, fmt.Sprintf("status.podIPs[%d].ip", i), ip.IP, addresses)
 	}
 	if o.Status.PodIP != "" && len(o.Status.PodIPs) == 0 {
-		addresses = r.appendParsedIP(at, "status.podIP", o.Status.PodIP, addresses)
+		addresses = r.decoder.appendParsedIP(at, "status.podIP", o.Status.PodIP, addresses)
 	}
 	p, err := convertPod(&o)
 	if err != nil {
-		r.addFieldError(at, "", err.Error())
+		r.decoder.addFieldError(at, "", err.Error())
 		return
 	}
 	if p.hostNetwork {
 		p.hostIPs = addresses
 	}
 	p.fromAPIServer = at.fromAPIServer
-	r.pods = append(r.pods, p)
+	r.objects.pods = append(r.objects.pods, p)
 }
 
 func convertPod(o *corev1.Pod) (parsedPod, error) {

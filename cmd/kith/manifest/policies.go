@@ -20,43 +20,43 @@ func isPolicyKind(kind string) bool {
 
 func (r *reader) readNetworkPolicy(at objectLocation) {
 	var o networkingv1.NetworkPolicy
-	before := len(r.validationErrors)
-	if !r.decodeObject(&at, "NetworkPolicy", &o, "status") && len(r.validationErrors) == before {
+	before := len(r.decoder.validationErrors)
+	if !r.decoder.decodeObject(&at, "NetworkPolicy", &o, "status") && len(r.decoder.validationErrors) == before {
 		return
 	}
 	if isFromAPIServer(&o) {
-		defer r.downgradeToNotes(len(r.validationErrors))
+		defer r.decoder.downgradeToNotes(len(r.decoder.validationErrors))
 	}
 	p, problems := policykube.Translate(&o)
 	r.addPolicy(at, p, problems, before)
-	r.recordDomainPolicy(at, p, &o)
-	r.validateStrictly(at, &o)
+	r.objects.recordDomainPolicy(at, p, &o)
+	r.decoder.validateStrictly(at, &o)
 	labels, _ := nullSelectorFields(at.node)
 	for _, field := range labels {
-		r.nullLabels = append(r.nullLabels, p.Key().String()+" "+field)
+		r.notes.nullLabels = append(r.notes.nullLabels, p.Key().String()+" "+field)
 	}
 }
 
 func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 	var o policyv1alpha2.ClusterNetworkPolicy
-	before := len(r.validationErrors)
-	if !r.decodeObject(&at, "ClusterNetworkPolicy", &o, "status") && len(r.validationErrors) == before {
+	before := len(r.decoder.validationErrors)
+	if !r.decoder.decodeObject(&at, "ClusterNetworkPolicy", &o, "status") && len(r.decoder.validationErrors) == before {
 		return
 	}
 	_, spec := childNode(at.node, "spec")
 	for _, field := range []string{"tier", "priority", "subject"} {
 		if spec == nil || !hasField(spec, field) {
-			r.addFieldError(at, "spec."+field, "is missing")
+			r.decoder.addFieldError(at, "spec."+field, "is missing")
 		}
 	}
 	if isFromAPIServer(&o) {
-		defer r.downgradeToNotes(len(r.validationErrors))
+		defer r.decoder.downgradeToNotes(len(r.decoder.validationErrors))
 	}
 	p, problems := policykube.TranslateCluster(&o)
 	r.addPolicy(at, p, problems, before)
 	if spec != nil {
-		r.validateSpec(at, r.clusterPolicySchema(), before)
-		r.rejectNullSelectorFields(at, before)
+		r.decoder.validateSpec(at, r.decoder.clusterPolicySchema(), before)
+		r.decoder.rejectNullSelectorFields(at, before)
 	}
 }
 
@@ -66,7 +66,7 @@ func hasField(node *yaml.Node, field string) bool {
 }
 
 // addPolicy adds a translated policy to the cluster, and reports its problems. To avoid duplicate errors, it skips
-// fields for which one was recorded at or after index since of r.validationErrors.
+// fields for which one was recorded at or after index since of r.decoder.validationErrors.
 func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policykube.Problem, since int) {
 	p, large := policykube.Bound(p, policy.MaxElements)
 	var fresh []policykube.Problem
@@ -75,21 +75,21 @@ func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policy
 		// An invalid mode or enforcement-time annotation causes only a note. The API server accepts any annotation
 		// value, so an error would let any tenant make the command fail for everyone.
 		case problem.Field == policykube.ModeField:
-			r.unknownModes = append(r.unknownModes, p.Key().String())
+			r.notes.unknownModes = append(r.notes.unknownModes, p.Key().String())
 		case strings.HasPrefix(problem.Field, policykube.TermFields):
-			r.invalidEnforcementWindows = append(r.invalidEnforcementWindows, p.Key().String())
-		case !r.alreadyReported(problem.Field, since):
+			r.notes.invalidEnforcementWindows = append(r.notes.invalidEnforcementWindows, p.Key().String())
+		case !r.decoder.alreadyReported(problem.Field, since):
 			fresh = append(fresh, problem)
 		}
 	}
 	for _, problem := range fresh {
-		r.addFieldError(at, problem.Field, problem.Message+"; "+problem.Fix)
+		r.decoder.addFieldError(at, problem.Field, problem.Message+"; "+problem.Fix)
 	}
 	if len(fresh) > 0 {
-		r.refused[p.Key()] = fresh[0].Field + ": " + fresh[0].Message + "; " + fresh[0].Fix
+		r.objects.refused[p.Key()] = fresh[0].Field + ": " + fresh[0].Message + "; " + fresh[0].Fix
 	}
-	r.cluster.Policies = append(r.cluster.Policies, p)
+	r.objects.cluster.Policies = append(r.objects.cluster.Policies, p)
 	if text, err := yaml.Marshal(at.node); err == nil && r.keepSources {
-		r.sources[p.Key()] = text
+		r.objects.sources[p.Key()] = text
 	}
 }

@@ -11,20 +11,20 @@ import (
 
 // priorityConflicts returns the pairs of ClusterNetworkPolicies that have the same tier and priority, select a common
 // pod, and have different actions in one direction. The API leaves their order to the implementation.
-func (r *reader) priorityConflicts() []string {
+func (o *objectSet) priorityConflicts() []string {
 	var pairs []string
 	namespaces := map[string]identity.Namespace{}
-	for _, ns := range r.cluster.Namespaces {
+	for _, ns := range o.cluster.Namespaces {
 		namespaces[ns.Name] = ns
 	}
-	all := slices.Clone(r.cluster.Policies)
+	all := slices.Clone(o.cluster.Policies)
 	slices.SortFunc(all, policy.Policy.Compare)
 	for i, p := range all {
 		for _, q := range all[i+1:] {
 			if p.Tier == policy.NetworkPolicy || q.Tier != p.Tier || q.Priority != p.Priority {
 				break
 			}
-			if haveDifferentActions(p, q) && slices.ContainsFunc(r.cluster.Pods, func(pod identity.Pod) bool {
+			if haveDifferentActions(p, q) && slices.ContainsFunc(o.cluster.Pods, func(pod identity.Pod) bool {
 				ns := namespaces[pod.Namespace]
 				return selectsPod(p, ns, pod) && selectsPod(q, ns, pod)
 			}) {

@@ -48,29 +48,29 @@ type serviceManifest struct {
 }
 
 func (r *reader) readService(at objectLocation) {
-	r.ignoredKinds["Service"]++
+	r.notes.ignoredKinds["Service"]++
 	var s serviceManifest
 	if err := at.node.Decode(&s); err != nil {
 		return
 	}
 	if s.Metadata.Namespace == "" {
-		s.Metadata.Namespace = r.defaultNamespace
+		s.Metadata.Namespace = r.decoder.defaultNamespace
 	}
-	r.services = append(r.services, s)
+	r.objects.services = append(r.objects.services, s)
 }
 
 // resolveServices returns the Services, each with its IPs and those of the pods in ends that back it. IPs that also
 // belong to a node are left out, and so are Services that have no other IP.
-func (r *reader) resolveServices(ends []matrix.End) []Service {
+func (o *objectSet) resolveServices(ends []matrix.End) []Service {
 	var out []Service
-	for _, s := range r.services {
+	for _, s := range o.services {
 		found := Service{Name: s.Metadata.Namespace + "/" + s.Metadata.Name}
 		all := append([]string{s.Spec.ClusterIP}, slices.Concat(s.Spec.ClusterIPs, s.Spec.ExternalIPs)...)
 		for _, ingress := range s.Status.LoadBalancer.Ingress {
 			all = append(all, ingress.IP)
 		}
 		for _, text := range all {
-			if a, err := netip.ParseAddr(text); err == nil && !r.isNodeIP(a.Unmap()) {
+			if a, err := netip.ParseAddr(text); err == nil && !o.isNodeIP(a.Unmap()) {
 				found.Addresses = append(found.Addresses, a.Unmap())
 			}
 		}
@@ -88,6 +88,6 @@ func (r *reader) resolveServices(ends []matrix.End) []Service {
 	return out
 }
 
-func (r *reader) isNodeIP(a netip.Addr) bool {
-	return slices.ContainsFunc(r.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.All(), a) })
+func (o *objectSet) isNodeIP(a netip.Addr) bool {
+	return slices.ContainsFunc(o.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.All(), a) })
 }

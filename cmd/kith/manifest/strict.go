@@ -12,38 +12,38 @@ import (
 
 // validateStrictly reports the errors for which current API servers reject a NetworkPolicy, but which the agents
 // tolerate because older API servers accepted such policies.
-func (r *reader) validateStrictly(at objectLocation, o *networkingv1.NetworkPolicy) {
+func (d *objectDecoder) validateStrictly(at objectLocation, o *networkingv1.NetworkPolicy) {
 	s := o.Spec
 	if n := len(s.PolicyTypes); n > 2 {
-		r.addFieldError(at, "spec.policyTypes", fmt.Sprintf("has %d entries, at most 2", n))
+		d.addFieldError(at, "spec.policyTypes", fmt.Sprintf("has %d entries, at most 2", n))
 	}
-	for _, d := range []struct {
+	for _, each := range []struct {
 		direction networkingv1.PolicyType
 		rules     int
 	}{{networkingv1.PolicyTypeIngress, len(s.Ingress)}, {networkingv1.PolicyTypeEgress, len(s.Egress)}} {
-		if d.rules > 0 && len(s.PolicyTypes) > 0 && !slices.Contains(s.PolicyTypes, d.direction) {
-			r.ineffectiveRules = append(r.ineffectiveRules, fmt.Sprintf("%s of %s/%s", d.direction, o.Namespace, o.Name))
+		if each.rules > 0 && len(s.PolicyTypes) > 0 && !slices.Contains(s.PolicyTypes, each.direction) {
+			d.notes.ineffectiveRules = append(d.notes.ineffectiveRules, fmt.Sprintf("%s of %s/%s", each.direction, o.Namespace, o.Name))
 		}
 	}
 	for i, rule := range s.Ingress {
-		r.validateIPBlocks(at, fmt.Sprintf("spec.ingress[%d].from", i), rule.From)
+		d.validateIPBlocks(at, fmt.Sprintf("spec.ingress[%d].from", i), rule.From)
 	}
 	for i, rule := range s.Egress {
-		r.validateIPBlocks(at, fmt.Sprintf("spec.egress[%d].to", i), rule.To)
+		d.validateIPBlocks(at, fmt.Sprintf("spec.egress[%d].to", i), rule.To)
 	}
 }
 
-func (r *reader) validateIPBlocks(at objectLocation, field string, peers []networkingv1.NetworkPolicyPeer) {
+func (d *objectDecoder) validateIPBlocks(at objectLocation, field string, peers []networkingv1.NetworkPolicyPeer) {
 	for i, p := range peers {
 		if p.IPBlock == nil {
 			continue
 		}
 		field := fmt.Sprintf("%s[%d].ipBlock", field, i)
-		whole := r.validateBlockCIDR(at, field+".cidr", p.IPBlock.CIDR)
+		whole := d.validateBlockCIDR(at, field+".cidr", p.IPBlock.CIDR)
 		for j, e := range p.IPBlock.Except {
 			field := fmt.Sprintf("%s.except[%d]", field, j)
-			if except := r.validateBlockCIDR(at, field, e); except.IsValid() && except == whole {
-				r.addFieldError(at, field, fmt.Sprintf("%s covers the entire cidr: use a subnet of it, or remove the ipBlock", e))
+			if except := d.validateBlockCIDR(at, field, e); except.IsValid() && except == whole {
+				d.addFieldError(at, field, fmt.Sprintf("%s covers the entire cidr: use a subnet of it, or remove the ipBlock", e))
 			}
 		}
 	}
@@ -51,10 +51,10 @@ func (r *reader) validateIPBlocks(at objectLocation, field string, peers []netwo
 
 // validateBlockCIDR parses a CIDR, and reports an error if it has host bits set. A malformed CIDR is reported by the
 // policy translation instead.
-func (r *reader) validateBlockCIDR(at objectLocation, field, s string) netip.Prefix {
+func (d *objectDecoder) validateBlockCIDR(at objectLocation, field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err == nil && p != p.Masked() {
-		r.addFieldError(at, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
+		d.addFieldError(at, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
 	}
 	return p.Masked()
 }

@@ -42,17 +42,17 @@ func (l objectLocation) describe(kind string) string {
 // readOtherKind handles an object of an unknown kind. If it has a pod template at spec.template, like a Deployment, it
 // is read as a workload. If it seems to create pods in another way, it is listed in a note. Otherwise it is ignored.
 func (r *reader) readOtherKind(at objectLocation, kind string) {
-	switch since := len(r.validationErrors); {
+	switch since := len(r.decoder.validationErrors); {
 	case valueAt(at.node, "spec", "template", "spec", "containers") != nil:
 		// it cannot be decoded like a Deployment, so discard the errors and add a note instead
-		if r.readWorkload(at, kind); len(r.validationErrors) > since {
-			r.validationErrors = r.validationErrors[:since]
-			r.unreadWorkloads = append(r.unreadWorkloads, at.describe(kind))
+		if r.readWorkload(at, kind); len(r.decoder.validationErrors) > since {
+			r.decoder.validationErrors = r.decoder.validationErrors[:since]
+			r.notes.unreadWorkloads = append(r.notes.unreadWorkloads, at.describe(kind))
 		}
 	case valueAt(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
-		r.unreadWorkloads = append(r.unreadWorkloads, at.describe(kind))
+		r.notes.unreadWorkloads = append(r.notes.unreadWorkloads, at.describe(kind))
 	default:
-		r.ignoredKinds[kind]++
+		r.notes.ignoredKinds[kind]++
 	}
 }
 
@@ -81,14 +81,4 @@ var (
 // mayAffectPolicy reports whether a file may contain a policy, a workload, a Namespace or a Node.
 func mayAffectPolicy(data []byte) bool {
 	return policyText.Match(data) || objectText.Match(data) && podText.Match(data)
-}
-
-// omissions lists the input that may affect connections and was not evaluated.
-func (r *reader) omissions() (out noteList) {
-	sorted := func(names []string) []string { return slices.Sorted(slices.Values(names)) }
-	out.addList("policies of another network plugin, which Kith does not enforce", sorted(r.foreignPolicies))
-	out.addList("NodeFirewalls, which only kith policy diff and apply evaluate", sorted(r.skippedFirewalls))
-	out.addList("custom workloads whose pods are missing from the result (add the pods to the input)", sorted(r.unreadWorkloads))
-	out.addList("skipped files that are encrypted or are not valid YAML or JSON", sorted(r.unreadFiles))
-	return out
 }

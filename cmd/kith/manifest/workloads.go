@@ -65,7 +65,7 @@ func isWorkload(t metav1.TypeMeta) bool {
 
 func (r *reader) readWorkload(at objectLocation, kind string) {
 	var o workloadObject
-	if !r.decodeObject(&at, kind, &o, "spec", "status") {
+	if !r.decoder.decodeObject(&at, kind, &o, "spec", "status") {
 		return
 	}
 	w := workload{kind: kind, owner: metav1.GetControllerOf(&o), replicas: replicasOrDefault(o.Spec.Replicas)}
@@ -80,12 +80,12 @@ func (r *reader) readWorkload(at objectLocation, kind string) {
 	}
 	p, err := convertPod(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec})
 	if err != nil {
-		r.addFieldError(at, "", err.Error())
+		r.decoder.addFieldError(at, "", err.Error())
 		return
 	}
 	p.Namespace, p.Name = o.Namespace, o.Name
 	w.template, w.labels = p, [2]map[string]string{o.podLabels(kind, p.Labels, 0), o.podLabels(kind, p.Labels, 1)}
-	r.workloads = append(r.workloads, w)
+	r.objects.workloads = append(r.objects.workloads, w)
 }
 
 // jobFinished reports whether the object is a Job that has completed or failed.
@@ -107,20 +107,20 @@ func replicasOrDefault(n *int32) int32 {
 }
 
 // addPlaceholderPods adds a representative pod for each workload that has none of its pods in the input.
-func (r *reader) addPlaceholderPods() noteList {
-	slices.SortFunc(r.workloads, func(a, b workload) int { return strings.Compare(a.sortKey(), b.sortKey()) })
+func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool) noteList {
+	slices.SortFunc(o.workloads, func(a, b workload) int { return strings.Compare(a.sortKey(), b.sortKey()) })
 	names := map[identity.PodKey]bool{}
 	inNamespace := map[string][]parsedPod{}
-	for _, p := range r.pods {
+	for _, p := range o.pods {
 		names[p.Key()] = true
 		inNamespace[p.Namespace] = append(inNamespace[p.Namespace], p)
 	}
 	var alone, several, withPods, skipped int
-	for _, w := range r.workloads {
-		scaled := r.autoscaled[objectKey(w.kind, w.template.Namespace, w.template.Name)]
+	for _, w := range o.workloads {
+		scaled := o.autoscaled[objectKey(w.kind, w.template.Namespace, w.template.Name)]
 		w.template.replicated = !w.template.hostNetwork && (w.replicas > 1 || scaled)
 		switch {
-		case r.isOwnerInInput(w):
+		case isOwnerInInput(w):
 			continue
 		case slices.ContainsFunc(inNamespace[w.template.Namespace], w.ownsPod):
 			withPods++
@@ -133,7 +133,7 @@ func (r *reader) addPlaceholderPods() noteList {
 		default:
 			alone++
 		}
-		r.pods = append(r.pods, w.placeholderPod(names))
+		o.pods = append(o.pods, w.placeholderPod(names))
 	}
 	var out noteList
 	out.addCount("workloads without pods in the input, each represented by one pod", alone)
@@ -178,14 +178,14 @@ func (r *reader) readAutoscaler(at objectLocation) {
 		} `yaml:"spec"`
 	}
 	if err := at.node.Decode(&o); err == nil && o.Spec.MaxReplicas > 1 {
-		r.autoscaled[objectKey(o.Spec.Target.Kind, cmp.Or(o.Metadata.Namespace, r.defaultNamespace), o.Spec.Target.Name)] = true
+		r.objects.autoscaled[objectKey(o.Spec.Target.Kind, cmp.Or(o.Metadata.Namespace, r.decoder.defaultNamespace), o.Spec.Target.Name)] = true
 	}
 }
 
 // isOwnerInInput reports whether the workload's owner, such as the Deployment of a ReplicaSet, is also in the input.
 // The workload then needs no placeholder pod of its own.
-func (r *reader) isOwnerInInput(w workload) bool {
-	return w.owner != nil && r.seenObjects[objectKey(w.owner.Kind, w.template.Namespace, w.owner.Name)].location != ""
+func (d *objectDecoder) isOwnerInInput(w workload) bool {
+	return w.owner != nil && d.seenObjects[objectKey(w.owner.Kind, w.template.Namespace, w.owner.Name)].location != ""
 }
 
 // ownsPod reports whether p is one of the workload's running pods. A pod with an owner reference must be owned by the

@@ -1,0 +1,82 @@
+package manifest
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// inputNotes collects what was skipped, defaulted or tolerated in the input. reader.finish turns it into text.
+type inputNotes struct {
+	// These fields describe the input that Manifests.Omissions lists.
+	foreignPolicies, unreadWorkloads, unreadFiles []string
+	skippedFirewalls                              []string
+
+	emptyFiles     []string
+	nonManifests   []string          // FILE:LINE of documents in directories that are not Kubernetes objects
+	ignoredKinds   map[string]int    // number of ignored objects, by kind
+	unknownFields  map[string]string // FILE:LINE of the first occurrence of each ignored field, by "KIND FIELD"
+	duplicateCount int               // number of objects that are identical to an earlier object
+	defaultedCount int               // number of objects that specify no namespace
+
+	ineffectiveRules          []string // rules of policies whose policyTypes omits the rules' direction
+	unknownModes              []string // objects whose kith.network/mode annotation is neither audit nor enforce
+	invalidEnforcementWindows []string
+	nullLabels                []string // labels without a value in the selectors of NetworkPolicies
+	toleratedErrors           []string // errors in objects that the API server has already accepted
+}
+
+func newInputNotes() *inputNotes {
+	return &inputNotes{ignoredKinds: map[string]int{}, unknownFields: map[string]string{}}
+}
+
+// omissions lists the input that may affect connections and was not evaluated.
+func (n *inputNotes) omissions() (out noteList) {
+	sorted := func(names []string) []string { return slices.Sorted(slices.Values(names)) }
+	out.addList("policies of another network plugin, which Kith does not enforce", sorted(n.foreignPolicies))
+	out.addList("NodeFirewalls, which only kith policy diff and apply evaluate", sorted(n.skippedFirewalls))
+	out.addList("custom workloads whose pods are missing from the result (add the pods to the input)", sorted(n.unreadWorkloads))
+	out.addList("skipped files that are encrypted or are not valid YAML or JSON", sorted(n.unreadFiles))
+	return out
+}
+
+// ignored lists the kinds and fields that were skipped because they affect no connection.
+func (n *inputNotes) ignored() (notes noteList) {
+	var counts []string
+	for _, kind := range slices.Sorted(maps.Keys(n.ignoredKinds)) {
+		counts = append(counts, fmt.Sprintf("%s %d", kind, n.ignoredKinds[kind]))
+	}
+	if len(counts) > 0 {
+		notes.add("ignored kinds that do not affect network policy: %s", strings.Join(counts, ", "))
+	}
+	for _, field := range slices.Sorted(maps.Keys(n.unknownFields)) {
+		notes.add("%s: ignored unknown field %s", n.unknownFields[field], field)
+	}
+	return notes
+}
+
+type noteList []string
+
+func (n *noteList) add(format string, args ...any) {
+	*n = append(*n, escapeNewlines(fmt.Sprintf(format, args...)))
+}
+
+func (n *noteList) addCount(what string, number int) {
+	if number > 0 {
+		n.add("%s: %d", what, number)
+	}
+}
+
+// addList adds a note that lists the first few names, unless there are none.
+func (n *noteList) addList(what string, names []string) {
+	if len(names) == 0 {
+		return
+	}
+	const maxNames = 5
+	text := strings.Join(names[:min(maxNames, len(names))], ", ")
+	if len(names) > maxNames {
+		text += fmt.Sprintf(" and %d others", len(names)-maxNames)
+	}
+	n.add("%s: %s", what, text)
+}
