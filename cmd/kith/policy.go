@@ -9,11 +9,11 @@ import (
 	"os"
 	"strings"
 
-	"github.com/kithnet/kith/cmd/kith/internal/cluster"
-
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
@@ -127,8 +127,10 @@ func (f *objectFlags) manifestSource(ctx context.Context, notes io.Writer, fallb
 		for _, text := range objects.Unchecked {
 			fmt.Fprintln(notes, "warning: not checked: "+text)
 		}
-		if firewalls, _ := k.Names(ctx, cluster.NodeFirewalls()); len(firewalls) > 0 { // the CRD and the permission are optional
-			fmt.Fprintln(notes, "note: NodeFirewalls are not evaluated; for a client outside the cluster, use kith why")
+		for _, kind := range kinds.Enforced() {
+			if names, _ := k.Names(ctx, cluster.KithResource(kind.Name)); len(names) > 0 { // the CRD and the permission are optional
+				fmt.Fprintf(notes, "note: %s are not evaluated; for %s, use kith why\n", kind.Plural, kind.Affects)
+			}
 		}
 		source = manifest.Live(objects.Manifests())
 	}

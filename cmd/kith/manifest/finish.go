@@ -37,7 +37,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *objectSet) Manifests {
 	notes.addCount("pods without status.podIP, given placeholder IPs from --pod-cidr (ipBlock results may differ in the cluster)", assigned)
 	notes.addCount("skipped pods that have no IP yet", r.objects.dropPodsWithoutIP())
 	notes.addList("invalid objects stored in the cluster", r.notes.toleratedErrors)
-	found := Manifests{Sources: r.objects.sources, Refused: r.objects.refused, Omissions: r.notes.omissions()}
+	found := Manifests{Sources: r.objects.sources, Refused: r.objects.refused, Omissions: r.notes.omissions(), OmittedKinds: r.notes.omittedKinds()}
 	found.NodeFirewalls = slices.SortedFunc(slices.Values(r.objects.firewalls), func(a, b NodeFirewall) int { return strings.Compare(a.Name, b.Name) })
 	finished, superseded := r.objects.buildEndpoints(&found)
 	notes.addCount("skipped terminated pods", finished)

@@ -7,6 +7,7 @@
 // Invariants:
 //   - No error in anything that affects verdicts (policies, names, labels, addresses) is silently ignored, and neither
 //     is a violation of the ClusterNetworkPolicy CRD's schema.
+//   - Every object of Kith's API group is returned, reported as an error, or listed in Manifests.Omissions.
 //   - Every validation error ([Mistake]) names its file, line and field.
 //   - The order of files and objects does not affect the result.
 //
@@ -82,6 +83,9 @@ type Manifests struct {
 	Notes []string
 	// Omissions is the subset of Notes that describes input that may affect connections but was not evaluated.
 	Omissions []string
+	// OmittedKinds names, in sorted order, the kinds of Kith's API group that have an object in Omissions. An unknown
+	// kind or version appears as "APIVERSION KIND".
+	OmittedKinds []string
 }
 
 // Read reads all manifests of a source. If they are invalid, the error joins a *Mistake for each validation error.

@@ -2,8 +2,6 @@ package manifest
 
 import (
 	"encoding/json"
-	"fmt"
-	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -18,16 +16,7 @@ type NodeFirewall struct {
 	Manifest unstructured.Unstructured
 }
 
-// mayBeNodeFirewall also matches a mistyped kind or apiVersion, so that it is reported instead of skipped.
-func mayBeNodeFirewall(t metav1.TypeMeta) bool {
-	return strings.EqualFold(t.Kind, nodefirewall.Kind) || t.APIVersion == nodefirewall.APIVersion && t.Kind != gatewayKind && t.Kind != "TrafficHistory"
-}
-
 func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
-	if !r.evaluatesFirewalls {
-		r.notes.skippedFirewalls = append(r.notes.skippedFirewalls, at.describe(t.Kind))
-		return
-	}
 	var o struct {
 		metav1.TypeMeta   `json:",inline"`
 		metav1.ObjectMeta `json:"metadata"`
@@ -37,10 +26,6 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 		Status            json.RawMessage `json:"status"`
 	}
 	if r.decoder.rejectExplicitInSpec(at, t.Kind) || !r.decoder.decodeObject(&at, nodefirewall.Kind, &o) {
-		return
-	}
-	if t.APIVersion != nodefirewall.APIVersion || t.Kind != nodefirewall.Kind {
-		r.decoder.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not supported: use %s %s", t.APIVersion, t.Kind, nodefirewall.APIVersion, nodefirewall.Kind))
 		return
 	}
 	var spec any

@@ -5,13 +5,16 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 )
 
 // inputNotes collects what was skipped, defaulted or tolerated in the input. reader.finish turns it into text.
 type inputNotes struct {
 	// These fields describe the input that Manifests.Omissions lists.
 	foreignPolicies, unreadWorkloads, unreadFiles []string
-	skippedFirewalls                              []string
+	// omittedByKind describes the objects of each entry of Manifests.OmittedKinds.
+	omittedByKind map[string][]string
 
 	emptyFiles     []string
 	nonManifests   []string          // FILE:LINE of documents in directories that are not Kubernetes objects
@@ -28,14 +31,27 @@ type inputNotes struct {
 }
 
 func newInputNotes() *inputNotes {
-	return &inputNotes{ignoredKinds: map[string]int{}, unknownFields: map[string]string{}}
+	return &inputNotes{omittedByKind: map[string][]string{}, ignoredKinds: map[string]int{}, unknownFields: map[string]string{}}
 }
+
+// omit records that an object of Kith's API group is not evaluated.
+func (n *inputNotes) omit(kind, description string) {
+	n.omittedByKind[kind] = append(n.omittedByKind[kind], description)
+}
+
+func (n *inputNotes) omittedKinds() []string { return slices.Sorted(maps.Keys(n.omittedByKind)) }
 
 // omissions lists the input that may affect connections and was not evaluated.
 func (n *inputNotes) omissions() (out noteList) {
 	sorted := func(names []string) []string { return slices.Sorted(slices.Values(names)) }
 	out.addList("policies of another network plugin, which Kith does not enforce", sorted(n.foreignPolicies))
-	out.addList("NodeFirewalls, which only kith policy diff and apply evaluate", sorted(n.skippedFirewalls))
+	for _, name := range n.omittedKinds() {
+		what := "objects of the unknown type " + name
+		if k, known := kinds.Find(name); known {
+			what = k.Plural + ", " + k.Limitation
+		}
+		out.addList(what, sorted(n.omittedByKind[name]))
+	}
 	out.addList("custom workloads whose pods are missing from the result (add the pods to the input)", sorted(n.unreadWorkloads))
 	out.addList("skipped files that are encrypted or are not valid YAML or JSON", sorted(n.unreadFiles))
 	return out

@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/kithnet/kith/internal/nodefirewall"
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 )
 
 // objectDecoder decodes YAML nodes into API objects, validates them, and collects the errors. It remembers only each
@@ -43,11 +43,12 @@ func (d *objectDecoder) addErrorAtLine(at objectLocation, line int, field, probl
 }
 
 // rejectNonManifest handles a document that is not a Kubernetes object. This is an error if the file was named
-// explicitly or the document looks like a policy. Otherwise it only causes a note, because repositories also contain
-// patches and Helm values.
+// explicitly or the document looks like a policy or one of Kith's kinds. Otherwise it only causes a note, because
+// repositories also contain patches and Helm values.
 func (d *objectDecoder) rejectNonManifest(at objectLocation, field, problem string) {
-	policy := policyGroup.MatchString(stringField(at.node, "apiVersion")) || strings.HasSuffix(stringField(at.node, "kind"), "NetworkPolicy")
-	if kind := stringField(at.node, "kind"); !at.inDirectory || policy || isPolicyKind(kind) || kind == nodefirewall.Kind {
+	t := metav1.TypeMeta{APIVersion: stringField(at.node, "apiVersion"), Kind: stringField(at.node, "kind")}
+	isPolicy := policyGroup.MatchString(t.APIVersion) || strings.HasSuffix(t.Kind, "NetworkPolicy") || isPolicyKind(t.Kind)
+	if !at.inDirectory || isPolicy || mayBeKithKind(t) {
 		d.addFieldError(at, field, problem)
 		return
 	}
@@ -137,8 +138,8 @@ func objectKey(kind, namespace, name string) string { return kind + " " + namesp
 // setNamespace sets the default namespace on a namespaced object that has none, as kubectl does. It clears the
 // namespace of a cluster-scoped object.
 func (d *objectDecoder) setNamespace(kind string, o metav1.Object) {
-	switch {
-	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy" || kind == nodefirewall.Kind || kind == gatewayKind:
+	switch k, isKiths := kinds.Find(kind); {
+	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy" || isKiths && !k.Namespaced:
 		o.SetNamespace("")
 	case o.GetNamespace() == "":
 		d.notes.defaultedCount++

@@ -7,14 +7,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/kithnet/kith/internal/egress"
 )
 
-const (
-	gatewayKind      = "EgressGateway"
-	nullLabelProblem = `has no value, so the selector may match more than intended: set one, or write "" for an empty value`
-)
+const nullLabelProblem = `has no value, so the selector may match more than intended: set one, or write "" for an empty value`
 
 // nullSelectorFields returns the paths of the null labels in an object's spec, and of the null fields matchLabels and
 // matchExpressions. A template renders an unset value as null, and most clients then drop the field.
@@ -115,37 +110,5 @@ func (e explicitRules) checkFirewall(f NodeFirewall) {
 		if rule.From == nil && e.explicit {
 			e.decoder.addFieldError(e.at, field, `omits from, and explicit is set: list the clients, or write [0.0.0.0/0, "::/0"]`)
 		}
-	}
-}
-
-// checkEgressGateway validates the fields and selectors of an EgressGateway, which affects no verdict.
-func (r *reader) checkEgressGateway(at objectLocation) {
-	r.notes.ignoredKinds[gatewayKind]++
-	var o struct {
-		metav1.TypeMeta   `json:",inline"`
-		metav1.ObjectMeta `json:"metadata"`
-		Explicit          bool          `json:"explicit"`
-		MatchAll          []string      `json:"matchAll"`
-		Spec              egress.Spec   `json:"spec"`
-		Status            egress.Status `json:"status"`
-	}
-	if isTemplate(at.node) || r.decoder.rejectExplicitInSpec(at, gatewayKind) || !r.decoder.decodeObject(&at, gatewayKind, &o, "status") {
-		return
-	}
-	r.decoder.rejectNullSelectorFields(at, len(r.decoder.validationErrors))
-	e := explicitRules{r.decoder, at, o.Explicit, o.MatchAll}
-	e.checkMatchAll("namespaces", "pods")
-	if s := o.Spec.Subject; s.Pods != nil {
-		for _, field := range []string{"namespaceSelector", "podSelector"} {
-			if pods := valueAt(at.node, "spec", "subject", "pods"); pods != nil && !hasField(pods, field) {
-				r.decoder.addFieldError(at, "spec.subject.pods."+field, "is missing")
-			}
-		}
-		e.checkSelector("spec.subject.pods.namespaceSelector", "namespaces", s.Pods.NamespaceSelector)
-		e.checkSelector("spec.subject.pods.podSelector", "pods", s.Pods.PodSelector)
-	} else if s.Namespaces != nil {
-		e.checkSelector("spec.subject.namespaces", "namespaces", *s.Namespaces)
-	} else {
-		r.decoder.addFieldError(at, "spec.subject", "must have either namespaces or pods")
 	}
 }

@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	identitykube "github.com/kithnet/kith/identity/kube"
-	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/overlay"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 	"github.com/kithnet/kith/policy"
@@ -199,10 +198,8 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 		r.readClusterNetworkPolicy(at)
 	case t.APIVersion == "v1" && t.Kind == "ConfigMap" && agentConfig(at) != "":
 		r.readAgentConfig(at)
-	case t.APIVersion == nodefirewall.APIVersion && t.Kind == gatewayKind:
-		r.checkEgressGateway(at)
-	case mayBeNodeFirewall(t):
-		r.readNodeFirewall(at, t)
+	case mayBeKithKind(t):
+		r.readKithKind(at, t)
 	case isForeignPolicy(group, t.Kind):
 		r.notes.foreignPolicies = append(r.notes.foreignPolicies, at.describe(t.APIVersion+" "+t.Kind))
 	case group == "kustomize.config.k8s.io":

@@ -8,6 +8,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 )
 
 // Object is a parsed object of any type.
@@ -73,12 +75,12 @@ func hasContainers(node *yaml.Node) bool {
 // Patterns that guess whether unparsable text contains a policy, or an object with pods. podText counts only together
 // with objectText, because Helm values files also have keys such as kind and podSelector, but no apiVersion.
 var (
-	policyText = regexp.MustCompile(`kind\W+\w*(?i:NetworkPolic|NodeFirewall)|(networking|kustomize\.config)\.k8s\.io/v`)
+	policyText = regexp.MustCompile(`kind\W+\w*(?i:NetworkPolic|` + strings.Join(kinds.Names(), "|") + `)|(networking|kustomize\.config)\.k8s\.io/v|` + regexp.QuoteMeta(kinds.APIVersion))
 	objectText = regexp.MustCompile(`apiVersion`)
 	podText    = regexp.MustCompile(`kind\W+(Pod|Namespace|Node|Deployment|\w+Set|(Cron)?Job|ReplicationController|\w*List)\b|\b(apps|batch)/v1|containers|podSelector`)
 )
 
-// mayAffectPolicy reports whether a file may contain a policy, a workload, a Namespace or a Node.
+// mayAffectPolicy reports whether a file may contain a policy, one of Kith's kinds, a workload, a Namespace or a Node.
 func mayAffectPolicy(data []byte) bool {
 	return policyText.Match(data) || objectText.Match(data) && podText.Match(data)
 }

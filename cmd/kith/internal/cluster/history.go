@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/history"
@@ -24,7 +24,7 @@ import (
 )
 
 // TrafficHistories is the resource of the namespaces' traffic histories.
-var TrafficHistories = Resource{GroupVersionResource: schema.GroupVersionResource{Group: history.Group, Version: history.Version, Resource: history.Resource}}
+var TrafficHistories = KithResource(kinds.TrafficHistory)
 
 // HistorySetting is the configuration that turns on the traffic history.
 const HistorySetting = "flows.history: true"

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/internal/apiwatch"
 )
 
@@ -72,7 +73,10 @@ func (c *Client) recordInputs(ctx context.Context) (map[string]digestHistory, er
 		return nil, err
 	}
 	histories := map[string]digestHistory{}
-	resources := []Resource{Pods, Namespaces, Nodes, NetworkPolicies, EgressGateways(), NodeFirewalls()}
+	resources := []Resource{Pods, Namespaces, Nodes, NetworkPolicies}
+	for _, k := range kinds.Enforced() {
+		resources = append(resources, KithResource(k.Name))
+	}
 	if r, served, err := c.ServedClusterPolicies(ctx); err != nil {
 		histories[r.Resource] = unreadHistory{err}
 	} else if served {

@@ -14,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/pager"
+
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 )
 
 // Resource is a collection of API objects. An empty namespace selects all namespaces.
@@ -40,9 +42,13 @@ func NewResource(group, name string) Resource {
 }
 
 // EgressGateways returns the EgressGateway resource. The installations of older releases lack its CRD.
-func EgressGateways() Resource {
-	r := NewResource("kith.network", "egressgateways")
-	r.Version = "v1alpha1"
+func EgressGateways() Resource { return KithResource(kinds.EgressGateway) }
+
+// KithResource returns the resource of the named kind, which must be in kinds.All.
+func KithResource(kind string) Resource {
+	k, _ := kinds.Find(kind)
+	r := NewResource(kinds.Group, k.Resource())
+	r.Version = kinds.Version
 	return r
 }
 

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/internal/nodefirewall"
 )
 
@@ -22,11 +23,7 @@ import (
 const ExposureCommand = "node-exposure"
 
 // NodeFirewalls returns the NodeFirewall resource. The installations of older releases lack its CRD.
-func NodeFirewalls() Resource {
-	r := NewResource("kith.network", "nodefirewalls")
-	r.Version = "v1alpha1"
-	return r
-}
+func NodeFirewalls() Resource { return KithResource(kinds.NodeFirewall) }
 
 // ListNodeFirewalls returns the cluster's NodeFirewalls, as the agents interpret them.
 func (c *Client) ListNodeFirewalls(ctx context.Context) (all []nodefirewall.Object, err error) {

@@ -78,7 +78,7 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	if !traffic.Uses(cluster.FromHistory) { // a history marks the API server, so its real endpoints are not needed
 		notes = append(notes, manifest.APIServerNotes(after)...)
 	}
-	r.Notes = append(notes, r.Notes...)
+	r.Notes, r.OmittedKinds = append(notes, r.Notes...), applied.OmittedKinds
 	return r, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/policy"
 )
@@ -27,6 +28,8 @@ type Report struct {
 	Coverage    cluster.Coverage `json:"coverage"`
 	UnusedRules []UnusedRule     `json:"unusedRules,omitempty"`
 	Unchecked   []string         `json:"unchecked,omitempty"` // what was left out because the user may not read it
+	// OmittedKinds names Kith's kinds in the manifests that were not evaluated.
+	OmittedKinds []string `json:"omittedKinds,omitempty"`
 }
 
 // Connection aggregates the recorded connections between two workloads that use the same port and whose verdict changes
@@ -62,6 +65,7 @@ func (u UnusedRule) String() string {
 func (r Report) Print(w io.Writer) {
 	r.printEffects(w)
 	fmt.Fprintln(w, r.Summary())
+	fmt.Fprint(w, kinds.OmittedLine("", r.OmittedKinds))
 	if len(r.Changes) > 0 {
 		fmt.Fprintf(w, "Changes with or without recorded traffic: %d (--details lists them)\n", len(r.Changes))
 	}
@@ -77,6 +81,7 @@ func (r Report) PrintDetails(w io.Writer) {
 		printChanges(w, r.Changes)
 	}
 	fmt.Fprintln(w, r.Summary())
+	fmt.Fprint(w, kinds.OmittedLine("", r.OmittedKinds))
 	printLines(w, r.Coverage.Lines(len(r.Coverage.Gaps)))
 	printLines(w, cluster.UncheckedLines(r.Unchecked))
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/nodetask"
@@ -43,18 +44,17 @@ func (i Installer) CheckKindsSupported(ctx context.Context, image nodepod.Image)
 // objectsByKind returns the names of the objects that the agents enforce. It reads the kinds from the cluster's CRDs,
 // which may be newer than this CLI.
 func (i Installer) objectsByKind(ctx context.Context) (map[string][]string, error) {
-	const group = "kith.network"
 	inUse := map[string][]string{}
 	err := i.Each(ctx, cluster.NewResource("apiextensions.k8s.io", "customresourcedefinitions"), func(crd *unstructured.Unstructured) error {
-		plural, isKiths := strings.CutSuffix(crd.GetName(), "."+group)
+		plural, isKiths := strings.CutSuffix(crd.GetName(), "."+kinds.Group)
 		kind, _, _ := unstructured.NestedString(crd.Object, "spec", "names", "kind")
 		versions, _, _ := unstructured.NestedStringSlice(crd.Object, "status", "storedVersions")
 		// An image need not support TrafficHistory. A history protects nothing, and shows by itself that recording has
 		// stopped.
-		if !isKiths || kind == "TrafficHistory" || len(versions) == 0 {
+		if !isKiths || kind == kinds.TrafficHistory || len(versions) == 0 {
 			return nil
 		}
-		r := cluster.NewResource(group, plural)
+		r := cluster.NewResource(kinds.Group, plural)
 		r.Version = versions[len(versions)-1]
 		names, err := i.Names(ctx, r)
 		if len(names) > 0 {
@@ -66,7 +66,7 @@ func (i Installer) objectsByKind(ctx context.Context) (map[string][]string, erro
 }
 
 // supportedKinds runs an image on one node to find out which kinds it supports, because a tag does not reveal that.
-func (i Installer) supportedKinds(ctx context.Context, image nodepod.Image) (kinds []string, err error) {
+func (i Installer) supportedKinds(ctx context.Context, image nodepod.Image) (supported []string, err error) {
 	const maxAttempts = 3 // a node may be broken, or lack the image
 	nodes, err := i.LinuxNodes(ctx)
 	if err != nil {
@@ -79,11 +79,11 @@ func (i Installer) supportedKinds(ctx context.Context, image nodepod.Image) (kin
 	}
 	err = errors.New("no node can run pods")
 	for _, n := range nodes[:min(len(nodes), maxAttempts)] {
-		if kinds, err = askForKinds(ctx, runner, n.Name); err == nil {
+		if supported, err = askForKinds(ctx, runner, n.Name); err == nil {
 			break
 		}
 	}
-	return kinds, errors.Join(err, runner.Clear(ctx))
+	return supported, errors.Join(err, runner.Clear(ctx))
 }
 
 func askForKinds(ctx context.Context, runner *nodepod.Runner, node string) ([]string, error) {

@@ -29,6 +29,9 @@ type jsonCell struct {
 	Expected string        `json:"expected,omitempty"`
 	Ingress  *jsonDecision `json:"ingress,omitempty"`
 	Egress   *jsonDecision `json:"egress,omitempty"`
+	// OmittedKinds names Kith's kinds in the input that were not evaluated. Every cell has the list, because the output
+	// has no enclosing object.
+	OmittedKinds []string `json:"omittedKinds,omitempty"`
 }
 
 // jsonDecision is the ingress or egress decision of a cell. Tier, Policy and Rule are null if no tier or rule decided.
@@ -40,12 +43,13 @@ type jsonDecision struct {
 	Reason  string  `json:"reason"`
 }
 
-func newCell(c matrix.Cell) jsonCell {
+func newCell(c matrix.Cell, omittedKinds []string) jsonCell {
 	v := c.Verdict()
 	ingress, egress := newDecision(v.Ingress), newDecision(v.Egress)
 	return jsonCell{
 		From: c.From.Name, To: c.To.Name, Port: c.Flow.Port, Protocol: c.Flow.Protocol.String(), Family: c.Family,
 		Hairpin: c.Flow.Hairpin, Verdict: output.Verdict(c.Allowed).String(), Ingress: &ingress, Egress: &egress,
+		OmittedKinds: omittedKinds,
 	}
 }
 

@@ -50,11 +50,11 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 			if i > 0 && p.Format == "yaml" {
 				fmt.Fprintln(w, "---")
 			}
-			if err := printCheck(w, p.Format, cell); err != nil {
+			if err := printCheck(w, p.Format, cell, found.OmittedKinds); err != nil {
 				return err
 			}
 		}
-		return nil
+		return printOmittedKinds(w, p.Format, found.OmittedKinds)
 	})
 }
 
@@ -99,9 +99,9 @@ func (pa Pair) distinctCells(c policy.Cluster, from, to []namedEnd) (cells []mat
 // decisionKey identifies a decision without its reason, which names the pods.
 func decisionKey(d policy.Decision) string { return fmt.Sprintln(d.Allowed, d.Tier, d.Policy, d.Rule) }
 
-func printCheck(w io.Writer, format output.Format, cell matrix.Cell) error {
+func printCheck(w io.Writer, format output.Format, cell matrix.Cell, omittedKinds []string) error {
 	if format.Structured() {
-		return format.Write(w, newCell(cell))
+		return format.Write(w, newCell(cell, omittedKinds))
 	}
 	v, port := cell.Verdict(), matrix.Port{Protocol: cell.Flow.Protocol, Number: cell.Flow.Port}
 	fmt.Fprintf(w, "%s: %s → %s %s", output.Verdict(cell.Allowed), formatEndpoint(*cell.From, cell.Flow.Source), formatEndpoint(*cell.To, cell.Flow.Destination), port)

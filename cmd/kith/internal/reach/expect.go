@@ -206,7 +206,7 @@ func (p Printer) printExpectationDiff(f Query, q resolvedQuery, e *expectation) 
 			if l != nil && l.verdict == output.Verdict(each.Allowed).String() {
 				continue
 			}
-			out, where := newCell(each), e.file+" has no line for it"
+			out, where := newCell(each, q.omittedKinds), e.file+" has no line for it"
 			out.Expected = "none"
 			if l != nil {
 				out.Expected, where = l.verdict, e.position(*l)

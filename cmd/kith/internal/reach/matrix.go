@@ -8,6 +8,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/identity"
@@ -37,6 +38,8 @@ type resolvedQuery struct {
 	matrix   *matrix.Matrix
 	from, to []matrix.End
 	ports    []matrix.Port
+	// omittedKinds is the Manifests.OmittedKinds of the input.
+	omittedKinds []string
 }
 
 func (q resolvedQuery) cells() iter.Seq[matrix.Cell] { return q.matrix.Cells(q.from, q.to, q.ports) }
@@ -51,17 +54,34 @@ func (p Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 		}
 	}
 	q, err := p.resolveQuery(found, &f, expected)
-	if alone := onlyPoliciesError(0); errors.As(err, &alone) {
+	switch alone := onlyPoliciesError(0); {
+	case errors.As(err, &alone):
 		fmt.Fprintln(p.Notes, "note:", alone)
-		return false, p.printEmpty()
-	}
-	switch {
+		err = p.printEmpty()
 	case err != nil:
-		return false, err
 	case expected == nil:
-		return false, p.printMatrix(q)
+		err = p.printMatrix(q)
+	default:
+		different, err = p.printExpectationDiff(f, q, expected)
 	}
-	return p.printExpectationDiff(f, q, expected)
+	if err != nil {
+		return false, err
+	}
+	return different, printOmittedKinds(p.Out, p.Format, found.OmittedKinds)
+}
+
+// printOmittedKinds ends a text result with the kinds that were not evaluated. In a list, the line is a comment, so
+// that --expect can read the output.
+func printOmittedKinds(w io.Writer, format output.Format, names []string) error {
+	if format.Structured() || len(names) == 0 {
+		return nil
+	}
+	prefix := ""
+	if format == "list" {
+		prefix = "# "
+	}
+	_, err := io.WriteString(w, kinds.OmittedLine(prefix, names))
+	return err
 }
 
 // noPodsError returns the error for manifests that contain no pods. If they contain policies, and none of --from, --to
@@ -90,7 +110,7 @@ func (p Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expe
 	if err := f.applyNamespace(found); err != nil {
 		return resolvedQuery{}, err
 	}
-	q = resolvedQuery{matrix: matrix.New(found.Cluster), ports: f.Ports}
+	q = resolvedQuery{matrix: matrix.New(found.Cluster), ports: f.Ports, omittedKinds: found.OmittedKinds}
 	if q.from, err = f.From.endpoints(found); err != nil {
 		return q, fmt.Errorf("--from %w", err)
 	}
@@ -150,7 +170,7 @@ func (p Printer) printMatrix(q resolvedQuery) error {
 	case p.Format.Structured():
 		return writeCells(p.Out, p.Format, func(yield func(jsonCell) bool) {
 			for each := range q.cells() {
-				if !yield(newCell(each)) {
+				if !yield(newCell(each, q.omittedKinds)) {
 					return
 				}
 			}

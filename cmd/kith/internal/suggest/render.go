@@ -16,14 +16,16 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/least"
 )
 
-// renderPolicies renders policies as JSON or YAML for kubectl apply.
-func renderPolicies(all []least.Policy, format output.Format) ([]byte, error) {
+// renderPolicies renders policies as JSON or YAML for kubectl apply. omittedKinds becomes a YAML comment, or a field
+// of the JSON List, from which kubectl reads only the items.
+func renderPolicies(all []least.Policy, format output.Format, omittedKinds []string) ([]byte, error) {
 	objects := []any{}
 	for _, p := range all {
 		objects = append(objects, apiObject(p.Policy))
@@ -31,12 +33,14 @@ func renderPolicies(all []least.Policy, format output.Format) ([]byte, error) {
 	if format == "json" {
 		list := struct {
 			metav1.TypeMeta
-			Items []any `json:"items"`
-		}{metav1.TypeMeta{Kind: "List", APIVersion: "v1"}, objects}
+			Items        []any    `json:"items"`
+			OmittedKinds []string `json:"omittedKinds,omitempty"`
+		}{metav1.TypeMeta{Kind: "List", APIVersion: "v1"}, objects, omittedKinds}
 		text, err := json.MarshalIndent(list, "", "  ")
 		return append(text, '\n'), err
 	}
-	return yamlDocuments(objects, all)
+	text, err := yamlDocuments(objects, all)
+	return append([]byte(kinds.OmittedLine("# ", omittedKinds)), text...), err
 }
 
 func apiObject(p policy.Policy) any {

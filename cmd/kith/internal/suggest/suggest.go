@@ -89,7 +89,7 @@ func (in Input) Generate(q least.Question, format output.Format) (least.Result, 
 	if err != nil {
 		return result, nil, err
 	}
-	text, err := renderPolicies(result.Policies, format)
+	text, err := renderPolicies(result.Policies, format, in.OmittedKinds)
 	if err != nil || len(result.Policies) == 0 {
 		return result, text, err
 	}

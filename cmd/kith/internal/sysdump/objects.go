@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -12,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -34,7 +36,13 @@ func resourcesToDump(k *cluster.Client) []resourceDump {
 	for _, field := range container {
 		template = append(template, "spec.template.spec.containers."+field, "spec.template.spec.initContainers."+field)
 	}
-	return []resourceDump{
+	var enforced []resourceDump
+	for _, kind := range kinds.Enforced() {
+		enforced = append(enforced, resourceDump{
+			file: "cluster/" + kind.Resource(), resource: cluster.KithResource(kind.Name), keptFields: []string{"spec", "status"}, optional: true,
+		})
+	}
+	return slices.Concat([]resourceDump{
 		{file: "cluster/namespaces", resource: cluster.Namespaces, keptFields: []string{"status.phase"}},
 		{file: "cluster/nodes", resource: cluster.Nodes, keptFields: []string{"spec.podCIDR", "spec.podCIDRs", "spec.taints", "spec.unschedulable",
 			"status.addresses", "status.conditions", "status.nodeInfo", "status.capacity"}},
@@ -46,8 +54,7 @@ func resourcesToDump(k *cluster.Client) []resourceDump {
 			"spec.externalIPs", "spec.externalName", "spec.ipFamilies", "spec.internalTrafficPolicy", "spec.externalTrafficPolicy",
 			"spec.publishNotReadyAddresses", "spec.sessionAffinity", "status.loadBalancer"}},
 		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, keptFields: []string{"addressType", "endpoints", "ports"}},
-		{file: "cluster/egressgateways", resource: cluster.EgressGateways(), keptFields: []string{"spec", "status"}, optional: true},
-		{file: "cluster/nodefirewalls", resource: cluster.NodeFirewalls(), keptFields: []string{"spec", "status"}, optional: true},
+	}, enforced, []resourceDump{
 		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), keptFields: []string{"data"}, namePattern: "kith"},
 		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: cluster.DaemonSet},
 		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: standbyDaemonSet},
@@ -55,7 +62,7 @@ func resourcesToDump(k *cluster.Client) []resourceDump {
 		{file: "kith/events", resource: cluster.NewResource("", "events").In(k.Namespace), keptFields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
 		{file: "kith/admissionpolicies", resource: cluster.NewResource(admission, "validatingadmissionpolicies"), keptFields: []string{"spec", "status"}, namePattern: "kith-*"},
 		{file: "kith/admissionpolicybindings", resource: cluster.NewResource(admission, "validatingadmissionpolicybindings"), keptFields: []string{"spec"}, namePattern: "kith-*"},
-	}
+	})
 }
 
 // dumpObjects adds the API objects that affect Kith's behavior to the archive.
