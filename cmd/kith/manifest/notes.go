@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // inputNotes collects what was skipped, defaulted or tolerated in the input. reader.finish turns it into text.
@@ -90,9 +91,5 @@ func (n *noteList) addList(what string, names []string) {
 		return
 	}
 	const maxNames = 5
-	text := strings.Join(names[:min(maxNames, len(names))], ", ")
-	if len(names) > maxNames {
-		text += fmt.Sprintf(" and %d others", len(names)-maxNames)
-	}
-	n.add("%s: %s", what, text)
+	n.add("%s: %s", what, phrase.ListWithOthers(names, maxNames))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -141,7 +142,7 @@ func (c Connection) String() string {
 	if c.Port != 0 {
 		port = fmt.Sprintf("%d/%s", c.Port, c.Protocol)
 	}
-	count, last := formatOccurrenceCount(c.Count), "last at"
+	count, last := phrase.Times(c.Count), "last at"
 	if c.FromHistory {
 		last = "seen at"
 	}

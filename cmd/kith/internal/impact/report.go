@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/diff"
 )
@@ -169,14 +170,7 @@ func (c Change) Usage() string {
 	case *c.Count == 0:
 		return "no recorded use"
 	}
-	return fmt.Sprintf("used %s, last at %s", formatOccurrenceCount(*c.Count), c.Last.UTC().Format(time.RFC3339))
-}
-
-func formatOccurrenceCount(n uint64) string {
-	if n == 1 {
-		return "once"
-	}
-	return fmt.Sprintf("%d times", n)
+	return fmt.Sprintf("used %s, last at %s", phrase.Times(*c.Count), c.Last.UTC().Format(time.RFC3339))
 }
 
 // Print writes the report.
