@@ -16,3 +16,4 @@ nodeStatusReportFrequency: 5m # the default, unless the line above is set
 imageGCHighThresholdPercent: 100
 evictionHard: {nodefs.available: "0%", nodefs.inodesFree: "0%", imagefs.available: "0%"}
 crashLoopBackOff: {maxContainerRestartPeriod: 1s} # tests kill agents repeatedly
+featureGates: {KubeletCrashLoopBackOffMax: true} # off by default in Kubernetes 1.34, which the demo may use
