@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"testing"
 )
@@ -24,6 +25,8 @@ func TestProgramsPassTypeCheckingForOtherPlatforms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	sources := sourceCache{token.NewFileSet(), map[string]*ast.File{}}
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // most of the heap stays live, so collections free little
 	for platform, programs := range map[string]string{
 		"linux/arm64":   "./cmd/...",
 		"darwin/arm64":  "./cmd/kith",
@@ -37,11 +40,28 @@ func TestProgramsPassTypeCheckingForOtherPlatforms(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", list, err)
 			}
-			if err := typeCheck(string(out), architecture); err != nil {
+			if err := typeCheck(sources, string(out), architecture); err != nil {
 				t.Error(err)
 			}
 		})
 	}
+}
+
+// sourceCache parses each file once, because the platforms share most files.
+type sourceCache struct {
+	positions *token.FileSet
+	files     map[string]*ast.File
+}
+
+func (c sourceCache) parse(path string) (*ast.File, error) {
+	if f := c.files[path]; f != nil {
+		return f, nil
+	}
+	f, err := parser.ParseFile(c.positions, path, nil, parser.SkipObjectResolution)
+	if err == nil {
+		c.files[path] = f
+	}
+	return f, err
 }
 
 // listedPackage is a package as `go list -json` describes it.
@@ -54,7 +74,7 @@ type listedPackage struct {
 }
 
 // typeCheck type-checks the packages in the output of `go list -deps -json`, which lists dependencies first.
-func typeCheck(list, architecture string) error {
+func typeCheck(sources sourceCache, list, architecture string) error {
 	checked := map[string]*types.Package{"unsafe": types.Unsafe}
 	for d := json.NewDecoder(strings.NewReader(list)); ; {
 		var p listedPackage
@@ -66,7 +86,7 @@ func typeCheck(list, architecture string) error {
 		if checked[p.ImportPath] != nil {
 			continue
 		}
-		pkg, err := p.check(checked, architecture)
+		pkg, err := p.check(sources, checked, architecture)
 		if err != nil {
 			return fmt.Errorf("%s: %w", p.ImportPath, err)
 		}
@@ -74,11 +94,11 @@ func typeCheck(list, architecture string) error {
 	}
 }
 
-func (p listedPackage) check(checked map[string]*types.Package, architecture string) (*types.Package, error) {
-	set := token.NewFileSet()
+func (p listedPackage) check(sources sourceCache, checked map[string]*types.Package, architecture string) (*types.Package, error) {
+	isDependency := !strings.HasPrefix(p.ImportPath, "github.com/kithnet/kith/")
 	var files []*ast.File
 	for _, name := range p.GoFiles {
-		f, err := parser.ParseFile(set, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+		f, err := sources.parse(filepath.Join(p.Dir, name))
 		if err != nil {
 			return nil, err
 		}
@@ -87,12 +107,12 @@ func (p listedPackage) check(checked map[string]*types.Package, architecture str
 	config := types.Config{
 		Importer:         checkedImporter{p.ImportMap, checked},
 		Sizes:            types.SizesFor("gc", architecture),
-		IgnoreFuncBodies: !strings.HasPrefix(p.ImportPath, "github.com/kithnet/kith/"),
+		IgnoreFuncBodies: isDependency,
 	}
 	if p.Module != nil && p.Module.GoVersion != "" {
 		config.GoVersion = "go" + p.Module.GoVersion
 	}
-	return config.Check(p.ImportPath, set, files, nil)
+	return config.Check(p.ImportPath, sources.positions, files, nil)
 }
 
 // checkedImporter resolves imports among the packages that were already checked. importMap maps vendored import paths
