@@ -36,7 +36,7 @@ type checkpoint struct {
 	Config *string `json:"config"`
 	// Templates holds the pod template of each DaemonSet.
 	Templates map[string]corev1.PodTemplateSpec `json:"templates"`
-	// Agents holds the agentInstance of each node. A node that still has it was not touched by the change.
+	// Agents holds the agentInstance of each node. The change has not reached a node whose instance is still the same.
 	Agents map[string]string `json:"agents"`
 }
 

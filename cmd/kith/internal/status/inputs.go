@@ -14,7 +14,7 @@ import (
 )
 
 // AddComparison adds a problem for the nodes that are behind the API server, and for each resource that could not be
-// read. It returns a warning for what the user's permissions or an agent's version keep from being compared.
+// read. It returns warnings for what was not compared because the user lacks a permission or an agent is too old.
 func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 	nodesByResources := map[string][]string{}
 	var forbidden []string

@@ -10,8 +10,9 @@ import (
 	"github.com/kithnet/kith/internal/problems"
 )
 
-// CheckSettings adds a problem for the ready nodes that lack a protection which the ConfigMap asks for. An agent reads
-// its configuration only at startup. The problem is a warning while Kubernetes is replacing the pods of set.
+// CheckSettings adds a problem for the ready nodes that lack a protection which the ConfigMap asks for. That can happen
+// because an agent reads its configuration only at startup. The problem is only a warning while Kubernetes is replacing
+// the DaemonSet's pods.
 func (c *Cluster) CheckSettings(want config.Config, set *appsv1.DaemonSet) {
 	severity := agentapi.SeverityError
 	if s := set.Status; set.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType &&
