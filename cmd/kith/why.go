@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -34,6 +35,8 @@ type whyFlags struct {
 	probe   bool
 	// via is the Service, NodePort or hostPort address that this node translates to the destination.
 	via netip.AddrPort
+	// lookup is the request with which the CLI on another machine makes this node's agent resolve a name.
+	lookup string
 }
 
 // whyCommand returns the `kith why` command.
@@ -47,7 +50,7 @@ on the path check interfaces, routes, NAT rules, firewalls, the tunnel and the l
 ✓ (verified), ✗ (blocks the connection) or ? (could not be verified, with the reason).
 
 SRC and DST are NS/POD, deploy/NAME (or another workload), svc/NAME, NS/KIND/NAME, node/NAME, an IP address or a domain name.
-PORT is a number, a port name or icmp.
+PORT is a number, a port name or icmp. The source's agent resolves a domain name as the source would, with real DNS queries.
 
 With --probe, the source's agent also attempts a real connection from the source's network namespace: a TCP handshake,
 one UDP datagram or a ping, for at most 4 seconds. A conclusive outcome replaces the predicted verdict.
@@ -61,7 +64,7 @@ The exit code is 0 if the connection gets through, 1 if it is blocked, and 2 if 
 			"why 203.0.113.7 node/worker-1:30080",
 		),
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 2 {
+			if len(args) != 2 && f.lookup == "" {
 				return fmt.Errorf("specify a source and a destination, such as shop/web shop/api:8080; got %q", args)
 			}
 			return nil
@@ -75,11 +78,20 @@ The exit code is 0 if the connection gets through, 1 if it is blocked, and 2 if 
 	cmd.Flags().BoolVar(&f.suggest, "suggest", false, "Print least-privilege NetworkPolicies that would allow a denied connection")
 	cmd.Flags().BoolVar(&f.probe, "probe", false, "Attempt a real connection from the source and compare it with the prediction")
 	cmd.Flags().TextVar(&f.via, "via", netip.AddrPort{}, "With --local, the Service, NodePort or hostPort `IP:PORT` that this node translates to DST")
+	cmd.Flags().StringVar(&f.lookup, "lookup", "", "Make this node's agent resolve the name in a JSON request")
+	cmd.Flags().Lookup("lookup").Hidden = true
 	f.output.register(cmd, "text", "json", "yaml")
 	return cmd
 }
 
 func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
+	if f.lookup != "" {
+		result, err := trace.LocalLookup(ctx, f.node.socket, f.lookup)
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(c.out).Encode(result)
+	}
 	namespace, _, err := f.cluster.clientConfig().Namespace()
 	if err != nil && !f.node.local {
 		if _, missing := f.cluster.connect(); missing != nil {

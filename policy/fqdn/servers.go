@@ -33,6 +33,13 @@ func (t *Tracker) SetServers(s Servers) {
 	t.syncTap()
 }
 
+// Trusts reports whether FQDN policies learn IPs from the responses of a DNS server.
+func (t *Tracker) Trusts(server netip.Addr) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.trustedServers.AnyServer || slices.Contains(t.trustedServers.Servers, server) || server.Is4() && server.IsLinkLocalUnicast()
+}
+
 // captureFilter returns a DNS capture filter that trusts the servers in s, without duplicates. The filter trusts every
 // server in two cases: the DNS Service watch has not synced yet, or there are neither cluster nor configured servers.
 func (s Servers) captureFilter() dns.Audience {

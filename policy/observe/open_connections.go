@@ -96,6 +96,7 @@ func (b *recordBuilder) withOwnPools() recordBuilder {
 type openScan struct {
 	podCIDRs []netip.Prefix
 	nodeIPs  []netip.Addr
+	isLookup func(flow.Connection) bool
 	// clusterCIDRs has the pod CIDRs and IPs of all nodes, and clusterBits their distinct prefix lengths.
 	clusterCIDRs map[netip.Prefix]bool
 	clusterBits  []int
@@ -119,6 +120,7 @@ func (o *Observer) newOpenScan() *openScan {
 	}
 	nodes := o.nodes
 	o.mu.Unlock()
+	s.isLookup = func(c flow.Connection) bool { return o.isLookup(c, nodes) }
 	for _, n := range nodes {
 		cidrs := slices.Clone(n.PodCIDRs)
 		for _, ip := range n.All() {
@@ -134,7 +136,7 @@ func (o *Observer) newOpenScan() *openScan {
 }
 
 func (s *openScan) add(c flow.Tracked) {
-	if !c.Open || slices.Contains(s.nodeIPs, c.Source.Addr()) || slices.Contains(s.nodeIPs, c.Destination.Addr()) {
+	if !c.Open || s.isLookup(c.Connection) || slices.Contains(s.nodeIPs, c.Source.Addr()) || slices.Contains(s.nodeIPs, c.Destination.Addr()) {
 		return
 	}
 	for direction, ip := range map[flow.End]netip.Addr{flow.Egress: c.Source.Addr(), flow.Ingress: c.Destination.Addr()} {

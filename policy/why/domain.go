@@ -1,6 +1,7 @@
 package why
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/kithnet/kith/agentapi"
@@ -10,16 +11,17 @@ import (
 // clusterDomain is the default DNS suffix of Service names.
 const clusterDomain = "svc.cluster.local"
 
-// destinationDomain returns the DNS name that the source looks up to get the destination's IP: an external domain or
-// the name of a headless Service. It returns "" for other destinations.
-func (c *connectionPath) destinationDomain(to Target) string {
+// destinationDomains returns the DNS names for which domain rules learn the destination's IP when the source pod looks
+// it up: a domain with its aliases, or the name of a headless Service. It returns nil for other destinations.
+func (c *connectionPath) destinationDomains(to Target) []string {
 	switch {
-	case len(to.Resolved) > 0:
-		return to.Name
+	case c.from.pod == nil, to.Uninspected, c.to.address.IsLinkLocalUnicast():
+	case slices.Contains(to.Resolved, c.to.address): // false after DNAT
+		return append([]string{to.Name}, to.Aliases...)
 	case c.service != nil && c.service.frontendType == viaHeadless:
-		return strings.Join([]string{c.service.Name, c.service.Namespace, clusterDomain}, ".")
+		return []string{strings.Join([]string{c.service.Name, c.service.Namespace, clusterDomain}, ".")}
 	}
-	return ""
+	return nil
 }
 
 // withDNSAnswer returns a copy of the cluster in which the source pod has resolved domain to the destination's IP.

@@ -38,6 +38,7 @@ type Journey struct {
 	gaps              Gaps
 	alternatives      []connectionPath // paths from the same source to other destination pods
 	fallbackProbe     *Ask             // the real connection to attempt with --probe if path is nil
+	lookup            Lookup           // set if a domain name must be resolved first
 }
 
 // maxPaths limits the number of paths that are evaluated. The source and destination can each match many pods, and
@@ -53,6 +54,9 @@ func (w World) Plan(q Question) (Journey, error) {
 		}
 	}
 	j := Journey{query: q, nodeConditions: w.Unfit, gaps: w.Gaps}
+	if w.isUnresolved(q.From) || w.isUnresolved(q.To) {
+		return w.planLookup(j)
+	}
 	from, reason, err := w.resolveTarget(q.From)
 	if err != nil {
 		return j, err
@@ -85,7 +89,7 @@ func isGroupAddress(a netip.Addr) bool {
 // which the connection stops, and the reason.
 func (w World) findPaths(q Question, from []endpoint) (all []connectionPath, kind Kind, reason string, err error) {
 	if len(q.To.Resolved) > 0 {
-		return w.directPaths(q, from)
+		return w.resolvedPaths(q, from)
 	}
 	if all := w.hostPortPaths(q, from); len(all) > 0 {
 		return all, Balancing, "", nil
@@ -205,7 +209,7 @@ func (c *connectionPath) evaluatePolicies(cluster policy.Cluster, to Target) {
 			f.Protocol = icmpv6
 		}
 	}
-	if name := c.destinationDomain(to); name != "" && c.from.pod != nil {
+	for _, name := range c.destinationDomains(to) {
 		cluster = c.withDNSAnswer(cluster, policy.MakeDomain(name))
 	}
 	c.cluster = cluster

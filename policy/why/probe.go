@@ -79,7 +79,7 @@ func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
 	case p.Outcome != agentapi.ProbeFailed || r.Verdict == Stops:
 	case unresolved:
 		p.Outcome = agentapi.ProbeInconclusive
-		p.Detail += ", but the policy requires a DNS lookup first, which a probe does not make"
+		p.Detail += ", but the policy requires a DNS lookup first, which only the pod itself can make"
 	default:
 		p.Differs = r.Verdict == Passes
 		r.Verdict = Stops

@@ -24,6 +24,7 @@ type Kind string
 
 // The kinds of hops, in the order in which a connection traverses them.
 const (
+	DNS         Kind = "dns"
 	Source      Kind = "from"
 	Firewall    Kind = "firewall"
 	Balancing   Kind = "service"

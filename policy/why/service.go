@@ -37,7 +37,7 @@ type serviceAccess struct {
 // inferKind returns t with its Kind filled in, if the user gave a bare name. A pod of that name takes precedence over a
 // Service. Kind becomes Service for a Service, and stays empty for a pod or a domain name.
 func (w World) inferKind(t Target) Target {
-	if t.Kind != "" || t.Address.IsValid() || slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
+	if t.Kind != "" || t.Address.IsValid() || len(t.Resolved) > 0 || slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
 		return t
 	}
 	if _, err := w.findService(t); err == nil {

@@ -67,7 +67,7 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 			s.Block = netip.Prefix{}
 		}
 		s.APIServer = j.peerIsAPIServer(end.Direction, end.Flow)
-		if end.Direction == policy.Egress && len(j.query.To.Resolved) > 0 && c.to.node == "" && c.to.pod == nil {
+		if end.Direction == policy.Egress && len(j.query.To.Resolved) > 0 && len(c.destinationDomains(j.query.To)) > 0 && c.to.node == "" && c.to.pod == nil {
 			s.Domain = policy.MakeDomain(j.query.To.Name)
 		}
 		all = append(all, s)

@@ -21,6 +21,10 @@ type Target struct {
 	Namespace, Name string
 	// Resolved holds the IPs that a domain name resolves to.
 	Resolved []netip.Addr
+	// Aliases holds the names of the CNAME chain that led to Resolved. A domain rule may match any name of the chain.
+	Aliases []string
+	// Uninspected is true if no domain rule can match, because Resolved comes from a hosts file or an untrusted server.
+	Uninspected bool
 }
 
 // Target kinds other than workload controllers.

@@ -58,6 +58,7 @@ type Tap struct {
 	sender                *packetSender
 	queue                 *fairQueue
 	onUninspectedResponse func(dns.Unheard)
+	ignoredClient         func(netip.AddrPort) bool
 	namespaceByPod        atomic.Pointer[map[netip.Addr]string]
 }
 
@@ -180,7 +181,7 @@ func (t *Tap) readCopies(ctx context.Context) error {
 			return err
 		}
 		for i, a := range responses {
-			if a.logPrefix != "" {
+			if a.logPrefix != "" && !t.ignores(a.packet) {
 				server, pod, _ := dns.Ends(a.packet)
 				t.onUninspectedResponse(dns.Unheard{Server: server, Pod: pod, Busy: a.logPrefix == prefixRateLimited})
 				continue
@@ -191,13 +192,13 @@ func (t *Tap) readCopies(ctx context.Context) error {
 	return nil
 }
 
-// enqueue queues DNS responses for inspection. A response that does not fit in its pod's queue is never inspected. If
-// Kith intercepted that response (held is true) and did not merely receive a copy, enqueue forwards it to the pod
-// immediately.
+// enqueue queues DNS responses for inspection. A response that is ignored, or does not fit in its pod's queue, is never
+// inspected. If Kith intercepted that response (held is true) and did not merely receive a copy, enqueue forwards it to
+// the pod immediately.
 func (t *Tap) enqueue(responses []capturedResponse) {
 	for _, a := range responses {
 		a.namespace = (*t.namespaceByPod.Load())[a.pod]
-		if !t.queue.put(a, time.Now()) && a.held {
+		if (t.ignores(a.packet) || !t.queue.put(a, time.Now())) && a.held {
 			t.forward(a)
 		}
 	}

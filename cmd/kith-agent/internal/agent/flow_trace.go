@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 
 	"github.com/kithnet/kith/agentapi"
@@ -49,6 +50,11 @@ func (a *agent) flowInspector() inspect.Node {
 		Network: a.currentNetwork, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full,
 		Gateways: inspect.Gateways{Use: a.egress.gatewayUse, Look: withKernelTable, Mark: overlay.EgressMark},
 	}
+}
+
+// nameResolver returns the resolver that looks up domain names for `kith why`.
+func (a *agent) nameResolver() inspect.Resolver {
+	return inspect.Resolver{Node: a.flowInspector(), Etc: os.DirFS("/etc"), Sockets: &a.policy.lookupSockets, Trusts: a.policy.fqdnTracker.Trusts}
 }
 
 func (a *agent) currentNetwork() compile.Network {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
@@ -60,7 +61,8 @@ type policyComponent struct {
 	conntrackLimiter *limiter.Limiter
 	digestExchange   *exchange.Exchange
 
-	flowOutputs flowOutputs
+	flowOutputs   flowOutputs
+	lookupSockets inspect.LookupSockets
 
 	tenantAudit     tenantAuditFilter
 	domainLimiter   policykube.DomainLimiter
@@ -128,7 +130,12 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 func (pc *policyComponent) wire(deps policyDeps) {
 	pc.policyDeps = deps
 	pc.fqdnTracker = fqdn.New(pc.log, fqdn.SetReader(pc.table.SetWriter()), func(onResponse dns.Hear, onMissed func(dns.Unheard)) (fqdn.DNSTap, error) {
-		return tap.Open(pc.log, onResponse, onMissed)
+		t, err := tap.Open(pc.log, onResponse, onMissed)
+		if err != nil {
+			return nil, err
+		}
+		t.Ignore(pc.lookupSockets.AwaitsResponse) // a lookup of `kith why` must not allow IPs for the pod
+		return t, nil
 	})
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
 		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker,

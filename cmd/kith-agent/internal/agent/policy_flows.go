@@ -23,8 +23,8 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 	})
 	o := observe.Options{
 		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take, NameOf: pc.fqdnTracker.NameOf,
-		AnswerExpired: pc.fqdnTracker.AnswerExpired,
-		Tell:          pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
+		AnswerExpired: pc.fqdnTracker.AnswerExpired, OwnsLookup: pc.lookupSockets.OwnsConnection,
+		Tell: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
 		GatewayOf: func(o egress.Object, pod, destination netip.Addr) flow.Gateway {
 			use := pc.egress.Use(o, pod, destination)
 			return flow.Gateway{Name: use.Name, Node: use.Node, Source: use.Source}

@@ -40,6 +40,7 @@ func (a *agent) serveSocket(ctx context.Context) error {
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
 	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.flowTracer()))
 	s.Handle("POST "+agentapi.ProbePath, a.flowInspector().ProbeHandler(a.log))
+	s.Handle("POST "+agentapi.LookupPath, a.nameResolver().Handler(a.log))
 	s.Handle("GET "+agentapi.InventoryPath, a.inventoryHandler())
 	s.Handle("GET "+agentapi.ExposurePath, a.firewall.exposureHandler())
 	s.Handle("POST "+agentapi.RotatePath, a.mesh.rotateHandler())

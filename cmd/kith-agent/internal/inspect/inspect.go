@@ -2,12 +2,12 @@
 //
 // Input: a flow, the cluster's nodes, and the local pods' attachments. Output: the results of checks in the node's and
 // the pods' network namespaces, added to the flow's trace (agentapi.Passage); and on request an agentapi.Probe, the
-// result of a real connection attempt.
+// result of a real connection attempt, or an agentapi.LookupResult, the result of a real DNS lookup.
 //
 // Invariants:
 //   - A check passes only on evidence: state read from the kernel, or a reply that was received.
 //   - Inspect sends nothing but ICMP echo requests to the next node.
-//   - A probe starts only from this node or one of its pods, is subject to their policies, and has a timeout.
+//   - A probe or lookup starts only from this node or its pods, is subject to their policies, and has a timeout.
 //
 // Out of scope: Kith's policy rules (policy/passage), and combining the findings of several nodes (policy/why).
 package inspect

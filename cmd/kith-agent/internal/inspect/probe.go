@@ -56,25 +56,41 @@ func inconclusiveProbe(format string, args ...any) agentapi.Probe {
 
 func (n Node) probe(ctx context.Context, f agentapi.Flow) (result agentapi.Probe) {
 	from, to := n.classifyAddr(n.Network(), f.Source), f.Dialed()
-	switch {
-	case !to.Addr().IsGlobalUnicast() && !to.Addr().IsLinkLocalUnicast():
+	if !to.Addr().IsGlobalUnicast() && !to.Addr().IsLinkLocalUnicast() {
 		return inconclusiveProbe("%s is a loopback, multicast, broadcast or unspecified address", to.Addr())
-	case from.location == localNode:
-		return attemptConnection(ctx, f.Protocol, to)
-	case from.location != localPod:
-		return inconclusiveProbe("%s belongs neither to this node nor to a pod that Kith has attached here", f.Source)
 	}
-	err := ns.WithNetNSPath(from.pod.Netns, func(ns.NetNS) error {
-		if reason := kernelBypassReason(from.pod); reason != "" {
+	if err := from.inNetworkNamespace(func() { result = attemptConnection(ctx, f.Protocol, to) }); err != nil {
+		return inconclusiveProbe("%v", err)
+	}
+	return result
+}
+
+// inNetworkNamespace calls run on a thread in the network namespace of e, which must be this node or one of its pods.
+func (e endpoint) inNetworkNamespace(run func()) error {
+	if e.location == localNode {
+		run()
+		return nil
+	}
+	if e.location != localPod {
+		return fmt.Errorf("%s belongs neither to this node nor to a pod that Kith has attached here", e.address)
+	}
+	err := ns.WithNetNSPath(e.pod.Netns, func(ns.NetNS) error {
+		if reason := kernelBypassReason(e.pod); reason != "" {
 			return errors.New(reason)
 		}
-		result = attemptConnection(ctx, f.Protocol, to)
+		run()
 		return nil
 	})
 	if err != nil {
-		return inconclusiveProbe("cannot use the pod's network namespace: %v", err)
+		return fmt.Errorf("cannot use the pod's network namespace: %w", err)
 	}
-	return result
+	return nil
+}
+
+// isPathError reports whether an error comes from the network path. Other errors, such as running out of file
+// descriptors, are the agent's own.
+func isPathError(errno unix.Errno) bool {
+	return slices.Contains([]unix.Errno{unix.ECONNREFUSED, unix.ECONNRESET, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EACCES, unix.EPERM, unix.EINVAL}, errno)
 }
 
 // attemptConnection connects from the calling thread's network namespace, and classifies the result.
@@ -91,9 +107,6 @@ func attemptConnection(ctx context.Context, protocol uint8, to netip.AddrPort) a
 	default:
 		return inconclusiveProbe("only TCP, UDP and ICMP can be probed")
 	}
-	// Only these errors come from the network path. Others, such as running out of file descriptors, are the agent's
-	// own.
-	refusals := []unix.Errno{unix.ECONNREFUSED, unix.ECONNRESET, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EACCES, unix.EPERM, unix.EINVAL}
 	switch errno, _ := errors.AsType[unix.Errno](err); {
 	case err == nil:
 		return agentapi.Probe{Outcome: agentapi.ProbeConnected, Detail: fmt.Sprint("response after ", time.Since(start).Round(10*time.Microsecond))}
@@ -101,7 +114,7 @@ func attemptConnection(ctx context.Context, protocol uint8, to netip.AddrPort) a
 		return inconclusiveProbe("no response within %s, but most UDP servers ignore an invalid request", agentapi.ProbeTimeout)
 	case os.IsTimeout(err):
 		return agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: fmt.Sprint("no response within ", agentapi.ProbeTimeout)}
-	case slices.Contains(refusals, errno):
+	case isPathError(errno):
 		return agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: errno.Error()}
 	}
 	return inconclusiveProbe("%v", err)
@@ -135,7 +148,7 @@ func connectTCP(ctx context.Context, to netip.AddrPort) error {
 // exchangeUDP sends one datagram and waits for any response. The datagram is an empty DNS query for port 53, and a
 // newline for other ports.
 func exchangeUDP(ctx context.Context, to netip.AddrPort) error {
-	const dnsPort, dnsHeaderSize = 53, 12
+	const dnsHeaderSize = 12
 	conn, err := dialFromProbePort(func(port int) (net.Conn, error) {
 		return net.DialUDP("udp", &net.UDPAddr{Port: port}, net.UDPAddrFromAddrPort(to))
 	})

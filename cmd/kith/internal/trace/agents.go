@@ -2,6 +2,7 @@ package trace
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"sync"
@@ -31,24 +32,53 @@ func newAgentClient(ctx context.Context, k *cluster.Client) agentClient {
 // runLocalWhy runs `kith why --local` for ask.Flow in the agent's container on ask.Node, and decodes the output into
 // response.
 func (a agentClient) runLocalWhy(ctx context.Context, ask why.Ask, response any, flags ...string) error {
-	set, err := a.locate()
-	if err != nil {
-		return err
-	}
-	agent, err := a.client.AgentOn(ctx, set, ask.Node)
-	if err != nil {
-		return err
-	}
 	f, port := ask.Flow, "icmp"
 	if f.Port != 0 {
 		port = fmt.Sprintf("%d/%s", f.Port, identity.Protocol(f.Protocol))
 	}
-	withProbeTimeout := *a.client
-	if withProbeTimeout.Timeout > 0 && slices.Contains(flags, "--probe") {
-		withProbeTimeout.Timeout += agentapi.ProbeTimeout
+	var extraTime time.Duration
+	if slices.Contains(flags, "--probe") {
+		extraTime = agentapi.ProbeTimeout
 	}
-	args := []string{"why", "--local", "-o", "json", f.Source.String(), "[" + f.Destination.String() + "]:" + port}
-	return withProbeTimeout.RunOnAgent(ctx, agent, response, append(args, flags...)...)
+	args := []string{f.Source.String(), "[" + f.Destination.String() + "]:" + port}
+	return a.execWhy(ctx, ask.Node, extraTime, response, append(args, flags...))
+}
+
+// execWhy runs `kith why --local` with args on a node. It extends the request timeout by extraTime.
+func (a agentClient) execWhy(ctx context.Context, node string, extraTime time.Duration, response any, args []string) error {
+	set, err := a.locate()
+	if err != nil {
+		return err
+	}
+	agent, err := a.client.AgentOn(ctx, set, node)
+	if err != nil {
+		return err
+	}
+	extended := *a.client
+	if extended.Timeout > 0 {
+		extended.Timeout += extraTime
+	}
+	return extended.RunOnAgent(ctx, agent, response, append([]string{"why", "--local", "-o", "json"}, args...)...)
+}
+
+// lookUp makes the agent on a node resolve a name. The command in the agent's container calls LocalLookup.
+func (a agentClient) lookUp(ctx context.Context, node string, request agentapi.Lookup) (result agentapi.LookupResult, err error) {
+	text, err := json.Marshal(request)
+	if err == nil {
+		err = a.execWhy(ctx, node, agentapi.LookupTimeout, &result, []string{"--lookup", string(text)})
+	}
+	return result, err
+}
+
+// LocalLookup passes a request, which is an agentapi.Lookup in JSON, to this node's agent.
+func LocalLookup(ctx context.Context, socket, request string) (agentapi.LookupResult, error) {
+	var l agentapi.Lookup
+	if err := json.Unmarshal([]byte(request), &l); err != nil {
+		return agentapi.LookupResult{}, fmt.Errorf("decode --lookup: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*agentapi.LookupTimeout)
+	defer cancel()
+	return client.Lookup(ctx, socket, l)
 }
 
 // checkPath asks the agents on a connection's planned path j, in parallel, how their kernels handle the connection, and

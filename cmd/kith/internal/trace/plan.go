@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 
@@ -38,10 +37,10 @@ func planFromSelectedObjects(ctx context.Context, k *cluster.Client, q why.Quest
 	if err != nil {
 		return s, j, err
 	}
-	if err := selected.addTarget(ctx, &q.From, why.Port{}); err != nil {
+	if err := selected.addTarget(ctx, q.From, why.Port{}); err != nil {
 		return s, j, err
 	}
-	if err := selected.addTarget(ctx, &q.To, q.Port); err != nil {
+	if err := selected.addTarget(ctx, q.To, q.Port); err != nil {
 		return s, j, err
 	}
 	if s, err = selected.snapshot(ctx); err != nil {
@@ -69,9 +68,7 @@ func planFromPermittedObjects(ctx context.Context, k *cluster.Client, q why.Ques
 	if unreadable != nil {
 		world, *unreadable = world.WithUnreadable(*unreadable)
 	}
-	if err = errors.Join(resolveDomain(ctx, world, &q.From), resolveDomain(ctx, world, &q.To)); err == nil {
-		j, err = world.Plan(q)
-	}
+	j, err = world.Plan(q)
 	if errors.Is(err, why.ErrNobody) && len(s.Unchecked) > 0 {
 		err = fmt.Errorf("%w\nNot checked:\n  %s", err, strings.Join(s.Unchecked, "\n  "))
 	}
@@ -86,7 +83,7 @@ func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (clu
 			*t = t.AsAPIServer() // kubernetes.default has the default namespace of the command until now
 		}
 	}
-	ends := slices.DeleteFunc([]*why.Target{&q.From, &q.To}, func(t *why.Target) bool { return t.Address.IsValid() || t.Kind == "Node" })
+	ends := slices.DeleteFunc([]*why.Target{&q.From, &q.To}, func(t *why.Target) bool { return t.Address.IsValid() || len(t.Resolved) > 0 || t.Kind == "Node" })
 	if len(ends) == 0 {
 		// neither endpoint is in a namespace, so use the default namespace, which q.From.Namespace holds
 		ends = append(ends, &q.From)
@@ -108,21 +105,4 @@ func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (clu
 		}
 	}
 	return s, nil, denied
-}
-
-// resolveDomain looks up t with this machine's DNS resolver, if t is a domain name.
-func resolveDomain(ctx context.Context, world why.World, t *why.Target) error {
-	name, ask := world.Domain(*t)
-	if !ask {
-		return nil
-	}
-	found, err := new(net.Resolver).LookupNetIP(ctx, "ip", name)
-	if err != nil {
-		return fmt.Errorf("%s is not a pod, a Service or a resolvable domain name: %w", t.Name, err)
-	}
-	t.Name = name
-	for _, a := range found {
-		t.Resolved = append(t.Resolved, a.Unmap())
-	}
-	return nil
 }

@@ -59,12 +59,13 @@ func byLabels(set labels.Set) metav1.ListOptions {
 	return metav1.ListOptions{LabelSelector: set.String()}
 }
 
-// addTarget adds every object that the endpoint t might refer to. If t is a domain name, it also resolves the name and
-// stores the IPs in t.
-func (s *objectSelection) addTarget(ctx context.Context, t *why.Target, port why.Port) (err error) {
+// addTarget adds every object that the endpoint t might refer to.
+func (s *objectSelection) addTarget(ctx context.Context, t why.Target, port why.Port) (err error) {
 	switch {
+	case len(t.Resolved) > 0:
+		return s.addAddresses(ctx, t.Resolved, port)
 	case t.Address.IsValid():
-		return s.addAddress(ctx, t.Address, port)
+		return s.addAddresses(ctx, []netip.Addr{t.Address}, port)
 	case t.Kind == "Node":
 		return s.addNodePort(ctx, t.Name, port)
 	case t.Kind == "Pod":
@@ -72,35 +73,14 @@ func (s *objectSelection) addTarget(ctx context.Context, t *why.Target, port why
 	case t.Kind == "Service":
 		err = s.addServices(ctx, t.Namespace, byName(t.Name), nil)
 	case t.Kind != "":
-		return s.addWorkload(ctx, *t)
+		return s.addWorkload(ctx, t)
 	default:
 		err = cmp.Or(s.addPods(ctx, t.Namespace, byName(t.Name), nil), s.addServices(ctx, t.Namespace, byName(t.Name), nil))
 		if parts := strings.Split(t.Name, "."); err == nil && len(parts) == 2 {
 			err = s.addServices(ctx, parts[1], byName(parts[0]), nil)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	if err := resolveDomain(ctx, s.modelForNameLookup(), t); err != nil {
-		return err
-	}
-	for _, a := range t.Resolved {
-		err = cmp.Or(err, s.addPodsWithIP(ctx, a))
-	}
 	return err
-}
-
-// modelForNameLookup returns a cluster model that contains only the selected pods and Services. That is enough to
-// decide whether a name refers to one of them or is a domain name.
-func (s *objectSelection) modelForNameLookup() (w why.World) {
-	for _, o := range s.pods {
-		w.Pods = append(w.Pods, convertPod(&o))
-	}
-	for _, o := range s.services {
-		w.Services = append(w.Services, convertService(&o, nil))
-	}
-	return w
 }
 
 // addPods adds the pods that match selector. If keep is not nil, it adds only the pods for which keep returns true.
@@ -143,19 +123,23 @@ func (s *objectSelection) addServices(ctx context.Context, namespace string, sel
 	})
 }
 
-func (s *objectSelection) addAddress(ctx context.Context, a netip.Addr, port why.Port) error {
-	if node := s.nodeWithIP(a); node != "" {
-		return cmp.Or(s.addNodePort(ctx, node, port), s.addServicesWithIP(ctx, a))
+// addAddresses adds the pods and Services that a connection to one of the IPs might reach.
+func (s *objectSelection) addAddresses(ctx context.Context, all []netip.Addr, port why.Port) (err error) {
+	for _, a := range all {
+		if node := s.nodeWithIP(a); node != "" {
+			err = s.addNodePort(ctx, node, port)
+		} else {
+			err = s.addPodsWithIP(ctx, a)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	if err := s.addPodsWithIP(ctx, a); err != nil || s.runningPodIPs[a] {
-		return err
+	if !slices.ContainsFunc(all, func(a netip.Addr) bool { return !s.runningPodIPs[a] || s.nodeWithIP(a) != "" }) {
+		return nil
 	}
-	return s.addServicesWithIP(ctx, a)
-}
-
-func (s *objectSelection) addServicesWithIP(ctx context.Context, a netip.Addr) error {
 	return s.addServices(ctx, "", metav1.ListOptions{}, func(o why.Service) bool {
-		return slices.Contains(o.Addresses, a) || slices.Contains(o.Outer, a)
+		return slices.ContainsFunc(all, func(a netip.Addr) bool { return slices.Contains(o.Addresses, a) || slices.Contains(o.Outer, a) })
 	})
 }
 

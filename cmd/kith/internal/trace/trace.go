@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/suggest"
 	"github.com/kithnet/kith/policy/why"
@@ -48,15 +49,29 @@ func Parse(from, to, namespace string) (q why.Question, err error) {
 }
 
 // Run plans the path of a connection from the cluster's objects and queries the agents along it.
-func Run(ctx context.Context, k *cluster.Client, q why.Question) (r Report, err error) {
-	if r.snapshot, r.plannedPath, err = planPath(ctx, k, q); err != nil {
+func Run(ctx context.Context, k *cluster.Client, q why.Question) (Report, error) {
+	agents := newAgentClient(ctx, k)
+	return run(ctx, agents, q, agents.lookUp)
+}
+
+func run(ctx context.Context, agents agentClient, q why.Question, lookUp lookupFunc) (r Report, err error) {
+	r.agents = agents
+	if r.snapshot, r.plannedPath, err = planPath(ctx, agents.client, q); err != nil {
 		return r, err
 	}
-	r.agents = newAgentClient(ctx, k)
+	if l, needed := r.plannedPath.Lookup(); needed {
+		err = r.traceDomain(ctx, q, resolution{Lookup: l}, lookUp)
+	} else {
+		r.checkPaths(ctx)
+	}
+	return r, err
+}
+
+// checkPaths sets the result by querying the agents along the planned path and its alternatives.
+func (r *Report) checkPaths(ctx context.Context) {
 	if r.Result = r.agents.checkPath(ctx, r.plannedPath); r.Verdict == why.Passes {
 		r.checkAlternativePaths(ctx)
 	}
-	return r, nil
 }
 
 // maxCheckedDestinationPods limits how many pods of a destination Service or workload have their paths checked by the
@@ -96,14 +111,23 @@ func (r *Report) RunProbe(ctx context.Context) {
 type Report struct {
 	why.Result
 	Suggested []networkingv1.NetworkPolicy `json:"suggested,omitempty"`
+	// Lookup is the result of resolving the domain name at one end of the connection, if there is one.
+	Lookup *agentapi.LookupResult `json:"lookup,omitempty"`
 
-	snapshot    cluster.Snapshot
-	plannedPath why.Journey
-	agents      agentClient
+	snapshot     cluster.Snapshot
+	plannedPath  why.Journey
+	agents       agentClient
+	blockedQuery *Report // the trace to the name server, if that path is blocked
 }
 
-// Suggest fills in Suggested with the policies that would allow the connection.
+// Suggest fills in Suggested with the policies that would allow the connection, or its DNS query if that is denied.
 func (r *Report) Suggest() (err error) {
+	if query := r.blockedQuery; query != nil {
+		if r.Suggested, err = PoliciesAllowing(query.snapshot, query.plannedPath); len(r.Suggested) > 0 {
+			r.Stations[0].Notes = append(r.Stations[0].Notes, "the suggestion allows only the query: apply it, and trace the connection again")
+		}
+		return err
+	}
 	if r.At == why.Firewall && r.Verdict == why.Stops {
 		return errors.New("no NetworkPolicy can override the node firewall: add the client or the port to a NodeFirewall")
 	}

@@ -1,0 +1,78 @@
+package why
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+)
+
+// Lookup is a domain name that must be resolved before a connection can be traced, and the client that resolves it.
+type Lookup struct {
+	Name string
+	// Service is set if Name is the externalName of that Service. The client then queries the Service's own name.
+	Service identity.PodKey
+	// OfSource is true if Name is the connection's source. The client is then the destination.
+	OfSource bool
+	// Node is the client's node. It is empty if the client is not a known pod or node.
+	Node string
+	// Pod is the client, or nil if the client is the node itself. Addresses holds the client's IPs.
+	Pod       *Pod
+	Addresses []netip.Addr
+}
+
+// Lookup returns the name that the caller must resolve, if there is one. The caller stores the result in the Target,
+// and calls [World.Plan] again.
+func (j Journey) Lookup() (l Lookup, needed bool) { return j.lookup, j.lookup.Name != "" }
+
+func (w World) isUnresolved(t Target) bool {
+	_, isDomain := w.Domain(t)
+	return isDomain && len(t.Resolved) == 0
+}
+
+// planLookup completes j for a connection with an unresolved domain name at one end. The first running pod, or the
+// node, at the other end is the client.
+func (w World) planLookup(j Journey) (Journey, error) {
+	l := Lookup{OfSource: w.isUnresolved(j.query.From)}
+	domain, client, clientHop := j.query.To, j.query.From, Source
+	if l.OfSource {
+		domain, client, clientHop = client, domain, Destination
+	}
+	if l.Name, _ = w.Domain(domain); domain.Kind == kindService {
+		l.Service = identity.PodKey{Namespace: domain.Namespace, Name: domain.Name}
+	}
+	if !w.isUnresolved(client) {
+		all, reason, err := w.resolveTarget(client)
+		if err != nil || reason != "" {
+			return j.stoppedAt(clientHop, reason), err
+		}
+		for _, e := range all {
+			if e.pod == all[0].pod && e.node == all[0].node && e.unassignedKind == "" {
+				l.Node, l.Pod = e.node, e.pod
+				l.Addresses = append(l.Addresses, e.address)
+			}
+		}
+	}
+	reason := l.Name + " was not resolved"
+	j.lookup, j.failedHops = l, []Station{{Kind: DNS, Verdict: Unclear, Says: reason, cause: reason}}
+	return j, nil
+}
+
+// resolvedPaths returns the paths to all IPs of a domain name. Each IP may belong to a Service, a pod, a node or an
+// external host. If there is no path, it returns the hop at which the connection stops, and the reason.
+func (w World) resolvedPaths(q Question, from []endpoint) (all []connectionPath, kind Kind, reason string, err error) {
+	staysLocal := func(a netip.Addr) bool { return a.IsLoopback() || a.IsUnspecified() }
+	addresses := slices.DeleteFunc(slices.Clone(q.To.Resolved), staysLocal)
+	if len(addresses) == 0 {
+		return nil, DNS, "", fmt.Errorf("%s resolves to %s: traffic to it never leaves the pod or node", q.To.Name, q.To.Resolved[0])
+	}
+	for _, a := range addresses {
+		var paths []connectionPath
+		if paths, kind, reason, err = w.findPaths(Question{From: q.From, To: Target{Address: a}, Port: q.Port}, from); err != nil {
+			return nil, kind, "", err
+		}
+		all = append(all, paths...)
+	}
+	return all, kind, reason, nil
+}
