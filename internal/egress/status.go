@@ -50,7 +50,7 @@ func Report(objects []Object, paths map[string]Path) string {
 type Cluster struct {
 	// Nodes are the nodes that can run pods, sorted by name.
 	Nodes []conditions.Node
-	// Paths are the writer's own, which explain why an object is unavailable.
+	// Paths are the paths of the writer's own node, by object name. They explain why an object is unavailable.
 	Paths map[string]Path
 }
 

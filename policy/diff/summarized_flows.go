@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"go4.org/netipx"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
 
@@ -149,7 +150,7 @@ func addressVariants(parties, others []flow.Party, evaluators []*flowEvaluator) 
 	}
 	var addresses []netip.Addr
 	for _, boundary := range blockPrefixes(others, evaluators) {
-		for _, a := range []netip.Addr{boundary.Addr(), addrAfter(boundary)} {
+		for _, a := range []netip.Addr{boundary.Addr(), netipx.PrefixLastIP(boundary).Next()} {
 			isPossible := slices.ContainsFunc(p.Summary.CIDRs, func(c netip.Prefix) bool {
 				return c.Contains(p.Address) && c.Contains(a) && c.Overlaps(boundary) && c.Bits() < boundary.Bits()
 			})
@@ -190,16 +191,6 @@ func blockPrefixes(parties []flow.Party, evaluators []*flowEvaluator) (all []net
 		}
 	}
 	return all
-}
-
-// addrAfter returns the first IP after a CIDR. It is invalid if there is none.
-func addrAfter(p netip.Prefix) netip.Addr {
-	bytes := p.Addr().AsSlice()
-	for bit := p.Bits(); bit < len(bytes)*8; bit++ {
-		bytes[bit/8] |= 0x80 >> (bit % 8)
-	}
-	last, _ := netip.AddrFromSlice(bytes)
-	return last.Next()
 }
 
 // summaryKey distinguishes summarized records that have the same first IP, such as those of a /32 and of a /24.

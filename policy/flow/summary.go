@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"go4.org/netipx"
 )
 
 // Summary marks a Record that represents all connections of one kind in a namespace's traffic history. Such a record
@@ -91,11 +93,7 @@ func (p *Party) useFamilyOf(other netip.Addr) {
 // PlaceholderIP returns the IP of a summarized workload at one end of a connection. It is near the top of the pod
 // network, which is allocated to a node last.
 func PlaceholderIP(podNetwork netip.Prefix, at End) netip.Addr {
-	bytes := podNetwork.Addr().AsSlice()
-	for bit := podNetwork.Bits(); bit < len(bytes)*8; bit++ {
-		bytes[bit/8] |= 0x80 >> (bit % 8)
-	}
-	last, _ := netip.AddrFromSlice(bytes)
+	last := netipx.PrefixLastIP(podNetwork)
 	if at == Egress {
 		return last.Prev().Prev()
 	}
