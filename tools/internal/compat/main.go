@@ -43,6 +43,9 @@ func run(root, revision string) error {
 	if _, err := runCommand(release, "tar", "-xf", archive); err != nil {
 		return err
 	}
+	if err := moveInternalPackage(release, "cmd/internal/nodefirewall", "internal/nodefirewall"); err != nil {
+		return err
+	}
 	breaks, err := incompatibleGoChanges(release, root)
 	errs := []error{err}
 	for _, list := range []nameLister{publicNamesInLiterals, helmValues, commandsAndFlags} {

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	identitykube "github.com/kithnet/kith/identity/kube"
 	"github.com/kithnet/kith/internal/atomicfile"
-	traffickube "github.com/kithnet/kith/internal/history/kube"
+	historykube "github.com/kithnet/kith/internal/history/kube"
 	"github.com/kithnet/kith/internal/history/recorder"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow/hear"
@@ -27,7 +27,7 @@ func (pc *policyComponent) newHistoryRecorder(api apiClients) *recorder.Recorder
 	}
 	// The component is not wired yet, so its dependencies must be used through closures.
 	return recorder.New(recorder.Options{
-		Log: pc.log, Node: pc.node, Now: time.Now, Store: traffickube.Store{Client: api.typed.CoreV1().RESTClient()}, Tracked: hear.Tracked,
+		Log: pc.log, Node: pc.node, Now: time.Now, Store: historykube.Store{Client: api.typed.CoreV1().RESTClient()}, Tracked: hear.Tracked,
 		Nodes: func() ([]string, int) { return pc.liveNodes(), len(pc.validatedNodes.List()) },
 		Send:  func(node string, message []byte) { pc.sendToNode(node, message) },
 		ScanOpen: func(ctx context.Context, take func([]observe.Observation)) error {
