@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/policy/compile"
 )
@@ -104,6 +105,18 @@ func TestEveryAlertHasSummaryDescriptionAndRunbook(t *testing.T) {
 	}
 	if n := strings.Count(page, "\n### Kith"); n != len(rules) || n < 10 {
 		t.Errorf("%d alerts, and docs/metrics.md has %d", len(rules), n)
+	}
+}
+
+func TestErrorOfAnyCodeMatchesAnAlert(t *testing.T) {
+	got := scrape(t, New(testOptions(func() agentapi.Report {
+		return agentapi.Report{Diagnostics: []agentapi.Problem{{Code: "AnyCode", Severity: agentapi.SeverityError}}}
+	})))
+	if want := `kith_diagnostics{code="AnyCode",severity="error"} 1`; !strings.Contains(got, want) {
+		t.Errorf("got\n%s\nwant the series %s", got, want)
+	}
+	if want := `expr: kith_diagnostics{severity="error"} > 0`; !strings.Contains(readFile(t, alertsFile), want+"\n") {
+		t.Errorf("the alerts lack %s", want)
 	}
 }
 

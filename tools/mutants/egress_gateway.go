@@ -1,6 +1,7 @@
 package main
 
-// egressGatewayMutants returns faults that let a selected pod use another source IP, or give a gateway too much.
+// egressGatewayMutants returns faults that let a selected pod use another source IP, or let a gateway send from
+// the cluster's addresses.
 func egressGatewayMutants() []mutant {
 	return []mutant{
 		{

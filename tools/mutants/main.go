@@ -63,6 +63,7 @@ func allMutants() []mutant {
 		auditModeMutants(), directDigestMutants(), fastPathMutants(), podDetachMutants(), nodeReportingMutants(),
 		scaleMutants(), inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(),
 		apiOutageMutants(), routingMutants(), podEnvironmentMutants(), egressGatewayMutants(), nodeFirewallMutants(),
+		staleInputMutants(), safeguardMutants(), recoveryMutants(), lapseReportingMutants(),
 	)
 }
 
