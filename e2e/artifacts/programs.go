@@ -26,6 +26,9 @@ type programSpec struct {
 	extraFiles     []string // files under e2e that are added to the module's main package; see patchModule
 	omitImports    []string // blank imports to remove from the module's main.go
 	debianPackages []string // Debian packages that the build needs
+	// If set, the upstream module is built with the dependencies of e2e/go.mod and these, as module@version, instead of
+	// its own. It then shares compiled packages with Kubernetes.
+	extraModules []string
 }
 
 // clampingRunc is the name of the artifact that is runc with e2e/cmd/runc-clamp compiled in. When runc is built rather
@@ -92,7 +95,7 @@ func programSpecs() map[string]programSpec {
 		"ptp":                     {module: plugins, pkg: "./plugins/main/ptp"},
 		"bridge":                  {module: plugins, pkg: "./plugins/main/bridge"},
 		// omit flannel's UDP and Tencent backends, which need cgo and a cloud SDK
-		"flanneld":   {module: FlannelModule, pkg: ".", omitImports: []string{"backend/udp", "backend/tencentvpc"}},
+		"flanneld":   {module: FlannelModule, pkg: ".", omitImports: []string{"backend/udp", "backend/tencentvpc"}, extraModules: flannelDependencies()},
 		"host-local": {module: plugins, pkg: "./plugins/ipam/host-local"},
 		"portmap":    {module: plugins, pkg: "./plugins/meta/portmap"},
 		"bandwidth":  {module: plugins, pkg: "./plugins/meta/bandwidth"},
@@ -169,7 +172,7 @@ func (b *Builder) findProgram(ctx context.Context, name string) string {
 
 func (b *Builder) programKey(name string, p programSpec) (string, error) {
 	inputs := []string{name, p.module, p.pkg, p.tags, p.ldflags, fmt.Sprint(p.cgo, p.test)}
-	inputs = append(inputs, p.omitImports...)
+	inputs = slices.Concat(inputs, p.omitImports, p.extraModules)
 	dirs := p.inputDirs
 	if p.module == "" {
 		dirs = append([]string{p.localDir}, dirs...)
@@ -181,7 +184,7 @@ func (b *Builder) programKey(name string, p programSpec) (string, error) {
 		}
 		inputs = append(inputs, tree)
 	}
-	if p.module == "" {
+	if p.module == "" || len(p.extraModules) > 0 {
 		versions, err := os.ReadFile(filepath.Join(b.Module, "go.mod"))
 		if err != nil {
 			return "", err
@@ -202,7 +205,7 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 			return err
 		}
 	}
-	if len(p.extraFiles)+len(p.omitImports) > 0 {
+	if len(p.extraFiles)+len(p.omitImports)+len(p.extraModules) > 0 {
 		joined, err := os.MkdirTemp("", "kith-joined-")
 		if err != nil {
 			return err
@@ -212,6 +215,11 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 			return err
 		}
 		dir = joined
+	}
+	if len(p.extraModules) > 0 {
+		if err := b.shareDependencies(ctx, dir, p); err != nil {
+			return err
+		}
 	}
 	args := []string{"-trimpath", "-tags", p.tags, "-ldflags", strings.TrimSpace("-s -w " + p.ldflags), "-o", out, p.pkg}
 	cgo := "CGO_ENABLED=0"
@@ -260,6 +268,22 @@ func (b *Builder) patchModule(to, module string, p programSpec) error {
 		}
 	}
 	return nil
+}
+
+// shareDependencies replaces the go.mod of a module's copy with e2e/go.mod and p.extraModules.
+func (b *Builder) shareDependencies(ctx context.Context, dir string, p programSpec) error {
+	const script = `cp "$0/go.mod" .; cat "$0/go.sum" "$0/../go.sum" >>go.sum; go mod edit "$@"`
+	path, _, _ := strings.Cut(p.module, "@")
+	args := []string{"sh", "-ec", script, b.Module, "-module=" + path}
+	for _, module := range p.extraModules {
+		args = append(args, "-require="+module)
+	}
+	if _, err := runCommand(ctx, dir, nil, args...); err != nil {
+		return err
+	}
+	// With -mod=mod, the go command adds the indirect requirements.
+	_, err := runCommand(ctx, dir, nil, "go", "list", "-mod=mod", "-deps", p.pkg)
+	return err
 }
 
 // ModuleDir downloads module@version and returns its directory in the module cache.

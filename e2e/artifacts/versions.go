@@ -21,6 +21,20 @@ const (
 	KubeRouterVersion          = "v2.1.0"
 )
 
+// flannelDependencies returns the modules that flanneld needs in addition to those of e2e/go.mod.
+func flannelDependencies() []string {
+	return []string{
+		"github.com/avast/retry-go/v5@v5.1.1",
+		"github.com/bronze1man/goStrongswanVici@v0.0.0-20231128135937-211cef3b0b20",
+		"github.com/containernetworking/plugins@" + pluginsVersion,
+		"github.com/coreos/go-iptables@v0.8.0",
+		"github.com/coreos/pkg@v0.0.0-20240122114842-bbd7aa9bf6fb",
+		"github.com/google/renameio/v2@v2.0.2",
+		"github.com/joho/godotenv@v1.5.1",
+		"golang.zx2c4.com/wireguard/wgctrl@v0.0.0-20230429144221-925a1e7659e6",
+	}
+}
+
 // Names of the images in the cluster.
 const (
 	PauseImage       = "registry.k8s.io/pause:" + pauseVersion
