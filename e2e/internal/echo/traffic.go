@@ -95,8 +95,8 @@ func (c *Cluster) ServeEchoOn(m *Node) {
 		}
 		return errors.Join(fmt.Errorf("no sandbox has one of %s", m.PodIPs), err)
 	})
-	c.startEchoServer(m.PodNetns, PodPort)
-	c.startEchoServer(fixture.NodeNetns(m.Name), NodePort)
+	c.StartEchoServer(m.PodNetns, PodPort)
+	c.StartEchoServer(fixture.NodeNetns(m.Name), NodePort)
 }
 
 func (c *Cluster) queryIPs(object, path string) (out []netip.Addr) {
@@ -114,8 +114,8 @@ func checkAddressIsLocal(a netip.Addr) error {
 	return listener.Close()
 }
 
-// startEchoServer echoes each line over TCP and UDP, followed by a line with the client's address.
-func (c *Cluster) startEchoServer(namespace string, port int) {
+// StartEchoServer echoes each line over TCP and UDP, followed by a line with the client's address.
+func (c *Cluster) StartEchoServer(namespace string, port int) {
 	var streams net.Listener
 	var datagrams net.PacketConn
 	c.Must(nsenter.Path(namespace, func() (err error) {

@@ -63,7 +63,7 @@ func migrateAll(c *fixture.Cluster) {
 		fixture.CheckContains(c.T, c.RunKith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
 		c.RunKith(0, "migrate", "finish", "--yes")
 	})
-	c.CheckNoLeftovers("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr`)
+	c.CheckNoFlannelLeftovers()
 	checkServerPodMTU(c, kithMTU)
 	if out := c.RunKith(0, "status"); strings.Contains(out, "Migration") {
 		c.T.Error("kith status still reports the migration")
