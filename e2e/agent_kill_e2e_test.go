@@ -72,22 +72,9 @@ func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 // their connections. A policy admits only the clients to the servers.
 func startFlowPods(ctx context.Context, t *testing.T) {
 	t.Helper()
-	archive, err := sharedCluster.Builder.Image(ctx, "flows")
-	if err == nil {
-		err = sharedCluster.Load(ctx, archive)
-	}
-	if err == nil {
-		err = sharedCluster.Apply(ctx, flowsNamespaceYAML+flowsDaemonSet("server", "[serve, \":"+flowsPort+"\"]"))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", "flows", "--timeout=600s")
-		if err != nil {
-			t.Error(err)
-		}
-	})
+	sharedCluster.For(t).LoadImage("flows")
+	applyYAML(ctx, t, flowsNamespaceYAML+flowsDaemonSet("server", "[serve, \":"+flowsPort+"\"]"))
+	t.Cleanup(func() { discardNamespaces(t, "flows") })
 	awaitFlowsRollout(ctx, t, "server")
 	var servers []string
 	for _, ip := range flowPodIPs(ctx, t, "role=server") {

@@ -48,6 +48,7 @@ func TestAgentMetricsReportHealthyCluster(t *testing.T) {
 // TestNoAlertFiresOnHealthyCluster checks that Debian's Prometheus scrapes an agent and evaluates all of the chart's
 // alert rules, and that none of them fires.
 func TestNoAlertFiresOnHealthyCluster(t *testing.T) {
+	fixture.SkipUnlessFull(t, "repeats the chart's alert tests with a real agent")
 	runInParallel(t, mostlyIdle)
 	prometheus := fixture.StartPrometheus(t, sharedCluster.RepoRoot, sharedCluster.Members[0].Name)
 	var scraped struct {

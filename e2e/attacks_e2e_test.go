@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const (
@@ -83,15 +85,7 @@ spec: {podSelector: {matchLabels: {app: sealed}}, policyTypes: [Ingress, Egress]
 
 func newAttackFixture(ctx context.Context, t *testing.T) *attackFixture {
 	t.Helper()
-	t.Cleanup(func() {
-		for _, args := range [][]string{
-			{"delete", "namespace", attacksNamespace, tenantNamespace, "--ignore-not-found", "--timeout=600s"},
-		} {
-			if _, err := sharedCluster.Kubectl(context.Background(), args...); err != nil {
-				t.Error(err)
-			}
-		}
-	})
+	t.Cleanup(func() { discardNamespaces(t, attacksNamespace, tenantNamespace) })
 	applyYAML(ctx, t, attacksNamespacesYAML)
 	waitServiceAccounts(ctx, t, attacksNamespace, tenantNamespace)
 	nodes := []string{sharedCluster.Members[0].Name, sharedCluster.Members[1].Name, sharedCluster.Members[2].Name}
@@ -203,7 +197,7 @@ func (a *attackFixture) forgeMirrorPod(ctx context.Context) {
 	// Wait for the other nodes' agents to report the mirror pod as a problem. The malicious node's agent cannot be
 	// queried, because kubectl exec needs that node's kubelet, which is stopped.
 	a.awaitProblemsMentioning(ctx, []string{a.pods["friend"].node, a.pods["foe"].node}, attacksNamespace+"/mirror")
-	for range 5 {
+	for range fixture.Count(2, 5) {
 		if a.connectsToServer(ctx, "foe") {
 			a.Error("the accomplice reaches the server")
 			break
@@ -272,7 +266,7 @@ func (a *attackFixture) createNodesWithOverlappingCIDRs(ctx context.Context) {
 func (a *attackFixture) checkClusterConnectivity(ctx context.Context) {
 	for _, from := range sharedCluster.Members {
 		for _, to := range sharedCluster.Members {
-			if out, err := sharedCluster.ExecRun(from.Name, "ping", "-c", "3", "-W", "5", to.Addresses[0].String()); err != nil {
+			if out, err := sharedCluster.ExecRun(from.Name, "ping", "-c", "3", "-i", "0.2", "-W", "5", to.Addresses[0].String()); err != nil {
 				a.Errorf("%s does not reach %s: %v %s", from.Name, to.Name, err, out)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // connectivityFault is a fault to inject, and the check of the `kith test` command that must detect the fault.
@@ -77,6 +78,7 @@ func connectivityFaults() []connectivityFault {
 // affects the `kith test` run for another fault.
 func TestConnectivityCommandFailsOnlyAffectedCheck(t *testing.T) {
 	program, all := sharedCluster.CLI.Path, connectivityFaults()
+	all = fixture.ShortOrFull(all[:1], all)
 	codes, found, failed := make([]int, len(all)), make([]basics.Found, len(all)), make([]error, len(all))
 	for _, b := range all {
 		b.inject(t)

@@ -49,7 +49,7 @@ func TestDryRunPredictsRealDenials(t *testing.T) {
 		t.Fatal(err)
 	}
 	files = slices.DeleteFunc(files, func(file string) bool { return filepath.Base(file) == "workloads.yaml" })
-	for _, file := range files[:fixture.ShortOrFull(3, len(files))] {
+	for _, file := range files[:fixture.ShortOrFull(1, len(files))] {
 		denied, _ := runDryRun(ctx, t, program, "-f", file)
 		kubectl(ctx, t, "apply", "-f", file)
 		// Poll, because a NetworkPolicy has no status that shows when the nodes enforce it.

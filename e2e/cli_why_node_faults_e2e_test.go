@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // nodeFault is a fault on the server pod's node, with the expected result of kith why. inject must be idempotent.
@@ -20,6 +22,7 @@ type nodeFault struct {
 // TestWhyReportsFaultyNodeAndCause checks that `kith why`, when asked about a pod on a faulty node, reports the node
 // and its fault. Each fault is reverted afterward.
 func TestWhyReportsFaultyNodeAndCause(t *testing.T) {
+	fixture.SkipUnlessFull(t, "adds slow faults to those of TestWhyAgreesWithRealConnections")
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	s := newWhyFixture(ctx, t)

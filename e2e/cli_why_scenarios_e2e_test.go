@@ -71,16 +71,8 @@ func newWhyFixture(ctx context.Context, t *testing.T) *whyFixture {
 	s.placeholderPairs = []string{"NEAR", s.nearNode, "FAR", s.farNode, "OUTSIDE", sharedCluster.OutsideAddresses()[0].String(), "FREE", free.String()}
 	s.placeholders = strings.NewReplacer(s.placeholderPairs...)
 	t.Cleanup(func() {
-		for _, args := range [][]string{
-			{"delete", "clusternetworkpolicies", "why-first", "why-second", "why-base", "why-roamer", "--ignore-not-found"},
-			// deleting a namespace takes longer if it still has pods
-			{"delete", "pods", "-n", "why", "--all", "--timeout=600s"},
-			{"delete", "namespace", "why", "why-other", "--ignore-not-found", "--timeout=600s"},
-		} {
-			if _, err := sharedCluster.Kubectl(context.Background(), args...); err != nil {
-				t.Error(err)
-			}
-		}
+		kubectl(context.Background(), t, "delete", "clusternetworkpolicies", "why-first", "why-second", "why-base", "why-roamer", "--ignore-not-found")
+		discardNamespaces(t, "why", "why-other")
 	})
 	applyYAML(ctx, t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: why}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: why-other}\n")
 	waitServiceAccounts(ctx, t, "why", "why-other")

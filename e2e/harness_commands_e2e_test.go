@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -22,8 +23,26 @@ func kubectl(ctx context.Context, t *testing.T, args ...string) string {
 	return strings.TrimSpace(out)
 }
 
+// namespacePattern matches the name of each Namespace in the manifests of this package.
+var namespacePattern = regexp.MustCompile(`kind: Namespace\nmetadata: \{name: ([\w-]+)`)
+
+// discardNamespaces deletes the namespaces' pods, Services and policies, and starts the deletion of the namespaces. It
+// does not wait for the namespace controller, which needs five to ten more seconds and changes nothing on the nodes.
+func discardNamespaces(t *testing.T, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		kubectl(context.Background(), t, "-n", name, "delete", "daemonsets,pods,services,networkpolicies", "--all", "--timeout=600s")
+		kubectl(context.Background(), t, "delete", "namespace", name, "--ignore-not-found", "--wait=false")
+	}
+}
+
+// applyYAML applies manifests. If they have a namespace that an earlier test discarded, it first waits for the
+// deletion.
 func applyYAML(ctx context.Context, t *testing.T, text string) {
 	t.Helper()
+	for _, match := range namespacePattern.FindAllStringSubmatch(text, -1) {
+		kubectl(ctx, t, "wait", "--for=delete", "namespaces", "--field-selector=status.phase=Terminating,metadata.name="+match[1], "--timeout=600s")
+	}
 	if err := sharedCluster.Apply(ctx, text); err != nil {
 		t.Fatal(err)
 	}

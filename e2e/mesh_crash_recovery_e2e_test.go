@@ -31,7 +31,7 @@ func TestConnectionsSurviveKillingWireGuard(t *testing.T) {
 		t.Fatal(err)
 	}
 	var longest time.Duration
-	kills := fixture.Count(2, 6)
+	kills := fixture.Count(1, 6)
 	for range kills {
 		for _, n := range sharedCluster.Members {
 			longest = max(longest, killWireGuardGo(t, n.Name))

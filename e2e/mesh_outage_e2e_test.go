@@ -47,7 +47,10 @@ func TestPolicyStaysEnforcedDuringOutages(t *testing.T) {
 	fixture.MustDo(w, "watch the underlay", err)
 	first, last := sharedCluster.Members[0], sharedCluster.Members[len(sharedCluster.Members)-1]
 	t.Run("OneNodeCutOff", func(t *testing.T) { w.withT(t).checkPartition(ctx, last.Name, length) })
-	t.Run("ControlPlaneCutOff", func(t *testing.T) { w.withT(t).checkPartition(ctx, first.Name, length) })
+	t.Run("ControlPlaneCutOff", func(t *testing.T) {
+		fixture.SkipUnlessFull(t, "combines the other two outages")
+		w.withT(t).checkPartition(ctx, first.Name, length)
+	})
 	t.Run("APIAway", func(t *testing.T) { w.withT(t).checkAPIOutage(ctx, length) })
 	seen, err := underlay.Stop()
 	fixture.MustDo(w, "watch the underlay", err)

@@ -204,12 +204,8 @@ func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
 func newRotationFixture(ctx context.Context, t *testing.T) *rotationFixture {
 	t.Helper()
 	r := &rotationFixture{T: t, pods: map[string]*window.End{}, agentClients: map[string]*http.Client{}}
-	fixture.MustDo(r, "make pods", sharedCluster.Apply(ctx, rotationManifest))
-	t.Cleanup(func() {
-		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", "rotation", "--timeout=600s"); err != nil {
-			t.Error(err)
-		}
-	})
+	applyYAML(ctx, t, rotationManifest)
+	t.Cleanup(func() { discardNamespaces(t, "rotation") })
 	kubectl(ctx, t, "-n", "rotation", "rollout", "status", "daemonset/end", "--timeout=600s")
 	nodes := map[netip.Addr]string{}
 	fields := strings.Fields(kubectl(ctx, t, "-n", "rotation", "get", "pods", "-o",

@@ -24,11 +24,7 @@ func TestOnlyHostPortPodsRequireFirewallTools(t *testing.T) {
 	defer cancel()
 	node := sharedCluster.Members[1].Name
 	applyYAML(ctx, t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+noToolsNamespace+"}\n")
-	t.Cleanup(func() {
-		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", noToolsNamespace, "--timeout=600s"); err != nil {
-			t.Error(err)
-		}
-	})
+	t.Cleanup(func() { discardNamespaces(t, noToolsNamespace) })
 	waitServiceAccounts(ctx, t, noToolsNamespace)
 	sharedCluster.For(t).AwaitTerminatingNamespaces()
 	before := linksAndPodRoutes(t, node)

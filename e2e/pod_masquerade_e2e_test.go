@@ -22,9 +22,7 @@ func TestPodsReachNodesWithMasqueradeDisabled(t *testing.T) {
 	config := kubectl(ctx, t, "-n", "kith-system", "get", "configmap", "kith", "-o", `jsonpath={.data.kith\.yaml}`)
 	t.Cleanup(func() {
 		reconfigureAgents(context.Background(), t, config)
-		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", masqueradeNamespace, "--ignore-not-found", "--timeout=600s"); err != nil {
-			t.Error(err)
-		}
+		discardNamespaces(t, masqueradeNamespace)
 	})
 	applyYAML(ctx, t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+masqueradeNamespace+"}\n")
 	waitServiceAccounts(ctx, t, masqueradeNamespace)

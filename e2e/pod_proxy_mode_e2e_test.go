@@ -13,6 +13,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const serverNodePortService = `
@@ -39,6 +40,7 @@ func TestServicesWorkAfterSwitchingKubeProxyMode(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Run("Services", func(t *testing.T) {
+		fixture.SkipUnlessFull(t, "repeats TestBasicPodNetworkingWorks in the other mode")
 		t.Parallel()
 		basics.Services(t, &sharedCluster.Cluster, sharedCluster.CLI.Path)
 	})

@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -29,7 +28,7 @@ func newNodeFixture(t *testing.T, namespace string) nodeFixture {
 	t.Helper()
 	f := nodeFixture{namespace: namespace, node: sharedCluster.Members[1].Name, clientNode: sharedCluster.Members[0].Name}
 	applyYAML(t.Context(), t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+namespace+"}\n")
-	t.Cleanup(func() { kubectl(context.Background(), t, "delete", "namespace", namespace, "--timeout=600s") })
+	t.Cleanup(func() { discardNamespaces(t, namespace) })
 	waitServiceAccounts(t.Context(), t, namespace)
 	f.webIP = f.startPod(t, "web", "{containerPort: 8080, hostPort: 18098}")
 	return f

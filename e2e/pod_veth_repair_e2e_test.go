@@ -17,11 +17,7 @@ const repairNamespace = "undone"
 func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	t.Cleanup(func() {
-		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", repairNamespace, "--ignore-not-found", "--timeout=600s"); err != nil {
-			t.Error(err)
-		}
-	})
+	t.Cleanup(func() { discardNamespaces(t, repairNamespace) })
 	applyYAML(ctx, t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+repairNamespace+"}\n")
 	waitServiceAccounts(ctx, t, repairNamespace)
 	applyYAML(ctx, t, agnhostPod(repairNamespace, "kept", sharedCluster.Members[1].Name))

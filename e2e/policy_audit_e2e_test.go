@@ -104,10 +104,10 @@ func (a auditRunner) withT(t *testing.T) *auditRunner {
 // records.
 func (a *auditRunner) runCases(ctx context.Context, suite string, cases []auditCase) {
 	a.Parallel()
-	if !fixture.Full() { // a short run has only every third case
+	if !fixture.Full() { // a short run has only every fifth case
 		var some []auditCase
-		for three := range slices.Chunk(cases, 3) {
-			some = append(some, three[0])
+		for five := range slices.Chunk(cases, 5) {
+			some = append(some, five[0])
 		}
 		cases = some
 	}

@@ -47,7 +47,8 @@ spec:
 // TestNoDeniedPacketLeaksDuringCommits makes an agent commit ruleset changes while a pod floods a server with datagrams
 // that every version of the ruleset denies.
 func TestNoDeniedPacketLeaksDuringCommits(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), fixture.ShortOrFull(testTimeout, time.Hour))
+	fixture.SkipUnlessFull(t, "repeats the kernel test TestRulesetUpdatesUnderFloodLeakNoPacket on a cluster")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
 	node := sharedCluster.Members[1].Name
 	pods := startFloodPods(ctx, t, node)
@@ -86,7 +87,7 @@ func TestNoDeniedPacketLeaksDuringCommits(t *testing.T) {
 			sender, target := pods.listenUDP("client", 9001), udpAddr(pods.pods[c.server].address, 9000)
 			sent, stop := startUDPFlood(sender, target)
 			defer stop()
-			want, start := uint64(fixture.Count(100, 10_000)), agentCommitCount(ctx, t, node)
+			want, start := uint64(10_000), agentCommitCount(ctx, t, node)
 			commits := uint64(0)
 			for n := 0; commits < want; commits = agentCommitCount(ctx, t, node) - start {
 				for end := n + int(min(want-commits+10, 1000)); n < end; n++ {

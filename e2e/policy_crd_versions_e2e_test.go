@@ -52,7 +52,7 @@ func checkCRDVersionChanges(ctx context.Context, t *testing.T) {
 	for i, step := range []struct {
 		v1alpha2, v1beta1 bool
 		patchVersion      string
-	}{{true, false, "v1alpha2"}, {true, true, "v1beta1"}, {false, true, "v1beta1"}, {true, true, "v1alpha2"}}[:fixture.ShortOrFull(2, 4)] {
+	}{{true, false, "v1alpha2"}, {true, true, "v1beta1"}, {false, true, "v1beta1"}, {true, true, "v1alpha2"}}[:fixture.ShortOrFull(1, 4)] {
 		serve(step.v1alpha2, step.v1beta1)
 		patch := fmt.Sprintf(`{"spec":{"priority":%d}}`, 200+i)
 		for end := time.Now().Add(waitTimeout); ; time.Sleep(500 * time.Millisecond) {

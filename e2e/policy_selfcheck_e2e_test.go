@@ -38,11 +38,7 @@ func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	t.Cleanup(func() {
-		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", "selfcheck", "--ignore-not-found", "--timeout=600s"); err != nil {
-			t.Error(err)
-		}
-	})
+	t.Cleanup(func() { discardNamespaces(t, "selfcheck") })
 	applyYAML(ctx, t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: selfcheck}\n")
 	waitServiceAccounts(ctx, t, "selfcheck")
 	node := sharedCluster.Members[1].Name

@@ -73,11 +73,8 @@ func TestPolicyTiersApplyInPrecedenceOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	t.Cleanup(func() {
-		for _, args := range [][]string{{"delete", "clusternetworkpolicies", "--all"}, {"delete", "namespace", "tiers", "--timeout=600s"}} {
-			if _, err := sharedCluster.Kubectl(context.Background(), args...); err != nil {
-				t.Error(err)
-			}
-		}
+		kubectl(context.Background(), t, "delete", "clusternetworkpolicies", "--all")
+		discardNamespaces(t, "tiers")
 	})
 	applyYAML(ctx, t, tiersNamespaceYAML)
 	waitServiceAccounts(ctx, t, "tiers")

@@ -27,17 +27,18 @@ import (
 )
 
 var (
-	podStartCount    = max(72, fixture.Count(72, 240)) // fewer pods would not reuse enough IPs
-	agentKillCount   = fixture.Count(6, 50)
-	labelChangeCount = 2 * fixture.Count(5, 25) // even, because every second change restores the label
-	minIPReuses      = fixture.ShortOrFull(10, 50)
+	podStartCount    = max(60, fixture.Count(60, 240)) // fewer pods would not reuse enough IPs
+	agentKillCount   = fixture.Count(3, 50)
+	labelChangeCount = 2 * fixture.Count(2, 25) // even, because every second change restores the label
+	minIPReuses      = fixture.ShortOrFull(1, 50)
+
+	podDeleteBatchSize         = fixture.ShortOrFull(20, 24)
+	flowTimeAfterFirstDelivery = fixture.ShortOrFull(100*time.Millisecond, 300*time.Millisecond)
 )
 
 const (
-	podDeleteBatchSize         = 24
-	revocationRounds           = 2
-	flowTimeAfterFirstDelivery = 300 * time.Millisecond
-	windowNamespace            = "window"
+	revocationRounds = 2
+	windowNamespace  = "window"
 	// maxPropagationDelay is how long a change may take to be enforced on a busy machine. A flow that the change denies
 	// may pass for that long. The test logs the real delays, and BenchmarkPolicyToLive tracks them.
 	maxPropagationDelay = 2 * time.Second
@@ -135,14 +136,8 @@ func newFlowFixture(ctx context.Context, t *testing.T, period time.Duration) *fl
 		fixture.MustDo(w, "find node", err)
 		fixture.MustDo(w, "watch pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
 	}
-	t.Cleanup(func() {
-		_, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", windowNamespace, "window-flip", "window-end",
-			"--ignore-not-found", "--timeout=600s")
-		if err != nil {
-			t.Error(err)
-		}
-	})
-	fixture.MustDo(w, "make namespaces and policies", sharedCluster.Apply(ctx, windowManifests))
+	t.Cleanup(func() { discardNamespaces(t, windowNamespace, "window-flip", "window-end") })
+	applyYAML(ctx, t, windowManifests)
 	waitServiceAccounts(ctx, t, windowNamespace, "window-flip")
 	w.podsByRole = w.createLongLivedPods(ctx)
 	return w
@@ -658,6 +653,7 @@ func (ff *flowFixture) awaitFlowState(p probeFlow, passes bool) {
 
 // checkAPIServerStopped suspends the API server for a while, and kills all agents meanwhile.
 func (ff *flowFixture) checkAPIServerStopped(ctx context.Context) {
+	fixture.SkipUnlessFull(ff.T, "repeats the API server outage of TestPolicyStaysEnforcedDuringOutages")
 	ff.checkFlowsDuring(func() {
 		control := sharedCluster.Members[0].Name
 		fixture.MustDo(ff, "stop API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGSTOP))

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,7 +20,7 @@ import (
 )
 
 const (
-	wantPassedSpecs = 47
+	allSpecs = 47
 	// sctpSpecPattern matches the names of the specs that need SCTP sockets, which some kernels lack. Those specs are
 	// skipped. Specs that only create SCTP policies still run.
 	sctpSpecPattern = "SCTPConnectivity"
@@ -31,6 +32,30 @@ var shared fixture.Cluster
 func TestMain(m *testing.M) {
 	os.Exit(fixture.Suite{Spec: cluster.Spec{Name: "netpol", Nodes: 3}}.Run(m, &shared))
 }
+
+// sampleSpecs returns the specs of a short run, as parts of their names: one for each kind of peer, port and update.
+func sampleSpecs() []string {
+	return []string{
+		"should support a 'default-deny-all' policy",
+		"should enforce policy based on PodSelector and NamespaceSelector",
+		"should enforce policy based on PodSelector or NamespaceSelector",
+		"should enforce policy based on PodSelector with MatchExpressions",
+		"should enforce except clause",
+		"should allow ingress access on one named port",
+		"should allow egress access on one named port",
+		"using UDP should enforce policy based on Ports",
+		"should not mistakenly treat 'protocol: SCTP'",
+		"should enforce multiple egress policies",
+		"should work with Ingress, Egress specified together",
+		"should enforce updated policy",
+		"should deny ingress access to updated pod",
+		"should allow ingress access from updated namespace",
+		"should stop enforcing policies after they are deleted",
+	}
+}
+
+// focus matches the names of the specs of this run.
+var focus = regexp.MustCompile(fixture.ShortOrFull("Netpol", "Netpol.*("+strings.Join(sampleSpecs(), "|")+")"))
 
 // specReport is the part of Ginkgo's JSON report that this test reads.
 type specReport []struct {
@@ -88,7 +113,7 @@ func runUpstreamSpecs(ctx context.Context, report string) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, ginkgo, "--procs=3", "--focus=Netpol", "--skip="+sctpSpecPattern, "--no-color", "--silence-skips",
+	cmd := exec.CommandContext(ctx, ginkgo, "--procs=3", "--focus="+focus.String(), "--skip="+sctpSpecPattern, "--no-color", "--silence-skips",
 		"--timeout=55m", "--output-dir="+filepath.Dir(report), "--json-report="+filepath.Base(report), specs, "--",
 		"--provider=skeleton", "--kubeconfig="+shared.Kubeconfig(), "--allowed-not-ready-nodes=0")
 	cmd.Dir = filepath.Dir(report)
@@ -113,7 +138,7 @@ func checkSpecReport(t *testing.T, path string) {
 	for _, suite := range suites {
 		for _, s := range suite.SpecReports {
 			name := strings.Join(append(s.ContainerHierarchyTexts, s.LeafNodeText), " ")
-			if !strings.Contains(name, "Netpol") {
+			if !focus.MatchString(name) {
 				continue
 			}
 			switch s.State {
@@ -130,9 +155,10 @@ func checkSpecReport(t *testing.T, path string) {
 			}
 		}
 	}
-	if passed != wantPassedSpecs {
-		t.Errorf("%d specs passed, want %d", passed, wantPassedSpecs)
+	if want := fixture.ShortOrFull(len(sampleSpecs()), allSpecs); passed != want {
+		t.Errorf("%d specs passed, want %d", passed, want)
 	}
+	t.Logf("%d of the %d specs passed; KITH_SCALE=full runs them all", passed, allSpecs)
 }
 
 func checkSkipIsExpected(name string) error {
