@@ -13,7 +13,7 @@ func TestCLIUsesFilepathOnlyForLocalFiles(t *testing.T) {
 	const module = "github.com/kithnet/kith/"
 	// These files handle only paths on the machine that runs the CLI.
 	localFiles := []string{
-		"cmd/kith/main.go", "cmd/kith/manifest/manifest.go", "cmd/kith/manifest/unrendered.go",
+		"cmd/kith/main.go", "cmd/kith/manifest/file_list.go", "cmd/kith/manifest/unrendered.go",
 		"cmd/kith/internal/impact/revision.go", "cmd/kith/internal/sysdump/archive.go", "config/parse.go",
 	}
 	files := map[string][]*goFile{}

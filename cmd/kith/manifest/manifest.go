@@ -23,10 +23,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -94,7 +92,7 @@ func Read(s Source) (Manifests, error) {
 	if err != nil {
 		return Manifests{}, err
 	}
-	if len(files) == 0 {
+	if !slices.ContainsFunc(files, func(f inputFile) bool { return !f.skipped }) {
 		return Manifests{}, fmt.Errorf("read manifests: no .yaml, .yml or .json file in %s", strings.Join(s.Paths, ", "))
 	}
 	r, err := loadFiles(s, files, pipeCache{})
@@ -132,6 +130,10 @@ func loadFiles(s Source, files []inputFile, once pipeCache) (*reader, error) {
 	r := newReader(s)
 	r.readLiveObjects(s.Listed)
 	for _, f := range files {
+		if f.skipped {
+			r.notes.skippedPaths = append(r.notes.skippedPaths, f.name)
+			continue
+		}
 		data, err := once.read(f.name, s)
 		switch {
 		case err != nil:
@@ -169,67 +171,4 @@ func (known pipeCache) read(name string, s Source) (data []byte, err error) {
 		known[name] = data
 	}
 	return data, err
-}
-
-// inputFile is a file to read. inDirectory is true if the file was found by walking a directory, in which case it may
-// contain documents that are not manifests. live is true for data from an API server.
-type inputFile struct {
-	name        string
-	inDirectory bool
-	live        bool
-}
-
-// listFiles expands paths into the files to read, without duplicates. The files of a directory are in name order.
-func listFiles(paths []string) ([]inputFile, error) {
-	var files []inputFile
-	var refused []error
-	add := func(f inputFile) {
-		if isKustomization(f.name) {
-			refused = append(refused, kustomizationError(f.name))
-			return
-		}
-		f.name = filepath.Clean(f.name)
-		if i := slices.IndexFunc(files, func(known inputFile) bool { return known.name == f.name }); i >= 0 {
-			files[i].inDirectory = files[i].inDirectory && f.inDirectory
-			return
-		}
-		files = append(files, f)
-	}
-	for _, path := range paths {
-		if path == "-" {
-			add(inputFile{name: path})
-			continue
-		}
-		if info, err := os.Stat(path); err == nil && info.IsDir() {
-			// with a trailing slash, WalkDir follows the path if it is a symbolic link
-			path += string(filepath.Separator)
-		}
-		err := filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
-			switch {
-			case err != nil:
-				return err
-			case name == path && !entry.IsDir():
-				add(inputFile{name: name})
-			case entry.IsDir() && name != path && strings.HasPrefix(entry.Name(), "."):
-				return filepath.SkipDir
-			case entry.IsDir() && isChart(name):
-				refused = append(refused, helmChartError(filepath.Clean(name)))
-				return filepath.SkipDir
-			case !entry.IsDir() && (isManifest(entry.Name()) || isKustomization(entry.Name())):
-				add(inputFile{name: name, inDirectory: true})
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, fmt.Errorf("read manifests: %w", err)
-		}
-	}
-	if len(refused) > 0 {
-		return nil, errors.Join(refused...)
-	}
-	return files, nil
-}
-
-func isManifest(name string) bool {
-	return !strings.HasPrefix(name, ".") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
 }

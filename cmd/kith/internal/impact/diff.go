@@ -9,6 +9,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy/diff"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -99,6 +100,10 @@ func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Man
 			for i := range texts {
 				texts[i] = at[v].restorePaths(texts[i])
 			}
+		}
+		if links := at[v].links; len(links) > 0 {
+			const maxListed = 5
+			versions[v].Omissions = append(m.Omissions, fmt.Sprintf("links and submodules in %s: %q", at[v].name, phrase.List(links, maxListed)))
 		}
 		if at[v].absent {
 			versions[v].Notes = append(m.Notes, "the path does not exist in this revision and is treated as empty")

@@ -23,6 +23,8 @@ type revision struct {
 	path   string // location of the extracted file or directory
 	dir    string // temporary directory, deleted by remove
 	absent bool   // the path does not exist in the revision
+	// links lists the symbolic links and submodules, which are not extracted.
+	links []string
 }
 
 // isRevision reports whether text has the form REV:PATH. An existing file whose name contains a colon takes precedence.
@@ -94,7 +96,7 @@ func readBlob(ctx context.Context, name string) ([]byte, error) {
 
 // extractTree writes the manifests of a directory in the revision to r.dir. It does not use git archive, which omits
 // files marked export-ignore in .gitattributes.
-func (r revision) extractTree(ctx context.Context) error {
+func (r *revision) extractTree(ctx context.Context) error {
 	list, err := runGit(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", r.name)
 	if err != nil {
 		return err
@@ -105,11 +107,15 @@ func (r revision) extractTree(ctx context.Context) error {
 	for entry := range strings.SplitSeq(string(list), "\x00") {
 		about, name, _ := strings.Cut(entry, "\t") // git ls-tree -l prints "MODE TYPE OBJECT SIZE", a tab, and the name
 		fields := strings.Fields(about)
-		if len(fields) != 4 || fields[1] != "blob" || !isManifestName(name) {
+		if len(fields) == 4 && (fields[0] == "120000" || fields[1] == "commit") {
+			if isManifestName(name) {
+				return fmt.Errorf("%s is a symbolic link: specify its target instead", name)
+			}
+			r.links = append(r.links, name)
 			continue
 		}
-		if fields[0] == "120000" {
-			return fmt.Errorf("%s is a symbolic link: specify its target instead", name)
+		if len(fields) != 4 || !input.HasManifestExtension(path.Base(name)) {
+			continue
 		}
 		size, err := strconv.ParseInt(fields[3], 10, 64)
 		total += size
