@@ -136,22 +136,65 @@ func (r *Report) traceDomain(ctx context.Context, q why.Question, d resolution, 
 		r.checkPaths(ctx)
 		r.Stations = slices.Insert(r.Stations, 0, d.successHop())
 	} else {
-		hop := d.failureHop()
-		cause := hop.Says
-		if d.result.Outcome == agentapi.LookupUnanswered && !d.OfSource {
-			if blocker := r.traceNameServer(ctx, d, &hop); blocker != "" {
-				cause += ", because the query is blocked: " + blocker
-			}
-		}
-		hop.Notes = append(hop.Notes, "to trace the connection without DNS, pass an IP address instead of the name")
-		r.Result = why.Result{
-			From: q.From.Text, To: q.To.Text, Verdict: hop.Verdict, At: why.DNS, Cause: cause, Stations: []why.Station{hop}, Unchecked: r.snapshot.Unchecked,
+		r.stopAtLookup(ctx, q, d)
+	}
+	r.addLookup(d)
+	return nil
+}
+
+// checkClusterName resolves a destination that is written as a cluster DNS name, such as api.shop, from the source pod.
+// The path is already traced from the API server's objects, so a lookup that cannot be made only adds a note.
+func (r *Report) checkClusterName(ctx context.Context, q why.Question, lookUp lookupFunc) error {
+	host, _, _ := strings.Cut(q.To.Text, ":")
+	// A name without a kind may also be that of a pod with a dot in its name.
+	viaService := q.To.Kind != "" || slices.ContainsFunc(r.Stations, func(s why.Station) bool { return s.Kind == why.Balancing })
+	if r.Verdict == why.Stops || !viaService || q.To.Address.IsValid() || !strings.Contains(host, ".") || strings.Contains(host, "/") {
+		return nil
+	}
+	// The final dot makes the planner treat the name as a domain, and select the client for its lookup.
+	q.To = why.Target{Text: q.To.Text, Namespace: q.From.Namespace, Name: strings.TrimSuffix(host, ".") + "."}
+	_, unresolved, err := planPath(ctx, r.agents.client, q)
+	l, needed := unresolved.Lookup()
+	if err != nil || !needed || l.Pod == nil {
+		return err
+	}
+	l.Name = host
+	d := resolution{Lookup: l}
+	if err := d.resolve(ctx, r.agents.client, lookUp); err != nil {
+		d.result = agentapi.LookupResult{Outcome: agentapi.LookupInconclusive, Detail: err.Error()}
+	}
+	switch {
+	case d.result.Outcome == agentapi.LookupInconclusive:
+		r.Unchecked = append(slices.Clip(r.Unchecked), fmt.Sprintf("whether %s can resolve %s: %s", d.client(), host, d.result.Detail))
+	case len(d.result.Addresses) > 0:
+		r.Stations = slices.Insert(r.Stations, 0, d.successHop())
+	default:
+		r.plannedPath = unresolved
+		r.stopAtLookup(ctx, q, d)
+	}
+	r.addLookup(d)
+	return nil
+}
+
+// stopAtLookup sets the result for a lookup that found no address.
+func (r *Report) stopAtLookup(ctx context.Context, q why.Question, d resolution) {
+	hop := d.failureHop()
+	cause := hop.Says
+	if d.result.Outcome == agentapi.LookupUnanswered && !d.OfSource {
+		if blocker := r.traceNameServer(ctx, d, &hop); blocker != "" {
+			cause += ", because the query is blocked: " + blocker
 		}
 	}
+	hop.Notes = append(hop.Notes, "to trace the connection without DNS, pass an IP address instead of the name")
+	r.Result = why.Result{
+		From: q.From.Text, To: q.To.Text, Verdict: hop.Verdict, At: why.DNS, Cause: cause, Stations: []why.Station{hop}, Unchecked: r.snapshot.Unchecked,
+	}
+}
+
+func (r *Report) addLookup(d resolution) {
 	if r.Lookup = &d.result; d.assumption != "" {
 		r.Unchecked = append(slices.Clip(r.Unchecked), d.assumption)
 	}
-	return nil
 }
 
 // traceNameServer traces the path to a name server that did not respond, and adds the findings to hop. It returns what
@@ -159,7 +202,9 @@ func (r *Report) traceDomain(ctx context.Context, q why.Question, d resolution, 
 func (r *Report) traceNameServer(ctx context.Context, d resolution, hop *why.Station) (cause string) {
 	const dnsPort = 53
 	to := netip.AddrPortFrom(d.result.Server, dnsPort).String()
-	if !d.result.TCP {
+	if d.result.TCP {
+		to += "/TCP"
+	} else {
 		to += "/UDP"
 	}
 	q, err := Parse(d.client(), to, "")

@@ -50,15 +50,18 @@ func fakeLookup(_ context.Context, _ string, l agentapi.Lookup) (agentapi.Lookup
 		r.Names = []string{"short.name.test"}
 	case "untrusted.test":
 		r.Untrusted = true
-	case "service.test":
+	case "service.test", "api.shop":
 		r.Addresses = kithtest.Addrs("10.96.0.20")
 	case "sinkhole.test":
 		r.Addresses = kithtest.Addrs("0.0.0.0")
 	case "silent.test":
 		r.Outcome, r.Addresses = agentapi.LookupUnanswered, nil
+	case "large.test":
+		r.TCP = true
+		r.Outcome, r.Addresses = agentapi.LookupUnanswered, nil
 	case "old.test":
 		return agentapi.LookupResult{}, errors.New("kith why: unknown flag: --lookup")
-	case "forbidden.test":
+	case "forbidden.test", "api.shop.svc":
 		return agentapi.LookupResult{}, errors.New("pods/exec is forbidden")
 	default:
 		r.Outcome, r.Addresses = agentapi.LookupNotFound, nil
@@ -94,6 +97,11 @@ func TestDomainIsTracedWithTheSourcesLookup(t *testing.T) {
 		"none.test shy:80":           {"? dns", passIP},
 		"shop/late www.test:80":      {"✗ from"},
 		"nobody www.test:80":         {"pod shop/nobody: not found"},
+		"shy large.test:80":          {"198.51.100.53:53/TCP"},
+
+		"deploy/web api.shop:80":                   {"resolves api.shop to 10.96.0.20", "shop/api port 80/TCP"},
+		"deploy/web api.shop.svc:80":               {"can resolve api.shop.svc: ", "shop/api port 80/TCP"},
+		"deploy/web api.shop.svc.cluster.local:80": {"cannot resolve api.shop.svc.cluster.local"},
 	} {
 		from, to, _ := strings.Cut(args, " ")
 		q, err := Parse(from, to, "shop")

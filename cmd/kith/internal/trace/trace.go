@@ -63,6 +63,7 @@ func run(ctx context.Context, agents agentClient, q why.Question, lookUp lookupF
 		err = r.traceDomain(ctx, q, resolution{Lookup: l}, lookUp)
 	} else {
 		r.checkPaths(ctx)
+		err = r.checkClusterName(ctx, q, lookUp)
 	}
 	return r, err
 }
