@@ -55,7 +55,7 @@ func sampleSpecs() []string {
 }
 
 // focus matches the names of the specs of this run.
-var focus = regexp.MustCompile(fixture.ShortOrFull("Netpol", "Netpol.*("+strings.Join(sampleSpecs(), "|")+")"))
+var focus = regexp.MustCompile(fixture.ShortOrFull("Netpol.*("+strings.Join(sampleSpecs(), "|")+")", "Netpol"))
 
 // specReport is the part of Ginkgo's JSON report that this test reads.
 type specReport []struct {
