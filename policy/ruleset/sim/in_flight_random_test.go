@@ -150,7 +150,7 @@ func TestRandomUpdatesAreSafeInFlight(t *testing.T) {
 		}
 		copies += run.updatesViaCopies
 	}
-	t.Logf("%d updates, %d through copies; %d mixed views, %d of allowed and %d of denied packets", *clusterCount/3*3, copies, seen.views, seen.allowed, seen.denied)
+	t.Logf("%d updates, %d through copies; %d mixed views, %d of allowed and %d of denied packets", testscale.Count(t, clusterCount/3)*3, copies, seen.views, seen.allowed, seen.denied)
 	if copies == 0 || seen.allowed == 0 || seen.denied == 0 {
 		t.Error("want updates through copies, and mixed views of both allowed and denied packets")
 	}
