@@ -95,7 +95,7 @@ func (s Syntax) isNamespace(word string) bool {
 
 func (s Syntax) parseWord(word string) (Name, error) {
 	// In cluster DNS, a Service is NAME.NS.svc, optionally followed by the cluster domain.
-	parts := strings.SplitN(word, ".", 4)
+	parts := strings.SplitN(strings.ToLower(word), ".", 4)
 	switch {
 	case len(parts) > 2 && parts[2] == "svc" && parts[0] != "" && parts[1] != "":
 		return Name{Kind: Service, Namespace: parts[1], Name: parts[0]}, nil

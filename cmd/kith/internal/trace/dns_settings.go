@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -105,6 +106,15 @@ func findHostAliases(l why.Lookup, spec *corev1.PodSpec) (all []netip.Addr) {
 	return slices.DeleteFunc(all, func(a netip.Addr) bool {
 		return !slices.ContainsFunc(l.Addresses, func(own netip.Addr) bool { return own.Is4() == a.Is4() })
 	})
+}
+
+// isOwnName reports whether l asks for the pod's fully qualified name, which the kubelet writes to its hosts file.
+func isOwnName(l why.Lookup, spec *corev1.PodSpec, kubelet kubeletDNS) bool {
+	if spec.Subdomain == "" || spec.HostNetwork || l.Service.Name != "" {
+		return false
+	}
+	parts := []string{cmp.Or(spec.Hostname, l.Pod.Name), spec.Subdomain, l.Pod.Namespace, "svc", kubelet.ClusterDomain}
+	return strings.EqualFold(l.Name, strings.Join(parts, "."))
 }
 
 func parseIPs(texts []string) (all []netip.Addr) {

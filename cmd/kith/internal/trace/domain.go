@@ -40,10 +40,14 @@ func (d *resolution) resolve(ctx context.Context, k *cluster.Client, lookUp look
 		return nil
 	}
 	var kubelet kubeletDNS
-	if usesClusterDNS(spec) || d.Service.Name != "" {
+	if usesClusterDNS(spec) || d.Service.Name != "" || spec.Subdomain != "" && strings.Contains(d.Name, ".svc.") {
 		if kubelet, d.assumption, err = readKubeletDNS(ctx, k, d.Node); err != nil {
 			return err
 		}
+	}
+	if isOwnName(d.Lookup, spec, kubelet) {
+		d.result = agentapi.LookupResult{Outcome: agentapi.LookupResolved, Detail: "the pod's own entry in /etc/hosts", Addresses: d.Addresses}
+		return nil
 	}
 	d.result, err = lookUp(ctx, d.Node, newLookupRequest(d.Lookup, spec, kubelet))
 	if cluster.IsUnknownFlag(err) {
@@ -130,16 +134,12 @@ func (r *Report) traceDomain(ctx context.Context, q why.Question, d resolution, 
 		d.result = agentapi.LookupResult{Outcome: agentapi.LookupInconclusive, Detail: err.Error()}
 	}
 	if len(d.result.Addresses) > 0 {
-		if r.snapshot, r.plannedPath, err = planPath(ctx, r.agents.client, d.applyTo(q)); err != nil {
-			return err
-		}
-		r.checkPaths(ctx)
-		r.Stations = slices.Insert(r.Stations, 0, d.successHop())
+		err = r.traceResolved(ctx, q, d)
 	} else {
 		r.stopAtLookup(ctx, q, d)
 	}
 	r.addLookup(d)
-	return nil
+	return err
 }
 
 // checkClusterName resolves a destination that is written as a cluster DNS name, such as api.shop, from the source pod.
@@ -148,7 +148,7 @@ func (r *Report) checkClusterName(ctx context.Context, q why.Question, lookUp lo
 	host, _, _ := strings.Cut(q.To.Text, ":")
 	// A name without a kind may also be that of a pod with a dot in its name.
 	viaService := q.To.Kind != "" || slices.ContainsFunc(r.Stations, func(s why.Station) bool { return s.Kind == why.Balancing })
-	if r.Verdict == why.Stops || !viaService || q.To.Address.IsValid() || !strings.Contains(host, ".") || strings.Contains(host, "/") {
+	if !viaService || q.To.Address.IsValid() || !strings.Contains(host, ".") || strings.Contains(host, "/") {
 		return nil
 	}
 	// The final dot makes the planner treat the name as a domain, and select the client for its lookup.
@@ -166,13 +166,35 @@ func (r *Report) checkClusterName(ctx context.Context, q why.Question, lookUp lo
 	switch {
 	case d.result.Outcome == agentapi.LookupInconclusive:
 		r.Unchecked = append(slices.Clip(r.Unchecked), fmt.Sprintf("whether %s can resolve %s: %s", d.client(), host, d.result.Detail))
+	case len(d.result.Addresses) > 0 && d.isShadowed():
+		err = r.traceResolved(ctx, q, d)
 	case len(d.result.Addresses) > 0:
 		r.Stations = slices.Insert(r.Stations, 0, d.successHop())
-	default:
+	case r.Verdict != why.Stops:
 		r.plannedPath = unresolved
 		r.stopAtLookup(ctx, q, d)
 	}
 	r.addLookup(d)
+	return err
+}
+
+// isShadowed reports whether the name of a Service resolved to something else, through a hosts file or an earlier
+// search domain.
+func (d *resolution) isShadowed() bool {
+	if len(d.result.Names) == 0 {
+		return true
+	}
+	asked, _, _ := strings.Cut(strings.ToLower(d.Name)+".", ".svc.")
+	return !strings.HasPrefix(d.result.Names[0]+".", strings.TrimSuffix(asked, ".")+".svc.")
+}
+
+// traceResolved traces the connection to or from the IPs of a successful lookup.
+func (r *Report) traceResolved(ctx context.Context, q why.Question, d resolution) (err error) {
+	if r.snapshot, r.plannedPath, err = planPath(ctx, r.agents.client, d.applyTo(q)); err != nil {
+		return err
+	}
+	r.checkPaths(ctx)
+	r.Stations = slices.Insert(r.Stations, 0, d.successHop())
 	return nil
 }
 

@@ -28,6 +28,7 @@ const domainObjects = `
     nodeName: node-1
     containers: [{name: c}]
     dnsPolicy: Default
+    subdomain: peers
     hostAliases: [{ip: 203.0.113.9, hostnames: [cdn.test]}, {ip: "2001:db8::9", hostnames: [cdn.test]}]
   status: {phase: Running, podIP: 10.244.1.6}
 - apiVersion: networking.k8s.io/v1
@@ -50,7 +51,11 @@ func fakeLookup(_ context.Context, _ string, l agentapi.Lookup) (agentapi.Lookup
 		r.Names = []string{"short.name.test"}
 	case "untrusted.test":
 		r.Untrusted = true
-	case "service.test", "api.shop":
+	case "api.shop":
+		r.Names, r.Addresses = []string{"api.shop.svc.cluster.local"}, kithtest.Addrs("10.96.0.20")
+	case "kube-dns.kube-system":
+		r.Names = []string{l.Name + ".shop.svc.cluster.local"}
+	case "service.test":
 		r.Addresses = kithtest.Addrs("10.96.0.20")
 	case "sinkhole.test":
 		r.Addresses = kithtest.Addrs("0.0.0.0")
@@ -99,6 +104,8 @@ func TestDomainIsTracedWithTheSourcesLookup(t *testing.T) {
 		"nobody www.test:80":         {"pod shop/nobody: not found"},
 		"shy large.test:80":          {"198.51.100.53:53/TCP"},
 
+		"deploy/web kube-dns.kube-system:80":       {"to 203.0.113.1", "one of 2 paths"},
+		"shy shy.peers.shop.svc.cluster.local:80":  {"to 10.244.1.6", "own entry in /etc/hosts"},
 		"deploy/web api.shop:80":                   {"resolves api.shop to 10.96.0.20", "shop/api port 80/TCP"},
 		"deploy/web api.shop.svc:80":               {"can resolve api.shop.svc: ", "shop/api port 80/TCP"},
 		"deploy/web api.shop.svc.cluster.local:80": {"cannot resolve api.shop.svc.cluster.local"},
