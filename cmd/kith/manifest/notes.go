@@ -13,7 +13,7 @@ import (
 // inputNotes collects what was skipped, defaulted or tolerated in the input. reader.finish turns it into text.
 type inputNotes struct {
 	// These fields describe the input that Manifests.Omissions lists.
-	foreignPolicies, unreadWorkloads, unreadFiles, skippedPaths []string
+	foreignPolicies, embeddedPolicies, unreadWorkloads, unreadFiles, skippedPaths []string
 	// omittedByKind describes the objects of each entry of Manifests.OmittedKinds.
 	omittedByKind map[string][]string
 
@@ -53,6 +53,7 @@ func (n *inputNotes) omissions() (out noteList) {
 		}
 		out.addList(what, sorted(n.omittedByKind[name]))
 	}
+	out.addList("policies inside other objects or values (render them first)", sorted(n.embeddedPolicies))
 	out.addList("custom workloads whose pods are missing from the result (add the pods to the input)", sorted(n.unreadWorkloads))
 	out.addList("skipped files that are encrypted or are not valid YAML or JSON", sorted(n.unreadFiles))
 	out.addList("hidden files, templates and linked directories (name or render them to include them)", sorted(n.skippedPaths))

@@ -132,7 +132,9 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	named.name = kindAndName(at.node, t.Kind)
 	r.decoder.rejectDuplicateKeys(named, items)
 	switch {
-	case t.Kind == "" && t.APIVersion == "" && at.inDirectory:
+	case t == (metav1.TypeMeta{}) && at.inDirectory && embedsPolicy(at.node):
+		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, at.file)
+	case t == (metav1.TypeMeta{}) && at.inDirectory:
 		r.notes.ignoredKinds["documents without kind"]++
 	case t.Kind == "":
 		r.decoder.rejectNonManifest(at, "kind", "is missing")

@@ -42,7 +42,8 @@ func (l objectLocation) describe(kind string) string {
 }
 
 // readOtherKind handles an object of an unknown kind. If it has a pod template at spec.template, like a Deployment, it
-// is read as a workload. If it seems to create pods in another way, it is listed in a note. Otherwise it is ignored.
+// is read as a workload. If it seems to create pods in another way, or embeds a policy, it is listed in a note.
+// Otherwise it is ignored.
 func (r *reader) readOtherKind(at objectLocation, kind string) {
 	switch since := len(r.decoder.validationErrors); {
 	case valueAt(at.node, "spec", "template", "spec", "containers") != nil:
@@ -53,9 +54,25 @@ func (r *reader) readOtherKind(at objectLocation, kind string) {
 		}
 	case valueAt(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
 		r.notes.unreadWorkloads = append(r.notes.unreadWorkloads, at.describe(kind))
+	case embedsPolicy(at.node):
+		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, at.describe(kind))
 	default:
 		r.notes.ignoredKinds[kind]++
 	}
+}
+
+// embeddedKind matches the line of a manifest that declares a policy or one of Kith's kinds.
+var embeddedKind = regexp.MustCompile(`(?m)^[ -]*kind: *["']?(\w*NetworkPolicy|` + strings.Join(kinds.Names(), "|") + `)\b`)
+
+// embedsPolicy reports whether a value below node is the manifest of a policy, as an object or as text. The values of a
+// HelmRelease are an example.
+func embedsPolicy(node *yaml.Node) bool {
+	return slices.ContainsFunc(node.Content, func(child *yaml.Node) bool {
+		// A mapping with a uid is an owner reference.
+		isObject := child.Kind == yaml.MappingNode && stringField(child, "apiVersion") != "" && stringField(child, "uid") == ""
+		return isObject && embeddedKind.MatchString("kind: "+stringField(child, "kind")) ||
+			strings.Contains(child.Value, "kind:") && embeddedKind.MatchString(child.Value) || embedsPolicy(child)
+	})
 }
 
 // valueAt returns the value at a path of keys, or nil.
