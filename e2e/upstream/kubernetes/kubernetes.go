@@ -15,13 +15,10 @@ import (
 	_ "k8s.io/component-base/logs/json/register"
 	_ "k8s.io/component-base/metrics/prometheus/clientgo"
 	_ "k8s.io/component-base/metrics/prometheus/version"
-	"k8s.io/kubectl/pkg/cmd"
-	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 	manager "k8s.io/kubernetes/cmd/kube-controller-manager/app"
 	proxy "k8s.io/kubernetes/cmd/kube-proxy/app"
 	scheduler "k8s.io/kubernetes/cmd/kube-scheduler/app"
-	kubeadm "k8s.io/kubernetes/cmd/kubeadm/app"
 	kubelet "k8s.io/kubernetes/cmd/kubelet/app"
 )
 
@@ -34,21 +31,14 @@ func main() {
 		"kubelet":                 func() *cobra.Command { return kubelet.NewKubeletCommand(context.Background()) },
 	}
 	name := filepath.Base(os.Args[0])
-	switch name {
-	case "kubeadm":
-		if err := kubeadm.Run(); err != nil {
-			os.Exit(1)
-		}
-	case "kubectl":
-		if err := cli.RunNoErrOutput(cmd.NewDefaultKubectlCommand()); err != nil {
-			cmdutil.CheckErr(err)
-		}
-	default:
-		newCommand, ok := commands[name]
-		if !ok {
-			fmt.Fprintf(os.Stderr, "unknown command %q\n", name)
-			os.Exit(2)
-		}
-		os.Exit(cli.Run(newCommand()))
+	if run, ok := clients[name]; ok {
+		run()
+		return
 	}
+	newCommand, ok := commands[name]
+	if !ok {
+		fmt.Fprintf(os.Stderr, "unknown command %q\n", name)
+		os.Exit(2)
+	}
+	os.Exit(cli.Run(newCommand()))
 }
