@@ -12,10 +12,6 @@ func TestRootAndE2EModulesUseSameVersions(t *testing.T) {
 	// These modules may differ, because few packages import them.
 	mayDiffer := map[string]bool{
 		"github.com/sirupsen/logrus": true, "go.opentelemetry.io/otel": true, "go.opentelemetry.io/otel/trace": true, "sigs.k8s.io/knftables": true,
-		// memberlist (through hashicorp/go-metrics) requires newer versions of the following modules than e2e/go.mod
-		// has. Until e2e/go.mod is updated, client-go, which depends on them, is compiled twice.
-		"github.com/prometheus/client_golang": true, "github.com/prometheus/client_model": true, "github.com/prometheus/common": true,
-		"github.com/prometheus/procfs": true, "go.yaml.in/yaml/v2": true, "golang.org/x/crypto": true, "golang.org/x/net": true, "golang.org/x/text": true,
 	}
 	ours, theirs := requiredVersions(t, "go.mod"), requiredVersions(t, "e2e/go.mod")
 	for module, version := range ours {
