@@ -55,6 +55,12 @@ func (c *Cluster) AddFailedRead(objects string, err error) {
 // CheckMeshIsCovered adds an error for each node that has tunnels but was not queried, as when the DaemonSet no longer
 // selects it. c must hold the reports of all agents.
 func (c *Cluster) CheckMeshIsCovered() {
+	if len(c.Nodes) == 0 {
+		c.addProblem(agentapi.Problem{
+			Code: problems.CodeAgentUnavailable, Object: "DaemonSet kith", Detail: "it has no agent pod on any node",
+			Effect: "Running pods keep outdated rules.", Remedy: "Check the DaemonSet's node selector, affinity and tolerations.",
+		}, []string{})
+	}
 	queried, observers := map[string]bool{}, map[string][]string{}
 	for _, n := range c.Nodes {
 		queried[n.Node] = true

@@ -3,7 +3,9 @@ package status
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -42,6 +44,15 @@ func TestPeerWithoutAgentPodFailsStatus(t *testing.T) {
 	c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{{Node: "a", Report: report}, {Node: "b"}}}
 	if c.CheckMeshIsCovered(); c.Healthy || len(c.Problems) != 1 || c.Problems[0].Object != "node deselected" {
 		t.Errorf("got healthy %t and %+v, want one error about the deselected node", c.Healthy, c.Problems)
+	}
+}
+
+func TestStatusWithoutAnyAgentNamesTheCause(t *testing.T) {
+	var c Cluster
+	var out strings.Builder
+	c.CheckMeshIsCovered()
+	if Print(&out, c, time.Now()); !strings.Contains(out.String(), "no agent pod on any node") {
+		t.Errorf("want the cause, got\n%s", &out)
 	}
 }
 
