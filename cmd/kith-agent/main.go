@@ -81,7 +81,7 @@ func runCommand(ctx context.Context, args []string) error {
 		} else if err != nil {
 			log.Warn("cannot record the configuration on the node; a reinstallation will not find it", "error", err)
 		}
-		return agent.Run(ctx, agent.Options{Log: log, Config: cfg, ProcSys: *procSys, Version: version})
+		return agent.Run(ctx, agent.Options{Log: log, Config: cfg, ConfigFile: *file, ProcSys: *procSys, Version: version})
 	case "install-cni":
 		if err := installPlugins(cfg.CNI.BinDir); err != nil || !*wait {
 			return err

@@ -2,7 +2,8 @@ package problems
 
 import "github.com/kithnet/kith/agentapi"
 
-// CodeNodeBehind is the code of the problem that the CLI finds by comparing a node with the API server.
+// CodeNodeBehind is the code of the problem that the CLI finds by comparing a node with the API server. An agent
+// also reports it for an outdated configuration.
 const CodeNodeBehind agentapi.Code = "NodeBehind"
 
 var inputProblems = []Entry{

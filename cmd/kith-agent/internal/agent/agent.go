@@ -43,6 +43,8 @@ import (
 type Options struct {
 	Log    *slog.Logger
 	Config config.Config
+	// ConfigFile is the file that Config was read from.
+	ConfigFile string
 	// ProcSys is the directory where the node's /proc/sys is mounted writable.
 	ProcSys string
 	// Version is the agent's version, for its status and its API requests.
@@ -72,6 +74,7 @@ type agent struct {
 	client          kubernetes.Interface
 	apiState        apiReachability
 	inputs          inputTracker
+	configCheck     configCheck
 	lastingProblems lastingProblems
 	metrics         *metrics.Metrics
 	eventSummary    events.Summary
@@ -80,6 +83,11 @@ type agent struct {
 
 // Run runs the agent of the Node named by $NODE_NAME, until ctx is canceled or one of its tasks fails.
 func Run(ctx context.Context, o Options) error {
+	// Keep a separate copy for comparisons, because the components share the slices of o.Config.
+	initial, err := config.Load(o.ConfigFile)
+	if err != nil {
+		return err
+	}
 	a, err := newAgent(o)
 	if err != nil {
 		return err
@@ -88,6 +96,7 @@ func Run(ctx context.Context, o Options) error {
 	a.log.Info("agent starting", "node", a.node, "version", a.version, "device", a.mesh.device.Kind())
 	a.pods.restoreAttachments()
 	tasks := a.tasks()
+	tasks["check the configuration"] = func(ctx context.Context) error { return a.checkConfig(ctx, o.ConfigFile, initial) }
 	maps.Copy(tasks, a.mesh.tasks())
 	maps.Copy(tasks, a.policy.tasks())
 	maps.Copy(tasks, a.policy.flowOutputTasks())

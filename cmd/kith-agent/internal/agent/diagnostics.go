@@ -19,7 +19,7 @@ import (
 func (a *agent) diagnostics() []agentapi.Problem {
 	all := slices.Concat(a.pods.conflist.Diagnostics(), a.pods.lastCheckProblems(), a.pods.hostRepairer.Diagnostics(), a.policy.firewalls.keeper.Diagnostics(),
 		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics(), a.egress.diagnostics(), a.firewall.controller.Diagnostics(),
-		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics())
+		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics(), a.configCheck.diagnostics())
 	if err := a.pods.ipam.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeNoFreeAddress, Detail: err.Error()}))
 	}
