@@ -8,11 +8,11 @@ import (
 
 func TestSkippedPathsThatMayHoldPoliciesAreNamed(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for _, name := range []string{"in/a.yaml", "in/.hidden/b.yaml", "in/c.yaml.tmpl", "in/D.YAML", "in/.git/e.yaml", "in/README.md", "shared/f.yaml"} {
+	for _, name := range []string{"in/a.yaml", "in/.hidden/b.yaml", "in/c.yaml.tmpl", "in/D.YAML", "in/.git/e.yaml", "in/README.md", "common/f.yaml"} {
 		writeFile(t, name, "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: a}\nspec: {podSelector: {}}\n")
 	}
 	writeFile(t, "in/.github/ci.yaml", "on: push\n")
-	if err := os.Symlink("../shared", "in/link"); err != nil {
+	if err := os.Symlink("../common", "in/link"); err != nil {
 		t.Fatal(err)
 	}
 	for paths, want := range map[string]string{
