@@ -68,7 +68,7 @@ func checkJavaScript(ctx context.Context, r runner) error {
 // installJavaScriptTools installs the npm packages into the cache, once for each content of javaScriptToolsDir, and
 // returns the directory. It installs Debian's Node.js if the machine has none.
 func (r runner) installJavaScriptTools(ctx context.Context) (string, error) {
-	if err := r.ensureProgram(ctx, "npm", "nodejs", "npm"); err != nil {
+	if err := r.ensureProgram(ctx, npm().name, npm().packages...); err != nil {
 		return "", fmt.Errorf("ESLint and tsc need Node.js 18.18 or later: %v", err)
 	}
 	cache, err := cacheDir()

@@ -68,11 +68,14 @@ func runStages(ctx context.Context, out io.Writer, args []string) error {
 	if err != nil && resume {
 		fmt.Fprintf(out, "This run neither uses nor records results: %v.\n", err)
 	}
+	start, r := time.Now(), runner{root: root, out: out, results: store, resume: resume}
 	if requireRoot() == nil {
 		warnAboutInotifyLimit(inotifyLimitFile, out)
+		if err := r.installPackages(ctx, plan); err != nil {
+			fmt.Fprintf(out, "%v: each stage now tries to install its own packages.\n", err)
+		}
 	}
-	start := time.Now()
-	results := runner{root: root, out: out, results: store, resume: resume}.runPlan(ctx, plan)
+	results := r.runPlan(ctx, plan)
 	fmt.Fprintf(out, "\nFinished in %s. The full logs are in %s.\n", time.Since(start).Round(time.Second), logDir)
 	return summarize(out, results)
 }

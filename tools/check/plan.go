@@ -33,6 +33,7 @@ type stage struct {
 	prepare func(context.Context, runner) (env []string, err error)
 	env     []string // the variables that the options set
 	alone   bool
+	needs   debianProgram // a program that the harness's packages lack, if any
 }
 
 func (s stage) subject() string {
@@ -48,7 +49,7 @@ func hostStages() []stage {
 	const simulationFiles = "simulation*_test.go"
 	all := []string{"./..."}
 	return []stage{
-		{name: "lint", description: "gofmt, vet, staticcheck, ESLint and tsc", run: runLint},
+		{name: "lint", description: "gofmt, vet, staticcheck, ESLint and tsc", needs: npm(), run: runLint},
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
 		{name: "compat", description: "the public interface of the latest release is intact", run: runCompatCheck},
 		{name: "unit", description: "unit tests, with the race detector for concurrent packages", tests: []goTest{
@@ -60,7 +61,7 @@ func hostStages() []stage {
 		{name: "chart", description: "the chart, the manifests and the alerts", prepare: prepareChartTests, tests: []goTest{
 			{module: "deploy/test", packages: all},
 		}},
-		{name: "ui", description: "kith ui in Chromium", prepare: prepareBrowserTests, tests: []goTest{
+		{name: "ui", description: "kith ui in Chromium", needs: chromium(), prepare: prepareBrowserTests, tests: []goTest{
 			{tag: "browser", packages: []string{"./cmd/kith/ui"}, flags: []string{"-count=1"}},
 		}},
 		// -p=1 keeps packages from competing for CPU time and the shared conntrack table. -v shows the checks that are

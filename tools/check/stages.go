@@ -6,8 +6,37 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
+
+// installPackages installs the Debian packages of a plan before a cluster test can run beside another stage. A test
+// node's root is an overlay of the host's, so a package that apt upgrades meanwhile can vanish from the node.
+func (r runner) installPackages(ctx context.Context, plan []stage) error {
+	isE2E := func(s stage) bool { return len(s.tests) > 0 && s.tests[0].tag == "e2e" }
+	if len(plan) < 2 || !slices.ContainsFunc(plan, isE2E) {
+		return nil
+	}
+	args := []string{"go", "run", "./cmd/packages", "-harness"}
+	for _, s := range plan {
+		if _, err := exec.LookPath(s.needs.name); err != nil {
+			args = append(args, s.needs.packages...)
+		}
+	}
+	return r.run(ctx, command{dir: "e2e", args: args})
+}
+
+// debianProgram is a program, and the Debian packages to install if it is not in the PATH.
+type debianProgram struct {
+	name     string
+	packages []string
+}
+
+func npm() debianProgram { return debianProgram{"npm", []string{"nodejs", "npm"}} }
+
+func chromium() debianProgram {
+	return debianProgram{"chromium", []string{"chromium", "fonts-dejavu-core"}}
+}
 
 // ensureProgram installs the Debian packages unless program is already in the PATH.
 func (r runner) ensureProgram(ctx context.Context, program string, packages ...string) error {
@@ -49,7 +78,7 @@ func prepareChartTests(ctx context.Context, r runner) ([]string, error) {
 }
 
 func prepareBrowserTests(ctx context.Context, r runner) ([]string, error) {
-	return nil, r.ensureProgram(ctx, "chromium", "chromium", "fonts-dejavu-core")
+	return nil, r.ensureProgram(ctx, chromium().name, chromium().packages...)
 }
 
 func runMutationTests(ctx context.Context, r runner) error {

@@ -18,11 +18,22 @@ func main() {
 	defer stop()
 	unpack := flag.String("unpack", "", "`folder` in which the packages are laid out")
 	release := flag.String("release", "", "with -unpack: the `name` of the release of Debian that they are of, if it is not this machine's")
+	harness := flag.Bool("harness", false, "add every package that the cluster and guest tests install")
 	flag.Parse()
-	if err := run(ctx, *unpack, *release, flag.Args()); err != nil {
+	names := flag.Args()
+	if *harness {
+		names = append(names, harnessPackages()...)
+	}
+	if err := run(ctx, *unpack, *release, names); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
+}
+
+// harnessPackages returns the packages for nodes, for compiling runc, for guests and for test images.
+func harnessPackages() []string {
+	return append(artifacts.NodePackages(), "gcc", "libc6-dev", "libseccomp-dev", "pkg-config",
+		"qemu-system-x86", "xz-utils", "e2fsprogs", "netbase", "ipset", "wget")
 }
 
 func run(ctx context.Context, dir, release string, names []string) error {
