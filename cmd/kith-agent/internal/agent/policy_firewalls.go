@@ -34,9 +34,8 @@ const (
 // hostFirewallManager keeps the node's other firewalls from dropping the cluster's traffic, and reports what they still
 // drop. Until open is called, it reports no problems.
 type hostFirewallManager struct {
-	keeper       *firewall.Keeper
-	reversePath  strictReversePath
-	serviceRules firewallcheck.ServiceRules
+	keeper      *firewall.Keeper
+	reversePath strictReversePath
 
 	mu             sync.Mutex
 	network        compile.Network
@@ -78,10 +77,9 @@ func (f *hostFirewallManager) diagnostics() []agentapi.Problem {
 	if f.keeper == nil {
 		return nil
 	}
-	deleted := f.serviceRules.Check()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Concat(f.dropped, f.keeper.Diagnostics(), deleted)
+	return slices.Concat(f.dropped, f.keeper.Diagnostics())
 }
 
 // Problems describes the chains and rules that drop forwarded pod traffic.

@@ -1,5 +1,5 @@
-// Package firewallcheck reports the cluster traffic that the node's other firewalls or its uplinks' sysctls drop, and the
-// firewall rules that encrypted node traffic bypasses.
+// Package firewallcheck reports the cluster traffic that the node's other firewalls or its uplinks' sysctls drop, the
+// firewall rules that encrypted node traffic bypasses, and the loss of kube-proxy's rules.
 //
 // Input: the cluster's nodes, and this node's interfaces, listening sockets and firewall rules. Output: problems, each
 // with the command that allows the traffic.
@@ -42,8 +42,11 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 	if err != nil {
 		return nil, err
 	}
+	others, err := h.serviceRuleProblems()
+	if err != nil {
+		return nil, err
+	}
 	var found findings
-	var others []agentapi.Problem
 	for _, outside := range outsideHosts() {
 		p := planner{Cluster: c, host: h, outside: outside, self: addressesOf(c.Nodes[i], outside)}
 		if p.plan(); len(p.needs) == 0 {

@@ -195,23 +195,42 @@ func TestUplinkWithoutForwardingIsReported(t *testing.T) {
 	})
 }
 
+// runKubeProxy opens kube-proxy's health port.
+func runKubeProxy(t *testing.T) net.Listener {
+	l, err := net.Listen("tcp", ":10256")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	return l
+}
+
+const rulesDeleted = "warning ServiceRulesDeleted"
+
 func TestDeletedServiceRulesAreReported(t *testing.T) {
 	onNode(t, func() {
-		var rules ServiceRules
-		for _, step := range []struct {
-			script       string
-			wantProblems int
-		}{
-			{"true", 0},
-			{"nft add table ip kube-proxy", 0},
-			{"nft flush ruleset", 1},
-			{"nft add table ip nat", 1},
-			{"nft add chain ip nat KUBE-SERVICES", 0},
-		} {
-			shell(t, step.script)
-			if got := rules.Check(); len(got) != step.wantProblems || len(got) > 0 && got[0].Severity != agentapi.SeverityWarning {
-				t.Errorf("after %s: got %v, want %d warnings", step.script, got, step.wantProblems)
-			}
-		}
+		kubeProxy := runKubeProxy(t)
+		expect(t, clusterOf(2), rulesDeleted) // the rules were deleted before the first check
+		shell(t, "nft add table ip kube-proxy")
+		expect(t, clusterOf(2))
+		shell(t, "nft flush ruleset; nft add table ip nat")
+		expect(t, clusterOf(2), rulesDeleted)
+		shell(t, "nft add chain ip nat KUBE-SERVICES")
+		expect(t, clusterOf(2))
+
+		_ = kubeProxy.Close()
+		shell(t, "nft flush ruleset")
+		expect(t, clusterOf(2))
+	})
+}
+
+func TestServiceRulesInLegacyIPTablesAreFound(t *testing.T) {
+	kithtest.RequireLegacyIPTables(t)
+	onNode(t, func() {
+		runKubeProxy(t)
+		shell(t, "iptables-legacy -w -t nat -N KUBE-SERVICES")
+		expect(t, clusterOf(2))
+		shell(t, "iptables-legacy -w -t nat -X KUBE-SERVICES")
+		expect(t, clusterOf(2), rulesDeleted)
 	})
 }

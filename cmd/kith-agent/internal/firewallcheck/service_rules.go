@@ -1,41 +1,44 @@
 package firewallcheck
 
 import (
-	"sync/atomic"
+	"fmt"
+	"slices"
 
 	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
 	"github.com/kithnet/kith/internal/problems"
 )
 
-// ServiceRules reports that kube-proxy's rules have disappeared, as when a firewall loads a file that starts with
-// "flush ruleset". Rules that it has never seen are not missed, because kube-proxy may use iptables-legacy or start
-// after the agent. The zero value is ready to use.
-type ServiceRules struct{ seen atomic.Bool }
+const (
+	kubeProxyMetricsPort, kubeProxyHealthPort = 10249, 10256
+	// servicesChain is kube-proxy's main chain in the nat table, in the iptables and IPVS modes.
+	servicesChain = "KUBE-SERVICES"
+)
 
-// Check returns the problem of the calling thread's network namespace, if there is one.
-func (s *ServiceRules) Check() []agentapi.Problem {
-	present, err := hasServiceRules()
-	if present {
-		s.seen.Store(true)
+// serviceRuleProblems reports that kube-proxy runs but has no rules, as after a firewall has loaded a file that starts
+// with "flush ruleset". kube-proxy is recognized by its ports, because k3s builds it into another program.
+func (h host) serviceRuleProblems() ([]agentapi.Problem, error) {
+	if !slices.ContainsFunc(h.listeners, func(l listener) bool {
+		return l.protocol == unix.IPPROTO_TCP && (l.Port() == kubeProxyMetricsPort || l.Port() == kubeProxyHealthPort)
+	}) {
+		return nil, nil
 	}
-	if present || !s.seen.Load() {
-		return nil
+	if present, err := hasServiceRules(); present || err != nil {
+		return nil, err
 	}
-	p := agentapi.Problem{Code: agentapi.CodeServiceRulesDeleted, Detail: "kube-proxy's rules were deleted from nftables"}
-	if err != nil {
-		p.Severity, p.Detail = agentapi.SeverityUnknown, "kube-proxy's rules could not be checked: "+err.Error()
-	}
-	return []agentapi.Problem{problems.WithDefaults(p)}
+	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+		Code: agentapi.CodeServiceRulesDeleted, Detail: "kube-proxy runs, but the node has none of its rules",
+	})}, nil
 }
 
-// hasServiceRules looks for the table of kube-proxy's nftables mode, and for the main chain of its other modes.
 func hasServiceRules() (bool, error) {
 	conn := &nftables.Conn{}
 	tables, err := conn.ListTables()
 	if err != nil {
-		return false, err
+		return false, fmt.Errorf("look for kube-proxy's rules: %w", err)
 	}
 	for _, table := range tables {
 		switch table.Name {
@@ -43,10 +46,10 @@ func hasServiceRules() (bool, error) {
 			return true, nil
 		case "nat":
 			// ListChain does not wrap its errors, so every error counts as a missing chain.
-			if _, err := conn.ListChain(table, "KUBE-SERVICES"); err == nil {
+			if _, err := conn.ListChain(table, servicesChain); err == nil {
 				return true, nil
 			}
 		}
 	}
-	return false, nil
+	return netwalk.HasLegacyChain("nat", servicesChain)
 }
