@@ -25,6 +25,16 @@ func hostFirewallMutants() []mutant {
 			pkg: "./cmd/kith-agent/internal/agent", test: "TestBothLanesPassReversePathChecks", tags: "kernel",
 		},
 		{
+			name: "ufw drops the agents' messages inside the tunnel", file: keeper + "/accept_rules.go",
+			right: "range k.Options.TunnelPorts", wrong: "range k.Options.TunnelPorts[:0]",
+			pkg: "./" + keeper, test: "TestTunnelPortsAreAcceptedAfterAdminRules", tags: "kernel",
+		},
+		{
+			name: "kith test connects between nodes over IPv4 only", file: "cmd/kith/internal/nodepaths/paths.go",
+			right: "{netip.Addr.Is4, netip.Addr.Is6}", wrong: "{netip.Addr.Is4}",
+			pkg: "./cmd/kith/internal/nodepaths", test: "TestPlanCoversEachClassOfPortsInEachFamily",
+		},
+		{
 			name: "honorForwardRules has no effect", file: keeper + "/accept_rules.go",
 			right: "yields: k.Options.HonorForwardRules", wrong: "yields: false",
 			pkg: "./" + keeper, test: "TestHonorForwardRulesAppliesDropRulesToPods", tags: "kernel",
