@@ -92,6 +92,16 @@ func (f fib) withPodSourceIn(selector netip.Prefix) (fib, bool) {
 	return f, false
 }
 
+// withSelectedSources returns a copy of f for each of the node's own IPs that a rule selects by its source.
+func (f fib) withSelectedSources(own []netip.Addr) (copies []fib) {
+	for _, f.src = range own {
+		if slices.ContainsFunc(f.rules, func(r netlink.Rule) bool { return r.Src != nil && toPrefix(*r.Src).Contains(f.src) }) {
+			copies = append(copies, f)
+		}
+	}
+	return copies
+}
+
 // sampleIPs returns the IPs to look up for cidr: its first pod IP, and one IP in each narrower prefix that has a route
 // or a rule.
 func (f fib) sampleIPs(cidr netip.Prefix) []netip.Addr {

@@ -21,9 +21,12 @@ import (
 const maxConflicts = 10
 
 // RouteCheck finds routes and rules that take precedence over Kith's, by asking the kernel to look up pod IPs. The
-// lookups simulate an unmarked packet from the node's mesh IP, or from a pod that a rule selects by its IP. It does not
-// detect rules that select by mark, input interface or port.
+// lookups simulate an unmarked packet from the node's mesh IP, and from each node IP or pod that a rule selects by its
+// source. It does not detect rules that select by mark, input interface or port.
 type RouteCheck struct {
+	// NodeIPs returns the local node's IPs, from which it replies to pods and connects to Services. It may be nil.
+	NodeIPs func() []netip.Addr
+
 	rtnetlink          *netlink.Handle
 	watch              *linkwatch.Watcher
 	ownInterfacePrefix string
@@ -110,6 +113,9 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 			return out, err
 		}
 		sources := []fib{f}
+		if c.NodeIPs != nil {
+			sources = append(sources, f.withSelectedSources(c.NodeIPs())...)
+		}
 		for _, selector := range f.podSourcePrefixes(mesh.Unreachable) {
 			selectors = append(selectors, selector)
 			if fromPod, ok := f.withPodSourceIn(selector); ok && len(sources) <= maxConflicts {

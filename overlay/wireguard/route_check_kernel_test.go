@@ -78,14 +78,7 @@ func TestRouteConflictIsReportedOnlyIfPodsAreCutOff(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, check := newRouteCheckNode(t, cmp.Or(c.pod, "10.244.2.2"))
-			n.do(func() {
-				vpn, _ := netlink.LinkByName("vpn0")
-				for _, change := range c.changes {
-					if err := change(vpn); err != nil {
-						t.Error(err)
-					}
-				}
-			})
+			n.changeRouting(c.changes...)
 			select {
 			case <-check.Changed():
 			case <-time.After(testTimeout):
@@ -109,14 +102,7 @@ func TestRuleForOnePodIsAConflict(t *testing.T) {
 	n, check := newRouteCheckNode(t, "10.244.2.2")
 	_, pod, _ := net.ParseCIDR("10.244.1.7/32")
 	apply := func(changes ...routingChange) {
-		n.do(func() {
-			vpn, _ := netlink.LinkByName("vpn0")
-			for _, change := range changes {
-				if err := change(vpn); err != nil {
-					t.Error(err)
-				}
-			}
-		})
+		n.changeRouting(changes...)
 		select {
 		case <-check.Changed():
 		case <-time.After(testTimeout):
@@ -136,6 +122,45 @@ func TestRuleForOnePodIsAConflict(t *testing.T) {
 	if got := describeConflicts(n, check); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
+}
+
+// TestRuleForNodeIPIsAConflict adds the source routing that cloud-init and netplan set up on a node with two uplinks.
+// It diverts the node's replies to pods.
+func TestRuleForNodeIPIsAConflict(t *testing.T) {
+	n, check := newRouteCheckNode(t, "10.244.2.2")
+	check.NodeIPs = func() []netip.Addr { return n.object.InternalIPs }
+	_, pods, _ := net.ParseCIDR("10.244.0.0/16")
+	from := func(ip string) func(*netlink.Rule) {
+		return func(r *netlink.Rule) { r.Src = netlink.NewIPNet(net.ParseIP(ip)) }
+	}
+	for _, step := range []struct {
+		name   string
+		change routingChange
+		want   string
+	}{
+		{"a table without a rule", foreignRoute(unix.RTN_UNICAST, "0.0.0.0/0", 101), ""},
+		{"a rule for the second uplink", foreignRule(32001, 101, from("192.0.2.1")), ""},
+		{"a rule for the node IP", foreignRule(32000, 101, from(n.object.InternalIPs[0].String())),
+			`route "0.0.0.0/0 dev vpn0" in table 101 (ip rule 32000) [10.244.1.0/24 10.244.2.0/24]`},
+		{"the remedy", foreignRule(31999, unix.RT_TABLE_MAIN, func(r *netlink.Rule) { r.Dst = pods }), ""},
+	} {
+		n.changeRouting(step.change)
+		if got := describeConflicts(n, check); got != step.want {
+			t.Errorf("after %s: got %q, want %q", step.name, got, step.want)
+		}
+	}
+}
+
+// changeRouting applies the changes on a node from newRouteCheckNode.
+func (n *testNode) changeRouting(changes ...routingChange) {
+	n.do(func() {
+		vpn, _ := netlink.LinkByName("vpn0")
+		for _, change := range changes {
+			if err := change(vpn); err != nil {
+				n.network.tb.Error(err)
+			}
+		}
+	})
 }
 
 // newRouteCheckNode returns a node that has a device vpn0, no pods and no conflicts, and that can reach the given pod

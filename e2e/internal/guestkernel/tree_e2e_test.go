@@ -21,7 +21,7 @@ const goScript = `#!/bin/sh -e
 if [ "$1" = -C ]; then cd "$2"; shift 2; fi
 case "$1 $2" in
 "list -deps") exit ;;
-"build -o") cp "/prebuilt/$(basename "$(realpath -m "$4")")" "$3" && exit ;;
+"build -o") mkdir -p "$(dirname "$3")" && cp "/prebuilt/$(basename "$(realpath -m "$4")")" "$3" && exit ;;
 esac
 echo "the guest cannot run go $*: add the program to addPrograms in e2e/internal/guestkernel" >&2
 exit 1

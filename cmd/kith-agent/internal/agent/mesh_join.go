@@ -85,7 +85,8 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []task.Func{
-		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, mc.announcer.Run, mc.maintainAnnouncer, m.monitorRoutes, mc.resumeNodeTraffic,
+		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, mc.announcer.Run, mc.maintainAnnouncer, mc.resumeNodeTraffic,
+		func(ctx context.Context) error { return mc.monitorRoutes(ctx, m) },
 		func(ctx context.Context) error { return mc.followKeyAcceptance(ctx, m) },
 		func(ctx context.Context) error { return mc.followNodeRoutes(ctx, m) },
 		func(ctx context.Context) error { return mc.self.Follow(ctx, address, members, mc.gossipKeys) },
@@ -133,10 +134,14 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 }
 
 // monitorRoutes watches for routes and routing rules that override the mesh's, until ctx is canceled.
-func (m *joinedMesh) monitorRoutes(ctx context.Context) error {
+func (mc *meshComponent) monitorRoutes(ctx context.Context, m *joinedMesh) error {
 	check, err := wireguard.OpenRouteCheck(kithInterfacePrefix)
 	if err != nil {
 		return err
+	}
+	check.NodeIPs = func() []netip.Addr {
+		self, _ := mc.self.Node()
+		return self.Underlay()
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return check.Run(ctx) })
