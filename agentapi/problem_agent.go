@@ -11,6 +11,9 @@ const (
 	CodePodNetworkDamaged Code = "PodNetworkDamaged"
 	// CodePodNetworkContended means that another process keeps changing an interface or forwarding setting.
 	CodePodNetworkContended Code = "PodNetworkContended"
+	// CodePodInterfaceConfigured means that other software, such as a DHCP client, has given the host side of a pod's
+	// interface an IPv4 link-local address.
+	CodePodInterfaceConfigured Code = "PodInterfaceConfigured"
 	// CodeNoFreeAddress means that a pod CIDR has no free IP left.
 	CodeNoFreeAddress Code = "NoFreeAddress"
 	// CodePodStartFailing means that a pod's CNI ADD keeps failing or does not finish.

@@ -146,6 +146,12 @@ var podProblems = []Entry{
 		Advice:  "For a static pod, allow its mirror pod instead.",
 	},
 	{
+		Code: agentapi.CodePodInterfaceConfigured, Severity: agentapi.SeverityWarning,
+		Meaning: "dhcpcd, ConnMan or a similar program has given the host side of a pod's interface an IPv4 link-local address.",
+		Effect:  "Its routes can cut the node and its pods off from 169.254.0.0/16, where clouds serve DNS and metadata, or replace the default route.",
+		Remedy:  "Make the program ignore the interfaces kith*, and restart it. For dhcpcd, put `denyinterfaces kith*` at the start of /etc/dhcpcd.conf.",
+	},
+	{
 		Code: agentapi.CodePodNetworkContended, Severity: agentapi.SeverityWarning,
 		Meaning: "Another process keeps changing an interface or sysctl.",
 		Effect:  "Pod traffic is interrupted until each repair.",

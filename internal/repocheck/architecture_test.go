@@ -151,7 +151,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/staterecovery": {imports: []string{"agentapi", "cni", "cni/veth", "internal/atomicfile", "internal/problems", "overlay/disk", "overlay/wireguard"}},
 	"cmd/kith-agent/internal/widening":      {pure: true, imports: []string{"internal/nodefirewall", "internal/egress"}},
 	"internal/configvalues":                 {pure: true},
-	"cmd/kith-agent/internal/firewallcheck": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "internal/nldump", "internal/problems", "internal/sockdiag", "policy", "policy/compile"}},
+	"cmd/kith-agent/internal/firewallcheck": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "internal/nldump", "internal/problems", "internal/sockdiag", "policy", "policy/compile"}},
 	"cmd/kith-agent/internal/installrecord": {imports: []string{"config", "internal/atomicfile", "internal/configvalues"}},
 	"internal/flowlog/denialevents":         {imports: []string{"cni", "policy/flow", "task"}},
 	"internal/egress/controller":            {controller: true, imports: []string{"agentapi", "internal/conditions", "internal/conditions/writer", "internal/egress", "internal/problems", "overlay", "overlay/path", "task"}},

@@ -166,9 +166,9 @@ func (pc *policyComponent) setDroppedTraffic(found []agentapi.Problem) {
 	switch {
 	case slices.Equal(found, pc.firewalls.dropped):
 	case len(found) > 0:
-		pc.log.Warn("another firewall on this node drops cluster traffic", "problems", agentapi.ProblemTexts(found))
+		pc.log.Warn("other software on this node interferes with cluster traffic", "problems", agentapi.ProblemTexts(found))
 	default:
-		pc.log.Info("the node's other firewalls no longer drop cluster traffic")
+		pc.log.Info("other software on this node no longer interferes with cluster traffic")
 	}
 	pc.firewalls.dropped = found
 }

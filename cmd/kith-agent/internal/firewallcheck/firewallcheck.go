@@ -1,5 +1,6 @@
 // Package firewallcheck reports the cluster traffic that the node's other firewalls or its uplinks' sysctls drop, the
-// firewall rules that encrypted node traffic bypasses, and the loss of kube-proxy's rules.
+// firewall rules that encrypted node traffic bypasses, the loss of kube-proxy's rules, and the addresses that a DHCP
+// client adds to pods' interfaces.
 //
 // Input: the cluster's nodes, and this node's interfaces, listening sockets and firewall rules. Output: problems, each
 // with the command that allows the traffic.
@@ -66,7 +67,7 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 			others = appendNew(others, problem)
 		}
 	}
-	return append(found.problems(), others...), nil
+	return slices.Concat(found.problems(), others, h.podInterfaceProblems()), nil
 }
 
 // check adds the needs of one IP family that a firewall drops.

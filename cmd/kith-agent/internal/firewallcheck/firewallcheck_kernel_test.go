@@ -234,3 +234,12 @@ func TestServiceRulesInLegacyIPTablesAreFound(t *testing.T) {
 		expect(t, clusterOf(2), rulesDeleted)
 	})
 }
+
+func TestLinkLocalAddressOnPodInterfaceIsReported(t *testing.T) {
+	onNode(t, func() {
+		shell(t, "ip link add kith-a up type veth; ip address add fe80::1/64 dev kith-a; ip address add 169.254.20.10/32 dev eth0")
+		expect(t, clusterOf(2))
+		shell(t, "ip address add 169.254.8.9/16 dev kith-a")
+		expect(t, clusterOf(2), "warning PodInterfaceConfigured", "169.254.8.9/16", "kith-a")
+	})
+}

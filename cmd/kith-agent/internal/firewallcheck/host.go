@@ -15,6 +15,7 @@ import (
 
 // host is what the node's network namespace adds to a Cluster.
 type host struct {
+	addresses   []netlink.Addr
 	linkIndexOf map[netip.Addr]int
 	listeners   []listener
 }
@@ -28,11 +29,11 @@ type listener struct {
 const maxListeners = 256
 
 func readHost() (host, error) {
-	h := host{linkIndexOf: map[netip.Addr]int{}}
 	addresses, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	if err != nil {
-		return h, fmt.Errorf("list the node's addresses: %w", err)
+		return host{}, fmt.Errorf("list the node's addresses: %w", err)
 	}
+	h := host{addresses: addresses, linkIndexOf: map[netip.Addr]int{}}
 	for _, a := range addresses {
 		ip, _ := netip.AddrFromSlice(a.IP)
 		h.linkIndexOf[ip.Unmap()] = a.LinkIndex

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"net"
 	"slices"
 
 	"github.com/containernetworking/plugins/pkg/ns"
@@ -66,7 +67,7 @@ func (n Node) checkPod(ctx context.Context, kind agentapi.CheckKind, pod cni.Att
 // namespace, as with KubeVirt, Kata Containers and gVisor. It returns "" for an ordinary pod.
 func kernelBypassReason(pod cni.Attachment) string {
 	link, err := netlink.LinkByName(pod.IfName)
-	if err != nil || link.Attrs().OperState == netlink.OperDown {
+	if err != nil || link.Attrs().Flags&net.FlagUp == 0 {
 		return "" // netwalk reports a missing or down interface later
 	}
 	links, _ := nldump.Links()

@@ -27,38 +27,44 @@ func (n Node) InspectWithLimits(ctx context.Context, f agentapi.Flow, p *agentap
 }
 
 func (n Node) checkUnsupportedTraffic(f agentapi.Flow) (agentapi.Check, bool) {
-	const spoofingDetail = "Kith drops packets from a pod whose source is not that pod's IP"
 	network := n.Network()
 	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
 	if from.location == localPod && (f.Destination.IsMulticast() || f.Destination == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
 		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "Kith does not forward multicast or broadcast packets, such as those to %s", f.Destination), true
 	}
-	if router, found := n.gatewayPodFor(from); found && router.Key != to.pod.Key {
-		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s: masquerade in that pod",
-			f.Source, router.Pod.Namespace, router.Pod.Name, spoofingDetail), true
+	if pod, route, found := n.routeIntoPod(from); found && pod.Key != to.pod.Key {
+		return misrouted(f.Source, pod, route, ": masquerade in that pod"), true
 	}
-	if router, found := n.gatewayPodFor(to); found && router.Key != from.pod.Key {
-		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s, so no reply arrives: run that pod with hostNetwork",
-			f.Destination, router.Pod.Namespace, router.Pod.Name, spoofingDetail), true
+	if pod, route, found := n.routeIntoPod(to); found && pod.Key != from.pod.Key {
+		return misrouted(f.Destination, pod, route, ", so no reply arrives: run that pod with hostNetwork"), true
 	}
 	return agentapi.Check{}, false
 }
 
-// gatewayPodFor returns the local pod that is the next hop of the node's route to an external address, if there is such
-// a pod.
-func (n Node) gatewayPodFor(e endpoint) (cni.Attachment, bool) {
+// misrouted describes a route that sends an external IP to a pod's interface. ending applies if the pod is its gateway.
+func misrouted(ip netip.Addr, pod cni.Attachment, route netlink.Route, ending string) agentapi.Check {
+	if route.Gw == nil && route.Via == nil {
+		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "other software has routed %s to %s, the interface of a pod that lacks this IP: "+
+			"keep the node's DHCP client and network manager off the interfaces kith*", ip, pod.HostInterface)
+	}
+	return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and Kith drops packets from a pod whose source is not that pod's IP%s",
+		ip, pod.Pod.Namespace, pod.Pod.Name, ending)
+}
+
+// routeIntoPod returns the node's route to an external address and a local pod, if the route uses that pod's interface.
+func (n Node) routeIntoPod(e endpoint) (cni.Attachment, netlink.Route, bool) {
 	if e.location != externalHost {
-		return cni.Attachment{}, false
+		return cni.Attachment{}, netlink.Route{}, false
 	}
 	routes, err := netlink.RouteGet(e.address.AsSlice())
 	if err != nil || len(routes) == 0 {
-		return cni.Attachment{}, false // Inspect reports a missing route
+		return cni.Attachment{}, netlink.Route{}, false // Inspect reports a missing route
 	}
 	link, err := netlink.LinkByIndex(routes[0].LinkIndex)
 	for _, pod := range n.Attachments() {
 		if err == nil && pod.HostInterface == link.Attrs().Name {
-			return pod, true
+			return pod, routes[0], true
 		}
 	}
-	return cni.Attachment{}, false
+	return cni.Attachment{}, netlink.Route{}, false
 }

@@ -15,12 +15,13 @@ import (
 
 func TestInspectReportsTrafficDroppedByDesign(t *testing.T) {
 	runInTestNode(t, "ip route add default via 10.1.0.1", func(n Node) {
-		if out, err := exec.Command("ip", "route", "add", "192.168.82.0/24", "via", "10.1.0.2").CombinedOutput(); err != nil {
+		if out, err := exec.Command("sh", "-ec", "ip route add 192.168.82.0/24 via 10.1.0.2; ip route add 169.254.0.0/16 dev kith-a").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 		for _, tt := range []struct{ from, to, want string }{
 			{"192.168.82.5", "10.1.0.1", "192.168.82.5 is routed through pod shop/web"},
 			{"10.1.0.1", "192.168.82.5", "so no reply arrives"},
+			{"10.1.0.1", "169.254.77.7", "keep the node's DHCP client"},
 			{"10.1.0.2", "239.1.2.3", "does not forward multicast"},
 			{"10.1.0.2", "192.168.82.5", ""}, // allowed: the traffic belongs to the pod that is the next hop
 			{"192.168.82.5", "10.1.0.2", ""},
