@@ -183,7 +183,7 @@ var podProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeServiceRulesDeleted, Severity: agentapi.SeverityWarning, SeverityVaries: true, ErrorAfter: 20 * time.Second,
-		Meaning: "kube-proxy's rules have [disappeared](drift.md#the-nftables-table), as after `nft flush ruleset`. This is an error after 20 seconds.",
+		Meaning: "kube-proxy's rules have [disappeared](drift.md#the-nftables-table), as after `nft flush ruleset` or `iptables -t nat -F`. This is an error after 20 seconds.",
 		Effect:  "Services, NodePorts and cluster DNS fail on the node.",
 		Remedy:  "Restart kube-proxy on the node. Make the firewall's file, such as /etc/nftables.conf, flush only its own tables.",
 	},

@@ -43,11 +43,8 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 	if err != nil {
 		return nil, err
 	}
-	others, err := h.serviceRuleProblems()
-	if err != nil {
-		return nil, err
-	}
 	var found findings
+	var others []agentapi.Problem
 	for _, outside := range outsideHosts() {
 		p := planner{Cluster: c, host: h, outside: outside, self: addressesOf(c.Nodes[i], outside)}
 		if p.plan(); len(p.needs) == 0 {
@@ -58,12 +55,13 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 			return nil, err
 		}
 		bypassed, err := bypassedRules(firewalls, p.needs)
-		err = errors.Join(err, found.check(firewalls, p.needs))
+		deleted, serviceErr := p.serviceRuleProblems(firewalls)
+		err = errors.Join(err, serviceErr, found.check(firewalls, p.needs))
 		firewalls.Close()
 		if err != nil {
 			return nil, err
 		}
-		for _, problem := range append(p.forwardingProblems(), bypassed...) {
+		for _, problem := range slices.Concat(p.forwardingProblems(), bypassed, deleted) {
 			others = appendNew(others, problem)
 		}
 	}

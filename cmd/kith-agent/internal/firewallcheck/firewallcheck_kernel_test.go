@@ -195,44 +195,36 @@ func TestUplinkWithoutForwardingIsReported(t *testing.T) {
 	})
 }
 
-// runKubeProxy opens kube-proxy's health port.
-func runKubeProxy(t *testing.T) net.Listener {
-	l, err := net.Listen("tcp", ":10256")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
-	return l
-}
-
-const rulesDeleted = "warning ServiceRulesDeleted"
-
 func TestDeletedServiceRulesAreReported(t *testing.T) {
-	onNode(t, func() {
-		kubeProxy := runKubeProxy(t)
-		expect(t, clusterOf(2), rulesDeleted) // the rules were deleted before the first check
-		shell(t, "nft add table ip kube-proxy")
-		expect(t, clusterOf(2))
-		shell(t, "nft flush ruleset; nft add table ip nat")
-		expect(t, clusterOf(2), rulesDeleted)
-		shell(t, "nft add chain ip nat KUBE-SERVICES")
-		expect(t, clusterOf(2))
-
-		_ = kubeProxy.Close()
-		shell(t, "nft flush ruleset")
-		expect(t, clusterOf(2))
-	})
-}
-
-func TestServiceRulesInLegacyIPTablesAreFound(t *testing.T) {
-	kithtest.RequireLegacyIPTables(t)
-	onNode(t, func() {
-		runKubeProxy(t)
-		shell(t, "iptables-legacy -w -t nat -N KUBE-SERVICES")
-		expect(t, clusterOf(2))
-		shell(t, "iptables-legacy -w -t nat -X KUBE-SERVICES")
-		expect(t, clusterOf(2), rulesDeleted)
-	})
+	const iptables = `for c in iptables-%[1]s ip6tables-%[1]s; do $c -w -t nat -N KUBE-SERVICES
+		$c -w -t nat -A PREROUTING -m comment --comment "kubernetes service portals" -j KUBE-SERVICES; done`
+	const nftables = `for f in ip ip6; do
+		nft "table $f kube-proxy { chain services {}; chain nat-prerouting { type nat hook prerouting priority -100; jump services; }; }"; done`
+	for _, tt := range []struct{ mode, load, flush, want string }{
+		{"nftables", nftables, "nft flush ruleset", "IPv4"},
+		{"nftables, one family", nftables, "nft flush table ip6 kube-proxy", "IPv6"},
+		{"iptables-nft", fmt.Sprintf(iptables, "nft"), "iptables-nft -t nat -F", "IPv4"},
+		{"iptables-legacy", fmt.Sprintf(iptables, "legacy"), "iptables-legacy -w -t nat -F", "IPv4"},
+	} {
+		t.Run(tt.mode, func(t *testing.T) {
+			if tt.mode == "iptables-legacy" {
+				kithtest.RequireLegacyIPTables(t)
+			}
+			onNode(t, func() {
+				expect(t, clusterOf(2)) // no rules are missing without kube-proxy
+				kubeProxy, err := net.Listen("tcp", ":10256")
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer kubeProxy.Close()
+				expect(t, clusterOf(2), "warning ServiceRulesDeleted") // the agent started after the flush
+				shell(t, tt.load)
+				expect(t, clusterOf(2))
+				shell(t, tt.flush)
+				expect(t, clusterOf(2), "warning ServiceRulesDeleted", tt.want)
+			})
+		})
+	}
 }
 
 func TestLinkLocalAddressOnPodInterfaceIsReported(t *testing.T) {

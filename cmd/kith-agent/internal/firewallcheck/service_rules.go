@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
@@ -12,44 +11,27 @@ import (
 	"github.com/kithnet/kith/internal/problems"
 )
 
-const (
-	kubeProxyMetricsPort, kubeProxyHealthPort = 10249, 10256
-	// servicesChain is kube-proxy's main chain in the nat table, in the iptables and IPVS modes.
-	servicesChain = "KUBE-SERVICES"
-)
+const kubeProxyMetricsPort, kubeProxyHealthPort = 10249, 10256
 
-// serviceRuleProblems reports that kube-proxy runs but has no rules, as after a firewall has loaded a file that starts
-// with "flush ruleset". kube-proxy is recognized by its ports, because k3s builds it into another program.
-func (h host) serviceRuleProblems() ([]agentapi.Problem, error) {
-	if !slices.ContainsFunc(h.listeners, func(l listener) bool {
-		return l.protocol == unix.IPPROTO_TCP && (l.Port() == kubeProxyMetricsPort || l.Port() == kubeProxyHealthPort)
-	}) {
+// serviceRuleProblems reports that kube-proxy runs but has no rules for the pods' IP family, as after "nft flush
+// ruleset" or "iptables -t nat -F".
+func (p *planner) serviceRuleProblems(firewalls *netwalk.Firewalls) ([]agentapi.Problem, error) {
+	if !p.self.mesh.IsValid() || !slices.ContainsFunc(p.host.listeners, isKubeProxy) {
 		return nil, nil
 	}
-	if present, err := hasServiceRules(); present || err != nil {
+	if present, err := firewalls.HasServiceRules(); present || err != nil {
 		return nil, err
 	}
+	family := "IPv4"
+	if p.outside.Is6() {
+		family = "IPv6"
+	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
-		Code: agentapi.CodeServiceRulesDeleted, Detail: "kube-proxy runs, but the node has none of its rules",
+		Code: agentapi.CodeServiceRulesDeleted, Detail: fmt.Sprintf("kube-proxy runs, but the node lacks its NAT rules for %s", family),
 	})}, nil
 }
 
-func hasServiceRules() (bool, error) {
-	conn := &nftables.Conn{}
-	tables, err := conn.ListTables()
-	if err != nil {
-		return false, fmt.Errorf("look for kube-proxy's rules: %w", err)
-	}
-	for _, table := range tables {
-		switch table.Name {
-		case "kube-proxy":
-			return true, nil
-		case "nat":
-			// ListChain does not wrap its errors, so every error counts as a missing chain.
-			if _, err := conn.ListChain(table, servicesChain); err == nil {
-				return true, nil
-			}
-		}
-	}
-	return netwalk.HasLegacyChain("nat", servicesChain)
+// isKubeProxy recognizes kube-proxy by its ports, because k3s builds it into another program.
+func isKubeProxy(l listener) bool {
+	return l.protocol == unix.IPPROTO_TCP && (l.Port() == kubeProxyMetricsPort || l.Port() == kubeProxyHealthPort)
 }
