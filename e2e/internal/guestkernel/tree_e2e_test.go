@@ -15,15 +15,17 @@ import (
 
 const guestCheckout = "/kith"
 
-// goScript replaces the go command in the guest, where compiling would take hours. Its "go build" copies a program that
+// goScript replaces the go command in the guest, where compiling would take hours. Its "go build" copies programs that
 // the host has built.
 const goScript = `#!/bin/sh -e
 if [ "$1" = -C ]; then cd "$2"; shift 2; fi
 case "$1 $2" in
 "list -deps") exit ;;
-"build -o") mkdir -p "$(dirname "$3")" && cp "/prebuilt/$(basename "$(realpath -m "$4")")" "$3" && exit ;;
+"build -o")
+	out=$3; shift 3
+	mkdir -p "$(dirname "$out")" && cp $(realpath -m "$@" | sed 's|.*/|/prebuilt/|') "$out" && exit ;;
 esac
-echo "the guest cannot run go $*: add the program to addPrograms in e2e/internal/guestkernel" >&2
+echo "the guest cannot build $*: add the program to addPrograms in e2e/internal/guestkernel" >&2
 exit 1
 `
 
@@ -59,9 +61,10 @@ func (g guestTree) addTests(packages []testPackage) {
 
 // addPrograms adds the programs that kernel tests build.
 func (g guestTree) addPrograms() {
-	const plugins = "github.com/containernetworking/plugins/plugins/meta/"
+	const plugins = "github.com/containernetworking/plugins/plugins/"
 	to := filepath.Join(g.root, "prebuilt") + "/"
-	g.runOnHost("go", "build", "-ldflags=-s -w", "-o", to, "./cmd/kith-cni", "./cmd/kith-wireguard", plugins+"portmap", plugins+"bandwidth", plugins+"tuning")
+	g.runOnHost("go", "build", "-ldflags=-s -w", "-o", to, "./cmd/kith-cni", "./cmd/kith-wireguard",
+		plugins+"meta/portmap", plugins+"meta/bandwidth", plugins+"meta/tuning", plugins+"main/macvlan", plugins+"ipam/static")
 	g.runOnHost("go", "-C", "cmd/kith-cni/testdata/runtime", "build", "-ldflags=-s -w", "-o", to+"runtime", ".")
 	g.write("usr/local/bin/go", goScript)
 }
