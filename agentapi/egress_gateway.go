@@ -14,6 +14,8 @@ const (
 	CodeEgressGatewayNodeUnknown Code = "EgressGatewayNodeUnknown"
 	// CodeEgressGatewayBypassed means that a pod which an EgressGateway selects has a secondary interface.
 	CodeEgressGatewayBypassed Code = "EgressGatewayBypassed"
+	// CodeEgressGatewayMisrouted means that a gateway routes a destination through an interface that lacks the source IP.
+	CodeEgressGatewayMisrouted Code = "EgressGatewayMisrouted"
 	// CodeEgressDestinationIgnored means that a destination of an EgressGateway is never routed to a gateway.
 	CodeEgressDestinationIgnored Code = "EgressDestinationIgnored"
 )

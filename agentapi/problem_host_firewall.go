@@ -6,4 +6,6 @@ const (
 	CodeFirewallDropsNodeTraffic Code = "FirewallDropsNodeTraffic"
 	// CodeFirewallRuleBypassed means that Kith accepts pod traffic before a drop rule of iptables' FORWARD chain.
 	CodeFirewallRuleBypassed Code = "FirewallRuleBypassed"
+	// CodePodTrafficDiverted means that another firewall exempts pod traffic from conntrack, or passes it to a proxy.
+	CodePodTrafficDiverted Code = "PodTrafficDiverted"
 )

@@ -204,6 +204,11 @@ var podProblems = []Entry{
 		Advice:  "[Allow traffic to the node](firewalls.md#allow-traffic-to-the-node).",
 	},
 	{
+		Code: agentapi.CodePodTrafficDiverted, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "Another firewall exempts the pods' connections from conntrack, or passes them to a transparent proxy. A proxy is an error only if there is an EgressGateway.",
+		Advice:  "[Exempt the pods](firewalls.md#rules-that-divert-pod-traffic) from the rule.",
+	},
+	{
 		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityWarning,
 		Meaning: "Kith accepts pod traffic before a drop rule of iptables' FORWARD chain, or [encrypted node traffic](firewalls.md#allow-traffic-to-the-node) misses a drop rule.",
 		Effect:  "The rule does not apply to pods.",

@@ -52,6 +52,13 @@ var egressProblems = []Entry{
 		Remedy:  "Check with kith why that the pod routes the object's destinations through its first interface, or stop selecting the pod.",
 	},
 	{
+		Code: agentapi.CodeEgressGatewayMisrouted, Severity: agentapi.SeverityWarning,
+		Meaning: "A gateway routes a destination through another interface than the one that has the object's address.",
+		Effect:  "A VPN or a cloud's source check drops these packets, although the object is Available.",
+		Remedy: "List an address of the interface that the route uses, or route the destinations through the other interface without a rule on the source IP. " +
+			"The gateway's other pods use the first address of an interface, so list a second one.",
+	},
+	{
 		Code: agentapi.CodeEgressDestinationIgnored, Severity: agentapi.SeverityWarning,
 		Meaning: "A destination contains only [addresses that never use a gateway](../policy/egress-gateway.md#what-is-routed).",
 		Effect:  "Pods reach it directly, without the object's source IP.",

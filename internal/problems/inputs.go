@@ -17,7 +17,7 @@ var inputProblems = []Entry{
 		Code: agentapi.CodeInputStale, Severity: agentapi.SeverityError, SeverityVaries: true,
 		Meaning: "The agent cannot [confirm that its objects are current](../concepts/networking.md#following-the-api-server). It is a warning if lists still work, or if no rule is compiled from those objects.",
 		Effect:  "The node keeps its last rules and ignores changes.",
-		Remedy:  "Check the API server, and any proxy between it and the node. If a request is forbidden, apply Kith's manifest or chart again. If it is unauthorized, delete the agent's pod to get a new token.",
+		Remedy:  "Check the API server, and any proxy between it and the node. The node needs a route to the Service CIDR, such as a default route. If a request is forbidden, apply Kith's manifest or chart again. If it is unauthorized, delete the agent's pod to get a new token.",
 	},
 	{
 		Code: agentapi.CodeCRDMissing, Severity: agentapi.SeverityError, SeverityVaries: true,

@@ -1,6 +1,7 @@
-// Package firewallcheck reports the cluster traffic that the node's other firewalls or its uplinks' sysctls drop, the
-// firewall rules that encrypted node traffic bypasses, the loss of kube-proxy's rules, and the addresses that a DHCP
-// client adds to pods' interfaces.
+// Package firewallcheck reports how the node's other software interferes with the cluster's traffic:
+//   - firewall rules that drop or divert that traffic, or that encrypted node traffic bypasses;
+//   - the loss of kube-proxy's rules;
+//   - uplinks that do not forward, addresses on pods' interfaces, and routes that do not fit an egress gateway.
 //
 // Input: the cluster's nodes, and this node's interfaces, listening sockets and firewall rules. Output: problems, each
 // with the command that allows the traffic.
@@ -56,12 +57,13 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 		}
 		bypassed, err := bypassedRules(firewalls, p.needs)
 		deleted, serviceErr := p.serviceRuleProblems(firewalls)
-		err = errors.Join(err, serviceErr, found.check(firewalls, p.needs))
+		diverted, divertedErr := p.divertedTraffic(firewalls)
+		err = errors.Join(err, serviceErr, divertedErr, found.check(firewalls, p.needs))
 		firewalls.Close()
 		if err != nil {
 			return nil, err
 		}
-		for _, problem := range slices.Concat(p.forwardingProblems(), bypassed, deleted) {
+		for _, problem := range slices.Concat(p.forwardingProblems(), bypassed, deleted, diverted, p.misroutedGateways()) {
 			others = appendNew(others, problem)
 		}
 	}

@@ -235,3 +235,41 @@ func TestLinkLocalAddressOnPodInterfaceIsReported(t *testing.T) {
 		expect(t, clusterOf(2), "warning PodInterfaceConfigured", "169.254.8.9/16", "kith-a")
 	})
 }
+
+func TestRulesThatDivertPodTrafficAreReported(t *testing.T) {
+	const raw, mangle = "iptables-nft -t raw -A PREROUTING -p udp ", "iptables-nft -t mangle -A PREROUTING -p tcp "
+	const proxy = " -j TPROXY --on-port 12345 --tproxy-mark 1"
+	for _, tt := range []struct {
+		rules string
+		want  []string
+	}{
+		{raw + "--dport 53 -j NOTRACK", []string{"error PodTrafficDiverted", "ip raw PREROUTING", "UDP port 53 from conntrack"}},
+		{raw + "--sport 53 -j NOTRACK", []string{"UDP port 53 from conntrack"}},
+		{raw + "--dport 53 -m addrtype --dst-type LOCAL -j NOTRACK", nil}, // the remedy
+		{raw + "--dport 53 -d 10.96.0.10 -j NOTRACK", nil},                // NodeLocal DNSCache
+		{mangle + proxy, []string{"error PodTrafficDiverted", "ip mangle PREROUTING", "transparent proxy"}},
+		{mangle + "! -i kith+" + proxy, nil}, // the remedy
+		{mangle + "-m limit --limit 1/day" + proxy, nil},
+	} {
+		t.Run(tt.rules, func(t *testing.T) {
+			onNode(t, func() {
+				shell(t, tt.rules)
+				expect(t, clusterOf(2), tt.want...)
+			})
+		})
+	}
+}
+
+func TestGatewayRouteThroughAnotherInterfaceIsReported(t *testing.T) {
+	for _, destination := range []string{"0.0.0.0/0", "198.51.100.0/24", "198.51.100.7/32"} {
+		c := clusterOf(2)
+		c.Egress.Local = kithtest.Addrs("192.0.2.1")
+		c.Egress.Objects = []egress.Object{{Name: "g", Nodes: []string{"n1"}, Addresses: c.Egress.Local, Destinations: kithtest.Prefixes(destination)}}
+		onNode(t, func() {
+			shell(t, "ip route add default via 192.0.2.254")
+			expect(t, c)
+			shell(t, "ip link add wg0 up type veth; ip route add default dev wg0 table 51820; ip rule add not fwmark 51820 table 51820")
+			expect(t, c, "warning EgressGatewayMisrouted", "192.0.2.1 is on eth0", "uses wg0")
+		})
+	}
+}

@@ -18,7 +18,7 @@ const (
 	podInterface = compile.VethPrefix + "0000000000"
 	anyPort      = 18181
 
-	dnsPort, httpsPort, kubeletPort = 53, 443, 10250
+	dnsPort, httpPort, httpsPort, kubeletPort = 53, 80, 443, 10250
 
 	// maxDetailedPeers limits the nodes for which every kind of traffic is checked. The others get two samples each,
 	// which find a firewall that allows only some pod CIDRs.

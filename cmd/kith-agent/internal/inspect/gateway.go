@@ -2,15 +2,11 @@ package inspect
 
 import (
 	"context"
-	"net"
 	"net/netip"
 	"slices"
 
-	"github.com/vishvananda/netlink"
-
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
-	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -88,25 +84,9 @@ func (n Node) checkGatewayRules(c netwalk.Connection, from endpoint) agentapi.Ch
 	case got.Source != c.SourceAfterSNAT:
 		return newCheck(agentapi.CheckGateway, agentapi.CheckUnknown, "Kith's nftables table gives it the source IP %s, not %s", got.Source, c.SourceAfterSNAT)
 	}
-	if owner := networkInterfaceOf(got.Source); owner != "" && packet.Out != "" && owner != packet.Out {
+	if owner := netwalk.InterfaceOf(got.Source); owner != "" && packet.Out != "" && owner != packet.Out {
 		return newCheck(agentapi.CheckGateway, agentapi.CheckUnknown, "%s is on %s, but the packet leaves through %s, so it or its replies may be dropped; "+
 			"route the destination through %[2]s, without a rule on the source IP", got.Source, owner, packet.Out)
 	}
 	return newCheck(agentapi.CheckGateway, agentapi.CheckPassed, "SNAT to %s", got.Source)
-}
-
-// networkInterfaceOf returns the name of the interface that has an IP. It returns "" for loopback, dummy, macvlan and
-// ipvlan interfaces, because they only hold IPs, and the packets leave through another interface.
-func networkInterfaceOf(ip netip.Addr) string {
-	addresses, _ := nldump.Addresses(nil, netlink.FAMILY_ALL)
-	for _, a := range addresses {
-		if !a.IP.Equal(ip.AsSlice()) {
-			continue
-		}
-		link, err := netlink.LinkByIndex(a.LinkIndex)
-		if err == nil && link.Attrs().Flags&net.FlagLoopback == 0 && !slices.Contains([]string{"dummy", "macvlan", "ipvlan"}, link.Type()) {
-			return link.Attrs().Name
-		}
-	}
-	return ""
 }

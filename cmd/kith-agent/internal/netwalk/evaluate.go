@@ -174,12 +174,14 @@ func (e *ruleEval) reportUnsupported(what string) {
 }
 
 func (e *ruleEval) reportRedirect() {
-	e.err = newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s redirects the connection to a local proxy", e.verdict.rule)
+	if e.statementApplies() {
+		e.err = newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s redirects the connection to a local proxy", e.verdict.rule)
+	}
 }
 
 func (e *ruleEval) applyNotrack() {
 	if e.base.runsBeforeConntrack() && e.statementApplies() {
-		e.packet.untracked = true
+		e.packet.untracked, e.untrackedBy = true, e.verdict.rule
 	}
 }
 

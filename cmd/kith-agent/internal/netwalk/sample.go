@@ -79,19 +79,25 @@ func (f *Firewalls) Check(s Sample) (*Drop, error) {
 }
 
 func (f *Firewalls) simulate(s Sample, options *alternatives) (*Drop, error) {
-	request := tuple{netip.AddrPortFrom(s.Client, clientPort), s.Server}
-	w := walk{Connection: Connection{Protocol: s.Protocol}, kernel: f.kernel, alternatives: options, originalTuple: request, replyTuple: request.reversed()}
+	w, request, reply := f.startWalk(s, options)
+	w.packet = request
+	if drop, err := w.filterSample(reply.in); drop != nil || err != nil {
+		return drop, err
+	}
+	w.packet = reply
+	return w.filterSample(request.in)
+}
+
+// startWalk returns a walk for s, and the first packet of each direction.
+func (f *Firewalls) startWalk(s Sample, options *alternatives) (w *walk, request, reply packet) {
+	t := tuple{netip.AddrPortFrom(s.Client, clientPort), s.Server}
+	w = &walk{Connection: Connection{Protocol: s.Protocol}, kernel: f.kernel, alternatives: options, originalTuple: t, replyTuple: t.reversed()}
 	if s.Dialed.IsValid() {
 		w.originalTuple.destination = s.Dialed
 	}
 	f.kernel.routes = cache[routeQuery, route]{}
-	in, out := f.locate(s.Client, s.In), f.locate(s.Server.Addr(), s.Out)
-	w.packet = packet{tuple: request, phase: phaseRequest, in: in}
-	if drop, err := w.filterSample(out); drop != nil || err != nil {
-		return drop, err
-	}
-	w.packet = packet{tuple: w.replyTuple, phase: phaseResponse, in: out}
-	return w.filterSample(in)
+	return w, packet{tuple: t, phase: phaseRequest, in: f.locate(s.Client, s.In)},
+		packet{tuple: w.replyTuple, phase: phaseResponse, in: f.locate(s.Server.Addr(), s.Out)}
 }
 
 // locate returns the named interface or a stand-in for it, and makes rules see the address as local or remote.

@@ -31,6 +31,7 @@ type walk struct {
 	// originalTuple and replyTuple are the tuples of the simulated conntrack entry.
 	originalTuple, replyTuple tuple
 	connMark                  uint32
+	untrackedBy               rule // the last rule that exempted a packet from conntrack
 
 	choseOtherEndpoint bool // a load balancer chose an endpoint other than Target
 	routesByPhase      [2]route

@@ -1,0 +1,65 @@
+package firewallcheck
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
+	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/problems"
+)
+
+// maxSampledDestinations limits the route lookups for one EgressGateway and IP family.
+const maxSampledDestinations = 8
+
+// misroutedGateways reports the EgressGateways whose traffic leaves this node through another interface than the one
+// that has their address. The kernel chooses the route before SNAT, so that address has no influence on it.
+func (p *planner) misroutedGateways() (found []agentapi.Problem) {
+	owners := map[netip.Addr]string{}
+	for _, ip := range p.Egress.Local {
+		if p.inFamily(ip) {
+			owners[ip] = netwalk.InterfaceOf(ip)
+		}
+	}
+	for _, o := range p.Egress.Objects {
+		i := slices.IndexFunc(o.Addresses, func(ip netip.Addr) bool { _, isLocal := owners[ip]; return isLocal })
+		if i < 0 || !p.Egress.Serves(o) || owners[o.Addresses[i]] == "" {
+			continue
+		}
+		source, owner := o.Addresses[i], owners[o.Addresses[i]]
+		for _, to := range p.sampleDestinations(o) {
+			if out, err := netwalk.Outgoing(unix.IPPROTO_TCP, anyPort, netip.AddrPortFrom(to, httpsPort)); err == nil && out != owner && out != "lo" {
+				found = append(found, problems.WithDefaults(agentapi.Problem{
+					Code: agentapi.CodeEgressGatewayMisrouted, Object: "EgressGateway " + o.Name,
+					Detail: fmt.Sprintf("its address %s is on %s, but the route to %s uses %s", source, owner, to, out),
+				}))
+				break
+			}
+		}
+	}
+	return found
+}
+
+// sampleDestinations returns the sample host on the internet if o covers it, and otherwise one IP of each destination.
+func (p *planner) sampleDestinations(o egress.Object) (samples []netip.Addr) {
+	covers := func(cidrs []netip.Prefix, ip netip.Addr) bool {
+		return slices.ContainsFunc(cidrs, func(cidr netip.Prefix) bool { return cidr.Contains(ip) })
+	}
+	if covers(o.Destinations, p.outside) {
+		return []netip.Addr{p.outside}
+	}
+	for _, cidr := range o.Destinations {
+		ip := cidr.Addr()
+		if !cidr.IsSingleIP() {
+			ip = ip.Next()
+		}
+		if len(samples) < maxSampledDestinations && p.inFamily(ip) && !covers(p.Egress.Internal, ip) {
+			samples = append(samples, ip)
+		}
+	}
+	return samples
+}

@@ -1,0 +1,27 @@
+package netwalk
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/kithnet/kith/internal/nldump"
+)
+
+// InterfaceOf returns the name of the interface that has an IP. It returns "" for loopback, dummy, macvlan and
+// ipvlan interfaces, because they only hold IPs, and the packets leave through another interface.
+func InterfaceOf(ip netip.Addr) string {
+	addresses, _ := nldump.Addresses(nil, netlink.FAMILY_ALL)
+	for _, a := range addresses {
+		if !a.IP.Equal(ip.AsSlice()) {
+			continue
+		}
+		link, err := netlink.LinkByIndex(a.LinkIndex)
+		if err == nil && link.Attrs().Flags&net.FlagLoopback == 0 && !slices.Contains([]string{"dummy", "macvlan", "ipvlan"}, link.Type()) {
+			return link.Attrs().Name
+		}
+	}
+	return ""
+}
