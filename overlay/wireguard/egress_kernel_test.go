@@ -354,6 +354,19 @@ func sendLargeDatagrams(t *testing.T, from *testNode, to netip.Addr, wantMTU int
 	})
 }
 
+// TestEgressGatewayForwardsRepliesToRoutedClients has a host in nonMasqueradeCIDRs route a pod's IP through the gateway.
+func TestEgressGatewayForwardsRepliesToRoutedClients(t *testing.T) {
+	l := newEgressNetwork(t)
+	for _, n := range l.nodes {
+		l.writeTable(n, l.rulesOf(n))
+	}
+	l.router.routeVia("eth0", "10.244.0.0/16", "172.31.0.2", 0)
+	l.router.routeVia("eth0", "fd00:244::/32", "fd00:31::2", 0)
+	for _, ip := range l.podIPs {
+		transferTCP(t, l.router, l.pod, ip, 1<<10)
+	}
+}
+
 func TestEgressGatewayCanSendOnlyReplies(t *testing.T) {
 	l := newEgressNetwork(t)
 	l.gateway.bringUp("lo", "198.51.100.2/32", "2001:db8:5::2/128")

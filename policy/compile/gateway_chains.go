@@ -120,9 +120,12 @@ func (g gatewayRules) addFamily() {
 	if slices.ContainsFunc(g.Objects, g.Serves) {
 		g.add(base.ChainFromMesh, rule.Jump(chainGatewayAdmit, selected))
 		for _, device := range Devices {
-			// The guard drops all other traffic from the tunnel to external IPs. A packet that was admitted may no
-			// longer be selected here, after a commit or another table's DNAT.
-			g.add(chainGatewayGuard, rule.Drop(string(NoGateway), rule.InInterface(device), rule.InSet(f.clusterSet, f.source), rule.NotInSet(f.destination, g.internal)))
+			// The guard drops all other traffic from the tunnel to external IPs, except replies to external clients. A
+			// packet that was admitted may no longer be selected here, after a commit or another table's DNAT.
+			arrived, fromPod := rule.InInterface(device), rule.InSet(f.clusterSet, f.source)
+			g.add(chainGatewayGuard,
+				rule.Accept(arrived, fromPod, ruleset.Direction{Of: ruleset.Reply}),
+				rule.Drop(string(NoGateway), arrived, fromPod, rule.NotInSet(f.destination, g.internal)))
 		}
 	}
 }
