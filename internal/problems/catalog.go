@@ -149,7 +149,8 @@ var podProblems = []Entry{
 		Code: agentapi.CodePodInterfaceConfigured, Severity: agentapi.SeverityWarning,
 		Meaning: "dhcpcd, ConnMan or a similar program has given the host side of a pod's interface an IPv4 link-local address.",
 		Effect:  "Its routes can cut the node and its pods off from 169.254.0.0/16, where clouds serve DNS and metadata, or replace the default route.",
-		Remedy:  "Make the program ignore the interfaces kith*, and restart it. For dhcpcd, put `denyinterfaces kith*` at the start of /etc/dhcpcd.conf.",
+		Remedy: "Make the program ignore the interfaces kith*, and restart it. For dhcpcd, put `denyinterfaces kith*` at the start of /etc/dhcpcd.conf. " +
+			"Then delete the addresses with `ip -4 address flush label 'kith-*'`.",
 	},
 	{
 		Code: agentapi.CodePodNetworkContended, Severity: agentapi.SeverityWarning,

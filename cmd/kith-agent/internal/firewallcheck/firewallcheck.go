@@ -78,7 +78,7 @@ func (f *findings) check(firewalls *netwalk.Firewalls, needs []need) error {
 			return err
 		}
 		// Input chains often accept through rate limits and ipsets, so an uncertain drop means little there.
-		if drop == nil || drop.Uncertain && drop.Hook != unix.NF_INET_FORWARD {
+		if drop == nil || drop.Reply && n.requestOnly || drop.Uncertain && drop.Hook != unix.NF_INET_FORWARD {
 			continue
 		}
 		if n.ifAllowed != nil {

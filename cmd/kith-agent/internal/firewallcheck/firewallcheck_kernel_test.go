@@ -232,7 +232,11 @@ func TestLinkLocalAddressOnPodInterfaceIsReported(t *testing.T) {
 		shell(t, "ip link add kith-a up type veth; ip address add fe80::1/64 dev kith-a; ip address add 169.254.20.10/32 dev eth0")
 		expect(t, clusterOf(2))
 		shell(t, "ip address add 169.254.8.9/16 dev kith-a")
-		expect(t, clusterOf(2), "warning PodInterfaceConfigured", "169.254.8.9/16", "kith-a")
+		for _, p := range expect(t, clusterOf(2), "warning PodInterfaceConfigured", "169.254.8.9/16", "kith-a") {
+			shell(t, strings.Split(p.Remedy, "`")[3])
+		}
+		expect(t, clusterOf(2))
+		shell(t, "ip address show eth0 | grep 169.254.20.10") // NodeLocal DNSCache keeps its address
 	})
 }
 
@@ -272,4 +276,15 @@ func TestGatewayRouteThroughAnotherInterfaceIsReported(t *testing.T) {
 			expect(t, c, "warning EgressGatewayMisrouted", "192.0.2.1 is on eth0", "uses wg0")
 		})
 	}
+}
+
+// TestOutputRuleThatDropsServiceTrafficIsReported covers a node's connections to ClusterIPs. The output hook sees them
+// with the pod's IP, but with the interface of the route to the ClusterIP.
+func TestOutputRuleThatDropsServiceTrafficIsReported(t *testing.T) {
+	onNode(t, func() {
+		shell(t, "iptables -A OUTPUT -o kith+ -j ACCEPT; iptables -A OUTPUT -d 10.0.0.0/8 -j DROP")
+		expect(t, clusterOf(2), nodeWarning, "from this node to Services", "pod CIDRs")
+		shell(t, "iptables -I OUTPUT -d 10.244.0.0/16 -j ACCEPT")
+		expect(t, clusterOf(2))
+	})
 }

@@ -39,6 +39,8 @@ type need struct {
 	optional bool
 	// onePort is set if the need concerns only the sample's port.
 	onePort bool
+	// requestOnly is set if the reply takes another path than the sample describes.
+	requestOnly bool
 	// ifAllowed limits the need to firewalls that allow this other connection.
 	ifAllowed *netwalk.Sample
 	// replacesUnderlay is set if ifAllowed is the same connection outside the tunnel.
@@ -146,6 +148,10 @@ func (p *planner) planLocalPods() {
 	p.add(need{Sample: anyConnection(p.pod, endpoint{p.pod.ip.Next(), podInterface}), traffic: "traffic between this node's pods"})
 	p.add(need{Sample: anyConnection(p.node, p.pod), traffic: "the kubelet's probes of pods"})
 	p.add(need{Sample: connection(unix.IPPROTO_TCP, p.pod, p.internet, httpsPort), traffic: "traffic from pods to the internet", optional: true})
+	// After DNAT, the output hook still sees the interface of the route to the ClusterIP.
+	viaService := anyConnection(p.node, endpoint{p.pod.ip, p.internet.iface})
+	viaService.Dialed = netip.AddrPortFrom(p.outside, anyPort)
+	p.add(need{Sample: viaService, traffic: "traffic from this node to Services", optional: true, requestOnly: true, ifAllowed: new(anyConnection(p.node, p.internet))})
 	published := connection(unix.IPPROTO_TCP, p.internet, p.pod, httpsPort)
 	if published.Dialed = netip.AddrPortFrom(p.node.ip, httpsPort); published.Dialed.IsValid() {
 		p.add(need{Sample: published, traffic: "traffic from the internet to hostPorts or NodePorts", optional: true})

@@ -105,6 +105,8 @@ func (f *findings) problems() (all []agentapi.Problem) {
 func (f *finding) remedy() string {
 	const run, runAndSave = "Run on the node: ", "Run on the node, and add to the firewall's saved rules: "
 	switch {
+	case !f.ByDefault && f.Hook == unix.NF_INET_LOCAL_OUT:
+		return "Unless this is intended, delete that rule or exempt the interfaces kith* and the pod CIDRs from it."
 	case !f.ByDefault:
 		return "Unless this is intended, delete that rule or exempt the interfaces kith* from it."
 	case f.Table == "firewalld" && f.fromKith:

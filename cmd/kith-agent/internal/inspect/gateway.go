@@ -3,11 +3,9 @@ package inspect
 import (
 	"context"
 	"net/netip"
-	"slices"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/ruleset/sim"
@@ -40,6 +38,7 @@ func (n Node) inspectGateway(ctx context.Context, f agentapi.Flow, from endpoint
 	if from.location == localPod {
 		p.Checks = append(p.Checks, n.checkClient(ctx, from.pod, c))
 	}
+	// The gateway is not pinged here. It may ignore pings, and Failure already says whether it responds.
 	if use.Failure != "" {
 		p.Checks = append(p.Checks, newCheck(agentapi.CheckGateway, agentapi.CheckFailed, "%s", use.Failure))
 		return true
@@ -47,9 +46,6 @@ func (n Node) inspectGateway(ctx context.Context, f agentapi.Flow, from endpoint
 	if c.SourceAfterSNAT = use.Source; use.Node != network.Node {
 		c.Server.Interfaces, c.Mark = compile.Devices[:], n.Gateways.Mark
 		c.SourceAfterSNAT = f.Source
-		if i := slices.IndexFunc(network.Nodes, func(node policy.Node) bool { return node.Name == use.Node }); i >= 0 {
-			p.Checks = append(p.Checks, checkPeers(ctx, network, from, endpoint{location: remotePodCIDR, address: f.Source, node: network.Nodes[i]})...)
-		}
 	}
 	p.Checks = append(append(p.Checks, n.checkGatewayRules(c, from)), n.checkNode(from, endpoint{}, c)...)
 	return true

@@ -32,18 +32,20 @@ func (n Node) checkUnsupportedTraffic(f agentapi.Flow) (agentapi.Check, bool) {
 	if from.location == localPod && (f.Destination.IsMulticast() || f.Destination == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
 		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "Kith does not forward multicast or broadcast packets, such as those to %s", f.Destination), true
 	}
-	if pod, route, found := n.routeIntoPod(from); found && pod.Key != to.pod.Key {
+	if pod, route, found := n.routeIntoPod(from); found && (isOnLink(route) || pod.Key != to.pod.Key) {
 		return misrouted(f.Source, pod, route, ": masquerade in that pod"), true
 	}
-	if pod, route, found := n.routeIntoPod(to); found && pod.Key != from.pod.Key {
+	if pod, route, found := n.routeIntoPod(to); found && (isOnLink(route) || pod.Key != from.pod.Key) {
 		return misrouted(f.Destination, pod, route, ", so no reply arrives: run that pod with hostNetwork"), true
 	}
 	return agentapi.Check{}, false
 }
 
+func isOnLink(r netlink.Route) bool { return r.Gw == nil && r.Via == nil }
+
 // misrouted describes a route that sends an external IP to a pod's interface. ending applies if the pod is its gateway.
 func misrouted(ip netip.Addr, pod cni.Attachment, route netlink.Route, ending string) agentapi.Check {
-	if route.Gw == nil && route.Via == nil {
+	if isOnLink(route) {
 		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "other software has routed %s to %s, the interface of a pod that lacks this IP: "+
 			"keep the node's DHCP client and network manager off the interfaces kith*", ip, pod.HostInterface)
 	}

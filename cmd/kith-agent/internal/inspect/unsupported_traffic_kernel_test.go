@@ -22,6 +22,7 @@ func TestInspectReportsTrafficDroppedByDesign(t *testing.T) {
 			{"192.168.82.5", "10.1.0.1", "192.168.82.5 is routed through pod shop/web"},
 			{"10.1.0.1", "192.168.82.5", "so no reply arrives"},
 			{"10.1.0.1", "169.254.77.7", "keep the node's DHCP client"},
+			{"10.1.0.2", "169.254.77.7", "keep the node's DHCP client"},
 			{"10.1.0.2", "239.1.2.3", "does not forward multicast"},
 			{"10.1.0.2", "192.168.82.5", ""}, // allowed: the traffic belongs to the pod that is the next hop
 			{"192.168.82.5", "10.1.0.2", ""},
