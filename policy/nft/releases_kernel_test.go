@@ -73,6 +73,10 @@ func TestOldNftToolDoesNotCrashOnTable(t *testing.T) {
 	}
 	ns := kithtest.NewNamespace(t)
 	kithtest.Inside(t, ns, func() {
+		if kithtest.IsLinuxBefore(t, 5, 12) {
+			t.Log("NOT CHECKED here: the DNS table requires Linux 5.12")
+			return
+		}
 		dnsTable, err := tap.Open(slog.New(slog.DiscardHandler), nil, nil)
 		must(t, "create the DNS table", err)
 		t.Cleanup(func() { dnsTable.Close() })

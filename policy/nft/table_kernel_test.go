@@ -114,6 +114,10 @@ func TestFailedApplyKeepsOldRuleset(t *testing.T) {
 		"short key": {ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "pods4"}}}, "write table kith: set pods4: a key has 0 and 0 bytes, not 28"},
 	} {
 		err := table.Apply(t.Context(), c.tx)
+		// Older kernels do not say which element they reject.
+		if name == "element" && kithtest.IsLinuxBefore(t, 6, 1) && !strings.Contains(fmt.Sprint(err), " element ") {
+			c.want = "write table kith: delete from set pods4: no such file or directory"
+		}
 		if err == nil || err.Error() != c.want {
 			t.Errorf("%s: got %v, want %s", name, err, c.want)
 		}
@@ -169,6 +173,9 @@ func TestExternalChangesAreDetectedAndReverted(t *testing.T) {
 		"everything deleted":             "flush ruleset",
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "catch-all" && kithtest.IsLinuxBefore(t, 5, 13) {
+				t.Skip("NOT CHECKED here: catch-all elements require Linux 5.13")
+			}
 			nfttest.RunNft(t, ns, commands, "-f", "-")
 			tx := nfttest.Reconcile(t, table, want)
 			if tx.Empty() != (name == "unrelated tables added") {
