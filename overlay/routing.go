@@ -30,7 +30,7 @@ const UnderlayMark = 0x4b000000
 // UnderlayMark, which takes precedence.
 const TunnelMark = 0x49000000
 
-// rerouteMark is the fwmark that nftables sets on a local packet to repeat its route lookup: UnderlayMark without its
+// rerouteMark is the fwmark that nftables sets on a packet whose route lookup is repeated: UnderlayMark without its
 // highest bit. It differs from TunnelMark, because IPVS sends on packets that already have that mark, and the kernel
 // repeats a lookup only if the mark changes.
 const rerouteMark = 0x0b000000

@@ -153,10 +153,7 @@ const anyKithInterface = "kith*"
 // The postrouting chain drops only specific packets instead of all remaining ones, because with br_netfilter it also
 // sees the frames of bridged VMs, which this node does not route.
 func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
-	// Changing the packet mark forces a new route lookup. The new mark is UnderlayMark without its highest bit, so it
-	// does not match the routing rule that bypasses the mesh. It still contains ArrivedBit, so if other software copies
-	// it to the conntrack mark, it cannot be mistaken for the mark of a fast path connection.
-	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark))}
+	rerouted := g.rerouteMark()
 	// The output hook shows the interface of the first lookup. A mark from other software may have caused another
 	// lookup since, which misses the tunnel before Linux 5.13, so such a packet is rerouted too.
 	inTunnel := rule.Accept(rule.OutInterface(anyKithInterface), ruleset.Mark{Mask: ^g.UnderlayMark})
@@ -215,4 +212,11 @@ func tunnelExemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 	// For packets from pods, only the destination port can be exempt, so skip the source port rules.
 	fromPods := perFamily(func(f ipFamily) ruleset.Rule { return rule.Return(rule.InSet(f.clusterSet, f.source)) })
 	return slices.Concat(rules, fromPods, onPort(ruleset.SourcePort))
+}
+
+// rerouteMark returns the statement that sets UnderlayMark without its highest bit. This mark selects the routes into the
+// tunnel, and does not match the routing rule that bypasses the mesh. It still contains ArrivedBit, so if other software
+// copies it to the conntrack mark, it cannot be mistaken for the mark of a fast path connection.
+func (g NodeGuard) rerouteMark() ruleset.SetMark {
+	return g.setMark(g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark)))
 }

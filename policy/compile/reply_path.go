@@ -75,6 +75,11 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 		rule.RegularChain(chainNodeExemptIn, tunnelExemptRules(func(f ipFamily) ruleset.Field { return f.source })),
 		rule.BaseChain(chainNodeSteer, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityAfterFirewalls}, slices.Concat(
 			[]ruleset.Rule{rule.Jump(chainNodeAdmit, ruleset.Mark(g.setMark(g.UnderlayMark)))},
+			// IPVS repeats the route lookup for a pod's reply. Before Linux 5.13 that lookup has no protocol, so it finds the
+			// tunnel only by this mark. chainNodeReply replaces the mark if the request arrived outside the tunnel.
+			perFamily(func(f ipFamily) ruleset.Rule {
+				return rule.New(rule.InSet(f.tunneledSet, f.destination), rule.InSet(f.clusterSet, f.source), ruleset.Direction{Of: ruleset.Reply}, g.rerouteMark())
+			}),
 			// An incoming packet with this node's address as its source is forged. Keep it out of chainNodeReply, where
 			// it could be mistaken for the local server's SYN-ACK.
 			perFamily(func(f ipFamily) ruleset.Rule {

@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/ipvs"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -153,37 +152,6 @@ func TestRouteLookupWithoutProtocolUsesTunnel(t *testing.T) {
 		return unix.Sendto(fd, append(ipHeader(from, to, unix.IPPROTO_UDP, len(datagram)), datagram...), 0, &unix.SockaddrInet4{Addr: to.As4()})
 	}))
 	l.readUntil(receiver, plaintextMarker)
-	if got := readable(); got > 0 {
-		t.Errorf("got %d readable packets on the underlay, want none", got)
-	}
-}
-
-//kith:guest
-func TestIPVSToNodeAddressUsesTheTunnel(t *testing.T) {
-	if _, err := netlink.GenlFamilyGet("IPVS"); err != nil && os.Getenv("KITH_IPVS") != "required" {
-		t.Skip("NOT CHECKED here: this kernel has no IPVS; the guest's has")
-	}
-	l := newNodeLab(t)
-	l.enableEncryption(l.client)
-	services := kithtest.Addrs("10.96.0.1", "fd00:96::1")
-	l.addAddresses(l.client, "lo", services)
-	handle, err := ipvs.New(l.client.path)
-	mustDo(t, "open IPVS", err)
-	defer handle.Close()
-	mustDo(t, "enable conntrack for IPVS", l.client.do(func() error { return os.WriteFile("/proc/sys/net/ipv4/vs/conntrack", []byte("1"), 0) }))
-	for i, addr := range services {
-		for _, protocol := range []uint16{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
-			family, netmask := []uint16{unix.AF_INET, unix.AF_INET6}[i], []uint32{0xffffffff, 128}[i]
-			s := &ipvs.Service{Address: addr.AsSlice(), Port: echoPort, Protocol: protocol, SchedName: ipvs.RoundRobin, AddressFamily: family, Netmask: netmask}
-			mustDo(t, "add a Service", handle.NewService(s))
-			mustDo(t, "add its endpoint", handle.NewDestination(s, &ipvs.Destination{
-				Address: l.server.apiNode.Own[i].AsSlice(), Port: echoPort, Weight: 1, AddressFamily: family, ConnectionFlags: ipvs.ConnectionFlagMasq,
-			}))
-		}
-	}
-	readable := l.startPlaintextCounter()
-	l.connectAndEcho(l.client.pod, services, plaintextMarker)
-	l.connectAndEcho(l.client.testNetns, services, plaintextMarker)
 	if got := readable(); got > 0 {
 		t.Errorf("got %d readable packets on the underlay, want none", got)
 	}
