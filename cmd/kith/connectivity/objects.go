@@ -28,7 +28,7 @@ const (
 	// localServiceName is the name of the Service that forwards only to pods on the client's node.
 	localServiceName = "near"
 
-	// podStartTimeout is how long the test waits for its pods to start. maxPodLifetime is the pods'
+	// podStartTimeout is the least time that the test waits for its pods to start. maxPodLifetime is the pods'
 	// activeDeadlineSeconds, which stops them if the CLI is killed before it can delete them.
 	podStartTimeout = 2 * time.Minute
 	maxPodLifetime  = 15 * time.Minute

@@ -169,7 +169,7 @@ func parseIPs(texts []string) []netip.Addr {
 // awaitPods waits until all pods are ready or have failed. A node whose pods do not start fails the Start check, and is
 // excluded from the other checks.
 func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
-	limited, cancel := context.WithTimeout(ctx, podStartTimeout)
+	limited, cancel := context.WithTimeout(ctx, max(podStartTimeout, t.topology.Patience))
 	defer cancel()
 	podsByName, err := t.watchUntilReadyOrFailed(limited)
 	if ctx.Err() != nil {

@@ -36,7 +36,7 @@ func Spec(name string) cluster.Spec { return cluster.Spec{Name: name, Nodes: 2, 
 func Run(c *fixture.Cluster, row Row) {
 	c.T.Helper()
 	before := withoutNode(c, row.Guest).Snapshot()
-	c.RunKith(0, "install", timeoutFlag(c), "--image", c.Image, "--config", fixture.WriteTempFile(c.T, "encryptNodes: true\n"+row.Config))
+	c.RunKith(0, "install", timeoutFlag(c), requestTimeoutFlag, "--image", c.Image, "--config", fixture.WriteTempFile(c.T, "encryptNodes: true\n"+row.Config))
 	applyFeatures(c)
 	row.verify(c)
 
@@ -50,15 +50,15 @@ func Run(c *fixture.Cluster, row Row) {
 		row.Finally(c)
 	}
 
-	c.RunKith(0, "uninstall", timeoutFlag(c), "--cleanup", "--yes")
+	c.RunKith(0, "uninstall", timeoutFlag(c), requestTimeoutFlag, "--cleanup", "--yes")
 	withoutNode(c, row.Guest).CheckSnapshotUnchanged("kith install and kith uninstall --cleanup", before)
 }
 
 func (r Row) verify(c *fixture.Cluster) {
 	c.T.Helper()
 	AwaitFeatures(c)
-	c.RunKith(0, "test", timeoutFlag(c))
-	c.AwaitKith("status", 0, fmt.Sprintf("%d of %[1]d also encrypt traffic to node IPs", len(c.Members)))
+	c.RunKith(0, "test", timeoutFlag(c), requestTimeoutFlag)
+	c.AwaitKith("status "+requestTimeoutFlag, 0, fmt.Sprintf("%d of %[1]d also encrypt traffic to node IPs", len(c.Members)))
 	if r.Check != nil {
 		r.Check(c)
 	}
@@ -69,6 +69,9 @@ func Reboot(c *fixture.Cluster) {
 	c.T.Helper()
 	c.Must(c.Restart(c.NodeName(len(c.Members) - 1)))
 }
+
+// requestTimeoutFlag leaves time for an exec into a pod on an emulated CPU.
+const requestTimeoutFlag = "--request-timeout=2m"
 
 func timeoutFlag(c *fixture.Cluster) string { return fmt.Sprint("--timeout=", c.Poller.Timeout) }
 
