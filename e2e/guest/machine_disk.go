@@ -42,7 +42,7 @@ done
 }
 
 // linkScript creates the symbolic links and directories that the packages' installation scripts would.
-const linkScript = `cd "$1" && mkdir -p dev proc sys run root && mkdir -p -m 1777 tmp var/tmp && ln -sfn /run var/run &&
+const linkScript = `cd "$1" && mkdir -p dev proc sys run root && mkdir -p -m 1777 tmp var/tmp && rm -rf var/run && ln -s /run var/run &&
 for tool in iptables iptables-save iptables-restore ip6tables ip6tables-save ip6tables-restore; do ln -s xtables-nft-multi usr/sbin/$tool; done &&
 ln -s mawk usr/bin/awk && ln -s nc.openbsd bin/nc`
 
