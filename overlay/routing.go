@@ -9,7 +9,7 @@ import (
 )
 
 // Kith's routing tables. They are empty, and no rule refers to them, unless the cluster uses node encryption, has
-// several sites, or is migrating from another CNI plugin.
+// several sites, or is migrating from another CNI plugin. Egress gateways and reverse path checks have further tables.
 const (
 	// MeshTable has the routes to relay addresses, which reach a node in another site through a hub. During a migration
 	// it also has the routes to pod CIDRs, because other CNI plugins replace routes in the main table.

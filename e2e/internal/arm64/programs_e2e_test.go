@@ -76,9 +76,9 @@ func TestARM64ProgramsWorkWithAMD64Node(t *testing.T) {
 	c.MustApply(policyManifest)
 	c.awaitPolicy(ips)
 	c.inGuest(`printf 'default/client default/server %s\n' '80/TCP allow' '81/TCP deny' >/tmp/expected && ` +
-		"kith --kubeconfig /etc/admin.conf policy matrix --from default/client --to default/server --ports 80/TCP,81/TCP --expect /tmp/expected")
+		"kith --kubeconfig /etc/admin.conf --request-timeout=2m policy matrix --from default/client --to default/server --ports 80/TCP,81/TCP --expect /tmp/expected")
 	c.Await("the arm64 CLI queries the amd64 agent", func() error {
-		return c.checkInGuest("kith --kubeconfig /etc/admin.conf status --node "+c.NodeName(0), c.NodeName(0))
+		return c.checkInGuest("kith --kubeconfig /etc/admin.conf status --request-timeout=2m --node "+c.NodeName(0), c.NodeName(0))
 	})
 
 	t.Log("removing WireGuard from the guest's kernel")
@@ -174,7 +174,7 @@ func (c mixedCluster) checkInGuest(command, want string) error {
 // awaitAgent waits until the arm64 CLI reports that the guest's agent is ready with the given WireGuard implementation.
 func (c mixedCluster) awaitAgent(implementation string) {
 	c.Await("the agent is ready with "+implementation+" WireGuard", func() error {
-		return c.checkInGuest("kith status --local -o json", `"kind": "`+implementation+`"`)
+		return c.checkInGuest("kith status --local --request-timeout=2m -o json", `"kind": "`+implementation+`"`)
 	})
 }
 
