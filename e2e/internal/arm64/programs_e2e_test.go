@@ -111,6 +111,7 @@ func startMixedCluster(t *testing.T) (c mixedCluster) {
 	c.Must(os.CopyFS(filepath.Join(c.NodeDir(worker), "programs"), os.DirFS(programs)))
 	c.system, err = c.MoveToSystemdGuest(t.Context(), worker, kernel, guest.Systemd{Builder: builder, Files: c.guestFiles()})
 	c.Must(err)
+	fixture.RaiseEmulatorPriority(t, c.Members[1].Process.PID)
 	c.Await("the guest has booted", func() error {
 		_, err := c.OutsideRun(t.Context(), curl(c.Members[1].Addresses[0])...)
 		return err
