@@ -24,9 +24,7 @@ const maxConflicts = 10
 // lookups simulate an unmarked packet from the node's mesh IP, and from each node IP or pod that a rule selects by its
 // source. It does not detect rules that select by mark, input interface or port.
 type RouteCheck struct {
-	// NodeIPs returns the local node's IPs, from which it replies to pods and connects to Services. It may be nil.
-	NodeIPs func() []netip.Addr
-
+	nodeIPs            *func() []netip.Addr // a pointer, so that RouteCheck stays comparable
 	rtnetlink          *netlink.Handle
 	watch              *linkwatch.Watcher
 	ownInterfacePrefix string
@@ -50,6 +48,10 @@ func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 	}
 	return &RouteCheck{rtnetlink: links, watch: watch, ownInterfacePrefix: ownInterfaces}, nil
 }
+
+// UseNodeIPs sets the function that returns the local node's IPs, from which the node replies to pods and connects to
+// Services. Call it before Conflicts.
+func (c *RouteCheck) UseNodeIPs(nodeIPs func() []netip.Addr) { c.nodeIPs = &nodeIPs }
 
 // Run watches routes and rules until ctx is canceled.
 func (c *RouteCheck) Run(ctx context.Context) error { return c.watch.Run(ctx, c.mayConflict) }
@@ -113,8 +115,8 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 			return out, err
 		}
 		sources := []fib{f}
-		if c.NodeIPs != nil {
-			sources = append(sources, f.withSelectedSources(c.NodeIPs())...)
+		if c.nodeIPs != nil {
+			sources = append(sources, f.withSelectedSources((*c.nodeIPs)())...)
 		}
 		for _, selector := range f.podSourcePrefixes(mesh.Unreachable) {
 			selectors = append(selectors, selector)

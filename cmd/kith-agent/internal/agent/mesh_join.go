@@ -139,10 +139,10 @@ func (mc *meshComponent) monitorRoutes(ctx context.Context, m *joinedMesh) error
 	if err != nil {
 		return err
 	}
-	check.NodeIPs = func() []netip.Addr {
+	check.UseNodeIPs(func() []netip.Addr {
 		self, _ := mc.self.Node()
 		return self.Underlay()
-	}
+	})
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return check.Run(ctx) })
 	g.Go(func() error { return m.routeMonitor.Run(ctx, check) })
