@@ -49,18 +49,22 @@ func hostStages() []stage {
 	// The mesh simulation has its own stage, because it would take many minutes under the race detector.
 	const simulationFiles = "simulation*_test.go"
 	all := []string{"./..."}
+	// Go's test cache ignores files outside a test's module. The nested modules read the manifests and the source code,
+	// so a cached result could be outdated.
+	uncached := []string{"-count=1"}
 	return []stage{
 		{name: "lint", description: "gofmt, vet, staticcheck, ESLint and tsc", needs: npm(), run: runLint},
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
 		{name: "compat", description: "the public interface of the latest release is intact", run: runCompatCheck},
 		{name: "unit", description: "unit tests, with the race detector for concurrent packages", tests: []goTest{
-			{packages: all, exceptFiles: simulationFiles, race: true}, {module: "tools", packages: all}, {module: "e2e", packages: all},
+			{packages: all, exceptFiles: simulationFiles, race: true},
+			{module: "tools", packages: all, flags: uncached}, {module: "e2e", packages: all, flags: uncached},
 		}},
 		{name: "mesh-simulation", description: "a mesh with random faults on a virtual clock", tests: []goTest{
 			{packages: all, onlyFiles: simulationFiles, flags: []string{"-timeout=3h"}},
 		}},
 		{name: "chart", description: "the chart, the manifests and the alerts", prepare: prepareChartTests, tests: []goTest{
-			{module: "deploy/test", packages: all},
+			{module: "deploy/test", packages: all, flags: uncached},
 		}},
 		{name: "ui", description: "kith ui in Chromium", needs: chromium(), prepare: prepareBrowserTests, tests: []goTest{
 			{tag: "browser", packages: []string{"./cmd/kith/ui"}, flags: []string{"-count=1"}},
