@@ -3,13 +3,13 @@
 //   - the loss of kube-proxy's rules;
 //   - uplinks that do not forward, addresses on pods' interfaces, and routes that do not fit an egress gateway.
 //
-// Input: the cluster's nodes, and this node's interfaces, listening sockets and firewall rules. Output: problems, each
-// with the command that allows the traffic.
+// Input: the cluster's nodes, and this node's interfaces, routes, listening sockets and firewall rules. Output: problems,
+// each with a remedy.
 //
 // Invariants:
 //   - No packet is sent, and no rule is changed. Package netwalk evaluates sample connections against the rules.
 //   - Every node's pod CIDRs are checked, so a rule that allows only some of them hides nothing.
-//   - A remedy names interfaces instead of addresses, so it also covers nodes that join later.
+//   - A remedy's command names interfaces instead of addresses, so it also covers nodes that join later.
 //
 // Out of scope: the WireGuard and gossip ports on the underlay, which the mesh probes; and rules that drop the traffic
 // of single pods or ports, which cni/firewall reports.
