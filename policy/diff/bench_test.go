@@ -69,3 +69,41 @@ func BenchmarkDiff(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkDiffWithLongCIDRList measures deleting one policy beside another that lists many CIDRs, such as those of a
+// country. The time should grow in proportion to the list.
+func BenchmarkDiffWithLongCIDRList(b *testing.B) {
+	for _, n := range []int{2_000, 20_000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			before, after := clustersWithCIDRList(n)
+			for b.Loop() {
+				Compare(before, after)
+			}
+		})
+	}
+}
+
+func TestCIDRsOfOneRuleShareAClass(t *testing.T) {
+	classes := func(n int) int {
+		d := newDiffer(clustersWithCIDRList(n))
+		d.collectNetworks()
+		return len(d.snapshots[0].classes)
+	}
+	if few, many := classes(2), classes(500); many != few {
+		t.Errorf("got %d classes of IPs for 500 CIDRs, want %d as for 2", many, few)
+	}
+}
+
+// clustersWithCIDRList returns a cluster with a rule for n CIDRs, before and after another policy is deleted.
+func clustersWithCIDRList(n int) (before, after policy.Cluster) {
+	rule := policy.Rule{AllPorts: true}
+	for i := range n {
+		rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{20, byte(i >> 7), byte(2 * i)}), 24)}})
+	}
+	before.Policies = []policy.Policy{
+		{Namespace: "edge", Name: "country", Subject: labels.Everything(), Ingress: &policy.Rules{rule}},
+		{Namespace: "edge", Name: "deny", Subject: labels.Everything(), Egress: &policy.Rules{}},
+	}
+	after.Policies = before.Policies[:1]
+	return before, after
+}

@@ -175,6 +175,9 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, direction 
 		return []region{fullRegion}
 	}
 	var networks, domains []span
+	if addresses := addressesOf(r); addresses != nil {
+		networks = indexSpansOfMatches(s.networks, func(e *End) bool { return addresses.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())].Unmap()) })
+	}
 	for _, peer := range r.Peers {
 		switch {
 		case len(peer.Domains) > 0:
@@ -185,8 +188,7 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, direction 
 			if direction == policy.Ingress {
 				out = append(out, s.apiServerRegion())
 			}
-		case peer.Block != nil:
-			networks = append(networks, indexSpansOfMatches(s.networks, func(e *End) bool { return peer.Block.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())]) })...)
+		case peer.Block != nil: // part of networks
 		case peer.Nodes != nil:
 			types := []span{singleValueSpan(peerOtherNode), singleValueSpan(peerLocalNode)}
 			if r.Action == policy.Deny {

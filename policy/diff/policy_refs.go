@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"go4.org/netipx"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
@@ -23,9 +24,11 @@ type policyRefs struct {
 }
 
 // scopedPeer is a rule's peer together with its policy's namespace, which is needed to evaluate Peer.OwnNamespace.
+// All CIDRs of one rule form a single scopedPeer, so that a list of thousands yields two classes of IPs.
 type scopedPeer struct {
 	policy.Peer
 	namespace string
+	addresses *netipx.IPSet // the IPs in the rule's CIDRs; if it is set, Peer is empty
 }
 
 func newPolicyRefs(policies []policy.Policy) policyRefs {
@@ -54,8 +57,14 @@ func newPolicyRefs(policies []policy.Policy) policyRefs {
 					}
 				}
 				for _, each := range r.Peers {
-					add(each.Pods)
-					t.peerIDs[d][i] = append(t.peerIDs[d][i], t.internPeer(scopedPeer{each, p.Namespace}, known))
+					if add(each.Pods); each.Block != nil {
+						t.blocks = append(t.blocks, *each.Block)
+					} else {
+						t.peerIDs[d][i] = append(t.peerIDs[d][i], t.internPeer(scopedPeer{Peer: each, namespace: p.Namespace}, known))
+					}
+				}
+				if addresses := addressesOf(r); addresses != nil {
+					t.peerIDs[d][i] = append(t.peerIDs[d][i], t.internPeer(scopedPeer{addresses: addresses}, known))
 				}
 			}
 		}
@@ -71,19 +80,38 @@ func (r *policyRefs) internPeer(p scopedPeer, known map[string]int32) int32 {
 	if p.OwnNamespace {
 		key = p.namespace + "/" + key
 	}
-	if p.Block != nil {
-		key = fmt.Sprint(p.Block.CIDR, p.Block.Except)
+	if p.addresses != nil {
+		key = fmt.Sprint(p.addresses.Ranges())
 	}
 	id, is := known[key]
 	if !is {
 		id = int32(len(r.peers))
 		r.peers = append(r.peers, p)
 		known[key] = id
-		if p.Block != nil {
-			r.blocks = append(r.blocks, *p.Block)
-		}
 	}
 	return id
+}
+
+// addressesOf returns the IPs that the CIDR peers of r match, or nil if it has no such peer.
+func addressesOf(r policy.Rule) *netipx.IPSet {
+	if !slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.Block != nil }) {
+		return nil
+	}
+	var all netipx.IPSetBuilder
+	for _, p := range r.Peers {
+		if p.Block == nil {
+			continue
+		}
+		var one netipx.IPSetBuilder
+		one.AddPrefix(p.Block.CIDR)
+		for _, except := range p.Block.Except {
+			one.RemovePrefix(except)
+		}
+		set, _ := one.IPSet() // the builder skips an invalid prefix, which contains no IP
+		all.AddSet(set)
+	}
+	set, _ := all.IPSet()
+	return set
 }
 
 // selectorKey returns a map key for s. A selector that matches nothing (such as nil) and the empty selector (which

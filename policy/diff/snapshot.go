@@ -102,8 +102,8 @@ func (sn *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
 	}
 	ports := sn.refs.namedPortsKey(p)
 	key.WriteString(ports)
-	for i, b := range sn.refs.blocks {
-		if b.Contains(a) {
+	for i, peer := range sn.refs.peers {
+		if peer.addresses != nil && peer.addresses.Contains(a) {
 			fmt.Fprintf(&key, " %d", i)
 		}
 	}
@@ -171,11 +171,11 @@ func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (bits uint8) {
 		if l.node != nil { // a node's traffic to a pod on another node has its mesh IP as the source
 			setBitIf(2, slices.ContainsFunc(l.node.Mesh, func(a netip.Addr) bool { return slices.Contains(sn.apiServerSources, a) }))
 		}
-	case p.Block != nil:
-		setBitIf(1, p.Block.Contains(l.address))
+	case p.addresses != nil:
+		setBitIf(1, p.addresses.Contains(l.address.Unmap()))
 		if l.node != nil {
-			setBitIf(2, p.Block.Contains(l.node.Behind(l.address, policy.Accept)))
-			setBitIf(4, p.Block.Contains(l.node.Behind(l.address, policy.Deny)))
+			setBitIf(2, p.addresses.Contains(l.node.Behind(l.address, policy.Accept)))
+			setBitIf(4, p.addresses.Contains(l.node.Behind(l.address, policy.Deny)))
 		}
 	case p.Nodes != nil:
 		setBitIf(1, l.node != nil && p.Nodes.Matches(labels.Set(l.node.Labels)))
