@@ -98,6 +98,9 @@ func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
 			t.Errorf("after the agent restart, %s: got reachable %t, want the opposite", to, !want)
 		}
 	}
+	t.Run("the next agent knows the name", func(t *testing.T) {
+		awaitRecordWithDomain(ctx, t, fmt.Sprintf("%s:8080", sharedCluster.OutsideAddresses()[0]))
+	})
 }
 
 // checkFlowRecordHasDomain checks that the flow record of an external connection has the name that the pod resolved,
@@ -116,10 +119,15 @@ addressType: IPv4
 ports: [{port: 8080}]
 endpoints: [{addresses: [%s]}]
 `, sharedCluster.OutsideAddresses()[0]))
+	awaitRecordWithDomain(ctx, t, "far.tiers.svc.cluster.local.:8080")
+}
+
+// awaitRecordWithDomain connects to target until a flow record has the name of the Service far.
+func awaitRecordWithDomain(ctx context.Context, t *testing.T, target string) {
 	program, all := sharedCluster.CLI.Path, ""
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(time.Second) {
 		// Ignore the result: DNS may not know the name yet, and the policy denies the connection.
-		_, _ = sharedCluster.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", "far.tiers.svc.cluster.local.:8080", "--timeout=1s")
+		_, _ = sharedCluster.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", target, "--timeout=1s")
 		flows := exec.CommandContext(ctx, program, "flows", "--last", "0", "-n", "tiers", "-o", "json", basics.RequestTimeout)
 		flows.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
 		out, err := flows.Output()

@@ -35,7 +35,6 @@ type podCache struct {
 	// number of IPs that were rejected or evicted because of a limit since the last warning
 	rejectedCount int
 	lastWarningAt time.Time
-	queriedNames  nameByAddr
 	recentAnswers recentAnswers
 }
 
@@ -43,7 +42,7 @@ type podCache struct {
 func newPodCache(now time.Time, namespace *namespaceCache, nodeCounts *entryCounts) *podCache {
 	return &podCache{
 		entries: map[ruleset.ElementChange]cacheEntry{}, namespace: namespace, nodeCounts: nodeCounts, nextExpiry: now.Add(maxTTL + ttlGrace),
-		queriedNames: nameByAddr{}, recentAnswers: recentAnswers{},
+		recentAnswers: recentAnswers{},
 	}
 }
 

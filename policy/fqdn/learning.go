@@ -81,8 +81,8 @@ func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []
 	}
 	now, batch := time.Now(), newWriteBatch()
 	cache := t.cacheOf(listener, now)
-	cache.queriedNames.record(records)
 	cache.recentAnswers.record(records, now)
+	t.markUnsaved()
 	// A response may have thousands of records, but has few names, so each name is compared with the domains only once.
 	byName, budget := map[policy.Domain]compile.Listener{}, maxElementsPerResponse
 	for _, one := range records {

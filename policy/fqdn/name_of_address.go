@@ -2,38 +2,14 @@ package fqdn
 
 import (
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/dns"
 )
 
-const (
-	// maxNamesPerPod limits the number of IP-to-name mappings stored for one pod. When the limit is reached, the map is
-	// cleared and refills from later DNS responses.
-	maxNamesPerPod = 128
-	// maxNameLength is the maximum length of a domain name.
-	maxNameLength = 253
-)
-
-// nameByAddr maps an IP to the domain name that a pod most recently resolved to that IP. The mapping only reflects what
-// the DNS server returned, and does not prove who owns the IP.
-type nameByAddr map[netip.Addr]string
-
-// record stores the queried name for each IP in a response. The records list the queried name before its CNAME targets,
-// so record iterates backward to make the queried name win.
-func (a nameByAddr) record(records []dns.Telling) {
-	for _, one := range slices.Backward(records) {
-		if _, known := a[one.Address]; !known && len(a) >= maxNamesPerPod {
-			clear(a)
-		}
-		if name := string(one.Name); isPlainHostname(name) {
-			a[one.Address] = name
-		}
-	}
-}
+// maxNameLength is the maximum length of a domain name.
+const maxNameLength = 253
 
 // isPlainHostname reports whether name is valid in a rule and safe to print to a terminal.
 func isPlainHostname(name string) bool {
@@ -42,15 +18,21 @@ func isPlainHostname(name string) bool {
 }
 
 // NameOf returns the domain name that a local pod most recently resolved to address. It returns "" if there is none, or
-// if the pod's DNS responses are not inspected.
-func (t *Tracker) NameOf(pod, address netip.Addr) string {
+// if the pod's DNS responses are not inspected. The name only reflects what the DNS server returned, and does not prove
+// who owns the IP.
+func (t *Tracker) NameOf(pod, address netip.Addr) (name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	listener, listens := t.monitoredPods[pod]
 	if cache := t.podCaches[listener.Interface]; listens && cache != nil {
-		return cache.queriedNames[address]
+		var latest time.Time
+		for answer, times := range cache.recentAnswers {
+			if answer.address == address && times.queriedAt.After(latest) {
+				name, latest = string(answer.name), times.queriedAt
+			}
+		}
 	}
-	return ""
+	return name
 }
 
 // AnswerExpired reports whether, at the given time, domain rules had stopped allowing new connections from a local pod
@@ -60,8 +42,8 @@ func (t *Tracker) AnswerExpired(pod netip.Addr, name string, address netip.Addr,
 	defer t.mu.Unlock()
 	listener, listens := t.monitoredPods[pod]
 	if cache := t.podCaches[listener.Interface]; listens && cache != nil {
-		expiry, known := cache.recentAnswers[resolvedName{policy.Domain(name), address}]
-		return known && at.After(expiry)
+		times, known := cache.recentAnswers[resolvedName{policy.Domain(name), address}]
+		return known && at.After(times.expiresAt)
 	}
 	return false
 }

@@ -42,8 +42,8 @@ func TestIPMapsToNameThatPodLastQueried(t *testing.T) {
 	for i := range 1000 {
 		l.handleResponse(t.Context(), pod, []dns.Telling{{Name: policy.Domain(fmt.Sprintf("n%d.example.org", i)), Address: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)})}})
 	}
-	if n := len(l.podCaches[""].queriedNames); n > maxNamesPerPod {
-		t.Errorf("stored names for %d IPs, want at most %d", n, maxNamesPerPod)
+	if n := len(l.podCaches[""].recentAnswers); n > maxRecentAnswers {
+		t.Errorf("stored names for %d IPs, want at most %d", n, maxRecentAnswers)
 	}
 	l.Listen(map[netip.Addr]compile.Listener{})
 	if got := l.NameOf(pod, address); got != "" {
@@ -66,5 +66,18 @@ func TestAnswerExpiresAfterTTLAndGracePeriod(t *testing.T) {
 	}
 	if l.AnswerExpired(pod, "www.example.org", address, late) {
 		t.Error("an unknown answer has expired")
+	}
+}
+
+func TestRotatingNameDoesNotDisplaceNameThatWasResolvedOnce(t *testing.T) {
+	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
+	l.Listen(dualStackMonitoredPod("example.com"))
+	pod, database := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
+	l.handleResponse(t.Context(), pod, []dns.Telling{{Name: "db.example.org", Address: database}})
+	for i := range 4 * maxRecentAnswers {
+		l.handleResponse(t.Context(), pod, []dns.Telling{{Name: "s3.example.org", Address: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)})}})
+	}
+	if got := l.NameOf(pod, database); got != "db.example.org" {
+		t.Errorf("NameOf = %q, want db.example.org", got)
 	}
 }

@@ -16,32 +16,55 @@ import (
 // maxRecentAnswers limits the answers that are stored for one pod, and the elements that replaying them adds.
 const maxRecentAnswers = 256
 
-// recentAnswers holds the expiry time of a pod's latest DNS answers, whether or not a rule names them. It keeps expired
-// answers too, because connections to their IPs may still be open.
-type recentAnswers map[resolvedName]time.Time
+// recentAnswers holds a pod's latest DNS answers, whether or not a rule names them. It keeps expired answers too,
+// because connections to their IPs may still be open.
+type recentAnswers map[resolvedName]answerTimes
 
 type resolvedName struct {
 	name    policy.Domain
 	address netip.Addr
 }
 
-// record stores the records of a response. If the store is full, it first drops the half that expires first.
+type answerTimes struct {
+	expiresAt time.Time
+	queriedAt time.Time // zero if the pod has only received the name as the target of a CNAME
+}
+
+// record stores the records of a response, which list the queried name before its CNAME targets.
 func (a recentAnswers) record(records []dns.Telling, now time.Time) {
+	named := map[netip.Addr]bool{}
 	for _, one := range records[:min(len(records), maxRecentAnswers/2)] {
 		key, until := resolvedName{one.Name, one.Address}, now.Add(lifetimeOf(one))
-		if _, known := a[key]; !known && len(a) >= maxRecentAnswers {
-			for _, old := range a.byExpiry()[:maxRecentAnswers/2] {
-				delete(a, old)
-			}
+		times, known := a[key]
+		if !known && len(a) >= maxRecentAnswers {
+			a.dropHalf()
 		}
-		if until.After(a[key]) {
-			a[key] = until
+		if until.After(times.expiresAt) {
+			times.expiresAt = until
 		}
+		if !named[one.Address] && isPlainHostname(string(one.Name)) {
+			named[one.Address], times.queriedAt = true, now
+		}
+		a[key] = times
+	}
+}
+
+// dropHalf deletes half of the answers, starting with the names that have the most IPs, and with those of their IPs
+// that expire first. A name whose IPs rotate therefore does not displace a database's name that was resolved once.
+func (a recentAnswers) dropHalf() {
+	answers, laterOfName, perName := a.byExpiry(), map[resolvedName]int{}, map[policy.Domain]int{}
+	for _, answer := range slices.Backward(answers) {
+		laterOfName[answer] = perName[answer.name]
+		perName[answer.name]++
+	}
+	slices.SortStableFunc(answers, func(x, y resolvedName) int { return laterOfName[y] - laterOfName[x] })
+	for _, answer := range answers[:len(answers)/2] {
+		delete(a, answer)
 	}
 }
 
 func (a recentAnswers) byExpiry() []resolvedName {
-	return slices.SortedFunc(maps.Keys(a), func(x, y resolvedName) int { return a[x].Compare(a[y]) })
+	return slices.SortedFunc(maps.Keys(a), func(x, y resolvedName) int { return a[x].expiresAt.Compare(a[y].expiresAt) })
 }
 
 // replayAnswers applies the recent answers of each pod to the domains that its rules have gained compared with the
@@ -50,9 +73,16 @@ func (a recentAnswers) byExpiry() []resolvedName {
 func (t *Tracker) replayAnswers(before map[netip.Addr]compile.Listener) {
 	now, batch := time.Now(), newWriteBatch()
 	for address, listener := range t.monitoredPods {
-		if cache := t.podCaches[listener.Interface]; cache != nil && address == listener.Addresses[0] {
-			listener.Domains = without(listener.Domains, before[address].Domains)
-			listener.NamespaceDomains = without(listener.NamespaceDomains, before[address].NamespaceDomains)
+		if slices.Index(listener.Addresses, address) != 0 { // a dual-stack pod has two entries
+			continue
+		}
+		was := before[address]
+		if saved, found := t.takeSavedPod(listener, now); found {
+			was = saved
+		}
+		if cache := t.podCaches[listener.Interface]; cache != nil {
+			listener.Domains = without(listener.Domains, was.Domains)
+			listener.NamespaceDomains = without(listener.NamespaceDomains, was.NamespaceDomains)
 			t.replayPod(batch, cache, listener, now)
 		}
 	}
@@ -69,7 +99,7 @@ func (t *Tracker) replayPod(batch writeBatch, cache *podCache, gained compile.Li
 	}
 	budget := maxRecentAnswers
 	for _, answer := range slices.Backward(cache.recentAnswers.byExpiry()) {
-		remaining := cache.recentAnswers[answer].Sub(now)
+		remaining := cache.recentAnswers[answer].expiresAt.Sub(now)
 		for _, e := range gained.Lessons(answer.name, answer.address) {
 			if budget--; budget < 0 {
 				return

@@ -39,7 +39,7 @@ func TestEarlierAnswersApplyToNewDomains(t *testing.T) {
 			t.Errorf("timeouts by set (-want +got)\n%s", d)
 		}
 		resolveMany(t, l, podIP(0), manyRecords(0, 4*maxRecentAnswers))
-		if answers := l.podCaches["kith0"].recentAnswers; len(answers) > maxRecentAnswers || answers[resolvedName{"other.example", address}].IsZero() {
+		if answers := l.podCaches["kith0"].recentAnswers; len(answers) > maxRecentAnswers || answers[resolvedName{"other.example", address}].expiresAt.IsZero() {
 			t.Errorf("got %d answers after a flood, want at most %d with the longest-lived one", len(answers), maxRecentAnswers)
 		}
 	})

@@ -8,6 +8,7 @@
 //   - If the tap delays a response for inspection, the response's IPs are in the kernel before the pod receives it.
 //   - An IP stays allowed until the longest-lived record for it expires.
 //   - One pod's responses cannot crowd out those of other pods, nor one namespace's those of other namespaces.
+//   - With KeepAnswers, the next agent knows the pods' recent answers.
 //   - A new pod inherits nothing from a previous pod with the same IP.
 //
 // Out of scope: intercepting and parsing responses (policy/dns/tap, policy/dns), and the rules that use the sets
@@ -56,9 +57,11 @@ type Tracker struct {
 	sets                 SetWriter
 	openTap              OpenTap
 	uninspectedResponses *missedResponses
-	trimNeeded           task.Signal // signals Run that a count in newIPsBySet has reached trimInterval
-	tapNeeded            task.Signal // signals Run that a tap may need to be opened
-	podAdded             task.Signal // signaled when a pod becomes monitored
+	trimNeeded           task.Signal        // signals Run that a count in newIPsBySet has reached trimInterval
+	tapNeeded            task.Signal        // signals Run that a tap may need to be opened
+	podAdded             task.Signal        // signaled when a pod becomes monitored
+	saveNeeded           task.Signal        // signals Run that unsaved has become true
+	save                 func([]byte) error // nil unless KeepAnswers was called
 
 	mu              sync.Mutex
 	monitoredPods   map[netip.Addr]compile.Listener
@@ -69,7 +72,9 @@ type Tracker struct {
 	podCaches       map[string]*podCache // keyed by the pod's host interface
 	newIPsBySet     map[string]int       // IPs learned since each shared set of open connections was last trimmed
 	namespaceCaches map[string]*namespaceCache
-	counts          entryCounts // of all pods
+	counts          entryCounts         // of all pods
+	savedPods       map[string]savedPod // from the previous agent, for pods that are not monitored yet; keyed by interface
+	unsaved         bool                // the answers or the monitored pods have changed since they were saved
 }
 
 // New returns a Tracker. It trusts every DNS server until SetServers is called.
@@ -97,6 +102,7 @@ func (t *Tracker) Listen(pods map[netip.Addr]compile.Listener) {
 	t.forget(removed)
 	t.monitoredPods = pods
 	t.replayAnswers(before)
+	t.markUnsaved()
 	t.syncTap()
 	for a := range pods {
 		if _, monitored := before[a]; !monitored {
@@ -179,10 +185,14 @@ func (t *Tracker) applyFilter(dnsTap DNSTap) error {
 // the IPs that they have already resolved, but no new IPs.
 func (t *Tracker) Run(ctx context.Context) error {
 	tapNeeded := t.tapNeeded.Subscribe()
-	var trimmer sync.WaitGroup
-	defer trimmer.Wait()
+	var helpers sync.WaitGroup
+	if t.save != nil {
+		defer t.saveAnswers() // runs last, when the tap has stopped
+		helpers.Go(func() { t.saveWhenNeeded(ctx) })
+	}
+	defer helpers.Wait()
 	if reader, ok := t.sets.(SetReader); ok {
-		trimmer.Go(func() { t.trimWhenNeeded(ctx, reader) })
+		helpers.Go(func() { t.trimWhenNeeded(ctx, reader) })
 	}
 	for {
 		select {

@@ -23,8 +23,6 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 	"github.com/kithnet/kith/policy/conntrack/limiter"
-	"github.com/kithnet/kith/policy/dns"
-	"github.com/kithnet/kith/policy/dns/tap"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/fqdn"
 	policykube "github.com/kithnet/kith/policy/kube"
@@ -131,14 +129,7 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 func (pc *policyComponent) wire(deps policyDeps) {
 	pc.policyDeps = deps
 	pc.probeSockets.Announce = func(notice []byte) { pc.sendToAllNodes(peermessage.ProbeSocket.Encode(notice)) }
-	pc.fqdnTracker = fqdn.New(pc.log, fqdn.SetReader(pc.table.SetWriter()), func(onResponse dns.Hear, onMissed func(dns.Unheard)) (fqdn.DNSTap, error) {
-		t, err := tap.Open(pc.log, onResponse, onMissed)
-		if err != nil {
-			return nil, err
-		}
-		t.Ignore(pc.probeSockets.AwaitsResponse) // a lookup of `kith why` must not allow IPs for the pod
-		return t, nil
-	})
+	pc.fqdnTracker = pc.newFQDNTracker()
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
 		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker,
 		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(),

@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/internal/atomicfile"
 	"github.com/kithnet/kith/overlay/wireguard"
+	"github.com/kithnet/kith/policy/fqdn"
 )
 
 // The cleanup deletes single files that it recognizes, and never a directory's whole content. Any directory may be
@@ -132,7 +133,8 @@ func runSubdirectories() []string {
 	return []string{cni.PendingDir, "unsaved-del", "wireguard/handover", "wireguard"}
 }
 
-func findRunFiles(dir string) (paths []string) {
+func findRunFiles(dir string) []string {
+	paths := findByName(dir, fqdn.AnswersFile)
 	if socket := filepath.Join(dir, socketName); hasFileType(socket, fs.ModeSocket) {
 		paths = append(paths, socket)
 	}

@@ -77,7 +77,7 @@ func TestCleanupRemovesOnlyKithsFilesFromRecordedDirectories(t *testing.T) {
 			"/opt/cni/bin/kith-cni": "", "/old/bin/kith-portmap": "", "/old/bin/loopback": "an older loopback", "/var/lib/kith/signing.key": "truncated",
 			"/data/wireguard.keys.damaged": "3", "/data/ipam/addresses.damaged": "", installrecord.Dir + "/record.damaged": "",
 			snap + "1/net.d/05-kith.conflist": "{}", snap + "2/net.d/05-kith.conflist": `{"plugins": [{"type": "kith-cni", "socket": "/run/shared/agent.sock"}]}`,
-			"/run/shared/wireguard/handover/kith0.lock": "", "/run/shared/pending-del/" + strings.Repeat("a", 64) + ".json": "{}",
+			"/run/shared/kith-dns-answers.json": "{}", "/run/shared/wireguard/handover/kith0.lock": "", "/run/shared/pending-del/" + strings.Repeat("a", 64) + ".json": "{}",
 		}
 		for _, name := range foreign {
 			files[name] = strings.Repeat("A", 43) + "=\n" // the format of Kith's signing key
