@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -14,6 +16,7 @@ import (
 type backlog struct {
 	verdict        flow.Verdict
 	maxPending     int
+	burst          *rate.Limiter         // admits events beyond maxPending; may be nil
 	pending        []flow.Sight          // queued events, without duplicates
 	occurrences    map[flow.Sight]uint64 // number of occurrences of each pending event, by dedupKey
 	countBySource  map[netip.Addr]int    // length of pending, by source IP
@@ -45,7 +48,7 @@ func (b *backlog) add(s flow.Sight) {
 	switch _, isPending := b.occurrences[k]; {
 	case isPending:
 		b.occurrences[k]++
-	case len(b.pending) == b.maxPending && !b.makeRoomFor(s.Source.Addr()):
+	case len(b.pending) >= b.maxPending && (b.burst == nil || !b.burst.AllowN(s.At, 1)) && !b.makeRoomFor(s.Source.Addr()):
 		b.lostByCause[causeRateLimit]++
 	default:
 		b.pending = append(b.pending, s)

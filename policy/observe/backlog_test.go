@@ -42,3 +42,27 @@ func TestFloodDoesNotHideAnotherClientsDenial(t *testing.T) {
 		}
 	})
 }
+
+func TestBurstOfAllowedFlowsIsKeptButFloodIsLimited(t *testing.T) {
+	b, start := New(Options{Memory: 16 << 20}).allowed, time.Now()
+	lostOf := func(n int, at time.Time) uint64 {
+		before := b.lostByCause[causeRateLimit]
+		for i := range n {
+			s := deniedPacket(flow.Egress, "10.244.2.7:4000", fmt.Sprintf("198.18.%d.%d:443", i>>8, i&255))
+			s.At = at
+			b.add(s)
+		}
+		lost := b.lostByCause[causeRateLimit] - before
+		b.takeBatch()
+		return lost
+	}
+	if lost := lostOf(5000, start); lost != 0 {
+		t.Errorf("lost %d flows of a burst, want none", lost)
+	}
+	if lost := lostOf(5000, start.Add(batchInterval)); lost < 4000 {
+		t.Errorf("lost %d of 5,000 further flows, want most", lost)
+	}
+	if lost := lostOf(5000, start.Add(2*burstRecovery)); lost != 0 {
+		t.Errorf("lost %d flows of a later burst, want none", lost)
+	}
+}

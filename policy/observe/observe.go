@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/egress"
@@ -41,6 +42,9 @@ const (
 	batchInterval      = 200 * time.Millisecond
 	maxDeniedPerBatch  = 100
 	maxAllowedPerBatch = 200
+	// maxAllowedBurst is the number of further distinct allowed flows that batches may have within burstRecovery.
+	maxAllowedBurst = 5000
+	burstRecovery   = time.Minute
 	// maxPendingConnectionEnds limits the conntrack destroy events that are queued for one batch.
 	maxPendingConnectionEnds = 1 << 14
 )
@@ -125,6 +129,7 @@ func New(o Options) *Observer {
 		out.remoteDenied = newBacklog(flow.Denied, 0, remoteDenialBytes)
 	}
 	out.denied, out.allowed = newBacklog(flow.Denied, maxDeniedPerBatch, denied), newBacklog(flow.Allowed, maxAllowedPerBatch, o.Memory/2)
+	out.allowed.burst = rate.NewLimiter(rate.Every(burstRecovery/maxAllowedBurst), maxAllowedBurst)
 	return out
 }
 
@@ -276,13 +281,13 @@ func (o *Observer) enqueueDenied(all []flow.Sight, lost uint64) {
 	o.eventsQueued.Notify()
 }
 
-// enqueueConntrackEvents queues conntrack events, once for each endpoint that is a local pod. It skips traffic between
-// the node and its pods, which is mostly kubelet probes and is always allowed by NetworkPolicies.
+// enqueueConntrackEvents queues conntrack events, once for each endpoint that is a local pod. It skips connections from
+// the node to its pods, which are mostly kubelet probes and are always allowed.
 func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range all {
-		if slices.Contains(o.nodeIPs, e.Source.Addr()) || slices.Contains(o.nodeIPs, e.Destination.Addr()) || o.isLookup(e.Connection) {
+		if slices.Contains(o.nodeIPs, e.Source.Addr()) || o.isLookup(e.Connection) {
 			continue
 		}
 		for _, end := range []struct {
@@ -290,7 +295,7 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 			netip.AddrPort
 		}{{flow.Egress, e.Source}, {flow.Ingress, e.Destination}} {
 			switch {
-			case !slices.ContainsFunc(o.podCIDRs, func(p netip.Prefix) bool { return p.Contains(end.Addr()) }):
+			case !isLocalPodIP(end.Addr(), o.podCIDRs, o.nodeIPs):
 			case e.Ending != nil:
 				o.allowed.addConnectionEnd(end.End, e)
 			default:
@@ -308,6 +313,11 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lostByCause) > 0 {
 		o.eventsQueued.Notify()
 	}
+}
+
+// isLocalPodIP reports whether a is in the node's pod CIDRs, and is not the node's own mesh IP.
+func isLocalPodIP(a netip.Addr, podCIDRs []netip.Prefix, nodeIPs []netip.Addr) bool {
+	return slices.ContainsFunc(podCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) && !slices.Contains(nodeIPs, a)
 }
 
 // recordLoop processes queued events in batches until ctx is canceled.
@@ -336,26 +346,26 @@ func (o *Observer) recordLoop(ctx context.Context) {
 func (o *Observer) processBatch(ctx context.Context) (more bool) {
 	backlogs := o.backlogs()
 	batches, parts := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
-	eventCount, gateways := 0, map[[2]netip.Addr]egress.Object{}
+	gateways := map[[2]netip.Addr]egress.Object{}
 	o.mu.Lock()
 	for i, b := range backlogs {
 		batches[i] = b.takeBatch()
-		eventCount += len(batches[i].events)
 	}
 	o.mu.Unlock()
-	if eventCount > 0 {
-		err := o.Ask(ctx, func(c *compile.Compiler) {
-			for i, t := range batches {
-				for _, s := range t.events {
+	for i, t := range batches {
+		// Query in parts, so that a burst does not keep the compiler from applying changes.
+		for events := range slices.Chunk(t.events, maxAllowedPerBatch) {
+			err := o.Ask(ctx, func(c *compile.Compiler) {
+				for _, s := range events {
 					parts[i] = append(parts[i], c.Part(s.Source.Addr(), s.Destination.Addr()))
 					if object, selected := c.EgressObjectFor(s.Source.Addr(), s.Destination.Addr()); selected {
 						gateways[[2]netip.Addr{s.Source.Addr(), s.Destination.Addr()}] = object
 					}
 				}
+			})
+			if err != nil {
+				return false // the agent is shutting down
 			}
-		})
-		if err != nil {
-			return false // the agent is shutting down
 		}
 	}
 	if o.recordRemoteDenials(ctx) != nil {

@@ -240,7 +240,7 @@ func TestSlowReaderIsNotifiedOfMissedRecords(t *testing.T) {
 }
 
 // TestAllowedConnectionIsRecordedWithRuleAndStats checks the allowing rule and the final statistics of a connection,
-// and that traffic between the node and its pods is not recorded.
+// and that connections from the node to its pods are not recorded.
 func TestAllowedConnectionIsRecordedWithRuleAndStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newShopCompiler()

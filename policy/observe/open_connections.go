@@ -136,11 +136,11 @@ func (o *Observer) newOpenScan() *openScan {
 }
 
 func (s *openScan) add(c flow.Tracked) {
-	if !c.Open || s.isLookup(c.Connection) || slices.Contains(s.nodeIPs, c.Source.Addr()) || slices.Contains(s.nodeIPs, c.Destination.Addr()) {
+	if !c.Open || s.isLookup(c.Connection) || slices.Contains(s.nodeIPs, c.Source.Addr()) {
 		return
 	}
 	for direction, ip := range map[flow.End]netip.Addr{flow.Egress: c.Source.Addr(), flow.Ingress: c.Destination.Addr()} {
-		if !slices.ContainsFunc(s.podCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) }) {
+		if !isLocalPodIP(ip, s.podCIDRs, s.nodeIPs) {
 			continue
 		}
 		key := dedupKey(flow.Sight{End: direction, Connection: c.Connection})

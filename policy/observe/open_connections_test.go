@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -79,4 +80,19 @@ func TestScanSummarizesExternalClientsButListsAllPods(t *testing.T) {
 	if err != nil || pods != 1 || external != maxExternalClients {
 		t.Errorf("got %d pods, %d external clients and the error %v", pods, external, err)
 	}
+}
+
+// TestConnectionsToOwnNodeAreRecorded covers a client of an API server on its own node, which needs a rule as soon as
+// it moves to another node.
+func TestConnectionsToOwnNodeAreRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newObserverWithTable(openConnection("10.244.1.5:4000", "172.18.0.1:6443"))
+		go func() { _ = o.Run(t.Context()) }()
+		o.enqueueConntrackEvents([]flow.Event{{At: time.Now(), Connection: openConnection("10.244.1.5:4001", "172.18.0.1:9100").Connection}}, 0)
+		time.Sleep(time.Second)
+		got := readRecordsAsText(t, o, flow.Query{})
+		if strings.Count(got, "allowed at egress") != 2 || !strings.Contains(got, ":6443") || !strings.Contains(got, ":9100") {
+			t.Errorf("got\n%s\nwant the open and the new connection", got)
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/time/rate"
 
 	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/flow"
@@ -34,13 +35,17 @@ const (
 	// A batch at or below the threshold ends sampling.
 	samplingThreshold = 100
 	samplingPause     = 200 * time.Millisecond
+	// maxBurst is the number of connections in larger batches that are reported in full before sampling starts. It
+	// covers 5,000 requests that each look up a name in both IP families. The allowance recovers in burstRecovery.
+	maxBurst      = 16000
+	burstRecovery = time.Minute
 )
 
 // Connections calls take with batches of conntrack events for new and ended connections, until ctx is canceled or
 // reading fails. take must not retain the slice.
 //
 // take's missed argument counts how often events may have been lost since the previous call, not how many were lost.
-// Events are lost when the socket buffer overflows. They are also lost at high connection rates, when Connections only
+// Events are lost when the socket buffer overflows. They are also lost at lasting high connection rates, when Connections only
 // samples events to save CPU: it then unsubscribes briefly before each batch, and does not report ended connections.
 func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
 	s, err := openEventSocket()
@@ -50,7 +55,8 @@ func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)
 	defer s.close()
 	defer context.AfterFunc(ctx, s.waiter.interrupt)()
 	var all []flow.Event
-	for next := allGroups; ; next = groupsForNextBatch(all) {
+	burst := rate.NewLimiter(rate.Every(burstRecovery/maxBurst), maxBurst)
+	for next := allGroups; ; next = groupsForNextBatch(next, all, burst) {
 		var missed uint64
 		all, missed, err = s.readBatch(ctx, next, all[:0])
 		if ctx.Err() != nil {
@@ -72,16 +78,17 @@ const (
 	allGroups                = samplingGroups | 1<<(groupConntrackDestroy-1)
 )
 
-// groupsForNextBatch returns the multicast groups to subscribe to after the batch all. It returns samplingGroups if the
-// batch has more than samplingThreshold new connections.
-func groupsForNextBatch(all []flow.Event) groupMask {
+// groupsForNextBatch returns the multicast groups to subscribe to after the batch all, which was read from the groups
+// in current. A batch with more than samplingThreshold new connections continues sampling, or starts it if the batch
+// exceeds what remains of burst.
+func groupsForNextBatch(current groupMask, all []flow.Event, burst *rate.Limiter) groupMask {
 	started := 0
 	for _, e := range all {
 		if e.Ending == nil {
 			started++
 		}
 	}
-	if started > samplingThreshold {
+	if started > samplingThreshold && (current == samplingGroups || !burst.AllowN(time.Now(), started)) {
 		return samplingGroups
 	}
 	return allGroups

@@ -17,9 +17,9 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestConnectionBurstIsSampledThenFullReportingResumes checks that only a sample of a burst of connections is reported,
-// along with gaps. Before and after the burst, start and end events must arrive as usual.
-func TestConnectionBurstIsSampledThenFullReportingResumes(t *testing.T) {
+// TestOnlyLastingFloodOfConnectionsIsSampled checks that a burst of connections is reported in full, and a lasting flood
+// only as a sample with gaps. Before and after the flood, start and end events must arrive as usual.
+func TestOnlyLastingFloodOfConnectionsIsSampled(t *testing.T) {
 	ns := newConntrackNamespace(t)
 	var started, ended, gaps atomic.Int64
 	ctx, cancel := context.WithCancel(t.Context())
@@ -54,17 +54,27 @@ func TestConnectionBurstIsSampledThenFullReportingResumes(t *testing.T) {
 	if gaps.Load() > 0 {
 		t.Error("got gaps at a low connection rate, want none")
 	}
+	// Flush after each part of the burst, because a source port that is used again creates no conntrack entry.
+	for range 10 {
+		connects(500)
+		flush()
+	}
+	kithtest.Eventually(t, "most events of the burst are received", func() bool { return started.Load() > 4500 || gaps.Load() > 0 })
+	if gaps.Load() > 0 {
+		t.Error("got gaps for a burst of 5,000 connections, want none")
+	}
 	made, before := int64(0), started.Load()
-	kithtest.Eventually(t, "a burst causes sampling gaps", func() bool {
+	kithtest.Eventually(t, "a flood causes sampling gaps", func() bool {
+		flush()
 		connects(20 * samplingThreshold)
 		made += 20 * samplingThreshold
 		return gaps.Load() > 3
 	})
 	if received := started.Load() - before; received < samplingThreshold || received > made-samplingThreshold {
-		t.Errorf("got %d events for a burst of %d connections, want a sample", received, made)
+		t.Errorf("got %d events for a flood of %d connections, want a sample", received, made)
 	}
 	flush()
-	kithtest.Eventually(t, "an end event is received after the burst", func() bool {
+	kithtest.Eventually(t, "an end event is received after the flood", func() bool {
 		was := ended.Load()
 		connects(1)
 		flush()
