@@ -1,7 +1,6 @@
 package nodefirewall
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 
@@ -123,9 +122,7 @@ func (b tableBuilder) portIn(field ruleset.Field, ports []PortRange) (m match) {
 
 // mergePorts sorts ranges, and joins those that overlap or are adjacent.
 func mergePorts(ports []PortRange) (merged []PortRange) {
-	for _, r := range slices.SortedFunc(slices.Values(ports), func(a, b PortRange) int {
-		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.First, b.First))
-	}) {
+	for _, r := range slices.SortedFunc(slices.Values(ports), compareStarts) {
 		if i := len(merged) - 1; i >= 0 && merged[i].Protocol == r.Protocol && int(r.First) <= int(merged[i].Last)+1 {
 			merged[i].Last = max(merged[i].Last, r.Last)
 		} else {

@@ -1,14 +1,11 @@
 package nodefirewall
 
 import (
-	"maps"
-	"math"
 	"net/netip"
+	"reflect"
 	"slices"
-	"strings"
 	"time"
 
-	"go4.org/netipx"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
@@ -16,148 +13,158 @@ import (
 
 // Change is a set of connections whose verdict differs between two versions of the objects.
 type Change struct {
-	Nodes   string // describes the nodes by their labels
-	Allowed bool   // the new verdict
+	Nodes   NodeSet
+	Allowed bool // the new verdict
 	From    []netip.Prefix
 	// Ports are the affected ports. A range with the protocol 0 represents all protocols without ports.
 	Ports []PortRange
 	// OnlyToPods limits Ports, which are management ports, to connections that the node forwards to a pod.
-	OnlyToPods    bool
-	Before, After []string // the objects that select the nodes
+	OnlyToPods bool
+	// Before and After name the objects that select all of Nodes. The last item may list alternatives.
+	Before, After []string
 }
-
-// maxLabelSets limits the combinations of Node labels that Compare examines.
-const maxLabelSets = 1 << 14
 
 // Compare returns the changes for every node that could exist. It ignores the protocols and ports that are always open.
 // It returns false if the selectors are too complex.
 func Compare(before, after []Object, n Network, now time.Time) (changes []Change, complete bool) {
-	all := slices.Concat(before, after)
-	labelSets, complete := distinctLabelSets(all)
-	filterFor := func(objects []Object, nodeLabels labels.Set) Filter {
-		return Enforced(Select(objects, nodeLabels), n, now)
+	c := comparison{network: n, now: now}
+	for v, objects := range [][]Object{before, after} {
+		c.versions[v] = slices.DeleteFunc(slices.Clone(objects), func(o Object) bool { return !o.EnforcedAt(now) })
 	}
-	seen := map[string]bool{}
-	for _, nodeLabels := range labelSets {
-		if nodes := describeNodes(all, nodeLabels); !seen[nodes] {
-			seen[nodes] = true
-			changes = append(changes, compareFilters(nodes, filterFor(before, nodeLabels), filterFor(after, nodeLabels))...)
-		}
+	c.search = newLabelSearch(slices.Concat(c.versions[:]...))
+	c.classifyObjects()
+	changes = c.changesWithin(nil)
+	if c.search.overStepLimit() {
+		return nil, false
 	}
-	return changes, complete
+	return changes, true
 }
 
-// distinctLabelSets returns each combination of labels that the selectors can distinguish.
-func distinctLabelSets(all []Object) (sets []labels.Set, complete bool) {
-	const otherValue = "?" // not a valid label value, so no selector lists it
-	values := map[string][]string{}
-	for _, o := range all {
-		requirements, _ := o.Selector.Requirements()
-		for _, r := range requirements {
-			values[r.Key()] = sortedSet(slices.Concat(values[r.Key()], r.ValuesUnsorted(), []string{otherValue}))
-		}
-	}
-	sets = []labels.Set{{}}
-	for _, key := range slices.Sorted(maps.Keys(values)) {
-		if len(sets)*(len(values[key])+1) > maxLabelSets {
-			return sets, false
-		}
-		for _, without := range sets {
-			for _, value := range values[key] {
-				sets = append(sets, labels.Merge(without, labels.Set{key: value}))
+// comparison divides all possible nodes by one criterion after the other, and compares the filters of each part.
+type comparison struct {
+	versions [2][]Object // only the enforced objects
+	network  Network
+	now      time.Time
+	search   *labelSearch
+
+	// Each criterion is a list of selectors, of which one must match. The first changedCriteria belong to the objects
+	// that differ between the versions.
+	criteria        [][]labels.Selector
+	changedCriteria int
+	changesAllNodes bool // a changed object has an empty selector
+	// unrelated are the unchanged objects that share no port with a changed one. They matter only because a node
+	// without any object is open, so they form a single criterion.
+	unrelated []Object
+}
+
+// classifyObjects sets the criteria.
+func (c *comparison) classifyObjects() {
+	var changed, unchanged []Object
+	for v, objects := range c.versions {
+		for _, o := range objects {
+			if !slices.ContainsFunc(c.versions[1-v], func(other Object) bool { return reflect.DeepEqual(o, other) }) {
+				changed = append(changed, o)
+			} else if v == 0 {
+				unchanged = append(unchanged, o)
 			}
 		}
 	}
-	return sets, true
+	for _, o := range changed {
+		c.addCriterion(o.Selector)
+		c.changesAllNodes = c.changesAllNodes || o.Selector.Empty()
+	}
+	c.changedCriteria = len(c.criteria)
+	changedPorts := c.portsDecidedBy(changed...)
+	var anyUnrelated []labels.Selector
+	for _, o := range unchanged {
+		if o.Selector.Empty() || overlap(changedPorts, c.portsDecidedBy(o)) {
+			c.addCriterion(o.Selector)
+		} else {
+			c.unrelated, anyUnrelated = append(c.unrelated, o), append(anyUnrelated, o.Selector)
+		}
+	}
+	if len(anyUnrelated) > 0 {
+		c.criteria = append(c.criteria, anyUnrelated)
+	}
 }
 
-// describeNodes describes the nodes that match the same selectors as nodeLabels.
-func describeNodes(all []Object, nodeLabels labels.Set) string {
-	var matching, others []string
-	for _, o := range all {
-		if !o.Selector.Matches(nodeLabels) {
-			others = append(others, o.Selector.String())
-		} else if !o.Selector.Empty() {
-			matching = append(matching, o.Selector.String())
-		}
+func (c *comparison) addCriterion(s labels.Selector) {
+	if !s.Empty() && !slices.ContainsFunc(c.criteria, func(known []labels.Selector) bool { return known[0].String() == s.String() }) {
+		c.criteria = append(c.criteria, []labels.Selector{s})
 	}
-	text := "all nodes"
-	if len(matching) > 0 {
-		text = "nodes with " + strings.Join(sortedSet(matching), " and ")
-	}
-	if len(others) > 0 {
-		text += " except those with " + strings.Join(sortedSet(others), " or ")
-	}
-	return text
 }
 
-func compareFilters(nodes string, before, after Filter) (changes []Change) {
-	// The differences are cached by the rules that match. Many port ranges have the same sources, and a list of sources
-	// may be long.
-	cache := map[[2]string][2][]netip.Prefix{}
-	lostAndGained := func(s service) [2][]netip.Prefix {
-		key := [2]string{before.matchingRules(s), after.matchingRules(s)}
-		if _, known := cache[key]; !known {
-			was, is := ipSet(before.allowedSources(s)), ipSet(after.allowedSources(s))
-			cache[key] = [2][]netip.Prefix{subtract(was, is), subtract(is, was)}
-		}
-		return cache[key]
-	}
-	add := func(c Change, ports PortRange) {
-		i := slices.IndexFunc(changes, func(known Change) bool {
-			return known.Allowed == c.Allowed && known.OnlyToPods == c.OnlyToPods && slices.Equal(known.From, c.From)
-		})
-		if i >= 0 {
-			changes[i].Ports = mergePorts(append(changes[i].Ports, ports))
-		} else if len(c.From) > 0 {
-			c.Nodes, c.Ports = nodes, []PortRange{ports}
-			c.Before, c.After = Names(before.Objects), Names(after.Objects)
-			changes = append(changes, c)
-		}
-	}
-	for _, ports := range uniformPortRanges(before, after) {
-		toNode, toPods := lostAndGained(service{ports.Protocol, ports.First, false}), lostAndGained(service{ports.Protocol, ports.First, true})
-		for i, allowed := range []bool{false, true} {
-			add(Change{Allowed: allowed, From: toNode[i]}, ports)
-			if !slices.Equal(toNode[i], toPods[i]) {
-				add(Change{Allowed: allowed, From: toPods[i], OnlyToPods: true}, ports)
+// portsDecidedBy returns the sorted ports whose verdict the objects can alter on a node that another object selects.
+func (c *comparison) portsDecidedBy(objects ...Object) (ports []PortRange) {
+	for _, o := range objects {
+		for _, r := range o.Rules {
+			if ports = append(ports, r.Ports...); r.Ports == nil {
+				return uniformPortRanges()
 			}
 		}
+		if o.Management.Requested || len(o.Management.Ports) > 0 {
+			all := Filter{Network: c.network, Objects: slices.Concat(c.versions[:]...)}
+			ports = append(ports, singlePorts(identity.TCP, all.ManagementPorts())...)
+		}
+	}
+	return mergePorts(ports)
+}
+
+// changesWithin returns the changes for the nodes that meet the conditions in path, which decides the first criteria.
+// The result's node sets omit those conditions, and every criterion that makes no difference.
+func (c *comparison) changesWithin(path NodeSet) []Change {
+	if len(path) == c.changedCriteria && !c.changesAllNodes && !slices.ContainsFunc(path, func(cond nodeCondition) bool { return cond.matches }) {
+		return nil
+	}
+	if len(path) == len(c.criteria) {
+		return c.changesOf(c.search.example(path))
+	}
+	with, without := nodeCondition{c.criteria[len(path)], true}, nodeCondition{c.criteria[len(path)], false}
+	pathWith, pathWithout := append(slices.Clip(path), with), append(slices.Clip(path), without)
+	switch canMatch, canFail := c.search.example(pathWith) != nil, c.search.example(pathWithout) != nil; {
+	case c.search.overStepLimit():
+		return nil
+	case !canMatch:
+		return c.changesWithin(pathWithout)
+	case !canFail:
+		return c.changesWithin(pathWith)
+	}
+	matching, others := c.changesWithin(pathWith), c.changesWithin(pathWithout)
+	if slices.EqualFunc(matching, others, hasSameEffect) {
+		return others
+	}
+	return slices.Concat(restrict(matching, with), restrict(others, without))
+}
+
+func hasSameEffect(a, b Change) bool {
+	return a.Allowed == b.Allowed && a.OnlyToPods == b.OnlyToPods && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.From, b.From) && a.Nodes.String() == b.Nodes.String()
+}
+
+// restrict adds a condition to the changes' node sets, in place.
+func restrict(changes []Change, condition nodeCondition) []Change {
+	for i := range changes {
+		changes[i].Nodes = slices.Concat(NodeSet{condition}, changes[i].Nodes)
 	}
 	return changes
 }
 
-// uniformPortRanges divides all ports into ranges within which no filter makes a distinction.
-func uniformPortRanges(filters ...Filter) []PortRange {
-	var mentioned []PortRange
-	for _, f := range filters {
-		mentioned = append(mentioned, singlePorts(identity.TCP, f.ManagementPorts())...)
-		for _, o := range f.Objects {
-			for _, r := range o.Rules {
-				mentioned = append(mentioned, r.Ports...)
-			}
-		}
+// changesOf returns the changes for a node with the given labels.
+func (c *comparison) changesOf(nodeLabels labels.Set) []Change {
+	before, after := Enforced(Select(c.versions[0], nodeLabels), c.network, c.now), Enforced(Select(c.versions[1], nodeLabels), c.network, c.now)
+	changes := compareFilters(before, after)
+	for i := range changes {
+		changes[i].Before, changes[i].After = c.names(before.Objects), c.names(after.Objects)
 	}
-	all := []PortRange{{}}
-	for _, protocol := range portProtocols() {
-		starts := []int{0, math.MaxUint16 + 1}
-		for _, r := range mentioned {
-			if r.Protocol == protocol {
-				starts = append(starts, int(r.First), int(r.Last)+1)
-			}
-		}
-		starts = sortedSet(starts)
-		for i, next := range starts[1:] {
-			all = append(all, PortRange{protocol, uint16(starts[i]), uint16(next - 1)})
-		}
-	}
-	return all
+	return changes
 }
 
-func subtract(a, b *netipx.IPSet) []netip.Prefix {
-	var rest netipx.IPSetBuilder
-	rest.AddSet(a)
-	rest.RemoveSet(b)
-	set, _ := rest.IPSet() // operations on sets cannot fail
-	return set.Prefixes()
+// names returns the names of the objects that select an example node. An unrelated object is only an example itself,
+// so all unrelated objects are listed as alternatives in its place.
+func (c *comparison) names(selected []Object) []string {
+	unrelated := Names(c.unrelated)
+	names := slices.DeleteFunc(Names(selected), func(name string) bool { return slices.Contains(unrelated, name) })
+	if len(names) < len(selected) {
+		names = append(names, abbreviate(unrelated, " or "))
+	}
+	return names
 }

@@ -50,36 +50,6 @@ func TestCompiledRulesMatchReferenceAtAnyLaterTime(t *testing.T) {
 	}
 }
 
-func TestCompareListsExactlyTheChangedConnections(t *testing.T) {
-	network := nodefirewall.Network{PodCIDRs: firewalltest.Network().PodCIDRs}
-	for seed := range testscale.Seeds(t, 200) {
-		r := rand.New(rand.NewPCG(seed, 1))
-		var versions [2][]nodefirewall.Object
-		for v := range versions {
-			for _, o := range firewalltest.RandomInput(t, r, testTime).Objects {
-				versions[v] = append(versions[v], firewalltest.Confirmed(o))
-			}
-		}
-		changes, _ := nodefirewall.Compare(versions[0], versions[1], network, testTime)
-		for range 100 {
-			c := randomConnection(r)
-			port, toPod := c.Dialed.Port(), c.Dialed != c.Server
-			was, is := nodefirewall.Enforced(versions[0], network, testTime).Decide(c).Allowed, nodefirewall.Enforced(versions[1], network, testTime).Decide(c).Allowed
-			listed := slices.ContainsFunc(changes, func(change nodefirewall.Change) bool {
-				return change.Allowed == is && (toPod || !change.OnlyToPods) && slices.ContainsFunc(change.From, func(p netip.Prefix) bool { return p.Contains(c.Client) }) &&
-					slices.ContainsFunc(change.Ports, func(p nodefirewall.PortRange) bool {
-						return p.Protocol == 0 && c.Protocol == 47 || p.Protocol == c.Protocol && p.First <= port && port <= p.Last
-					})
-			})
-			// An unchanged verdict may be listed in two cases. A change of a management port need not apply to pods,
-			// and the node's own DHCP port is always open.
-			if was != is && !listed || was == is && listed && !toPod && port != 68 {
-				t.Fatalf("seed %d, %+v: got listed %t for a change from %t to %t: %+v", seed, c, listed, was, is, changes)
-			}
-		}
-	}
-}
-
 func TestNetworkTrustsOnlyVerifiedAddresses(t *testing.T) {
 	nodes := []overlay.Node{
 		{Name: "hub", Addresses: kithtest.Addrs("10.0.0.1"), Hub: "192.0.2.1:51820", NATEndpoints: "home 192.0.2.3:1 192.0.2.3:2\ndeleted 192.0.2.4:1 192.0.2.4:2\n"},

@@ -3,7 +3,6 @@ package nodefirewall
 import (
 	"net/netip"
 	"slices"
-	"strconv"
 
 	"github.com/kithnet/kith/identity"
 )
@@ -47,15 +46,4 @@ func (f Filter) allowedSources(s service) (all []netip.Prefix) {
 		}
 	}
 	return all
-}
-
-// matchingRules returns a key that two services share only if they have the same allowedSources.
-func (f Filter) matchingRules(s service) string {
-	key := strconv.AppendBool(nil, f.isManagement(s))
-	for _, o := range f.Objects {
-		for _, r := range o.Rules {
-			key = strconv.AppendBool(key, r.matchesPort(s.protocol, s.port))
-		}
-	}
-	return string(key)
 }

@@ -36,7 +36,7 @@ func newFirewallChange(from nodefirewall.Change) Change {
 	for _, p := range from.Ports {
 		line.Ports = append(line.Ports, diff.Range{Protocol: p.Protocol, First: p.First, Last: p.Last})
 	}
-	c := newChange(line, []string{from.Nodes}, []string{describeClients(from.From)})
+	c := newChange(line, []string{from.Nodes.String()}, []string{describeClients(from.From)})
 	c.Ports = strings.Replace(c.Ports, "ICMP and others", "protocols without ports", 1) // ping is always allowed
 	c.NodeFirewall, c.CIDRs = true, from.From
 	if from.OnlyToPods {
