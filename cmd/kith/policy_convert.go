@@ -47,18 +47,11 @@ func (c console) policyConvertCommand(cluster *clusterFlags) *cobra.Command {
 }
 
 func (f *convertFlags) register(cmd *cobra.Command) {
-	networks := func(to *[]netip.Prefix) func(string) error {
-		return commaSeparated(func(text string) error {
-			p, err := convert.ParseNetwork(text)
-			*to = append(*to, p)
-			return err
-		})
-	}
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&f.source.Paths, "filename", "f", nil, filenameHelp)
-	flags.Func("pod-cidr", "The cluster's pod `CIDRs` of all IP families, for Cilium's CIDR rules and entities", networks(&f.Pods))
-	flags.Func("node-cidr", "The nodes' IPs, or `CIDRs` that contain all nodes and no other hosts", networks(&f.Nodes))
-	flags.Func("api-server", "The API server's endpoint `IPs` (not its ClusterIP), to use instead of the api-server peer", networks(&f.APIServers))
+	flags.Func("pod-cidr", "The cluster's pod `CIDRs` of all IP families, for Cilium's CIDR rules and entities", networkList(&f.Pods))
+	flags.Func("node-cidr", "The nodes' IPs, or `CIDRs` that contain all nodes and no other hosts", networkList(&f.Nodes))
+	flags.Func("api-server", "The API server's endpoint `IPs` (not its ClusterIP), to use instead of the api-server peer", networkList(&f.APIServers))
 	flags.Func("ingress-pods", "The ingress controller that replaces Cilium's, as `NAMESPACE[/SELECTOR]`; repeatable", func(text string) error {
 		pods, err := convert.ParsePods(text)
 		f.IngressPods = append(f.IngressPods, pods)
@@ -73,6 +66,15 @@ func (f *convertFlags) register(cmd *cobra.Command) {
 	flags.BoolVar(&f.AdminAccept, "admin-accept", false, "Convert toFQDNs to Admin-tier Accept rules instead of NetworkPolicy peers")
 	flags.BoolVar(&f.allowPartial, "partial", false, "Print the other policies even if some are not convertible; the result may allow more traffic")
 	f.output.register(cmd, string(output.YAML), string(output.JSON))
+}
+
+// networkList returns a flag parser that appends a list of CIDRs and IPs to a slice.
+func networkList(to *[]netip.Prefix) func(string) error {
+	return commaSeparated(func(text string) error {
+		p, err := convert.ParseNetwork(text)
+		*to = append(*to, p)
+		return err
+	})
 }
 
 // commaSeparated returns a flag parser that calls parse for each item of a list.

@@ -22,7 +22,7 @@ func (p *parser) parseCalicoPolicy(root field) {
 	spec.allowOnlyKeys(append(forHosts, "tier", "order", "selector", "namespaceSelector", "serviceAccountSelector", "types", "ingress", "egress", "performanceHints")...)
 	for _, key := range forHosts {
 		if valueOr(spec.lookup(key), false) {
-			spec.lookup(key).reject("host endpoint policies have no equivalent")
+			spec.lookup(key).reject(hostPolicyProblem)
 		}
 	}
 	if tier := spec.lookup("tier"); tier.scalarText() != "" && tier.scalarText() != "default" {
@@ -34,7 +34,7 @@ func (p *parser) parseCalicoPolicy(root field) {
 	if s.order = valueOr(spec.lookup("order"), math.Inf(1)); math.IsNaN(s.order) {
 		spec.lookup("order").reject("must be a number")
 	}
-	subjects := calicoPods(spec, parseCalicoSelectors(spec))
+	subjects := parseCalicoSubjects(spec)
 	for _, d := range calicoPolicyTypes(spec) {
 		var rules []calicoRule
 		for _, f := range spec.lookup(d.String()).items() {
@@ -47,6 +47,21 @@ func (p *parser) parseCalicoPolicy(root field) {
 			s.sections = append(s.sections, splitByLocalPods(whole, rules)...)
 		}
 	}
+}
+
+// parseCalicoSubjects returns the pods that a policy selects. It reports a selector, or an alternative of one, that
+// cannot match a pod.
+func parseCalicoSubjects(spec field) []podSelector {
+	alternatives := parseCalicoSelectors(spec)
+	subjects, selector := calicoPods(spec, alternatives), spec.lookup("selector")
+	switch {
+	case spec.input.Status == NotConvertible:
+	case len(subjects) < len(alternatives) && spec.input.namespace == "":
+		selector.reject("selects host endpoints; " + hostPolicyProblem)
+	case len(subjects) == 0:
+		selector.warn(selectsNoPodWarning)
+	}
+	return subjects
 }
 
 // calicoRule is a rule that applies only to those pods of its policy that match one of localPods.

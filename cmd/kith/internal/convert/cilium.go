@@ -20,7 +20,7 @@ func (p *parser) parseCiliumPolicy(root field) {
 	}
 	for _, spec := range specs {
 		if nodes := spec.lookup("nodeSelector"); nodes.present() {
-			nodes.reject("host policies have no equivalent")
+			nodes.reject(hostPolicyProblem)
 			continue
 		}
 		spec.allowOnlyKeys("endpointSelector", "nodeSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels", "log")
@@ -28,6 +28,10 @@ func (p *parser) parseCiliumPolicy(root field) {
 			log.warn("decides no traffic, and is omitted; kith flows names the policy of each flow")
 		}
 		at := spec.lookup("endpointSelector").required()
+		if slices.ContainsFunc(at.ciliumTerms(), requiresCiliumEndpoint) {
+			at.warn(selectsNoPodWarning)
+			continue
+		}
 		subject := parseCiliumPodSelector(at)
 		if s.namespace != "" && !subject.includesNamespace(s.namespace) {
 			at.reject("a namespaced policy must select its own namespace, which is " + s.namespace)
@@ -39,6 +43,12 @@ func (p *parser) parseCiliumPolicy(root field) {
 			s.sections = append(s.sections, section)
 		}
 	}
+}
+
+// requiresCiliumEndpoint reports whether t matches only endpoints that do not exist without Cilium: its health checkers,
+// and pods whose labels it does not know yet.
+func requiresCiliumEndpoint(t labelTerm) bool {
+	return (t.key == "reserved:health" || t.key == "reserved:init") && !t.isNegative()
 }
 
 func (p *parser) parseCiliumSection(spec field, d policy.Direction) ruleSection {
@@ -132,6 +142,7 @@ func (p *parser) parseCiliumRule(f field, d policy.Direction, action policy.Acti
 	for _, item := range f.lookup("toPorts").items() {
 		r.Ports = append(r.Ports, parseCiliumPorts(item.withOwnOmittedFlag())...)
 	}
+	r.checkDNSServers()
 	if r.NamesDomains() { // only pods have named ports
 		r.Ports = slices.DeleteFunc(r.Ports, isNamedPort)
 	}

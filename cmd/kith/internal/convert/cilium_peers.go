@@ -128,10 +128,14 @@ func (p *parser) externalPeers(r *ciliumRule, f field, cidrs, except []netip.Pre
 		default:
 			f.addFinding(Narrower, insideNodes+", and is omitted; if it is not a node, list only the nodes' IPs in that flag")
 		}
-		if cidr.Bits() == 0 && f.notOmitted() {
+		peers := ipBlockPeers([]netip.Prefix{cidr}, excluded)
+		switch out = append(out, peers...); {
+		case !f.notOmitted():
+		case cidr.Bits() == 0:
 			r.worldField = f
+		case len(peers) > 0 && r.direction == policy.Ingress && r.Action == policy.Accept:
+			f.warn("NodePort and LoadBalancer clients match only with externalTrafficPolicy: Local, because kube-proxy otherwise replaces their IPs")
 		}
-		out = append(out, ipBlockPeers([]netip.Prefix{cidr}, excluded)...)
 	}
 	return out
 }

@@ -38,6 +38,12 @@ const (
 	familyAdmin  = "anp"
 )
 
+// Findings that apply to several families.
+const (
+	hostPolicyProblem   = "host policies are not converted, so write a NodeFirewall instead"
+	selectsNoPodWarning = "selects no pod, so its rules are omitted"
+)
+
 // inputObject is a policy to convert, with its parsed rules, its report and its output. It is also used for objects
 // that policies refer to, which have no rules.
 type inputObject struct {
@@ -133,6 +139,9 @@ func (in *input) convertPolicies(o Options) []string {
 		return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.order, b.order), cmp.Compare(a.tieBreaker(), b.tieBreaker()))
 	})
 	assignTiers(in, o)
+	if includesPolicyFamily(in.policies, familyCilium) {
+		in.policies = append(in.policies, o.widenedNativePolicies(in.nativeObjects)...)
+	}
 	return p.notes
 }
 
@@ -182,17 +191,18 @@ func render(sources []*inputObject) []byte {
 // assumptionNotes returns notes about the assumptions and semantic differences that apply to all converted Cilium or
 // Calico policies, rather than to one policy.
 func assumptionNotes(sources []*inputObject) (out []string) {
-	has := func(family string) bool {
-		return slices.ContainsFunc(sources, func(s *inputObject) bool { return s.family == family })
-	}
-	if has(familyCilium) || has(familyCalico) {
+	if includesPolicyFamily(sources, familyCilium) || includesPolicyFamily(sources, familyCalico) {
 		out = append(out, "the result assumes that the input contains all policies of the cluster, because policies affect each other",
 			"unlike the original policies, a NetworkPolicy never denies traffic between a pod and its own node")
 	}
-	if has(familyCalico) {
+	if includesPolicyFamily(sources, familyCalico) {
 		out = append(out, "Calico selectors are assumed to match only pods, and the NetworkSets and HostEndpoints in the input")
 	}
 	return out
+}
+
+func includesPolicyFamily(policies []*inputObject, family string) bool {
+	return slices.ContainsFunc(policies, func(s *inputObject) bool { return s.family == family })
 }
 
 // hasFamilyOf reports whether one of ranges has the same IP family as cidr.

@@ -3,7 +3,10 @@ package convert
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/policy"
 )
@@ -60,6 +63,27 @@ func (p *parser) domainPeers(f field, name string) []policy.Peer {
 		f.warn("becomes an Admin-tier Accept rule, which overrides NetworkPolicies and the Baseline tier, even if the name resolves to a cluster IP")
 	}
 	return []policy.Peer{{Domains: []policy.Domain{policy.Domain(name)}}}
+}
+
+// checkDNSServers warns about a DNS rule whose servers may not be the cluster's. Cilium learns names from every server
+// that a DNS rule covers, but Kith learns them only from the servers that it trusts.
+func (r *ciliumRule) checkDNSServers() {
+	mayBeUntrusted := func(p policy.Peer) bool {
+		if p.Block != nil {
+			return !isInside(p.Block.CIDR, linkLocalNetworks())
+		}
+		return p.OfPods() && !podSelector{p.Namespaces, p.Pods}.mayOverlap(clusterDNSPods())
+	}
+	for _, ports := range r.origin.lookup("toPorts").items() {
+		if dns := ports.lookup("rules").lookup("dns"); dns.present() && slices.ContainsFunc(r.Peers, mayBeUntrusted) {
+			dns.warn("add this rule's DNS servers to policy.nameServers in Kith's configuration, unless they are the cluster's or the nodes'; " +
+				"otherwise the names that pods resolve there stay blocked")
+		}
+	}
+}
+
+func clusterDNSPods() podSelector {
+	return podSelector{labels.Everything(), labels.SelectorFromValidatedSet(labels.Set{"k8s-app": "kube-dns"})}.inNamespace("kube-system")
 }
 
 func hasDomains(p policy.Peer) bool { return len(p.Domains) > 0 }

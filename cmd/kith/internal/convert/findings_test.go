@@ -42,6 +42,7 @@ func lines(all ...string) string { return strings.Join(all, "\n") }
 func TestCiliumFindingsMatchVerdicts(t *testing.T) {
 	const web, db = ciliumWebPolicyPrefix, ciliumDBPolicyPrefix
 	const otherNamespaces = "[{matchExpressions: [{key: io.kubernetes.pod.namespace, operator: NotIn, values: [default]}]}]"
+	const dnsRule = "toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '*'}]}}]"
 	group := object("CiliumCIDRGroup", "name: lan, labels: {zone: lan}", "externalCIDRs: [10.1.0.0/16]")
 	service := object("Service", "name: db, namespace: default, labels: {tier: data}", "selector: {app: db}")
 	for _, tt := range []conversionCase{
@@ -62,6 +63,14 @@ func TestCiliumFindingsMatchVerdicts(t *testing.T) {
 		{web + "egress: [{toFQDNs: [{matchPattern: '**.example.org'}], toPorts: [{ports: [{port: '80'}]}]}]", Exact, "", "web>net", "web>net:81 web>lan"},
 		{web + "egress: [{toCIDR: ['${NAS}/32', 10.1.0.1]}, {toCIDRSet: [{cidr: 0.0.0.0/0, except: ['${LAN}']}]}]", Narrower, "${LAN} was not substituted", "web>lan", "web>net"},
 		{db + "log: {value: audit}, ingress: [{fromEndpoints: [{}]}]", Exact, "spec.log: warning", "web>db", "ops>db"},
+		{db + "ingress: [{fromCIDR: [10.1.0.0/16]}]", Exact, "fromCIDR[0]: warning: NodePort and LoadBalancer clients match only", "lan>db", "net>db"},
+		{web + "egress: [{toCIDR: [10.1.0.1/32], " + dnsRule + "}]", Exact, "rules.dns: warning: add this rule's DNS servers to policy.nameServers", "web>lan:53", ""},
+		{web + "egress: [{toEndpoints: [{matchLabels: {app: db}}], " + dnsRule + "}]", Exact, "policy.nameServers", "web>db:53", ""},
+		{"cnp endpointSelector: {matchLabels: {app: null}}, ingress: [{}]", NotConvertible, "matchLabels.app: has no value", "", ""},
+		{db + "ingress: [{fromEndpoints: [{matchLabels: {app: null}}]}]", Narrower, "matchLabels.app: has no value", "", "web>db job>db"},
+		{lines("ccnp endpointSelector: {matchLabels: {'reserved:health': ''}}, ingress: [{}]", db+"ingress: [{}]"), Exact, "warning: selects no pod", "db>web", "web>db"},
+		{lines(db+"ingress: [{}]", "k8s egress: [{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}]}]"), NotConvertible, "allows those in 192.0.2.0/24,", "", ""},
+		{lines(db+"ingress: [{}]", "k8s egress: [{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8, 192.0.2.0/24]}}]}]"), Exact, "", "web>net", "web>node"},
 		{web + "egress: [{toEntities: [kube-apiserver]}]", Exact, "only the API server's port", "web>api:6443", "web>api:22 web>node:6443"},
 		{web + "egress: [{toEntities: [kube-apiserver], toPorts: [{ports: [{port: '6443'}, {port: '2379'}]}]}]", Narrower, "other ports", "web>api:6443", "web>api:2379"},
 		{web + "egress: [{toServices: [{k8sService: {serviceName: kubernetes, namespace: default}}]}]", Exact, "", "web>api:6443", "web>db"},
@@ -119,6 +128,9 @@ func TestCalicoFindingsMatchVerdicts(t *testing.T) {
 		{lines(web+denyZone, strings.Replace(set, "namespace: default, ", "", 1)), NotConvertible, "namespace that is not specified", "", ""},
 		{lines(web+denyZone, strings.Replace(set, "zone: lan", "zone: 'lan '", 1)), NotConvertible, "labels.zone: is not a valid label", "", ""},
 		{lines(web+denyZone, strings.Replace(set, "zone: lan", "zone: LAN", 1)), Exact, "selected by no rule: NetworkSet default/lan", "web>lan", ""},
+		{"gnp selector: '!has(projectcalico.org/namespace)', ingress: [{action: Deny}]", NotConvertible, "write a NodeFirewall", "", ""},
+		{"gnp selector: has(app) || !has(projectcalico.org/namespace), egress: [{action: Deny}]", NotConvertible, "write a NodeFirewall", "", ""},
+		{"np selector: '!all()', ingress: [{action: Deny}]", Exact, "warning: selects no pod", "web>db", ""},
 		{web + "order: .nan", NotConvertible, "must be a number", "", ""},
 		{lines(tied("out", allow), tied("out-except", denyLAN)), NotConvertible, "has the same order", "", ""},
 		{lines(tied("b", allow), tied("a", denyLAN)), Exact, "", "web>net", "web>lan"},
@@ -158,6 +170,7 @@ func TestWiderConversionsNeedTheirFlag(t *testing.T) {
 		{Layer7, calicoDBPolicyPrefix + "ingress: [{action: Allow, protocol: TCP, http: {methods: [GET]}}]", Narrower, "web>db", "web>db:80/UDP"},
 		{ForwardedClients, db + "ingress: [{fromCIDR: [0.0.0.0/0]}]", Narrower, "node>db", "web>db"},
 		{APIServerPort, web + "egress: [{toEntities: [kube-apiserver], toPorts: [{ports: [{port: '443'}]}]}]", Narrower, "web>api:6443", "web>api:22"},
+		{IPBlocks, lines(db+"ingress: [{}]", "k8s ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}]"), NotConvertible, "web>db lan>db", "net>db"},
 		{ExternalIngress, clusterDeny, NotConvertible, "net>db web>db", "job>db"},
 		{ExternalIngress, lines(clusterDeny, object("Namespace", "name: default", "")), NotConvertible, "net>ops web>db", "job>db net>db job>ops"},
 		{ExternalIngress, lines("ccnp endpointSelector: {matchLabels: {app: db}}, ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: sql}]}]}]",

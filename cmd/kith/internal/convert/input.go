@@ -23,6 +23,8 @@ type input struct {
 	services    []service
 	namespaces  []string // names of the Namespace objects
 	native      manifest.Manifests
+	// nativeObjects are Kubernetes' NetworkPolicies, which native has in translated form.
+	nativeObjects []*inputObject
 
 	givenNamespace string // the user's namespace for objects that specify none, if any
 	allowWider     []Widening
@@ -101,6 +103,9 @@ func (in *input) addObject(object manifest.Object) bool {
 		in.services = append(in.services, parseService(s))
 	case strings.HasSuffix(strings.ToLower(object.Kind), "networkpolicy") || object.Kind == "Kustomization":
 		in.countAssumedNamespace(s)
+		if key := s.kindAndName(); object.APIVersion == "networking.k8s.io/v1" && in.definitions[key] == nil {
+			in.definitions[key], in.nativeObjects = s, append(in.nativeObjects, s)
+		}
 		return false
 	default:
 		in.ignoredKinds[stripUnprintable(object.Kind)] = true

@@ -27,7 +27,11 @@ type labelTerm struct {
 func (f field) selectorTerms() (out []labelTerm) {
 	equal := f.allowOnlyKeys("matchLabels", "matchExpressions").lookup("matchLabels")
 	for _, key := range equal.keys() {
-		out = append(out, labelTerm{key, selection.In, []string{equal.lookup(key).scalarText()}})
+		value := equal.lookup(key)
+		if !value.present() {
+			value.markUnsupported(`has no value, so kubectl drops it and the selector matches more: remove it, or write "" for an empty value`)
+		}
+		out = append(out, labelTerm{key, selection.In, []string{value.scalarText()}})
 	}
 	operators := map[string]selection.Operator{"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist}
 	for _, e := range f.lookup("matchExpressions").items() {

@@ -60,11 +60,13 @@ const (
 	ForwardedClients Widening = "forwarded-clients"
 	// APIServerPort allows the API server's actual port where the original allows port 443.
 	APIServerPort Widening = "api-server-port"
+	// IPBlocks keeps a NetworkPolicy whose ipBlock matches pods or nodes, which it does not under Cilium.
+	IPBlocks Widening = "ip-blocks"
 )
 
 // Widenings returns all kinds of Widening.
 func Widenings() []Widening {
-	return []Widening{Wildcards, DNSNames, Layer7, ExternalIngress, ForwardedClients, APIServerPort}
+	return []Widening{Wildcards, DNSNames, Layer7, ExternalIngress, ForwardedClients, APIServerPort, IPBlocks}
 }
 
 // WideningNames returns the values that ParseWidening accepts.
