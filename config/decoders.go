@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kithnet/kith/internal/configvalues"
 )
 
 // The range of underlay.mtu. The minimum is IPv6's minimum MTU, which VPNs such as Tailscale use.
@@ -158,17 +160,10 @@ func listenAddressDecoder(to *netip.AddrPort) valueDecoder {
 	})
 }
 
-// The range of policy.maxElements. The minimum ensures that small policies are always enforced. The maximum keeps a
-// large policy from overloading an agent.
-const (
-	minElementLimit = 8192
-	maxElementLimit = 1 << 20
-)
-
 func elementLimitDecoder(to *int) valueDecoder {
-	return scalarDecoder(to, fmt.Sprintf("use a number from %d to %d", minElementLimit, maxElementLimit), func(s string) (int, bool) {
+	return scalarDecoder(to, fmt.Sprintf("use a number from %d to %d", configvalues.MinElementLimit, configvalues.MaxElementLimit), func(s string) (int, bool) {
 		n, err := strconv.Atoi(s)
-		return n, err == nil && minElementLimit <= n && n <= maxElementLimit
+		return n, err == nil && configvalues.MinElementLimit <= n && n <= configvalues.MaxElementLimit
 	})
 }
 

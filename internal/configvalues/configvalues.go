@@ -8,6 +8,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -137,4 +138,20 @@ func IsProtected(key string) bool {
 func (v Values) IgnoresTenantAudit() bool {
 	text, _ := v["policy.tenantAudit"].(string)
 	return strings.EqualFold(text, "false")
+}
+
+// The range of policy.maxElements. The minimum ensures that small policies are always enforced. The maximum keeps a
+// large policy from overloading an agent.
+const (
+	MinElementLimit = 8192
+	MaxElementLimit = 1 << 20
+)
+
+// ElementLimit returns policy.maxElements, or 0 if it is missing or invalid.
+func (v Values) ElementLimit() int {
+	text, _ := v["policy.maxElements"].(string)
+	if n, err := strconv.Atoi(text); err == nil && MinElementLimit <= n && n <= MaxElementLimit {
+		return n
+	}
+	return 0
 }

@@ -14,13 +14,14 @@ func agentConfig(at objectLocation) string {
 	return stringField(data, "kith.yaml")
 }
 
-// readAgentConfig reads the one setting of the agents that changes which policies they enforce.
+// readAgentConfig reads the settings of the agents that change which rules they enforce.
 func (r *reader) readAgentConfig(at objectLocation) {
 	values, err := configvalues.Parse(agentConfig(at))
 	if err != nil {
 		r.decoder.addFieldError(at, "data", "kith.yaml: "+err.Error())
 	}
 	r.objects.cluster.IgnoreTenantAudit = r.objects.cluster.IgnoreTenantAudit || values.IgnoresTenantAudit()
+	r.objects.maxElements = max(r.objects.maxElements, values.ElementLimit())
 }
 
 // ignoredAuditAnnotations names the objects whose annotations the agents ignore. It must run before Cluster.SetAside.

@@ -24,6 +24,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *objectSet) Manifests {
 	notes.addList("namespaces without a manifest, assumed to have only their name label", r.objects.addMissingNamespaces())
 	notes.addList("audit mode and enforcement periods that are ignored, because policy.tenantAudit is false", r.objects.ignoredAuditAnnotations())
 	notes.addList(`labels without a value, evaluated as "" (kubectl apply drops them, so that the selector matches more)`, slices.Sorted(slices.Values(r.notes.nullLabels)))
+	r.applySizeLimit()
 	now := time.Now()
 	r.objects.cluster = r.objects.cluster.SetAside(now)
 	r.reportDomainLimit()
@@ -38,6 +39,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *objectSet) Manifests {
 	notes.addCount("skipped pods that have no IP yet", r.objects.dropPodsWithoutIP())
 	notes.addList("invalid objects stored in the cluster", r.notes.toleratedErrors)
 	found := Manifests{Sources: r.objects.sources, Refused: r.objects.refused, Omissions: r.notes.omissions(), OmittedKinds: r.notes.omittedKinds()}
+	found.MaxElements = r.maxElements()
 	found.NodeFirewalls = slices.SortedFunc(slices.Values(r.objects.firewalls), func(a, b NodeFirewall) int { return strings.Compare(a.Name, b.Name) })
 	finished, superseded := r.objects.buildEndpoints(&found)
 	notes.addCount("skipped terminated pods", finished)

@@ -43,7 +43,7 @@ func (r *reader) readKithKind(at objectLocation, t metav1.TypeMeta) {
 	}
 }
 
-// checkEgressGateway validates the fields and selectors of an EgressGateway.
+// checkEgressGateway validates an EgressGateway as the API server and the agents would.
 func (d *objectDecoder) checkEgressGateway(at objectLocation) {
 	var o struct {
 		metav1.TypeMeta   `json:",inline"`
@@ -56,7 +56,8 @@ func (d *objectDecoder) checkEgressGateway(at objectLocation) {
 	if isTemplate(at.node) || d.rejectExplicitInSpec(at, kinds.EgressGateway) || !d.decodeObject(&at, kinds.EgressGateway, &o, "status") {
 		return
 	}
-	d.rejectNullSelectorFields(at, len(d.validationErrors))
+	before := len(d.validationErrors)
+	d.rejectNullSelectorFields(at, before)
 	e := explicitRules{d, at, o.Explicit, o.MatchAll}
 	e.checkMatchAll("namespaces", "pods")
 	if s := o.Spec.Subject; s.Pods != nil {
@@ -71,5 +72,11 @@ func (d *objectDecoder) checkEgressGateway(at objectLocation) {
 		e.checkSelector("spec.subject.namespaces", "namespaces", *s.Namespaces)
 	} else {
 		d.addFieldError(at, "spec.subject", "must have either namespaces or pods")
+	}
+	if parsed := egress.Parse(o.Spec); !parsed.Accepted() && len(d.validationErrors) == before {
+		d.addErrorAtLine(at, lineOf(at.node, "spec"), "", parsed.Message)
+		if isFromAPIServer(&o) {
+			d.downgradeToNotes(before)
+		}
 	}
 }

@@ -55,6 +55,8 @@ type Source struct {
 	Keep bool
 	// NodeFirewalls makes Read validate and return the NodeFirewalls. Otherwise they are listed as omissions.
 	NodeFirewalls bool
+	// MaxElements, if not 0, is the agents' policy.maxElements. Their ConfigMap among the manifests takes precedence.
+	MaxElements int
 	// Intercept, if set, is called with every object. If it returns true, the caller has handled the object, and Read
 	// skips it.
 	Intercept func(Object) bool
@@ -77,6 +79,8 @@ type Manifests struct {
 	NodeFirewalls []NodeFirewall
 	// Refused maps each policy that the agents would not enforce as written to its first error.
 	Refused map[policy.Name]string
+	// MaxElements is the limit on a policy's size that was applied.
+	MaxElements int
 	// Notes describe what was skipped and what was filled in.
 	Notes []string
 	// Omissions is the subset of Notes that describes input that may affect connections but was not evaluated.

@@ -21,15 +21,16 @@ type objectSet struct {
 	firewalls  []NodeFirewall
 	autoscaled map[string]bool // set of the workloads, by objectKey, that an autoscaler may scale above one pod
 
-	sources               map[policy.Name][]byte         // see Manifests.Sources
-	refused               map[policy.Name]string         // see Manifests.Refused
-	domainPolicyLocations map[policy.Name]objectLocation // of the NetworkPolicies with domain names
+	sources                map[policy.Name][]byte         // see Manifests.Sources
+	refused                map[policy.Name]string         // see Manifests.Refused
+	limitedPolicyLocations map[policy.Name]objectLocation // of the policies that are large or have domain names
+	maxElements            int                            // policy.maxElements in the agents' ConfigMap; 0 if it is not set
 }
 
 func newObjectSet() *objectSet {
 	return &objectSet{
 		autoscaled: map[string]bool{}, sources: map[policy.Name][]byte{}, refused: map[policy.Name]string{},
-		domainPolicyLocations: map[policy.Name]objectLocation{},
+		limitedPolicyLocations: map[policy.Name]objectLocation{},
 	}
 }
 

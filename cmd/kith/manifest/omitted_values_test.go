@@ -27,7 +27,7 @@ func TestOmittedValuesAreRefused(t *testing.T) {
 		{gateway + "spec: {subject: {pods: {namespaceSelector: {}, podSelector: }}}", "podSelector: is missing"},
 		{gateway + "explicit: true, spec: {subject: {namespaces: {}}}", "matches all namespaces"},
 		{gateway + "explicit: true, matchAll: [namespaces], spec: {subject: {pods: {namespaceSelector: {}, podSelector: {}}}}", "matches all pods"},
-		{gateway + "spec: {subject: {namespaces: {}}}", ""},
+		{gateway + "spec: {subject: {namespaces: {}}, nodes: [a], addresses: [192.0.2.1], destinations: [0.0.0.0/0]}", ""},
 		{clusterPolicy + "spec: {tier: Admin, priority: 1, subject: {namespaces: {matchLabels: {app: }}}}", "matchLabels.app: has no value"},
 	} {
 		_, err := Read(Source{Paths: []string{"-"}, Stdin: strings.NewReader("--- {metadata: {name: a}, " + tt[0] + "}"), NodeFirewalls: true})

@@ -1,7 +1,6 @@
 package manifest
 
 import (
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -29,7 +28,7 @@ func (r *reader) readNetworkPolicy(at objectLocation) {
 	}
 	p, problems := policykube.Translate(&o)
 	r.addPolicy(at, p, problems, before)
-	r.objects.recordDomainPolicy(at, p, &o)
+	r.objects.recordLimitedPolicy(at, p, &o)
 	r.decoder.validateStrictly(at, &o)
 	labels, _ := nullSelectorFields(at.node)
 	for _, field := range labels {
@@ -54,6 +53,7 @@ func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 	}
 	p, problems := policykube.TranslateCluster(&o)
 	r.addPolicy(at, p, problems, before)
+	r.objects.recordLimitedPolicy(at, p, &o)
 	if spec != nil {
 		r.decoder.validateSpec(at, r.decoder.clusterPolicySchema(), before)
 		r.decoder.rejectNullSelectorFields(at, before)
@@ -68,9 +68,8 @@ func hasField(node *yaml.Node, field string) bool {
 // addPolicy adds a translated policy to the cluster, and reports its problems. To avoid duplicate errors, it skips
 // fields for which one was recorded at or after index since of r.decoder.validationErrors.
 func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policykube.Problem, since int) {
-	p, large := policykube.Bound(p, policy.MaxElements)
 	var fresh []policykube.Problem
-	for _, problem := range slices.Concat(problems, large) {
+	for _, problem := range problems {
 		switch {
 		// An invalid mode or enforcement-time annotation causes only a note. The API server accepts any annotation
 		// value, so an error would let any tenant make the command fail for everyone.

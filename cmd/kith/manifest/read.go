@@ -38,13 +38,14 @@ type reader struct {
 	intercept          func(Object) bool // see Source.Intercept
 	keepSources        bool              // see Source.Keep
 	evaluatesFirewalls bool              // see Source.NodeFirewalls
+	givenMaxElements   int               // see Source.MaxElements
 }
 
 func newReader(s Source) *reader {
 	notes := newInputNotes()
 	return &reader{
 		decoder: newObjectDecoder(cmp.Or(s.Namespace, "default"), notes), objects: newObjectSet(), notes: notes,
-		intercept: s.Intercept, keepSources: s.Keep, evaluatesFirewalls: s.NodeFirewalls,
+		intercept: s.Intercept, keepSources: s.Keep, evaluatesFirewalls: s.NodeFirewalls, givenMaxElements: s.MaxElements,
 	}
 }
 

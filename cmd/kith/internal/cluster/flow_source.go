@@ -136,7 +136,11 @@ func (f FlowSource) readFile(since time.Time) (Traffic, error) {
 		}
 	}
 	t.Records, t.Gaps = f.selectRecords(all)
-	t.Gaps = append(t.Gaps, f.fileGaps(t.Coverage, firstByNode)...)
+	if len(firstByNode) == 0 && !t.Until.IsZero() {
+		t.Gaps = append(t.Gaps, Gap{Reason: "the file has only denials, as with flows.export: denied or kith flows --denied; export all records"})
+	} else {
+		t.Gaps = append(t.Gaps, f.fileGaps(t.Coverage, firstByNode)...)
+	}
 	return t, nil
 }
 

@@ -104,7 +104,7 @@ func (c *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []strin
 			return err
 		}
 	}
-	c.ReadTenantAudit(ctx, s, fallback)
+	c.ReadAgentSettings(ctx, s, fallback)
 	return errors.Join(errs...) // report all missing permissions at once
 }
 

@@ -7,11 +7,10 @@ import (
 	"io"
 	"slices"
 
-	"github.com/kithnet/kith/cmd/kith/internal/input"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy/diff"
-	"github.com/kithnet/kith/policy/flow"
 )
 
 // DiffOptions name two versions of a set of policies, and the objects that both share.
@@ -44,12 +43,15 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	if o.Flows == "" {
 		return r, nil
 	}
-	records, err := input.Flows(o.Flows)
+	traffic, err := cluster.FlowSource{File: o.Flows}.Read(ctx, nil)
 	if err != nil {
 		return DiffReport{}, err
 	}
-	seen := diff.Judge(before.Cluster, after.Cluster, records)
-	r.lineUsage, r.flowGaps = r.result.Uses(seen), lostRecordNotes(records)
+	seen := diff.Judge(before.Cluster, after.Cluster, traffic.Records)
+	r.lineUsage = r.result.Uses(seen)
+	for _, gap := range traffic.Gaps {
+		r.flowGaps = append(r.flowGaps, gap.String())
+	}
 	if len(seen) == 0 {
 		r.flowGaps = append(r.flowGaps, o.Flows+" contains no connections")
 	}
@@ -61,21 +63,6 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 
 func isEmpty(m manifest.Manifests) bool {
 	return len(m.Ends)+len(m.Hosts)+len(m.Cluster.Policies)+len(m.Cluster.Audited)+len(m.NodeFirewalls) == 0
-}
-
-// lostRecordNotes describes the gaps that the agents reported in their flow records.
-func lostRecordNotes(records []flow.Record) (out []string) {
-	for _, r := range records {
-		if r.Lost == 0 {
-			continue
-		}
-		text := fmt.Sprintf("%s: %d records are missing", r.Node, r.Lost)
-		if r.Cause != "" {
-			text += ": " + r.Cause
-		}
-		out = append(out, text)
-	}
-	return out
 }
 
 func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Manifests, err error) {

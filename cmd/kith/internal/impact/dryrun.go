@@ -40,6 +40,8 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	var applied manifest.Manifests
 	var err error
 	if len(p.Apply.Paths) > 0 {
+		settings, _ := k.AgentSettings(ctx) // a user who may not read them gets the default limit
+		p.Apply.MaxElements = settings.ElementLimit()
 		if applied, err = p.readPolicies(); err != nil {
 			return Report{}, err
 		}

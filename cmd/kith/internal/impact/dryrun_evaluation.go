@@ -139,7 +139,8 @@ func onlyEnablesDNSInspection(r policy.Rule) bool {
 	return len(r.Peers) == 1 && len(r.Peers[0].Domains) == 1 && strings.HasSuffix(string(r.Peers[0].Domains[0]), ".invalid")
 }
 
-// mayMatchOwnNode reports whether a rule may match traffic between a pod and its own node, which is never recorded.
+// mayMatchOwnNode reports whether a rule may match traffic between a pod and its own node. The node's connections to
+// the pod are never recorded, and older agents record neither direction.
 func (e evaluation) mayMatchOwnNode(p policy.Policy, r policy.Rule) bool {
 	nodeIPs := e.nodeIPs[p.Namespace]
 	if p.Namespace == "" {

@@ -161,7 +161,7 @@ func (c Connection) Details() (lines []string) {
 		lines = append(lines, cause.String())
 	}
 	if c.Uncertainty != "" {
-		lines = append(lines, c.Uncertainty)
+		lines = append(lines, output.OneLine(c.Uncertainty))
 	}
 	return lines
 }

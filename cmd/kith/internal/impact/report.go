@@ -194,11 +194,15 @@ func (r DiffReport) Print(w io.Writer, format output.Format) error {
 	if len(r.result.Selectors) > 0 {
 		fmt.Fprintln(w, "\nChanges listed by selector also apply to pods that are not in the input. The peer's own policies may still deny the traffic.")
 	}
+	literal := func(text string) string { return text }
+	if format == "markdown" {
+		literal = escapeMarkdown
+	}
 	for _, text := range r.notCompared() {
-		fmt.Fprintln(w, "\nNot compared: "+text)
+		fmt.Fprintln(w, "\nNot compared: "+literal(text))
 	}
 	if len(r.flowGaps) > 0 {
-		fmt.Fprintln(w, "\nFlow records are incomplete: "+output.Abbreviate(r.flowGaps))
+		fmt.Fprintln(w, "\nFlow records are incomplete: "+literal(output.Abbreviate(r.flowGaps)))
 	}
 	return nil
 }
@@ -257,6 +261,11 @@ func printChanges(w io.Writer, all []Change) {
 	if len(all) > 0 {
 		fmt.Fprintln(w)
 	}
+}
+
+// escapeMarkdown keeps text from a user's file from becoming a link, an image, HTML or other markup.
+func escapeMarkdown(text string) string {
+	return strings.NewReplacer(`\`, `\\`, "`", "\\`", "*", `\*`, "[", `\[`, "<", `\<`).Replace(text)
 }
 
 // printMarkdown prints a table for a pull request.

@@ -216,7 +216,7 @@ func (s *objectSelection) snapshot(ctx context.Context) (out cluster.Snapshot, e
 	out.ServiceCIDRs, _ = s.client.List(ctx, cluster.ServiceCIDRs) // optional: older API servers have none
 	err = errors.Join(err, encodeList(&out.Nodes, s.nodes), encodeList(&out.Namespaces, namespaces), encodeList(&out.Pods, pods),
 		encodeList(&out.Services, sortedValues(s.services)), encodeList(&out.EndpointSlices, s.endpoints))
-	s.client.ReadTenantAudit(ctx, &out, nil)
+	s.client.ReadAgentSettings(ctx, &out, nil)
 	return out, err
 }
 

@@ -13,14 +13,14 @@ import (
 	"github.com/kithnet/kith/internal/configvalues"
 )
 
-// tenantAuditOff is an agents' ConfigMap that tells package manifest to enforce all NetworkPolicies.
-const tenantAuditOff = `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"kith"},"data":{"kith.yaml":"policy: {tenantAudit: false}"}}`
+// settingsFormat is an agents' ConfigMap with the settings that package manifest reads.
+const settingsFormat = `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"kith"},"data":{"kith.yaml":"policy: {tenantAudit: %t, maxElements: %d}"}}`
 
 // auditAnnotationPattern matches the annotations in an object's JSON that policy.tenantAudit overrides.
 var auditAnnotationPattern = regexp.MustCompile(`"kith\.network/(mode":"audit|enforce-from|enforce-until)"`)
 
-// IgnoresTenantAudit reports whether the agents' configuration has policy.tenantAudit: false.
-func (c *Client) IgnoresTenantAudit(ctx context.Context) (bool, error) {
+// AgentSettings returns the agents' configuration. It is empty if Kith is not installed, and after an error.
+func (c *Client) AgentSettings(ctx context.Context) (configvalues.Values, error) {
 	file, err := c.API.CoreV1().ConfigMaps(c.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		// Call Locate on a copy of the client. Locate changes the namespace, and other goroutines may be using c.
@@ -30,18 +30,18 @@ func (c *Client) IgnoresTenantAudit(ctx context.Context) (bool, error) {
 		}
 	}
 	if errors.Is(err, ErrNotInstalled) {
-		return false, nil
+		return nil, nil
 	} else if err != nil {
-		return false, RequestError("get", NewResource("", "configmaps").In(c.Namespace), err)
+		return nil, RequestError("get", NewResource("", "configmaps").In(c.Namespace), err)
 	}
-	values, err := configvalues.Parse(file.Data["kith.yaml"])
-	return values.IgnoresTenantAudit(), err
+	return configvalues.Parse(file.Data["kith.yaml"])
 }
 
-// ReadTenantAudit adds policy.tenantAudit to a snapshot. Tenants may not read the configuration, so the agents' Events
-// in the given namespaces serve as evidence instead.
-func (c *Client) ReadTenantAudit(ctx context.Context, s *Snapshot, namespaces []string) {
-	ignored, err := c.IgnoresTenantAudit(ctx)
+// ReadAgentSettings adds policy.tenantAudit and policy.maxElements to a snapshot. Tenants may not read the
+// configuration, so the agents' Events in the given namespaces serve as evidence of policy.tenantAudit instead.
+func (c *Client) ReadAgentSettings(ctx context.Context, s *Snapshot, namespaces []string) {
+	settings, err := c.AgentSettings(ctx)
+	ignored := settings.IgnoresTenantAudit()
 	if err != nil && (auditAnnotationPattern.Match(s.NetworkPolicies) || auditAnnotationPattern.Match(s.Namespaces)) {
 		assumption := "to allow audit mode"
 		for _, namespace := range namespaces {
@@ -52,7 +52,7 @@ func (c *Client) ReadTenantAudit(ctx context.Context, s *Snapshot, namespaces []
 		}
 		s.Unchecked = append(s.Unchecked, fmt.Sprintf("the setting policy.tenantAudit, which is assumed %s (%v)", assumption, err))
 	}
-	if ignored {
-		s.agentConfig = []byte(tenantAuditOff)
+	if limit := settings.ElementLimit(); ignored || limit > 0 {
+		s.agentConfig = fmt.Appendf(nil, settingsFormat, !ignored, limit)
 	}
 }
