@@ -87,8 +87,7 @@ func startApplications(ctx context.Context, t *testing.T, count int) *runningApp
 	return a
 }
 
-// generateTraffic connects on every regular path, slowly enough for the agents to record everything: an agent that
-// receives more than 100 new connections at once records none for the next 200 ms.
+// generateTraffic connects on every regular path, below the rate at which agents only sample connections.
 func (a *runningApps) generateTraffic(t *testing.T) {
 	t.Helper()
 	for batch := range slices.Chunk(a.regularPaths, 25) {
@@ -190,7 +189,8 @@ func (a *runningApps) runSuggest(ctx context.Context, t *testing.T) (policies, s
 	var notes bytes.Buffer
 	cmd.Stderr = &notes
 	text, err := cmd.Output()
-	if err != nil {
+	// The records cannot decide the rules for external clients, because one host stands in for all of them.
+	if err != nil && (cmd.ProcessState.ExitCode() != 1 || !strings.Contains(notes.String(), "Undecided: ")) {
 		t.Fatalf("%v\n%s", err, notes.String())
 	}
 	return string(text), notes.String()

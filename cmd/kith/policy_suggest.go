@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/netip"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -21,6 +22,8 @@ type policySuggestFlags struct {
 	flowSourceFlags
 	suggestTargetFlags
 	ingress, egress, includeRare bool
+	includeDenied                bool
+	nodeCIDRs                    []netip.Prefix
 	nodeFirewall                 bool
 	useAddresses                 bool
 }
@@ -35,7 +38,7 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 			"applied. One-off and suspicious connections are excluded and listed on standard error, with the period that the records\n" +
 			"cover. With the traffic history, read access to the namespace is enough.\n" +
 			"With --node-firewall, draft a NodeFirewall from the nodes' listening sockets, hostPorts and Services instead.\n" +
-			fmt.Sprintf("The exit code is %d if policies were generated from records with gaps, and %d if nothing could be generated.", exitNotReady, exitUsage),
+			fmt.Sprintf("The exit code is %d if the records have gaps or cannot decide a rule, and %d if nothing could be generated.", exitNotReady, exitUsage),
 		Example: c.examples(
 			"policy suggest shop                                   # all workloads of a namespace",
 			"policy suggest -n shop deploy/web svc/api --since 24h --ingress",
@@ -60,6 +63,8 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	cmd.Flags().BoolVar(&f.egress, "egress", false, "Generate only egress rules")
 	cmd.Flags().BoolVar(&f.useAddresses, "addresses", false, "Use IPs instead of domain names and the API server peer, which other network plugins do not support")
 	cmd.Flags().BoolVar(&f.includeRare, "rare", false, "Also allow connections that were recorded only once")
+	cmd.Flags().BoolVar(&f.includeDenied, "denied", false, "Also allow connections that are denied")
+	cmd.Flags().Func("node-cidr", "`CIDRs` that contain all current and future nodes, for clients and servers on nodes", networkList(&f.nodeCIDRs))
 	cmd.Flags().BoolVar(&f.nodeFirewall, "node-firewall", false, "Draft a NodeFirewall from the ports that the nodes expose; -l then selects nodes")
 	return cmd
 }
@@ -86,7 +91,8 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	if err := f.resolveTargets(ctx, in.Manifests, in.Traffic.Records); err != nil {
 		return err
 	}
-	result, text, err := in.Generate(least.Question{Targets: f.targets, Directions: f.directions(), Rare: f.includeRare, ByAddress: f.useAddresses}, f.output.Format)
+	q := least.Question{Targets: f.targets, Directions: f.directions(), Rare: f.includeRare, Denied: f.includeDenied, NodeCIDRs: f.nodeCIDRs, ByAddress: f.useAddresses}
+	result, text, err := in.Generate(q, f.output.Format)
 	if err != nil {
 		return err
 	}
@@ -94,8 +100,14 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	if _, err := c.out.Write(text); err != nil {
 		return fmt.Errorf("write policies: %w", err)
 	}
-	if in.HasGaps() && !f.allowGaps {
+	failsOnGaps := in.HasGaps() && !f.allowGaps
+	if failsOnGaps {
 		fmt.Fprintln(c.err, gapsAdvice)
+	}
+	switch {
+	case result.Seen == 0:
+		return exitError{code: exitUsage}
+	case failsOnGaps || len(result.Undecided) > 0:
 		return exitError{code: exitNotReady}
 	}
 	return nil

@@ -38,7 +38,7 @@ func TestPolicySuggestMatchesGoldenAndDocs(t *testing.T) {
 		args := "policy suggest " + tt.args + " --flows flows.json -f cluster.yaml"
 		code, stdout, stderr := runKith(t, strings.Fields(args)...)
 		checkGolden(t, filepath.Join(dir, tt.name+".golden"), []byte(fmt.Sprintf("$ kith %s\n%s%sexit %d\n", args, stderr, stdout, code)))
-		if tt.name == "nothing" || strings.HasPrefix(tt.args, "shop/backup") || code != 0 {
+		if strings.HasPrefix(tt.args, "shop/backup") || code == exitUsage {
 			continue
 		}
 		if shown := strings.TrimSpace(stdout); tt.name == "web" && !strings.Contains(string(page), shown) {
@@ -87,7 +87,7 @@ func TestPolicySuggestNeedsRecordsOfAllNodes(t *testing.T) {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
 	code, stdout, stderr = runKith(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig, "--flows", "testdata/suggest/flows.json")
-	if code != exitReady || !strings.Contains(stdout, "kind: NetworkPolicy") {
+	if code != exitDifferent || !strings.Contains(stdout, "kind: NetworkPolicy") || !strings.Contains(stderr, "Undecided: shop/web") {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
 }

@@ -2,7 +2,7 @@ package least
 
 import (
 	"maps"
-	"slices"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -23,6 +23,7 @@ const (
 const (
 	reasonPortScan = "this looks like a port scan"
 	reasonOneOff   = "only one connection was recorded"
+	reasonNoLabel  = " has no label that a policy could select" // follows a workload's name
 )
 
 // cannotAllowReason returns the reason why a new policy cannot or should not allow t, or "" if there is none. As a side
@@ -41,24 +42,15 @@ func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 	}
 	for _, p := range []endpoint{t.from, t.to} {
 		if p.workload != nil && p.selector == nil {
-			return p.displayName() + " has no label that a policy could select"
+			return p.displayName() + reasonNoLabel
 		}
 	}
 	if protocolOf(t.protocol) == 0 {
 		return "only a rule for all ports would allow " + t.protocol
 	}
-	var denied []string
-	maps.DeleteFunc(t.samples, func(_ sampleKey, s flowSample) bool {
-		v := cs.decide(s, cs.Policies)
-		for _, d := range []policy.Decision{v.Egress, v.Ingress} {
-			if !d.Allowed {
-				denied = append(denied, d.Reason)
-			}
-		}
-		return !v.Allowed
-	})
-	if len(t.samples) == 0 {
-		return "current policies deny it: " + slices.Min(denied)
+	denial := cs.denialOf(t.samples)
+	if maps.DeleteFunc(t.samples, func(_ sampleKey, s flowSample) bool { return !cs.decide(s, cs.permitting).Allowed }); len(t.samples) == 0 {
+		return "current policies deny it: " + denial
 	}
 	return ""
 }
@@ -99,15 +91,17 @@ func (k trafficKey) generalize() trafficKey {
 		k.from = endpoint{}
 	}
 	if k.to.isExternal() {
-		bits := 16
-		if k.to.address.Is6() {
-			bits = 32
-		}
-		if network, err := k.to.address.Prefix(bits); err == nil {
-			k.to.address = network.Addr()
-		}
+		k.to.address = providerNetwork(k.to.address).Addr()
 	}
 	return k
+}
+
+// providerNetwork returns the IPv4 /16 or IPv6 /32 of a, whose hosts probably have one provider.
+func providerNetwork(a netip.Addr) netip.Prefix {
+	if a.Is6() {
+		return netip.PrefixFrom(a, 32).Masked()
+	}
+	return netip.PrefixFrom(a, 16).Masked()
 }
 
 // isExternal reports whether the endpoint is not a workload, a node or the API server.

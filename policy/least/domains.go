@@ -31,7 +31,7 @@ func (cs *clusterSnapshot) canUseDomains(wl *workload) bool {
 		allowed = !cs.byAddress && !slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
 			denies := p.Tier == policy.Baseline && p.Egress != nil && slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.Action == policy.Deny })
 			return denies && slices.ContainsFunc(wl.pods, func(pod identity.Pod) bool {
-				return p.Selects(pod.Namespace, cs.namespaceLabels(pod.Namespace), labels.Set(pod.Labels))
+				return p.Selects(pod.Namespace, cs.namespaceLabels(pod.Namespace), labels.Set(cs.pods[pod.Key()].Labels))
 			})
 		})
 		cs.domainsAllowed[wl] = allowed

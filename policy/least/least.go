@@ -8,7 +8,8 @@
 //
 // Invariants:
 //   - With the new policies added, policy.Decide allows every recorded connection of the targets that is not in Left.
-//   - Traffic that the current policies deny is not allowed by a new rule.
+//   - Traffic that the current policies deny is not allowed by a new rule, unless Question.Denied asks for that.
+//   - A rule that may fail once pods move, run again or get new clients is listed in Result.Undecided.
 //   - A policy selects only the pods of its workloads.
 //   - The names of existing policies are not reused, so applying the result overwrites nothing.
 //
@@ -18,6 +19,7 @@ package least
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -36,6 +38,10 @@ type Question struct {
 	Directions []policy.Direction
 	// Rare makes the policies also allow connections that were recorded only once.
 	Rare bool
+	// Denied makes the policies also allow the connections that are denied, as far as the targets' policies can.
+	Denied bool
+	// NodeCIDRs, if set, contain the IPs of all current and future nodes. Rules for nodes then use these CIDRs.
+	NodeCIDRs []netip.Prefix
 	// ByAddress makes the rules use IPs instead of domain names and the API server peer, which only Kith understands.
 	ByAddress bool
 	// PartialNamespaces lists the namespaces whose pods Cluster does not include. Selectors for peers in them are
@@ -64,6 +70,8 @@ type Result struct {
 	Notes    []string // warnings to read before applying the policies
 	Seen     uint64   // number of recorded connections that the policies allow
 	Since    time.Time
+	// Undecided lists what the records cannot decide. Wanted connections may be denied until the user has decided it.
+	Undecided []string
 
 	snapshot       *clusterSnapshot
 	allowedTraffic []*trafficGroup
@@ -99,6 +107,9 @@ func Suggest(q Question) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	if q.Denied {
+		w.openUp(subjects, q.Directions)
+	}
 	r := Result{snapshot: w}
 	for x := range flow.Once(q.Records) {
 		if r.Since.IsZero() || x.Time.Before(r.Since) {
@@ -119,6 +130,7 @@ func Suggest(q Question) (Result, error) {
 		r.Policies = append(r.Policies, p)
 	}
 	r.noteExternalDestinations(q, subjects)
+	r.noteUnconfirmedSelectors()
 	slices.SortFunc(r.Policies, func(a, b Policy) int { return strings.Compare(a.Key().String(), b.Key().String()) })
 	var all []policy.Policy
 	for _, p := range r.Policies {
@@ -184,9 +196,14 @@ func (r *Result) classifyTraffic(all []*trafficGroup, q Question, subjects []*wo
 		return slices.ContainsFunc(q.Directions, func(d policy.Direction) bool { return slices.Contains(subjects, t.subject(d).workload) })
 	}
 	stats := newTrafficStats(all)
+	stillDenied := 0
 	for _, t := range all {
 		if !concerns(t) {
 			continue
+		}
+		denial := r.snapshot.currentDenial(t)
+		if denial != "" {
+			stillDenied++
 		}
 		why := cmp.Or(r.snapshot.cannotAllowReason(t), stats.anomalyReason(t))
 		if why == "" && !q.Rare {
@@ -197,12 +214,24 @@ func (r *Result) classifyTraffic(all []*trafficGroup, q Question, subjects []*wo
 			r.addNote("%s → %s %s was recorded only once, but is allowed because the history cannot tell yet whether that connection is still open",
 				t.from.displayName(), t.to.displayName(), t.portText())
 		}
+		if strings.HasSuffix(why, reasonNoLabel) && t.count() > 1 {
+			r.addUndecided("%s, so its connections get no rule; add one, such as app", why)
+		}
 		if why != "" {
 			r.leaveOut(t, why)
 			continue
 		}
+		if denial != "" {
+			r.leaveOut(t, "current policies deny it for some pods: "+denial)
+		}
 		r.Seen += t.count()
 		r.allowedTraffic = append(r.allowedTraffic, t)
+	}
+	switch {
+	case stillDenied > 0 && q.Denied:
+		r.addUndecided("policies that were not asked for, or that belong to other workloads, deny %d of the connections that got no rule", stillDenied)
+	case stillDenied > 0:
+		r.addUndecided("current policies deny %d of the connections that got no rule; if they are wanted, generate their rules with --denied", stillDenied)
 	}
 }
 
@@ -238,7 +267,7 @@ func (r *Result) networkPolicyFor(s *workload, directions []policy.Direction) (P
 		r.addNote("%s has no label that a policy could select: add one, such as app", s)
 		return p, false
 	}
-	if !slices.ContainsFunc(s.pods, func(p identity.Pod) bool { return !isSummarized(p) }) {
+	if !s.isRunning {
 		p.For += ", which has no running pod"
 	}
 	for _, d := range directions {
@@ -261,4 +290,10 @@ func (r *Result) networkPolicyFor(s *workload, directions []policy.Direction) (P
 
 func (r *Result) addNote(format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+func (r *Result) addUndecided(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(r.Undecided, text) {
+		r.Undecided = append(r.Undecided, text)
+	}
 }

@@ -33,7 +33,7 @@ func (r Result) fullText() string {
 	for _, l := range r.Left {
 		fmt.Fprintf(&b, "left out: %s\n", l)
 	}
-	return b.String() + strings.Join(r.Notes, "\n")
+	return b.String() + strings.Join(slices.Concat(r.Notes, r.Undecided), "\n")
 }
 
 // webAndDBSpec is the base scenario of most tests: web pods that connect to a database.
@@ -134,19 +134,19 @@ func TestSuggestionsDoNotDuplicateExistingPolicies(t *testing.T) {
 // TestWidenedRuleHasExplanatoryName checks the Name of rules that allow more than was recorded, and of rules for node
 // IPs.
 func TestWidenedRuleHasExplanatoryName(t *testing.T) {
-	clients, ports := "", ""
+	servers, ports := "", ""
 	for n := range 40 {
-		clients += fmt.Sprintf("%d.0.2.7 > shop/web:443 2\n", 20+n)
+		servers += fmt.Sprintf("shop/web > %d.0.2.7:443 2\n", 20+n)
 	}
 	for n := range 11 {
 		ports += fmt.Sprintf("shop/web > shop/db:%d 30\n", 7000+2*n)
 	}
 	for _, tt := range []struct{ name, extraSpec, want, wantRuleName string }{
-		{"clients", clients, "0.0.0.0/0 except [10.244.0.0/22]", "outside the cluster; 40 addresses were seen: 0.0.0.0/0 covers them"},
+		{"servers", servers, "0.0.0.0/0 except [10.244.0.0/22]", "outside the cluster; 40 addresses were seen: 0.0.0.0/0 covers them"},
 		{"ports", ports, "{TCP 7000 7020 }", "11 ports were seen from 7000 to 7020"},
 		{"network", "shop/db > 192.0.2.1:443 9\nshop/db > 192.0.2.2:443 9\nshop/db > 192.0.2.3:443 9", "192.0.2.0/30 except []", "3 addresses of 192.0.2.0/30 were seen"},
 		{"namespace", "den Job/a 1 app=a\nden Job/b 1 app=b\nden Job/c 1 app=c\nden/a > shop/db:80 9\nden/b > shop/db:80 9\nden/c > shop/db:80 9", "pods {} of namespaces {kubernetes.io/metadata.name=den}", "all pods of den"},
-		{"nodes", "node-2 > shop/web:80 40\nshop/web > node-1:6443 40", "Accept 192.168.0.2/32", "egress: the Kubernetes API; node node-1"},
+		{"nodes", "node-2 > shop/web:80 40\nshop/web > node-1:6443 40", "Accept 192.168.0.1/32 except []; all ports false, ports [{TCP 6443", "egress: the Kubernetes API, on nodes"},
 	} {
 		r := newScenario(t, webAndDBSpec+tt.extraSpec).suggest(t, Target{Namespace: "shop"})
 		if !strings.Contains(r.fullText(), tt.want) || !strings.Contains(r.fullText(), tt.wantRuleName) {
@@ -210,7 +210,7 @@ func TestSingleJobOrDNSConnectionIsAllowed(t *testing.T) {
 	}
 	r := s.suggest(t, Target{Namespace: "shop"})
 	for _, want := range []string{
-		"pods {batch.kubernetes.io/job-name=migrate} here", "pods {k8s-app=kube-dns}", "Accept 192.168.0.2/32",
+		"pods {batch.kubernetes.io/job-name=migrate} here", "pods {k8s-app=kube-dns}", "or 192.168.0.2/32",
 		"no traffic was recorded for shop/idle",
 	} {
 		if !strings.Contains(r.fullText(), want) {

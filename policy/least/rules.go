@@ -23,12 +23,16 @@ const (
 	nodePeers
 	domainPeers
 	externalPeers
+	publicClients   // a few clients with public IPs
+	internetClients // all public IPs of one family
 )
 
 // peerKindFor returns the kind of rule that allows t in direction d.
 func (t *trafficGroup) peerKindFor(d policy.Direction) peerKind {
 	other := t.peer(d)
 	switch {
+	case t.mayComeFromAnyNode():
+		return nodePeers
 	case other.apiServer:
 		return apiServerPeers
 	case other.domain != "":
@@ -39,12 +43,11 @@ func (t *trafficGroup) peerKindFor(d policy.Direction) peerKind {
 		return workloadPeers
 	case other.node != "":
 		return nodePeers
+	case d == policy.Ingress && isPublic(other.address):
+		return publicClients
 	}
 	return externalPeers
 }
-
-// apiServerPort is the usual port of the Kubernetes API server on a node, as with kubeadm.
-const apiServerPort = 6443
 
 // peerPorts is one peer of a workload, with the ports that must be allowed for it.
 type peerPorts struct {
@@ -58,14 +61,19 @@ type peerPorts struct {
 // allow gets no rule. Peers of the same kind that need the same ports share a rule.
 func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rules {
 	var neededPeers []*peerPorts
+	isPublicPort := r.publicPorts(s)
 	for _, t := range r.allowedTraffic {
 		if t.subject(d).workload != s || !r.snapshot.needsRule(t, d) {
 			continue
 		}
-		n := slices.IndexFunc(neededPeers, func(n *peerPorts) bool { return n.endpoint == t.peer(d) && n.peerKind == t.peerKindFor(d) })
+		peer, kind := t.peer(d), t.peerKindFor(d)
+		if kind == publicClients && isPublicPort[t.portText()] {
+			peer, kind = endpoint{address: internetOf(peer.address).Addr()}, internetClients
+		}
+		n := slices.IndexFunc(neededPeers, func(n *peerPorts) bool { return n.endpoint == peer && n.peerKind == kind })
 		if n < 0 {
 			n = len(neededPeers)
-			neededPeers = append(neededPeers, &peerPorts{endpoint: t.peer(d), peerKind: t.peerKindFor(d)})
+			neededPeers = append(neededPeers, &peerPorts{endpoint: peer, peerKind: kind})
 		}
 		neededPeers[n].addPort(t)
 	}
@@ -161,6 +169,15 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 	switch first := peerGroup[0]; first.peerKind {
 	case domainPeers:
 		return domainRule(peerGroup)
+	case nodePeers:
+		return r.nodeRule(s, d, peerGroup)
+	case internetClients:
+		return r.snapshot.internetRule(peerGroup)
+	case publicClients:
+		// A history merges IPs only if there are many. Many clients in few networks are no sample of the internet.
+		if slices.ContainsFunc(peerGroup, func(p *peerPorts) bool { return !p.network.IsValid() || p.network.IsSingleIP() }) {
+			r.addUndecided("%s has few clients on the internet at %s; the rule allows only those, so use 0.0.0.0/0 if the port is public", s, portList(first.ports))
+		}
 	case apiServerPeers:
 		return policy.Rule{Name: "the Kubernetes API server", Peers: []policy.Peer{{APIServer: true}}, Ports: first.ports}
 	}
@@ -177,18 +194,7 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 			rule.Name = "cluster DNS"
 			return rule
 		}
-	case nodePeers:
-		var names []string
-		for _, n := range peerGroup {
-			if !slices.Contains(names, n.node) {
-				names = append(names, n.node)
-			}
-		}
-		if n := peerGroup[0]; d == policy.Egress && len(n.ports) == 1 && n.ports[0].First == apiServerPort {
-			notes = append(notes, "the Kubernetes API")
-		}
-		notes = append(notes, "node "+joinNames(names))
-	case externalPeers:
+	case externalPeers, publicClients:
 		notes = append(notes, "outside the cluster")
 	}
 	peers, wideningNotes := r.snapshot.podPeers(s, peerGroup)

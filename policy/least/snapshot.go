@@ -25,12 +25,19 @@ type clusterSnapshot struct {
 	domainsAllowed    map[*workload]bool         // cache of canUseDomains
 	byAddress         bool                       // see Question.ByAddress
 	partialNamespaces []string
+	nodesAfterMove    []policy.Node  // see withPodsElsewhere
+	nodeCIDRs         []netip.Prefix // see Question.NodeCIDRs
+	allowsDenied      bool           // see Question.Denied
+	// permitting are the policies that must allow a connection for it to get a rule. They are the current policies,
+	// unless openUp has added some.
+	permitting []policy.Policy
 }
 
 func newClusterSnapshot(q Question) *clusterSnapshot {
 	w := &clusterSnapshot{
 		Cluster: q.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{},
 		domainsAllowed: map[*workload]bool{}, byAddress: q.ByAddress, partialNamespaces: q.PartialNamespaces,
+		nodeCIDRs: q.NodeCIDRs, permitting: q.Cluster.Policies, nodesAfterMove: withPodsElsewhere(q.Cluster.Nodes),
 	}
 	for _, n := range q.Cluster.Nodes {
 		for _, a := range n.All() {
@@ -53,15 +60,19 @@ func newClusterSnapshot(q Question) *clusterSnapshot {
 			w.addRecordedPorts(party, r.Protocol)
 		}
 	}
-	byNamespace := map[string][]identity.Pod{}
+	byNamespace, isLive := map[string][]identity.Pod{}, map[identity.PodKey]bool{}
+	for _, p := range q.Cluster.Pods {
+		isLive[p.Key()] = true
+	}
 	for _, key := range slices.SortedFunc(maps.Keys(w.pods), comparePods) {
 		byNamespace[key.Namespace] = append(byNamespace[key.Namespace], w.pods[key])
 	}
 	for _, name := range slices.Sorted(maps.Keys(byNamespace)) {
-		w.workloads = append(w.workloads, groupIntoWorkloads(name, byNamespace[name])...)
+		w.workloads = append(w.workloads, groupIntoWorkloads(name, withoutRunLabels(byNamespace[name], isLive))...)
 	}
 	for _, wl := range w.workloads {
-		w.copyPortsToDeletedPods(wl)
+		wl.isRunning = slices.ContainsFunc(wl.pods, func(p identity.Pod) bool { return isLive[p.Key()] })
+		w.copyPortsToDeletedPods(wl, isLive)
 		if slices.Contains(w.partialNamespaces, wl.namespace) {
 			wl.narrowSelector()
 		}
@@ -82,19 +93,16 @@ func (cs *clusterSnapshot) hasNamespace(name string) bool {
 
 // copyPortsToDeletedPods copies the named ports of one of a workload's live pods to its deleted pods, which are known
 // only from flow records and so have no ports.
-func (cs *clusterSnapshot) copyPortsToDeletedPods(wl *workload) {
-	isLive := map[identity.PodKey]bool{}
-	for _, p := range cs.Pods {
-		isLive[p.Key()] = true
-	}
+func (cs *clusterSnapshot) copyPortsToDeletedPods(wl *workload, isLive map[identity.PodKey]bool) {
 	n := slices.IndexFunc(wl.pods, func(p identity.Pod) bool { return isLive[p.Key()] })
 	if n < 0 {
 		return
 	}
 	for i, p := range wl.pods {
 		if !isLive[p.Key()] {
-			wl.pods[i].Ports = wl.pods[n].Ports
-			cs.pods[p.Key()] = wl.pods[i]
+			recorded := cs.pods[p.Key()] // unlike p, it has all its labels
+			wl.pods[i].Ports, recorded.Ports = wl.pods[n].Ports, wl.pods[n].Ports
+			cs.pods[p.Key()] = recorded
 		}
 	}
 }
@@ -118,12 +126,14 @@ func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Ver
 }
 
 // needsRule reports whether t needs a new rule in direction d. It does if any of t's connections would be denied once
-// the workload is isolated, given only the existing policies' rules.
+// the workload is isolated and runs on another node, given only the existing policies' rules.
 func (cs *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
 	denyAll := policy.Policy{Namespace: t.subject(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
 	with := slices.Concat(cs.Policies, []policy.Policy{denyAll})
+	moved := *cs
+	moved.Nodes = cs.nodesAfterMove
 	for _, s := range t.samples {
-		v := cs.decide(s, with)
+		v := moved.decide(s, with)
 		if d == policy.Egress && !v.Egress.Allowed || d == policy.Ingress && !v.Ingress.Allowed {
 			return true
 		}
@@ -168,7 +178,9 @@ func exampleDomainName(d policy.Domain) policy.Domain {
 func (cs *clusterSnapshot) isolatingPolicies(wl *workload, d policy.Direction) (names []string) {
 	for _, p := range cs.Policies {
 		if p.Tier == policy.NetworkPolicy && p.In(d) != nil && p.Namespace == wl.namespace &&
-			slices.ContainsFunc(wl.pods, func(pod identity.Pod) bool { return p.Subject != nil && p.Subject.Matches(labels.Set(pod.Labels)) }) {
+			slices.ContainsFunc(wl.pods, func(pod identity.Pod) bool {
+				return p.Subject != nil && p.Subject.Matches(labels.Set(cs.pods[pod.Key()].Labels))
+			}) {
 			names = append(names, p.Key().String())
 		}
 	}

@@ -75,7 +75,9 @@ func (k trafficKey) peer(d policy.Direction) endpoint {
 // trafficGroup aggregates the recorded connections with one trafficKey.
 type trafficGroup struct {
 	trafficKey
-	samples              map[sampleKey]flowSample
+	samples              map[sampleKey]flowSample // the connections that may get a rule
+	deniedSamples        map[sampleKey]flowSample // the others, which were denied when they were recorded
+	viaWebhookService    bool
 	allowed, denied      [2]uint64 // number of connections, indexed by the policy.Direction in which they were recorded
 	denialReason         string    // reason of the last denial
 	unattributedReason   string    // why an endpoint matches no workload, node or external host; usually ""
@@ -119,13 +121,23 @@ func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 		groupKey.to = cs.destinationFor(groupKey.from, groupKey.to, r)
 		t := all[groupKey]
 		if t == nil {
-			t = &trafficGroup{trafficKey: groupKey, samples: map[sampleKey]flowSample{}, unattributedReason: cmp.Or(cs.attributionProblem(r.Source), cs.attributionProblem(r.Destination))}
+			t = &trafficGroup{trafficKey: groupKey, samples: map[sampleKey]flowSample{}, deniedSamples: map[sampleKey]flowSample{}}
+			t.unattributedReason = cmp.Or(cs.attributionProblem(r.Source), cs.attributionProblem(r.Destination))
 			all[groupKey] = t
+		}
+		wasAllowed, samples := r.Verdict == flow.Allowed, t.samples
+		if !wasAllowed && cs.allowsDenied {
+			r.Verdict, r.Ending = flow.Allowed, &flow.Ending{Answered: true}
+		} else if !wasAllowed {
+			samples = t.deniedSamples
 		}
 		t.addRecord(r, newest)
 		key := sampleKey{from, to, r.Source.Address, r.Destination.Address}
-		if _, known := t.samples[key]; !known && r.Verdict == flow.Allowed {
-			t.samples[key] = cs.newSample(r)
+		if _, known := samples[key]; known {
+			continue
+		}
+		if samples[key] = cs.newSample(r); wasAllowed {
+			samples[key] = cs.withInferredDNSAnswer(samples[key])
 		}
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b *trafficGroup) int {
@@ -198,6 +210,7 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 		return
 	}
 	t.allowed[at] += count
+	t.viaWebhookService = t.viaWebhookService || strings.Contains(r.ServiceName, "webhook")
 	t.recordedDomain, t.domainExpired = cmp.Or(t.recordedDomain, r.Destination.Domain), t.domainExpired || r.Destination.DomainExpired
 	lasted := newest.Sub(r.Time) // if the record has no end event, assume that the connection is still open
 	if r.Ending != nil {
@@ -232,7 +245,7 @@ func (cs *clusterSnapshot) newSample(r flow.Record) flowSample {
 	if name := r.Destination.Domain; name != "" && !r.Destination.DomainExpired && len(s.pods) > 0 {
 		s.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination}}
 	}
-	return cs.withInferredDNSAnswer(s)
+	return s
 }
 
 // protocolOf returns the protocol with the given name, or 0 for a protocol without ports.

@@ -21,18 +21,33 @@ const jobLabel = "batch.kubernetes.io/job-name"
 // workload is a group of pods that one selector can separate from the other pods of their namespace.
 type workload struct {
 	namespace       string
-	controllerNames []string // kind/name of each controller; several if no label distinguishes their pods
-	pods            []identity.Pod
+	controllerNames []string        // kind/name of each controller; several if no label distinguishes their pods
+	pods            []identity.Pod  // without the labels that identify a run
+	isRunning       bool            // one of the pods exists now
 	selector        labels.Selector // nil if the pods have no usable label
 }
 
 // String returns the workload as namespace/name.
 func (w *workload) String() string { return w.namespace + "/" + w.shortName() }
 
-// shortName returns the workload's name without its kind.
+// shortName returns the workload's name without its kind. For several runs, it returns what their names share,
+// followed by a wildcard.
 func (w *workload) shortName() string {
 	_, name, _ := strings.Cut(w.controllerNames[0], "/")
-	return name
+	if !isRunName(w.controllerNames[0]) {
+		return name
+	}
+	prefix := name
+	for _, other := range w.controllerNames[1:] {
+		_, other, _ = strings.Cut(other, "/")
+		for prefix != "" && !strings.HasPrefix(other+"-", prefix+"-") {
+			prefix = prefix[:max(strings.LastIndexByte(prefix, '-'), 0)]
+		}
+	}
+	if prefix == "" || prefix == name {
+		return name
+	}
+	return prefix + "-*"
 }
 
 // policyName returns shortName without the wildcard by which a traffic history replaces a generated suffix.
@@ -59,7 +74,7 @@ func (w *workload) narrowSelector() {
 
 // describe lists the controllers whose pods the selector matches.
 func (w *workload) describe() string {
-	all := strings.Join(w.controllerNames, ", ")
+	all := joinNames(w.controllerNames)
 	if len(w.controllerNames) > 1 {
 		all += ": no stable label distinguishes them"
 	}
@@ -82,10 +97,11 @@ func groupIntoWorkloads(namespace string, pods []identity.Pod) []*workload {
 	byName := map[string]*workload{}
 	for _, p := range pods {
 		name := workloadName(p)
-		w := byName[name]
+		key := groupKey(name, p)
+		w := byName[key]
 		if w == nil {
 			w = &workload{namespace: namespace, controllerNames: []string{name}}
-			byName[name] = w
+			byName[key] = w
 		}
 		w.pods = append(w.pods, p)
 	}
@@ -109,9 +125,25 @@ func groupIntoWorkloads(namespace string, pods []identity.Pod) []*workload {
 	return all
 }
 
+// groupKey returns a text that is equal for pods that need one selector. name is the result of workloadName for p.
+// The pods of one controller differ if their application was renamed, and a history stores unrelated runs as Pod/* or
+// Job/*.
+func groupKey(name string, p identity.Pod) string {
+	identifying := labels.Set(commonStableLabels([]identity.Pod{p}))
+	if !strings.HasSuffix(name, "/*") {
+		maps.DeleteFunc(identifying, func(key, _ string) bool { return !slices.Contains(applicationLabels(), key) })
+	}
+	return name + " " + identifying.String()
+}
+
 // merge adds the names and pods of o to w.
 func (w *workload) merge(o *workload) {
-	w.controllerNames, w.pods = append(w.controllerNames, o.controllerNames...), append(w.pods, o.pods...)
+	w.pods = append(w.pods, o.pods...)
+	for _, name := range o.controllerNames {
+		if !slices.Contains(w.controllerNames, name) {
+			w.controllerNames = append(w.controllerNames, name)
+		}
+	}
 	// List controllers before bare pods, because a bare pod may be only a stand-in that was generated from a
 	// controller's manifest.
 	slices.SortStableFunc(w.controllerNames, func(a, b string) int { return cmp.Compare(strings.Count(a, "Pod/"), strings.Count(b, "Pod/")) })
@@ -174,7 +206,7 @@ func minimalSelector(pods, others []identity.Pod) labels.Selector {
 }
 
 // jobSelector returns a selector for pods whose only labels come from the Job controller, or nil if they are not Job
-// pods. The job-name label of a CronJob's pods changes with every run. Those pods are therefore selected as "has a
+// pods. A generated Job name, such as a CronJob's, changes with every run. Those pods are therefore selected as "has a
 // job-name label, but none of the labels of the other Jobs".
 func jobSelector(pods, others []identity.Pod) labels.Selector {
 	jobs := map[string]bool{}
@@ -185,7 +217,7 @@ func jobSelector(pods, others []identity.Pod) labels.Selector {
 		return nil
 	}
 	for job := range jobs {
-		if len(jobs) == 1 && !cronJobSuffix.MatchString(job) {
+		if len(jobs) == 1 && !generatedValue.MatchString(job) {
 			return labels.SelectorFromSet(labels.Set{jobLabel: job})
 		}
 	}
@@ -233,11 +265,11 @@ func isVolatileLabel(key string) bool {
 
 // conventionalLabels returns the label keys that commonly identify a workload, in order of preference.
 func conventionalLabels() []string {
-	return []string{
-		"app.kubernetes.io/name", "app", "k8s-app", "run", "app.kubernetes.io/component", "component", "tier", "role",
-		"app.kubernetes.io/instance", "release", "name",
-	}
+	return append(applicationLabels(), "app.kubernetes.io/component", "component", "tier", "role", "app.kubernetes.io/instance", "release", "name")
 }
+
+// applicationLabels returns the conventional labels that name the application itself.
+func applicationLabels() []string { return []string{"app.kubernetes.io/name", "app", "k8s-app", "run"} }
 
 // compareLabelKeys sorts label keys with the conventional selector labels first.
 func compareLabelKeys(a, b string) int {

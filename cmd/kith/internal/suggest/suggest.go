@@ -93,7 +93,7 @@ func (in Input) Generate(q least.Question, format output.Format) (least.Result, 
 	if err != nil || len(result.Policies) == 0 {
 		return result, text, err
 	}
-	again, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "the suggestion"})
+	again, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "the suggestion", MaxElements: in.MaxElements})
 	if err != nil {
 		return result, nil, fmt.Errorf("read what would be suggested: %w", err)
 	}
@@ -113,9 +113,14 @@ func (in Input) Explain(to io.Writer, prefix string, r least.Result) {
 	for _, l := range r.Left {
 		lines = append(lines, "  "+l.String())
 	}
+	for _, question := range r.Undecided {
+		lines = append(lines, "Undecided: "+question)
+	}
 	switch {
 	case r.Seen == 0:
 		lines = append(lines, "No recorded connections are suitable for generating policies.")
+	case len(r.Policies) == 0 && len(r.Left) > 0:
+		lines = append(lines, "No policies were generated: the current ones isolate the workloads and allow their other recorded connections.")
 	case len(r.Policies) == 0:
 		lines = append(lines, "No new policies are needed: the current ones isolate the workloads and allow their recorded connections.")
 	case in.Traffic.Uses(cluster.FromHistory):

@@ -1,0 +1,52 @@
+package least
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// openUp permits new rules for connections that the subjects' own NetworkPolicies deny in the given directions.
+func (cs *clusterSnapshot) openUp(subjects []*workload, directions []policy.Direction) {
+	cs.allowsDenied = true
+	cs.permitting = slices.Clone(cs.Policies)
+	for _, s := range subjects {
+		p, all := policy.Policy{Namespace: s.namespace, Subject: s.selector}, &policy.Rules{{AllPeers: true, AllPorts: true}}
+		if slices.Contains(directions, policy.Ingress) {
+			p.Ingress = all
+		}
+		if slices.Contains(directions, policy.Egress) {
+			p.Egress = all
+		}
+		if s.selector != nil {
+			cs.permitting = append(cs.permitting, p)
+		}
+	}
+}
+
+// currentDenial returns the reason why a workload's connection in t is denied now and will stay denied, or "". The
+// connection may have been allowed when it was recorded.
+func (cs *clusterSnapshot) currentDenial(t *trafficGroup) string {
+	if t.scan || t.unattributedReason != "" || t.from.workload == nil || protocolOf(t.protocol) == 0 {
+		return ""
+	}
+	return cmp.Or(cs.denialOf(t.deniedSamples), cs.denialOf(t.samples))
+}
+
+// denialOf returns a reason why no new rule may allow one of the samples, or "".
+func (cs *clusterSnapshot) denialOf(samples map[sampleKey]flowSample) string {
+	var reasons []string
+	for _, s := range samples {
+		v := cs.decide(s, cs.permitting)
+		for _, d := range []policy.Decision{v.Egress, v.Ingress} {
+			if !d.Allowed {
+				reasons = append(reasons, d.Reason)
+			}
+		}
+	}
+	if len(reasons) == 0 {
+		return ""
+	}
+	return slices.Min(reasons)
+}

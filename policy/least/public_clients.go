@@ -1,0 +1,67 @@
+package least
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// minPublicNetworks is the number of unrelated networks (IPv4 /16 or IPv6 /32) with clients from which a port counts as
+// public. Fewer clients may be partners or offices.
+const minPublicNetworks = 4
+
+// privateIPv4Networks returns the ranges of RFC 1918 and RFC 6598, from which clusters take their pod and node IPs.
+func privateIPv4Networks() (all []netip.Prefix) {
+	for _, text := range []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"} {
+		all = append(all, netip.MustParsePrefix(text))
+	}
+	return all
+}
+
+// internetOf returns the CIDR that contains all public IPs in the family of a. For IPv6, that is the range from which
+// IANA allocates global unicast addresses.
+func internetOf(a netip.Addr) netip.Prefix {
+	if a.Is6() {
+		return netip.MustParsePrefix("2000::/3")
+	}
+	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+}
+
+// isPublic reports whether a is a public IP, or the start of a CIDR into which a history has merged all IPs.
+func isPublic(a netip.Addr) bool {
+	isPrivate := slices.ContainsFunc(privateIPv4Networks(), func(p netip.Prefix) bool { return p.Contains(a) })
+	return internetOf(a).Contains(a) && !isPrivate && !a.IsLinkLocalUnicast() && !a.IsLoopback()
+}
+
+// publicPorts returns the ports of s, by portText, whose clients are in so many networks that the port must be public.
+func (r *Result) publicPorts(s *workload) map[string]bool {
+	networks, public := map[string]map[netip.Prefix]bool{}, map[string]bool{}
+	for _, t := range r.allowedTraffic {
+		if t.to.workload != s || t.peerKindFor(policy.Ingress) != publicClients {
+			continue
+		}
+		port, network := t.portText(), providerNetwork(t.from.address)
+		if networks[port] == nil {
+			networks[port] = map[netip.Prefix]bool{}
+		}
+		networks[port][network] = true
+		// A history merges clients into a CIDR of more than one network only if there are many of them.
+		isMerged := t.from.network.IsValid() && t.from.network.Bits() < network.Bits()
+		public[port] = public[port] || isMerged || len(networks[port]) >= minPublicNetworks
+	}
+	return public
+}
+
+// internetRule returns a rule for all public IPs in the clients' families.
+func (cs *clusterSnapshot) internetRule(clients []*peerPorts) policy.Rule {
+	rule := policy.Rule{Name: "the internet, because the clients are in many networks", Ports: clients[0].ports}
+	for _, c := range clients {
+		block := cs.blockOutsidePods(internetOf(c.address))
+		if c.address.Is4() {
+			block.Except = outermost(append(block.Except, privateIPv4Networks()...))
+		}
+		rule.Peers = append(rule.Peers, policy.Peer{Block: block})
+	}
+	return rule
+}
