@@ -31,6 +31,7 @@ spec: {podSelector: {matchLabels: {app: server}}, policyTypes: [Ingress]}
 // TestAppliedPolicyExpiresUnlessConfirmed checks that `kith policy apply` enforces a policy for a trial period, and
 // lists the connections that the policy denies. Because there are denials, --yes-if-quiet must not keep the policy.
 // After the trial expires, a previously open connection still works. Once the operator confirms, the policy stays.
+// A declined update restores it at once.
 func TestAppliedPolicyExpiresUnlessConfirmed(t *testing.T) {
 	runInParallel(t, mostlyIdle)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -93,6 +94,17 @@ func TestAppliedPolicyExpiresUnlessConfirmed(t *testing.T) {
 		t.Errorf("confirmed kith policy apply: got exit code %d, want 0:\n%s", code, output)
 	}
 	await("kept", guarded.String())
+	// A declined update must end long before its expiry time.
+	if err := os.WriteFile(file, []byte(strings.Replace(denyServerIngressPolicy, "policyTypes:", "ingress: [{}], policyTypes:", 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if code, output := apply("n\n", "--confirm", "1h"); code != 1 || !strings.Contains(output, "Not kept.") {
+		t.Errorf("declined kith policy apply: got exit code %d, want 1:\n%s", code, output)
+	}
+	await("declined", guarded.String())
+	if names := kubectl(ctx, t, "-n", "confirm", "get", "networkpolicies", "-o", "name"); strings.Contains(names, "-trial") {
+		t.Errorf("the declined trial left the policies %s", names)
+	}
 	if left := kubectl(ctx, t, "-n", "confirm", "get", "networkpolicy", "closed", "-o", "jsonpath={.metadata.annotations}"); strings.Contains(left, "enforce-") {
 		t.Errorf("the confirmed policy still has the annotations %s", left)
 	}

@@ -34,7 +34,7 @@ func (c console) policyApplyCommand(cluster *clusterFlags) *cobra.Command {
 		Short: "Apply policies with automatic rollback unless confirmed",
 		Long: `Enforce policies for a limited time, and show the connections that they deny and the pods and nodes that
 become unready. Unless you confirm the policies, each node stops enforcing them when the time expires, even if
-it cannot reach the API server.
+it cannot reach the API server. Answering "n" restores the previous policies at once.
 
 The new version of an existing policy is created as NAME-trial. The old version is suspended during the trial
 and is enforced again if the trial expires.

@@ -126,6 +126,11 @@ func (c confirmation) wait(ctx context.Context) (keep bool, problems int) {
 	}
 }
 
+// wasDeclined reports whether the user's answer ended a wait that has just returned without keeping the policies.
+func (c confirmation) wasDeclined(ctx context.Context) bool {
+	return ctx.Err() == nil && time.Now().Before(c.plan.confirmBy)
+}
+
 // readAnswer reads a yes or no from in. The channel is closed without a value if there is no input.
 func readAnswer(in io.Reader) <-chan bool {
 	answer := make(chan bool, 1)

@@ -91,7 +91,7 @@ func (f *firewallTrial) wait(parent context.Context, c confirmation) (keep bool,
 		}
 	}
 	keep, problems = c.wait(ctx)
-	if declined := !keep && ctx.Err() == nil && time.Now().Before(c.plan.confirmBy); !declined {
+	if keep || !c.wasDeclined(ctx) {
 		err = verify()
 	}
 	if !denialsCounted {
@@ -115,4 +115,12 @@ func (f *firewallTrial) awaitPermanent(ctx context.Context, expiry time.Time) er
 		}
 	}
 	return f.access.awaitRules(ctx)
+}
+
+// awaitUndone waits until all nodes have the objects that were stored before the trial.
+func (f *firewallTrial) awaitUndone(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	defer cancel()
+	// Use a new check, because the trial's own check expects its management lists to be in force, and may still be running.
+	return (&accessCheck{Client: f.access.Client, out: f.access.out}).awaitRules(ctx)
 }

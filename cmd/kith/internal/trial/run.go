@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/internal/configvalues"
 )
 
 // Options configure a trial.
@@ -30,16 +31,18 @@ type Outcome int
 // The outcomes of a trial.
 const (
 	Unchanged Outcome = iota // nothing was applied
-	// the policies were applied, but at least one node will stop enforcing them at the expiry time
+	// the policies were applied and then undone, or at least one node will stop enforcing them at the expiry time
 	Unconfirmed
 	Confirmed // the policies are permanent on all nodes
 )
 
 // Run applies policies with an expiry time, reports their effects, and makes them permanent if they are confirmed.
 func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
+	settings, settingsErr := k.AgentSettings(ctx)
+	o.Source.MaxElements = settings.ElementLimit()
 	objects, err := o.readPolicies()
 	if err == nil {
-		err = o.checkPoliciesCanExpire(ctx, k, objects)
+		err = o.checkPoliciesCanExpire(objects, settings, settingsErr)
 	}
 	if err != nil {
 		return Unchanged, err
@@ -71,16 +74,16 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 }
 
 // checkPoliciesCanExpire returns an error if the agents would ignore a policy's expiry time, and so never roll it back.
-func (o Options) checkPoliciesCanExpire(ctx context.Context, k *cluster.Client, objects []*trialPolicy) error {
+// settings and err are the result of reading the agents' configuration.
+func (o Options) checkPoliciesCanExpire(objects []*trialPolicy, settings configvalues.Values, err error) error {
 	i := slices.IndexFunc(objects, func(p *trialPolicy) bool { return p.key.Namespace != "" })
 	if i < 0 {
 		return nil
 	}
-	ignored, err := k.IgnoresTenantAudit(ctx)
 	if err != nil {
 		fmt.Fprintf(o.Err, "warning: NetworkPolicies do not expire if policy.tenantAudit is false, which was not checked: %v\n", err)
 	}
-	if ignored {
+	if settings.IgnoresTenantAudit() {
 		return fmt.Errorf("policy %s cannot be rolled back, because policy.tenantAudit is false: use kith policy dry-run, and then kubectl apply", objects[i].key)
 	}
 	return nil
@@ -105,6 +108,10 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 		fmt.Fprintf(o.Out, "Cannot confirm: %v\n", err)
 		problems++
 	}
+	if !keep && err == nil && j.wasDeclined(ctx) {
+		stop()
+		return Unconfirmed, o.undoTrial(ctx, t, j.plan, problems)
+	}
 	if !keep {
 		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies remain enforced until they expire at %s.\n", problems, formatLocalTime(j.plan.firstExpiry))
 		return Unconfirmed, nil
@@ -127,6 +134,25 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 	}
 	fmt.Fprintln(o.Out, "Policies kept on all nodes.")
 	return Confirmed, nil
+}
+
+// undoTrial restores the state before the trial, and waits for the nodes to apply it.
+func (o Options) undoTrial(ctx context.Context, t *trial, plan trialPlan, problems int) error {
+	fmt.Fprintf(o.Out, "Not kept. Problems seen: %d.\n", problems)
+	err := t.undo(ctx)
+	if err == nil && t.firewalls != nil {
+		err = t.firewalls.awaitUndone(ctx)
+	}
+	if err == nil {
+		if late := t.awaitPermanent(ctx, time.Now().Add(deliveryTimeout)); len(late) > 0 {
+			err = fmt.Errorf("these nodes do not report the previous policies yet: %s", strings.Join(late, ", "))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("%w; what remains of the trial expires at %s", err, formatLocalTime(plan.firstExpiry))
+	}
+	fmt.Fprintln(o.Out, "The previous policies are restored on all nodes.")
+	return nil
 }
 
 // wait returns whether to keep the objects, the number of problems, and the error of the NodeFirewalls' access check.

@@ -209,6 +209,11 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 	if tr, printed := startTrial("api two"); len(tr.trialNames()) > 0 || printed != "shop/api unchanged\n" {
 		t.Errorf("reapplied: got %q, want the policy to be unchanged", printed)
 	}
+	tr, _ = startTrial("api declined", "web declined")
+	if err := tr.undo(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	wantPolicies("undone", "api two from= until=")
 	startTrial("api three")
 	tr, printed := startTrial("api four")
 	wantPolicies("new version in a copy", "api two from="+at+" until=", "api-trial four from= until="+at)
@@ -304,6 +309,9 @@ func TestTrialPreservesChangesByOtherClients(t *testing.T) {
 			tt.duringTrial(api)
 			if err := tr.makePermanent(t.Context()); !errorMatches(err, tt.wantKeepErr) {
 				t.Errorf("makePermanent: got %v, want %q", err, tt.wantKeepErr)
+			}
+			if count := len(api); !errorMatches(tr.undo(t.Context()), tt.wantKeepErr) || len(api) != count {
+				t.Errorf("undo: got %d policies, want %d and the error %q", len(api), count, tt.wantKeepErr)
 			}
 		})
 	}
