@@ -6,8 +6,8 @@
 // History.Coverage to learn what the absence of an entry means.
 //
 // Invariants:
-//   - Every connection between Since and CompleteUntil is represented by an entry, or falls into a gap. Traffic between
-//     a pod and itself or its own node, and traffic of hostNetwork pods, is not recorded.
+//   - Every connection between Since and CompleteUntil is represented by an entry, or falls into a gap. Connections
+//     from a pod to itself, from a node to its own pods, and of hostNetwork pods are not recorded.
 //   - Merge is idempotent, and its result is within MaxEntries, MaxGaps and MaxBytes. What it drops becomes a gap.
 //   - Decode rejects a newer format version, so that an older agent never overwrites it.
 //

@@ -19,6 +19,8 @@ import (
 func TestPageWorksInBrowser(t *testing.T) {
 	b := startBrowser(t)
 	t.Run("a person with a keyboard finds out why something is denied", func(t *testing.T) { b.t = t; testKeyboardNavigation(t, b) })
+	t.Run("15 workloads", func(t *testing.T) { b.t = t; testMapOf15Workloads(t, b) })
+	t.Run("50 workloads", func(t *testing.T) { b.t = t; testMapOf50Workloads(t, b) })
 	t.Run("500 workloads", func(t *testing.T) { b.t = t; testManyWorkloads(t, b) })
 	t.Run("summarized mesh", func(t *testing.T) { b.t = t; testSummarizedMesh(t, b) })
 	t.Run("lines avoid unrelated boxes", func(t *testing.T) { b.t = t; testLinesAvoidBoxes(t, b) })
@@ -94,10 +96,9 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.expect("denied lines", `document.querySelectorAll(".line.denied").length`, "3")
 	b.expect("lines that a policy in audit mode would deny", `document.querySelectorAll(".line.audited").length`, "1")
 	b.checkLinesAvoidBoxes("shop")
-	saveScreenshot(t, "map-light", b.screenshot())
 
 	b.pressKeys("/", "p", "o", "s", "t", "g", "r", "e", "s")
-	b.await(`document.querySelectorAll(".line").length === 4`)
+	b.await(`document.querySelectorAll(".line").length === 3`)
 	b.expect("denied lines of postgres", `document.querySelectorAll(".line.denied").length`, "1")
 	b.pressKeys("Escape")
 	b.await(`document.activeElement === document.body && document.querySelectorAll(".line").length > 4`)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -147,18 +148,30 @@ const (
 	initialRecords = 500
 	// nodePollInterval is how often Follow checks whether nodes have been added or removed.
 	nodePollInterval = time.Minute
+	// openPollInterval is how often Follow lists the open connections. It is below the page's shortest time range.
+	openPollInterval = 4 * time.Minute
 )
 
-// Follow streams flow records like `kith flows --follow`, and restarts its streams when the set of nodes changes.
+// Follow streams flow records like `kith flows --follow`, and restarts its streams when the set of nodes changes. It
+// also reports the open connections, because a pooled connection may be older than every record.
 func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(string)) error {
 	if ba.noLiveFlows != "" {
 		<-ctx.Done()
 		return nil
 	}
+	var mu sync.Mutex
+	takeOne := func(r flow.Record) {
+		mu.Lock()
+		defer mu.Unlock()
+		take(r)
+	}
+	var poller sync.WaitGroup
+	defer poller.Wait()
+	poller.Go(func() { ba.pollOpenConnections(ctx, takeOne) })
 	q := flow.Query{Follow: true, Last: initialRecords}
 	follower := cluster.Follower{Warn: warn, OnRecord: func(r flow.Record) error {
 		q.Last, q.Since = 0, r.Time.Add(1)
-		take(r)
+		takeOne(r)
 		return nil
 	}}
 	for before := ""; ctx.Err() == nil; {
@@ -181,6 +194,22 @@ func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func
 		end()
 	}
 	return nil
+}
+
+// pollOpenConnections passes one record for each pair of workloads, port and direction with an open connection to take,
+// until ctx is done. It ignores errors, because the flow streams report the agents that do not respond.
+func (ba *Backend) pollOpenConnections(ctx context.Context, take func(flow.Record)) {
+	for running := true; running; running = sleep(ctx, openPollInterval) {
+		traffic, _ := cluster.FlowSource{Only: cluster.FromAgents, SinceTime: time.Now()}.Read(ctx, ba.Client)
+		seen := map[string]bool{}
+		for _, r := range traffic.Records {
+			key := fmt.Sprintln(output.EndpointName(r.Source), output.EndpointName(r.Destination), r.Destination.Port, r.End)
+			if r.Open && r.Protocol != "UDP" && !seen[key] {
+				seen[key] = true
+				take(r)
+			}
+		}
+	}
 }
 
 // awaitNodeChange returns when the set of nodes differs from the nodes in current, or when ctx is done.

@@ -79,7 +79,8 @@ func describeHistoryPeer(p flow.Party) ui.HistoryPeer {
 }
 
 // markSuperseded selects the entry that the map shows for each connection and direction, and marks the others. An
-// entry's time is imprecise, so an allowed entry supersedes a denial only if it is newer by more than that imprecision.
+// entry's time is imprecise, so an allowed entry supersedes a denial only if it is newer by more than that imprecision,
+// or if it first appeared after the denial.
 func markSuperseded(entries []ui.HistoryEntry) {
 	type connection struct {
 		client, server ui.HistoryPeer
@@ -120,5 +121,5 @@ func supersedes(newer, older ui.HistoryEntry) bool {
 		}
 		return 0
 	}
-	return severity(newer) >= severity(older) || newer.Time.Sub(older.Time) > history.RefreshInterval
+	return severity(newer) >= severity(older) || newer.Time.Sub(older.Time) > history.RefreshInterval || newer.FirstSeen.After(older.Time)
 }

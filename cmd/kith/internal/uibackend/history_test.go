@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-func TestDenialIsSupersededOnlyIfItCannotHaveRecurred(t *testing.T) {
+func TestDenialIsSupersededOnlyByALaterVerdict(t *testing.T) {
 	denied, allowed := ui.HistoryEntry{Verdict: flow.Denied}, ui.HistoryEntry{Verdict: flow.Allowed}
 	audited := ui.HistoryEntry{Verdict: flow.Allowed, Audit: &flow.Audit{Verdict: flow.Denied}}
 	for _, c := range []struct {
@@ -21,6 +21,7 @@ func TestDenialIsSupersededOnlyIfItCannotHaveRecurred(t *testing.T) {
 		{"allowed soon after denied", denied, allowed, 5, [2]bool{false, true}},
 		{"allowed long after denied", denied, allowed, 7, [2]bool{true, false}},
 		{"allowed soon after an audit denial", audited, allowed, 1, [2]bool{false, true}},
+		{"first allowed after an audit denial", audited, ui.HistoryEntry{Verdict: flow.Allowed, FirstSeen: audited.Time.Add(time.Minute)}, 1, [2]bool{true, false}},
 		{"another direction", denied, ui.HistoryEntry{Verdict: flow.Allowed, End: flow.Egress}, 7, [2]bool{}},
 	} {
 		c.newer.Time = c.older.Time.Add(c.hoursLater * time.Hour)

@@ -1,11 +1,15 @@
 // Where everything is on the map: numbers in, numbers out. Who calls others is left of them, so that most lines go one way.
 
 // inner is the gutter between the columns of one group, and aisle the height of a gap through which lines cross them.
-const roomy = { w: 168, h: 30, gap: 8, pad: 12, head: 30, rows: 10, gutter: 64, inner: 56, aisle: 22, innerGap: 22 };
-const dense = { w: 112, h: 19, gap: 3, pad: 7, head: 22, rows: 24, gutter: 40, inner: 36, aisle: 16, innerGap: 3 };
+const roomy = { w: 136, h: 36, gap: 8, pad: 12, head: 30, rows: 12, gutter: 44, inner: 48, aisle: 22, innerGap: 20 };
+const compact = { ...roomy, w: 112, pad: 8, gutter: 30, inner: 36, innerGap: 16, rows: 14 };
+const dense = { dense: true, w: 112, h: 19, gap: 3, pad: 7, head: 22, rows: 24, gutter: 40, inner: 36, aisle: 16, innerGap: 3 };
 
 // maxLayers is the maximum number of columns into which a group's items are sorted by who calls whom.
-const maxLayers = 4;
+const maxLayers = 6;
+
+// maxGutter and maxGap limit the space between columns and between the items of a column, in a large window.
+const maxGutter = 220, maxGap = 56;
 
 // ranks says of each group how many others are before it. Who has no line to another group is behind all.
 export function ranks(groups, lines) {
@@ -39,13 +43,52 @@ export function ranks(groups, lines) {
 }
 
 // arrange puts groups, each with its items, into an area. It becomes higher where that is too small, never wider.
-export function arrange(groups, rank, width, height) {
+export function arrange(groups, rank, lines, width, height) {
   const sorted = [...groups].sort((a, b) => rank.get(a.name) - rank.get(b.name) || (a.name < b.name ? -1 : 1));
   for (let layers = maxLayers; layers > 0; layers--) {
-    const spacious = pack(sorted, rank, { ...roomy, layers }, width);
-    if (spacious.width <= width && spacious.height <= height && (spacious.apart || layers === 1)) return place(spacious, width, height);
+    for (const size of [roomy, compact]) {
+      const packed = pack(sorted, rank, { ...size, layers }, width);
+      if (packed.width > width || packed.height > height || (!packed.apart && layers > 1)) continue;
+      return placeNearPeers(stretch(packed, width, height), lines, width, height);
+    }
   }
   return place(pack(sorted, rank, { ...dense, layers: 1 }, width), width, height);
+}
+
+// stretch spreads the spare width evenly over all gutters, and the spare height of each column over its gaps.
+function stretch({ columns, size, width: used, ...rest }, width, height) {
+  const innerCount = (box) => box.stacks.length - 1;
+  const gutters = columns.reduce((n, c) => n + 1 + Math.max(...c.boxes.map(innerCount)), 1);
+  const extra = Math.floor(Math.min((width - used) / gutters, maxGutter - size.inner));
+  for (const column of columns) {
+    const gaps = column.boxes.reduce((n, box) => n + box.rows - 1, 0), spare = Math.floor((height - size.gutter - column.h) / Math.max(1, gaps));
+    for (const box of column.boxes) {
+      const more = Math.min(spare, maxGap - box.gap);
+      box.gap += more;
+      box.h += more * (box.rows - 1);
+      column.h += more * (box.rows - 1);
+      box.w += extra * innerCount(box);
+    }
+    column.w = Math.max(...column.boxes.map((box) => box.w));
+  }
+  const wider = { ...size, inner: size.inner + extra };
+  return { ...rest, columns, size: wider, width: columns.reduce((sum, c) => sum + c.w, 0) + size.gutter * (columns.length + 1) };
+}
+
+// placeNearPeers sorts each column of items by the mean height of their peers, which avoids most crossings of lines.
+function placeNearPeers(packed, lines, width, height) {
+  const peers = new Map();
+  for (const [from, to] of lines.flatMap((line) => [line, line.toReversed()])) peers.set(from, (peers.get(from) || new Set()).add(to));
+  const stacks = packed.columns.flatMap((c) => c.boxes).flatMap((box) => box.stacks);
+  for (const items of [...stacks, ...stacks.toReversed(), ...stacks]) {
+    const placed = place(packed, width, height).items;
+    const meanHeight = ({ key }) => {
+      const others = [...(peers.get(key) || [])].map((peer) => placed.get(peer)).filter((box) => box && box.x !== placed.get(key).x);
+      return others.length ? others.reduce((sum, box) => sum + box.y, 0) / others.length : placed.get(key).y;
+    };
+    items.sort((a, b) => meanHeight(a) - meanHeight(b));
+  }
+  return place(packed, width, height);
 }
 
 // stack splits a group's items into columns: by their layer, and further if a column would be too high.
@@ -96,10 +139,10 @@ function fill(boxes, most, between, apart) {
 
 // place returns the boxes of groups and items, and the columns that route.js needs to lead lines around them.
 function place({ columns, size, width: used, height: needed }, width, height) {
-  const gutter = Math.min(size.gutter + Math.max(0, width - used) / (columns.length + 1), size.gutter * 3);
+  const gutter = Math.min(size.gutter + Math.max(0, width - used) / (columns.length + 1), maxGutter);
   const total = columns.reduce((sum, c) => sum + c.w, 0) + gutter * (columns.length - 1);
   const out = {
-    groups: [], items: new Map(), columns: [], gutter: Math.min(gutter, size.inner), dense: size.w === dense.w,
+    groups: [], items: new Map(), columns: [], gutter: Math.min(gutter, size.inner), dense: !!size.dense,
     width: Math.max(width, used), height: Math.max(height, needed),
   };
   let x = (out.width - total) / 2;

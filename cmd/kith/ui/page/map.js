@@ -4,6 +4,7 @@ import { Component } from "./vendor/preact.js";
 import { useLayoutEffect, useRef, useState } from "./vendor/hooks.js";
 import { html } from "./parts.js";
 import { auditOf, nameOf, targets, verdictOf } from "./model.js";
+import { isFoldable } from "./folding.js";
 import { arrange, nearest, ranks } from "./layout.js";
 import { routeLines } from "./route.js";
 
@@ -37,7 +38,7 @@ function places({ items, connections }, scopeKey, { width, height }) {
     addRanks(members.map((m) => m.key), () => lines.filter((ends) => ends.every((end) => groupOf(end) === name)));
     return { name, items: members.map((m) => ({ key: m.key, name: m.name, layer: rank.get(m.key) })).sort((a, b) => (a.name < b.name ? -1 : 1)) };
   });
-  arranged = { key, basis, rank, at: arrange(all, rank, width, height) };
+  arranged = { key, basis, rank, at: arrange(all, rank, lines, width, height) };
   return arranged.at;
 }
 
@@ -61,14 +62,14 @@ export function ClusterMap({ model, view, state, act, matches }) {
     return () => watch.disconnect();
   }, []);
   if (!size) return html`<div class="area" ref=${area}></div>`;
-  const graph = view.graph(), connections = view.connections(matches);
+  const graph = view.graph(), matching = view.connections(matches), connections = view.withoutFolded(matching);
   const at = places(graph, `${state.scope.selectedAt} ${!!state.history?.model}`, size);
   const focus = state.picked || near, edges = visible(connections, focus);
   const touched = new Set(focus || state.filter ? edges.flatMap((e) => [e.from, e.to]) : []), denied = new Map();
   for (const c of connections) {
     if (c.record.verdict === "denied") for (const key of [c.edge.from, c.edge.to]) denied.set(key, (denied.get(key) || 0) + 1);
   }
-  const first = at.items.has(focus) ? focus : at.items.keys().next().value;
+  const ports = portsByServer(connections), first = at.items.has(focus) ? focus : at.items.keys().next().value;
   return html`<div class="area ${at.dense ? "dense" : ""} ${focus || state.filter ? "focused" : ""}" ref=${area}
       onMouseOver=${(e) => setNear(e.target.closest("[data-item]")?.dataset.item)} onFocusIn=${(e) => setNear(e.target.dataset.item)} onMouseLeave=${() => setNear(null)} onFocusOut=${() => setNear(null)}>
     <div class="ground" style=${{ width: `${at.width}px`, height: `${at.height}px` }}>
@@ -77,12 +78,19 @@ export function ClusterMap({ model, view, state, act, matches }) {
       ${at.groups.map((g) => html`<h2 key=${`name of ${g.name}`} style=${{ left: `${g.x}px`, top: `${g.y}px`, maxWidth: `${g.w}px` }}>${g.name}</h2>`)}
       ${[...at.items].map(([key, place]) => {
         const item = graph.items.get(key);
-        return html`<${Item} key=${key} item=${item} at=${place} pods=${item.pods.length} denied=${denied.get(key) || 0}
+        return html`<${Item} key=${key} item=${item} at=${place} ports=${(!at.dense && ports.get(key)) || ""} pods=${item.pods.length} denied=${denied.get(key) || 0}
           picked=${state.picked === key} near=${touched.has(key) || key === focus} tab=${key === first} act=${act} />`;
       })}
     </div>
     ${!graph.items.size && html`<p class="empty">${model.cluster ? "No pods and no recorded connections." : "Loading the cluster …"}</p>`}</div>
-    <${Legend} model=${model} connections=${connections} />`;
+    <${Legend} model=${model} connections=${connections} foldable=${matching.filter(isFoldable).length} unfolded=${!!state.scope.unfolded} act=${act} />`;
+}
+
+// portsByServer lists the ports on which each box has connections. It omits the protocol TCP.
+function portsByServer(connections) {
+  const ports = new Map();
+  for (const c of connections) ports.set(c.edge.to, (ports.get(c.edge.to) || new Set()).add(c.name.replace(/\/TCP$/, "")));
+  return new Map([...ports].map(([key, names]) => [key, [...names].sort((a, b) => a.localeCompare(b, "en", { numeric: true })).join(", ")]));
 }
 
 const box = ({ x, y, w, h }) => ({ left: `${x}px`, top: `${y}px`, width: `${w}px`, height: `${h}px` });
@@ -140,14 +148,16 @@ class Item extends Component {
   shouldComponentUpdate(next) {
     return Object.keys(next).some((k) => next[k] !== this.props[k]);
   }
-  render({ item, at, pods, denied, picked, near, tab, act }) {
-    const words = [item.kind, item.name, "in", item.group, pods ? `, ${pods} ${pods === 1 ? "pod" : "pods"}` : "", denied ? `, ${denied} denied` : ""].filter(Boolean).join(" ").replaceAll(" ,", ",");
+  render({ item, at, ports, pods, denied, picked, near, tab, act }) {
+    const words = [item.kind, item.name, "in", item.group, pods ? `, ${pods} ${pods === 1 ? "pod" : "pods"}` : "", ports && `, ports ${ports}`, denied ? `, ${denied} denied` : ""].filter(Boolean).join(" ").replaceAll(" ,", ",");
     return html`<button class="item ${denied ? "denied" : ""} ${near ? "near" : ""}" style=${box(at)} data-item=${item.key} aria-label=${words} title=${words} aria-pressed=${picked}
-      tabindex=${tab ? 0 : -1} onClick=${() => act.pick(item.key)}><span>${item.name}</span>${denied > 0 ? html`<b>✗${denied}</b>` : pods > 1 && html`<small>${pods}</small>`}</button>`;
+      tabindex=${tab ? 0 : -1} onClick=${() => act.pick(item.key)}><span>${item.name}</span>${denied > 0 ? html`<b>✗${denied}</b>` : pods > 1 && html`<small>×${pods}</small>`}
+      ${ports && html`<small class="ports">${ports}</small>`}</button>`;
   }
 }
 
-function Legend({ model, connections }) {
-  return html`<p class="legend"><span class="allowed">━▶ allowed</span><span class="denied">╍✗ denied (✗ marks the denying side)</span>${connections.some((p) => verdictOf(p) === "audited") && html`<span class="audited">┅▶ allowed, but a policy in audit mode would deny it</span>`}${connections.some((c) => c.record.firstSeen) && html`<span>The history lacks the verdicts of other namespaces.</span>`}${model.lost > 0 && html`<span>${model.lost} records are missing</span>`}
+function Legend({ model, connections, foldable, unfolded, act }) {
+  return html`<p class="legend">${foldable > 0 && html`<label><input id="unfolded" type="checkbox" aria-label="Show DNS and monitoring" checked=${unfolded}
+      onChange=${() => act.scope({ unfolded: !unfolded })} /> Show DNS and monitoring (${foldable})</label>`}<span class="allowed">━▶ allowed</span><span class="denied">╍✗ denied (✗ marks the denying side)</span>${connections.some((p) => verdictOf(p) === "audited") && html`<span class="audited">┅▶ allowed, but a policy in audit mode would deny it</span>`}${connections.some((c) => c.record.firstSeen) && html`<span>The history lacks the verdicts of other namespaces.</span>`}${model.lost > 0 && html`<span>${model.lost} records are missing</span>`}
     ${model.said && Date.now() - model.said.at < 60_000 && html`<span>${model.said.says}</span>`}</p>`;
 }

@@ -84,7 +84,7 @@ export class Model {
       if (r.lost) this.lost += r.lost;
       if (r.says) this.said = r;
       else if (!r.lost && !r.superseded) this.count(r);
-      this.records.push(r);
+      if (!r.open) this.records.push(r); // an open connection is reported repeatedly, and is not a new flow
     }
     if (this.records.length > mostRecords) this.records = this.records.slice(-mostRecords);
     while (this.edges.size > mostEdges) this.forget(this.edges.values().next().value);
@@ -114,8 +114,10 @@ export class Model {
       if (r.verdict === "denied" || port.record.verdict !== "denied") port.record = r;
       return;
     }
-    port.counts[r.verdict] = (port.counts[r.verdict] || 0) + (r.count || 1);
+    if (r.open && port.record.verdict === "denied") return; // new connections may be denied while an old one stays open
     if (port.record.at <= r.at) port.record = r;
+    if (r.open) return;
+    port.counts[r.verdict] = (port.counts[r.verdict] || 0) + (r.count || 1);
     this.tally(r);
   }
 

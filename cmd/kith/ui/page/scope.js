@@ -1,15 +1,19 @@
 // Restricts the page's data to a namespace and a time range, and combines live records with that namespace's history.
 
+import { isFoldable } from "./folding.js";
+
 /**
  * @typedef {{namespace?: string}} Party
- * @typedef {{at: number, source?: Party, destination?: Party, precisionSeconds?: number}} FlowRecord
+ * @typedef {{at: number, source?: Party, destination?: Party, precisionSeconds?: number, verdict?: string, audit?: {verdict: string}}} FlowRecord
  *   A record without a source is a message. A history entry's last connection may be precisionSeconds later than at.
- * @typedef {{name: string, edge: {id: string, from: string, to: string}, record: FlowRecord}} Connection
+ * @typedef {{name: string, edge: {id: string, from: string, to: string}, record: FlowRecord, audits: Record<string, FlowRecord | undefined>}} Connection
+ *   audits has the latest record of each direction, if that record has an audit verdict.
  * @typedef {{key: string, group: string, pods: object[]}} Item A box on the map.
  * @typedef {(record: FlowRecord) => boolean} Filter
  * @typedef {{items: Map<string, Item>, records: FlowRecord[], connections: (matches: Filter) => Connection[]}} Model
- * @typedef {{namespace: string, rangeSeconds: number, selectedAt: number}} Scope
+ * @typedef {{namespace: string, rangeSeconds: number, selectedAt: number, unfolded?: boolean}} Scope
  *   An empty namespace and a range of 0 select everything. selectedAt is when the user last changed the scope.
+ *   With unfolded, the map also shows DNS and monitoring.
  */
 
 /** ScopedView has the same queries as a Model. Live records take precedence over history entries. */
@@ -52,12 +56,21 @@ export class ScopedView {
   }
 
   /**
+   * Returns the connections that the map draws.
+   * @param {Connection[]} connections
+   * @returns {Connection[]}
+   */
+  withoutFolded(connections) {
+    return this.#scope.unfolded ? connections : connections.filter((c) => !isFoldable(c));
+  }
+
+  /**
    * Returns the boxes of the map: the running workloads of the namespace, and the endpoints of its connections. A box
    * stays when its connections age out of the range, so that the map does not move by itself.
    * @returns {{items: Map<string, Item>, connections: Connection[]}} the boxes, and the connections that they are for
    */
   graph() {
-    const { namespace, selectedAt } = this.#scope, connections = this.connections(() => true, selectedAt);
+    const { namespace, selectedAt } = this.#scope, connections = this.withoutFolded(this.connections(() => true, selectedAt));
     const connected = new Set(connections.flatMap((c) => [c.edge.from, c.edge.to]));
     /** @type {Map<string, Item>} */
     const items = new Map();
