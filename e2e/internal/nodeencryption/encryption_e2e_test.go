@@ -74,9 +74,11 @@ func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 	l.AwaitPeers("the rebooted node has rejoined", echo.IsFullyEncrypted)
 	l.CheckNoCleartext("after a reboot", func() {})
 	l.MustExec(worker.Name, "sh", "-c", "rm -rf /var/lib/kith/*")
-	reboot(l, worker)
+	l.Must(l.Restart(worker.Name))
+	l.EnableStrictRPFilter(worker.Name)
 	l.AwaitKith("status", fixture.AnyExitCode, "SigningKeyChanged")
 	l.Await("the new key is accepted", func() error { _, err := l.KithOutput("mesh", "accept", worker.Name); return err })
+	l.ServeEchoOn(worker) // the node starts no pod until its key is accepted
 	l.CheckNoCleartext("after a node lost its state", func() {})
 
 	l.ReconfigureAgents("encryptNodes: false")
@@ -145,10 +147,4 @@ func checkIPBlockVerdicts(c *echo.Cluster) {
 	c.AwaitPaths(toPod(c.Servers[0]))
 	c.MustKubectl("delete", "networkpolicy", "from-node")
 	c.AwaitPaths(toPod(c.Servers[2]))
-}
-
-func reboot(c *echo.Cluster, m *echo.Node) {
-	c.Must(c.Restart(m.Name))
-	c.EnableStrictRPFilter(m.Name)
-	c.ServeEchoOn(m)
 }
