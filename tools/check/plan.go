@@ -50,7 +50,8 @@ func hostStages() []stage {
 	const simulationFiles = "simulation*_test.go"
 	all := []string{"./..."}
 	// Go's test cache ignores files outside a test's module. The nested modules read the manifests and the source code,
-	// so a cached result could be outdated.
+	// so a cached result could be outdated. The cache also misses the files that repocheck reads, because its TestMain
+	// changes the directory before Go starts to record them.
 	uncached := []string{"-count=1"}
 	return []stage{
 		{name: "lint", description: "gofmt, vet, staticcheck, ESLint and tsc", needs: npm(), run: runLint},
@@ -58,6 +59,7 @@ func hostStages() []stage {
 		{name: "compat", description: "the public interface of the latest release is intact", run: runCompatCheck},
 		{name: "unit", description: "unit tests, with the race detector for concurrent packages", tests: []goTest{
 			{packages: all, exceptFiles: simulationFiles, race: true},
+			{packages: []string{"./internal/repocheck"}, flags: uncached},
 			{module: "tools", packages: all, flags: uncached}, {module: "e2e", packages: all, flags: uncached},
 		}},
 		{name: "mesh-simulation", description: "a mesh with random faults on a virtual clock", tests: []goTest{
