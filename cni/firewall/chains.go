@@ -77,5 +77,5 @@ func isFirewallChange(msgType uint16, data []byte) bool {
 
 // ignoredTables returns the names of tables that change frequently and are not firewalls.
 func ignoredTables() []string {
-	return []string{"kith", "kith_dns", "kith_firewall", "kith_offload", "kith_probe", "kube-proxy"}
+	return []string{"kith", "kith_dns", "kith_dns_restart", "kith_firewall", "kith_offload", "kith_probe", "kube-proxy"}
 }

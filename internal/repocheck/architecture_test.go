@@ -49,7 +49,7 @@ var packageRules = map[string]packageRule{
 	"policy":                          {pure: true, imports: []string{"identity"}},
 	"policy/diff":                     {pure: true, imports: []string{"identity", "policy", "policy/flow"}},
 	"policy/dns":                      {pure: true, imports: []string{"policy"}},
-	"policy/dns/tap":                  {imports: []string{"internal/nfnetlink", "internal/nldump", "policy/dns"}},
+	"policy/dns/tap":                  {imports: []string{"internal/nfnetlink", "internal/nldump", "policy", "policy/dns"}},
 	"policy/enforce":                  {controller: true, imports: []string{"agentapi", "cni", "identity", "internal/problems", "policy", "policy/compile", "policy/internal/fastpath", "policy/ruleset", "task"}},
 	"policy/internal/fastpath":        {pure: true, imports: []string{"policy/ruleset"}},
 	"policy/internal/transition":      {pure: true, imports: []string{"policy", "policy/ruleset"}},

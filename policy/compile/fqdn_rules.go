@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -69,14 +70,16 @@ func (c *Compiler) Lessons(answers []policy.Answer) []ruleset.ElementChange {
 	return out
 }
 
-// Listener is a local pod with FQDN rules, whose DNS responses must be inspected. It has no domains if all of those
-// rules are in audit mode.
+// Listener is a local pod whose DNS responses must be inspected. It has no domains if all of its FQDN rules are in
+// audit mode.
 type Listener struct {
 	Interface        string // host veth; distinguishes the pod from a later one with the same IP
 	Namespace        string
 	Addresses        []netip.Addr
 	Domains          []policy.Domain // the domains in the pod's ClusterNetworkPolicies, sorted
 	NamespaceDomains []policy.Domain // the domains in the pod's NetworkPolicies, sorted
+	// OnlyRecorded is true for a pod without FQDN rules. Its responses only name the peers in flow records.
+	OnlyRecorded bool
 }
 
 // Lessons returns the set elements to add when the pod resolves name to address: one for each matching domain and each
@@ -112,15 +115,20 @@ func (l Listener) Sets() (names []string) {
 
 // Listeners returns the local pods that have FQDN rules as of the last Commit, keyed by each of their IPs.
 func (c *Compiler) Listeners() map[netip.Addr]Listener {
-	out := map[netip.Addr]Listener{}
 	if len(c.sets.domainChains.domainRefs)+len(c.policies.auditPolicies.withDomains) == 0 {
-		return out
+		return map[netip.Addr]Listener{}
 	}
+	out := c.AllListeners()
+	maps.DeleteFunc(out, func(_ netip.Addr, l Listener) bool { return l.OnlyRecorded })
+	return out
+}
+
+// AllListeners is like Listeners, but also returns the local pods without FQDN rules.
+func (c *Compiler) AllListeners() map[netip.Addr]Listener {
+	out := map[netip.Addr]Listener{}
 	for _, a := range c.attachments.byInterface {
-		if !a.hasDomainRules() && !c.hasAuditedDomainRules(a) {
-			continue
-		}
 		l := a.listener()
+		l.OnlyRecorded = !a.hasDomainRules() && !c.hasAuditedDomainRules(a)
 		for _, address := range a.Addresses {
 			if c.attachments.ownsAddress(a, address) {
 				out[address] = l

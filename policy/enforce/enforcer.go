@@ -47,6 +47,8 @@ type Options struct {
 	// Applied is called with the elapsed time after each write that changed something or failed.
 	Applied func(time.Duration, error)
 	Names   Names
+	// NamesOfAllPods makes Names inspect the DNS responses of pods without FQDN rules too.
+	NamesOfAllPods bool
 	// Offload is never called.
 	//
 	// Deprecated: Use FastPath.
@@ -291,7 +293,10 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 // from DNS into each set for which lost returns true.
 func (e *Enforcer) afterWrite(ctx context.Context, lost func(set string) bool) {
 	names := e.options.Names
-	if names != nil {
+	switch {
+	case names != nil && e.options.NamesOfAllPods:
+		names.Listen(e.compiler.AllListeners())
+	case names != nil:
 		names.Listen(e.compiler.Listeners())
 	}
 	e.wakeWaiters()

@@ -36,6 +36,7 @@ type podCache struct {
 	rejectedCount int
 	lastWarningAt time.Time
 	recentAnswers recentAnswers
+	restoredAt    time.Time // when the previous agent's answers were added; zero if there were none
 }
 
 // newPodCache returns an empty cache, which keeps the counts of its namespace and of the node up to date.

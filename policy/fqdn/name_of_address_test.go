@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -79,5 +80,25 @@ func TestRotatingNameDoesNotDisplaceNameThatWasResolvedOnce(t *testing.T) {
 	}
 	if got := l.NameOf(pod, database); got != "db.example.org" {
 		t.Errorf("NameOf = %q, want db.example.org", got)
+	}
+}
+
+func TestNamesOfReturnsTheCNAMEChain(t *testing.T) {
+	pod, address := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
+	for _, c := range []struct{ chain, want string }{
+		{"db.shop.svc.cluster.local db.example.com edge.example.net", "db.shop.svc.cluster.local [db.example.com edge.example.net]"},
+		{"pay.example.com.shop.svc.cluster.local pay.example.com", "pay.example.com [pay.example.com.shop.svc.cluster.local]"},
+	} {
+		l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
+		l.Listen(dualStackMonitoredPod())
+		l.handleResponse(t.Context(), pod, []dns.Telling{{Name: "unrelated.example.org", Address: address}})
+		var records []dns.Telling
+		for name := range strings.FieldsSeq(c.chain) {
+			records = append(records, dns.Telling{Name: policy.Domain(name), Address: address})
+		}
+		l.handleResponse(t.Context(), pod, records)
+		if name, aliases := l.NamesOf(pod, address); fmt.Sprint(name, " ", aliases) != c.want {
+			t.Errorf("got %s %s, want %s", name, aliases, c.want)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package fqdn
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/netip"
@@ -28,11 +29,18 @@ type resolvedName struct {
 type answerTimes struct {
 	expiresAt time.Time
 	queriedAt time.Time // zero if the pod has only received the name as the target of a CNAME
+	// aliasOf is the name that the pod last queried to get this answer, if that was another name in the CNAME chain.
+	aliasOf policy.Domain
+}
+
+// queriedName returns the name whose query led to an answer.
+func (t answerTimes) queriedName(answer resolvedName) policy.Domain {
+	return cmp.Or(t.aliasOf, answer.name)
 }
 
 // record stores the records of a response, which list the queried name before its CNAME targets.
 func (a recentAnswers) record(records []dns.Telling, now time.Time) {
-	named := map[netip.Addr]bool{}
+	queried := map[netip.Addr]policy.Domain{}
 	for _, one := range records[:min(len(records), maxRecentAnswers/2)] {
 		key, until := resolvedName{one.Name, one.Address}, now.Add(lifetimeOf(one))
 		times, known := a[key]
@@ -42,8 +50,10 @@ func (a recentAnswers) record(records []dns.Telling, now time.Time) {
 		if until.After(times.expiresAt) {
 			times.expiresAt = until
 		}
-		if !named[one.Address] && isPlainHostname(string(one.Name)) {
-			named[one.Address], times.queriedAt = true, now
+		if queried[one.Address] == "" && isPlainHostname(string(one.Name)) {
+			queried[one.Address], times.queriedAt = one.Name, now
+		} else if queried[one.Address] != one.Name {
+			times.aliasOf = queried[one.Address]
 		}
 		a[key] = times
 	}

@@ -42,6 +42,7 @@ type savedAnswer struct {
 	Address   netip.Addr    `json:"address"`
 	ExpiresAt time.Time     `json:"expiresAt"`
 	QueriedAt time.Time     `json:"queriedAt,omitzero"`
+	AliasOf   policy.Domain `json:"aliasOf,omitempty"`
 }
 
 // KeepAnswers makes the pods' recent answers survive a restart. Run passes them to save after they change, and before
@@ -72,10 +73,11 @@ func (t *Tracker) takeSavedPod(l compile.Listener, now time.Time) (was compile.L
 	}
 	delete(t.savedPods, l.Interface)
 	// The times are capped, because the clock may have been set back.
-	answers, latestExpiry := t.cacheOf(l, now).recentAnswers, now.Add(maxTTL+ttlGrace)
+	cache, latestExpiry := t.cacheOf(l, now), now.Add(maxTTL+ttlGrace)
+	cache.restoredAt = now
 	for _, a := range saved.Answers[:min(len(saved.Answers), maxRecentAnswers)] {
 		if a.Address.IsValid() && a.Address.Zone() == "" {
-			answers[resolvedName{a.Name, a.Address}] = answerTimes{earlier(a.ExpiresAt, latestExpiry), earlier(a.QueriedAt, now)}
+			cache.recentAnswers[resolvedName{a.Name, a.Address}] = answerTimes{earlier(a.ExpiresAt, latestExpiry), earlier(a.QueriedAt, now), a.AliasOf}
 		}
 	}
 	slices.Sort(saved.Domains)
@@ -146,7 +148,7 @@ func (t *Tracker) takeUnsaved() (savedAnswers, bool) {
 		}
 		pod := savedPod{Domains: l.Domains, NamespaceDomains: l.NamespaceDomains}
 		for answer, times := range cache.recentAnswers {
-			pod.Answers = append(pod.Answers, savedAnswer{answer.name, answer.address, times.expiresAt, times.queriedAt})
+			pod.Answers = append(pod.Answers, savedAnswer{answer.name, answer.address, times.expiresAt, times.queriedAt, times.aliasOf})
 		}
 		saved.Pods[l.Interface] = pod
 	}

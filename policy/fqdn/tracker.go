@@ -50,8 +50,7 @@ type DNSTap interface {
 // that it did not inspect.
 type OpenTap func(hear dns.Hear, unheard func(dns.Unheard)) (DNSTap, error)
 
-// Tracker writes the IPs that pods resolve to the kernel's sets. It opens a DNSTap only while a local pod has a policy
-// with domain names.
+// Tracker writes the IPs that pods resolve to the kernel's sets. It opens a DNSTap only while it monitors a pod.
 type Tracker struct {
 	log                  *slog.Logger
 	sets                 SetWriter
@@ -113,6 +112,8 @@ func (t *Tracker) Listen(pods map[netip.Addr]compile.Listener) {
 }
 
 // InspectionStarted returns a new channel that receives a value after a pod has become monitored.
+//
+// Deprecated: With the traffic history, every pod is monitored from its start.
 func (t *Tracker) InspectionStarted() <-chan struct{} { return t.podAdded.Subscribe() }
 
 // syncTap opens, updates or closes the tap to match the monitored pods and trusted servers. t.mu must be held.
@@ -176,6 +177,9 @@ func (t *Tracker) applyFilter(dnsTap DNSTap) error {
 	a.Pods, a.Namespaces = slices.Collect(maps.Keys(t.monitoredPods)), map[netip.Addr]string{}
 	for address, l := range t.monitoredPods {
 		a.Namespaces[address] = l.Namespace
+		if l.OnlyRecorded {
+			a.Undelayed = append(a.Undelayed, address)
+		}
 	}
 	return dnsTap.Listen(a)
 }
@@ -215,8 +219,8 @@ func (t *Tracker) hasMonitoredPods() bool {
 }
 
 // runTap opens a tap, with retries, and runs it until it fails or is canceled.
-func (t *Tracker) runTap(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
+func (t *Tracker) runTap(agentCtx context.Context) error {
+	ctx, cancel := context.WithCancel(agentCtx)
 	defer cancel()
 	dnsTap, err := task.Retry(ctx, t.log, "DNS response listener", func() (DNSTap, error) { return t.startTap(cancel) })
 	if err != nil {
@@ -226,6 +230,9 @@ func (t *Tracker) runTap(ctx context.Context) error {
 	t.mu.Lock()
 	t.dnsTap = nil
 	t.mu.Unlock()
+	if agentCtx.Err() != nil {
+		t.withholdUntilNextAgent(dnsTap)
+	}
 	return errors.Join(err, dnsTap.Close())
 }
 
@@ -244,12 +251,14 @@ func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
 	return dnsTap, nil
 }
 
-// recordUninspected records a response that the tap did not inspect.
+// recordUninspected records a response that the tap did not inspect, if a rule depends on the pod's responses.
 func (t *Tracker) recordUninspected(u dns.Unheard) {
 	t.mu.Lock()
-	namespace := t.monitoredPods[u.Pod].Namespace
+	pod := t.monitoredPods[u.Pod]
 	t.mu.Unlock()
-	t.uninspectedResponses.record(missedResponse{u, namespace})
+	if !pod.OnlyRecorded {
+		t.uninspectedResponses.record(missedResponse{u, pod.Namespace})
+	}
 }
 
 // Problems returns Diagnostics as text.

@@ -43,8 +43,9 @@ type fairQueue struct {
 	virtualTime time.Duration // usedTime of the namespace of the last dequeued response, at that moment
 	// responses that the pod does not get until the tap forwards them, oldest first; entries marked as released are
 	// removed lazily
-	held  []*queuedResponse
-	ready chan struct{}
+	held         []*queuedResponse
+	ready        chan struct{}
+	emptyWaiters []chan struct{} // closed when take finds no response
 }
 
 func newFairQueue() *fairQueue {
@@ -69,11 +70,23 @@ func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
 	if a.held {
 		q.held = append(q.held, w)
 	}
+	q.signalReady()
+	return true
+}
+
+func (q *fairQueue) signalReady() {
 	select {
 	case q.ready <- struct{}{}:
 	default:
 	}
-	return true
+}
+
+// closeWhenEmpty closes done once the queue is empty and its last response is inspected.
+func (q *fairQueue) closeWhenEmpty(done chan struct{}) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.emptyWaiters = append(q.emptyWaiters, done)
+	q.signalReady()
 }
 
 func (q *fairQueue) queueOf(namespace string) *namespaceQueue {
@@ -90,6 +103,10 @@ func (q *fairQueue) take() *queuedResponse {
 	n := q.nextNamespace()
 	if n == nil {
 		clear(q.byNamespace) // time that no other namespace wanted is not held against any
+		for _, done := range q.emptyWaiters {
+			close(done)
+		}
+		q.emptyWaiters = nil
 		return nil
 	}
 	q.virtualTime = n.usedTime

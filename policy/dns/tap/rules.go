@@ -49,6 +49,7 @@ const (
 	chainResponses   = "answers" // matches DNS responses to monitored pods
 	chainTrusted     = "heard"   // handles responses from trusted servers
 	chainHeld        = "held"    // holds a response until it has been inspected
+	chainCopied      = "copied"  // delivers a response, and passes a copy to the tap
 	chainRateLimited = "busy"    // accepts a response that exceeds a rate limit
 	// chainNamespacePrefix, followed by a namespace, names the chain with that namespace's rate limit.
 	chainNamespacePrefix = "namespace_"
@@ -78,7 +79,9 @@ func (t *captureTable) addRules() {
 	add(chainHeld, append(t.overPodRateLimit(), gotoChain(chainRateLimited)),
 		ipFamilies()[0].jumpToNamespaceLimit(), ipFamilies()[1].jumpToNamespaceLimit(),
 		[]expr.Any{overRateLimit(nodeRate, nodeBurst), gotoChain(chainRateLimited)}, []expr.Any{logToGroup(heldGroup), drop()})
-	add(chainTrusted, t.trustedServerRules()...)
+	add(chainCopied, append(t.overPodRateLimit(), gotoChain(chainRateLimited)),
+		ipFamilies()[0].jumpToNamespaceLimit(), ipFamilies()[1].jumpToNamespaceLimit(), []expr.Any{logToGroup(copyGroup)})
+	add(chainTrusted, trustedServerRules()...)
 	for _, f := range ipFamilies() {
 		add("from"+f.nameSuffix, f.serverTrustRules(t)...)
 	}
@@ -98,21 +101,28 @@ func (t *captureTable) addRules() {
 }
 
 // trustedServerRules returns the rules for responses from trusted servers. A response that has no records or is too
-// large is accepted without inspection. A short UDP response is held until the tap has inspected it. Any other response
-// is delivered, and a copy goes to the tap.
-func (t *captureTable) trustedServerRules() [][]expr.Any {
-	udp, tcp := matchProtocol(unix.IPPROTO_UDP), matchProtocol(unix.IPPROTO_TCP)
+// large is accepted without inspection. A short UDP response is held, unless its pod is in setUndelayed. Any other
+// response is copied.
+func trustedServerRules() [][]expr.Any {
+	rules := append(acceptEmptyUDPResponses(),
+		concatExprs(matchPacketLength(expr.CmpOpGt, maxInspectedBytes), []expr.Any{accept()}),
+		concatExprs(matchProtocol(unix.IPPROTO_TCP), matchPacketLength(expr.CmpOpLt, minTCPResponseBytes), []expr.Any{accept()}))
+	for _, f := range ipFamilies() {
+		rules = append(rules, append(f.matchAddrInSet(f.dstOffset, setUndelayed), gotoChain(chainCopied)))
+	}
+	return append(rules,
+		concatExprs(matchProtocol(unix.IPPROTO_UDP), matchPacketLength(expr.CmpOpLte, maxHeldBytes), []expr.Any{gotoChain(chainHeld)}),
+		[]expr.Any{gotoChain(chainCopied)})
+}
+
+// acceptEmptyUDPResponses returns rules that accept UDP responses with an error code or without records.
+func acceptEmptyUDPResponses() [][]expr.Any {
+	udp := matchProtocol(unix.IPPROTO_UDP)
 	return [][]expr.Any{
 		concatExprs(udp, loadTransport(rcodeOffset, 1), []expr.Any{
 			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{0x0f}, Xor: []byte{0}},
 			&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{0}}, accept()}),
 		concatExprs(udp, loadTransport(answerCountOffset, 2), []expr.Any{cmpEqual(0, 0), accept()}),
-		concatExprs(udp, matchPacketLength(expr.CmpOpLte, maxHeldBytes), []expr.Any{gotoChain(chainHeld)}),
-		concatExprs(matchPacketLength(expr.CmpOpGt, maxInspectedBytes), []expr.Any{accept()}),
-		concatExprs(tcp, matchPacketLength(expr.CmpOpLt, minTCPResponseBytes), []expr.Any{accept()}),
-		append(t.overPodRateLimit(), gotoChain(chainRateLimited)),
-		ipFamilies()[0].jumpToNamespaceLimit(), ipFamilies()[1].jumpToNamespaceLimit(),
-		{logToGroup(copyGroup)},
 	}
 }
 

@@ -30,8 +30,9 @@ const (
 
 // Set names. The IP sets exist for each family, with the suffix 4 or 6.
 const (
-	setPods    = "pods"    // IPs of the monitored pods
-	setServers = "servers" // IPs of the trusted DNS servers
+	setPods      = "pods"      // IPs of the monitored pods
+	setServers   = "servers"   // IPs of the trusted DNS servers
+	setUndelayed = "undelayed" // IPs of the monitored pods whose responses are never held
 	// contains the protocol numbers of TCP and UDP if every server is trusted, and is otherwise empty
 	setAnyServer = "any"
 	// contains the protocol numbers of TCP and UDP, with a timeout that the tap keeps renewing; nothing is captured
@@ -107,6 +108,8 @@ func (t *captureTable) create() error {
 		{Name: setPods + "6", KeyType: nftables.TypeIP6Addr},
 		{Name: setServers + "4", KeyType: nftables.TypeIPAddr},
 		{Name: setServers + "6", KeyType: nftables.TypeIP6Addr},
+		{Name: setUndelayed + "4", KeyType: nftables.TypeIPAddr},
+		{Name: setUndelayed + "6", KeyType: nftables.TypeIP6Addr},
 		{Name: setAnyServer, KeyType: nftables.TypeInetProto},
 		{Name: setHeartbeat, KeyType: nftables.TypeInetProto, HasTimeout: true},
 		{Name: setPodRates, KeyType: nftables.TypeIFIndex, Dynamic: true, HasTimeout: true, Timeout: podRateTimeout, Size: 1 << 12},
@@ -145,7 +148,7 @@ func (t *captureTable) setFilter(a dns.Audience) error {
 // desiredContents returns the set contents that implement the filter a.
 func desiredContents(a dns.Audience) setContents {
 	out := setContents{setAnyServer: {}}
-	for kind, all := range map[string][]netip.Addr{setPods: a.Pods, setServers: a.Servers} {
+	for kind, all := range map[string][]netip.Addr{setPods: a.Pods, setServers: a.Servers, setUndelayed: a.Undelayed} {
 		for _, family := range []string{"4", "6"} {
 			out[kind+family] = map[string]struct{}{}
 		}

@@ -8,8 +8,11 @@
 // writes the copy to the pod's veth. The process owns the table, so if it exits, the kernel deletes the table and
 // responses flow without inspection.
 //
-// TCP responses and UDP responses above maxHeldBytes are inspected but not held, so the callback races with the pod,
-// which retries. Responses without records, or above maxInspectedBytes, are not inspected.
+// TCP responses, UDP responses above maxHeldBytes and the responses to undelayed pods are inspected but not held, so
+// the callback races with the pod. Responses without records, or above maxInspectedBytes, are not inspected.
+//
+// Before a planned exit, Withhold leaves a second table that drops the responses for some names until the next tap
+// listens.
 //
 // Invariants:
 //   - A held response is forwarded within maxHoldTime, whether or not it has been inspected.
@@ -59,18 +62,28 @@ type Tap struct {
 	queue                 *fairQueue
 	onUninspectedResponse func(dns.Unheard)
 	ignoredClient         func(netip.AddrPort) bool
+	catchUpRequests       chan chan struct{} // each is closed once the copies that were pending are inspected
 	namespaceByPod        atomic.Pointer[map[netip.Addr]string]
 }
 
 // Open creates a Tap that monitors no pods until Listen is called. The tap passes each inspected response to
 // onResponse, and calls onUninspectedResponse for a sample of the responses that were not inspected.
 func Open(log *slog.Logger, onResponse dns.Hear, onMissed func(dns.Unheard)) (*Tap, error) {
-	t := &Tap{log: log, onResponse: onResponse, onUninspectedResponse: onMissed, holdTimeout: maxHoldTime, queue: newFairQueue()}
+	t := &Tap{log: log, onResponse: onResponse, onUninspectedResponse: onMissed, holdTimeout: maxHoldTime, queue: newFairQueue(), catchUpRequests: make(chan chan struct{})}
 	t.namespaceByPod.Store(&map[netip.Addr]string{})
 	if err := t.open(); err != nil {
 		return nil, fmt.Errorf("inspect DNS responses: %w", errors.Join(err, t.Close()))
 	}
 	return t, nil
+}
+
+// CheckKernel returns an error if the kernel lacks a feature that a Tap needs. No Tap may be open.
+func CheckKernel() error {
+	table, err := newCaptureTable()
+	if err != nil {
+		return err
+	}
+	return table.close()
 }
 
 // open sets up the sockets and the nftables table. The sockets come first, because the table's rules drop the responses
@@ -152,7 +165,7 @@ func (t *Tap) Run(ctx context.Context) error {
 // heartbeat only when the socket is empty, so capturing stops if the reader falls behind, before the socket's buffer
 // overflows.
 func (t *Tap) readHeld(ctx context.Context) error {
-	next := time.Now()
+	next, isCapturing := time.Now(), false
 	for ctx.Err() == nil {
 		responses, err := t.heldSocket.read(ctx, next)
 		switch {
@@ -162,32 +175,16 @@ func (t *Tap) readHeld(ctx context.Context) error {
 			if err := t.table.renewHeartbeat(); err != nil {
 				return fmt.Errorf("renew the DNS tap's heartbeat: %w", err)
 			}
+			if !isCapturing {
+				isCapturing = true
+				t.stopWithholding()
+			}
 		case errors.Is(err, unix.ENOBUFS):
 			t.log.Warn("DNS responses were dropped because the NFLOG buffer overflowed; pods must retry")
 		case err != nil:
 			return err
 		}
 		t.enqueue(responses)
-	}
-	return nil
-}
-
-// readCopies reads the copies of responses that were not held into the queue. The same socket receives the kernel's
-// notifications about responses that were not inspected, which are passed to onUninspectedResponse.
-func (t *Tap) readCopies(ctx context.Context) error {
-	for ctx.Err() == nil {
-		responses, err := t.copySocket.read(ctx, time.Now().Add(heartbeatInterval))
-		if err != nil && !errors.Is(err, nfnetlink.ErrDrained) && !errors.Is(err, unix.ENOBUFS) {
-			return err
-		}
-		for i, a := range responses {
-			if a.logPrefix != "" && !t.ignores(a.packet) {
-				server, pod, _ := dns.Ends(a.packet)
-				t.onUninspectedResponse(dns.Unheard{Server: server, Pod: pod, Busy: a.logPrefix == prefixRateLimited})
-				continue
-			}
-			t.enqueue(responses[i : i+1])
-		}
 	}
 	return nil
 }
