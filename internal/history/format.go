@@ -20,9 +20,12 @@ const (
 	ObjectName = "kith"
 )
 
-// FormatVersion is the version of the stored format. Any change, even a new field or cause, needs a new version,
-// because an older agent would drop what it does not know.
-const FormatVersion = 1
+// FormatVersion is the newest version of the stored format. A new field or cause needs a new version, unless a history
+// stays true when an older agent drops it.
+//
+// Version 2 has higher limits, and compresses the content. A history uses it only if it exceeds the limits of version
+// 1, so that older agents and clients keep working with all other histories.
+const FormatVersion = 2
 
 // Errors that Decode wraps.
 var (
@@ -41,19 +44,25 @@ func CollectionPath(namespace string) string {
 	return "/apis/" + Group + "/" + Version + "/namespaces/" + namespace + "/" + Resource
 }
 
-// storedObject is the JSON form of a History. Its entries refer to Endpoints by name, to store labels only once.
+// storedObject is the JSON form of a History.
 type storedObject struct {
-	APIVersion    string               `json:"apiVersion"`
-	Kind          string               `json:"kind"`
-	Metadata      json.RawMessage      `json:"metadata"`
-	FormatVersion int                  `json:"formatVersion"`
-	Since         time.Time            `json:"since"`
-	CompleteUntil time.Time            `json:"completeUntil,omitzero"`
-	NextCheck     time.Time            `json:"nextCheck,omitzero"`
-	Gaps          []Gap                `json:"gaps,omitempty"`
-	Entries       []storedEntry        `json:"entries,omitempty"`
-	Endpoints     map[string]Endpoint  `json:"endpoints,omitempty"`
-	Namespaces    map[string]Namespace `json:"namespaces,omitempty"`
+	APIVersion    string          `json:"apiVersion"`
+	Kind          string          `json:"kind"`
+	Metadata      json.RawMessage `json:"metadata"`
+	FormatVersion int             `json:"formatVersion"`
+	Since         time.Time       `json:"since"`
+	CompleteUntil time.Time       `json:"completeUntil,omitzero"`
+	NextCheck     time.Time       `json:"nextCheck,omitzero"`
+	Gaps          []Gap           `json:"gaps,omitempty"`
+	storedContent
+	Compressed []byte `json:"compressed,omitempty"` // replaces storedContent in version 2
+}
+
+// storedContent has the connections. Its entries refer to Endpoints by name, to store labels only once.
+type storedContent struct {
+	Entries    []storedEntry        `json:"entries,omitempty"`
+	Endpoints  map[string]Endpoint  `json:"endpoints,omitempty"`
+	Namespaces map[string]Namespace `json:"namespaces,omitempty"`
 }
 
 type storedEntry struct {
@@ -65,8 +74,9 @@ type storedEntry struct {
 // Encode returns h as the JSON of an API object with the given metadata.
 func Encode(h History, metadata json.RawMessage) ([]byte, error) {
 	o := storedObject{
-		APIVersion: Group + "/" + Version, Kind: ObjectKind, Metadata: metadata, FormatVersion: FormatVersion,
-		Since: h.Since, CompleteUntil: h.CompleteUntil, NextCheck: h.NextCheck, Gaps: h.Gaps, Endpoints: map[string]Endpoint{}, Namespaces: h.Namespaces,
+		APIVersion: Group + "/" + Version, Kind: ObjectKind, Metadata: metadata, FormatVersion: 1,
+		Since: h.Since, CompleteUntil: h.CompleteUntil, NextCheck: h.NextCheck, Gaps: h.Gaps,
+		storedContent: storedContent{Endpoints: map[string]Endpoint{}, Namespaces: h.Namespaces},
 	}
 	nameByKey, variants := map[string]string{}, map[string]int{}
 	nameOf := func(e Endpoint) string {
@@ -83,6 +93,13 @@ func Encode(h History, metadata json.RawMessage) ([]byte, error) {
 	for _, e := range h.Entries {
 		o.Entries = append(o.Entries, storedEntry{nameOf(e.Subject), nameOf(e.Peer), e})
 	}
+	if h.Compressed {
+		compressed, err := compress(o.storedContent)
+		if err != nil {
+			return nil, err
+		}
+		o.FormatVersion, o.storedContent, o.Compressed = 2, storedContent{}, compressed
+	}
 	return json.Marshal(o)
 }
 
@@ -96,13 +113,17 @@ func Decode(object []byte) (History, error) {
 		return History{}, fmt.Errorf("%w (format %d, supported %d)", ErrNewerFormat, header.FormatVersion, FormatVersion)
 	}
 	var o storedObject
-	if err := json.Unmarshal(object, &o); err != nil {
+	err := json.Unmarshal(object, &o)
+	if err == nil && o.FormatVersion == 2 {
+		o.storedContent, err = decompress(o.Compressed)
+	}
+	if err != nil {
 		return History{}, fmt.Errorf("%w: %q", ErrMalformed, err.Error())
 	}
 	if o.FormatVersion < 1 || o.Since.IsZero() || len(o.Entries) > MaxEntries || len(o.Gaps) > MaxGaps {
 		return History{}, fmt.Errorf("%w: formatVersion or since is missing, or there are too many entries or gaps", ErrMalformed)
 	}
-	h := History{Since: o.Since, CompleteUntil: o.CompleteUntil, NextCheck: o.NextCheck, Gaps: o.Gaps, Namespaces: o.Namespaces}
+	h := History{Since: o.Since, CompleteUntil: o.CompleteUntil, NextCheck: o.NextCheck, Gaps: o.Gaps, Namespaces: o.Namespaces, Compressed: o.FormatVersion == 2}
 	for i, stored := range o.Entries {
 		e := stored.Entry
 		e.Subject, e.Peer = o.Endpoints[stored.SubjectName], o.Endpoints[stored.PeerName]
@@ -137,7 +158,7 @@ func (e Entry) Valid() bool {
 func (e Endpoint) valid() bool {
 	return slices.Contains([]Kind{KindWorkload, KindNode, KindAPIServer, KindDomain, KindExternal, KindUnknown}, e.Kind) &&
 		(e.Kind == KindWorkload) == (e.Namespace != "") && !strings.Contains(e.Namespace+e.Name, "#") &&
-		isPlain(e.Name, e.Namespace) && isPlain(e.OmittedLabels...) && arePlainLabels(e.Labels)
+		isPlain(e.Name, e.Namespace) && isPlain(e.OmittedLabels...) && isPlain(e.Aliases...) && arePlainLabels(e.Labels)
 }
 
 func arePlainLabels(labels map[string]string) bool {

@@ -7,7 +7,7 @@
 //
 // Invariants:
 //   - Every connection between Since and CompleteUntil is represented by an entry, or falls into a gap. Connections
-//     from a pod to itself, from a node to its own pods, and of hostNetwork pods are not recorded.
+//     from a pod to itself, the kubelet's probes, stray records and the hostNetwork pods' ends are not recorded.
 //   - Merge is idempotent, and its result is within MaxEntries, MaxGaps and MaxBytes. What it drops becomes a gap.
 //   - Decode rejects a newer format version, so that an older agent never overwrites it.
 //
@@ -48,6 +48,9 @@ type History struct {
 	// Namespaces has the labels of the namespaces that the entries refer to, by name. The labels of a namespace that is
 	// not in the map are unknown.
 	Namespaces map[string]Namespace
+	// Compressed reports that the history has outgrown format 1. It never returns to that format, because the admission
+	// policy refuses a lower version.
+	Compressed bool
 }
 
 // Namespace holds a namespace's labels as of the time Seen.
@@ -84,6 +87,8 @@ type Endpoint struct {
 	// runs. Whether a selector on such a key matches is unknown. Many as a key means that any key may have been
 	// omitted.
 	OmittedLabels []string `json:"omittedLabels,omitempty"`
+	// Aliases, set only for KindDomain, are the sorted other names in the CNAME chain. They may be omitted.
+	Aliases []string `json:"aliases,omitempty"`
 }
 
 // Omits reports whether the endpoint's pods may have had a label with this key whose value was not recorded.
@@ -110,7 +115,7 @@ func (e Endpoint) Key() string {
 	for _, key := range slices.Sorted(maps.Keys(e.Labels)) {
 		b.WriteString(" " + key + "=" + e.Labels[key])
 	}
-	for _, key := range e.OmittedLabels {
+	for _, key := range slices.Concat(e.OmittedLabels, e.Aliases) {
 		b.WriteString(" " + key)
 	}
 	return b.String()
@@ -130,7 +135,7 @@ const (
 	Denied  Verdict   = "denied"
 )
 
-// Entry represents all connections that agree in the fields from Subject to Scan. A connection between two pods has an
+// Entry represents all connections that agree in the fields from Subject to DeniedByPeer. A connection between two pods has an
 // egress entry in the client's namespace and an ingress entry in the server's, which may be the same namespace.
 type Entry struct {
 	Subject   Endpoint  `json:"-"`         // the workload of this namespace whose policies were evaluated
@@ -147,6 +152,9 @@ type Entry struct {
 	Scan bool `json:"scan,omitempty"`
 	// DomainExpired marks connections to a KindDomain peer that started after the DNS answer had expired.
 	DomainExpired bool `json:"domainExpired,omitempty"`
+	// DeniedByPeer marks a denied egress entry whose verdict is that of the server, which is in another namespace. Such
+	// entries are a sample, and the connections also have an allowed entry.
+	DeniedByPeer bool `json:"deniedByPeer,omitempty"`
 
 	// PeerCIDRs contain all IPs of a peer that is not a workload. They are single IPs until there are more than
 	// MaxPeerCIDRs, and are then widened, so they may also contain IPs that never were peers.
@@ -162,8 +170,7 @@ type Entry struct {
 	Unanswered bool `json:"unanswered,omitempty"`
 	// Repeated reports that there was more than one connection.
 	Repeated bool `json:"repeated,omitempty"`
-	// LongLived reports that a connection was open for LongLivedAfter, or was already established when an agent
-	// or the inspection of DNS responses started.
+	// LongLived reports that a connection was open for LongLivedAfter, or was already established when an agent started.
 	LongLived bool `json:"longLived,omitempty"`
 
 	FirstSeen time.Time `json:"firstSeen"`
@@ -175,7 +182,7 @@ type Entry struct {
 func (e Entry) Key() string {
 	return strings.Join([]string{
 		e.Subject.Key(), string(e.Direction), e.Peer.Key(), e.Protocol, strconv.Itoa(int(e.Port)), string(e.Verdict), string(e.Audit), strconv.FormatBool(e.Scan),
-		strconv.FormatBool(e.DomainExpired),
+		strconv.FormatBool(e.DomainExpired), strconv.FormatBool(e.DeniedByPeer),
 	}, "\t")
 }
 

@@ -59,7 +59,8 @@ func TestDecodeRejectsNewerAndMalformedObjects(t *testing.T) {
 		old, replacement string
 		want             error
 	}{
-		{`"formatVersion": 1`, `"formatVersion": 2, "entries": "elsewhere"`, ErrNewerFormat},
+		{`"formatVersion": 1`, `"formatVersion": 3, "entries": "elsewhere"`, ErrNewerFormat},
+		{`"formatVersion": 1`, `"formatVersion": 2, "compressed": "AAAA"`, ErrMalformed},
 		{`"formatVersion": 1,`, ``, ErrMalformed},
 		{`"peer": "APIServer"`, `"peer": "missing"`, ErrMalformed},
 		{`"app": "web"`, `"app": "\u001b[2J"`, ErrMalformed},
@@ -164,7 +165,7 @@ func TestMergeIsIdempotentBoundedAndLosesNothingSilently(t *testing.T) {
 func TestFloodOfEntriesEvictsNothing(t *testing.T) {
 	h, _ := Decode(readFixture(t))
 	var flood History
-	for port := range uint16(1200) {
+	for port := range uint16(MaxEntries + 200) {
 		e := h.Entries[1+2*(port%2)]
 		e.Port, e.FirstSeen, e.LastSeen = 10000+port, testTime(), testTime()
 		flood.Entries = append(flood.Entries, e)

@@ -9,10 +9,14 @@ import (
 )
 
 // Limits on one object. Allowed connections may use nine tenths of each, and denials what remains, up to one half.
+// MaxBytes applies before compression, and keeps even incompressible labels below etcd's limit of 1.5 MiB.
 const (
-	MaxEntries = 1000
-	MaxBytes   = 256 << 10
+	MaxEntries = 4000
+	MaxBytes   = 1280 << 10
 )
+
+// format1Limit returns the limits that apply until a history's allowed connections exceed them.
+func format1Limit() usage { return usage{entries: 1000, bytes: 256 << 10} }
 
 const (
 	// reservedBytes is the part of MaxBytes that entries cannot use. It has room for the header, and for MaxGaps gaps
@@ -20,6 +24,8 @@ const (
 	reservedBytes = MaxGaps*360 + 2048
 	// entryOverhead is the size of an entry's JSON without the values of its variable fields, with all flags set.
 	entryOverhead = 240
+	// deniedByPeerOverhead is the further size of an entry with that flag.
+	deniedByPeerOverhead = len(`"deniedByPeer":true,`)
 )
 
 // applyLimits removes the entries that do not fit and the namespaces that no entry refers to, and returns the resulting
@@ -33,7 +39,11 @@ func (h *History) applyLimits() []Gap {
 		a, b := h.Entries[i], h.Entries[j]
 		return cmp.Or(cmp.Compare(evictionRank(a), evictionRank(b)), a.FirstSeen.Compare(b.FirstSeen))
 	})
-	b := budget{namespaces: h.Namespaces, hasEndpoint: map[string]bool{}, hasNamespace: map[string]bool{}}
+	b := newBudget(h.Namespaces, format1Limit())
+	h.Compressed = h.Compressed || slices.ContainsFunc(order, func(i int) bool { return h.Entries[i].Verdict == Allowed && !b.take(h.Entries[i]) })
+	if b = newBudget(h.Namespaces, format1Limit()); h.Compressed {
+		b.limit = usage{MaxEntries, MaxBytes}
+	}
 	fits := make([]bool, len(h.Entries))
 	var gaps []Gap
 	for _, i := range order {
@@ -80,19 +90,26 @@ func evictionRank(e Entry) int {
 type budget struct {
 	namespaces                map[string]Namespace
 	hasEndpoint, hasNamespace map[string]bool
-	total, denied             usage
+	limit, total, denied      usage
+}
+
+func newBudget(namespaces map[string]Namespace, limit usage) *budget {
+	return &budget{namespaces: namespaces, hasEndpoint: map[string]bool{}, hasNamespace: map[string]bool{}, limit: limit}
 }
 
 type usage struct{ entries, bytes int }
 
 // fits reports whether one more entry of the given size stays within a percentage of the limits.
-func (u usage) fits(size, percent int) bool {
-	return u.entries < MaxEntries*percent/100 && u.bytes+size <= (MaxBytes-reservedBytes)*percent/100
+func (u usage) fits(size int, limit usage, percent int) bool {
+	return u.entries < limit.entries*percent/100 && u.bytes+size <= (limit.bytes-reservedBytes)*percent/100
 }
 
 // take reserves the space for e, and reports whether there was enough.
 func (b *budget) take(e Entry) bool {
 	size := entryOverhead + len(e.Protocol)
+	if e.DeniedByPeer {
+		size += deniedByPeerOverhead
+	}
 	for _, list := range []any{e.PeerCIDRs, e.PortNames, e.Services} {
 		if n := jsonSize(list); n > len("null") {
 			size += n + len(`"peerCIDRs":,`)
@@ -109,8 +126,8 @@ func (b *budget) take(e Entry) bool {
 		}
 	}
 	switch {
-	case e.Verdict != Denied && b.total.fits(size, 90):
-	case e.Verdict == Denied && b.total.fits(size, 100) && b.denied.fits(size, 50):
+	case e.Verdict != Denied && b.total.fits(size, b.limit, 90):
+	case e.Verdict == Denied && b.total.fits(size, b.limit, 100) && b.denied.fits(size, b.limit, 50):
 		b.denied = usage{b.denied.entries + 1, b.denied.bytes + size}
 	default:
 		return false

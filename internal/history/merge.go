@@ -22,6 +22,7 @@ func Merge(a, b History, now time.Time) History {
 		CompleteUntil: wholeSeconds(later(a.CompleteUntil, b.CompleteUntil)),
 		NextCheck:     wholeSeconds(later(a.NextCheck, b.NextCheck)),
 		Namespaces:    mergeNamespaces(a.Namespaces, b.Namespaces),
+		Compressed:    a.Compressed || b.Compressed,
 	}
 	// An entry outlives Retention by the imprecision of LastSeen, so that none expires within the covered period.
 	expiry := now.Add(-Retention - RefreshInterval)

@@ -18,6 +18,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -46,8 +47,8 @@ const FirstProbePort = 65024
 // Record describes a new connection or a denied packet, as evaluated in one direction. One Record represents Count
 // occurrences that differ only in source port.
 //
-// A Record with a nonzero Lost is a loss record: it reports that Lost records are missing, and only Time, Node, Verdict
-// and Cause are also set.
+// A Record with a nonzero Lost is a loss record: it reports that Lost records are missing, and only Time, Node, Verdict,
+// Cause and LostIn are also set.
 type Record struct {
 	Time time.Time `json:"time"` // time of the last occurrence
 	Node string    `json:"node"` // the node that recorded the flow
@@ -58,10 +59,12 @@ type Record struct {
 	Verdict Verdict `json:"verdict,omitempty"` // the verdict that the kernel gave
 	// Specified is the verdict that the policies gave when the flow was recorded. It is set only if it differs from
 	// Verdict.
-	Specified   Verdict `json:"specified,omitempty"`
-	Protocol    string  `json:"protocol,omitempty"` // TCP, UDP, SCTP, ICMP, ICMPv6, or a protocol number
-	Source      Party   `json:"source,omitzero"`
-	Destination Party   `json:"destination,omitzero"` // the real server, after DNAT
+	Specified Verdict `json:"specified,omitempty"`
+	// Stray is set if the record says nothing about the connections that an application needs.
+	Stray       Stray  `json:"stray,omitempty"`
+	Protocol    string `json:"protocol,omitempty"` // TCP, UDP, SCTP, ICMP, ICMPv6, or a protocol number
+	Source      Party  `json:"source,omitzero"`
+	Destination Party  `json:"destination,omitzero"` // the real server, after DNAT
 	// Service is the original destination, if DNAT changed it.
 	Service netip.AddrPort `json:"service,omitzero"`
 	// ServiceName is the Service that the client connected to, as namespace/name, if the node knew it.
@@ -85,6 +88,8 @@ type Record struct {
 
 	Lost  uint64 `json:"lost,omitempty"`
 	Cause string `json:"cause,omitempty"`
+	// LostIn is the namespace of the local pods whose records are missing. If it is empty, any may be affected.
+	LostIn string `json:"lostIn,omitempty"`
 
 	// Summary is set if the record comes from a traffic history instead of an agent.
 	Summary *Summary `json:"-"`
@@ -111,6 +116,8 @@ type Party struct {
 	// Domain is the DNS name that the source pod most recently resolved to Address. The pod may have connected to the
 	// IP for another reason.
 	Domain string `json:"domain,omitempty"`
+	// Aliases are the other names in the CNAME chain of Domain, sorted and separated by spaces.
+	Aliases string `json:"aliases,omitempty"`
 	// DomainExpired is true if the connection started after the DNS answer for Domain had expired. The client then
 	// caches IPs beyond their TTL, and no domain rule allows the connection.
 	DomainExpired bool `json:"domainExpired,omitempty"`
@@ -118,6 +125,9 @@ type Party struct {
 	// Summary is set if the record comes from a traffic history instead of an agent.
 	Summary *PartySummary `json:"-"`
 }
+
+// Domains returns Domain and its aliases. A rule for any of them matches the endpoint, unless DomainExpired is set.
+func (p Party) Domains() []string { return strings.Fields(p.Domain + " " + p.Aliases) }
 
 // Who identifies the pod or node that has an IP. For a node, Pod is empty. A Party has no Who if its IP is outside the
 // cluster or belongs to no known pod.
@@ -194,6 +204,8 @@ type Sight struct {
 	Connection
 	// FromHeaders is true if the kernel reported no conntrack entry, so that Service may be unset despite DNAT.
 	FromHeaders bool
+	// MidStream is true for a TCP packet that did not open its connection.
+	MidStream bool
 	// Prefix is the NFLOG prefix of a packet that the node firewall logged.
 	Prefix string
 }
@@ -203,6 +215,8 @@ type Event struct {
 	At time.Time
 	Connection
 	Ending *Ending
+	// MidStream is true if conntrack has picked up a TCP connection whose start it did not see, or has forgotten.
+	MidStream bool
 }
 
 // Sort sorts records by time, then by node.

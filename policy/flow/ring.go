@@ -11,7 +11,7 @@ const Window = 5 * time.Second
 
 // The sizeOf constants estimate memory use in bytes, including each item's share of the Ring's indexes.
 const (
-	sizeOfRecord       = 900
+	sizeOfRecord       = 1000
 	sizeOfEndpointInfo = 256
 	sizeOfPolicyReason = 192
 	sizeOfLabel        = 64
@@ -40,7 +40,8 @@ type repeatKey struct {
 	protocol               string
 	source                 netip.Addr
 	destination, service   netip.AddrPort
-	domain                 string
+	stray                  Stray
+	domain, aliases        string
 	domainExpired          bool
 	policyReason           *Why
 	audit                  *Audit
@@ -63,7 +64,7 @@ func NewRing(bytes int) *Ring {
 // Add stores the record of one connection or packet, or merges it if it repeats a recent one.
 func (r *Ring) Add(x Record) {
 	x.Count = 1
-	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Destination.Domain, x.Destination.DomainExpired, x.Why, x.Audit, x.EgressGateway}
+	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Stray, x.Destination.Domain, x.Destination.Aliases, x.Destination.DomainExpired, x.Why, x.Audit, x.EgressGateway}
 	before := r.repeatGroups[g]
 	if before != nil && x.Time.Before(before.windowEnd) {
 		before.add(x)
@@ -151,7 +152,7 @@ func (r *Ring) Lose(missing Record) { r.push(&missing) }
 // push appends a record, and drops the oldest ones until the ring is within its limit.
 func (r *Ring) push(x *Record) {
 	r.records = append(r.records, x)
-	r.usedBytes += sizeOfRecord + len(x.Destination.Domain)
+	r.usedBytes += sizeOfRecord + len(x.Destination.Domain) + len(x.Destination.Aliases)
 	for _, p := range x.sharedValues() {
 		if p == nil {
 			continue
@@ -170,7 +171,7 @@ func (r *Ring) dropOldest() {
 	r.records[0] = nil
 	r.records = r.records[1:]
 	r.evictedCount++
-	r.usedBytes -= sizeOfRecord + len(x.Destination.Domain)
+	r.usedBytes -= sizeOfRecord + len(x.Destination.Domain) + len(x.Destination.Aliases)
 	for _, p := range x.sharedValues() {
 		if p == nil {
 			continue

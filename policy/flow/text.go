@@ -14,6 +14,9 @@ const Clock = "15:04:05.000"
 // String formats the record as one line: time, source, destination, verdict and policy.
 func (r Record) String() string {
 	at := r.Time.Local().Format(Clock)
+	if r.LostIn != "" {
+		r.Node = r.LostIn + " on " + r.Node
+	}
 	if r.Lost > 0 {
 		return fmt.Sprintf("%s  %s: %d records of %s traffic are missing: %s", at, r.Node, r.Lost, cmp.Or(r.Verdict, "firewall"), r.Cause)
 	}
@@ -35,6 +38,9 @@ func (r Record) String() string {
 	}
 	if r.Specified != "" {
 		fmt.Fprintf(&b, ", %s by the current policies", r.Specified)
+	}
+	if r.Stray != "" && r.Stray != StrayOutdated {
+		b.WriteString("; " + r.Stray.Description())
 	}
 	if r.Heard {
 		fmt.Fprintf(&b, ", reported by %s", r.Node)
@@ -123,7 +129,7 @@ func (p Party) wideString() string {
 	case p.Who == nil && p.DomainExpired:
 		return fmt.Sprintf("%s (outside; expired DNS answer for %s)", s, p.Domain)
 	case p.Who == nil && p.Domain != "":
-		return fmt.Sprintf("%s (outside; resolved from %s)", s, p.Domain)
+		return fmt.Sprintf("%s (outside; resolved from %s)", s, strings.Join(p.Domains(), ", "))
 	case p.Who == nil:
 		return s + " (outside)"
 	case p.Pod == "":

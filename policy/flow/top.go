@@ -25,9 +25,9 @@ type Totals struct {
 	totalsByKey map[Total]*Total // the key is the Total without Count, AtLeast and Last
 }
 
-// Add adds r to the totals.
+// Add adds r to the totals, unless it is stray.
 func (t *Totals) Add(r Record) {
-	if t.Lost += r.Lost; r.Lost > 0 {
+	if t.Lost += r.Lost; r.Lost > 0 || r.Stray != "" {
 		return
 	}
 	key := Total{Source: r.Source.aggregateName(), Destination: r.Destination.aggregateName(), Protocol: r.Protocol, Decision: r.decisionText()}

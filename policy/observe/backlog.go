@@ -1,6 +1,8 @@
 package observe
 
 import (
+	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -16,15 +18,19 @@ import (
 type backlog struct {
 	verdict        flow.Verdict
 	maxPending     int
-	burst          *rate.Limiter         // admits events beyond maxPending; may be nil
-	pending        []flow.Sight          // queued events, without duplicates
-	occurrences    map[flow.Sight]uint64 // number of occurrences of each pending event, by dedupKey
-	countBySource  map[netip.Addr]int    // length of pending, by source IP
+	namespaceOf    func(flow.Sight) string  // returns the namespace of an event's local pod, or ""
+	limiters       map[string]*rate.Limiter // by namespace; only for allowed connections
+	pending        []flow.Sight             // queued events, without duplicates
+	occurrences    map[flow.Sight]uint64    // number of occurrences of each pending event, by dedupKey
+	countBySource  map[netip.Addr]int       // length of pending, by source IP
 	connectionEnds []connectionEnd
-	lostByCause    map[string]uint64    // number of lost records, by cause
-	lastLossReport map[string]time.Time // when a loss was last recorded, by cause
+	lostByCause    map[loss]uint64    // number of lost records
+	lastLossReport map[loss]time.Time // has the losses that were recorded within the last flow.Window
 	ring           *flow.Ring
 }
+
+// loss is the cause of lost records, and their namespace if that is known.
+type loss struct{ cause, namespace string }
 
 // connectionEnd is a conntrack destroy event, with the direction (ingress or egress) of the flow record that should get
 // the connection's final statistics.
@@ -34,7 +40,10 @@ type connectionEnd struct {
 }
 
 func newBacklog(v flow.Verdict, maxPending, memory int) *backlog {
-	return &backlog{verdict: v, maxPending: maxPending, occurrences: map[flow.Sight]uint64{}, countBySource: map[netip.Addr]int{}, lostByCause: map[string]uint64{}, lastLossReport: map[string]time.Time{}, ring: flow.NewRing(memory)}
+	return &backlog{
+		verdict: v, maxPending: maxPending, limiters: map[string]*rate.Limiter{}, occurrences: map[flow.Sight]uint64{}, countBySource: map[netip.Addr]int{},
+		lostByCause: map[loss]uint64{}, lastLossReport: map[loss]time.Time{}, ring: flow.NewRing(memory),
+	}
 }
 
 // dedupKey returns s without the fields that differ between retries of one connection: the time and the source port.
@@ -48,13 +57,25 @@ func (b *backlog) add(s flow.Sight) {
 	switch _, isPending := b.occurrences[k]; {
 	case isPending:
 		b.occurrences[k]++
-	case len(b.pending) >= b.maxPending && (b.burst == nil || !b.burst.AllowN(s.At, 1)) && !b.makeRoomFor(s.Source.Addr()):
-		b.lostByCause[causeRateLimit]++
+	case !b.withinNamespaceLimit(s) || len(b.pending) >= b.maxPending && !b.makeRoomFor(s.Source.Addr()):
+		b.lostByCause[loss{causeRateLimit, b.namespaceOf(s)}]++
 	default:
 		b.pending = append(b.pending, s)
 		b.occurrences[k] = 1
 		b.countBySource[s.Source.Addr()]++
 	}
+}
+
+// withinNamespaceLimit counts an allowed connection against its namespace's limit. The kernel limits denials.
+func (b *backlog) withinNamespaceLimit(s flow.Sight) bool {
+	if b.verdict != flow.Allowed {
+		return true
+	}
+	namespace := b.namespaceOf(s)
+	if b.limiters[namespace] == nil {
+		b.limiters[namespace] = rate.NewLimiter(allowedRate, allowedBurst)
+	}
+	return b.limiters[namespace].AllowN(s.At, 1)
 }
 
 // makeRoomFor drops a denial of the source that has the most, if that is at least two more than the given source has,
@@ -74,7 +95,7 @@ func (b *backlog) makeRoomFor(source netip.Addr) bool {
 		return false
 	}
 	k := dedupKey(b.pending[victim])
-	b.lostByCause[causeRateLimit] += b.occurrences[k]
+	b.lostByCause[loss{causeRateLimit, b.namespaceOf(b.pending[victim])}] += b.occurrences[k]
 	delete(b.occurrences, k)
 	b.countBySource[k.Source.Addr()]--
 	b.pending = slices.Delete(b.pending, victim, victim+1)
@@ -94,12 +115,12 @@ type eventBatch struct {
 	events         []flow.Sight
 	occurrences    map[flow.Sight]uint64
 	connectionEnds []connectionEnd
-	hasLosses      bool
+	losses         []loss
 }
 
 // takeBatch removes and returns the pending events.
 func (b *backlog) takeBatch() eventBatch {
-	t := eventBatch{b.pending, b.occurrences, b.connectionEnds, len(b.lostByCause) > 0}
+	t := eventBatch{b.pending, b.occurrences, b.connectionEnds, slices.Collect(maps.Keys(b.lostByCause))}
 	b.pending = nil
 	clear(b.countBySource)
 	b.occurrences = map[flow.Sight]uint64{}
@@ -119,11 +140,13 @@ func (b *backlog) storeBatch(t eventBatch, records []flow.Record, node string, n
 	for _, e := range t.connectionEnds {
 		b.ring.End(e.direction, e.Event)
 	}
-	for _, cause := range []string{causeRateLimit, causeNFLOGOverflow, causeSampling} {
-		if n := b.lostByCause[cause]; n > 0 && now.Sub(b.lastLossReport[cause]) >= flow.Window {
-			b.ring.Lose(flow.Record{Time: now, Node: node, Verdict: b.verdict, Lost: n, Cause: cause})
-			b.lastLossReport[cause] = now
-			delete(b.lostByCause, cause)
+	maps.DeleteFunc(b.limiters, func(_ string, l *rate.Limiter) bool { return l.TokensAt(now) >= allowedBurst })
+	maps.DeleteFunc(b.lastLossReport, func(_ loss, at time.Time) bool { return now.Sub(at) >= flow.Window })
+	for _, l := range slices.SortedFunc(maps.Keys(b.lostByCause), func(x, y loss) int { return cmp.Compare(x.cause+x.namespace, y.cause+y.namespace) }) {
+		if _, isRecent := b.lastLossReport[l]; !isRecent {
+			b.ring.Lose(flow.Record{Time: now, Node: node, Verdict: b.verdict, Lost: b.lostByCause[l], Cause: l.cause, LostIn: l.namespace})
+			b.lastLossReport[l] = now
+			delete(b.lostByCause, l)
 		}
 	}
 	return b.ring.Settle(now) || len(b.lostByCause) > 0

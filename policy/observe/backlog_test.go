@@ -1,7 +1,9 @@
 package observe
 
 import (
+	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"strings"
 	"testing"
@@ -43,26 +45,56 @@ func TestFloodDoesNotHideAnotherClientsDenial(t *testing.T) {
 	})
 }
 
-func TestBurstOfAllowedFlowsIsKeptButFloodIsLimited(t *testing.T) {
-	b, start := New(Options{Memory: 16 << 20}).allowed, time.Now()
-	lostOf := func(n int, at time.Time) uint64 {
-		before := b.lostByCause[causeRateLimit]
-		for i := range n {
-			s := deniedPacket(flow.Egress, "10.244.2.7:4000", fmt.Sprintf("198.18.%d.%d:443", i>>8, i&255))
-			s.At = at
-			b.add(s)
+// recordingSink is a NamespaceSink that keeps what it receives.
+type recordingSink struct {
+	observed, remote []Observation
+	lostIn           map[string]bool
+}
+
+func (s *recordingSink) Observed(all []Observation)              { s.observed = append(s.observed, all...) }
+func (s *recordingSink) DeniedRemotely(all []Observation)        { s.remote = append(s.remote, all...) }
+func (s *recordingSink) Ended(flow.End, flow.Event)              {}
+func (s *recordingSink) Lost(flow.Verdict)                       { s.lostIn["all"] = true }
+func (s *recordingSink) LostIn(namespace string, _ flow.Verdict) { s.lostIn[namespace] = true }
+
+// newNodeObserver returns an Observer of the node two that the test drives with processBatch. The kubelet probes
+// data/db-0 on port 8080 every ten seconds.
+func newNodeObserver() (*Observer, *recordingSink) {
+	c, sink := newShopCompiler(), &recordingSink{lostIn: map[string]bool{}}
+	o := New(Options{
+		Node: "two", Memory: 16 << 20, Able: func() error { return nil }, Sink: sink,
+		Ask: func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
+		LocalPods: func() map[netip.Addr]LocalPod {
+			return map[netip.Addr]LocalPod{
+				netip.MustParseAddr("10.244.2.7"): {Namespace: "data", Ready: true, ProbeRates: map[uint16]float64{8080: 0.1}},
+				netip.MustParseAddr("10.244.2.8"): {Namespace: "neighbor", ProbeRates: map[uint16]float64{8080: 0.1}},
+			}
+		},
+	})
+	o.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
+	return o, sink
+}
+
+func newConnection(source, destination string, at time.Time) flow.Event {
+	return flow.Event{At: at, Connection: deniedPacket("", source, destination).Connection}
+}
+
+func TestFloodLosesOnlyItsOwnNamespacesRecords(t *testing.T) {
+	o, sink := newNodeObserver()
+	connect := func(pod string, n int) {
+		all := make([]flow.Event, n)
+		for i := range all {
+			all[i] = newConnection(pod+":4000", fmt.Sprintf("198.18.%d.%d:443", i>>8, i&255), time.Now())
 		}
-		lost := b.lostByCause[causeRateLimit] - before
-		b.takeBatch()
-		return lost
+		o.enqueueConntrackEvents(all, 0)
 	}
-	if lost := lostOf(5000, start); lost != 0 {
-		t.Errorf("lost %d flows of a burst, want none", lost)
+	connect("10.244.2.8", 3*allowedBurst)
+	connect("10.244.2.7", 5000)
+	o.processBatch(t.Context())
+	if !maps.Equal(sink.lostIn, map[string]bool{"neighbor": true}) {
+		t.Errorf("got losses in %v, want only in neighbor", sink.lostIn)
 	}
-	if lost := lostOf(5000, start.Add(batchInterval)); lost < 4000 {
-		t.Errorf("lost %d of 5,000 further flows, want most", lost)
-	}
-	if lost := lostOf(5000, start.Add(2*burstRecovery)); lost != 0 {
-		t.Errorf("lost %d flows of a later burst, want none", lost)
+	if got := readRecordsAsText(t, o, flow.Query{Last: 1}); !strings.Contains(got, "neighbor on two: ") {
+		t.Errorf("got %q, want a loss record that names the namespace", got)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -50,7 +49,7 @@ func (o *Observer) listOpen(ctx context.Context, matches flow.Matcher) (open []f
 		for _, found := range all {
 			r := found.Record
 			r.AlreadyOpen, r.Count = false, 1
-			if found.Answered && !hasDeletedPeer(found) && matches(&r) {
+			if found.Answered && !found.MayBeProbe && !hasDeletedPeer(found) && matches(&r) {
 				open = append(open, r)
 			}
 		}
@@ -61,24 +60,20 @@ func (o *Observer) listOpen(ctx context.Context, matches flow.Matcher) (open []f
 // hasDeletedPeer reports whether one end of a conntrack entry is a pod IP without a pod. Such an entry remains for days
 // if the pod was deleted without closing the connection.
 func hasDeletedPeer(o Observation) bool {
-	return slices.ContainsFunc([]flow.Party{o.Source, o.Destination}, func(p flow.Party) bool {
-		return p.Who == nil && slices.ContainsFunc(o.Cluster.Nodes, func(n policy.Node) bool {
-			return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(p.Address) })
-		})
-	})
+	return isUnownedPodIP(o.Source, o.Cluster.Nodes) || isUnownedPodIP(o.Destination, o.Cluster.Nodes)
 }
 
 // markOpen sets Open in the newest record of each open connection's kind, and appends the open connections that have no
 // record. A conntrack entry does not show whether a UDP exchange has ended, so a recorded one is not marked.
 func markOpen(records, open []flow.Record) []flow.Record {
 	type kind struct {
-		direction           flow.End
-		protocol, clientPod string
-		client              netip.Addr
-		server              netip.AddrPort
+		direction                   flow.End
+		protocol, clientPod, domain string
+		client                      netip.Addr
+		server                      netip.AddrPort
 	}
 	kindOf := func(r flow.Record) kind {
-		k := kind{direction: r.End, protocol: r.Protocol, client: r.Source.Address, server: netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)}
+		k := kind{direction: r.End, protocol: r.Protocol, domain: r.Destination.Domain, client: r.Source.Address, server: netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)}
 		if r.Source.Who != nil {
 			k.clientPod = r.Source.Pod
 		}

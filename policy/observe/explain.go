@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/kithnet/kith/identity"
@@ -22,12 +23,16 @@ type recordBuilder struct {
 	// remoteReasonPool interns the policy reasons that other nodes report. It is separate from reasonPool so that
 	// remote reasons cannot displace local ones.
 	remoteReasonPool internPool[flow.Why]
-	resolvedDomainOf func(pod, address netip.Addr) string
+	resolvedDomainOf func(pod, address netip.Addr) (name string, aliases []string)            // may be nil
 	answerExpired    func(pod netip.Addr, name string, address netip.Addr, at time.Time) bool // may be nil
 }
 
-func newRecordBuilder(node string, nameOf func(pod, address netip.Addr) string) recordBuilder {
-	return recordBuilder{node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Gateway]{}, internPool[flow.Why]{}, nameOf, nil}
+func newRecordBuilder(o Options) recordBuilder {
+	namesOf := o.NamesOf
+	if namesOf == nil && o.NameOf != nil {
+		namesOf = func(pod, address netip.Addr) (string, []string) { return o.NameOf(pod, address), nil }
+	}
+	return recordBuilder{o.Node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Gateway]{}, internPool[flow.Why]{}, namesOf, o.AnswerExpired}
 }
 
 // internPool deduplicates the values that records point to. This saves memory, and lets records be compared by pointer.
@@ -60,7 +65,8 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		Source: b.resolveEndpoint(d.Source, part), Destination: b.resolveEndpoint(d.Destination, part), Service: d.Service,
 	}
 	if d.End == flow.Egress && r.Destination.Who == nil && b.resolvedDomainOf != nil {
-		r.Destination.Domain = b.resolvedDomainOf(d.Source.Addr(), d.Destination.Addr())
+		name, aliases := b.resolvedDomainOf(d.Source.Addr(), d.Destination.Addr())
+		r.Destination.Domain, r.Destination.Aliases = name, strings.Join(aliases, " ")
 	}
 	if r.Destination.Domain != "" && b.answerExpired != nil {
 		r.Destination.DomainExpired = b.answerExpired(d.Source.Addr(), r.Destination.Domain, d.Destination.Addr(), d.At)
@@ -103,9 +109,10 @@ func withResolvedDomain(part policy.Cluster, f policy.Flow, r flow.Record) polic
 		return part
 	}
 	resolved := part
-	resolved.Answers = []policy.Answer{{
-		Pod: identity.PodKey{Namespace: r.Source.Namespace, Name: r.Source.Pod}, Name: policy.Domain(r.Destination.Domain), Address: f.Destination,
-	}}
+	for _, name := range r.Destination.Domains() {
+		pod := identity.PodKey{Namespace: r.Source.Namespace, Name: r.Source.Pod}
+		resolved.Answers = append(resolved.Answers, policy.Answer{Pod: pod, Name: policy.Domain(name), Address: f.Destination})
+	}
 	if verdictOf(policy.Decide(resolved, f).Egress) != r.Verdict {
 		return part
 	}

@@ -5,7 +5,8 @@
 // (Options.Ask). The output is a buffer of the newest flow.Records, for any number of readers.
 //
 // Invariants:
-//   - Each batch attributes a limited number of distinct connections. The rest are only counted.
+//   - Each batch attributes a limited number of distinct connections. The rest are only counted, by namespace. A
+//     namespace that exceeds its limit of allowed connections loses only its own.
 //   - Records use at most Options.Memory bytes, half of it for denied traffic. Those of the node firewall have
 //     their own limit.
 //   - A slow reader misses records and is told how many. It does not delay other readers.
@@ -25,7 +26,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/time/rate"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/egress"
@@ -41,17 +41,19 @@ const (
 	// maxDeniedPerBatch and maxAllowedPerBatch limit the distinct flows in one batch.
 	batchInterval      = 200 * time.Millisecond
 	maxDeniedPerBatch  = 100
-	maxAllowedPerBatch = 200
-	// maxAllowedBurst is the number of further distinct allowed flows that batches may have within burstRecovery.
-	maxAllowedBurst = 5000
-	burstRecovery   = time.Minute
+	maxAllowedPerBatch = 2 * allowedBurst
+	// allowedRate and allowedBurst limit the distinct allowed flows of each namespace's pods. The rate is per second.
+	// The burst covers both ends of 5,000 connections.
+	allowedRate, allowedBurst = 1000, 10000
+	// maxFlowsPerQuery limits the flows of one query, so that a burst does not keep the compiler from applying changes.
+	maxFlowsPerQuery = 200
 	// maxPendingConnectionEnds limits the conntrack destroy events that are queued for one batch.
 	maxPendingConnectionEnds = 1 << 14
 )
 
 // Causes of lost records, as shown to the operator.
 const (
-	causeRateLimit     = "the node's limit of records per second was exceeded"
+	causeRateLimit     = "the limit of records per second was exceeded"
 	causeNFLOGOverflow = "the agent's NFLOG buffer overflowed"
 	causeSampling      = "this is a lower bound; the connection rate was so high that only a sample is recorded"
 	causeSlowReader    = "the client read them too slowly"
@@ -81,6 +83,13 @@ type Options struct {
 	Differs func(flow.Sight, flow.Record)
 	// NameOf, if set, returns the domain name that a pod resolved to address, or "".
 	NameOf func(pod, address netip.Addr) string
+	// NamesOf, if set, replaces NameOf. It also returns the name's aliases, sorted.
+	NamesOf func(pod, address netip.Addr) (name string, aliases []string)
+	// AwaitNames, if set, blocks until NamesOf knows the DNS answers that pods have received so far.
+	AwaitNames func(context.Context)
+	// LocalPods, if set, returns this node's pods by IP. Without it, all namespaces share one limit, and connections
+	// from the node to its pods are not recorded.
+	LocalPods func() map[netip.Addr]LocalPod
 	// AnswerExpired, if set, reports whether the answer behind a result of NameOf had expired at a given time.
 	AnswerExpired func(pod netip.Addr, name string, address netip.Addr, at time.Time) bool
 	// OwnsLookup, if set, reports whether any node's agent has sent a DNS query for `kith why` from an IP and port.
@@ -107,6 +116,7 @@ type Observer struct {
 	firewall            []*backlog // in the order of flow.FirewallTargets
 	pendingNotices      []denialNotice
 	recentServices      recentServices
+	localPods           localPods
 	errorByStream       map[string]string // last error, by event stream name
 	nodes               []policy.Node
 	podCIDRs            []netip.Prefix // this node's pod CIDRs
@@ -120,8 +130,8 @@ type Observer struct {
 
 // New returns an Observer. Run starts it.
 func New(o Options) *Observer {
-	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.Able), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o.Node, o.NameOf)}
-	out.builder.answerExpired = o.AnswerExpired
+	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.Able), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o)}
+	out.localPods.list = o.LocalPods
 	out.firewall = newFirewallBacklogs()
 	denied := o.Memory / 2
 	if denied > 2*remoteDenialBytes {
@@ -129,7 +139,7 @@ func New(o Options) *Observer {
 		out.remoteDenied = newBacklog(flow.Denied, 0, remoteDenialBytes)
 	}
 	out.denied, out.allowed = newBacklog(flow.Denied, maxDeniedPerBatch, denied), newBacklog(flow.Allowed, maxAllowedPerBatch, o.Memory/2)
-	out.allowed.burst = rate.NewLimiter(rate.Every(burstRecovery/maxAllowedBurst), maxAllowedBurst)
+	out.denied.namespaceOf, out.allowed.namespaceOf = out.localPods.namespaceOf, out.localPods.namespaceOf
 	return out
 }
 
@@ -276,18 +286,18 @@ func (o *Observer) enqueueDenied(all []flow.Sight, lost uint64) {
 		}
 	}
 	if lost > 0 {
-		o.denied.lostByCause[causeNFLOGOverflow] += lost
+		o.denied.lostByCause[loss{cause: causeNFLOGOverflow}] += lost
 	}
 	o.eventsQueued.Notify()
 }
 
-// enqueueConntrackEvents queues conntrack events, once for each endpoint that is a local pod. It skips connections from
-// the node to its pods, which are mostly kubelet probes and are always allowed.
+// enqueueConntrackEvents queues conntrack events, once for each endpoint that is a local pod. It skips the kubelet's
+// probes, which no policy can deny.
 func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range all {
-		if slices.Contains(o.nodeIPs, e.Source.Addr()) || o.isLookup(e.Connection) {
+		if o.isLookup(e.Connection) {
 			continue
 		}
 		for _, end := range []struct {
@@ -298,8 +308,9 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 			case !isLocalPodIP(end.Addr(), o.podCIDRs, o.nodeIPs):
 			case e.Ending != nil:
 				o.allowed.addConnectionEnd(end.End, e)
+			case slices.Contains(o.nodeIPs, e.Source.Addr()) && o.localPods.takeForProbe(e):
 			default:
-				o.allowed.add(flow.Sight{At: e.At, End: end.End, Connection: e.Connection})
+				o.allowed.add(flow.Sight{At: e.At, End: end.End, Connection: e.Connection, MidStream: e.MidStream})
 				if end.End == flow.Egress {
 					o.recentServices.add(e.Connection)
 				}
@@ -307,7 +318,7 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 		}
 	}
 	if missed > 0 {
-		o.allowed.lostByCause[causeSampling] += missed
+		o.allowed.lostByCause[loss{cause: causeSampling}] += missed
 		o.samplingGaps += missed
 	}
 	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lostByCause) > 0 {
@@ -353,8 +364,10 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 	}
 	o.mu.Unlock()
 	for i, t := range batches {
-		// Query in parts, so that a burst does not keep the compiler from applying changes.
-		for events := range slices.Chunk(t.events, maxAllowedPerBatch) {
+		if o.AwaitNames != nil && slices.ContainsFunc(t.events, func(s flow.Sight) bool { return s.End == flow.Egress }) {
+			o.AwaitNames(ctx)
+		}
+		for events := range slices.Chunk(t.events, maxFlowsPerQuery) {
 			err := o.Ask(ctx, func(c *compile.Compiler) {
 				for _, s := range events {
 					parts[i] = append(parts[i], c.Part(s.Source.Addr(), s.Destination.Addr()))
@@ -379,6 +392,7 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 			records[j] = o.builder.build(b.verdict, batches[i].events[j], part)
 			o.nameService(&records[j])
 			o.nameGateway(&records[j], gateways)
+			records[j].Stray = strayOf(batches[i].events[j], records[j], part.Nodes)
 			if records[j].Specified != "" && o.Differs != nil {
 				o.Differs(batches[i].events[j], records[j])
 			}

@@ -117,7 +117,7 @@ func TestDenialIsAttributedToDecidingPolicy(t *testing.T) {
 data/db-0 → 192.0.2.9:443 TCP  denied at egress by no-outside
 node one → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it
 data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the current policies
-192.0.2.9 → 10.244.2.99:80 TCP  denied at ingress`
+192.0.2.9 → 10.244.2.99:80 TCP  denied at ingress; one end is a pod IP without a known pod`
 		if got := readRecordsAsText(t, o, flow.Query{}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
@@ -153,7 +153,7 @@ func TestAuditVerdictIsRecordedAndCounted(t *testing.T) {
 // TestRecordHasDomainOnlyForExternalEgress checks that the resolved name is set only for egress to an IP outside the
 // cluster.
 func TestRecordHasDomainOnlyForExternalEgress(t *testing.T) {
-	e := newRecordBuilder("two", func(pod, address netip.Addr) string { return fmt.Sprintf("%s.%s", address, pod) })
+	e := newRecordBuilder(Options{Node: "two", NameOf: func(pod, address netip.Addr) string { return fmt.Sprintf("%s.%s", address, pod) }})
 	for _, tt := range []struct {
 		flow.Sight
 		want string
@@ -181,7 +181,7 @@ func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 		k <- func(take func([]flow.Sight, uint64)) { take(nil, 7) }
 		time.Sleep(time.Second)
 		got := strings.Split(readRecordsAsText(t, o, flow.Query{}), "\n")
-		if len(got) != maxDeniedPerBatch+2 || !strings.HasPrefix(got[maxDeniedPerBatch], fmt.Sprintf("two: %d records of denied traffic are missing: the node's limit", 9*maxDeniedPerBatch)) || !strings.HasPrefix(got[maxDeniedPerBatch+1], "two: 7 records of denied traffic are missing: the agent") {
+		if len(got) != maxDeniedPerBatch+2 || !strings.HasPrefix(got[maxDeniedPerBatch+1], fmt.Sprintf("two: %d records of denied traffic are missing: the limit", 9*maxDeniedPerBatch)) || !strings.HasPrefix(got[maxDeniedPerBatch], "two: 7 records of denied traffic are missing: the agent") {
 			t.Errorf("got %d records ending in %q, want %d ending in two loss records", len(got), got[len(got)-2:], maxDeniedPerBatch+2)
 		}
 		for i := range 5 * maxDeniedPerBatch {
@@ -338,7 +338,7 @@ func BenchmarkExplain(b *testing.B) {
 		})
 	}
 	c.SetNetwork(n)
-	e, d := newRecordBuilder("two", nil), deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")
+	e, d := newRecordBuilder(Options{Node: "two"}), deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")
 	for b.Loop() {
 		e.build(flow.Denied, d, c.Part(d.Source.Addr(), d.Destination.Addr()))
 	}

@@ -34,7 +34,9 @@ func (o *Observer) recordOpenConnections(ctx context.Context) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		for _, open := range all {
-			o.allowed.ring.AddOpen(open.Record)
+			if !open.MayBeProbe {
+				o.allowed.ring.AddOpen(open.Record)
+			}
 		}
 	})
 	if err != nil && ctx.Err() == nil {
@@ -56,7 +58,7 @@ func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error
 	}
 	builder := o.builder.withOwnPools()
 	builder.answerExpired = nil // an open connection may be older than the expiry
-	for keys := range slices.Chunk(slices.Collect(maps.Keys(scan.found)), maxAllowedPerBatch) {
+	for keys := range slices.Chunk(slices.Collect(maps.Keys(scan.found)), maxFlowsPerQuery) {
 		parts := make([]policy.Cluster, len(keys))
 		err := o.Ask(ctx, func(c *compile.Compiler) {
 			for i, key := range keys {
@@ -74,7 +76,11 @@ func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error
 				continue
 			}
 			o.nameService(&r)
+			if r.Stray = strayOf(flow.Sight{Connection: c.Connection}, r, parts[i].Nodes); r.Stray != "" {
+				continue
+			}
 			open := Observation{Record: r, Connection: c.Connection, Cluster: parts[i], Answered: c.Answered}
+			open.MayBeProbe = slices.Contains(scan.nodeIPs, c.Source.Addr()) && scan.localPods[c.Destination.Addr()].mayBeProbedBy(c.Connection)
 			if key.End == flow.Ingress && r.Source.Who == nil {
 				open.OtherClients = scan.external[c.Destination].others
 			}
@@ -94,9 +100,10 @@ func (b *recordBuilder) withOwnPools() recordBuilder {
 
 // openScan collects the distinct open connections of local pods.
 type openScan struct {
-	podCIDRs []netip.Prefix
-	nodeIPs  []netip.Addr
-	isLookup func(flow.Connection) bool
+	podCIDRs  []netip.Prefix
+	nodeIPs   []netip.Addr
+	isLookup  func(flow.Connection) bool
+	localPods map[netip.Addr]LocalPod
 	// clusterCIDRs has the pod CIDRs and IPs of all nodes, and clusterBits their distinct prefix lengths.
 	clusterCIDRs map[netip.Prefix]bool
 	clusterBits  []int
@@ -121,6 +128,9 @@ func (o *Observer) newOpenScan() *openScan {
 	nodes := o.nodes
 	o.mu.Unlock()
 	s.isLookup = o.isLookup
+	if o.LocalPods != nil {
+		s.localPods = o.LocalPods()
+	}
 	for _, n := range nodes {
 		cidrs := slices.Clone(n.PodCIDRs)
 		for _, ip := range n.All() {
@@ -136,7 +146,7 @@ func (o *Observer) newOpenScan() *openScan {
 }
 
 func (s *openScan) add(c flow.Tracked) {
-	if !c.Open || s.isLookup(c.Connection) || slices.Contains(s.nodeIPs, c.Source.Addr()) {
+	if !c.Open || s.isLookup(c.Connection) || s.localPods == nil && slices.Contains(s.nodeIPs, c.Source.Addr()) {
 		return
 	}
 	for direction, ip := range map[flow.End]netip.Addr{flow.Egress: c.Source.Addr(), flow.Ingress: c.Destination.Addr()} {

@@ -35,7 +35,7 @@ func TestRecordsNameTheirService(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		want := `data/db-0 → 192.0.2.9:443 TCP  denied at egress by no-outside, via Service shop/web
-data/db-0 → 10.96.0.9:80 TCP  denied at egress, via Service shop/web, allowed by the current policies
+data/db-0 → 10.96.0.9:80 TCP  denied at egress, via Service shop/web, allowed by the current policies; the Service had no endpoint for this port
 data/db-0 → shop/web-6f9c7-abcde:8080 TCP  allowed at egress, via Service shop/web
 data/db-0 → shop/web-6f9c7-abcde:8080 TCP  denied at ingress, via Service shop/web, reported by one
 data/db-0 → shop/web-6f9c7-abcde:8080 TCP  allowed at egress

@@ -50,7 +50,7 @@ func (o *Observer) notifySourceNodes(sights []flow.Sight, records []flow.Record)
 	sent, sentByPod := 0, map[netip.Addr]int{}
 	for _, i := range order {
 		r := records[i]
-		if r.Verdict != flow.Denied || r.End != flow.Ingress || r.Why == nil || r.Source.Who == nil || r.Source.Pod == "" || r.Source.Node == o.Node {
+		if r.Verdict != flow.Denied || r.End != flow.Ingress || r.Why == nil || r.Stray != "" || r.Source.Who == nil || r.Source.Pod == "" || r.Source.Node == o.Node {
 			continue
 		}
 		s := sights[i]
@@ -124,6 +124,14 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	all := o.storeRemoteDenials(notices, parts)
+	if sink, ok := o.Sink.(NamespaceSink); ok {
+		sink.DeniedRemotely(all)
+	}
+	return nil
+}
+
+func (o *Observer) storeRemoteDenials(notices []denialNotice, parts []policy.Cluster) (all []Observation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, c := range notices {
@@ -135,6 +143,7 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 		}
 		o.nameService(&r)
 		o.remoteDenied.ring.Add(r)
+		all = append(all, Observation{Record: r, Connection: connection, Cluster: parts[i]})
 	}
-	return nil
+	return all
 }

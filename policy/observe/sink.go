@@ -17,6 +17,9 @@ type Observation struct {
 	// same server that have no Observation, if there were too many.
 	Answered     bool
 	OtherClients netip.Prefix
+	// MayBeProbe, also set only by ScanOpen, marks a connection from the node to a port that the kubelet probes. It is
+	// not a probe if it stays open.
+	MayBeProbe bool
 }
 
 // Sink receives the Observer's results before they are merged or evicted. Its methods must not block.
@@ -27,6 +30,15 @@ type Sink interface {
 	Ended(flow.End, flow.Event)
 	// Lost reports that events with this verdict were lost within the last flow.Window.
 	Lost(flow.Verdict)
+}
+
+// NamespaceSink is an optional extension of Sink.
+type NamespaceSink interface {
+	Sink
+	// LostIn is called instead of Lost if only the pods of one namespace are affected.
+	LostIn(namespace string, verdict flow.Verdict)
+	// DeniedRemotely receives a sample of the local pods' connections that another node denied at ingress.
+	DeniedRemotely([]Observation)
 }
 
 // notifySink passes one processed batch to the Sink.
@@ -43,7 +55,11 @@ func (o *Observer) notifySink(verdict flow.Verdict, batch eventBatch, records []
 	for _, e := range batch.connectionEnds {
 		o.Sink.Ended(e.direction, e.Event)
 	}
-	if batch.hasLosses {
-		o.Sink.Lost(verdict)
+	for _, l := range batch.losses {
+		if sink, ok := o.Sink.(NamespaceSink); ok && l.namespace != "" {
+			sink.LostIn(l.namespace, verdict)
+		} else {
+			o.Sink.Lost(verdict)
+		}
 	}
 }

@@ -35,7 +35,8 @@ type denial struct {
 // denialsOf returns a denial for each end of r that is a local pod.
 func denialsOf(r flow.Record, local []cni.Attachment) (all []denial) {
 	// r.Why is nil if the policies changed, or the pod was deleted, before the record was made.
-	if r.Lost > 0 || r.Verdict != flow.Denied || r.Why == nil || isTest(r) {
+	// Of the stray records, only a Service without endpoints needs action, and no other message tells the client's users.
+	if r.Lost > 0 || r.Verdict != flow.Denied || r.Why == nil || r.Stray != "" && r.Stray != flow.StrayNoEndpoint || isTest(r) {
 		return nil
 	}
 	port := r.Protocol
@@ -108,7 +109,7 @@ func peerKey(p flow.Party) string {
 // clientReason explains a denial to the client. It does not name the policies that apply to a pod of another namespace,
 // because the client's users may not be allowed to read them.
 func clientReason(r flow.Record) string {
-	if r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Who == nil && r.Policy == "" {
+	if r.Stray == flow.StrayNoEndpoint && r.Policy == "" {
 		return "policies match a Service's pods, but it was not forwarded to one; check that the Service has a ready endpoint"
 	}
 	if r.Destination.DomainExpired {

@@ -116,9 +116,10 @@ func TestDenialCreatesEventOnEachLocalPod(t *testing.T) {
 	}{
 		{"egress to a Service", deniedAt(flow.Egress, web, db, 5432), func(r *flow.Record) { r.ServiceName = "data/db" }, []string{
 			"uid-web-0: Connection to Deployment data/db on 5432/TCP via Service data/db was denied at egress: no rule of NetworkPolicy shop/closed allows it."}},
-		{"Service without endpoints", deniedAt(flow.Egress, web, external, 80), func(r *flow.Record) { r.ServiceName = "data/db" }, []string{
+		{"Service without endpoints", deniedAt(flow.Egress, web, external, 80), func(r *flow.Record) { r.ServiceName, r.Stray = "data/db", flow.StrayNoEndpoint }, []string{
 			"uid-web-0: Connection to 192.0.2.1 on 80/TCP via Service data/db was denied at egress: " +
 				"policies match a Service's pods, but it was not forwarded to one; check that the Service has a ready endpoint."}},
+		{"late reply", deniedAt(flow.Egress, web, db, 40000), func(r *flow.Record) { r.Stray = flow.StrayLateReply }, nil},
 		{"expired DNS answer", deniedAt(flow.Egress, web, external, 443), func(r *flow.Record) { r.Destination.Domain, r.Destination.DomainExpired = "a.example", true }, []string{
 			"uid-web-0: Connection to a.example (192.0.2.1) on 443/TCP was denied at egress: no rule of NetworkPolicy shop/closed allows it, " +
 				"and domain rules do not apply because the pod's DNS answer has expired."}},

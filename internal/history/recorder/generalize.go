@@ -2,7 +2,6 @@ package recorder
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -14,6 +13,8 @@ const (
 	maxRunNames = 16 // names of Jobs, and of pods without a controller, per namespace
 	// Beyond maxLabelSets per workload, labels with new values are omitted. Beyond maxGeneralLabelSets, all are.
 	maxLabelSets, maxGeneralLabelSets = 4, 16
+	// Beyond maxAliasSets per domain, aliases are omitted. A CDN may keep changing them.
+	maxAliasSets = 4
 	// The limits on the peers of each kind, per workload and direction.
 	maxNodePeers, maxExternalPeers, maxDomainPeers = 8, 32, 64
 	// The limits on denied or unanswered entries: maxFailedPorts per peer, and maxFailedEntries per workload and
@@ -62,6 +63,9 @@ func (g *generalizer) add(e history.Entry) {
 			g.labelSets[p.String()] = append(g.labelSets[p.String()], p.Labels)
 		}
 	}
+	if len(e.Peer.Aliases) > 0 {
+		g.count(e.Peer.String(), e.Peer.Key())
+	}
 	g.count(peerGroup(e), e.Peer.Name)
 	g.count(portGroup(e), e.Key())
 	if !e.Answered {
@@ -78,6 +82,8 @@ func (g *generalizer) generalize(e history.Entry) (history.Entry, bool) {
 	case kind == history.KindExternal && g.exceeds(peerGroup(e), e.Peer.Name, maxExternalPeers),
 		kind == history.KindDomain && g.exceeds(peerGroup(e), e.Peer.Name, maxDomainPeers):
 		e.Peer = history.Endpoint{Kind: history.KindExternal, Name: history.Many}
+	case len(e.Peer.Aliases) > 0 && g.exceeds(e.Peer.String(), e.Peer.Key(), maxAliasSets):
+		e.Peer.Aliases = nil
 	}
 	if e.Answered {
 		return e, !g.exceeds(portGroup(e), e.Key(), maxAnsweredPorts)
@@ -156,20 +162,4 @@ func outcome(e history.Entry) string {
 		return "answered"
 	}
 	return "failed"
-}
-
-// withKnownDomain returns e with the domain of an entry that has the same client, port and IP, if e has none. An open
-// connection outlives the DNS record by which its server was found.
-func withKnownDomain(e history.Entry, known []history.Entry) history.Entry {
-	if e.Peer.Kind != history.KindExternal || e.Direction != history.Egress || len(e.PeerCIDRs) != 1 {
-		return e
-	}
-	for _, k := range known {
-		if k.Peer.Kind == history.KindDomain && k.Subject.String() == e.Subject.String() && k.Port == e.Port && k.Protocol == e.Protocol &&
-			slices.ContainsFunc(k.PeerCIDRs, func(cidr netip.Prefix) bool { return cidr == e.PeerCIDRs[0] }) {
-			e.Peer = k.Peer
-			break
-		}
-	}
-	return e
 }

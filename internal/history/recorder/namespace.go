@@ -14,7 +14,9 @@ import (
 const (
 	// maxLocalEntries limits the entries of all namespaces. A namespace with fewer than guaranteedEntries may exceed
 	// it, so that the others cannot crowd it out.
-	maxLocalEntries, guaranteedEntries = 2000, 32
+	maxLocalEntries, guaranteedEntries = 3000, 32
+	// maxNamespaceEntries limits the local entries of one namespace.
+	maxNamespaceEntries = 2000
 	// lossUncertainty is the time by which a loss may precede its report.
 	lossUncertainty = flow.Window + time.Second
 	// gapJoinDistance is the time within which losses count as one gap, so that recurring bursts cause few writes.
@@ -79,9 +81,6 @@ func (r *Recorder) dropNamespace(name string) {
 // record adds an observation to the local entries, and schedules a sync if the object may lack it.
 func (r *Recorder) record(e history.Entry, from origin) {
 	n := r.namespace(e.Subject.Namespace)
-	if from == fromScan && e.Peer.Kind == history.KindExternal {
-		e = withKnownDomain(e, n.entriesWithDomains())
-	}
 	key, representable := e.Key(), true
 	if n.entries[key] == nil {
 		e, representable = n.generalizer.generalize(e)
@@ -115,7 +114,7 @@ func (r *Recorder) record(e history.Entry, from origin) {
 // hasCapacity reports whether e may become a new local entry. Denied and unanswered entries get three quarters of the
 // capacity.
 func (r *Recorder) hasCapacity(n *namespaceState, e history.Entry) bool {
-	perNamespace, perNode := history.MaxEntries, maxLocalEntries
+	perNamespace, perNode := maxNamespaceEntries, maxLocalEntries
 	if !e.Answered {
 		perNamespace, perNode = perNamespace*3/4, perNode*3/4
 	}
@@ -123,15 +122,6 @@ func (r *Recorder) hasCapacity(n *namespaceState, e history.Entry) bool {
 }
 
 func overflowCause(e history.Entry) history.Cause { return history.OverflowGap(e).Cause }
-
-func (n *namespaceState) entriesWithDomains() (all []history.Entry) {
-	for _, e := range n.entries {
-		if e.Peer.Kind == history.KindDomain {
-			all = append(all, e.Entry)
-		}
-	}
-	return all
-}
 
 // sameDetails reports whether two entries with one key differ only in their times.
 func sameDetails(a, b history.Entry) bool {
@@ -200,7 +190,7 @@ func (r *Recorder) Expire() {
 		// Idle entries expire sooner once half of the capacity is used. That is cheap: if an expired entry is observed
 		// again, it costs only one read of the object.
 		idle := history.RefreshInterval
-		if r.entryCount > maxLocalEntries/2 || len(n.entries) > history.MaxEntries/2 {
+		if r.entryCount > maxLocalEntries/2 || len(n.entries) > maxNamespaceEntries/2 {
 			idle = history.LongLivedAfter
 		}
 		before := len(n.entries)

@@ -15,8 +15,8 @@ import (
 
 const (
 	// Limits on the connections in probation. A port scan passes the flow recorder at up to 1,000 ports per second,
-	// but refused connections leave at once.
-	maxProbation, maxProbationPerNamespace = 2048, 1024
+	// but refused connections leave at once. A namespace with fewer than guaranteedProbation may exceed maxProbation.
+	maxProbation, maxProbationPerNamespace, guaranteedProbation = 2048, 1024, 128
 	// replyTimeout is the age from which a connection without a reply counts as unanswered.
 	replyTimeout = 2 * time.Second
 )
@@ -42,6 +42,11 @@ type probation struct {
 
 func newProbation() probation { return probation{map[connectionKey]history.Entry{}, map[string]int{}} }
 
+func (p probation) isFull(namespace string) bool {
+	n := p.countByNamespace[namespace]
+	return n >= maxProbationPerNamespace || n >= guaranteedProbation && len(p.entries) >= maxProbation
+}
+
 // openConnection identifies a connection across scans of the conntrack table.
 type openConnection struct {
 	clientPort uint16
@@ -63,6 +68,9 @@ func (r *Recorder) Observed(all []observe.Observation) {
 		switch {
 		case e.Verdict == history.Denied:
 			r.record(e, fromEvent)
+			if o.End == flow.Ingress && o.Source.Who != nil && o.Source.Node == r.Node {
+				r.recordDenialByPeer(o)
+			}
 		case known != nil:
 			e.Subject, e.Peer = known.Subject, known.Peer
 			r.record(e, fromEvent)
@@ -71,7 +79,7 @@ func (r *Recorder) Observed(all []observe.Observation) {
 			r.probation.entries[key] = e.Merge(waiting)
 		case isWaiting:
 			r.record(e, fromEvent)
-		case len(r.probation.entries) >= maxProbation || r.probation.countByNamespace[e.Subject.Namespace] >= maxProbationPerNamespace:
+		case r.probation.isFull(e.Subject.Namespace):
 			r.record(e, fromEvent)
 			r.extendGap(n, history.CauseOverflow) // the entry may have been taken for part of a scan
 		default:
@@ -107,17 +115,49 @@ func (r *Recorder) Ended(direction flow.End, event flow.Event) {
 	}
 }
 
+// DeniedRemotely implements observe.NamespaceSink.
+func (r *Recorder) DeniedRemotely(all []observe.Observation) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, o := range all {
+		r.recordDenialByPeer(o)
+	}
+}
+
+// recordDenialByPeer records an ingress denial in the history of its client, which is a local pod. The client's users
+// may not be able to read the server's history.
+func (r *Recorder) recordDenialByPeer(o observe.Observation) {
+	if o.Source.Who == nil || o.Destination.Who == nil || o.Source.Namespace == o.Destination.Namespace {
+		return
+	}
+	o.End, o.Audit = flow.Egress, nil
+	if e, ok := r.entryOf(o); ok {
+		e.DeniedByPeer = true
+		r.record(e, fromEvent)
+	}
+}
+
 // Lost implements observe.Sink. Lost events may belong to any local pod.
 func (r *Recorder) Lost(verdict flow.Verdict) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	cause := history.CauseEventsLost
-	if verdict == flow.Denied {
-		cause = history.CauseDenialsLost
-	}
 	for _, name := range r.placements.on(r.Node, r.Now().Add(-lossUncertainty)) {
-		r.extendGap(r.namespace(name), cause)
+		r.extendGap(r.namespace(name), lossCause(verdict))
 	}
+}
+
+// LostIn implements observe.NamespaceSink.
+func (r *Recorder) LostIn(namespace string, verdict flow.Verdict) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.extendGap(r.namespace(namespace), lossCause(verdict))
+}
+
+func lossCause(verdict flow.Verdict) history.Cause {
+	if verdict == flow.Denied {
+		return history.CauseDenialsLost
+	}
+	return history.CauseEventsLost
 }
 
 func (r *Recorder) endProbation(key connectionKey, e history.Entry) {
@@ -179,7 +219,7 @@ func (r *Recorder) RecordOpen(ctx context.Context) {
 				continue
 			}
 			found[key] = current
-			if e, ok := r.entryOf(o); ok && e.Peer.Kind != history.KindUnknown {
+			if e, ok := r.entryOf(o); ok && e.Peer.Kind != history.KindUnknown && (wasOpen || !o.MayBeProbe) {
 				e.LongLived = wasOpen || r.openBefore == nil && o.Answered && o.Protocol == "TCP"
 				r.record(e, fromScan)
 			}
@@ -202,10 +242,10 @@ func subjectAndPeer(record flow.Record) (subject, peer flow.Party) {
 }
 
 // entryOf converts an observation, and notes the labels of its namespaces. It returns false if the local IP belongs to
-// no pod, if the pod is its own peer, or for a late DNS reply.
+// no pod, if the pod is its own peer, or for a stray record.
 func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 	subject, peer := subjectAndPeer(o.Record)
-	if subject.Who == nil || subject.Pod == "" || subject.Address == peer.Address || isLateDNSReply(o.Record) {
+	if subject.Who == nil || subject.Pod == "" || subject.Address == peer.Address || o.Stray != "" {
 		return history.Entry{}, false
 	}
 	e := history.Entry{
@@ -241,13 +281,6 @@ func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 	return e, true
 }
 
-// isLateDNSReply reports whether r is a DNS reply that arrived after conntrack had forgotten its query, as happens
-// after an outage. conntrack takes it for a connection from the server to the client's ephemeral port.
-func isLateDNSReply(r flow.Record) bool {
-	const dnsPort, firstEphemeralPort = 53, 32768
-	return r.Protocol == "UDP" && r.Source.Port == dnsPort && r.Destination.Port >= firstEphemeralPort
-}
-
 func endpointOf(p flow.Party, cluster policy.Cluster) history.Endpoint {
 	inPodCIDR := func(n policy.Node) bool {
 		return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(p.Address) })
@@ -262,7 +295,7 @@ func endpointOf(p flow.Party, cluster policy.Cluster) history.Endpoint {
 	case slices.ContainsFunc(cluster.Nodes, inPodCIDR):
 		return history.Endpoint{Kind: history.KindUnknown}
 	case p.Domain != "":
-		return history.Endpoint{Kind: history.KindDomain, Name: p.Domain}
+		return history.Endpoint{Kind: history.KindDomain, Name: p.Domain, Aliases: p.Domains()[1:]}
 	}
 	return history.Endpoint{Kind: history.KindExternal, Name: p.Address.String()}
 }

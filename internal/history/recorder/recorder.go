@@ -71,8 +71,6 @@ type Options struct {
 	// ScanOpen and Tracked are observe.Observer.ScanOpen and observe.Options.Tracked.
 	ScanOpen func(context.Context, func([]observe.Observation)) error
 	Tracked  func(func(flow.Tracked)) error
-	// InspectionStarted, if not nil, receives a value when the agent starts to inspect a pod's DNS responses.
-	InspectionStarted <-chan struct{}
 	// SaveProgress stores the recorder's progress on the node. The next process passes it to Start.
 	SaveProgress func([]byte) error
 }

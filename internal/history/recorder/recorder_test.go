@@ -190,7 +190,7 @@ func TestAPIOutageIsReportedAndLosesNothing(t *testing.T) {
 
 func TestNewerFormatAndTerminatingNamespaceAreLeftAlone(t *testing.T) {
 	c := newTestCluster(t)
-	c.stored, c.requests, c.writes = bytes.Replace(c.stored, []byte(`"formatVersion":1`), []byte(`"formatVersion":2`), 1), 0, 0
+	c.stored, c.requests, c.writes = bytes.Replace(c.stored, []byte(`"formatVersion":1`), []byte(`"formatVersion":3`), 1), 0, 0
 	c.connect("b", c.egress("192.0.2.1:80"), answered())
 	c.run(time.Hour)
 	if c.writes > 0 || c.requests > 30 || len(c.nodes["b"].Diagnostics()) != 1 {

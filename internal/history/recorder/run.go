@@ -99,7 +99,6 @@ func (r *Recorder) Run(ctx context.Context) {
 			r.RecordOpen(ctx)
 		}
 	})
-	wg.Go(func() { r.recordUninspected(ctx) })
 	wg.Go(func() { r.coordinate(ctx) })
 	wg.Go(func() {
 		// The jitter keeps the reports of all nodes from arriving at once.

@@ -210,9 +210,6 @@ func (j *syncJob) asUpdate(stored history.History, byKey map[string]history.Entr
 	for _, localKey := range slices.Sorted(maps.Keys(j.entries)) {
 		local := j.entries[localKey]
 		e, representable := local.Entry, true
-		if _, isStored := byKey[localKey]; !isStored && local.origin == fromScan {
-			e = withKnownDomain(e, stored.Entries)
-		}
 		if _, isStored := byKey[e.Key()]; !isStored {
 			if g == nil {
 				g = newGeneralizer()

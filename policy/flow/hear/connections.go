@@ -48,10 +48,22 @@ const (
 // Events are lost when the socket buffer overflows. They are also lost at lasting high connection rates, when Connections only
 // samples events to save CPU: it then unsubscribes briefly before each batch, and does not report ended connections.
 func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
+	return readEvents(ctx, samplingPause, take)
+}
+
+// AllConnections is like Connections, but reports every new connection at any rate. It only stops reporting ended
+// connections where Connections would sample.
+func AllConnections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
+	return readEvents(ctx, 0, take)
+}
+
+// readEvents unsubscribes for pause before each batch of a lasting flood.
+func readEvents(ctx context.Context, pause time.Duration, take func(all []flow.Event, missed uint64)) error {
 	s, err := openEventSocket()
 	if err != nil {
 		return fmt.Errorf("receive conntrack events: %w", err)
 	}
+	s.pause = pause
 	defer s.close()
 	defer context.AfterFunc(ctx, s.waiter.interrupt)()
 	var all []flow.Event
@@ -100,7 +112,9 @@ type eventSocket struct {
 	fd               int
 	waiter           *socketWaiter
 	subscribedGroups groupMask
-	lastRead         time.Time // time of the last read
+	pause            time.Duration // in sampling mode; 0 loses no new connection
+	hasBacklog       bool          // the last read left events in the socket, which must not overflow
+	lastRead         time.Time     // time of the last read
 	buffer           []byte
 }
 
@@ -135,12 +149,12 @@ func (s *eventSocket) close() {
 }
 
 // readBatch subscribes to the groups in next, waits for events and appends them to all. It also returns the number of
-// gaps (overflows and pauses) in the event stream. In sampling mode it first unsubscribes for samplingPause.
+// gaps (overflows and pauses) in the event stream. In sampling mode it first unsubscribes for s.pause.
 func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.Event) (_ []flow.Event, missed uint64, err error) {
-	if next == samplingGroups {
+	if next == samplingGroups && s.pause > 0 {
 		missed++
 		if err = s.subscribe(noGroups); err == nil {
-			sleepCtx(ctx, samplingPause)
+			sleepCtx(ctx, s.pause)
 		}
 	}
 	if err == nil {
@@ -152,11 +166,12 @@ func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.
 	if err != nil {
 		return nil, 0, err
 	}
-	if next == samplingGroups || time.Since(s.lastRead) < 2*batchDelay {
+	if !s.hasBacklog && (next == samplingGroups || time.Since(s.lastRead) < 2*batchDelay) {
 		sleepCtx(ctx, batchDelay)
 	}
 	s.lastRead = time.Now()
 	all, overflows, err := s.readPending(all)
+	s.hasBacklog = s.pause == 0 && len(all) == maxEventsPerRead
 	return all, missed + overflows, err
 }
 
@@ -222,7 +237,7 @@ func parseEvent(typ uint16, data []byte) (flow.Event, bool) {
 		return flow.Event{}, false
 	}
 	entry := nfnetlink.ParseEntry(data[nfnetlink.HeaderLen:])
-	e := flow.Event{Connection: connectionFromEntry(entry)}
+	e := flow.Event{Connection: connectionFromEntry(entry), MidStream: !isDestroy && entry.TCPState == tcpEstablished}
 	if isDestroy {
 		e.Ending = &flow.Ending{Answered: entry.SeenReply, Packets: entry.Packets, Bytes: entry.Bytes}
 	}

@@ -5,6 +5,7 @@ package hear
 import (
 	"context"
 	"net"
+	"net/netip"
 	"os/exec"
 	"strings"
 	"sync/atomic"
@@ -83,6 +84,48 @@ func TestOnlyLastingFloodOfConnectionsIsSampled(t *testing.T) {
 	cancel()
 	if err := <-over; err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAllConnectionsReportsALastingFloodInFull(t *testing.T) {
+	ns := newConntrackNamespace(t)
+	var started, gaps atomic.Int64
+	ctx, cancel := context.WithCancel(t.Context())
+	over := make(chan error)
+	go kithtest.Inside(t, ns, func() {
+		over <- AllConnections(ctx, func(all []flow.Event, missed uint64) {
+			gaps.Add(int64(missed))
+			for _, e := range all {
+				if e.Ending == nil && e.Destination.Addr().As4()[1] == 1 {
+					started.Add(1)
+				}
+			}
+		})
+	})
+	var c *net.UDPConn
+	kithtest.Inside(t, ns, func() {
+		var err error
+		if c, err = net.ListenUDP("udp4", nil); err != nil {
+			t.Fatal(err)
+		}
+	})
+	defer c.Close()
+	sent := 0
+	send := func(n int) {
+		for range n {
+			sent++
+			_, _ = c.WriteToUDPAddrPort([]byte("x"), netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 1, byte(sent >> 8), byte(sent)}), 9))
+		}
+	}
+	kithtest.Eventually(t, "a start event is received", func() bool { send(1); return started.Load() > 0 })
+	// Each part must arrive before the next is sent, so that a slow reader cannot overflow the socket.
+	for want := started.Load(); want < 2*maxBurst && gaps.Load() == 0; {
+		send(20 * samplingThreshold)
+		want += 20 * samplingThreshold
+		kithtest.Eventually(t, "every event is received", func() bool { return started.Load() >= want || gaps.Load() > 0 })
+	}
+	if cancel(); <-over != nil || gaps.Load() > 0 {
+		t.Errorf("got an error or %d gaps, want neither", gaps.Load())
 	}
 }
 

@@ -38,7 +38,14 @@ func parseLogged(p nfnetlink.Packet, direction ruleset.CTDirection) (flow.Sight,
 		}
 		p.Entry = nfnetlink.Entry{Original: t, Reply: t.Reverse()}
 	}
-	return flow.Sight{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders}, p.Entry.Valid()
+	return flow.Sight{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders, MidStream: isMidStream(p.Payload)}, p.Entry.Valid()
+}
+
+// isMidStream reports whether a packet is a TCP segment that does not open a connection.
+func isMidStream(packet []byte) bool {
+	const flagsOffset, syn, ack = 13, 0x02, 0x10
+	t, transport := parseIPHeader(packet)
+	return t.Protocol == unix.IPPROTO_TCP && len(transport) > flagsOffset && transport[flagsOffset]&(syn|ack) != syn
 }
 
 // connectionFromEntry converts a conntrack entry to a flow.Connection. The destination is taken from the source of the

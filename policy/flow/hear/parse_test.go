@@ -189,3 +189,13 @@ func FuzzPacket(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlySYNOpensATCPConnection(t *testing.T) {
+	for flags, want := range map[byte]bool{0x02: false, 0xc2: false, 0x12: true, 0x10: true, 0x11: true, 0x04: true} {
+		packet := make([]byte, 40)
+		packet[0], packet[9], packet[33] = 0x45, 6, flags
+		if got := isMidStream(packet); got != want {
+			t.Errorf("flags %#x: got %t, want %t", flags, got, want)
+		}
+	}
+}

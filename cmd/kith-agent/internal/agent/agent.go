@@ -29,6 +29,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/bootrules"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/events"
 	"github.com/kithnet/kith/internal/apiwatch"
@@ -181,6 +182,7 @@ func (a *agent) wireComponents() {
 		metrics:         a.metrics,
 		conntrack:       conntrack,
 		attachments:     a.pods.ipam.List,
+		localPods:       func() []localpod.Pod { return a.pods.podWatch.List() },
 		nodeWatch:       a.mesh.nodeWatch,
 		validatedNodes:  a.mesh.validatedNodes,
 		conditionWriter: a.mesh.leader,

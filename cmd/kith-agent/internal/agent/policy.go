@@ -6,6 +6,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
@@ -73,6 +74,7 @@ type policyDeps struct {
 	metrics         *metrics.Metrics
 	conntrack       kernel.Table
 	attachments     func() []cni.Attachment
+	localPods       func() []localpod.Pod
 	nodeWatch       *overlaykube.Nodes
 	validatedNodes  *engine.Nodes
 	conditionWriter func() string // returns the node whose agent writes status conditions
@@ -131,7 +133,7 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.probeSockets.Announce = func(notice []byte) { pc.sendToAllNodes(peermessage.ProbeSocket.Encode(notice)) }
 	pc.fqdnTracker = pc.newFQDNTracker()
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
-		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker,
+		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker, NamesOfAllPods: pc.canRecordAllNames(),
 		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(),
 	})
 	pc.flowRecorder, pc.selfCheck = pc.newFlowRecorder()

@@ -35,3 +35,15 @@ func (pc *policyComponent) openDNSTap(onResponse dns.Hear, onMissed func(dns.Unh
 	t.Ignore(pc.probeSockets.AwaitsResponse) // a lookup of `kith why` must not allow IPs for the pod
 	return t, nil
 }
+
+// canRecordAllNames reports whether the traffic history is on, and the kernel can give it the names that pods resolve.
+func (pc *policyComponent) canRecordAllNames() bool {
+	if !pc.cfg.Flows.History {
+		return false
+	}
+	err := tap.CheckKernel()
+	if err != nil {
+		pc.log.Warn("the traffic history will have IPs instead of domain names", "error", err)
+	}
+	return err == nil
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/flowlog/podsocket"
@@ -22,8 +23,9 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 		Log: pc.log, Node: pc.node, Ask: pc.enforcer.Ask, Written: pc.enforcer.Written, Pass: pc.traceFlows, Compare: pc.enforcer.Compare,
 	})
 	o := observe.Options{
-		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take, NameOf: pc.fqdnTracker.NameOf,
-		AnswerExpired: pc.fqdnTracker.AnswerExpired, OwnsLookup: pc.probeSockets.IsLookup,
+		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take,
+		NamesOf: pc.fqdnTracker.NamesOf, AwaitNames: pc.fqdnTracker.CatchUp, AnswerExpired: pc.fqdnTracker.AnswerExpired,
+		OwnsLookup: pc.probeSockets.IsLookup, LocalPods: pc.localPodsByIP,
 		Tell: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
 		GatewayOf: func(o egress.Object, pod, destination netip.Addr) flow.Gateway {
 			use := pc.egress.Use(o, pod, destination)
@@ -39,7 +41,24 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 		o.Tracked, o.AwaitEnforcing = hear.Tracked, pc.awaitEnforcing
 	}
 	if pc.history != nil {
-		o.Sink = pc.history
+		// Sampling would leave a gap in the history of every namespace on the node.
+		o.Sink, o.Connections = pc.history, hear.AllConnections
 	}
 	return observe.New(o), checker
+}
+
+// localPodsByIP describes the pods that have an attachment.
+func (pc *policyComponent) localPodsByIP() map[netip.Addr]observe.LocalPod {
+	specs := map[[2]string]localpod.Pod{}
+	for _, p := range pc.localPods() {
+		specs[[2]string{p.Namespace, p.Name}] = p
+	}
+	all := map[netip.Addr]observe.LocalPod{}
+	for _, a := range pc.attachments() {
+		spec := specs[[2]string{a.Pod.Namespace, a.Pod.Name}]
+		for _, address := range a.Addresses {
+			all[address] = observe.LocalPod{Namespace: a.Pod.Namespace, Ready: spec.Ready, ProbeRates: spec.ProbeRates}
+		}
+	}
+	return all
 }

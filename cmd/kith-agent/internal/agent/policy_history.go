@@ -64,7 +64,6 @@ func (pc *policyComponent) recordHistory(ctx context.Context) error {
 		return nil
 	}
 	progress, _ := os.ReadFile(filepath.Join(pc.cfg.StateDir, historyProgressFile)) // an error only widens the gap
-	pc.history.InspectionStarted = pc.fqdnTracker.InspectionStarted()
 	pc.history.Start(progress)
 	pc.history.Run(ctx)
 	return nil

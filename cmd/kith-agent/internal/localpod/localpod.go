@@ -38,6 +38,11 @@ type Pod struct {
 	// NeedsAttachment is false for a pod that is terminating, has no sandbox, or selects another default network with
 	// Multus.
 	NeedsAttachment bool
+	// Ready is true if all containers are ready, and the pod is not terminating.
+	Ready bool
+	// ProbeRates has the TCP ports of the kubelet's probes and hooks, with their connections per second while the pod
+	// is Ready.
+	ProbeRates map[uint16]float64
 }
 
 // Node is a snapshot of the local node's pods and attachments.

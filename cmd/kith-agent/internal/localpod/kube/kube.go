@@ -100,6 +100,10 @@ func toLocalPod(p *corev1.Pod) *localpod.Pod {
 	pod := &localpod.Pod{
 		Namespace: p.Namespace, Name: p.Name, UID: string(p.UID),
 		NeedsAttachment: p.DeletionTimestamp == nil && !noSandbox && p.Annotations[multusDefaultNetworkAnnotation] == "",
+		Ready: p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == corev1.ContainersReady && c.Status == corev1.ConditionTrue
+		}),
+		ProbeRates: probeRates(p),
 	}
 	for _, ip := range p.Status.PodIPs {
 		if addr, err := netip.ParseAddr(ip.IP); err == nil {

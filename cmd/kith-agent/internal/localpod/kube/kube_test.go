@@ -28,6 +28,9 @@ func TestAPIPodIsConvertedToLocalPod(t *testing.T) {
 		if err := yaml.Unmarshal([]byte(text), &p); err != nil {
 			t.Fatal(err)
 		}
+		if want != nil {
+			want.ProbeRates = map[uint16]float64{}
+		}
 		if got := toLocalPod(&p); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %+v, want %+v", text, got, want)
 		}

@@ -1,0 +1,28 @@
+package flow
+
+// Stray is the reason why a record is a side effect of pods that start and stop, or of conntrack. The agent classifies
+// each record once. Lists of records show stray ones. The traffic history, totals, previews and suggestions omit them.
+type Stray string
+
+// The kinds of stray records. Description explains each.
+const (
+	StrayNoEndpoint Stray = "noEndpoint"
+	StrayNoPod      Stray = "noPod"
+	StrayOutdated   Stray = "outdated"
+	StrayLateReply  Stray = "lateReply"
+)
+
+// Description returns the reason as a clause for messages.
+func (s Stray) Description() string {
+	switch s {
+	case StrayNoEndpoint:
+		return "the Service had no endpoint for this port"
+	case StrayNoPod:
+		return "one end is a pod IP without a known pod"
+	case StrayOutdated:
+		return "allowed by the current policies"
+	case StrayLateReply:
+		return "a reply that arrived after conntrack had forgotten its connection"
+	}
+	return "not a regular connection"
+}

@@ -1,0 +1,82 @@
+package observe
+
+import (
+	"maps"
+	"net/netip"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// LocalPod describes a pod of this node.
+type LocalPod struct {
+	Namespace string
+	Ready     bool
+	// ProbeRates has the TCP ports to which the kubelet connects, with its connections per second while the pod is Ready.
+	ProbeRates map[uint16]float64
+}
+
+const (
+	// A list of pods is used for maxPodListAge. An unknown IP replaces it after minPodListAge.
+	minPodListAge, maxPodListAge = 20 * time.Millisecond, time.Second
+	// A port may get probeFactor times the connections that its probes explain, because the kubelet follows redirects.
+	// probeBurst covers the probes of a container's restart, which the pod's status shows late.
+	probeFactor, probeBurst = 3, 15
+	// minProbeRate lets the allowance recover for a port that only has a startup probe or a hook.
+	minProbeRate = 1.0 / 60
+)
+
+// localPods caches Options.LocalPods, and tells the kubelet's probes from the node's other clients. Observer.mu must be
+// held for all methods.
+type localPods struct {
+	list       func() map[netip.Addr]LocalPod // may be nil
+	byIP       map[netip.Addr]LocalPod
+	listedAt   time.Time
+	allowances map[netip.AddrPort]*rate.Limiter // the connections that still count as probes
+}
+
+func (l *localPods) at(ip netip.Addr, now time.Time) LocalPod {
+	_, known := l.byIP[ip]
+	if age := now.Sub(l.listedAt).Abs(); l.list != nil && (age > maxPodListAge || !known && age > minPodListAge) {
+		l.byIP, l.listedAt = l.list(), now
+		maps.DeleteFunc(l.allowances, func(port netip.AddrPort, _ *rate.Limiter) bool { return !l.byIP[port.Addr()].Ready })
+	}
+	return l.byIP[ip]
+}
+
+// namespaceOf returns the namespace of the local pod of s, or "" if it is unknown.
+func (l *localPods) namespaceOf(s flow.Sight) string {
+	if s.End == flow.Egress {
+		return l.at(s.Source.Addr(), s.At).Namespace
+	}
+	return l.at(s.Destination.Addr(), s.At).Namespace
+}
+
+// takeForProbe reports whether a new connection from the node to its pod counts as a probe. Nothing in a packet shows
+// that, so a connection to a probed port counts unless there are more than the probes explain.
+func (l *localPods) takeForProbe(e flow.Event) bool {
+	pod := l.at(e.Destination.Addr(), e.At)
+	if !pod.mayBeProbedBy(e.Connection) {
+		return false
+	}
+	if !pod.Ready {
+		return true // the kubelet probes more often then, and no proxy sends requests
+	}
+	if l.allowances == nil {
+		l.allowances = map[netip.AddrPort]*rate.Limiter{}
+	}
+	if l.allowances[e.Destination] == nil {
+		l.allowances[e.Destination] = rate.NewLimiter(rate.Limit(max(probeFactor*pod.ProbeRates[e.Destination.Port()], minProbeRate)), probeBurst)
+	}
+	return l.allowances[e.Destination].AllowN(e.At, 1)
+}
+
+// mayBeProbedBy reports whether a connection from the pod's node may be the kubelet's. The kubelet uses no Service.
+func (p LocalPod) mayBeProbedBy(c flow.Connection) bool {
+	_, isProbed := p.ProbeRates[c.Destination.Port()]
+	specIsUnknown := p.ProbeRates == nil
+	return specIsUnknown || isProbed && c.Protocol == uint8(identity.TCP) && !c.Service.IsValid()
+}

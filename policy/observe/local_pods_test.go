@@ -1,0 +1,40 @@
+package observe
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/policy/flow"
+)
+
+func TestNodesClientsAreRecordedButProbesAreNot(t *testing.T) {
+	for name, c := range map[string]struct {
+		server     string
+		viaService bool
+		count      int
+		interval   time.Duration
+		want       bool
+	}{
+		"probes":                    {"10.244.2.7:8080", false, 100, 10 * time.Second, false},
+		"probes with a redirect":    {"10.244.2.7:8080", false, 100, 5 * time.Second, false},
+		"probes of a starting pod":  {"10.244.2.8:8080", false, 100, time.Second, false},
+		"a pod whose spec is gone":  {"10.244.2.9:5432", false, 1, 0, false},
+		"another port":              {"10.244.2.7:5432", false, 1, 0, true},
+		"the probed port's Service": {"10.244.2.7:8080", true, 1, 0, true},
+		"more than probes explain":  {"10.244.2.7:8080", false, 30, time.Second, true},
+	} {
+		o, sink := newNodeObserver()
+		for i := range c.count {
+			e := newConnection("172.18.0.2:40000", c.server, time.Now().Add(time.Duration(i)*c.interval))
+			if c.viaService {
+				e.Service = netip.MustParseAddrPort("10.96.0.7:80")
+			}
+			o.enqueueConntrackEvents([]flow.Event{e}, 0)
+		}
+		o.processBatch(t.Context())
+		if got := len(sink.observed) > 0; got != c.want {
+			t.Errorf("%s: recorded: %t, want %t", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,40 @@
+package observe
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// strayOf classifies the record r of the kernel event s. r must already name its Service.
+func strayOf(s flow.Sight, r flow.Record, nodes []policy.Node) flow.Stray {
+	switch {
+	case isLateReply(s):
+		return flow.StrayLateReply
+	case r.Verdict != flow.Denied:
+		return ""
+	case r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Who == nil:
+		return flow.StrayNoEndpoint
+	case isUnownedPodIP(r.Source, nodes) || isUnownedPodIP(r.Destination, nodes):
+		return flow.StrayNoPod
+	case r.Specified == flow.Allowed:
+		return flow.StrayOutdated
+	}
+	return ""
+}
+
+// isLateReply reports whether conntrack has taken a server's packet for a connection to the client's ephemeral port.
+// UDP does not show whether a packet is the first, so only DNS replies are recognized.
+func isLateReply(s flow.Sight) bool {
+	const udp, dnsPort, firstEphemeralPort = 17, 53, 32768
+	isReply := s.MidStream && s.Source.Port() < firstEphemeralPort || s.Protocol == udp && s.Source.Port() == dnsPort
+	return isReply && s.Destination.Port() >= firstEphemeralPort
+}
+
+func isUnownedPodIP(p flow.Party, nodes []policy.Node) bool {
+	return p.Who == nil && slices.ContainsFunc(nodes, func(n policy.Node) bool {
+		return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(p.Address) })
+	})
+}
