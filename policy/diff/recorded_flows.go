@@ -36,14 +36,14 @@ type Seen struct {
 	// everAllowed has an entry for each recorded direction, which is true if a connection was allowed there.
 	everAllowed map[flow.End]bool
 	// lastVerdicts is the most recent verdict recorded for each direction.
-	lastVerdicts     map[flow.End]flow.Verdict
-	countByDirection map[flow.End]uint64
-	hairpin          bool
+	lastVerdicts      map[flow.End]flow.Verdict
+	countByDirection  map[flow.End]uint64
+	hairpin, answered bool
 }
 
 // AlwaysDenied reports whether the source's or the destination's node denied every connection that it recorded.
 func (s *Seen) AlwaysDenied() bool {
-	return slices.Contains(slices.Collect(maps.Values(s.everAllowed)), false)
+	return !s.answered && slices.Contains(slices.Collect(maps.Values(s.everAllowed)), false)
 }
 
 // Judge evaluates recorded flows against the cluster before and after the policy change. A pod that no longer exists is
@@ -53,7 +53,7 @@ func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 	known := map[string]*Seen{}
 	for r := range flow.Once(flow.SplitByCIDR(records)) {
 		hairpin := r.Service.IsValid() && r.Source.Address == r.Destination.Address
-		key := fmt.Sprint(podName(r.Source), r.Source.Address, podName(r.Destination), r.Destination.Address, r.Destination.Domain, r.Destination.DomainExpired,
+		key := fmt.Sprint(podName(r.Source), r.Source.Address, podName(r.Destination), r.Destination.Address, r.Destination.Domains(), r.Destination.DomainExpired,
 			r.Destination.Port, r.Protocol, hairpin, summaryKey(r))
 		s := known[key]
 		if s == nil {
@@ -62,6 +62,7 @@ func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 			out = append(out, s)
 		}
 		s.everAllowed[r.End] = s.everAllowed[r.End] || r.Verdict == flow.Allowed
+		s.answered = s.answered || r.Verdict == flow.Allowed && r.Ending != nil && r.Answered
 		s.LongLived = s.LongLived || r.IsLongLived()
 		s.countByDirection[r.End] += max(r.Count, 1)
 		// a connection is recorded at both egress and ingress, so take the maximum instead of the sum
@@ -152,8 +153,8 @@ func (s *Seen) evaluate(evaluators [numVersions]*flowEvaluator) {
 	}
 	first := outcomes[0]
 	s.Before, s.After = first.before.Allowed, first.after.Allowed
-	if s.Before && s.After && first.variant.mayCutOpenConnection(evaluators) {
-		s.Doubt = "a domain rule allows new connections, but may cut one that is already open when the policy is applied"
+	if s.Before && s.After && first.variant.breaksAfterMove(evaluators) {
+		s.Doubt = "it is allowed only while the pod runs on that node"
 	}
 	if s.Before == s.After {
 		return
@@ -389,8 +390,12 @@ func (e *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 		c.Policies = append(c.Policies, e.cluster.Policies[i])
 	}
 	c.Nodes = slices.Concat(e.nodesForAddr(f.Source), e.nodesForAddr(f.Destination))
-	if g.domain != "" {
-		c.Answers = []policy.Answer{{Pod: c.Pods[0].Key(), Name: g.domain, Address: f.Destination}}
+	names := strings.Fields(string(g.domain))
+	if string(g.domain) == s.Destination.Domain {
+		names = s.Destination.Domains()
+	}
+	for _, name := range names {
+		c.Answers = append(c.Answers, policy.Answer{Pod: c.Pods[0].Key(), Name: policy.Domain(name), Address: f.Destination})
 	}
 	return c, f
 }

@@ -223,9 +223,3 @@ func doubtReason(variants int) string {
 	}
 	return "the flow record lacks the domain name that the pod resolved or the name of the port"
 }
-
-// mayCutOpenConnection reports whether s has a long-lived connection that only a domain rule allows after the change. A
-// domain rule knows only the IPs of recent DNS responses, and the pod may have resolved the name long ago.
-func (s *Seen) mayCutOpenConnection(evaluators [numVersions]*flowEvaluator) bool {
-	return s.LongLived && s.Destination.Domain != "" && evaluators[0].decide(s, flowGuess{}).Allowed && !evaluators[1].decide(s, flowGuess{}).Allowed
-}

@@ -38,7 +38,9 @@ func (r Result) Uses(seen []*Seen) []Use {
 		}
 		named := f
 		if !s.Destination.DomainExpired {
-			named.To = cmp.Or(findDomainEndpoint(s.Destination.Domain, ends), to)
+			for _, name := range slices.Backward(s.Destination.Domains()) {
+				named.To = cmp.Or(findDomainEndpoint(name, ends), named.To)
+			}
 		}
 		var about []int
 		for _, e := range []*End{from, to} {

@@ -33,7 +33,8 @@ func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 		return reasonPortScan
 	}
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
-		if t.denied[d] > 0 && t.allowed[d] == 0 {
+		// The client's history has the server's denials, but only a reply shows that the server allowed a connection.
+		if t.denied[d] > 0 && t.allowed[d] == 0 && !(t.deniedByPeer && t.answered) {
 			return strings.TrimSuffix("it was denied: "+t.denialReason, ": ")
 		}
 	}

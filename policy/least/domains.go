@@ -2,6 +2,7 @@ package least
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -16,11 +17,12 @@ import (
 // source resolved, if the destination is external, the DNS answer had not expired, and the source may use domain rules.
 // Otherwise it is the endpoint to.
 func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpoint {
-	name := r.Destination.Domain
-	if name == "" || r.Destination.DomainExpired || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) || peerkeys.CheckName(name) != nil {
+	names := r.Destination.Domains()
+	i := slices.IndexFunc(names, func(name string) bool { return peerkeys.CheckName(name) == nil })
+	if i < 0 || r.Destination.DomainExpired || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) {
 		return to
 	}
-	return endpoint{domain: policy.Domain(name)}
+	return endpoint{domain: policy.Domain(names[i])}
 }
 
 // canUseDomains reports whether a workload's rules may use domain names. It returns false if a Baseline policy can deny
@@ -48,8 +50,7 @@ func (cs *clusterSnapshot) namespaceLabels(namespace string) labels.Set {
 	return nil
 }
 
-// noteExternalDestinations warns about egress rules that need the user's attention: those with IPs where a domain name
-// would last longer, and those with a domain name that may not cover a connection that is already open.
+// noteExternalDestinations warns about egress rules with IPs where a domain name would last longer.
 func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 	if q.ByAddress || !slices.Contains(q.Directions, policy.Egress) {
 		return
@@ -60,8 +61,6 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 			continue
 		}
 		switch {
-		case t.to.domain != "" && t.longLived:
-			r.addNote("%s has long-lived connections to %s: one that is open when the policy is applied may be cut once", t.from.workload, t.to.domain)
 		case t.to.domain != "":
 		case t.recordedDomain != "":
 			reason := "a Baseline policy denies some of its egress, which a domain rule could override"
@@ -76,9 +75,25 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 		}
 	}
 	if len(unnamed) > 0 {
-		r.addNote("rules for %s have external IPs for which no domain name was recorded; names are recorded only for pods with a domain rule, which may be in audit mode",
+		r.addNote("rules for %s have external IPs for which no domain name was recorded; the pods may have resolved one while no agent recorded names",
 			joinNames(unnamed))
 	}
+}
+
+// domainPorts returns the keys, without a destination, of the traffic that goes to a domain name.
+func domainPorts(all []*trafficGroup) map[trafficKey]bool {
+	ports := map[trafficKey]bool{}
+	for _, t := range all {
+		if t.to.domain != "" {
+			ports[t.withoutDestination()] = true
+		}
+	}
+	return ports
+}
+
+func (k trafficKey) withoutDestination() trafficKey {
+	k.to = endpoint{}
+	return k
 }
 
 // checkDomainLimit returns an error if a rule of the added policies would fail closed, because its namespace has too
@@ -102,5 +117,14 @@ func domainRule(peerGroup []*peerPorts) policy.Rule {
 	}
 	slices.Sort(all)
 	rule.Peers = []policy.Peer{{Domains: slices.Compact(all)}}
+	return rule
+}
+
+// unnamedRule returns one rule for exactly the given external IPs.
+func unnamedRule(peerGroup []*peerPorts) policy.Rule {
+	rule := policy.Rule{Ports: peerGroup[0].ports, Name: "IPs without a valid DNS answer, which a domain rule would not allow"}
+	for _, n := range peerGroup {
+		rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(n.address, n.address.BitLen())}})
+	}
 	return rule
 }

@@ -195,7 +195,7 @@ func (r *Result) classifyTraffic(all []*trafficGroup, q Question, subjects []*wo
 	concerns := func(t *trafficGroup) bool {
 		return slices.ContainsFunc(q.Directions, func(d policy.Direction) bool { return slices.Contains(subjects, t.subject(d).workload) })
 	}
-	stats := newTrafficStats(all)
+	stats, hasDomain := newTrafficStats(all), domainPorts(all)
 	stillDenied := 0
 	for _, t := range all {
 		if !concerns(t) {
@@ -208,6 +208,12 @@ func (r *Result) classifyTraffic(all []*trafficGroup, q Question, subjects []*wo
 		why := cmp.Or(r.snapshot.cannotAllowReason(t), stats.anomalyReason(t))
 		if why == "" && !q.Rare {
 			why = stats.oneOffReason(t)
+		}
+		t.besideDomain = t.to.isExternal() && t.to.domain == "" && hasDomain[t.withoutDestination()]
+		if why == "" && t.besideDomain && t.to.network.IsValid() {
+			why = "a rule for the whole network would undo the domain rule for that port"
+			r.addUndecided("%s connected to many IPs in %s at %s without a recorded name; add an ipBlock if they do not belong to its domains",
+				t.from.workload, t.to.network, t.portText())
 		}
 		if why == reasonOneOff && t.recent {
 			why = ""

@@ -22,8 +22,7 @@ func (t *trafficGroup) mayComeFromAnyNode() bool {
 }
 
 // nodeRule returns one rule for the nodes that need the same ports. The rule is for all nodes, because a pod with
-// hostNetwork can move, and kube-proxy forwards the clients of a Service from any node. The records also lack the
-// clients on a pod's own node, which need a rule once the pod moves.
+// hostNetwork can move, and kube-proxy forwards the clients of a Service from any node.
 func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPorts) policy.Rule {
 	rule := policy.Rule{Ports: peerGroup[0].ports}
 	var recorded []netip.Prefix

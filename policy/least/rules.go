@@ -23,6 +23,7 @@ const (
 	nodePeers
 	domainPeers
 	externalPeers
+	unnamedPeers    // external IPs beside a domain, which are never widened
 	publicClients   // a few clients with public IPs
 	internetClients // all public IPs of one family
 )
@@ -45,6 +46,8 @@ func (t *trafficGroup) peerKindFor(d policy.Direction) peerKind {
 		return nodePeers
 	case d == policy.Ingress && isPublic(other.address):
 		return publicClients
+	case t.besideDomain:
+		return unnamedPeers
 	}
 	return externalPeers
 }
@@ -169,6 +172,8 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 	switch first := peerGroup[0]; first.peerKind {
 	case domainPeers:
 		return domainRule(peerGroup)
+	case unnamedPeers:
+		return unnamedRule(peerGroup)
 	case nodePeers:
 		return r.nodeRule(s, d, peerGroup)
 	case internetClients:

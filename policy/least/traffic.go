@@ -75,9 +75,13 @@ func (k trafficKey) peer(d policy.Direction) endpoint {
 // trafficGroup aggregates the recorded connections with one trafficKey.
 type trafficGroup struct {
 	trafficKey
-	samples              map[sampleKey]flowSample // the connections that may get a rule
-	deniedSamples        map[sampleKey]flowSample // the others, which were denied when they were recorded
-	viaWebhookService    bool
+	samples           map[sampleKey]flowSample // the connections that may get a rule
+	deniedSamples     map[sampleKey]flowSample // the others, which were denied when they were recorded
+	viaWebhookService bool
+	deniedByPeer      bool // a denial at ingress comes from the client's history
+	// besideDomain is set for external IPs if the client also uses a domain on that port. The IPs then probably belong
+	// to the domain, and their neighbors to other customers of its provider.
+	besideDomain         bool
 	allowed, denied      [2]uint64 // number of connections, indexed by the policy.Direction in which they were recorded
 	denialReason         string    // reason of the last denial
 	unattributedReason   string    // why an endpoint matches no workload, node or external host; usually ""
@@ -204,6 +208,7 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 	t.scan = t.scan || r.Summary != nil && r.Summary.Scan
 	if r.Verdict == flow.Denied {
 		t.denied[at] += count
+		t.deniedByPeer = t.deniedByPeer || r.Heard && r.Summary != nil
 		if r.Why != nil {
 			t.denialReason = r.Reason
 		}
@@ -242,8 +247,10 @@ func (cs *clusterSnapshot) newSample(r flow.Record) flowSample {
 			s.apiServer = append(s.apiServer, netip.AddrPortFrom(p.Address, p.Port))
 		}
 	}
-	if name := r.Destination.Domain; name != "" && !r.Destination.DomainExpired && len(s.pods) > 0 {
-		s.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination}}
+	for _, name := range r.Destination.Domains() {
+		if !r.Destination.DomainExpired && len(s.pods) > 0 {
+			s.dnsAnswers = append(s.dnsAnswers, policy.Answer{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination})
+		}
 	}
 	return s
 }

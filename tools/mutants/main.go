@@ -66,6 +66,7 @@ func allMutants() []mutant {
 		apiOutageMutants(), routingMutants(), podEnvironmentMutants(), egressGatewayMutants(), nodeFirewallMutants(),
 		secondaryInterfaceMutants(),
 		staleInputMutants(), safeguardMutants(), recoveryMutants(), lapseReportingMutants(),
+		recordedNameMutants(), historyMutants(), suggestionMutants(),
 	)
 }
 

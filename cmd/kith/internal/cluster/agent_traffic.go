@@ -178,8 +178,8 @@ func (f FlowSource) workloadsOlderThan(node string, t time.Time) string {
 	return output.Abbreviate(slices.Compact(names))
 }
 
-// selectRecords returns the records of f.Namespaces. It also returns one gap per node, verdict and cause for the
-// records that were lost on nodes that run or ran pods of these namespaces.
+// selectRecords returns the records of f.Namespaces that are not stray. It also returns one gap per node, verdict,
+// namespace and cause for the records that these namespaces' pods may have lost.
 func (f FlowSource) selectRecords(all []flow.Record) (selected []flow.Record, gaps []Gap) {
 	isRelevant := map[string]bool{}
 	for _, p := range f.Pods {
@@ -191,21 +191,23 @@ func (f FlowSource) selectRecords(all []flow.Record) (selected []flow.Record, ga
 	var losses []flow.Record
 	for _, r := range all {
 		if r.Lost == 0 {
-			if isSelected(r.Source) || isSelected(r.Destination) {
+			if r.Stray == "" && (isSelected(r.Source) || isSelected(r.Destination)) {
 				selected, isRelevant[r.Node] = append(selected, r), true
 			}
 			continue
 		}
-		if i := slices.IndexFunc(losses, func(l flow.Record) bool { return l.Node == r.Node && l.Verdict == r.Verdict && l.Cause == r.Cause }); i >= 0 {
+		if i := slices.IndexFunc(losses, func(l flow.Record) bool {
+			return l.Node == r.Node && l.Verdict == r.Verdict && l.Cause == r.Cause && l.LostIn == r.LostIn
+		}); i >= 0 {
 			losses[i].Lost, losses[i].Time = losses[i].Lost+r.Lost, r.Time
 		} else {
 			losses = append(losses, r)
 		}
 	}
 	for _, l := range losses {
-		if isRelevant[l.Node] || len(f.Namespaces) == 0 {
+		if len(f.Namespaces) == 0 || slices.Contains(f.Namespaces, l.LostIn) || l.LostIn == "" && isRelevant[l.Node] {
 			reason := strings.TrimSuffix(fmt.Sprintf("%d records are missing: %s", l.Lost, l.Cause), ": ")
-			gaps = append(gaps, Gap{Node: l.Node, Until: l.Time, Reason: reason, OnlyDenials: l.Verdict == flow.Denied})
+			gaps = append(gaps, Gap{Namespace: l.LostIn, Node: l.Node, Until: l.Time, Reason: reason, OnlyDenials: l.Verdict == flow.Denied})
 		}
 	}
 	return selected, gaps

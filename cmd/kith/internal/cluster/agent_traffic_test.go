@@ -93,3 +93,14 @@ func TestConnectionInBothSourcesCountsOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestStrayRecordsAndOtherNamespacesLossesAreLeftOut(t *testing.T) {
+	web := flow.Party{Who: &flow.Who{Namespace: "shop", Pod: "web"}}
+	records, gaps := FlowSource{Namespaces: []string{"shop"}}.selectRecords([]flow.Record{
+		{Node: "a", Source: web}, {Node: "a", Source: web, Stray: flow.StrayNoPod},
+		{Node: "a", Lost: 1, LostIn: "neighbor"}, {Node: "a", Lost: 1, LostIn: "shop"},
+	})
+	if len(records) != 1 || len(gaps) != 1 || gaps[0].Namespace != "shop" {
+		t.Errorf("got the records %+v and the gaps %+v, want one of each", records, gaps)
+	}
+}

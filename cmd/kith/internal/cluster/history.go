@@ -119,7 +119,8 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 			t.NamespaceLabels[name] = n.Labels
 		}
 		for _, e := range h.Entries {
-			if e.Subject.Namespace == namespace && !e.LastSeen.Add(history.RefreshInterval).Before(q.Since) {
+			_, hasPeerHistory := histories[e.Peer.Namespace]
+			if e.Subject.Namespace == namespace && !(e.DeniedByPeer && hasPeerHistory) && !e.LastSeen.Add(history.RefreshInterval).Before(q.Since) {
 				t.Records = append(t.Records, converter.record(e, covered.Until))
 			}
 		}
@@ -229,6 +230,9 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 	if e.Repeated {
 		r.Count = 2
 	}
+	if e.DeniedByPeer {
+		r.End, r.Heard = flow.Ingress, true
+	}
 	if e.Audit != "" {
 		r.Audit = &flow.Audit{Verdict: flow.Verdict(e.Audit)}
 	}
@@ -267,7 +271,7 @@ func (c *entryConverter) party(e history.Endpoint, peerCIDRs []netip.Prefix, at 
 	case e.Kind == history.KindAPIServer:
 		p.APIServer, p.Summary.Name = true, "API server"
 	case e.Kind == history.KindDomain:
-		p.Domain = e.Name
+		p.Domain, p.Aliases = e.Name, strings.Join(e.Aliases, " ")
 	case e.Kind == history.KindNode:
 		p.Who, p.Summary.Name = &flow.Who{Node: e.Name}, "node "+e.Name
 	case e.Kind == history.KindUnknown:

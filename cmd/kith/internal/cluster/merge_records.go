@@ -71,8 +71,8 @@ func MergeRecords(stored, recent []flow.Record) []flow.Record {
 }
 
 // inferDomains gives a domain name to each egress record without one, if other records show that the same workload
-// resolved a name to its IP and used the same port. A record lacks the name if the pod resolved it before its DNS
-// responses were inspected, or before the agent restarted.
+// resolved a name to its IP and used the same port. A record lacks the name if the pod resolved it while no agent
+// inspected its DNS responses. A long-lived connection gets no name, because a domain rule would cut it.
 func inferDomains(records []flow.Record) {
 	type destination struct {
 		client, protocol string
@@ -90,22 +90,23 @@ func inferDomains(records []flow.Record) {
 		}
 		return all
 	}
-	domains, expired := map[destination]string{}, map[destination]bool{}
+	domains, expired := map[destination]flow.Party{}, map[destination]bool{}
 	for _, r := range records {
 		if r.Destination.Domain == "" {
 			continue
 		}
 		for _, d := range destinationsOf(r) {
-			domains[d], expired[d] = r.Destination.Domain, expired[d] || r.Destination.DomainExpired
+			domains[d], expired[d] = r.Destination, expired[d] || r.Destination.DomainExpired
 		}
 	}
 	for i, r := range records {
 		to := r.Destination
-		if r.End != flow.Egress || to.Who != nil || to.Domain != "" || to.APIServer || to.Summary != nil && len(to.Summary.CIDRs) != 1 {
+		if r.End != flow.Egress || r.IsLongLived() || to.Who != nil || to.Domain != "" || to.APIServer || to.Summary != nil && len(to.Summary.CIDRs) != 1 {
 			continue
 		}
 		if all := destinationsOf(r); len(all) == 1 {
-			records[i].Destination.Domain, records[i].Destination.DomainExpired = domains[all[0]], expired[all[0]]
+			to.Domain, to.Aliases, to.DomainExpired = domains[all[0]].Domain, domains[all[0]].Aliases, expired[all[0]]
+			records[i].Destination = to
 		}
 	}
 }

@@ -63,7 +63,7 @@ func (n namedEnd) matchesParty(p flow.Party) bool {
 		cidr := cmp.Or(n.Prefix, netip.PrefixFrom(n.Addr, n.Addr.BitLen()))
 		return cidr.Contains(p.Address) || !isPod && p.Summary != nil && slices.ContainsFunc(p.Summary.CIDRs, cidr.Overlaps)
 	case names.Domain:
-		return p.Domain != "" && names.Glob(n.Name.Name)(canonicalDomain(p.Domain))
+		return slices.ContainsFunc(p.Domains(), func(name string) bool { return names.Glob(n.Name.Name)(canonicalDomain(name)) })
 	case names.Node:
 		return !isPod && p.Who != nil && n.Matches(names.Object{Kind: names.Node, Name: p.Node})
 	case names.Service:

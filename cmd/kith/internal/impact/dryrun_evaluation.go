@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -125,7 +124,7 @@ func (e evaluation) unusedRules(seen []*diff.Seen) (unused []UnusedRule) {
 				continue
 			}
 			for i, rule := range *p.In(d) {
-				if !used[diff.RuleRef{Policy: p.Key(), Direction: d, Index: i}] && !e.mayMatchOwnNode(p, rule) && !onlyEnablesDNSInspection(rule) {
+				if !used[diff.RuleRef{Policy: p.Key(), Direction: d, Index: i}] && !e.mayMatchOwnNode(p, rule) {
 					unused = append(unused, UnusedRule{Policy: p.Key().String(), Direction: d.String(), Index: i, Summary: summarizeRule(rule, d)})
 				}
 			}
@@ -134,13 +133,8 @@ func (e evaluation) unusedRules(seen []*diff.Seen) (unused []UnusedRule) {
 	return unused
 }
 
-// onlyEnablesDNSInspection reports whether a rule names only domains that cannot exist (RFC 6761, section 6.4).
-func onlyEnablesDNSInspection(r policy.Rule) bool {
-	return len(r.Peers) == 1 && len(r.Peers[0].Domains) == 1 && strings.HasSuffix(string(r.Peers[0].Domains[0]), ".invalid")
-}
-
-// mayMatchOwnNode reports whether a rule may match traffic between a pod and its own node. The node's connections to
-// the pod are never recorded, and older agents record neither direction.
+// mayMatchOwnNode reports whether a rule may match traffic between a pod and its own node. Older agents do not
+// record that traffic, and a rare client on the node may be taken for the kubelet.
 func (e evaluation) mayMatchOwnNode(p policy.Policy, r policy.Rule) bool {
 	nodeIPs := e.nodeIPs[p.Namespace]
 	if p.Namespace == "" {

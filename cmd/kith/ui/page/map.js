@@ -158,6 +158,6 @@ class Item extends Component {
 
 function Legend({ model, connections, foldable, unfolded, act }) {
   return html`<p class="legend">${foldable > 0 && html`<label><input id="unfolded" type="checkbox" aria-label="Show DNS and monitoring" checked=${unfolded}
-      onChange=${() => act.scope({ unfolded: !unfolded })} /> Show DNS and monitoring (${foldable})</label>`}<span class="allowed">━▶ allowed</span><span class="denied">╍✗ denied (✗ marks the denying side)</span>${connections.some((p) => verdictOf(p) === "audited") && html`<span class="audited">┅▶ allowed, but a policy in audit mode would deny it</span>`}${connections.some((c) => c.record.firstSeen) && html`<span>The history lacks the verdicts of other namespaces.</span>`}${model.lost > 0 && html`<span>${model.lost} records are missing</span>`}
+      onChange=${() => act.scope({ unfolded: !unfolded })} /> Show DNS and monitoring (${foldable})</label>`}<span class="allowed">━▶ allowed</span><span class="denied">╍✗ denied (✗ marks the denying side)</span>${connections.some((p) => verdictOf(p) === "audited") && html`<span class="audited">┅▶ allowed, but a policy in audit mode would deny it</span>`}${connections.some((c) => c.record.firstSeen) && html`<span>The history may lack verdicts of other namespaces.</span>`}${model.lost > 0 && html`<span>${model.lost} records are missing</span>`}
     ${model.said && Date.now() - model.said.at < 60_000 && html`<span>${model.said.says}</span>`}</p>`;
 }

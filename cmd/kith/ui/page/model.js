@@ -83,7 +83,7 @@ export class Model {
       r.id = this.seen++;
       if (r.lost) this.lost += r.lost;
       if (r.says) this.said = r;
-      else if (!r.lost && !r.superseded) this.count(r);
+      else if (!r.lost && !r.superseded && !r.stray) this.count(r);
       if (!r.open) this.records.push(r); // an open connection is reported repeatedly, and is not a new flow
     }
     if (this.records.length > mostRecords) this.records = this.records.slice(-mostRecords);

@@ -1,0 +1,33 @@
+package diff
+
+import (
+	"net/netip"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+func TestConnectionToOwnNodeNeedsTheRuleForAnotherNode(t *testing.T) {
+	node := policy.Node{Name: "a", Addresses: kithtest.Addrs("172.18.0.2"), PodCIDRs: kithtest.Prefixes("10.244.1.0/24")}
+	before := policy.Cluster{Namespaces: []identity.Namespace{{Name: "shop"}}, Nodes: []policy.Node{node}}
+	pod := flow.Party{Address: netip.MustParseAddr("10.244.1.2"), Port: 8080, Who: &flow.Who{Namespace: "shop", Pod: "web"}}
+	host := flow.Party{Address: node.Addresses[0], Port: 9100, Who: &flow.Who{Node: "a"}}
+	forNodes := policy.Rules{{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16")}}}, AllPorts: true}}
+	for _, rules := range []policy.Rules{{}, forNodes} {
+		after := before
+		after.Policies = []policy.Policy{{Namespace: "shop", Name: "p", Subject: labels.Everything(), Ingress: &rules, Egress: &rules}}
+		for _, s := range Judge(before, after, []flow.Record{
+			{End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Source: pod, Destination: host},
+			{End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: host, Destination: pod},
+		}) {
+			if !s.After || (s.Doubt != "") != (len(rules) == 0) {
+				t.Errorf("%d rules: got %+v, want a doubt only without a rule", len(rules), s)
+			}
+		}
+	}
+}

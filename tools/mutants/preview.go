@@ -1,0 +1,110 @@
+package main
+
+// recordedNameMutants returns faults that lose or misuse the domain names of recorded connections.
+func recordedNameMutants() []mutant {
+	return []mutant{
+		{
+			name: "the next agent forgets DNS answers", file: "policy/fqdn/recent_answers.go",
+			right: "if saved, found := t.takeSavedPod(listener, now); found {", wrong: "if saved, found := (compile.Listener{}), false; found {",
+			pkg: "./policy/fqdn", test: "TestSavedAnswersApplyToDomainsGainedAcrossRestart",
+		},
+		{
+			name: "a stopping agent withholds no DNS responses", file: "policy/fqdn/tracker.go",
+			right: "if agentCtx.Err() != nil {", wrong: "if false {",
+			pkg: "./policy/fqdn", test: "TestStoppingAgentWithholdsAnswersThatWouldBeBlocked",
+		},
+		{
+			name: "DNS responses to pods without rules are delayed", file: "policy/fqdn/tracker.go",
+			right: "\t\tif l.OnlyRecorded {", wrong: "\t\tif false {",
+			pkg: "./policy/fqdn", test: "TestPodWithoutRulesIsNeitherDelayedNorReported",
+		},
+		{
+			name: "a record is named before its DNS answer is inspected", file: "policy/observe/observe.go",
+			right: "o.AwaitNames(ctx)", wrong: "_ = ctx",
+			pkg: "./policy/observe", test: "TestRecordWaitsForUndelayedDNSAnswer",
+		},
+		{
+			name: "a dry run ignores aliases", file: "policy/diff/recorded_flows.go",
+			right: "names = s.Destination.Domains()", wrong: "_ = names",
+			pkg: "./cmd/kith", test: "TestDryRunAcceptsRuleForAnAlias",
+		},
+		{
+			name: "IPs beside a domain are widened", file: "policy/least/least.go",
+			right: "&& hasDomain[t.withoutDestination()]", wrong: "&& len(hasDomain) < 0",
+			pkg: "./cmd/kith", test: "TestIPsBesideADomainAreNotWidened",
+		},
+		{
+			name: "an open connection gets a name that the kernel does not know", file: "cmd/kith/internal/cluster/merge_records.go",
+			right: "r.End != flow.Egress || r.IsLongLived() ||", wrong: "r.End != flow.Egress ||",
+			pkg: "./cmd/kith", test: "TestOpenConnectionNeedsAnIPRuleOnlyWithoutAName",
+		},
+	}
+}
+
+// historyMutants returns faults that make the traffic history, or a preview from it, wrong after restarts, bursts and
+// moves of pods.
+func historyMutants() []mutant {
+	return []mutant{
+		{
+			name: "namespaces share one limit of records", file: "policy/observe/backlog.go",
+			right: "\tnamespace := b.namespaceOf(s)", wrong: "\tnamespace := \"\"",
+			pkg: "./policy/observe", test: "TestFloodLosesOnlyItsOwnNamespacesRecords",
+		},
+		{
+			name: "the history samples connections", file: "policy/flow/hear/connections.go", tags: kernelTag,
+			right: "return readEvents(ctx, 0, take)", wrong: "return readEvents(ctx, samplingPause, take)",
+			pkg: "./policy/flow/hear", test: "TestAllConnectionsReportsALastingFloodInFull",
+		},
+		{
+			name: "every client on a pod's node is taken for the kubelet", file: "policy/observe/observe.go",
+			right: " && o.localPods.takeForProbe(e):", wrong: ":",
+			pkg: "./policy/observe", test: "TestNodesClientsAreRecordedButProbesAreNot",
+		},
+		{
+			name: "a dry run assumes that pods stay on their node", file: "policy/diff/recorded_flows.go",
+			right: "first.variant.breaksAfterMove(evaluators)", wrong: "false",
+			pkg: "./policy/diff", test: "TestConnectionToOwnNodeNeedsTheRuleForAnotherNode",
+		},
+		{
+			name: "side effects of restarts count as denials", file: "policy/observe/observe.go",
+			right: "records[j].Stray = strayOf(", wrong: "_ = strayOf(",
+			pkg: "./policy/observe", test: "TestSideEffectsOfRestartsAreStray",
+		},
+		{
+			name: "a client's history lacks denials by other namespaces", file: "internal/history/recorder/observation.go",
+			right: "o.Source.Namespace == o.Destination.Namespace", wrong: "true",
+			pkg: "./internal/history/recorder", test: "TestClientsHistoryHasDenialByAnotherNamespace",
+		},
+		{
+			name: "a history never outgrows format 1", file: "internal/history/limits.go",
+			right: "b.limit = usage{MaxEntries, MaxBytes}", wrong: "_ = b",
+			pkg: "./internal/history/recorder", test: "TestNamespaceWith200WorkloadsFits",
+		},
+	}
+}
+
+// suggestionMutants returns faults that make suggested rules fit only the recorded pods and clients.
+func suggestionMutants() []mutant {
+	return []mutant{
+		{
+			name: "suggested selectors use the labels of one run", file: "policy/least/snapshot.go",
+			right: "withoutRunLabels(byNamespace[name], isLive)", wrong: "byNamespace[name]",
+			pkg: "./policy/least", test: "TestRulesHoldForTheNextRun",
+		},
+		{
+			name: "every client on the API server's node is the API server", file: "policy/least/rules.go",
+			right: "case t.mayComeFromAnyNode():", wrong: "case false:",
+			pkg: "./policy/least", test: "TestClientOnTheAPIServersNodeIsTheAPIServerOnlyForAWebhook",
+		},
+		{
+			name: "a public port gets a rule for each client", file: "policy/least/rules.go",
+			right: "kind == publicClients && isPublicPort[t.portText()]", wrong: "len(isPublicPort) < 0",
+			pkg: "./policy/least", test: "TestPortWithClientsInManyNetworksIsPublic",
+		},
+		{
+			name: "suggest is silent about denied connections", file: "policy/least/least.go",
+			right: "stillDenied++", wrong: "_ = stillDenied",
+			pkg: "./policy/least", test: "TestDeniedConnectionsAreUndecidedUntilRulesAreRequested",
+		},
+	}
+}
