@@ -6,6 +6,7 @@
 //	flows once ADDRESS...        send one datagram to each address, then connect to each, and exit
 //	flows dial SECONDS ADDRESS   open as many connections as possible
 //	flows flood SECONDS ADDRESS  send as many datagrams as possible
+//	flows app ROLE=ADDRESS...    act as a workload; see runApplication
 //
 // dial and flood print their rate per second. hold and probe print their counters as one line of JSON every second, so
 // the last line of a pod's log is its current state.
@@ -30,7 +31,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) < 2 {
-		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | dial SECONDS ADDRESS | flood SECONDS ADDRESS")
+		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | dial SECONDS ADDRESS | flood SECONDS ADDRESS | app ROLE=ADDRESS...")
 	}
 	switch args[0] {
 	case "serve":
@@ -43,6 +44,8 @@ func run(args []string) error {
 		return holdConnections(count, args[2:])
 	case "probe":
 		return probeAddresses(args[1:])
+	case "app":
+		return runApplication(args[1:])
 	case "once":
 		return connectOnce(args[1:])
 	case "dial":

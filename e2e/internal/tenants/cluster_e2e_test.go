@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -101,4 +102,31 @@ func (u user) cli(t *testing.T) *fixture.Cluster {
 	c := shared.For(t)
 	c.CLI.Kubeconfig = u.kubeconfig
 	return c
+}
+
+// awaitTop waits until the output of `kith flows top` contains all the texts, and returns it.
+func (u user) awaitTop(t *testing.T, flags []string, texts ...string) (out string) {
+	t.Helper()
+	fixture.Poller{Timeout: fixture.WaitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
+		out, _ = u.cli(t).TryKith(append([]string{"flows", "top", "--limit", "0"}, flags...)...)
+		for _, text := range texts {
+			if !strings.Contains(out, text) {
+				return fmt.Errorf("%q is missing from:\n%s", text, out)
+			}
+		}
+		return nil
+	})
+	return out
+}
+
+func (u user) awaitHistoryVerified(t *testing.T, until time.Time) {
+	t.Helper()
+	const checkInterval = 5 * time.Minute
+	fixture.Poller{Timeout: checkInterval + fixture.WaitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
+		text, err := u.kubectl(t, "get", "traffichistory", "kith", "-o", "jsonpath={.completeUntil}")
+		if verified, _ := time.Parse(time.RFC3339, strings.TrimSpace(text)); err == nil && !verified.After(until) {
+			err = fmt.Errorf("the history is verified until %q, want after %s", text, until)
+		}
+		return err
+	})
 }

@@ -36,15 +36,20 @@ func serveExternalDomains(t *testing.T, names ...string) map[string]netip.Addr {
 		fmt.Fprintf(&hosts, "        %s %s\n", address, name)
 	}
 	serveExternalEcho(t)
+	addDNSZones(t, fmt.Sprintf("%s {\n    hosts {\n%s        ttl 5\n    }\n}", strings.Join(names, " "), &hosts))
+	return addresses
+}
+
+// addDNSZones appends server blocks to the configuration of the cluster's DNS server until the test ends.
+func addDNSZones(t *testing.T, zones string) {
+	t.Helper()
 	original := kubectl(t, "-n", "kube-system", "get", "configmap", "coredns", "-o", "jsonpath={.data.Corefile}")
 	t.Cleanup(func() {
 		if err := setCorefile(context.Background(), original); err != nil {
 			t.Error(err)
 		}
 	})
-	zones := fmt.Sprintf("\n%s {\n    hosts {\n%s        ttl 5\n    }\n}\n", strings.Join(names, " "), &hosts)
-	fixture.Must(t, setCorefile(t.Context(), original+zones))
-	return addresses
+	fixture.Must(t, setCorefile(t.Context(), original+"\n"+zones+"\n"))
 }
 
 func addExternalAddress(t *testing.T, address netip.Addr) {

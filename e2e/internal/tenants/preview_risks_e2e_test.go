@@ -38,11 +38,11 @@ spec:
       while sleep 2; do timeout 30 wget -qO /dev/null http://%[3]s:%[5]d/; done
 `
 
-// cachedDomainPolicy allows DNS and one domain. Its argument is the policy's mode.
+// cachedDomainPolicy allows DNS and one domain.
 const cachedDomainPolicy = `
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: domain, namespace: risks, annotations: {kith.network/mode: %s}}
+metadata: {name: domain, namespace: risks}
 spec:
   podSelector: {}
   policyTypes: [Egress]
@@ -52,7 +52,7 @@ spec:
 `
 
 // TestDryRunReportsWhatADomainRuleOrACrashWouldHide covers three cases in which the history seems to show that a policy
-// is safe: a connection that is older than DNS inspection, a client that ignores the TTL, and a killed agent.
+// is safe: a connection to an IP that was never resolved, a client that ignores the TTL, and a killed agent.
 func TestDryRunReportsWhatADomainRuleOrACrashWouldHide(t *testing.T) {
 	address, node := serveExternalDomains(t, "cached.example.com")["cached.example.com"], shared.Members[1].Name
 	createNamespace(t, "risks")
@@ -75,14 +75,11 @@ func TestDryRunReportsWhatADomainRuleOrACrashWouldHide(t *testing.T) {
 		awaitHistory(condition, func(h storedHistory) bool { return slices.ContainsFunc(h.Entries, matches) })
 	}
 	awaitEntry("the lasting connection", func(e storedEntry) bool { return e.Port == externalEchoPort })
-
-	shared.For(t).MustApply(fmt.Sprintf(cachedDomainPolicy, "audit"))
-	awaitEntry("a long-lived connection", func(e storedEntry) bool { return e.Port == externalEchoPort && e.LongLived })
 	kubectl(t, "-n", "risks", "exec", "client", "--", "busybox", "touch", "/resolve")
 	awaitEntry("a connection after the answer expired", func(e storedEntry) bool { return e.DomainExpired })
 
 	enforced := filepath.Join(t.TempDir(), "policy.yaml")
-	fixture.Must(t, os.WriteFile(enforced, fmt.Appendf(nil, cachedDomainPolicy, "enforce"), 0o600))
+	fixture.Must(t, os.WriteFile(enforced, []byte(cachedDomainPolicy), 0o600))
 	out := viewer.cli(t).RunKith(1, "policy", "dry-run", "-f", enforced)
 	fixture.CheckContains(t, out, fmt.Sprintf("cached.example.com (after the DNS answer expired) %d/TCP", externalHTTPPort), fmt.Sprintf(" %d/TCP", externalEchoPort))
 

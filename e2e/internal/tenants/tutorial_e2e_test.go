@@ -63,7 +63,6 @@ spec:
           while :; do (while sleep 1; do echo query || exit; done) | busybox nc db.orders-data 5432; done &
           while sleep 1; do
             timeout 30 wget -O /dev/null http://kubernetes.default:443/ 2>&1 | grep -q 400 && echo ok api || echo FAILED api
-            [ -e /skip-domain ] && continue
             timeout 30 wget -qO /dev/null http://pay.example.com.:8080/ && echo ok domain || echo FAILED domain
           done
 ---
@@ -103,19 +102,14 @@ func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 	tu := tutorial{admin: namespaceUser(t, "orders", "admin"), dir: t.TempDir(), steps: readTutorialSteps(t)}
 	failuresAtStart := awaitTutorialRequests(t)
 
-	tu.run(t, 1)
-	tu.awaitTop(t, []string{"--verdict", "allowed"}, "pay.example.com:8080", "API server:", "orders-data/Deployment/db:5432", "orders/Deployment/web:8080")
-	// Pause the requests to the domain during the restart. A starting agent records any open connection as long-lived,
-	// and a long-lived connection to a domain makes the dry run inconclusive.
-	kubectl(t, "-n", "orders", "exec", "deployment/web", "--", "busybox", "touch", "/skip-domain")
+	tu.admin.awaitTop(t, []string{"--verdict", "allowed"}, "pay.example.com:8080", "API server:", "orders-data/Deployment/db:5432", "orders/Deployment/web:8080")
 	restartAgents(t)
-	tu.awaitHistoryVerified(t, time.Now())
-	kubectl(t, "-n", "orders", "exec", "deployment/web", "--", "busybox", "rm", "/skip-domain")
+	tu.admin.awaitHistoryVerified(t, time.Now())
 	awaitTutorialRequests(t)
-	fixture.CheckContains(t, tu.run(t, 2), "Source: the traffic history, covering", "pay.example.com:8080")
+	fixture.CheckContains(t, tu.run(t, 1), "Source: the traffic history, covering", "pay.example.com:8080")
 	checkAgentsAloneReportRestart(t)
 
-	tu.run(t, 3)
+	tu.run(t, 2)
 	suggested, err := os.ReadFile(filepath.Join(tu.dir, "policies", "allow.yaml"))
 	fixture.Must(t, err)
 	t.Logf("allow.yaml:\n%s", suggested)
@@ -125,14 +119,14 @@ func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 	}
 	denyOnly := namespaceUser(t, "orders", "view").cli(t).RunKith(1, "policy", "dry-run", "-f", filepath.Join(tu.dir, "policies", "default-deny.yaml"))
 	fixture.CheckContains(t, denyOnly, "Would be denied:", "orders/web → orders-data/db 5432/TCP", "orders/web → pay.example.com 8080/TCP")
-	fixture.CheckContains(t, tu.run(t, 4), "No recorded connection is affected.", "Minor gap: orders on", "Not checked, for lack of permission")
+	fixture.CheckContains(t, tu.run(t, 3), "No recorded connection is affected.", "Minor gap: orders on", "Not checked, for lack of permission")
 
-	tu.run(t, 5)
+	tu.run(t, 4)
 	awaitTutorialDenial(t, "orders", "web", "http://tracker.example.com.:8080/")
 	awaitTutorialDenial(t, "orders", "frontend", fmt.Sprintf("http://%s:8080/", addresses["pay.example.com"]))
 	awaitTutorialDenial(t, "orders-data", "db", "http://web.orders/hostname")
-	tu.awaitTop(t, nil, "tracker.example.com:8080", "orders-data/Deployment/db")
-	fixture.CheckContains(t, tu.run(t, 6), "PolicyDenied", "denied at ingress")
+	tu.admin.awaitTop(t, nil, "tracker.example.com:8080", "orders-data/Deployment/db")
+	fixture.CheckContains(t, tu.run(t, 5), "PolicyDenied", "denied at ingress")
 	if failures := awaitTutorialRequests(t); failures != failuresAtStart {
 		t.Errorf("%d wanted requests failed:\n%s", failures-failuresAtStart, tutorialLogs(t))
 	}
@@ -162,8 +156,8 @@ func readTutorialSteps(t *testing.T) map[int]string {
 			steps[step] += block[1]
 		}
 	}
-	if len(steps) != 6 {
-		t.Fatalf("the tutorial has commands in %d steps, but this test runs 6", len(steps))
+	if len(steps) != 5 {
+		t.Fatalf("the tutorial has commands in %d steps, but this test runs 5", len(steps))
 	}
 	return steps
 }
@@ -184,40 +178,15 @@ func (tu tutorial) run(t *testing.T, step int) string {
 	return string(out)
 }
 
-// awaitTop waits until the output of `kith flows top` contains all the texts.
-func (tu tutorial) awaitTop(t *testing.T, flags []string, texts ...string) {
-	t.Helper()
-	fixture.Poller{Timeout: fixture.WaitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
-		out, _ := tu.admin.cli(t).TryKith(append([]string{"flows", "top", "--limit", "0"}, flags...)...)
-		for _, text := range texts {
-			if !strings.Contains(out, text) {
-				return fmt.Errorf("%q is missing from:\n%s", text, out)
-			}
-		}
-		return nil
-	})
-}
-
-func (tu tutorial) awaitHistoryVerified(t *testing.T, until time.Time) {
-	t.Helper()
-	const checkInterval = 5 * time.Minute
-	fixture.Poller{Timeout: checkInterval + fixture.WaitTimeout, Interval: 3 * time.Second}.Require(t, func() error {
-		text, err := tu.admin.kubectl(t, "get", "traffichistory", "kith", "-o", "jsonpath={.completeUntil}")
-		if verified, _ := time.Parse(time.RFC3339, strings.TrimSpace(text)); err == nil && !verified.After(until) {
-			err = fmt.Errorf("the history is verified until %q, want after %s", text, until)
-		}
-		return err
-	})
-}
-
 // checkAgentsAloneReportRestart runs suggest and dry-run on the agents' records alone, without the history. Both
 // commands must include the open connection to the database, and must not report success.
 func checkAgentsAloneReportRestart(t *testing.T) {
 	t.Helper()
+	const allowAll = "---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: all, namespace: orders}, spec: {podSelector: {}, ingress: [{}]}}"
 	const gap = "so earlier connections of orders/web are missing"
 	out, suggestCode := clusterAdmin().cli(t).TryKith("policy", "suggest", "orders/web", "--egress", "--source", "agents")
 	fixture.CheckContains(t, out, "port: 5432", gap)
-	out, dryRunCode := clusterAdmin().cli(t).TryKith("policy", "dry-run", "--delete", "orders/record-domains", "--source", "agents")
+	out, dryRunCode := clusterAdmin().cli(t).TryKith("policy", "dry-run", "-f", fixture.WriteTempFile(t, allowAll), "--source", "agents")
 	fixture.CheckContains(t, out, gap)
 	if suggestCode != 1 || dryRunCode != 2 {
 		t.Errorf("got exit codes %d from suggest and %d from dry-run, want 1 and 2", suggestCode, dryRunCode)
