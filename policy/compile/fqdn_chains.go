@@ -67,8 +67,10 @@ func (b *groupBuilder) addDomainPeers(peers []policy.Peer, ports portSpec) {
 // Open connections are recorded in a dynamic set. If that set is full, nftables skips the rest of the rule with the
 // Update, so recording and accepting are separate rules, and a full set denies nothing before the TTL expires.
 // Refreshing an existing element works even in a full set.
+//
+// A connection is open once its first packet has passed. One-way UDP, such as syslog, never leaves the state new.
 func (r domainRule) domainChainRules() []ruleset.Rule {
-	var rs []ruleset.Rule
+	var rs, forOpen []ruleset.Rule
 	if r.namespace != "" { // a NetworkPolicy's domains never match the IP of a pod or a node
 		rs = append(rs,
 			rule.Return(rule.InSet(ruleset.SetCluster4, ruleset.ReplySource)), rule.Return(rule.InSet(ruleset.SetNodes4, ruleset.ReplySource)),
@@ -85,13 +87,11 @@ func (r domainRule) domainChainRules() []ruleset.Rule {
 		} {
 			answered, active := rule.InSet(d.setName(f.dnsPrefix), f.clientAndServer...), rule.InSet(d.setName(f.activePrefix), f.clientAndServer...)
 			refresh := ruleset.Update{Fields: f.clientAndServer, Set: active.Set}
-			rs = append(rs,
-				rule.Goto(r.acceptChain, ruleset.State{States: ruleset.StateEstablished | ruleset.StateRelated}, active, refresh),
-				rule.New(answered, refresh),
-				rule.Goto(r.acceptChain, answered))
+			rs = append(rs, rule.New(answered, refresh), rule.Goto(r.acceptChain, answered))
+			forOpen = append(forOpen, rule.Goto(r.acceptChain, ruleset.State{States: ruleset.StateNew | ruleset.StateEstablished | ruleset.StateRelated}, active, refresh))
 		}
 	}
-	return rs
+	return slices.Concat(rs, []ruleset.Rule{rule.Return(ruleset.State{States: ruleset.StateNew}, ruleset.Unconfirmed{})}, forOpen)
 }
 
 // portChainRules returns the rules that send packets on one of the rule's ports to its domain chain.

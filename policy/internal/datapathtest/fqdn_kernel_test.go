@@ -105,6 +105,29 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 	})
 }
 
+func TestOneWayUDPOutlivesItsDNSAnswer(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		pod, remote := l.pods[0].endpoint, l.remotePods[0]
+		l.enforcePolicies(allowOnlyDomain("pod0", "logs.example", singlePort(identity.UDP, 514)))
+		elements := []ruleset.ElementChange{compile.AnswerElement("logs.example", pod.addresses[family], remote.addresses[family])}
+		must(t, "learn", l.table.SetWriter().Learn(t.Context(), withLifetime(elements, time.Hour)))
+		f := l.newFlow(pod, remote, family, identity.UDP, 514)
+		open, later := l.connectUDP(f, 20000), l.connectUDP(f, 20001)
+		if !isDelivered(t, open.client, open.server, true) {
+			t.Fatal("a datagram was dropped while the answer was valid")
+		}
+		must(t, "shorten the lifetime", l.table.SetWriter().Learn(t.Context(), withLifetime(elements, 50*time.Millisecond)))
+		time.Sleep(200 * time.Millisecond)
+		if !isDelivered(t, open.client, open.server, true) {
+			t.Error("the open connection was cut")
+		}
+		if isDelivered(t, later.client, later.server, false) {
+			t.Error("a new connection was allowed")
+		}
+	})
+}
+
 // TestTableWatchIgnoresOwnDNSElementWrites checks that Table.Watch does not report elements added by the table's own
 // SetWriter, but does report elements added by another process.
 func TestTableWatchIgnoresOwnDNSElementWrites(t *testing.T) {
