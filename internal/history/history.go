@@ -7,7 +7,7 @@
 //
 // Invariants:
 //   - Every connection between Since and CompleteUntil is represented by an entry, or falls into a gap. Connections
-//     from a pod to itself, the kubelet's probes, stray records and the hostNetwork pods' ends are not recorded.
+//     from a pod to its own IP, the kubelet's probes, stray records and the hostNetwork pods' ends are not recorded.
 //   - Merge is idempotent, and its result is within MaxEntries, MaxGaps and MaxBytes. What it drops becomes a gap.
 //   - Decode rejects a newer format version, so that an older agent never overwrites it.
 //
@@ -163,6 +163,10 @@ type Entry struct {
 	// which it was reached. Both are sorted, and have at most MaxNames elements.
 	PortNames []string `json:"portNames,omitempty"`
 	Services  []string `json:"services,omitempty"`
+	// OtherDomains are names, sorted and at most MaxOtherDomains, that the client had also resolved to the peer's IP.
+	OtherDomains []string `json:"otherDomains,omitempty"`
+	// NodePort is a node port of the client's own node through which the peer was reached.
+	NodePort netip.AddrPort `json:"nodePort,omitzero"`
 
 	// Answered reports that a connection got a reply, and Unanswered that one got none. If neither is set, it is
 	// unknown.

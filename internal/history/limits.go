@@ -110,9 +110,9 @@ func (b *budget) take(e Entry) bool {
 	if e.DeniedByPeer {
 		size += deniedByPeerOverhead
 	}
-	for _, list := range []any{e.PeerCIDRs, e.PortNames, e.Services} {
+	for _, list := range []any{e.PeerCIDRs, e.PortNames, e.Services, e.OtherDomains, e.NodePort} {
 		if n := jsonSize(list); n > len("null") {
-			size += n + len(`"peerCIDRs":,`)
+			size += n + len(`"otherDomains":,`)
 		}
 	}
 	for _, p := range []Endpoint{e.Subject, e.Peer} {

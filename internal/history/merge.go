@@ -10,8 +10,9 @@ import (
 
 // Limits on the lists within one Entry.
 const (
-	MaxPeerCIDRs = 8
-	MaxNames     = 4
+	MaxPeerCIDRs    = 8
+	MaxNames        = 4
+	MaxOtherDomains = 16
 )
 
 // Merge returns the union of two histories of one namespace, without what has expired at the time now, and within the
@@ -44,7 +45,11 @@ func Merge(a, b History, now time.Time) History {
 // Merge returns e with the observations of other, which must have the same Key or be zero.
 func (e Entry) Merge(other Entry) Entry {
 	e.PeerCIDRs = mergeCIDRs(slices.Concat(e.PeerCIDRs, other.PeerCIDRs))
-	e.PortNames, e.Services = mergeNames(e.PortNames, other.PortNames), mergeNames(e.Services, other.Services)
+	e.PortNames, e.Services = mergeNames(e.PortNames, other.PortNames, MaxNames), mergeNames(e.Services, other.Services, MaxNames)
+	e.OtherDomains = mergeNames(e.OtherDomains, other.OtherDomains, MaxOtherDomains)
+	if other.NodePort.Compare(e.NodePort) > 0 {
+		e.NodePort = other.NodePort
+	}
 	e.Answered, e.Unanswered = e.Answered || other.Answered, e.Unanswered || other.Unanswered
 	e.Repeated, e.LongLived = e.Repeated || other.Repeated, e.LongLived || other.LongLived
 	e.FirstSeen, e.LastSeen = wholeSeconds(earlier(e.FirstSeen, other.FirstSeen)), wholeSeconds(later(e.LastSeen, other.LastSeen))
@@ -65,11 +70,11 @@ func mergeNamespaces(a, b map[string]Namespace) map[string]Namespace {
 	return out
 }
 
-func mergeNames(a, b []string) []string {
+func mergeNames(a, b []string, limit int) []string {
 	all := slices.Concat(a, b)
 	slices.Sort(all)
 	all = slices.Compact(all)
-	return all[:min(len(all), MaxNames)]
+	return all[:min(len(all), limit)]
 }
 
 // mergeCIDRs returns at most MaxPeerCIDRs sorted CIDRs that contain all the given ones. It widens by whole bytes, so

@@ -69,6 +69,8 @@ type Record struct {
 	Service netip.AddrPort `json:"service,omitzero"`
 	// ServiceName is the Service that the client connected to, as namespace/name, if the node knew it.
 	ServiceName string `json:"serviceName,omitempty"`
+	// ViaNodePort is true if Service is a node port on an IP of the client pod's own node.
+	ViaNodePort bool `json:"viaNodePort,omitempty"`
 	// EgressGateway is set for an allowed connection that an EgressGateway selects.
 	EgressGateway *Gateway `json:"egressGateway,omitempty"`
 	// Firewall is set in the records of the node firewall. Their Destination is the address that the client dialed.
@@ -118,6 +120,9 @@ type Party struct {
 	Domain string `json:"domain,omitempty"`
 	// Aliases are the other names in the CNAME chain of Domain, sorted and separated by spaces.
 	Aliases string `json:"aliases,omitempty"`
+	// OtherDomains are further names for which the pod had a valid answer with Address, in the format of Aliases. The
+	// connection may have been meant for any of them.
+	OtherDomains string `json:"otherDomains,omitempty"`
 	// DomainExpired is true if the connection started after the DNS answer for Domain had expired. The client then
 	// caches IPs beyond their TTL, and no domain rule allows the connection.
 	DomainExpired bool `json:"domainExpired,omitempty"`

@@ -35,17 +35,17 @@ type Ring struct {
 
 // repeatKey holds the fields that must be equal for records to be merged.
 type repeatKey struct {
-	direction              End // the side of the connection that was recorded: egress or ingress
-	verdict, policyVerdict Verdict
-	protocol               string
-	source                 netip.Addr
-	destination, service   netip.AddrPort
-	stray                  Stray
-	domain, aliases        string
-	domainExpired          bool
-	policyReason           *Why
-	audit                  *Audit
-	gateway                *Gateway
+	direction                     End // the side of the connection that was recorded: egress or ingress
+	verdict, policyVerdict        Verdict
+	protocol                      string
+	source                        netip.Addr
+	destination, service          netip.AddrPort
+	stray                         Stray
+	domain, aliases, otherDomains string
+	domainExpired                 bool
+	policyReason                  *Why
+	audit                         *Audit
+	gateway                       *Gateway
 }
 
 // pendingRepeats accumulates the repeats of a stored record until its window ends.
@@ -64,7 +64,7 @@ func NewRing(bytes int) *Ring {
 // Add stores the record of one connection or packet, or merges it if it repeats a recent one.
 func (r *Ring) Add(x Record) {
 	x.Count = 1
-	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Stray, x.Destination.Domain, x.Destination.Aliases, x.Destination.DomainExpired, x.Why, x.Audit, x.EgressGateway}
+	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Stray, x.Destination.Domain, x.Destination.Aliases, x.Destination.OtherDomains, x.Destination.DomainExpired, x.Why, x.Audit, x.EgressGateway}
 	before := r.repeatGroups[g]
 	if before != nil && x.Time.Before(before.windowEnd) {
 		before.add(x)
@@ -152,7 +152,7 @@ func (r *Ring) Lose(missing Record) { r.push(&missing) }
 // push appends a record, and drops the oldest ones until the ring is within its limit.
 func (r *Ring) push(x *Record) {
 	r.records = append(r.records, x)
-	r.usedBytes += sizeOfRecord + len(x.Destination.Domain) + len(x.Destination.Aliases)
+	r.usedBytes += sizeOfRecord + x.Destination.sizeOfNames()
 	for _, p := range x.sharedValues() {
 		if p == nil {
 			continue
@@ -171,7 +171,7 @@ func (r *Ring) dropOldest() {
 	r.records[0] = nil
 	r.records = r.records[1:]
 	r.evictedCount++
-	r.usedBytes -= sizeOfRecord + len(x.Destination.Domain) + len(x.Destination.Aliases)
+	r.usedBytes -= sizeOfRecord + x.Destination.sizeOfNames()
 	for _, p := range x.sharedValues() {
 		if p == nil {
 			continue
@@ -208,6 +208,8 @@ func (r *Record) sharedValues() (all [5]sharedValue) {
 	}
 	return all
 }
+
+func (p Party) sizeOfNames() int { return len(p.Domain) + len(p.Aliases) + len(p.OtherDomains) }
 
 func (g *Gateway) size() int { return sizeOfEndpointInfo + len(g.Name) + len(g.Node) }
 

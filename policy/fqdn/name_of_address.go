@@ -2,12 +2,14 @@ package fqdn
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
 )
 
 // maxNameLength is the maximum length of a domain name.
@@ -39,39 +41,59 @@ func (t *Tracker) CatchUp(ctx context.Context) {
 // if the pod's DNS responses are not inspected. The name only reflects what the DNS server returned, and does not prove
 // who owns the IP.
 func (t *Tracker) NameOf(pod, address netip.Addr) string {
-	name, _ := t.NamesOf(pod, address)
-	return name
+	return t.NamesOf(pod, address, time.Now()).Domain
 }
 
-// NamesOf is like NameOf, but also returns the other names in the answer's CNAME chain, sorted. A rule for any of them
-// allows the IP.
-func (t *Tracker) NamesOf(pod, address netip.Addr) (name string, aliases []string) {
+// maxOtherDomains limits flow.Party.OtherDomains.
+const maxOtherDomains = 16
+
+// NamesOf is like NameOf, but returns all fields of a flow record's destination that name it. It prefers an answer that
+// was valid at the given time.
+func (t *Tracker) NamesOf(pod, address netip.Addr, at time.Time) flow.Party {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	listener, listens := t.monitoredPods[pod]
-	cache := t.podCaches[listener.Interface]
-	if !listens || cache == nil {
-		return "", nil
-	}
-	var latest time.Time
-	for answer, times := range cache.recentAnswers {
-		if answer.address == address && times.queriedAt.After(latest) {
-			name, latest = string(answer.name), times.queriedAt
+	answers := map[string]answerTimes{}
+	if listener, listens := t.monitoredPods[pod]; listens && t.podCaches[listener.Interface] != nil {
+		for answer, times := range t.podCaches[listener.Interface].recentAnswers {
+			if answer.address == address && isPlainHostname(string(answer.name)) {
+				answers[string(answer.name)] = times
+			}
 		}
 	}
-	for answer, times := range cache.recentAnswers {
-		// An alias that has expired was left out of the latest answer.
-		if answer.address == address && name != "" && string(times.aliasOf) == name && times.expiresAt.After(latest) && isPlainHostname(string(answer.name)) {
-			aliases = append(aliases, string(answer.name))
+	queried := slices.SortedFunc(maps.Keys(answers), func(a, b string) int { return answers[b].queriedAt.Compare(answers[a].queriedAt) })
+	if queried = slices.DeleteFunc(queried, func(name string) bool { return answers[name].queriedAt.IsZero() }); len(queried) == 0 {
+		return flow.Party{}
+	}
+	valid := slices.DeleteFunc(slices.Clone(queried), func(name string) bool { return at.After(answers[name].expiresAt) })
+	name := append(slices.Clone(valid), queried...)[0]
+	chain := namesInChain(answers, name)
+	var others []string
+	for _, other := range valid {
+		if other = namesInChain(answers, other)[0]; !slices.Contains(chain, other) && len(others) < maxOtherDomains {
+			others = append(others, other)
+		}
+	}
+	slices.Sort(others)
+	return flow.Party{Domain: chain[0], Aliases: strings.Join(chain[1:], " "), OtherDomains: strings.Join(others, " ")}
+}
+
+// namesInChain returns the name that a client meant by a query, followed by the sorted other names in the CNAME chain.
+// answers has the names of one IP.
+func namesInChain(answers map[string]answerTimes, queried string) []string {
+	chain := []string{queried}
+	for name, times := range answers {
+		// An alias that had expired was left out of the latest answer.
+		if string(times.aliasOf) == queried && times.expiresAt.After(answers[queried].queriedAt) {
+			chain = append(chain, name)
 		}
 	}
 	// CoreDNS's autopath answers a query that has a search domain appended with a CNAME to the name that the client
 	// meant.
-	if i := slices.IndexFunc(aliases, func(alias string) bool { return strings.HasPrefix(name, alias+".") }); i >= 0 {
-		name, aliases[i] = aliases[i], name
+	if i := slices.IndexFunc(chain, func(name string) bool { return strings.HasPrefix(queried, name+".") }); i >= 0 {
+		chain[0], chain[i] = chain[i], chain[0]
 	}
-	slices.Sort(aliases)
-	return name, aliases
+	slices.Sort(chain[1:])
+	return chain
 }
 
 // AnswerExpired reports whether, at the given time, domain rules had stopped allowing new connections from a local pod

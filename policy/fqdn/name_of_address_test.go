@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/flow"
 )
 
 // TestIPMapsToNameThatPodLastQueried checks that NameOf ignores CNAME targets, names with control characters, other
@@ -97,8 +98,19 @@ func TestNamesOfReturnsTheCNAMEChain(t *testing.T) {
 			records = append(records, dns.Telling{Name: policy.Domain(name), Address: address})
 		}
 		l.handleResponse(t.Context(), pod, records)
-		if name, aliases := l.NamesOf(pod, address); fmt.Sprint(name, " ", aliases) != c.want {
-			t.Errorf("got %s %s, want %s", name, aliases, c.want)
+		if got := l.NamesOf(pod, address, time.Now()); got.Domain+" ["+got.Aliases+"]" != c.want || got.OtherDomains != "unrelated.example.org" {
+			t.Errorf("got %#v, want %s and one other domain", got, c.want)
 		}
+	}
+}
+
+func TestNameWithValidAnswerIsPreferred(t *testing.T) {
+	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
+	l.Listen(dualStackMonitoredPod())
+	pod, address := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
+	l.handleResponse(t.Context(), pod, []dns.Telling{{Name: "long.example.org", Address: address, TTL: time.Hour}})
+	l.handleResponse(t.Context(), pod, []dns.Telling{{Name: "short.example.org", Address: address}})
+	if got := l.NamesOf(pod, address, time.Now().Add(2*ttlGrace)); got != (flow.Party{Domain: "long.example.org"}) {
+		t.Errorf("got %#v, want only long.example.org", got)
 	}
 }

@@ -23,14 +23,16 @@ type recordBuilder struct {
 	// remoteReasonPool interns the policy reasons that other nodes report. It is separate from reasonPool so that
 	// remote reasons cannot displace local ones.
 	remoteReasonPool internPool[flow.Why]
-	resolvedDomainOf func(pod, address netip.Addr) (name string, aliases []string)            // may be nil
+	resolvedDomainOf func(pod, address netip.Addr, at time.Time) flow.Party                   // may be nil
 	answerExpired    func(pod netip.Addr, name string, address netip.Addr, at time.Time) bool // may be nil
 }
 
 func newRecordBuilder(o Options) recordBuilder {
 	namesOf := o.NamesOf
 	if namesOf == nil && o.NameOf != nil {
-		namesOf = func(pod, address netip.Addr) (string, []string) { return o.NameOf(pod, address), nil }
+		namesOf = func(pod, address netip.Addr, _ time.Time) flow.Party {
+			return flow.Party{Domain: o.NameOf(pod, address)}
+		}
 	}
 	return recordBuilder{o.Node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Gateway]{}, internPool[flow.Why]{}, namesOf, o.AnswerExpired}
 }
@@ -65,8 +67,8 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		Source: b.resolveEndpoint(d.Source, part), Destination: b.resolveEndpoint(d.Destination, part), Service: d.Service,
 	}
 	if d.End == flow.Egress && r.Destination.Who == nil && b.resolvedDomainOf != nil {
-		name, aliases := b.resolvedDomainOf(d.Source.Addr(), d.Destination.Addr())
-		r.Destination.Domain, r.Destination.Aliases = name, strings.Join(aliases, " ")
+		names := b.resolvedDomainOf(d.Source.Addr(), d.Destination.Addr(), d.At)
+		r.Destination.Domain, r.Destination.Aliases, r.Destination.OtherDomains = names.Domain, names.Aliases, names.OtherDomains
 	}
 	if r.Destination.Domain != "" && b.answerExpired != nil {
 		r.Destination.DomainExpired = b.answerExpired(d.Source.Addr(), r.Destination.Domain, d.Destination.Addr(), d.At)
@@ -75,6 +77,7 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		Source: d.Source.Addr(), Destination: d.Destination.Addr(), Protocol: identity.Protocol(d.Protocol), Port: d.Destination.Port(),
 		Hairpin: d.ViaService(),
 	}
+	r.ViaNodePort = d.End == flow.Egress && isNodePort(d.Service, b.node, part.Nodes)
 	r.Destination.APIServer = part.IsToAPIServer(f)
 	r.Source.APIServer = d.End == flow.Ingress && (r.Source.Who == nil || r.Source.Pod == "") && slices.Contains(part.APIServerSources(), f.Source)
 	part = withResolvedDomain(part, f, r)
@@ -101,6 +104,14 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 	return r
 }
 
+// isNodePort reports whether an original destination is an IP of a node, with a port in the default range of node ports.
+// A load balancer may have a node's IP too, but every node translates that.
+func isNodePort(destination netip.AddrPort, node string, nodes []policy.Node) bool {
+	const first, last = 30000, 32767
+	return destination.Port() >= first && destination.Port() <= last &&
+		slices.ContainsFunc(nodes, func(n policy.Node) bool { return n.Name == node && slices.Contains(n.All(), destination.Addr()) })
+}
+
 // withResolvedDomain adds the DNS answer for the domain of the egress record r to part, so that a domain name rule can
 // explain the verdict or the audit verdict. It leaves the answer out if that contradicts the kernel, which may not have
 // learned the IP.
@@ -109,7 +120,7 @@ func withResolvedDomain(part policy.Cluster, f policy.Flow, r flow.Record) polic
 		return part
 	}
 	resolved := part
-	for _, name := range r.Destination.Domains() {
+	for _, name := range append(r.Destination.Domains(), strings.Fields(r.Destination.OtherDomains)...) {
 		pod := identity.PodKey{Namespace: r.Source.Namespace, Name: r.Source.Pod}
 		resolved.Answers = append(resolved.Answers, policy.Answer{Pod: pod, Name: policy.Domain(name), Address: f.Destination})
 	}

@@ -38,3 +38,16 @@ func TestNodesClientsAreRecordedButProbesAreNot(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyNodePortOfTheOwnNodeIsMarked(t *testing.T) {
+	for service, want := range map[string]bool{"172.18.0.2:30909": true, "172.18.0.2:443": false, "10.96.0.7:30909": false} {
+		o, sink := newNodeObserver()
+		e := newConnection("10.244.2.7:40000", "10.244.1.5:8080", time.Now())
+		e.Service = netip.MustParseAddrPort(service)
+		o.enqueueConntrackEvents([]flow.Event{e}, 0)
+		o.processBatch(t.Context())
+		if got := sink.observed[0].ViaNodePort; got != want {
+			t.Errorf("%s: got %t, want %t", service, got, want)
+		}
+	}
+}

@@ -83,8 +83,8 @@ type Options struct {
 	Differs func(flow.Sight, flow.Record)
 	// NameOf, if set, returns the domain name that a pod resolved to address, or "".
 	NameOf func(pod, address netip.Addr) string
-	// NamesOf, if set, replaces NameOf. It also returns the name's aliases, sorted.
-	NamesOf func(pod, address netip.Addr) (name string, aliases []string)
+	// NamesOf, if set, replaces NameOf. It returns the Domain, Aliases and OtherDomains of a connection at a given time.
+	NamesOf func(pod, address netip.Addr, at time.Time) flow.Party
 	// AwaitNames, if set, blocks until NamesOf knows the DNS answers that pods have received so far.
 	AwaitNames func(context.Context)
 	// LocalPods, if set, returns this node's pods by IP. Without it, all namespaces share one limit, and connections

@@ -46,7 +46,9 @@ func TestRecordWaitsForUndelayedDNSAnswer(t *testing.T) {
 	o, sink := newNodeObserver()
 	name := ""
 	o.AwaitNames = func(context.Context) { name = "db.shop.svc.cluster.local" }
-	o.builder.resolvedDomainOf = func(_, _ netip.Addr) (string, []string) { return name, []string{"db.example.com"} }
+	o.builder.resolvedDomainOf = func(_, _ netip.Addr, _ time.Time) flow.Party {
+		return flow.Party{Domain: name, Aliases: "db.example.com"}
+	}
 	o.enqueueConntrackEvents([]flow.Event{newConnection("10.244.2.7:40000", "203.0.113.7:5432", time.Now())}, 0)
 	o.processBatch(t.Context())
 	if got := sink.observed[0].Destination.Domains(); !slices.Equal(got, []string{"db.shop.svc.cluster.local", "db.example.com"}) {

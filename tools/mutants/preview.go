@@ -24,6 +24,16 @@ func recordedNameMutants() []mutant {
 			pkg: "./policy/observe", test: "TestRecordWaitsForUndelayedDNSAnswer",
 		},
 		{
+			name: "one-way UDP ends with its DNS answer", file: "policy/compile/fqdn_chains.go", tags: kernelTag,
+			right: "ruleset.State{States: ruleset.StateNew}, ruleset.Unconfirmed{})", wrong: "ruleset.State{States: ruleset.StateNew})",
+			pkg: "./policy/internal/datapathtest", test: "TestOneWayUDPOutlivesItsDNSAnswer", failsByTimeout: true,
+		},
+		{
+			name: "policies allow only the recorded form of a connection", file: "cmd/kith/internal/cluster/flow_source.go",
+			right: "t.Records = withImpliedRecords(t.Records)", wrong: "",
+			pkg: "./cmd/kith", test: "TestPodThatCallsItsOwnServiceGetsRulesForMoreReplicas",
+		},
+		{
 			name: "a dry run ignores aliases", file: "policy/diff/recorded_flows.go",
 			right: "names = s.Destination.Domains()", wrong: "_ = names",
 			pkg: "./cmd/kith", test: "TestDryRunAcceptsRuleForAnAlias",

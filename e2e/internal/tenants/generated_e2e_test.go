@@ -24,6 +24,7 @@ type generatedApps []*generatedApp
 // neighbor's bursts. It then applies what suggest wrote, with only the admin role, and moves and reruns every pod. No
 // traffic is paused.
 func TestSuggestedPoliciesHoldForGeneratedApplications(t *testing.T) {
+	shared.For(t).LoadImage("flows")
 	useNewIPs := serveRotatingDNS(t)
 	upgrade := runLatestRelease(t)
 	var apps generatedApps

@@ -81,7 +81,7 @@ func (g *generalizer) generalize(e history.Entry) (history.Entry, bool) {
 		e.Peer.Name = history.Many
 	case kind == history.KindExternal && g.exceeds(peerGroup(e), e.Peer.Name, maxExternalPeers),
 		kind == history.KindDomain && g.exceeds(peerGroup(e), e.Peer.Name, maxDomainPeers):
-		e.Peer = history.Endpoint{Kind: history.KindExternal, Name: history.Many}
+		e.Peer, e.OtherDomains = history.Endpoint{Kind: history.KindExternal, Name: history.Many}, nil
 	case len(e.Peer.Aliases) > 0 && g.exceeds(e.Peer.String(), e.Peer.Key(), maxAliasSets):
 		e.Peer.Aliases = nil
 	}

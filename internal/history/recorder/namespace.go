@@ -126,7 +126,8 @@ func overflowCause(e history.Entry) history.Cause { return history.OverflowGap(e
 // sameDetails reports whether two entries with one key differ only in their times.
 func sameDetails(a, b history.Entry) bool {
 	return a.Answered == b.Answered && a.Unanswered == b.Unanswered && a.Repeated == b.Repeated && a.LongLived == b.LongLived &&
-		slices.Equal(a.PeerCIDRs, b.PeerCIDRs) && slices.Equal(a.PortNames, b.PortNames) && slices.Equal(a.Services, b.Services)
+		slices.Equal(a.PeerCIDRs, b.PeerCIDRs) && slices.Equal(a.PortNames, b.PortNames) && slices.Equal(a.Services, b.Services) &&
+		slices.Equal(a.OtherDomains, b.OtherDomains) && a.NodePort == b.NodePort
 }
 
 // noteLabels records the current labels of a namespace that the entries of n refer to.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/kithnet/kith/internal/history"
@@ -242,16 +243,19 @@ func subjectAndPeer(record flow.Record) (subject, peer flow.Party) {
 }
 
 // entryOf converts an observation, and notes the labels of its namespaces. It returns false if the local IP belongs to
-// no pod, if the pod is its own peer, or for a stray record.
+// no pod, if the pod is its own peer without a Service, or for a stray record.
 func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 	subject, peer := subjectAndPeer(o.Record)
-	if subject.Who == nil || subject.Pod == "" || subject.Address == peer.Address || o.Stray != "" {
+	if subject.Who == nil || subject.Pod == "" || subject.Address == peer.Address && !o.Service.IsValid() || o.Stray != "" {
 		return history.Entry{}, false
 	}
 	e := history.Entry{
 		Subject: endpointOf(subject, o.Cluster), Peer: endpointOf(peer, o.Cluster), Direction: history.Direction(o.End), Protocol: o.Protocol,
 		Port: o.Destination.Port, Verdict: history.Verdict(o.Verdict), Answered: o.Answered, Repeated: o.Count > 1, FirstSeen: o.Time, LastSeen: o.Time,
-		PortNames: portNames(o), DomainExpired: peer.DomainExpired,
+		PortNames: portNames(o), DomainExpired: peer.DomainExpired, OtherDomains: strings.Fields(peer.OtherDomains),
+	}
+	if o.ViaNodePort {
+		e.NodePort = o.Service
 	}
 	if o.Audit != nil {
 		e.Audit = history.Verdict(o.Audit.Verdict)

@@ -2,6 +2,7 @@ package recorder
 
 import (
 	"fmt"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -104,4 +105,23 @@ func TestNamespaceWith200WorkloadsFits(t *testing.T) {
 		t.Errorf("got %d entries in %d bytes, want %d in at most 64 KiB", got, len(c.stored), 2*workloads*peers)
 	}
 	t.Logf("%d bytes", len(c.stored))
+}
+
+func TestDetailsThatMatterAfterAChangeAreStored(t *testing.T) {
+	c := newTestCluster(t)
+	self, shared := c.egress("10.244.0.5:8080"), c.egress("203.0.113.7:443")
+	self.Destination.Who, self.Service, self.ViaNodePort = self.Source.Who, netip.MustParseAddrPort("192.0.2.11:30909"), true
+	shared.Destination.Domain = "pay.example.com"
+	c.connect("a", self, flow.Ending{Answered: true})
+	c.connect("a", shared, flow.Ending{Answered: true})
+	c.run(time.Minute)
+	shared.Destination.OtherDomains = "auth.example.com"
+	c.connect("a", shared, flow.Ending{Answered: true})
+	c.run(time.Minute)
+	if e := c.entry(8080); e.Peer.Name != e.Subject.Name || e.NodePort != self.Service {
+		t.Errorf("got %+v, want a connection of the workload to itself, through a node port", e)
+	}
+	if e := c.entry(443); len(e.OtherDomains) != 1 {
+		t.Errorf("got %+v, want another domain", e)
+	}
 }

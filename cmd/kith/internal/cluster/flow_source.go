@@ -36,7 +36,7 @@ func (f FlowSource) Start() time.Time {
 	return f.SinceTime
 }
 
-// Read returns the connections and their coverage. k may be nil if f.File is set.
+// Read returns the connections, including those that they imply, and their coverage. k may be nil if f.File is set.
 func (f FlowSource) Read(ctx context.Context, k *Client) (t Traffic, err error) {
 	since := f.Start()
 	if f.File != "" {
@@ -45,6 +45,7 @@ func (f FlowSource) Read(ctx context.Context, k *Client) (t Traffic, err error) 
 		t, err = f.readCluster(ctx, k, since)
 	}
 	inferDomains(t.Records)
+	t.Records = withImpliedRecords(t.Records)
 	return t, err
 }
 

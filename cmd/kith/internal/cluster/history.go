@@ -239,15 +239,23 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 	if e.Answered || e.Unanswered {
 		r.Ending = &flow.Ending{Answered: e.Answered}
 	}
+	r.Service, r.ViaNodePort = e.NodePort, e.NodePort.IsValid()
 	if len(e.Services) > 0 {
 		r.ServiceName = e.Services[0]
 	}
 	client, server := e.Endpoints()
-	r.Source, r.Destination = c.party(client, e.PeerCIDRs, flow.Egress), c.party(server, e.PeerCIDRs, flow.Ingress)
+	cidrs := e.PeerCIDRs
+	if ip := e.NodePort.Addr(); len(cidrs) == 0 && ip.IsValid() { // the pods need IPs in the node port's family
+		cidrs = []netip.Prefix{netip.PrefixFrom(ip, ip.BitLen())}
+	}
+	r.Source, r.Destination = c.party(client, cidrs, flow.Egress), c.party(server, cidrs, flow.Ingress)
 	r.Destination.Port, r.Destination.Summary.PortNames = e.Port, e.PortNames
 	r.Destination.DomainExpired = e.DomainExpired && r.Destination.Domain != ""
+	if r.Destination.Domain != "" {
+		r.Destination.OtherDomains = strings.Join(e.OtherDomains, " ")
+	}
 	if client.Key() == server.Key() {
-		r.Destination.Pod += " (another)"
+		r.Destination.Pod += anotherReplica
 	}
 	return r
 }

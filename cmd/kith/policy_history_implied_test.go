@@ -1,0 +1,41 @@
+package main
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/internal/history"
+)
+
+func TestEveryNameOfASharedIPGetsARule(t *testing.T) {
+	h := shopHistory()
+	h.Entries = h.Entries[2:3]
+	h.Entries[0].OtherDomains = []string{"auth.example.com"}
+	user := " --kubeconfig " + startTenantCluster(t, &h)
+	suggested := checkOutput(t, "policy suggest shop"+user, exitReady, "- auth.example.com", "- pay.example.com")
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitReady, "!Rules that no")
+}
+
+func TestClientOfItsOwnNodesPortGetsRulesForAfterAMove(t *testing.T) {
+	h := shopHistory()
+	e := h.Entries[0]
+	e.Peer, e.Port, e.NodePort = h.Entries[6].Subject, 8080, netip.MustParseAddrPort("192.0.2.11:30909")
+	h.Entries = []history.Entry{e}
+	user := " --kubeconfig " + startTenantCluster(t, &h)
+	checkOutput(t, "policy suggest shop"+user, exitDifferent, "shop/web uses servers on nodes at 30909/TCP", "shop/backup has clients on nodes at 8080/TCP")
+	betweenPods := "{podSelector: {}, ingress: [{from: [{podSelector: {}}]}], egress: [{to: [{podSelector: {}}]}]}"
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", betweenPods)+user, exitDifferent, "30909/TCP")
+	suggested := checkOutput(t, "policy suggest shop --node-cidr 192.0.2.0/24"+user, exitReady)
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitReady)
+}
+
+func TestPodThatCallsItsOwnServiceGetsRulesForMoreReplicas(t *testing.T) {
+	const web = `{"address":"10.42.1.5","port":8080,"namespace":"shop","pod":"web-5d9f-x7","workload":"Deployment/web","labels":{"app":"web","pod-template-hash":"5d9f"}}`
+	record := `{"time":"` + time.Now().Format(time.RFC3339) + `","node":"n1","end":"egress","verdict":"allowed","protocol":"TCP","count":9,` +
+		`"service":"10.96.0.7:80","source":` + web + `,"destination":` + web + "}\n"
+	from := " --allow-gaps --flows " + writeShopPolicies(t, record) + " --kubeconfig " + startTenantCluster(t, nil)
+	suggested := checkOutput(t, "policy suggest shop"+from, exitReady, "ingress:\n  - from:\n    - podSelector:", "egress:\n  - to:\n    - podSelector:", "Policies: 1,")
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", defaultDenySpec)+from, exitDifferent, "shop/web → shop/web 8080/TCP")
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+from, exitReady)
+}
