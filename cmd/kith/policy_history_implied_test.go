@@ -13,6 +13,7 @@ func TestEveryNameOfASharedIPGetsARule(t *testing.T) {
 	h.Entries = h.Entries[2:3]
 	h.Entries[0].OtherDomains = []string{"auth.example.com"}
 	user := " --kubeconfig " + startTenantCluster(t, &h)
+	checkOutput(t, "flows top -n shop --verdict allowed"+user, exitReady, "auth.example.com:443", "pay.example.com:443")
 	suggested := checkOutput(t, "policy suggest shop"+user, exitReady, "- auth.example.com", "- pay.example.com")
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitReady, "!Rules that no")
 }
@@ -38,4 +39,23 @@ func TestPodThatCallsItsOwnServiceGetsRulesForMoreReplicas(t *testing.T) {
 	suggested := checkOutput(t, "policy suggest shop"+from, exitReady, "ingress:\n  - from:\n    - podSelector:", "egress:\n  - to:\n    - podSelector:", "Policies: 1,")
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", defaultDenySpec)+from, exitDifferent, "shop/web → shop/web 8080/TCP")
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+from, exitReady)
+}
+
+func TestExternalClientOfAServiceGetsARuleForTheNodesToo(t *testing.T) {
+	h := shopHistory()
+	h.Entries = h.Entries[5:6]
+	h.Entries[0].ViaNode = netip.MustParseAddr("192.0.2.11")
+	user := " --kubeconfig " + startTenantCluster(t, &h)
+	checkOutput(t, "policy suggest shop"+user, exitDifferent, "shop/web has clients on nodes at 8080/TCP")
+	clientsOnly := "{podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 198.51.100.0/24}}]}]}"
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", clientsOnly)+user, exitDifferent, "node 192.0.2.11 → shop/web 8080/TCP")
+}
+
+func TestWorkloadThatIsOlderThanItsHistoryIsAGapForEgress(t *testing.T) {
+	h := shopHistory()
+	user := " --kubeconfig " + startTenantClusterWithPodFrom(t, &h, h.Since.Add(-time.Hour))
+	const gap = "no pod of Deployment/web has started since recording began"
+	suggested := checkOutput(t, "policy suggest shop"+user, exitDifferent, gap)
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitUsage, "incomplete: shop: "+gap)
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", "{podSelector: {}, ingress: [{}]}")+user, exitReady, "Minor gap: shop: "+gap)
 }

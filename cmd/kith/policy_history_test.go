@@ -57,13 +57,18 @@ func shopHistory() history.History {
 // traffic history if h is nil.
 func startTenantCluster(t *testing.T, h *history.History) string {
 	t.Helper()
+	return startTenantClusterWithPodFrom(t, h, time.Now())
+}
+
+func startTenantClusterWithPodFrom(t *testing.T, h *history.History, created time.Time) string {
+	t.Helper()
 	const group = "policy.networking.k8s.io"
 	responses := map[string]any{
 		"/apis/" + group:              json.RawMessage(`{"kind": "APIGroup", "apiVersion": "v1", "versions": [{"groupVersion": "` + group + `/v1beta1", "version": "v1beta1"}]}`),
 		"/apis/" + group + "/v1beta1": json.RawMessage(`{"kind": "APIResourceList", "apiVersion": "v1", "resources": [{"name": "clusternetworkpolicies"}]}`),
 		"/api/v1/namespaces/shop":     json.RawMessage(`{"kind": "Namespace", "apiVersion": "v1", "metadata": {"name": "shop"}}`),
 		"/api/v1/namespaces/shop/pods": json.RawMessage(`{"kind": "PodList", "apiVersion": "v1", "items": [{
-			"metadata": {"namespace": "shop", "name": "web-5d9f-x7", "creationTimestamp": "` + time.Now().Format(time.RFC3339) + `",
+			"metadata": {"namespace": "shop", "name": "web-5d9f-x7", "creationTimestamp": "` + created.Format(time.RFC3339) + `",
 				"labels": {"app": "web", "version": "v2", "pod-template-hash": "5d9f"}},
 			"spec": {"nodeName": "n1", "containers": [{"name": "web", "ports": [{"name": "metrics", "containerPort": 9090}]}]},
 			"status": {"podIP": "10.42.1.5", "hostIP": "192.0.2.11"}}]}`),

@@ -151,7 +151,7 @@ func (e Entry) Valid() bool {
 	return e.Subject.Kind == KindWorkload && e.Subject.valid() && e.Peer.valid() &&
 		(e.Direction == Egress || e.Direction == Ingress) && isVerdict(e.Verdict) && (e.Audit == "" || isVerdict(e.Audit)) &&
 		e.Protocol != "" && isPlain(e.Protocol) && isPlain(e.PortNames...) && isPlain(e.Services...) &&
-		isPlain(e.OtherDomains...) && e.NodePort.Addr().Zone() == "" &&
+		isPlain(e.OtherDomains...) && e.NodePort.Addr().Zone()+e.ViaNode.Zone() == "" &&
 		len(e.PeerCIDRs) <= MaxPeerCIDRs && !slices.ContainsFunc(e.PeerCIDRs, func(p netip.Prefix) bool { return !p.IsValid() || p != p.Masked() }) &&
 		!e.FirstSeen.IsZero() && !e.LastSeen.Before(e.FirstSeen)
 }

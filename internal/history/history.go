@@ -167,6 +167,8 @@ type Entry struct {
 	OtherDomains []string `json:"otherDomains,omitempty"`
 	// NodePort is a node port of the client's own node through which the peer was reached.
 	NodePort netip.AddrPort `json:"nodePort,omitzero"`
+	// ViaNode is the IP of a node that masquerades the external clients on their way through a Service.
+	ViaNode netip.Addr `json:"viaNode,omitzero"`
 
 	// Answered reports that a connection got a reply, and Unanswered that one got none. If neither is set, it is
 	// unknown.

@@ -110,7 +110,7 @@ func (b *budget) take(e Entry) bool {
 	if e.DeniedByPeer {
 		size += deniedByPeerOverhead
 	}
-	for _, list := range []any{e.PeerCIDRs, e.PortNames, e.Services, e.OtherDomains, e.NodePort} {
+	for _, list := range []any{e.PeerCIDRs, e.PortNames, e.Services, e.OtherDomains, e.NodePort, e.ViaNode} {
 		if n := jsonSize(list); n > len("null") {
 			size += n + len(`"otherDomains":,`)
 		}

@@ -50,6 +50,9 @@ func (e Entry) Merge(other Entry) Entry {
 	if other.NodePort.Compare(e.NodePort) > 0 {
 		e.NodePort = other.NodePort
 	}
+	if other.ViaNode.Compare(e.ViaNode) > 0 {
+		e.ViaNode = other.ViaNode
+	}
 	e.Answered, e.Unanswered = e.Answered || other.Answered, e.Unanswered || other.Unanswered
 	e.Repeated, e.LongLived = e.Repeated || other.Repeated, e.LongLived || other.LongLived
 	e.FirstSeen, e.LastSeen = wholeSeconds(earlier(e.FirstSeen, other.FirstSeen)), wholeSeconds(later(e.LastSeen, other.LastSeen))

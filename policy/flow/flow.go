@@ -71,6 +71,9 @@ type Record struct {
 	ServiceName string `json:"serviceName,omitempty"`
 	// ViaNodePort is true if Service is a node port on an IP of the client pod's own node.
 	ViaNodePort bool `json:"viaNodePort,omitempty"`
+	// ViaNode is the IP of the recording node, if that node masquerades the external client of a Service. A server on
+	// another node would see that node as the client.
+	ViaNode netip.Addr `json:"viaNode,omitzero"`
 	// EgressGateway is set for an allowed connection that an EgressGateway selects.
 	EgressGateway *Gateway `json:"egressGateway,omitempty"`
 	// Firewall is set in the records of the node firewall. Their Destination is the address that the client dialed.
@@ -211,6 +214,8 @@ type Sight struct {
 	FromHeaders bool
 	// MidStream is true for a TCP packet that did not open its connection.
 	MidStream bool
+	// Masqueraded is true if the connection is known to get another source IP.
+	Masqueraded bool
 	// Prefix is the NFLOG prefix of a packet that the node firewall logged.
 	Prefix string
 }
@@ -222,6 +227,8 @@ type Event struct {
 	Ending *Ending
 	// MidStream is true if conntrack has picked up a TCP connection whose start it did not see, or has forgotten.
 	MidStream bool
+	// Masqueraded is true if the node changes the connection's source IP.
+	Masqueraded bool
 }
 
 // Sort sorts records by time, then by node.

@@ -25,6 +25,9 @@ func (r Record) String() string {
 	if r.Count > 1 {
 		fmt.Fprintf(&b, " ×%d", r.Count)
 	}
+	if r.Destination.Domain != "" && r.Summary == nil {
+		b.WriteString(", resolved from " + r.Destination.Domain)
+	}
 	if r.ServiceName != "" {
 		b.WriteString(", via Service " + r.ServiceName)
 	}
@@ -53,7 +56,9 @@ func (r Record) Wide() string {
 	if r.Lost > 0 {
 		return r.String()
 	}
-	parts := []string{r.String(), r.Source.wideString() + " → " + r.Destination.wideString()}
+	short := r
+	short.Destination.Domain = "" // wideString names it
+	parts := []string{short.String(), r.Source.wideString() + " → " + r.Destination.wideString()}
 	if r.Service.IsValid() {
 		parts = append(parts, "via "+r.Service.String())
 	}

@@ -25,10 +25,10 @@ func (cs *clusterSnapshot) openUp(subjects []*workload, directions []policy.Dire
 	}
 }
 
-// currentDenial returns the reason why a workload's connection in t is denied now and will stay denied, or "". The
+// currentDenial returns the reason why the connection of a workload or node in t is denied now and will stay denied, or "". The
 // connection may have been allowed when it was recorded.
 func (cs *clusterSnapshot) currentDenial(t *trafficGroup) string {
-	if t.scan || t.unattributedReason != "" || t.from.workload == nil || protocolOf(t.protocol) == 0 {
+	if t.scan || t.unattributedReason != "" || t.from.isExternal() || protocolOf(t.protocol) == 0 {
 		return ""
 	}
 	return cmp.Or(cs.denialOf(t.deniedSamples), cs.denialOf(t.samples))

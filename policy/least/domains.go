@@ -70,6 +70,9 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 				reason = "it connects after its DNS answer for " + t.recordedDomain + " has expired; make it resolve the name again, or the rule fails when the IP changes"
 			}
 			r.addNote("%s is allowed to reach %s by IP instead of by name: %s", t.from.workload, t.to.displayName(), reason)
+		case r.uninspectedServerOf(t.from.workload) != "":
+			r.addUndecided("%s uses the name server %s, and no domain name was recorded, so its rules list IPs that may change; "+
+				"have the server added to policy.nameServers, or pass --addresses", t.from.workload, r.uninspectedServerOf(t.from.workload))
 		case !slices.Contains(unnamed, t.from.displayName()):
 			unnamed = append(unnamed, t.from.displayName())
 		}
@@ -78,6 +81,20 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 		r.addNote("rules for %s have external IPs for which no domain name was recorded; the pods may have resolved one while no agent recorded names",
 			joinNames(unnamed))
 	}
+}
+
+// uninspectedServerOf returns an external DNS server of a workload for which no domain name was recorded, or "".
+func (r *Result) uninspectedServerOf(w *workload) (server string) {
+	for _, t := range r.allowedTraffic {
+		switch {
+		case t.from.workload != w:
+		case t.recordedDomain != "":
+			return ""
+		case t.isDNS() && t.to.isExternal() && !t.to.address.IsLinkLocalUnicast():
+			server = t.to.displayName()
+		}
+	}
+	return server
 }
 
 // domainPorts returns the keys, without a destination, of the traffic that goes to a domain name.

@@ -196,3 +196,23 @@ func TestConnectionToThePodsOwnNodeGetsARule(t *testing.T) {
 	s.startPod("moved", "app=operator")
 	s.checkVerdicts(t, r, "moved>node-1:6443", "!moved>node-1:22")
 }
+
+func TestRulesCoverBothReleasesOfABlueGreenDeployment(t *testing.T) {
+	s := newScenario(t, "shop Deployment/web 1 app=web\nshop Deployment/blue 1 app=api color=blue\nshop Deployment/green 1 app=api color=green\nshop/web > shop/blue:80 9")
+	s.checkVerdicts(t, s.suggestWith(t, Question{}), "shop/web>shop/green:80", "!shop/green>shop/web:80")
+}
+
+func TestIPsFromAnUninspectedNameServerAreUndecided(t *testing.T) {
+	s := newScenario(t, "shop Deployment/web 1 app=web\nshop/web > 198.51.100.53:53 9\nshop/web > 203.0.113.7:443 9")
+	checkUndecided(t, s.suggestWith(t, Question{}), "uses the name server 198.51.100.53")
+	checkUndecided(t, s.suggestWith(t, Question{ByAddress: true}))
+}
+
+func TestStatefulSetWithOneReplicaGetsANote(t *testing.T) {
+	for replicas, want := range map[string]bool{"1": true, "2": false} {
+		s := newScenario(t, "shop Deployment/web 1 app=web\nshop StatefulSet/db "+replicas+" app=db\nshop/web > shop/db:80 9")
+		if notes := s.suggestWith(t, Question{}).Notes; strings.Contains(fmt.Sprint(notes), "has one replica") != want {
+			t.Errorf("%s replicas: got the notes %q", replicas, notes)
+		}
+	}
+}

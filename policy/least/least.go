@@ -273,6 +273,9 @@ func (r *Result) networkPolicyFor(s *workload, directions []policy.Direction) (P
 		r.addNote("%s has no label that a policy could select: add one, such as app", s)
 		return p, false
 	}
+	if strings.HasPrefix(s.controllerNames[0], "StatefulSet/") && r.snapshot.runningPods(s) == 1 {
+		r.addNote("%s has one replica, so the connections of further replicas, such as for replication, were not recorded", s)
+	}
 	if !s.isRunning {
 		p.For += ", which has no running pod"
 	}

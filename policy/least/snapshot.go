@@ -83,6 +83,16 @@ func newClusterSnapshot(q Question) *clusterSnapshot {
 	return w
 }
 
+// runningPods counts the pods of a workload that exist now.
+func (cs *clusterSnapshot) runningPods(w *workload) (n int) {
+	for _, p := range cs.Pods {
+		if cs.workloadByPod[p.Key()] == w {
+			n++
+		}
+	}
+	return n
+}
+
 func comparePods(a, b identity.PodKey) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }

@@ -245,7 +245,7 @@ func commonStableLabels(pods []identity.Pod) map[string]string {
 	for _, p := range pods {
 		if shared == nil {
 			shared = identity.WorkloadLabels(p.Labels)
-			maps.DeleteFunc(shared, func(k, _ string) bool { return isVolatileLabel(k) })
+			maps.DeleteFunc(shared, func(k, v string) bool { return isVolatileLabel(k) || namesRelease(k, v) })
 		}
 		maps.DeleteFunc(shared, func(k, v string) bool { return p.Labels[k] != v })
 	}
@@ -261,6 +261,11 @@ func isVolatileLabel(key string) bool {
 	return strings.HasPrefix(key, "topology.kubernetes.io/") || slices.ContainsFunc(
 		[]string{"hash", "revision", "version", "generation", "managed-by", "heritage", "chart", "track"},
 		func(word string) bool { return strings.Contains(name, word) })
+}
+
+// namesRelease reports whether a label tells the releases of a blue-green or canary deployment apart.
+func namesRelease(key, value string) bool {
+	return slices.Contains([]string{"blue", "green", "canary", "stable"}, value) && !slices.Contains(applicationLabels(), key)
 }
 
 // conventionalLabels returns the label keys that commonly identify a workload, in order of preference.

@@ -78,6 +78,9 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		Hairpin: d.ViaService(),
 	}
 	r.ViaNodePort = d.End == flow.Egress && isNodePort(d.Service, b.node, part.Nodes)
+	if d.End == flow.Ingress && d.Masqueraded && d.Service.IsValid() && r.Source.Who == nil {
+		r.ViaNode = nodeIP(part.Nodes, b.node, d.Source.Addr())
+	}
 	r.Destination.APIServer = part.IsToAPIServer(f)
 	r.Source.APIServer = d.End == flow.Ingress && (r.Source.Who == nil || r.Source.Pod == "") && slices.Contains(part.APIServerSources(), f.Source)
 	part = withResolvedDomain(part, f, r)
@@ -102,6 +105,18 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		}
 	}
 	return r
+}
+
+// nodeIP returns the first IP of a node in the family of another IP, or the zero value.
+func nodeIP(nodes []policy.Node, name string, other netip.Addr) netip.Addr {
+	for _, n := range nodes {
+		for _, a := range n.Addresses {
+			if n.Name == name && a.Is4() == other.Is4() {
+				return a
+			}
+		}
+	}
+	return netip.Addr{}
 }
 
 // isNodePort reports whether an original destination is an IP of a node, with a port in the default range of node ports.

@@ -22,9 +22,12 @@ type LocalPod struct {
 const (
 	// A list of pods is used for maxPodListAge. An unknown IP replaces it after minPodListAge.
 	minPodListAge, maxPodListAge = 20 * time.Millisecond, time.Second
-	// A port may get probeFactor times the connections that its probes explain, because the kubelet follows redirects.
-	// probeBurst covers the probes of a container's restart, which the pod's status shows late.
-	probeFactor, probeBurst = 3, 15
+	// A port may get probeFactor times the connections that its probes explain. probeBurst covers the probes of a
+	// container's restart, which the pod's status shows late.
+	probeFactor, probeBurst = 1.02, 8
+	// The kubelet opens a connection for each redirect. maxRedirects connections within redirectWindow after a probe
+	// therefore belong to it.
+	maxRedirects, redirectWindow = 2, time.Second
 	// minProbeRate lets the allowance recover for a port that only has a startup probe or a hook.
 	minProbeRate = 1.0 / 60
 )
@@ -35,14 +38,30 @@ type localPods struct {
 	list       func() map[netip.Addr]LocalPod // may be nil
 	byIP       map[netip.Addr]LocalPod
 	listedAt   time.Time
-	allowances map[netip.AddrPort]*rate.Limiter // the connections that still count as probes
+	allowances map[netip.AddrPort]*probeAllowance
+}
+
+// probeAllowance tracks how many connections to one port still count as probes.
+type probeAllowance struct {
+	limiter   *rate.Limiter
+	lastProbe time.Time
+	redirects int // since lastProbe
+}
+
+func (a *probeAllowance) take(at time.Time) bool {
+	if at.Sub(a.lastProbe) < redirectWindow && a.redirects < maxRedirects {
+		a.redirects++
+		return true
+	}
+	a.lastProbe, a.redirects = at, 0
+	return a.limiter.AllowN(at, 1)
 }
 
 func (l *localPods) at(ip netip.Addr, now time.Time) LocalPod {
 	_, known := l.byIP[ip]
 	if age := now.Sub(l.listedAt).Abs(); l.list != nil && (age > maxPodListAge || !known && age > minPodListAge) {
 		l.byIP, l.listedAt = l.list(), now
-		maps.DeleteFunc(l.allowances, func(port netip.AddrPort, _ *rate.Limiter) bool { return !l.byIP[port.Addr()].Ready })
+		maps.DeleteFunc(l.allowances, func(port netip.AddrPort, _ *probeAllowance) bool { return !l.byIP[port.Addr()].Ready })
 	}
 	return l.byIP[ip]
 }
@@ -66,12 +85,13 @@ func (l *localPods) takeForProbe(e flow.Event) bool {
 		return true // the kubelet probes more often then, and no proxy sends requests
 	}
 	if l.allowances == nil {
-		l.allowances = map[netip.AddrPort]*rate.Limiter{}
+		l.allowances = map[netip.AddrPort]*probeAllowance{}
 	}
 	if l.allowances[e.Destination] == nil {
-		l.allowances[e.Destination] = rate.NewLimiter(rate.Limit(max(probeFactor*pod.ProbeRates[e.Destination.Port()], minProbeRate)), probeBurst)
+		perSecond := max(probeFactor*pod.ProbeRates[e.Destination.Port()], minProbeRate)
+		l.allowances[e.Destination] = &probeAllowance{limiter: rate.NewLimiter(rate.Limit(perSecond), probeBurst)}
 	}
-	return l.allowances[e.Destination].AllowN(e.At, 1)
+	return l.allowances[e.Destination].take(e.At)
 }
 
 // mayBeProbedBy reports whether a connection from the pod's node may be the kubelet's. The kubelet uses no Service.

@@ -16,13 +16,13 @@ func TestNodesClientsAreRecordedButProbesAreNot(t *testing.T) {
 		interval   time.Duration
 		want       bool
 	}{
-		"probes":                    {"10.244.2.7:8080", false, 100, 10 * time.Second, false},
-		"probes with a redirect":    {"10.244.2.7:8080", false, 100, 5 * time.Second, false},
-		"probes of a starting pod":  {"10.244.2.8:8080", false, 100, time.Second, false},
-		"a pod whose spec is gone":  {"10.244.2.9:5432", false, 1, 0, false},
-		"another port":              {"10.244.2.7:5432", false, 1, 0, true},
-		"the probed port's Service": {"10.244.2.7:8080", true, 1, 0, true},
-		"more than probes explain":  {"10.244.2.7:8080", false, 30, time.Second, true},
+		"probes":                         {"10.244.2.7:8080", false, 100, 10 * time.Second, false},
+		"a client as rare as the probes": {"10.244.2.7:8080", false, 30, 5 * time.Second, true},
+		"probes of a starting pod":       {"10.244.2.8:8080", false, 100, time.Second, false},
+		"a pod whose spec is gone":       {"10.244.2.9:5432", false, 1, 0, false},
+		"another port":                   {"10.244.2.7:5432", false, 1, 0, true},
+		"the probed port's Service":      {"10.244.2.7:8080", true, 1, 0, true},
+		"more than probes explain":       {"10.244.2.7:8080", false, 30, time.Second, true},
 	} {
 		o, sink := newNodeObserver()
 		for i := range c.count {
@@ -48,6 +48,33 @@ func TestOnlyNodePortOfTheOwnNodeIsMarked(t *testing.T) {
 		o.processBatch(t.Context())
 		if got := sink.observed[0].ViaNodePort; got != want {
 			t.Errorf("%s: got %t, want %t", service, got, want)
+		}
+	}
+}
+
+func TestRedirectsOfAProbeAreNotAClient(t *testing.T) {
+	o, sink := newNodeObserver()
+	for i := range 300 {
+		at := time.Now().Add(time.Duration(i/3)*10*time.Second + time.Duration(i%3)*200*time.Millisecond)
+		o.enqueueConntrackEvents([]flow.Event{newConnection("172.18.0.2:40000", "10.244.2.7:8080", at)}, 0)
+	}
+	if o.processBatch(t.Context()); len(sink.observed) > 0 {
+		t.Errorf("got %+v, want nothing", sink.observed)
+	}
+}
+
+func TestExternalClientOfAServiceIsReportedByTheNodeThatItConnectsTo(t *testing.T) {
+	for server, isLocal := range map[string]bool{"10.244.2.7:5432": true, "10.244.1.5:8080": false} {
+		o, sink := newNodeObserver()
+		e := newConnection("198.51.100.1:40000", server, time.Now())
+		e.Service, e.Masqueraded = netip.MustParseAddrPort("172.18.0.2:30080"), true
+		o.enqueueConntrackEvents([]flow.Event{e}, 0)
+		o.processBatch(t.Context())
+		if len(sink.observed) != 1 || sink.observed[0].ViaNode != e.Service.Addr() || sink.observed[0].Source.Address != e.Source.Addr() {
+			t.Errorf("%s: got %+v, want the client and this node", server, sink.observed)
+		}
+		if got := readRecordsAsText(t, o, flow.Query{}); (got != "") != isLocal {
+			t.Errorf("%s: got the records %q, want one only for a local pod", server, got)
 		}
 	}
 }

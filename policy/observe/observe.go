@@ -115,6 +115,7 @@ type Observer struct {
 	remoteDenied        *backlog   // denials that other nodes reported; nil if Options.Memory is too small to store them
 	firewall            []*backlog // in the order of flow.FirewallTargets
 	pendingNotices      []denialNotice
+	forwarded           map[flow.Sight]flow.Sight // by dedupKey; see noteIfForwarded
 	recentServices      recentServices
 	localPods           localPods
 	errorByStream       map[string]string // last error, by event stream name
@@ -300,6 +301,7 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 		if o.isLookup(e.Connection) {
 			continue
 		}
+		o.noteIfForwarded(e)
 		for _, end := range []struct {
 			flow.End
 			netip.AddrPort
@@ -310,7 +312,7 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 				o.allowed.addConnectionEnd(end.End, e)
 			case slices.Contains(o.nodeIPs, e.Source.Addr()) && o.localPods.takeForProbe(e):
 			default:
-				o.allowed.add(flow.Sight{At: e.At, End: end.End, Connection: e.Connection, MidStream: e.MidStream})
+				o.allowed.add(flow.Sight{At: e.At, End: end.End, Connection: e.Connection, MidStream: e.MidStream, Masqueraded: e.Masqueraded})
 				if end.End == flow.Egress {
 					o.recentServices.add(e.Connection)
 				}
@@ -321,7 +323,7 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 		o.allowed.lostByCause[loss{cause: causeSampling}] += missed
 		o.samplingGaps += missed
 	}
-	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lostByCause) > 0 {
+	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lostByCause)+len(o.forwarded) > 0 {
 		o.eventsQueued.Notify()
 	}
 }
@@ -381,7 +383,7 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 			}
 		}
 	}
-	if o.recordRemoteDenials(ctx) != nil {
+	if o.recordRemoteDenials(ctx) != nil || o.reportForwarded(ctx) != nil {
 		return false
 	}
 	now := time.Now()

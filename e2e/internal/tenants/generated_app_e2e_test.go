@@ -49,6 +49,9 @@ func generateApp(seed int) *generatedApp {
 		client := []*generatedWorkload{&api, &worker}[r.IntN(2)]
 		client.roles = append(client.roles, role)
 	}
+	if r.IntN(2) == 0 {
+		api.roles = append(api.roles, "call=api:80")
+	}
 	ingress := generatedWorkload{kind: "Deployment", name: "ingress", node: r.IntN(2), hostNetwork: true, roles: []string{pick("call", "pool") + "=api:80"}}
 	a.workloads = []generatedWorkload{db, api, worker, ingress}
 	return a

@@ -127,7 +127,7 @@ func overflowCause(e history.Entry) history.Cause { return history.OverflowGap(e
 func sameDetails(a, b history.Entry) bool {
 	return a.Answered == b.Answered && a.Unanswered == b.Unanswered && a.Repeated == b.Repeated && a.LongLived == b.LongLived &&
 		slices.Equal(a.PeerCIDRs, b.PeerCIDRs) && slices.Equal(a.PortNames, b.PortNames) && slices.Equal(a.Services, b.Services) &&
-		slices.Equal(a.OtherDomains, b.OtherDomains) && a.NodePort == b.NodePort
+		slices.Equal(a.OtherDomains, b.OtherDomains) && a.NodePort == b.NodePort && a.ViaNode == b.ViaNode
 }
 
 // noteLabels records the current labels of a namespace that the entries of n refer to.
@@ -184,7 +184,7 @@ func (r *Recorder) Expire() {
 	local := r.placements.on(r.Node, time.Time{})
 	for name, n := range r.namespaces {
 		isSynced := n.pendingSince.IsZero() && n.syncingSince.IsZero()
-		if !r.placements.active[name] && now.Sub(n.since) > time.Minute || isSynced && !slices.Contains(local, name) {
+		if !r.placements.active[name] && now.Sub(n.since) > time.Minute || isSynced && !slices.Contains(local, name) && !n.forwardsClients(now) {
 			r.dropNamespace(name)
 			continue
 		}
@@ -202,6 +202,17 @@ func (r *Recorder) Expire() {
 		r.entryCount -= before - len(n.entries)
 		n.reindex(name)
 	}
+}
+
+// forwardsClients reports whether this node has recently passed external clients to the namespace's pods. Dropping
+// the namespace's state would then cost a read of its object for each further client.
+func (n *namespaceState) forwardsClients(now time.Time) bool {
+	for _, e := range n.entries {
+		if e.ViaNode.IsValid() && now.Sub(e.LastSeen) < history.LongLivedAfter {
+			return true
+		}
+	}
+	return false
 }
 
 // reindex rebuilds what is derived from the entries of the namespace with the given name.

@@ -252,7 +252,7 @@ func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 	e := history.Entry{
 		Subject: endpointOf(subject, o.Cluster), Peer: endpointOf(peer, o.Cluster), Direction: history.Direction(o.End), Protocol: o.Protocol,
 		Port: o.Destination.Port, Verdict: history.Verdict(o.Verdict), Answered: o.Answered, Repeated: o.Count > 1, FirstSeen: o.Time, LastSeen: o.Time,
-		PortNames: portNames(o), DomainExpired: peer.DomainExpired, OtherDomains: strings.Fields(peer.OtherDomains),
+		PortNames: portNames(o), DomainExpired: peer.DomainExpired, OtherDomains: strings.Fields(peer.OtherDomains), ViaNode: o.ViaNode,
 	}
 	if o.ViaNodePort {
 		e.NodePort = o.Service

@@ -238,6 +238,7 @@ func parseEvent(typ uint16, data []byte) (flow.Event, bool) {
 	}
 	entry := nfnetlink.ParseEntry(data[nfnetlink.HeaderLen:])
 	e := flow.Event{Connection: connectionFromEntry(entry), MidStream: !isDestroy && entry.TCPState == tcpEstablished}
+	e.Masqueraded = entry.Reply.Destination.Addr() != entry.Original.Source.Addr()
 	if isDestroy {
 		e.Ending = &flow.Ending{Answered: entry.SeenReply, Packets: entry.Packets, Bytes: entry.Bytes}
 	}

@@ -49,6 +49,8 @@ type Gap struct {
 	Minor bool `json:"minor,omitempty"`
 	// OnlyDenials reports that no allowed connection is missing.
 	OnlyDenials bool `json:"onlyDenials,omitempty"`
+	// OnlyStartup reports that only the connections of starting pods may be missing.
+	OnlyStartup bool `json:"onlyStartup,omitempty"`
 	// Unresponsive reports that the node's agent could not be queried. Reason is then the error.
 	Unresponsive bool `json:"unresponsive,omitempty"`
 

@@ -115,13 +115,20 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 			reason := fmt.Sprintf("%s started after the last check of the history, and no connection is stored yet; the next check is due by %s", names, formatTime(h.NextCheck))
 			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, onlyInHistory: true})
 		}
+		if names := q.workloadsStartedBefore(namespace, covered.Since); names != "" {
+			reason := "no pod of " + names + " has started since recording began, so connections made only at startup are missing; restart those workloads once"
+			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, OnlyStartup: true, Minor: len(q.Namespaces) == 0})
+		}
 		for name, n := range h.Namespaces {
 			t.NamespaceLabels[name] = n.Labels
 		}
 		for _, e := range h.Entries {
 			_, hasPeerHistory := histories[e.Peer.Namespace]
 			if e.Subject.Namespace == namespace && !(e.DeniedByPeer && hasPeerHistory) && !e.LastSeen.Add(history.RefreshInterval).Before(q.Since) {
-				t.Records = append(t.Records, converter.record(e, covered.Until))
+				r := converter.record(e, covered.Until)
+				others := toOtherDomains(r)
+				r.Destination.OtherDomains = ""
+				t.Records = append(append(t.Records, r), withDistinctTimes(others)...)
 			}
 		}
 	}
@@ -150,6 +157,21 @@ func (q HistoryQuery) newWorkloads(namespace string, h history.History) string {
 	}
 	maps.DeleteFunc(isNew, func(_ string, isNew bool) bool { return !isNew })
 	return output.Abbreviate(slices.Sorted(maps.Keys(isNew)))
+}
+
+// workloadsStartedBefore lists the workloads of q.Pods in a namespace whose pods are all older than its history.
+func (q HistoryQuery) workloadsStartedBefore(namespace string, since time.Time) string {
+	const maxSchedulingDelay = time.Minute // a history starts when its first pod gets a node
+	isOld := map[string]bool{}
+	for _, p := range q.Pods {
+		if p.Namespace == namespace && p.Node != "" && !p.Created.IsZero() {
+			name := history.WorkloadName(p.Name, flow.Workload(p.Name, p.Labels))
+			wasOld, isKnown := isOld[name]
+			isOld[name] = (wasOld || !isKnown) && since.Sub(p.Created) > maxSchedulingDelay
+		}
+	}
+	maps.DeleteFunc(isOld, func(_ string, isOld bool) bool { return !isOld })
+	return output.Abbreviate(slices.Sorted(maps.Keys(isOld)))
 }
 
 // expectedNamespaces returns the selected namespaces that have pods.
@@ -239,7 +261,7 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 	if e.Answered || e.Unanswered {
 		r.Ending = &flow.Ending{Answered: e.Answered}
 	}
-	r.Service, r.ViaNodePort = e.NodePort, e.NodePort.IsValid()
+	r.Service, r.ViaNodePort, r.ViaNode = e.NodePort, e.NodePort.IsValid(), e.ViaNode
 	if len(e.Services) > 0 {
 		r.ServiceName = e.Services[0]
 	}

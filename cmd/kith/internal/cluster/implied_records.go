@@ -19,22 +19,39 @@ func withImpliedRecords(records []flow.Record) []flow.Record {
 		if r.Source.Address == r.Destination.Address && r.Service.IsValid() && r.Source.Who != nil {
 			implied = append(implied, toAnotherReplica(r))
 		}
-		if r.ViaNodePort && r.Verdict == flow.Allowed {
+		if r.ViaNodePort && r.Verdict == flow.Allowed && r.Destination.Who != nil && r.Destination.Pod != "" {
 			implied = append(implied, viaAnotherNode(r)...)
 		}
-		for name := range strings.FieldsSeq(r.Destination.OtherDomains) {
-			// A rule for the recorded name allows the connection too, as long as the names share the IP.
-			other := r
-			other.Destination.Domain, other.Destination.Aliases = name, strings.Join(r.Destination.Domains(), " ")
-			implied = append(implied, other)
+		if r.ViaNode.IsValid() && r.Verdict == flow.Allowed {
+			implied = append(implied, fromNode(r, r.ViaNode))
 		}
-		for i := range implied {
-			implied[i].Time = r.Time.Add(time.Duration(i+1) * time.Millisecond) // flow.Once would drop a record with equal time and IPs
-		}
-		records = append(records, implied...)
+		records = append(records, withDistinctTimes(append(implied, toOtherDomains(r)...))...)
 	}
 	flow.Sort(records)
 	return records
+}
+
+// withDistinctTimes delays each copy of a record slightly, because flow.Once drops records with equal times and IPs.
+func withDistinctTimes(copies []flow.Record) []flow.Record {
+	for i := range copies {
+		copies[i].Time = copies[i].Time.Add(time.Duration(i+1) * time.Millisecond)
+	}
+	return copies
+}
+
+// toOtherDomains returns a copy of r for each further name of its destination. A rule for the recorded name allows
+// those connections too, as long as the names share the IP.
+func toOtherDomains(r flow.Record) (all []flow.Record) {
+	for name := range strings.FieldsSeq(r.Destination.OtherDomains) {
+		other, to := r, &r.Destination
+		other.Destination.Domain, other.Destination.Aliases, other.Destination.OtherDomains = name, strings.Join(to.Domains(), " "), ""
+		if to.Summary != nil {
+			summary := *to.Summary
+			summary.Name, other.Destination.Summary, other.Count = name, &summary, 1
+		}
+		all = append(all, other)
+	}
+	return all
 }
 
 // toAnotherReplica converts a connection that a Service sent back to its client, which no policy can deny.
@@ -51,15 +68,31 @@ func toAnotherReplica(r flow.Record) flow.Record {
 // viaAnotherNode converts a connection to a node port of the client's own node. Only that node translates the address,
 // so after a move the client connects to the node, and the node connects to the server.
 func viaAnotherNode(r flow.Record) []flow.Record {
-	ip := r.Service.Addr()
+	toNode := r
+	toNode.Destination, toNode.Destination.Port = nodeParty(r, r.Service.Addr()), r.Service.Port()
+	toNode.Service, toNode.ViaNodePort = netip.AddrPort{}, false
+	return []flow.Record{toNode, fromNode(r, r.Service.Addr())}
+}
+
+// fromNode returns r as its server sees it if a node with the given IP masquerades the client.
+func fromNode(r flow.Record, ip netip.Addr) flow.Record {
+	r.Source, r.End = nodeParty(r, ip), flow.Ingress
+	r.Service, r.ViaNodePort, r.ViaNode = netip.AddrPort{}, false, netip.Addr{}
+	if r.Summary != nil && r.Destination.Address.Is4() != ip.Is4() { // the entry has clients of both families
+		for _, network := range r.Destination.Summary.CIDRs {
+			if network.Addr().Is4() == ip.Is4() {
+				r.Destination.Address = flow.PlaceholderIP(network, flow.Ingress)
+			}
+		}
+	}
+	return r
+}
+
+// nodeParty returns the endpoint of the node with an IP, in the form that suits r.
+func nodeParty(r flow.Record, ip netip.Addr) flow.Party {
 	node := flow.Party{Address: ip, Who: &flow.Who{Node: ip.String()}}
 	if r.Summary != nil {
 		node.Summary = &flow.PartySummary{Name: "node " + ip.String(), CIDRs: []netip.Prefix{netip.PrefixFrom(ip, ip.BitLen())}}
 	}
-	port := r.Service.Port()
-	r.Service, r.ViaNodePort = netip.AddrPort{}, false
-	toNode, fromNode := r, r
-	toNode.Destination, toNode.Destination.Port = node, port
-	fromNode.Source, fromNode.End = node, flow.Ingress
-	return []flow.Record{toNode, fromNode}
+	return node
 }

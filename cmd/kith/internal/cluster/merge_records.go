@@ -59,7 +59,7 @@ func MergeRecords(stored, recent []flow.Record) []flow.Record {
 		first, isRecent := firstByKind[kindOf(r)]
 		switch {
 		case !isRecent:
-		case r.Summary.First.Before(first.Add(-flow.Window)) || r.Summary.LongLived || r.ViaNodePort || r.Destination.OtherDomains != "":
+		case r.Summary.First.Before(first.Add(-flow.Window)) || r.Summary.LongLived || r.ViaNodePort || r.ViaNode.IsValid():
 			r.Count = 1
 		default:
 			continue

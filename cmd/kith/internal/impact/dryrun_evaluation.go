@@ -51,9 +51,11 @@ func (e evaluation) report() Report {
 	result := diff.Between(e.before, e.after)
 	r.Changes = DiffReport{result: result, lineUsage: result.Uses(affected)}.changes()
 	widensAccess := result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() == "+" })
+	narrowsEgress := result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() != "+" && c.Direction == policy.Egress.String() })
 	for i, g := range r.Coverage.Gaps {
-		// A missing denial matters only if the change could turn it into an allowed connection.
-		if r.Coverage.Gaps[i].Minor = g.Minor || g.OnlyDenials && !widensAccess; !r.Coverage.Gaps[i].Minor {
+		// A missing denial matters only if the change could turn it into an allowed connection, and a pod's startup only
+		// if the change restricts where pods may connect.
+		if r.Coverage.Gaps[i].Minor = g.Minor || g.OnlyDenials && !widensAccess || g.OnlyStartup && !narrowsEgress; !r.Coverage.Gaps[i].Minor {
 			r.Missing = append(r.Missing, g.String())
 		}
 	}
