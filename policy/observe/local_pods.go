@@ -26,8 +26,8 @@ const (
 	// container's restart, which the pod's status shows late.
 	probeFactor, probeBurst = 1.02, 8
 	// The kubelet opens a connection for each redirect. maxRedirects connections within redirectWindow after a probe
-	// therefore belong to it.
-	maxRedirects, redirectWindow = 2, time.Second
+	// therefore belong to it. A longer window would hide a client whose timer runs in step with the probes.
+	maxRedirects, redirectWindow = 2, 200 * time.Millisecond
 	// minProbeRate lets the allowance recover for a port that only has a startup probe or a hook.
 	minProbeRate = 1.0 / 60
 )

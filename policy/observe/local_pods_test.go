@@ -54,8 +54,9 @@ func TestOnlyNodePortOfTheOwnNodeIsMarked(t *testing.T) {
 
 func TestRedirectsOfAProbeAreNotAClient(t *testing.T) {
 	o, sink := newNodeObserver()
+	start := time.Now()
 	for i := range 300 {
-		at := time.Now().Add(time.Duration(i/3)*10*time.Second + time.Duration(i%3)*200*time.Millisecond)
+		at := start.Add(time.Duration(i/3)*10*time.Second + time.Duration(i%3)*80*time.Millisecond)
 		o.enqueueConntrackEvents([]flow.Event{newConnection("172.18.0.2:40000", "10.244.2.7:8080", at)}, 0)
 	}
 	if o.processBatch(t.Context()); len(sink.observed) > 0 {
@@ -76,5 +77,17 @@ func TestExternalClientOfAServiceIsReportedByTheNodeThatItConnectsTo(t *testing.
 		if got := readRecordsAsText(t, o, flow.Query{}); (got != "") != isLocal {
 			t.Errorf("%s: got the records %q, want one only for a local pod", server, got)
 		}
+	}
+}
+
+func TestClientInStepWithTheProbesIsRecorded(t *testing.T) {
+	o, sink := newNodeObserver()
+	start := time.Now()
+	for i := range 40 {
+		at := start.Add(time.Duration(i/2)*10*time.Second + time.Duration(i%2)*500*time.Millisecond)
+		o.enqueueConntrackEvents([]flow.Event{newConnection("172.18.0.2:40000", "10.244.2.7:8080", at)}, 0)
+	}
+	if o.processBatch(t.Context()); len(sink.observed) == 0 {
+		t.Error("the client was taken for the kubelet")
 	}
 }
