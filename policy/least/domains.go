@@ -62,11 +62,12 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 		}
 		switch {
 		case t.to.domain != "":
+		case t.recordedDomain != "" && peerkeys.CheckName(t.recordedDomain) != nil:
+			r.addUndecided("%s gets a rule for IPs that may change, because %v; allow a parent domain with %s, or pass --addresses",
+				t.from.workload, peerkeys.CheckName(t.recordedDomain), peerkeys.SubdomainsOf)
 		case t.recordedDomain != "":
 			reason := "a Baseline policy denies some of its egress, which a domain rule could override"
-			if err := peerkeys.CheckName(t.recordedDomain); err != nil {
-				reason = err.Error()
-			} else if t.domainExpired {
+			if t.domainExpired {
 				reason = "it connects after its DNS answer for " + t.recordedDomain + " has expired; make it resolve the name again, or the rule fails when the IP changes"
 			}
 			r.addNote("%s is allowed to reach %s by IP instead of by name: %s", t.from.workload, t.to.displayName(), reason)
@@ -78,7 +79,7 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 		}
 	}
 	if len(unnamed) > 0 {
-		r.addNote("rules for %s have external IPs for which no domain name was recorded; the pods may have resolved one while no agent recorded names",
+		r.addNote("rules for %s have external IPs for which no domain name was recorded; the pods use IPs, or resolved a name while no agent recorded names",
 			joinNames(unnamed))
 	}
 }

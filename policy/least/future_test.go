@@ -216,3 +216,24 @@ func TestStatefulSetWithOneReplicaGetsANote(t *testing.T) {
 		}
 	}
 }
+
+func TestSelectorAvoidsTheNumberOfAReplica(t *testing.T) {
+	s := newScenario(t, "shop Pod/driver 1 spark-app-name=etl spark-role=driver\nshop Pod/exec 1 spark-app-name=etl spark-exec-id=1 spark-role=executor\nshop/exec > shop/driver:7078 9")
+	r := s.suggestWith(t, Question{})
+	s.startPod("second", "spark-app-name=etl,spark-exec-id=2,spark-role=executor")
+	s.checkVerdicts(t, r, "second>shop/driver:7078")
+}
+
+func TestHookWithOnlyItsReleasesLabelsDoesNotMergeTheRelease(t *testing.T) {
+	s := newScenario(t, "shop Deployment/web 1 release=shop app=web\nshop Deployment/db 1 release=shop app=db\nshop Job/migrate 1 release=shop\n"+
+		"shop/web > shop/db:5432 9\nshop/migrate > shop/db:5432 1\nshop/web > 203.0.113.7:443 9")
+	s.checkVerdicts(t, s.suggestWith(t, Question{}), "shop/migrate>shop/db:5432", "shop/web>shop/db:5432", "!shop/db>203.0.113.7:443", "!shop/db>shop/web:5432")
+}
+
+func TestNameThatNoRuleCanHoldIsUndecided(t *testing.T) {
+	s := newScenario(t, "shop Deployment/web 1 app=web\nshop/web > 203.0.113.7:443 9")
+	for i := range s.records {
+		s.records[i].Destination.Domain = strings.Repeat("a", 60) + ".elb.example.com"
+	}
+	checkUndecided(t, s.suggestWith(t, Question{}), "allow a parent domain with kith.network/subdomains-of")
+}

@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+
 	"github.com/kithnet/kith/identity"
 )
 
@@ -71,4 +74,26 @@ func (r *Result) noteUnconfirmedSelectors() {
 			}
 		}
 	}
+}
+
+// withoutOtherApplications narrows the selector of runs whose labels other pods have too. A Helm hook often has only
+// its release's labels, and would otherwise merge the whole release into one workload.
+func withoutOtherApplications(selector labels.Selector, pods, others []identity.Pod) labels.Selector {
+	if slices.ContainsFunc(pods, func(p identity.Pod) bool { return p.Labels[jobLabel] == "" && !isRunName(workloadName(p)) }) {
+		return selector
+	}
+	count := func(all []identity.Pod, key string) (n int) {
+		for _, p := range all {
+			if labels.Set(p.Labels).Has(key) {
+				n++
+			}
+		}
+		return n
+	}
+	for _, key := range applicationLabels() {
+		if absent, err := labels.NewRequirement(key, selection.DoesNotExist, nil); err == nil && count(pods, key) == 0 && count(others, key) > 0 {
+			selector = selector.Add(*absent)
+		}
+	}
+	return selector
 }

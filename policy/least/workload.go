@@ -190,7 +190,16 @@ func workloadName(p identity.Pod) string {
 func minimalSelector(pods, others []identity.Pod) labels.Selector {
 	shared := commonStableLabels(pods)
 	chosen, stillMatched := labels.Set{}, others
-	for _, key := range slices.SortedFunc(maps.Keys(shared), compareLabelKeys) {
+	keys := slices.SortedFunc(maps.Keys(shared), compareLabelKeys)
+	// A number may identify one replica, such as a Spark executor, so such a label is the last choice.
+	rank := func(key string) int {
+		if generatedValue.MatchString(shared[key]) && !slices.Contains(conventionalLabels(), key) {
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(keys, func(a, b string) int { return rank(a) - rank(b) })
+	for _, key := range keys {
 		if len(chosen) > 0 && len(stillMatched) == 0 {
 			break
 		}
@@ -200,7 +209,7 @@ func minimalSelector(pods, others []identity.Pod) labels.Selector {
 		}
 	}
 	if len(chosen) > 0 {
-		return labels.SelectorFromSet(chosen)
+		return withoutOtherApplications(labels.SelectorFromSet(chosen), pods, stillMatched)
 	}
 	return jobSelector(pods, others)
 }

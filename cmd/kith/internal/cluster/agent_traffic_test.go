@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"maps"
 	"net/netip"
 	"strings"
 	"testing"
@@ -102,5 +103,18 @@ func TestStrayRecordsAndOtherNamespacesLossesAreLeftOut(t *testing.T) {
 	})
 	if len(records) != 1 || len(gaps) != 1 || gaps[0].Namespace != "shop" {
 		t.Errorf("got the records %+v and the gaps %+v, want one of each", records, gaps)
+	}
+}
+
+func TestNamesThatShareAnIPAreCountedOnce(t *testing.T) {
+	record := func(name, others string) flow.Record {
+		return flow.Record{Count: 1, Destination: flow.Party{Domain: name, OtherDomains: others}}
+	}
+	counts := map[string]uint64{}
+	for _, r := range withOtherDomains([]flow.Record{record("a", ""), record("b", "a d"), record("c", "a b d")}) {
+		counts[r.Destination.Domain] += r.Count
+	}
+	if want := (map[string]uint64{"a": 1, "b": 1, "c": 1, "d": 1}); !maps.Equal(counts, want) {
+		t.Errorf("got %v, want %v", counts, want)
 	}
 }

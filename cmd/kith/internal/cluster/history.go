@@ -125,10 +125,7 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 		for _, e := range h.Entries {
 			_, hasPeerHistory := histories[e.Peer.Namespace]
 			if e.Subject.Namespace == namespace && !(e.DeniedByPeer && hasPeerHistory) && !e.LastSeen.Add(history.RefreshInterval).Before(q.Since) {
-				r := converter.record(e, covered.Until)
-				others := toOtherDomains(r)
-				r.Destination.OtherDomains = ""
-				t.Records = append(append(t.Records, r), withDistinctTimes(others)...)
+				t.Records = append(t.Records, converter.record(e, covered.Until))
 			}
 		}
 	}
@@ -137,6 +134,7 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: "the namespace has no readable traffic history", unverified: true})
 		}
 	}
+	t.Records = withOtherDomains(t.Records)
 	flow.Sort(t.Records)
 	return t
 }

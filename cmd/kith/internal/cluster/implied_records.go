@@ -25,9 +25,29 @@ func withImpliedRecords(records []flow.Record) []flow.Record {
 		if r.ViaNode.IsValid() && r.Verdict == flow.Allowed {
 			implied = append(implied, fromNode(r, r.ViaNode))
 		}
-		records = append(records, withDistinctTimes(append(implied, toOtherDomains(r)...))...)
+		records = append(records, withDistinctTimes(implied)...)
 	}
+	records = withOtherDomains(records)
 	flow.Sort(records)
+	return records
+}
+
+// withOtherDomains replaces each record's OtherDomains with further records. Those have the count 0 if another record
+// has their name, so that no connection is counted twice.
+func withOtherDomains(records []flow.Record) []flow.Record {
+	isCounted := map[connectionKind]bool{}
+	for _, r := range records {
+		isCounted[kindOf(r)] = true
+	}
+	for i, r := range records {
+		records[i].Destination.OtherDomains = ""
+		for _, other := range withDistinctTimes(toOtherDomains(r)) {
+			if isCounted[kindOf(other)] {
+				other.Count = 0
+			}
+			isCounted[kindOf(other)], records = true, append(records, other)
+		}
+	}
 	return records
 }
 

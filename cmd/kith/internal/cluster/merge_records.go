@@ -60,7 +60,7 @@ func MergeRecords(stored, recent []flow.Record) []flow.Record {
 		switch {
 		case !isRecent:
 		case r.Summary.First.Before(first.Add(-flow.Window)) || r.Summary.LongLived || r.ViaNodePort || r.ViaNode.IsValid():
-			r.Count = 1
+			r.Count = min(r.Count, 1)
 		default:
 			continue
 		}
