@@ -31,7 +31,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) < 2 {
-		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | dial SECONDS ADDRESS | flood SECONDS ADDRESS | app ROLE=ADDRESS...")
+		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | dial SECONDS ADDRESS | app ROLE=ADDRESS... | flood SECONDS ADDRESS")
 	}
 	switch args[0] {
 	case "serve":
