@@ -276,3 +276,24 @@ func TestHistoryOfNewerFormatIsNotMistakenForNone(t *testing.T) {
 		`{"apiVersion": "kith.network/v1alpha1", "kind": "TrafficHistory", "metadata": {"namespace": "shop", "name": "kith"}, "formatVersion": 99}`)})
 	checkOutput(t, "flows top -n shop --kubeconfig "+kubeconfig, exitUsage, "written by a newer version", "!flows.history")
 }
+
+func TestHistoryOf200WorkloadsGivesPoliciesThatPassDryRun(t *testing.T) {
+	const workloads, peers = 200, 6
+	h := shopHistory()
+	e := h.Entries[0]
+	workload := func(i int) history.Endpoint {
+		name := fmt.Sprint("service-", i%workloads)
+		return history.Endpoint{Kind: history.KindWorkload, Namespace: "shop", Name: "Deployment/" + name, Labels: map[string]string{"app": name}}
+	}
+	for i := range workloads * peers {
+		client, server := workload(i/peers), workload(i/peers+1+i%peers)
+		egress, ingress := e, e
+		egress.Subject, egress.Peer = client, server
+		ingress.Subject, ingress.Peer, ingress.Direction = server, client, history.Ingress
+		h.Entries = append(h.Entries, egress, ingress)
+	}
+	h.Compressed = true
+	user := " --kubeconfig " + startTenantCluster(t, &h)
+	suggested := checkOutput(t, "policy suggest shop"+user, exitReady, "Policies: 202")
+	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitReady, "No recorded connection is affected.")
+}

@@ -110,9 +110,11 @@ func (b *budget) take(e Entry) bool {
 	if e.DeniedByPeer {
 		size += deniedByPeerOverhead
 	}
-	for _, list := range []any{e.PeerCIDRs, e.PortNames, e.Services, e.OtherDomains, e.NodePort, e.ViaNode} {
-		if n := jsonSize(list); n > len("null") {
-			size += n + len(`"otherDomains":,`)
+	for field, value := range map[string]any{
+		"peerCIDRs": e.PeerCIDRs, "portNames": e.PortNames, "services": e.Services, "otherDomains": e.OtherDomains, "nodePort": e.NodePort, "viaNode": e.ViaNode,
+	} {
+		if n := jsonSize(value); n > len("null") {
+			size += n + len(field) + len(`"":,`)
 		}
 	}
 	for _, p := range []Endpoint{e.Subject, e.Peer} {
