@@ -93,7 +93,8 @@ func historyMutants() []mutant {
 	}
 }
 
-// suggestionMutants returns faults that make suggested rules fit only the recorded pods and clients.
+// suggestionMutants returns faults that make suggested, converted or declined policies differ from what the user
+// was told.
 func suggestionMutants() []mutant {
 	return []mutant{
 		{
@@ -110,6 +111,16 @@ func suggestionMutants() []mutant {
 			name: "a public port gets a rule for each client", file: "policy/least/rules.go",
 			right: "kind == publicClients && isPublicPort[t.portText()]", wrong: "len(isPublicPort) < 0",
 			pkg: "./policy/least", test: "TestPortWithClientsInManyNetworksIsPublic",
+		},
+		{
+			name: "a declined trial keeps its policies", file: "cmd/kith/internal/trial/undo.go",
+			right: "resumed = append(resumed, o)", wrong: "_ = resumed",
+			pkg: "./cmd/kith/internal/trial", test: "TestTrialExpiresNewVersionAndRestoresOld",
+		},
+		{
+			name: "convert is silent about native ipBlocks that gain pods", file: "cmd/kith/internal/convert/convert.go",
+			right: "in.policies = append(in.policies, o.widenedNativePolicies(in.nativeObjects)...)", wrong: "",
+			pkg: "./cmd/kith/internal/convert", test: "TestCiliumFindingsMatchVerdicts",
 		},
 		{
 			name: "suggest is silent about denied connections", file: "policy/least/least.go",
