@@ -33,7 +33,7 @@ func nodeTrafficMutants() []mutant {
 			"TestNodeTrafficPassesReversePathChecks"),
 		kernel("strict rp_filter admits injected cleartext", "policy/compile/reverse_path.go", "rule.New(tunneled, g.setMark(0))", "rule.Return(tunneled)",
 			"TestStrictRPFilterDropsCleartextOfTunneledConnection"),
-		kernel("replies stay unencrypted after the agent starts", replies, "rule.Return(tunneled),", "", rebooted),
+		kernel("replies stay unencrypted after the agent starts", replies, "rule.Return(tunneled),", "rule.New(tunneled, ruleset.Counter{}),", rebooted),
 		kernel("cleartext from a peer is not counted", replies, "[]ruleset.Rule{rule.New(ruleset.Counter{})},", "nil,", rebooted),
 		waiting("a reply from a floating address enters the tunnel", replies, "toOtherAddress = []ruleset.Rule{label(labelCleartextReply)}", "toOtherAddress = nil",
 			"TestAddressesMissingFromNodeStatusStayReachable"),
