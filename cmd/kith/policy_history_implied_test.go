@@ -2,6 +2,7 @@ package main
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -58,4 +59,21 @@ func TestWorkloadThatIsOlderThanItsHistoryIsAGapForEgress(t *testing.T) {
 	suggested := checkOutput(t, "policy suggest shop"+user, exitDifferent, gap)
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitUsage, "incomplete: shop: "+gap)
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", "{podSelector: {}, ingress: [{}]}")+user, exitReady, "Minor gap: shop: "+gap)
+}
+
+func TestInconsistentFlowRecordsDoNotCrashTheDryRun(t *testing.T) {
+	const pod, external = `"address":"10.42.1.5","namespace":"shop","pod":"web"`, `"address":"198.51.100.1"`
+	policies, user := writeShopPolicies(t, "", defaultDenySpec), " --kubeconfig "+startTenantCluster(t, nil)
+	for _, fields := range []string{
+		`"service":"10.96.0.7:80","source":{` + pod + `},"destination":{"address":"10.42.1.5"}`,
+		`"viaNodePort":true,"source":{` + pod + `},"destination":{"address":"10.42.1.6","namespace":"shop","pod":"db"}`,
+		`"source":{` + external + `},"destination":{"address":"203.0.113.7","aliases":"a.example.com"}`,
+		`"source":{` + external + `},"destination":{"address":"203.0.113.7","domain":"a.example.com"}`,
+	} {
+		record := `{"time":"2026-03-04T09:00:00Z","node":"n1","end":"egress","verdict":"allowed","protocol":"TCP",` + fields + "}"
+		_, stdout, stderr := runKith(t, strings.Fields("policy dry-run -f "+policies+" --flows "+writeShopPolicies(t, record)+user)...)
+		if !strings.Contains(stdout, "Source: the file") || strings.Contains(stdout, "invalid IP") {
+			t.Errorf("%s: got no valid report:\n%s%s", fields, stdout, stderr)
+		}
+	}
 }

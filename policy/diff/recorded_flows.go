@@ -395,7 +395,9 @@ func (e *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 		names = s.Destination.Domains()
 	}
 	for _, name := range names {
-		c.Answers = append(c.Answers, policy.Answer{Pod: c.Pods[0].Key(), Name: policy.Domain(name), Address: f.Destination})
+		if podName(s.Source) != "" {
+			c.Answers = append(c.Answers, policy.Answer{Pod: c.Pods[0].Key(), Name: policy.Domain(name), Address: f.Destination})
+		}
 	}
 	return c, f
 }

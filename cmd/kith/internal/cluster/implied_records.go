@@ -16,10 +16,11 @@ const anotherReplica = " (another)"
 func withImpliedRecords(records []flow.Record) []flow.Record {
 	for _, r := range records {
 		var implied []flow.Record
-		if r.Source.Address == r.Destination.Address && r.Service.IsValid() && r.Source.Who != nil {
+		isToPodViaService := r.Service.IsValid() && r.Destination.Who != nil && r.Destination.Pod != ""
+		if isToPodViaService && r.Source.Address == r.Destination.Address {
 			implied = append(implied, toAnotherReplica(r))
 		}
-		if r.ViaNodePort && r.Verdict == flow.Allowed && r.Destination.Who != nil && r.Destination.Pod != "" {
+		if isToPodViaService && r.ViaNodePort && r.Verdict == flow.Allowed {
 			implied = append(implied, viaAnotherNode(r)...)
 		}
 		if r.ViaNode.IsValid() && r.Verdict == flow.Allowed {
