@@ -20,8 +20,8 @@ const (
 	ObjectName = "kith"
 )
 
-// FormatVersion is the newest version of the stored format. A new field or cause needs a new version, unless a history
-// stays true when an older agent drops it.
+// FormatVersion is the newest version of the stored format. An older agent drops the fields that it does not know, so
+// a new field or cause needs a new version unless readers can do without it.
 //
 // Version 2 has higher limits, and compresses the content. A history uses it only if it exceeds the limits of version
 // 1, so that older agents and clients keep working with all other histories.
