@@ -117,3 +117,22 @@ func TestNetworkPolicyDomainReachesNeitherClusterNorWhatAdminDenies(t *testing.T
 		}
 	}
 }
+
+// TestNamedPortDoesNotApplyToDomainThatResolvesToPod checks that Decide agrees with the compiler, which gives a domain
+// only the numbered ports of its rule.
+func TestNamedPortDoesNotApplyToDomainThatResolvesToPod(t *testing.T) {
+	c := clusterWithAPIServer(Rule{})
+	server := &c.Pods[1]
+	server.Ports = []identity.NamedPort{{Name: "web", Protocol: identity.TCP, Number: 80}}
+	c.Answers = []Answer{{Pod: c.Pods[0].Key(), Name: "example.org", Address: server.Addresses[0]}}
+	rule := Rule{
+		Action: Accept, Peers: []Peer{{Domains: []Domain{"example.org"}}},
+		Ports: []Port{{Protocol: identity.TCP, Name: "web"}, {Protocol: identity.TCP, First: 81, Last: 81}},
+	}
+	c.Policies = append(c.Policies, Policy{Tier: Admin, Name: "names", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &Rules{rule}})
+	for port, want := range map[uint16]bool{80: false, 81: true} {
+		if got := Decide(c, Flow{Source: c.Pods[0].Addresses[0], Destination: server.Addresses[0], Protocol: identity.TCP, Port: port}).Egress.Allowed; got != want {
+			t.Errorf("port %d: allowed is %t, want %t", port, got, want)
+		}
+	}
+}

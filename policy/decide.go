@@ -265,9 +265,14 @@ func (c Cluster) matchRule(p Policy, r Rule, e flowSide, f Flow) bool {
 	if e.direction == Egress && c.IsToAPIServer(f) && r.MatchesAPIServerPort(f.Port) {
 		return true
 	}
-	peer := r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool { return c.matchPeer(p, r.Action, peer, e) })
-	port := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) })
-	return peer && port
+	byNumber := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return port.Name == "" && matchPort(port, e, f) })
+	if !byNumber && !slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) }) {
+		return false
+	}
+	// A domain name has no named ports, even if it resolves to a pod.
+	return r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool {
+		return (byNumber || len(peer.Domains) == 0) && c.matchPeer(p, r.Action, peer, e)
+	})
 }
 
 // onlyResolvedIPs follows the description of a rule for which couldMatchByDomain is true.
