@@ -12,8 +12,11 @@ import (
 	"fmt"
 	"net/netip"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
 // States is a set of socket states.
@@ -43,6 +46,7 @@ type Query struct {
 	States    States
 	LocalPort uint16 // 0 selects all ports
 	Limit     int    // the number of sockets after which List stops; 0 means no limit
+	WithIdle  bool   // sets Socket.Idle
 }
 
 // Socket describes one socket. IPv4-mapped addresses are converted to IPv4.
@@ -50,6 +54,8 @@ type Socket struct {
 	Local, Remote netip.AddrPort
 	State         States
 	Interface     uint32 // the index of the interface to which the socket is bound, 0 for none, or UnknownInterface
+	// Idle is the time since a TCP socket received a segment. It is 0 if that is unknown.
+	Idle time.Duration
 }
 
 // UnknownInterface is the Interface of a socket that was read from /proc/net.
@@ -63,6 +69,10 @@ const (
 	replyLocalPortAt, replyRemotePortAt = 4, 6
 	replyLocalIPAt, replyRemoteIPAt     = 8, 24
 	replyInterfaceAt, replyLen          = 40, 72
+
+	// The attribute INET_DIAG_INFO has a struct tcp_info (include/uapi/linux/tcp.h), whose times are in milliseconds.
+	requestExtensionsAt, attributeInfo = 2, 2
+	infoLastDataAt, infoLastACKAt      = 52, 56
 
 	// bufferLen holds any part of a dump. A part exceeds 8 KiB only for a reader with a larger buffer.
 	bufferLen = 8 << 10
@@ -118,6 +128,9 @@ func receive(fd int, buffer []byte) ([]syscall.NetlinkMessage, error) {
 func (q Query) encode() []byte {
 	body := make([]byte, requestLen)
 	body[0], body[1] = q.Family, q.Protocol
+	if q.WithIdle {
+		body[requestExtensionsAt] = 1 << (attributeInfo - 1)
+	}
 	binary.NativeEndian.PutUint32(body[requestStatesAt:], uint32(q.States))
 	binary.BigEndian.PutUint16(body[requestLocalPortAt:], q.LocalPort)
 	header, _ := binary.Append(nil, binary.NativeEndian, unix.NlMsghdr{ // a fixed-size value cannot fail
@@ -147,6 +160,15 @@ func parseSocket(data []byte) (Socket, bool) {
 	}
 	return Socket{
 		Local: address(replyLocalIPAt, replyLocalPortAt), Remote: address(replyRemoteIPAt, replyRemotePortAt),
-		State: 1 << data[1], Interface: binary.NativeEndian.Uint32(data[replyInterfaceAt:]),
+		State: 1 << data[1], Interface: binary.NativeEndian.Uint32(data[replyInterfaceAt:]), Idle: parseIdle(data[replyLen:]),
 	}, true
+}
+
+func parseIdle(attributes []byte) time.Duration {
+	for a := range nfnetlink.Attributes(attributes).All() {
+		if a.Type == attributeInfo && len(a.Value) >= infoLastACKAt+4 {
+			return time.Millisecond * time.Duration(min(binary.NativeEndian.Uint32(a.Value[infoLastDataAt:]), binary.NativeEndian.Uint32(a.Value[infoLastACKAt:])))
+		}
+	}
+	return 0
 }
