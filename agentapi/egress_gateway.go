@@ -4,7 +4,7 @@ import "net/netip"
 
 // Problems of egress gateways.
 const (
-	// CodeEgressGatewayRejected means that an EgressGateway is invalid, or conflicts with an older one.
+	// CodeEgressGatewayRejected means that an EgressGateway is invalid, or conflicts with one that takes precedence.
 	CodeEgressGatewayRejected Code = "EgressGatewayRejected"
 	// CodeEgressGatewayUnavailable means that the node reaches no gateway that has one of an object's addresses.
 	CodeEgressGatewayUnavailable Code = "EgressGatewayUnavailable"
@@ -16,6 +16,8 @@ const (
 	CodeEgressGatewayBypassed Code = "EgressGatewayBypassed"
 	// CodeEgressGatewayMisrouted means that a gateway routes a destination through an interface that lacks the source IP.
 	CodeEgressGatewayMisrouted Code = "EgressGatewayMisrouted"
+	// CodeEgressGatewayOrderedByAge means that only their age decides which of two EgressGateways applies to a pod.
+	CodeEgressGatewayOrderedByAge Code = "EgressGatewayOrderedByAge"
 	// CodeEgressDestinationIgnored means that a destination of an EgressGateway is never routed to a gateway.
 	CodeEgressDestinationIgnored Code = "EgressDestinationIgnored"
 )
@@ -42,4 +44,6 @@ type GatewayUse struct {
 	// Source is the IP that the destination sees. If there is none, Failure says why the connection is dropped.
 	Source  netip.Addr `json:"source,omitzero"`
 	Failure string     `json:"failure,omitempty"`
+	// Warning says why the connection may not arrive although it has a Source.
+	Warning string `json:"warning,omitempty"`
 }

@@ -1,6 +1,9 @@
 package agentapi
 
-import "net/netip"
+import (
+	"net/netip"
+	"time"
+)
 
 // Problems of the node firewall.
 const (
@@ -16,6 +19,8 @@ const (
 	CodeManagementUnconfirmed Code = "ManagementUnconfirmed"
 	// CodeManagementReopened means that a node has lifted a restriction of its management ports.
 	CodeManagementReopened Code = "ManagementReopened"
+	// CodeNodeAddressUnproved means that the firewall denies an address which another node reports but has not proved.
+	CodeNodeAddressUnproved Code = "NodeAddressUnproved"
 )
 
 // ManagementState tells whether a node restricts its management ports.
@@ -58,9 +63,20 @@ type Exposure struct {
 	// ManagementClients are the clients outside the cluster that have an answered connection to a management port. The
 	// list comes from conntrack, so it includes recently closed connections.
 	ManagementClients []netip.AddrPort `json:"managementClients,omitempty"`
+	// ManagementConnections are the connections of ManagementClients, in the same order. Older agents omit them.
+	ManagementConnections []ManagementConnection `json:"managementConnections,omitempty"`
 	// Cut lists the established TCP sockets whose clients the firewall denies, even if they are idle.
 	Cut []CutConnection `json:"cut,omitempty"`
 }
+
+// ManagementConnection is a connection to a management port.
+type ManagementConnection struct {
+	Client netip.AddrPort `json:"client"`
+	Port   uint16         `json:"port"`
+}
+
+// NudgeAfter is the idle time after which a request for ExposurePath makes an admitted client send an ACK.
+const NudgeAfter = 20 * time.Second
 
 // CutConnection is an open connection that the node firewall denies.
 type CutConnection struct {
@@ -68,6 +84,8 @@ type CutConnection struct {
 	Dialed netip.AddrPort `json:"dialed"`
 	// Management is true if the restriction of the management ports denies it.
 	Management bool `json:"management,omitempty"`
+	// Idle is the time since the socket received a segment, or 0 if that is unknown.
+	Idle time.Duration `json:"idleNanoseconds,omitempty"`
 }
 
 // Listener is a listening TCP socket or an unconnected UDP socket.

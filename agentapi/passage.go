@@ -97,6 +97,9 @@ type Passage struct {
 	// Encrypted reports whether the kernel routes the flow into the tunnel. It is absent unless the destination is on
 	// another node.
 	Encrypted *bool `json:"encrypted,omitempty"`
+	// SentFrom is the source IP with which the flow leaves this node for another node, outside the tunnel. The kernel
+	// may choose an IP that the Node does not list.
+	SentFrom netip.Addr `json:"sentFrom,omitzero"`
 	// EgressGateway is set by the source pod's node and by the gateway, if an EgressGateway selects the flow.
 	EgressGateway *GatewayUse `json:"egressGateway,omitempty"`
 }

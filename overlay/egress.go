@@ -3,12 +3,15 @@ package overlay
 import (
 	"net/netip"
 	"slices"
-	"strings"
 )
 
 // EgressAddressesAnnotation is the Node annotation in which an agent publishes the egress IPs that are on its node's
 // interfaces. It includes only the IPs of EgressGateways that list the node.
 const EgressAddressesAnnotation = "kith.network/egress-addresses"
+
+// EgressFailuresAnnotation is the Node annotation in which a gateway's agent lists the EgressGateways whose traffic the
+// node cannot deliver, although it has their address.
+const EgressFailuresAnnotation = "kith.network/egress-failures"
 
 // EgressTable has the routes from pods to the destinations of EgressGateways.
 const EgressTable = 7953
@@ -20,13 +23,8 @@ const EgressMark = 0x4d000000
 const MaxEgressAddresses = 1024
 
 // ParseEgressAddresses parses the value of EgressAddressesAnnotation, and skips malformed entries.
-func ParseEgressAddresses(value string) (out []netip.Addr) {
-	for text := range strings.SplitSeq(value, ",") {
-		if addr, err := netip.ParseAddr(text); err == nil && len(out) < MaxEgressAddresses {
-			out = append(out, addr)
-		}
-	}
-	return out
+func ParseEgressAddresses(value string) []netip.Addr {
+	return parseValidAddresses(value, MaxEgressAddresses)
 }
 
 // addEgressRoutes routes the destinations for which n is the selected gateway, and returns them as allowed IPs of its

@@ -80,6 +80,11 @@ type Node struct {
 	NATEndpoints string // value of NATEndpointsAnnotation
 
 	EgressAddresses string // value of EgressAddressesAnnotation
+	EgressFailures  string // value of EgressFailuresAnnotation
+
+	// Secondary are the node's other IPs, from SecondaryAddressesAnnotation. They are only the node's word.
+	Secondary     []netip.Addr
+	Unschedulable bool // the Node is cordoned
 }
 
 // maxAddresses limits how many IPs are used from each of a Node's address lists. This bounds the work that one Node can

@@ -25,6 +25,8 @@ const (
 	HistoryReload Kind = "history-reload-1 "
 	// ProbeSocket tells all nodes the source of a probe or DNS lookup of `kith why`.
 	ProbeSocket Kind = "probe-socket-1 "
+	// AddressProof returns the token that the receiver sent to one of the sender's IPs.
+	AddressProof Kind = "address-proof-1 "
 )
 
 // Encode returns the message with the given body.
@@ -32,7 +34,7 @@ func (k Kind) Encode(body []byte) []byte { return append([]byte(k), body...) }
 
 // Decode returns the kind and the body of a message.
 func Decode(message []byte) (Kind, []byte) {
-	for _, kind := range []Kind{EnforcementReport, HistoryReport, HistoryReload, ProbeSocket} {
+	for _, kind := range []Kind{EnforcementReport, HistoryReport, HistoryReload, ProbeSocket, AddressProof} {
 		if body, ok := bytes.CutPrefix(message, []byte(kind)); ok {
 			return kind, body
 		}

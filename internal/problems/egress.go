@@ -17,15 +17,15 @@ var egressProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeEgressGatewayRejected, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true,
-		Meaning: "An [EgressGateway](../policy/egress-gateway.md) is invalid, or conflicts with an older one. This is an error on a node with a selected pod.",
-		Effect:  "The selected pods' traffic to its destinations is dropped.",
+		Meaning: "An [EgressGateway](../policy/egress-gateway.md) is invalid, or conflicts with one that takes precedence. This is an error on a node with an affected pod.",
+		Effect:  "The selected pods' traffic to its destinations is dropped. A conflict drops only the traffic to the overlap.",
 		Remedy:  "Correct or delete the object.",
 	},
 	{
 		Code: agentapi.CodeEgressGatewayUnavailable, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "No listed node both responds and has one of the object's addresses. This is an error on a node with a selected pod.",
+		Meaning: "No listed node responds, has one of the object's addresses and can deliver its traffic. This is an error on a node with a selected pod.",
 		Effect:  "The selected pods' traffic to its destinations is dropped, in the IP families without a working gateway.",
-		Remedy:  "Check that a node of spec.nodes is up, and that \"ip address\" on it shows an IP of spec.addresses in each IP family. Kith assigns no address.",
+		Remedy:  "Check that a node of spec.nodes is up, and that \"ip address\" on it shows an IP of spec.addresses in each IP family. Kith assigns no address. If its probes fail, check its uplink.",
 	},
 	{
 		Code: CodeEgressGatewayNotEnforced, Severity: agentapi.SeverityError,
@@ -52,11 +52,17 @@ var egressProblems = []Entry{
 		Remedy:  "Check with kith why that the pod routes the object's destinations through its first interface, or stop selecting the pod.",
 	},
 	{
-		Code: agentapi.CodeEgressGatewayMisrouted, Severity: agentapi.SeverityWarning,
-		Meaning: "A gateway routes a destination through another interface than the one that has the object's address.",
-		Effect:  "A VPN or a cloud's source check drops these packets, although the object is Available.",
+		Code: agentapi.CodeEgressGatewayMisrouted, Severity: agentapi.SeverityWarning, SeverityVaries: true,
+		Meaning: "A gateway routes a destination through another interface than the one that has the object's address. This is an error if a routing rule for that address selects another route.",
+		Effect:  "With such a rule, the gateway drops these packets. Otherwise, a VPN or a cloud's source check may drop them.",
 		Remedy: "List an address of the interface that the route uses, or route the destinations through the other interface without a rule on the source IP. " +
 			"The gateway's other pods use the first address of an interface, so list a second one.",
+	},
+	{
+		Code: agentapi.CodeEgressGatewayOrderedByAge, Severity: agentapi.SeverityWarning,
+		Meaning: "Two EgressGateways with the same priority and different addresses select a pod for the same destination.",
+		Effect:  "The older one applies. The pod's source IP may change when the objects are recreated, as in a rebuilt cluster.",
+		Remedy:  "Give the object that should apply a lower spec.priority.",
 	},
 	{
 		Code: agentapi.CodeEgressDestinationIgnored, Severity: agentapi.SeverityWarning,

@@ -6,7 +6,7 @@ var nodeFirewallProblems = []Entry{
 	{
 		Code: agentapi.CodeNodeFirewallInvalid, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true,
 		Meaning: "A [NodeFirewall](../policy/node-firewall.md#invalid-objects) has an invalid field. This is an error if it voids the restriction of the management ports in an enforced object.",
-		Effect:  "An invalid rule allows nothing. An invalid management section leaves the management ports open to all.",
+		Effect:  "An invalid rule allows nothing. An invalid management section leaves the management ports as they were last confirmed, or open to all.",
 		Remedy:  "Correct the field.",
 	},
 	{
@@ -28,14 +28,20 @@ var nodeFirewallProblems = []Entry{
 		Remedy:  "Apply the manifest or chart of this version, whose ClusterRole allows it.",
 	},
 	{
+		Code: agentapi.CodeNodeAddressUnproved, Severity: agentapi.SeverityError,
+		Meaning: "The node firewall denies a [secondary address](../reference/node-firewall.md#secondary-addresses) of another node, because that node has not proved it.",
+		Effect:  "Connections fail if that node or its pods send them from this address.",
+		Remedy:  "Let this node ping the address, and check that the other node's agent runs. Or allow the address in a NodeFirewall.",
+	},
+	{
 		Code: agentapi.CodeManagementUnconfirmed, Severity: agentapi.SeverityError, ProtectionOnly: true,
-		Meaning: "A [restriction of the management ports](../policy/management-ports.md) is new or has changed, and is not confirmed.",
-		Effect:  "SSH and the API server are open to all on the selected nodes.",
+		Meaning: "A [restriction of the management ports](../reference/node-firewall.md#confirmation) is new or has changed, and is not confirmed.",
+		Effect:  "Addresses that were removed from a confirmed list stay admitted. Without a confirmed list, SSH and the API server are open to all.",
 		Remedy:  "Apply the object with kith policy apply.",
 	},
 	{
 		Code: agentapi.CodeManagementReopened, Severity: agentapi.SeverityError, ProtectionOnly: true,
-		Meaning: "A node has [lifted the restriction](../policy/management-ports.md#when-the-ports-reopen) of some or all management ports, to prevent a lock-out.",
+		Meaning: "A node has [lifted the restriction](../reference/node-firewall.md#when-the-ports-reopen) of some or all management ports, to prevent a lock-out.",
 		Effect:  "Any host can connect to these ports. All other rules still apply.",
 		Remedy:  "Restore the connection to the API server. For a missing node, start it, delete its Node, or add its site's address to management.from.",
 	},

@@ -50,6 +50,10 @@ type (
 		NATEndpoints string `json:"NATEndpoints,omitempty"`
 
 		EgressAddresses string `json:"EgressAddresses,omitempty"`
+		// The remaining fields are not stored, because their users wait for the API server.
+		EgressFailures string       `json:"-"`
+		Secondary      []netip.Addr `json:"-"`
+		Unschedulable  bool         `json:"-"`
 	}
 )
 

@@ -54,6 +54,16 @@ func (n *Nodes) PublishEgressAddresses(ctx context.Context, addresses []netip.Ad
 	return n.annotateWithRetry(ctx, map[string]string{overlay.EgressAddressesAnnotation: overlay.FormatAddresses(addresses)})
 }
 
+// PublishEgressFailures writes overlay.EgressFailuresAnnotation to the local Node. It retries like Publish.
+func (n *Nodes) PublishEgressFailures(ctx context.Context, failures string) error {
+	return n.annotateWithRetry(ctx, map[string]string{overlay.EgressFailuresAnnotation: failures})
+}
+
+// PublishSecondaryAddresses writes overlay.SecondaryAddressesAnnotation to the local Node. It retries like Publish.
+func (n *Nodes) PublishSecondaryAddresses(ctx context.Context, addresses []netip.Addr) error {
+	return n.annotateWithRetry(ctx, map[string]string{overlay.SecondaryAddressesAnnotation: overlay.FormatAddresses(addresses)})
+}
+
 // Refusal returns the API server's reason for refusing annotations that are still being retried, or "". An unreachable
 // API server and a missing Node do not count.
 func (n *Nodes) Refusal() (reason string) {

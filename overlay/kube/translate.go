@@ -27,7 +27,7 @@ func (n *Nodes) stripNode(object any) (any, error) {
 			Annotations:       kithAnnotations(node.Annotations),
 			Labels:            node.Labels,
 		},
-		Spec:   corev1.NodeSpec{PodCIDR: node.Spec.PodCIDR, PodCIDRs: node.Spec.PodCIDRs},
+		Spec:   corev1.NodeSpec{PodCIDR: node.Spec.PodCIDR, PodCIDRs: node.Spec.PodCIDRs, Unschedulable: node.Spec.Unschedulable},
 		Status: corev1.NodeStatus{Addresses: ipAddresses(node.Status.Addresses)},
 	}
 	if node.Name == n.self {
@@ -50,6 +50,7 @@ func kithAnnotations(all map[string]string) map[string]string {
 	for _, name := range []string{
 		claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, EnforcedAnnotation, keyReplacedAnnotation,
 		overlay.NodeTrafficAnnotation, overlay.EndpointAnnotation, overlay.HubAnnotation, overlay.NATEndpointsAnnotation, overlay.EgressAddressesAnnotation,
+		overlay.EgressFailuresAnnotation, overlay.SecondaryAddressesAnnotation,
 	} {
 		if value, ok := all[name]; ok {
 			out[name] = value
@@ -86,6 +87,10 @@ func Node(node *corev1.Node) overlay.Node {
 		NATEndpoints: node.Annotations[overlay.NATEndpointsAnnotation],
 
 		EgressAddresses: node.Annotations[overlay.EgressAddressesAnnotation],
+		EgressFailures:  node.Annotations[overlay.EgressFailuresAnnotation],
+
+		Secondary:     overlay.ParseSecondaryAddresses(node.Annotations[overlay.SecondaryAddressesAnnotation]),
+		Unschedulable: node.Spec.Unschedulable,
 	}
 	// Treat a malformed annotation as absent.
 	out.Own, _ = overlay.ParseAddresses(node.Annotations[overlay.AddressesAnnotation])
