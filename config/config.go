@@ -151,6 +151,8 @@ type Flows struct {
 	// Events creates a PolicyDenied Event on a pod whose connection was denied.
 	Events bool
 	Export Export
+	// ExportFirewall adds the records of the node firewall to the export.
+	ExportFirewall bool
 	// MemoryMiB limits the agent's memory for flow records. Zero disables recording.
 	MemoryMiB int
 	// History stores each namespace's distinct connections in a TrafficHistory object. It implies RecordAll and a

@@ -60,6 +60,7 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"flows.history":            boolDecoder(&c.Flows.History),
 		"flows.memoryMiB":          flowMemoryDecoder(&c.Flows.MemoryMiB),
 		"flows.events":             boolDecoder(&c.Flows.Events),
+		"flows.exportFirewall":     boolDecoder(&c.Flows.ExportFirewall),
 		"flows.export":             enumDecoder(&c.Flows.Export, ExportOff, ExportDenied, ExportAll),
 		"policy.nameServers":       ipListDecoder(&c.Policy.NameServers),
 		"policy.offload":           boolDecoder(&c.Policy.Offload),

@@ -223,6 +223,8 @@ func (p *parser) checkFlowExport() {
 	switch f := p.config.Flows; {
 	case f.Export != ExportOff && f.MemoryMiB == 0:
 		p.addError(p.keyLines[key], key, "has no records to export, because flows.memoryMiB is off", "set flows.memoryMiB to a number, or flows.export to off")
+	case f.ExportFirewall && f.Export == ExportOff:
+		p.addError(p.keyLines[key+"Firewall"], key+"Firewall", "is true, but flows.export is off", "set flows.export to denied, or remove flows.exportFirewall")
 	case f.Export == ExportAll && f.Record == RecordDenied:
 		p.addError(p.keyLines[key], key, "is all, but flows.record is denied", "set flows.record to all, or flows.export to denied")
 	}

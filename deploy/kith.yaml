@@ -2815,12 +2815,12 @@ spec:
                   type: array
                   minItems: 1
                   maxItems: 1024
-                  items: {type: string, format: cidr, maxLength: 43}
+                  items: {type: string, format: cidr, maxLength: 43, pattern: '^([0-9a-fA-F]{0,4}:)*([0-9a-fA-F]{0,4}|(0|[1-9][0-9]*)([.](0|[1-9][0-9]*)){3})/(0|[1-9][0-9]*)$'}
                 except:
                   description: CIDRs within the destinations to which this object does not apply.
                   type: array
                   maxItems: 1024
-                  items: {type: string, format: cidr, maxLength: 43}
+                  items: {type: string, format: cidr, maxLength: 43, pattern: '^([0-9a-fA-F]{0,4}:)*([0-9a-fA-F]{0,4}|(0|[1-9][0-9]*)([.](0|[1-9][0-9]*)){3})/(0|[1-9][0-9]*)$'}
                 nodes:
                   description: Names of the gateway Nodes, in order of preference.
                   type: array
@@ -2841,6 +2841,22 @@ spec:
                     x-kubernetes-validations:
                       - rule: self.matches('^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])([.](25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])){3}|[0-9a-fA-F]{0,4}(:[0-9a-fA-F]{0,4}){2,7})$')
                         message: must be an IP without a prefix length, such as 192.0.2.10 or 2001:db8::10
+                priority:
+                  description: Of overlapping objects, the one with the lower number applies. Objects without one come last, oldest first.
+                  type: integer
+                  format: int32
+                  minimum: 0
+                  maximum: 1000
+                probeTargets:
+                  description: TCP servers, as IP:PORT. Nodes avoid a gateway that can connect to none of them from its address.
+                  type: array
+                  maxItems: 4
+                  items:
+                    type: string
+                    maxLength: 47
+                    x-kubernetes-validations:
+                      - rule: self.matches(r'^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])([.](25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])){3}|\[[0-9a-fA-F]{0,4}(:[0-9a-fA-F]{0,4}){2,7}\]):([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])$')
+                        message: must be an IP with a port, such as 192.0.2.10:443 or [2001:db8::10]:443
             status:
               type: object
               properties:
@@ -2958,7 +2974,7 @@ spec:
                           - rule: (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) > 0)
                             message: In and NotIn need values, and Exists and DoesNotExist take none
                 ingress:
-                  description: Each rule allows the connections that match both its sources and its ports.
+                  description: Each rule allows the connections that match all of its fields.
                   type: array
                   maxItems: 64
                   items:
@@ -2971,7 +2987,14 @@ spec:
                         nullable: true
                         minItems: 1
                         maxItems: 20000
-                        items: {type: string, format: cidr, maxLength: 43}
+                        items: {type: string, format: cidr, maxLength: 43, pattern: '^([0-9a-fA-F]{0,4}:)*([0-9a-fA-F]{0,4}|(0|[1-9][0-9]*)([.](0|[1-9][0-9]*)){3})/(0|[1-9][0-9]*)$'}
+                      to:
+                        description: CIDRs of the addresses that clients connect to, before DNAT. Omit it for all addresses.
+                        type: array
+                        nullable: true
+                        minItems: 1
+                        maxItems: 64
+                        items: {type: string, format: cidr, maxLength: 43, pattern: '^([0-9a-fA-F]{0,4}:)*([0-9a-fA-F]{0,4}|(0|[1-9][0-9]*)([.](0|[1-9][0-9]*)){3})/(0|[1-9][0-9]*)$'}
                       ports:
                         description: The ports that clients connect to, before DNAT. Omit it to allow all ports and protocols.
                         type: array
@@ -2999,7 +3022,7 @@ spec:
                       nullable: true
                       minItems: 1
                       maxItems: 1024
-                      items: {type: string, format: cidr, maxLength: 43}
+                      items: {type: string, format: cidr, maxLength: 43, pattern: '^([0-9a-fA-F]{0,4}:)*([0-9a-fA-F]{0,4}|(0|[1-9][0-9]*)([.](0|[1-9][0-9]*)){3})/(0|[1-9][0-9]*)$'}
                     ports:
                       description: Further TCP ports that count as management ports.
                       type: array
@@ -3010,6 +3033,13 @@ spec:
             status:
               type: object
               properties:
+                confirmed:
+                  description: The last confirmed restriction of the management ports. It stays in force while an edit is unconfirmed.
+                  type: object
+                  properties:
+                    nodeSelector: {type: string}
+                    from: {type: array, maxItems: 1024, items: {type: string, maxLength: 43}}
+                    ports: {type: array, maxItems: 16, items: {type: integer}}
                 conditions:
                   type: array
                   maxItems: 16
@@ -3118,9 +3148,9 @@ spec:
         !variables.applied.matches('"match(Labels|Expressions)":null') && variables.selectors.all(s, s.all(k, s[k] != null))
       message: "a selector's matchLabels or matchExpressions has no value: set one, or remove the field"
     - expression: >-
-        !variables.applied.matches('"(from|ports)":null')
+        !variables.applied.matches('"(from|to|ports)":null')
         && (variables.spec.?ingress.orValue([]) + [variables.spec.?management.orValue(dyn({}))]).all(r, r.all(k, r[k] != null))
-      message: "a field from or ports has no value: list the clients or ports, or remove the rule"
+      message: "a field from, to or ports has no value: list the addresses or ports, or remove the rule"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -3206,15 +3236,21 @@ spec:
         && !(variables.removed.exists(r, has(r.from))
         && size(variables.added.filter(r, !has(r.from))) > size(variables.removed.filter(r, !has(r.from))))
       messageExpression: >-
-        'NodeFirewall ' + request.name + ': an ingress rule lost its field from, and now allows all clients. ' +
-        'With explicit: true, such an update is refused'
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field from, and now allows all clients' +
+        '. With explicit: true, such an update is refused'
     - expression: >-
         !variables.added.exists(a, !has(a.ports) && variables.removed.exists(r, has(r.ports) && a.?from == r.?from))
         && !(variables.removed.exists(r, has(r.ports))
         && size(variables.added.filter(r, !has(r.ports))) > size(variables.removed.filter(r, !has(r.ports))))
       messageExpression: >-
-        'NodeFirewall ' + request.name + ': an ingress rule lost its field ports, and now allows all ports. ' +
-        'With explicit: true, such an update is refused'
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field ports, and now allows all ports' +
+        '. With explicit: true, such an update is refused'
+    - expression: >-
+        !variables.added.exists(a, !has(a.to) && variables.removed.exists(r, has(r.to) && a.?ports == r.?ports))
+        && !(variables.removed.exists(r, has(r.to))
+        && size(variables.added.filter(r, !has(r.to))) > size(variables.removed.filter(r, !has(r.to))))
+      messageExpression: >-
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field to, and now allows all destinations'
     - expression: "!variables.old.?management.?from.hasValue() || variables.new.?management.?from.hasValue()"
       messageExpression: >-
         'NodeFirewall ' + request.name + ': management.from was removed, so the object no longer restricts the management ports'
@@ -4300,6 +4336,8 @@ data:
       # Write records as JSON lines for a log collector: `off`, `denied` or `all`. They appear in the log of an additional container,
       # `flows`. Without Helm or `kith install`, also patch the DaemonSet with flow-export.yaml (docs/operations/flows.md).
       #export: off
+      # Also export the node firewall's records. On a public address, port scans add up to about ten lines per second.
+      #exportFirewall: false
       # Memory for each agent's records in MiB: 8 to 1024, or `off` to disable recording. The oldest records are dropped first.
       #memoryMiB: 16
       # Keep 30 days of each namespace's distinct connections in a TrafficHistory object, which the role `view` can read. This
@@ -4391,7 +4429,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: 4d3a2869f3c02b871f4c9e862cc3605ba7f843376ef04af2d55385b15d21e351
+        checksum/config: 8f9c5ebaaeee941c7eb4799f46920cf973989c1d048f35dc7e7d9bb73d1d7b32
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4486,7 +4524,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: 4d3a2869f3c02b871f4c9e862cc3605ba7f843376ef04af2d55385b15d21e351
+        checksum/config: 8f9c5ebaaeee941c7eb4799f46920cf973989c1d048f35dc7e7d9bb73d1d7b32
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

@@ -102,6 +102,8 @@
   # Write records as JSON lines for a log collector: `off`, `denied` or `all`. They appear in the log of an additional container,
   # `flows`. Without Helm or `kith install`, also patch the DaemonSet with flow-export.yaml (docs/operations/flows.md).
   #export: off
+  # Also export the node firewall's records. On a public address, port scans add up to about ten lines per second.
+  #exportFirewall: false
   # Memory for each agent's records in MiB: 8 to 1024, or `off` to disable recording. The oldest records are dropped first.
   #memoryMiB: 16
   # Keep 30 days of each namespace's distinct connections in a TrafficHistory object, which the role `view` can read. This

@@ -75,3 +75,9 @@ matchAll:
 {{- define "kith.hasRequirement" -}}
 (has({{ . }}.matchLabels) && size({{ . }}.matchLabels) > 0 || has({{ . }}.matchExpressions) && size({{ . }}.matchExpressions) > 0)
 {{- end -}}
+
+{{- /* The schema of a CIDR. The format alone admits leading zeros, which the agents reject as ambiguous. */ -}}
+{{- define "kith.cidr" -}}
+{{- $number := "(0|[1-9][0-9]*)" -}}
+{type: string, format: cidr, maxLength: 43, pattern: '^([0-9a-fA-F]{0,4}:)*([0-9a-fA-F]{0,4}|{{ $number }}([.]{{ $number }}){3})/{{ $number }}$'}
+{{- end }}

@@ -73,12 +73,12 @@ spec:
                   type: array
                   minItems: 1
                   maxItems: 1024
-                  items: {type: string, format: cidr, maxLength: 43}
+                  items: {{ include "kith.cidr" . }}
                 except:
                   description: CIDRs within the destinations to which this object does not apply.
                   type: array
                   maxItems: 1024
-                  items: {type: string, format: cidr, maxLength: 43}
+                  items: {{ include "kith.cidr" . }}
                 nodes:
                   description: Names of the gateway Nodes, in order of preference.
                   type: array
@@ -100,6 +100,23 @@ spec:
                       {{- $octet := "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])" }}
                       - rule: self.matches('^({{ $octet }}([.]{{ $octet }}){3}|[0-9a-fA-F]{0,4}(:[0-9a-fA-F]{0,4}){2,7})$')
                         message: must be an IP without a prefix length, such as 192.0.2.10 or 2001:db8::10
+                priority:
+                  description: Of overlapping objects, the one with the lower number applies. Objects without one come last, oldest first.
+                  type: integer
+                  format: int32
+                  minimum: 0
+                  maximum: 1000
+                probeTargets:
+                  description: TCP servers, as IP:PORT. Nodes avoid a gateway that can connect to none of them from its address.
+                  type: array
+                  maxItems: 4
+                  items:
+                    type: string
+                    maxLength: 47
+                    x-kubernetes-validations:
+                      {{- $port := "([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])" }}
+                      - rule: self.matches(r'^({{ $octet }}([.]{{ $octet }}){3}|\[[0-9a-fA-F]{0,4}(:[0-9a-fA-F]{0,4}){2,7}\]):{{ $port }}$')
+                        message: must be an IP with a port, such as 192.0.2.10:443 or [2001:db8::10]:443
             status:
               type: object
               properties:

@@ -53,7 +53,7 @@ spec:
                   description: Selects Nodes by their labels. An empty selector matches all.
                   {{- include "kith.labelSelector" . | nindent 18 }}
                 ingress:
-                  description: Each rule allows the connections that match both its sources and its ports.
+                  description: Each rule allows the connections that match all of its fields.
                   type: array
                   maxItems: 64
                   items:
@@ -67,7 +67,14 @@ spec:
                         nullable: true
                         minItems: 1
                         maxItems: 20000
-                        items: {type: string, format: cidr, maxLength: 43}
+                        items: {{ include "kith.cidr" . }}
+                      to:
+                        description: CIDRs of the addresses that clients connect to, before DNAT. Omit it for all addresses.
+                        type: array
+                        nullable: true
+                        minItems: 1
+                        maxItems: 64
+                        items: {{ include "kith.cidr" . }}
                       ports:
                         description: The ports that clients connect to, before DNAT. Omit it to allow all ports and protocols.
                         type: array
@@ -95,7 +102,7 @@ spec:
                       nullable: true
                       minItems: 1
                       maxItems: 1024
-                      items: {type: string, format: cidr, maxLength: 43}
+                      items: {{ include "kith.cidr" . }}
                     ports:
                       description: Further TCP ports that count as management ports.
                       type: array
@@ -106,6 +113,13 @@ spec:
             status:
               type: object
               properties:
+                confirmed:
+                  description: The last confirmed restriction of the management ports. It stays in force while an edit is unconfirmed.
+                  type: object
+                  properties:
+                    nodeSelector: {type: string}
+                    from: {type: array, maxItems: 1024, items: {type: string, maxLength: 43}}
+                    ports: {type: array, maxItems: 16, items: {type: integer}}
                 conditions:
                   {{- include "kith.conditions" . | nindent 18 }}
 {{- end }}

@@ -95,9 +95,9 @@ spec:
         !variables.applied.matches('"match(Labels|Expressions)":null') && variables.selectors.all(s, s.all(k, s[k] != null))
       message: "a selector's matchLabels or matchExpressions has no value: set one, or remove the field"
     - expression: >-
-        !variables.applied.matches('"(from|ports)":null')
+        !variables.applied.matches('"(from|to|ports)":null')
         && (variables.spec.?ingress.orValue([]) + [variables.spec.?management.orValue(dyn({}))]).all(r, r.all(k, r[k] != null))
-      message: "a field from or ports has no value: list the clients or ports, or remove the rule"
+      message: "a field from, to or ports has no value: list the addresses or ports, or remove the rule"
 ---
 {{ include "kith.guardBinding" (list . "kith-null-values" "Deny") }}
 ---
@@ -137,15 +137,17 @@ spec:
         request.kind.kind + ' ' + request.name + ': the {{ $noun }} selector lost a requirement, and now selects ' +
         (size(variables.newKeys[{{ $i }}]) == 0 ? 'all' : 'more') + ' {{ $noun }}s'
     {{- end }}
-    {{- range list (list "from" "ports" "clients") (list "ports" "from" "ports") }}
+    {{- range list (list "from" "ports" "clients") (list "ports" "from" "ports") (list "to" "ports" "destinations") }}
     {{- $field := index . 0 }}{{ $other := index . 1 }}
     - expression: >-
         !variables.added.exists(a, !has(a.{{ $field }}) && variables.removed.exists(r, has(r.{{ $field }}) && a.?{{ $other }} == r.?{{ $other }}))
         && !(variables.removed.exists(r, has(r.{{ $field }}))
         && size(variables.added.filter(r, !has(r.{{ $field }}))) > size(variables.removed.filter(r, !has(r.{{ $field }}))))
       messageExpression: >-
-        'NodeFirewall ' + request.name + ': an ingress rule lost its field {{ $field }}, and now allows all {{ index . 2 }}. ' +
-        'With explicit: true, such an update is refused'
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field {{ $field }}, and now allows all {{ index . 2 }}'
+        {{- if ne $field "to" }} +
+        '. With explicit: true, such an update is refused'
+        {{- end }}
     {{- end }}
     - expression: "!variables.old.?management.?from.hasValue() || variables.new.?management.?from.hasValue()"
       messageExpression: >-
