@@ -9,6 +9,7 @@ import (
 )
 
 // maxQueued limits the waiting records of each verdict, so that allowed traffic cannot displace denials.
+// Those of the node firewall have their own limit, so that a port scan cannot either.
 const maxQueued = 4096
 
 // Causes of lost records, as shown to the operator.
@@ -17,6 +18,11 @@ const (
 	causeSlowCollector  = "the export was read too slowly"
 	causeUnacknowledged = "the export's container stopped while it was writing them"
 )
+
+type queueClass struct {
+	verdict  flow.Verdict
+	firewall bool
+}
 
 type lossKey struct {
 	verdict flow.Verdict
@@ -30,13 +36,13 @@ type queue struct {
 
 	mu             sync.Mutex
 	records        []flow.Record
-	countByVerdict map[flow.Verdict]int // length of records, by verdict
-	unreported     map[lossKey]uint64   // losses that have no loss record yet
+	countByClass   map[queueClass]int // length of records, by class
+	unreported     map[lossKey]uint64 // losses that have no loss record yet
 	exported, lost uint64
 }
 
 func newQueue(node string) *queue {
-	return &queue{node: node, countByVerdict: map[flow.Verdict]int{}, unreported: map[lossKey]uint64{}}
+	return &queue{node: node, countByClass: map[queueClass]int{}, unreported: map[lossKey]uint64{}}
 }
 
 // markStart queues the loss record that stands for the time before the agent started. Its count of 1 is a placeholder,
@@ -54,10 +60,10 @@ func (q *queue) add(records []flow.Record) {
 	defer q.mu.Unlock()
 	for _, r := range records {
 		q.lost += r.Lost
-		switch {
+		switch class := (queueClass{r.Verdict, r.Firewall != ""}); {
 		case r.Heard:
-		case q.countByVerdict[r.Verdict] < maxQueued:
-			q.countByVerdict[r.Verdict]++
+		case q.countByClass[class] < maxQueued:
+			q.countByClass[class]++
 			q.records = append(q.records, r)
 		default:
 			q.loseLocked(r, causeSlowCollector)
@@ -85,7 +91,7 @@ func (q *queue) take() []flow.Record {
 		records = append(records, flow.Record{Time: time.Now(), Node: q.node, Verdict: key.verdict, Lost: n, Cause: key.cause})
 	}
 	q.records = nil
-	clear(q.countByVerdict)
+	clear(q.countByClass)
 	clear(q.unreported)
 	return records
 }

@@ -38,6 +38,9 @@ func (pc *policyComponent) wireFlowOutputs() {
 	if pc.cfg.Flows.Export == config.ExportDenied {
 		export.Verdict = flow.Denied
 	}
+	if pc.cfg.Flows.ExportFirewall {
+		export.Follow = pc.flowRecorder.FollowWithFirewall
+	}
 	o.exporter = flowexport.New(export)
 }
 

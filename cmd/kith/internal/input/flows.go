@@ -20,11 +20,15 @@ func Flows(name string) ([]flow.Record, error) {
 	return parseFlows(name, text)
 }
 
-// parseFlows decodes a sequence of JSON flow records. A record may span several lines, as in the output of jq.
+// parseFlows decodes a sequence of JSON flow records. A record may span several lines, as in the output of jq. It skips
+// the records of the node firewall, which an export may include.
 func parseFlows(name string, text []byte) (all []flow.Record, err error) {
+	hasFirewallRecords := false
 	for records := json.NewDecoder(bytes.NewReader(text)); ; {
 		rest := bytes.TrimLeft(text[records.InputOffset():], " \t\r\n")
-		if len(rest) == 0 {
+		if len(rest) == 0 && len(all) == 0 && hasFirewallRecords {
+			return nil, fmt.Errorf("%s has only records of the node firewall, not of pods; export the flows without --firewall", name)
+		} else if len(rest) == 0 {
 			return all, nil
 		}
 		var r flow.Record
@@ -33,7 +37,8 @@ func parseFlows(name string, text []byte) (all []flow.Record, err error) {
 		} else if err = records.Decode(&r); err != nil {
 			err = describeJSONError(err)
 		} else if r.Firewall != "" {
-			err = errors.New("this is a record of the node firewall, not of a pod; export the flows without --firewall")
+			hasFirewallRecords = true
+			continue
 		} else {
 			err = validateRecord(r)
 		}
