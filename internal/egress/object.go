@@ -18,6 +18,8 @@ type Spec struct {
 	Except       []string `json:"except"`
 	Nodes        []string `json:"nodes"`
 	Addresses    []string `json:"addresses"`
+	Priority     *int32   `json:"priority"`
+	ProbeTargets []string `json:"probeTargets"`
 }
 
 // Subject selects pods. Exactly one field must be set.
@@ -34,9 +36,11 @@ type PodSubject struct {
 
 // Limits on an object. The CRD has the same ones.
 const (
-	MaxCIDRs     = 1024
-	MaxNodes     = 8
-	MaxAddresses = 16
+	MaxCIDRs        = 1024
+	MaxNodes        = 8
+	MaxAddresses    = 16
+	MaxPriority     = 1000
+	MaxProbeTargets = 4
 )
 
 // Object is a parsed EgressGateway.
@@ -50,11 +54,17 @@ type Object struct {
 	Listed, Destinations []netip.Prefix
 	Nodes                []string
 	Addresses            []netip.Addr
+	Priority             *int32 // nil if it is not set
+	ProbeTargets         []netip.AddrPort
 
 	// Reason and Message explain why the object is rejected. They are empty if it is accepted.
 	Reason, Message string
-	// Group is the name of the oldest object that must use the same gateway as this one. Resolve sets it.
+	// Group is the name of the first object that must use the same gateway as this one. Resolve sets it.
 	Group string
+	// Conflicts is the part of Destinations that earlier objects route to other nodes, sorted and disjoint. This
+	// object drops its pods' traffic to it. Resolve sets it, and explains it in ConflictMessage.
+	Conflicts       []netip.Prefix
+	ConflictMessage string
 }
 
 // The reasons for which an object is rejected.
@@ -64,8 +74,23 @@ const (
 	ReasonTooMany  = "TooManyObjects"
 )
 
-// Accepted reports whether the object is valid and conflicts with no older one.
+// Accepted reports whether the object is valid, and has a destination without a conflict.
 func (o Object) Accepted() bool { return o.Reason == "" }
+
+// Routed returns the destinations that an accepted object sends to its gateway, sorted and disjoint.
+func (o Object) Routed() []netip.Prefix {
+	if len(o.Conflicts) == 0 {
+		return o.Destinations
+	}
+	return subtract(o.Destinations, o.Conflicts)
+}
+
+// ConflictingPart returns a rejected object whose destinations are o.Conflicts.
+func (o Object) ConflictingPart() Object {
+	o.Destinations, o.Conflicts = o.Conflicts, nil
+	o.Reason, o.Message = ReasonConflict, o.ConflictMessage
+	return o
+}
 
 // Labels are the labels of a pod or a namespace.
 type Labels interface {
@@ -112,6 +137,10 @@ func matches(s metav1.LabelSelector, labels Labels) bool {
 func Parse(spec Spec) Object {
 	var p specParser
 	o := Object{Subject: p.parseSubject(spec.Subject), Nodes: p.parseNodes(spec.Nodes), Addresses: p.parseAddresses(spec.Addresses)}
+	o.ProbeTargets = p.parseProbeTargets(spec.ProbeTargets, o.Addresses)
+	if o.Priority = spec.Priority; o.Priority != nil && (*o.Priority < 0 || *o.Priority > MaxPriority) {
+		p.fail("spec.priority is %d; use 0 to %d", *o.Priority, MaxPriority)
+	}
 	var set netipx.IPSetBuilder
 	var complete bool
 	if o.Listed, complete = p.parseCIDRs("spec.destinations", spec.Destinations); !complete || len(o.Listed) == 0 {
@@ -208,11 +237,33 @@ func (p *specParser) parseAddresses(texts []string) (out []netip.Addr) {
 	}
 	for i, text := range texts {
 		addr, err := netip.ParseAddr(text)
-		if err != nil || !addr.IsGlobalUnicast() || addr.Is4In6() || addr.Zone() != "" {
+		if err != nil || !isUnicast(addr) {
 			p.fail("spec.addresses[%d]: %.60q is not a unicast IP; write it like 192.0.2.10 or 2001:db8::10", i, text)
 			continue
 		}
 		out = append(out, addr)
 	}
 	return out
+}
+
+func (p *specParser) parseProbeTargets(texts []string, addresses []netip.Addr) (out []netip.AddrPort) {
+	if len(texts) > MaxProbeTargets {
+		p.fail("spec.probeTargets has %d entries; the limit is %d", len(texts), MaxProbeTargets)
+		return nil
+	}
+	for i, text := range texts {
+		switch target, err := netip.ParseAddrPort(text); {
+		case err != nil || target.Port() == 0 || !isUnicast(target.Addr()):
+			p.fail("spec.probeTargets[%d]: %.60q is not a unicast IP with a port; write it like 192.0.2.10:443 or [2001:db8::10]:443", i, text)
+		case !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return a.Is4() == target.Addr().Is4() }):
+			p.fail("spec.probeTargets[%d]: spec.addresses has no IP of the family of %s; remove the target", i, target)
+		default:
+			out = append(out, target)
+		}
+	}
+	return out
+}
+
+func isUnicast(addr netip.Addr) bool {
+	return addr.IsGlobalUnicast() && !addr.Is4In6() && addr.Zone() == ""
 }

@@ -99,7 +99,7 @@ func TestOverlappingObjectsShareAGroupOrConflict(t *testing.T) {
 		newObject("bridge", 2, "10.0.0.0/8", "a b", "192.0.2.12"),
 		newObject("reordered", 1, "10.1.1.0/24", "b a", "192.0.2.10"),
 		newObject("first", 5, "10.1.0.0/16", "a b", "192.0.2.10"),
-		newObject("conflict", 4, "10.1.2.0/24 172.16.0.0/12", "c", "192.0.2.10"),
+		newObject("conflict", 4, "10.1.2.0/24 172.16.0.0/12 192.168.0.0/16", "c", "192.0.2.10"),
 		newObject("beside-conflict", 0, "172.16.0.0/12", "d", "192.0.2.10"),
 		newObject("second", 3, "10.2.0.0/16", "a b", "192.0.2.10"),
 		invalid,
@@ -108,12 +108,44 @@ func TestOverlappingObjectsShareAGroupOrConflict(t *testing.T) {
 	for _, o := range all {
 		got = append(got, o.Name+":"+o.Group+o.Reason)
 	}
-	want := []string{"invalid:Invalid", "first:first", "conflict:Conflict", "second:first", "bridge:first", "reordered:Conflict", "beside-conflict:beside-conflict"}
+	want := []string{"invalid:Invalid", "first:first", "conflict:conflict", "second:first", "bridge:first", "reordered:Conflict", "beside-conflict:beside-conflict"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if message := all[2].Message; !strings.Contains(message, "first also has the destination 10.1.2.0/24") {
+	if message := all[2].ConflictMessage; !strings.Contains(message, "10.1.2.0/24 is dropped, because EgressGateway first") {
 		t.Errorf("got the message %q, want the older object and the overlap", message)
+	}
+	if routed := fmt.Sprint(all[2].Routed()); routed != "[192.168.0.0/16]" {
+		t.Errorf("got the routes %s, want only the destination that no other object has", routed)
+	}
+}
+
+func TestConflictDropsOnlyTheOverlap(t *testing.T) {
+	pod := netip.MustParseAddr("10.244.1.5")
+	s := State{Selected: map[netip.Addr][]int{pod: {1}}, Rules: Rules{
+		Objects: Resolve([]Object{newObject("partner", 2, "198.51.100.0/24", "a", "192.0.2.10"), newObject("internet", 1, "0.0.0.0/0", "b", "192.0.2.11")}),
+	}}
+	for destination, want := range map[string]string{"198.51.100.7": ReasonConflict, "203.0.113.7": ""} {
+		if o, _ := s.ObjectFor(pod, netip.MustParseAddr(destination)); o.Name != "internet" || o.Reason != want {
+			t.Errorf("%s: got %s with the reason %q, want internet with %q", destination, o.Name, o.Reason, want)
+		}
+	}
+}
+
+func TestPriorityOverridesAge(t *testing.T) {
+	older, newer := newObject("older", 2, "0.0.0.0/0", "a", "192.0.2.10"), newObject("newer", 1, "0.0.0.0/0", "a", "192.0.2.11")
+	for _, tt := range []struct {
+		older, newer *int32
+		first        string
+		ties         int
+	}{
+		{nil, nil, "older", 1}, {new(int32(5)), new(int32(5)), "older", 1}, {nil, new(int32(MaxPriority)), "newer", 0}, {new(int32(1)), new(int32(0)), "newer", 0},
+	} {
+		older.Priority, newer.Priority = tt.older, tt.newer
+		s := State{Selected: map[netip.Addr][]int{netip.MustParseAddr("10.244.1.5"): {0, 1}}, Rules: Rules{Objects: Resolve([]Object{older, newer})}}
+		if s.Objects[0].Name != tt.first || len(s.Ties()) != tt.ties {
+			t.Errorf("got %s first and %d ties, want %s and %d", s.Objects[0].Name, len(s.Ties()), tt.first, tt.ties)
+		}
 	}
 }
 

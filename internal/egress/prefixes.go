@@ -25,6 +25,9 @@ func subtract(all, holes []netip.Prefix) []netip.Prefix {
 	return prefixesOf(&set)
 }
 
+// intersect returns the addresses that are in both a and b, as sorted, disjoint prefixes.
+func intersect(a, b []netip.Prefix) []netip.Prefix { return subtract(a, subtract(a, b)) }
+
 // contains reports whether sorted, disjoint prefixes contain addr.
 func contains(sorted []netip.Prefix, addr netip.Addr) bool {
 	i, found := slices.BinarySearchFunc(sorted, addr, func(p netip.Prefix, a netip.Addr) int { return p.Addr().Compare(a) })

@@ -5,52 +5,94 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"net/netip"
 	"slices"
 )
 
 // MaxObjects limits the accepted objects, so that a node's report fits in one packet.
 const MaxObjects = 500
 
-// Resolve sorts objects oldest first, rejects those that conflict with an older one, and sets Object.Group.
+// comparePriority orders objects by ascending priority. Objects without one come last.
+func comparePriority(a, b Object) int {
+	unset := new(int32(MaxPriority + 1))
+	return cmp.Compare(*cmp.Or(a.Priority, unset), *cmp.Or(b.Priority, unset))
+}
+
+// Resolve sorts objects by precedence: by priority, and then oldest first. It sets their groups and conflicts.
+//
+// Among objects of one priority, those with a conflict take their remaining destinations last. They would otherwise
+// break an object that has no conflict, and that older agents accept.
 func Resolve(objects []Object) []Object {
-	all := slices.SortedFunc(slices.Values(objects), func(a, b Object) int { return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name)) })
+	all := slices.SortedFunc(slices.Values(objects), func(a, b Object) int {
+		return cmp.Or(comparePriority(a, b), a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
+	})
+	var postponed []*Object
 	for i := range all {
 		switch o := &all[i]; {
 		case !o.Accepted():
 		case i >= MaxObjects:
-			o.Reason, o.Message = ReasonTooMany, fmt.Sprintf("there are %d older EgressGateways, and the limit is %d; merge or delete some", i, MaxObjects)
+			o.Reason, o.Message = ReasonTooMany, fmt.Sprintf("%d EgressGateways take precedence, and the limit is %d; merge or delete some", i, MaxObjects)
 		default:
-			joinOverlapping(all[:i+1])
+			if groups := findOverlaps(o, all); len(o.Conflicts) == 0 {
+				join(o, groups, all)
+			} else {
+				postponed = append(postponed, o)
+			}
 		}
+		if i+1 < len(all) && comparePriority(all[i], all[i+1]) == 0 {
+			continue
+		}
+		for _, o := range postponed {
+			if groups := findOverlaps(o, all); len(o.Routed()) > 0 {
+				join(o, groups, all)
+			} else {
+				*o = o.ConflictingPart()
+			}
+		}
+		postponed = nil
 	}
 	return all
 }
 
-// joinOverlapping puts the last object and all groups that it overlaps into one group, or rejects it.
-func joinOverlapping(all []Object) {
-	o := &all[len(all)-1]
-	groups := map[string]bool{o.Name: true}
-	for _, older := range all[:len(all)-1] {
-		common, overlaps := firstOverlap(o.Destinations, older.Destinations)
-		if !overlaps || !older.Accepted() {
+// findOverlaps compares o with the objects that already have a group. It returns the groups that overlap o and have its
+// nodes, and adds the overlaps with the others to o.Conflicts.
+func findOverlaps(o *Object, all []Object) (groups []string) {
+	for i := range all {
+		other := &all[i]
+		if _, overlaps := firstOverlap(o.Destinations, other.Destinations); !overlaps || other.Group == "" {
 			continue
 		}
-		if !slices.Equal(o.Nodes, older.Nodes) {
-			o.Reason = ReasonConflict
-			o.Message = fmt.Sprintf("the older EgressGateway %s also has the destination %s, with other nodes; "+
-				"set spec.nodes to %v, or remove the overlap", older.Name, common, older.Nodes)
-			return
+		switch common := intersect(o.Destinations, other.Routed()); {
+		case len(common) == 0:
+		case slices.Equal(o.Nodes, other.Nodes):
+			groups = append(groups, other.Group)
+		default:
+			o.Conflicts = subtract(slices.Concat(o.Conflicts, common), nil)
+			o.ConflictMessage = cmp.Or(o.ConflictMessage, describeConflict(*o, *other, common[0]))
 		}
-		groups[older.Group] = true
 	}
-	o.Group = o.Name
-	oldest := ""
+	return slices.Compact(groups)
+}
+
+// join merges o and the given groups into one, which is named after its first object.
+func join(o *Object, groups []string, all []Object) {
+	o.Group, groups = o.Name, append(groups, o.Name)
+	first := ""
 	for i := range all {
-		if groups[all[i].Group] {
-			oldest = cmp.Or(oldest, all[i].Name)
-			all[i].Group = oldest
+		if slices.Contains(groups, all[i].Group) {
+			first = cmp.Or(first, all[i].Name)
+			all[i].Group = first
 		}
 	}
+}
+
+func describeConflict(o, earlier Object, common netip.Prefix) string {
+	reason := "has a lower spec.priority"
+	if comparePriority(o, earlier) == 0 {
+		reason = "is older, which spec.priority can override"
+	}
+	return fmt.Sprintf("the traffic to %s is dropped, because EgressGateway %s has that destination with other nodes, and %s; "+
+		"set spec.nodes to %v, or remove the overlap", common, earlier.Name, reason, earlier.Nodes)
 }
 
 // Digest returns a hash that is equal on nodes that have the same versions of the resolved objects.

@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 )
@@ -18,6 +19,27 @@ type Rules struct {
 	Routed []netip.Prefix
 	// Mark holds the bits of the packet mark that select the routes to gateways.
 	Mark uint32
+	// Misrouted has, for addresses in Local, the destinations to which this node's routing rules choose another route
+	// for that source IP than for a pod's. The kernel routes before SNAT, so that traffic must be dropped.
+	Misrouted map[netip.Addr][]netip.Prefix
+	// Outages only select the connections to log. They drop nothing, because a gateway may have an address that it
+	// cannot advertise.
+	Outages []Outage
+}
+
+// Outage is an IP family in which an accepted object has no working gateway.
+type Outage struct {
+	Object string
+	IPv4   bool
+}
+
+// MisroutedOf returns the destinations of a served object that are misrouted from its source IPs, sorted and disjoint.
+func (r Rules) MisroutedOf(o Object) []netip.Prefix {
+	if len(r.Misrouted) == 0 || !r.Serves(o) {
+		return nil
+	}
+	all := slices.Concat(r.Misrouted[o.SourceLike(netip.IPv4Unspecified(), r.Local)], r.Misrouted[o.SourceLike(netip.IPv6Unspecified(), r.Local)])
+	return subtract(intersect(o.Routed(), all), r.Internal)
 }
 
 // Serves reports whether this node is one of the gateways of an accepted object.
@@ -65,12 +87,49 @@ type State struct {
 	Selected map[netip.Addr][]int
 }
 
-// ObjectFor returns the object that applies to traffic from a pod IP to a destination, if any.
+// ObjectFor returns the object that applies to traffic from a pod IP to a destination, if any. For a
+// destination with a conflict, that is the object's ConflictingPart.
 func (s State) ObjectFor(pod, destination netip.Addr) (Object, bool) {
 	for _, i := range s.Selected[pod] {
 		if contains(s.Objects[i].Destinations, destination) && !contains(s.Internal, destination) {
+			if contains(s.Objects[i].Conflicts, destination) {
+				return s.Objects[i].ConflictingPart(), true
+			}
 			return s.Objects[i], true
 		}
 	}
 	return Object{}, false
+}
+
+// ConflictAffects reports whether an object's conflicts drop traffic of a pod. They do not if earlier objects that
+// select the pod cover them.
+func (s State) ConflictAffects(object int, pod netip.Addr) bool {
+	rest := s.Objects[object].Conflicts
+	for _, i := range s.Selected[pod] {
+		if i == object {
+			return slices.ContainsFunc(rest, func(p netip.Prefix) bool { return p.Addr().Is4() == pod.Is4() })
+		}
+		rest = subtract(rest, s.Objects[i].Destinations)
+	}
+	return false
+}
+
+// Ties returns the pairs of objects between which only their age decides the source IP of some pod. The first of each
+// pair takes precedence.
+func (s State) Ties() (pairs [][2]Object) {
+	shareAPod := map[[2]int]bool{}
+	for _, indexes := range s.Selected {
+		for n, i := range indexes {
+			for _, j := range indexes[n+1:] {
+				shareAPod[[2]int{i, j}] = true
+			}
+		}
+	}
+	for _, pair := range slices.SortedFunc(maps.Keys(shareAPod), func(a, b [2]int) int { return slices.Compare(a[:], b[:]) }) {
+		a, b := s.Objects[pair[0]], s.Objects[pair[1]]
+		if _, overlaps := firstOverlap(a.Destinations, b.Destinations); overlaps && b.Accepted() && comparePriority(a, b) == 0 && !slices.Equal(a.Addresses, b.Addresses) {
+			pairs = append(pairs, [2]Object{a, b})
+		}
+	}
+	return pairs
 }

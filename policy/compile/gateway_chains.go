@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"net/netip"
 	"slices"
 
 	"github.com/kithnet/kith/internal/egress"
@@ -15,6 +16,7 @@ import (
 //	prerouting  -300  from_mesh       → gateway_admit                      gateway: accept selected pods from the tunnel
 //	prerouting   -85  gateway_routing → gateway_steer, gateway_replies     source: mark requests, accept only replies
 //	postrouting   98  gateway_nat     → gateway_sources                    choose the source IP before all other SNAT
+//	                                  → gateway_report                     log connections that no gateway delivers
 //	postrouting  155  gateway_guard   → gateway_leaving, gateway_untracked drop any other source IP, after all SNAT
 //	                                  → gateway_errors                     gateway: get ICMP errors through the tunnel
 const (
@@ -25,6 +27,7 @@ const (
 	chainGatewayReplies   = ruleset.GatewayChainPrefix + "replies"
 	chainGatewayNAT       = ruleset.GatewayChainPrefix + "nat"
 	chainGatewaySources   = ruleset.GatewayChainPrefix + "sources"
+	chainGatewayReport    = ruleset.GatewayChainPrefix + "report"
 	chainGatewayGuard     = ruleset.GatewayChainPrefix + "guard"
 	chainGatewayLeaving   = ruleset.GatewayChainPrefix + "leaving"
 	chainGatewayUntracked = ruleset.GatewayChainPrefix + "untracked"
@@ -41,7 +44,7 @@ var gatewayChains = []ruleset.ChainSpec{
 	{Name: chainGatewayNAT, Hook: &ruleset.Hook{Type: "nat", Name: "postrouting", Priority: priorityGatewayNAT}},
 	{Name: chainGatewayGuard, Hook: &ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityGatewayGuard}},
 	{Name: chainGatewayAdmit}, {Name: chainGatewaySteer}, {Name: chainGatewayReplies}, {Name: chainGatewaySources},
-	{Name: chainGatewayLeaving}, {Name: chainGatewayUntracked}, {Name: chainGatewayErrors},
+	{Name: chainGatewayLeaving}, {Name: chainGatewayUntracked}, {Name: chainGatewayErrors}, {Name: chainGatewayReport},
 }
 
 // gatewayRules builds the rules of egress gateways for one IP family.
@@ -92,6 +95,7 @@ func (g gatewayRules) addFamily() {
 	g.internal, _ = g.acquirePrefixList(f, g.Internal)
 	selected := rule.InSet(g.selectedPods, f.source)
 	g.add(chainGatewayRouting, rule.Goto(chainGatewaySteer, selected, rule.InInterface(VethPrefix+"*"), ruleset.Direction{Of: ruleset.Original}))
+	g.addReports()
 	g.add(chainGatewayNAT, rule.Goto(chainGatewaySources, selected))
 	g.add(chainGatewayGuard,
 		rule.Jump(chainGatewayLeaving, rule.InSet(g.selectedPods, g.client), ruleset.Direction{Of: ruleset.Original}),
@@ -105,6 +109,7 @@ func (g gatewayRules) addFamily() {
 		g.add(chainGatewaySources, rule.New(rule.OutInterface(device), ruleset.KeepSource{Field: f.source}))
 	}
 	for _, o := range g.Objects {
+		g.addObject(o.ConflictingPart())
 		g.addObject(o)
 	}
 	if hasRoutes {
@@ -130,7 +135,7 @@ func (g gatewayRules) addFamily() {
 	}
 }
 
-// addObject appends an object's rules. Each chain ends at the first object that matches, which is the oldest.
+// addObject appends an object's rules. Each chain ends at the first object that matches.
 func (g gatewayRules) addObject(o egress.Object) {
 	f := g.family
 	destinations, ok := g.acquirePrefixList(f, o.Destinations)
@@ -154,6 +159,9 @@ func (g gatewayRules) addObject(o egress.Object) {
 	}
 	if source := o.SourceLike(f.unspecified(), g.Local); source.IsValid() && g.Serves(o) {
 		permitted, _ := g.acquirePrefixList(f, hostPrefixes(o.Addresses))
+		if misrouted, ok := g.acquirePrefixList(f, g.MisroutedOf(o)); ok {
+			add(chainGatewayLeaving, rule.Drop(string(NoGateway), ofPod, rule.InSet(misrouted, f.destination)))
+		}
 		add(chainGatewayAdmit, rule.Accept(fromPod, toDestination))
 		add(chainGatewaySources, rule.New(fromPod, toDestination, ruleset.SourceNAT{To: source, RandomPort: true}))
 		add(chainGatewayLeaving, rule.Accept(ofPod, toDestination, rule.InSet(permitted, f.source)))
@@ -168,6 +176,39 @@ func (g gatewayRules) addObject(o egress.Object) {
 	}
 	g.add(chainGatewayLeaving, rule.Drop(string(NoGateway), ofPod, toDestination))
 	g.add(chainGatewayUntracked, rule.Drop(string(NoGateway), fromPod, toDestination))
+}
+
+// addReports adds the rules that log the connections which no gateway delivers. They run before SNAT, because some
+// kernels log only a packet's headers.
+func (g gatewayRules) addReports() {
+	f := g.family
+	last := -1 // the last object that needs a rule
+	for i, o := range g.Objects {
+		if g.writer.current.Reports && slices.ContainsFunc(g.undelivered(o), func(p netip.Prefix) bool { return f.isInFamily(p.Addr()) }) {
+			last = i
+		}
+	}
+	if last < 0 {
+		return
+	}
+	g.add(chainGatewayNAT, rule.Jump(chainGatewayReport, rule.InSet(g.selectedPods, f.source), rule.NotInSet(f.destination, g.internal)))
+	for _, o := range g.Objects[:last+1] {
+		fromPod := rule.InSet(gatewayPodSet(o.Name, f.unspecified()), f.source)
+		if dropped, ok := g.acquirePrefixList(f, g.undelivered(o)); ok {
+			g.add(chainGatewayReport, rule.New(fromPod, rule.InSet(dropped, f.destination), ruleset.Report{Note: ruleset.NoGatewayNote, PerSecond: denyLogRate, Burst: denyLogBurst}))
+		}
+		if destinations, ok := g.acquirePrefixList(f, o.Destinations); ok {
+			g.add(chainGatewayReport, rule.Return(fromPod, rule.InSet(destinations, f.destination)))
+		}
+	}
+}
+
+// undelivered returns the destinations that an object's pods cannot reach.
+func (g gatewayRules) undelivered(o egress.Object) []netip.Prefix {
+	if !o.Accepted() || slices.Contains(g.Outages, egress.Outage{Object: o.Name, IPv4: g.family.unspecified().Is4()}) {
+		return o.Destinations
+	}
+	return slices.Concat(o.Conflicts, g.MisroutedOf(o))
 }
 
 // maxObjectNameInComment is the longest rule comment that the nft tool accepts.

@@ -47,6 +47,14 @@ type Connection struct {
 	RedirectedFrom netip.AddrPort
 	// TranslatedSource is the client's IP after SNAT: the reply destination IP.
 	TranslatedSource netip.Addr
+	// Client and Dialed are the two ends as the client sees them.
+	Client, Dialed netip.AddrPort
+}
+
+// IsOpenTCP reports whether the client may be waiting for data on a TCP connection.
+func (c Connection) IsOpenTCP() bool {
+	const established, closeWait = 3, 5
+	return c.Class.Protocol == protocolTCP && (c.Offloaded || established <= c.Class.State && c.Class.State <= closeWait)
 }
 
 // Class identifies a group of connections that have the same conntrack timeout.

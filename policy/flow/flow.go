@@ -216,6 +216,8 @@ type Sight struct {
 	MidStream bool
 	// Masqueraded is true if the connection is known to get another source IP.
 	Masqueraded bool
+	// NoGateway is true if the policies allowed the packet, but no egress gateway delivers it.
+	NoGateway bool
 	// Prefix is the NFLOG prefix of a packet that the node firewall logged.
 	Prefix string
 }

@@ -33,7 +33,7 @@ func (r Record) String() string {
 	}
 	if g := r.EgressGateway; g != nil && g.Source.IsValid() {
 		fmt.Fprintf(&b, ", via gateway %s from %s", g.Node, g.Source)
-	} else if g != nil {
+	} else if g != nil && r.Verdict != Denied {
 		fmt.Fprintf(&b, ", but dropped: EgressGateway %s is unavailable", g.Name)
 	}
 	if r.Ending != nil && !r.Answered {
@@ -82,6 +82,9 @@ func (r Record) decisionText() string {
 	s := fmt.Sprintf("%s at %s%s", r.Verdict, r.End, r.policySuffix())
 	if r.Firewall != "" {
 		s = fmt.Sprintf("%s at the node firewall%s", r.Verdict, r.policySuffix())
+	}
+	if r.EgressGateway != nil && r.Verdict == Denied {
+		s += " by EgressGateway " + r.EgressGateway.Name
 	}
 	if r.Audit != nil {
 		s += fmt.Sprintf("; audit: would be %s%s", r.Audit.Verdict, r.Audit.policySuffix())

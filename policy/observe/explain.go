@@ -83,6 +83,9 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 	}
 	r.Destination.APIServer = part.IsToAPIServer(f)
 	r.Source.APIServer = d.End == flow.Ingress && (r.Source.Who == nil || r.Source.Pod == "") && slices.Contains(part.APIServerSources(), f.Source)
+	if d.NoGateway {
+		return r // the policies have no part in the verdict
+	}
 	part = withResolvedDomain(part, f, r)
 	v := policy.Decide(part, f)
 	subject, decided := d.Destination.Addr(), v.Ingress
@@ -208,9 +211,13 @@ func (o *Observer) nameService(r *flow.Record) {
 	}
 }
 
-// nameGateway sets the egress gateway of an allowed connection. objects is keyed by source and destination.
+// nameGateway sets the egress gateway of a connection that the policies allowed. objects is keyed by source and
+// destination.
 func (o *Observer) nameGateway(r *flow.Record, objects map[[2]netip.Addr]egress.Object) {
-	if object, selected := objects[[2]netip.Addr{r.Source.Address, r.Destination.Address}]; selected && r.Verdict == flow.Allowed && o.GatewayOf != nil {
+	switch object, selected := objects[[2]netip.Addr{r.Source.Address, r.Destination.Address}]; {
+	case selected && r.Stray == flow.StrayNoGateway:
+		r.EgressGateway = o.builder.gatewayPool.intern(flow.Gateway{Name: object.Name})
+	case selected && r.Verdict == flow.Allowed && o.GatewayOf != nil:
 		r.EgressGateway = o.builder.gatewayPool.intern(o.GatewayOf(object, r.Source.Address, r.Destination.Address))
 	}
 }

@@ -393,8 +393,8 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 		for j, part := range parts[i] {
 			records[j] = o.builder.build(b.verdict, batches[i].events[j], part)
 			o.nameService(&records[j])
-			o.nameGateway(&records[j], gateways)
 			records[j].Stray = strayOf(batches[i].events[j], records[j], part.Nodes)
+			o.nameGateway(&records[j], gateways)
 			if records[j].Specified != "" && o.Differs != nil {
 				o.Differs(batches[i].events[j], records[j])
 			}

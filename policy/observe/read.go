@@ -51,12 +51,24 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 // are evicted meanwhile are reported by a loss record, like all other losses. A record is passed once, usually before
 // its connection ends and therefore without an Ending. Its pointer fields are shared and must not be modified.
 func (o *Observer) Follow(ctx context.Context, verdict flow.Verdict, take func([]flow.Record)) error {
+	return o.follow(ctx, o.backlogsWith(verdict), take)
+}
+
+// FollowWithFirewall is like Follow, but also passes all records of the node firewall.
+func (o *Observer) FollowWithFirewall(ctx context.Context, verdict flow.Verdict, take func([]flow.Record)) error {
+	return o.follow(ctx, append(o.backlogsWith(verdict), o.firewall...), take)
+}
+
+func (o *Observer) backlogsWith(verdict flow.Verdict) []*backlog {
+	return slices.DeleteFunc(o.backlogs(), func(b *backlog) bool { return verdict != "" && b.verdict != verdict })
+}
+
+func (o *Observer) follow(ctx context.Context, backlogs []*backlog, take func([]flow.Record)) error {
 	if err := o.checkRecording(); err != nil {
 		return err
 	}
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)
-	backlogs := slices.DeleteFunc(o.backlogs(), func(b *backlog) bool { return verdict != "" && b.verdict != verdict })
 	positions := make([]uint64, len(backlogs))
 	for stopped := false; !stopped; {
 		select {

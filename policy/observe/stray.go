@@ -11,6 +11,8 @@ import (
 // strayOf classifies the record r of the kernel event s. r must already name its Service.
 func strayOf(s flow.Sight, r flow.Record, nodes []policy.Node) flow.Stray {
 	switch {
+	case s.NoGateway:
+		return flow.StrayNoGateway
 	case isLateReply(s):
 		return flow.StrayLateReply
 	case r.Verdict != flow.Denied:

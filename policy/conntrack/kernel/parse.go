@@ -19,7 +19,7 @@ func parse(msg []byte) (conntrack.Connection, func() conntrack.Name, bool) {
 		Opener: e.Original.Source.Addr(), Answerer: e.Reply.Source.Addr(), Answered: e.SeenReply, Rest: e.Timeout, Offloaded: e.Offloaded,
 		Class: conntrack.Class{Protocol: e.Original.Protocol, State: e.TCPState, Answered: e.SeenReply},
 
-		TranslatedSource: e.Reply.Destination.Addr(),
+		TranslatedSource: e.Reply.Destination.Addr(), Client: e.Original.Source, Dialed: e.Original.Destination,
 	}
 	if e.Original.Destination != e.Reply.Source {
 		c.RedirectedFrom = e.Original.Destination

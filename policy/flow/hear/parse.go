@@ -14,7 +14,7 @@ import (
 )
 
 // parseDenied returns the connection and direction of a packet that was logged as denied. It returns false if the log
-// prefix is neither "ingress" nor "egress", or if the connection cannot be determined.
+// prefix is unknown, or if the connection cannot be determined.
 func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 	end, reply := strings.CutSuffix(p.Prefix, ruleset.ReplyNote)
 	direction := ruleset.Original
@@ -22,7 +22,9 @@ func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 		direction = ruleset.Reply
 	}
 	s, ok := parseLogged(p, direction)
-	s.End = flow.End(end)
+	if s.End = flow.End(end); end == ruleset.NoGatewayNote {
+		s.End, s.NoGateway = flow.Egress, true
+	}
 	return s, ok && (s.End == flow.Egress || s.End == flow.Ingress)
 }
 
