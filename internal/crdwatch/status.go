@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -19,7 +20,7 @@ const fieldManager = "kith"
 
 // PatchStatus writes an object's conditions and further fields of its status, if they differ from the cached ones. It
 // keeps the transition times, and the conditions of other types.
-func (w *Watch[T]) PatchStatus(ctx context.Context, name, uid string, want []metav1.Condition, fields map[string]string) error {
+func (w *Watch[T]) PatchStatus(ctx context.Context, name, uid string, want []metav1.Condition, fields map[string]any) error {
 	w.mu.Lock()
 	cached := w.byName[name].status
 	w.mu.Unlock()
@@ -33,8 +34,9 @@ func (w *Watch[T]) PatchStatus(ctx context.Context, name, uid string, want []met
 	}
 	status := map[string]any{"conditions": have.Conditions}
 	for key, value := range fields {
-		before, _ := cached[key].(string)
-		status[key], changed = value, changed || before != value
+		if !reflect.DeepEqual(cached[key], value) && (cached[key] != nil || value != "") {
+			status[key], changed = value, true
+		}
 	}
 	if !changed {
 		return nil

@@ -20,6 +20,25 @@ type ConnectionCheck struct {
 	// FormerAddresses holds the addresses that this node served in that time.
 	WasSelected     func(pod, destination netip.Addr) bool
 	FormerAddresses []netip.Addr
+	// FormerPath, if set, returns the gateway and source IP that a local pod's connection had at the last check. The
+	// source IP may be unknown. Candidates has the gateways' current addresses.
+	FormerPath func(pod, destination netip.Addr) (gateway string, source netip.Addr)
+	Candidates map[string]Candidate
+}
+
+// lostRemoteGateway reports whether a local pod's connection went through another node that no longer translates it.
+// Its conntrack entry on this node does not show that.
+func (k ConnectionCheck) lostRemoteGateway(c Connection) bool {
+	if k.FormerPath == nil || c.Source != c.Client {
+		return false
+	}
+	gateway, source := k.FormerPath(c.Client, c.Server)
+	if gateway == "" || gateway == k.Node {
+		return false
+	}
+	o, selected := k.ObjectFor(c.Client, c.Server)
+	return !selected || k.Gateways[o.Name] != gateway ||
+		source.IsValid() && !(slices.Contains(o.Addresses, source) && slices.Contains(k.Candidates[gateway].Addresses, source))
 }
 
 // IsStale reports whether the entry must be deleted.
@@ -30,7 +49,9 @@ func (k ConnectionCheck) IsStale(c Connection) bool {
 	local := anyContains(k.PodCIDRs, c.Client)
 	o, selected := k.ObjectFor(c.Client, c.Server)
 	switch gateway := k.Gateways[o.Name]; {
-	case selected && local && gateway != "" && gateway != k.Node:
+	case local && k.lostRemoteGateway(c):
+		return true
+	case selected && local && o.Accepted() && gateway != "" && gateway != k.Node:
 		return c.Source != c.Client
 	case selected:
 		return !k.Serves(o) || !slices.Contains(o.Addresses, c.Source) || !slices.Contains(k.Local, c.Source)

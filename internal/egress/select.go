@@ -12,13 +12,15 @@ type Candidate struct {
 	Health Health
 	// Addresses are the objects' addresses that are on the candidate's interfaces.
 	Addresses []netip.Addr
+	Failures  Failures
+	Cordoned  bool
 }
 
 // Select returns the gateway of each accepted object, by object name. candidates has the Nodes that exist, and previous
 // is the last result. An object is missing from the result if none of its Nodes exists.
 //
-// A group of objects gets the first live node that has their addresses. It keeps that gateway until it fails, or until
-// another live node has an address that it lacks. Older objects decide first.
+// A group of objects gets the first live node that has their addresses. It keeps that gateway until it fails or is
+// cordoned, or until another live node has an address that it lacks. Earlier objects decide first.
 func Select(objects []Object, candidates map[string]Candidate, previous map[string]string) map[string]string {
 	groups := map[string][]Object{}
 	for _, o := range objects {
@@ -67,7 +69,11 @@ func selectNode(group []Object, nodes []string, candidates map[string]Candidate,
 			prefer(func(node string) bool { return o.SourceLike(family, candidates[node].Addresses).IsValid() })
 		}
 	}
+	for _, o := range group {
+		prefer(func(node string) bool { return candidates[node].Failures.Of(o) == "" })
+	}
 	prefer(func(node string) bool { return health(node) != AgentDown })
+	prefer(func(node string) bool { return !candidates[node].Cordoned })
 	prefer(func(node string) bool { return node == current })
 	return nodes[0]
 }
@@ -95,6 +101,8 @@ type Path struct {
 	Failure string
 	// Unconfirmed is set if the only failure is that the first ping is still outstanding.
 	Unconfirmed bool
+	// Undelivered is set if the only failure is one that the gateway reports. Some traffic may still pass.
+	Undelivered bool
 	// UnknownNodes are the names in spec.nodes that no Node has.
 	UnknownNodes []string
 }
@@ -128,6 +136,8 @@ func PathOf(o Object, gateway string, candidates map[string]Candidate, podCIDRs 
 		p.Failure = "this node has no pod CIDR; check that its Node exists"
 	case len(p.Sources) == 0:
 		p.Failure = "the node's pods have no IP family in common with its addresses and destinations"
+	case c.Failures.Of(o) != "":
+		p.Failure, p.Undelivered = c.Failures.Of(o).describe(gateway), true
 	case c.Health == Unknown:
 		p.Failure, p.Unconfirmed = fmt.Sprintf("gateway %s has not responded yet", gateway), true
 	}
@@ -145,7 +155,7 @@ func (p Path) explainMissing(o Object, missing []netip.Addr, candidates map[stri
 	})
 	switch {
 	case len(holders) > 0 && o.Group != o.Name:
-		text += fmt.Sprintf("; %s has one, but the gateway is shared with the older EgressGateway %s, because destinations overlap", holders[0], o.Group)
+		text += fmt.Sprintf("; %s has one, but the gateway is shared with EgressGateway %s, because destinations overlap", holders[0], o.Group)
 	case len(holders) > 0 && len(p.Sources) > 0:
 		text += fmt.Sprintf("; %s has one, but both IP families use one gateway", holders[0])
 	}
@@ -157,7 +167,7 @@ func Routes(objects []Object, selected map[string]string, internal []netip.Prefi
 	routes := map[string][]netip.Prefix{}
 	for _, o := range objects {
 		if gateway := selected[o.Name]; gateway != "" {
-			routes[gateway] = append(routes[gateway], o.Destinations...)
+			routes[gateway] = append(routes[gateway], o.Routed()...)
 		}
 	}
 	for gateway, all := range routes {
@@ -172,7 +182,7 @@ func SelectionOf(objects []Object, routes map[string][]netip.Prefix) map[string]
 	for gateway, all := range routes {
 		all = subtract(all, nil)
 		for _, o := range objects {
-			if _, overlaps := firstOverlap(o.Destinations, all); overlaps && slices.Contains(o.Nodes, gateway) {
+			if _, overlaps := firstOverlap(o.Routed(), all); overlaps && slices.Contains(o.Nodes, gateway) {
 				selected[o.Name] = max(selected[o.Name], gateway) // independent of the map's order
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -21,6 +22,8 @@ func candidate(h Health, addresses ...string) Candidate {
 func TestSelectKeepsAWorkingGateway(t *testing.T) {
 	const first, second, six = "192.0.2.10", "192.0.2.11", "2001:db8::10"
 	objects := Resolve([]Object{newObject("o", 0, "0.0.0.0/0 ::/0", "missing a b", first+" "+second+" "+six)})
+	cordoned := func(c Candidate) Candidate { c.Cordoned = true; return c }
+	withoutUplink := func(c Candidate) Candidate { c.Failures = c.Failures.With(objects[0], ProbeFailed); return c }
 	for name, tt := range map[string]struct {
 		a, b           Candidate
 		previous, want string
@@ -37,6 +40,10 @@ func TestSelectKeepsAWorkingGateway(t *testing.T) {
 		"all are dead":                         {candidate(Down, first, six), candidate(Down, second), "b", "b"},
 		"the agent is down":                    {candidate(AgentDown, first), candidate(Up, second), "a", "b"},
 		"only a node without an agent has one": {candidate(AgentDown, first), candidate(Up), "a", "a"},
+		"drained":                              {cordoned(candidate(Up, first)), candidate(Up, second), "a", "b"},
+		"only a drained node has an address":   {cordoned(candidate(Up, first)), candidate(Up), "a", "a"},
+		"the uplink is dead":                   {withoutUplink(candidate(Up, first)), cordoned(candidate(Up, second)), "a", "b"},
+		"the probe target is dead":             {withoutUplink(candidate(Up, first)), withoutUplink(candidate(Up, second)), "b", "b"},
 		"the previous one was removed":         {candidate(Up, first), candidate(Up, second), "c", "a"},
 	} {
 		candidates := map[string]Candidate{"a": tt.a, "b": tt.b, "c": candidate(Up, first)}
@@ -120,5 +127,17 @@ func TestPathHasOnlyTheSourcesThatWork(t *testing.T) {
 	candidates["a"] = candidate(Down, "192.0.2.10", "2001:db8::10")
 	if p := PathOf(o, "a", candidates, podCIDRs); len(p.Sources) != 0 || p.Failure == "" {
 		t.Errorf("got %+v for a dead gateway, want a failure and no source", p)
+	}
+}
+
+func TestUplinkChangesStateAfterThreeProbesInARow(t *testing.T) {
+	var s ProbeState
+	got := ""
+	for _, probe := range "xx.xxx..x..." {
+		s.Observe(map[rune]error{'x': os.ErrDeadlineExceeded}[probe])
+		got += map[bool]string{true: "F", false: "-"}[s.Failed]
+	}
+	if want := "-----FFFFFF-"; got != want {
+		t.Errorf("got the states %s, want %s", got, want)
 	}
 }

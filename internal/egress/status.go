@@ -12,7 +12,7 @@ import (
 
 // The condition types of an EgressGateway.
 const (
-	ConditionAccepted  = "Accepted"  // the object is valid and conflicts with no older one
+	ConditionAccepted  = "Accepted"  // the object is valid and has no conflict
 	ConditionEnforced  = "Enforced"  // every node has the object's rules, so no other source IP is used
 	ConditionAvailable = "Available" // every live node reaches a gateway that has an address
 )
@@ -87,6 +87,9 @@ func falseCondition(kind, reason, message string) metav1.Condition {
 func acceptedCondition(r Rules, o Object, p Path) metav1.Condition {
 	if !o.Accepted() {
 		return falseCondition(ConditionAccepted, o.Reason, o.Message)
+	}
+	if len(o.Conflicts) > 0 {
+		return falseCondition(ConditionAccepted, ReasonConflict, o.ConflictMessage+". The other destinations are not affected")
 	}
 	message := "the object is valid"
 	if len(p.UnknownNodes) > 0 {

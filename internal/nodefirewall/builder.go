@@ -10,16 +10,21 @@ import (
 
 // family is an IP family, with the fields that hold its addresses.
 type family struct {
-	suffix                         string
-	bits                           int
-	source, client, dialed, server ruleset.Field
+	suffix                                      string
+	bits                                        int
+	source, destination, client, dialed, server ruleset.Field
 }
 
 func families() []family {
 	return []family{
-		{"4", 32, ruleset.IPSource, ruleset.OriginalSource, ruleset.OriginalDestination, ruleset.ReplySource},
-		{"6", 128, ruleset.IP6Source, ruleset.OriginalSource6, ruleset.OriginalDestination6, ruleset.ReplySource6},
+		{"4", 32, ruleset.IPSource, ruleset.IPDestination, ruleset.OriginalSource, ruleset.OriginalDestination, ruleset.ReplySource},
+		{"6", 128, ruleset.IP6Source, ruleset.IP6Destination, ruleset.OriginalSource6, ruleset.OriginalDestination6, ruleset.ReplySource6},
 	}
+}
+
+// only returns the CIDRs of the family.
+func (f family) only(cidrs []netip.Prefix) []netip.Prefix {
+	return slices.DeleteFunc(slices.Clone(cidrs), func(p netip.Prefix) bool { return p.Addr().BitLen() != f.bits })
 }
 
 // match is a disjunction: a packet matches if it matches all expressions of one alternative. Each alternative becomes a

@@ -16,6 +16,8 @@ type Change struct {
 	Nodes   NodeSet
 	Allowed bool // the new verdict
 	From    []netip.Prefix
+	// To limits the change to some of the addresses that clients connect to. It is nil if there is no such limit.
+	To []netip.Prefix
 	// Ports are the affected ports. A range with the protocol 0 represents all protocols without ports.
 	Ports []PortRange
 	// OnlyToPods limits Ports, which are management ports, to connections that the node forwards to a pod.
@@ -25,7 +27,7 @@ type Change struct {
 }
 
 // Compare returns the changes for every node that could exist. It ignores the protocols and ports that are always open.
-// It returns false if the selectors are too complex.
+// It returns false if the selectors or destinations are too complex.
 func Compare(before, after []Object, n Network, now time.Time) (changes []Change, complete bool) {
 	c := comparison{network: n, now: now}
 	for v, objects := range [][]Object{before, after} {
@@ -137,7 +139,8 @@ func (c *comparison) changesWithin(path NodeSet) []Change {
 }
 
 func hasSameEffect(a, b Change) bool {
-	return a.Allowed == b.Allowed && a.OnlyToPods == b.OnlyToPods && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.From, b.From) && a.Nodes.String() == b.Nodes.String()
+	return a.Allowed == b.Allowed && a.OnlyToPods == b.OnlyToPods && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.From, b.From) &&
+		slices.Equal(a.To, b.To) && a.Nodes.String() == b.Nodes.String()
 }
 
 // restrict adds a condition to the changes' node sets, in place.
@@ -151,7 +154,10 @@ func restrict(changes []Change, condition nodeCondition) []Change {
 // changesOf returns the changes for a node with the given labels.
 func (c *comparison) changesOf(nodeLabels labels.Set) []Change {
 	before, after := Enforced(Select(c.versions[0], nodeLabels), c.network, c.now), Enforced(Select(c.versions[1], nodeLabels), c.network, c.now)
-	changes := compareFilters(before, after)
+	changes, complete := compareByDestination(before, after)
+	if !complete {
+		c.search.steps = maxSearchSteps + 1
+	}
 	for i := range changes {
 		changes[i].Before, changes[i].After = c.names(before.Objects), c.names(after.Objects)
 	}

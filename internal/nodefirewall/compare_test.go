@@ -60,6 +60,7 @@ func TestCompareListsExactlyTheChangedConnections(t *testing.T) {
 			listed := slices.ContainsFunc(changes, func(change nodefirewall.Change) bool {
 				return change.Nodes.Contains(node) && change.Allowed == is && (toPod || !change.OnlyToPods) &&
 					slices.ContainsFunc(change.From, func(p netip.Prefix) bool { return p.Contains(c.Client) }) &&
+					(change.To == nil || slices.ContainsFunc(change.To, func(p netip.Prefix) bool { return p.Contains(c.Dialed.Addr()) })) &&
 					slices.ContainsFunc(change.Ports, func(p nodefirewall.PortRange) bool {
 						return p.Protocol == 0 && c.Protocol == 47 || p.Protocol == c.Protocol && p.First <= port && port <= p.Last
 					})

@@ -2,6 +2,7 @@ package nodefirewall
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -59,20 +60,20 @@ type compiler struct {
 
 // packetView selects the fields by which rules identify a connection.
 type packetView struct {
-	client func(family) ruleset.Field
-	port   ruleset.Field
+	client, dialed func(family) ruleset.Field
+	port           ruleset.Field
 }
 
 // conntrackView identifies a connection by its client and its port before DNAT, as conntrack has them. Both directions
 // therefore get the same verdict.
 func conntrackView() packetView {
-	return packetView{func(f family) ruleset.Field { return f.client }, ruleset.OriginalDestinationPort}
+	return packetView{func(f family) ruleset.Field { return f.client }, func(f family) ruleset.Field { return f.dialed }, ruleset.OriginalDestinationPort}
 }
 
 // headerView identifies a connection by the packet's headers. It is for received packets without a conntrack entry, to
 // which no DNAT applies.
 func headerView() packetView {
-	return packetView{func(f family) ruleset.Field { return f.source }, ruleset.DestinationPort}
+	return packetView{func(f family) ruleset.Field { return f.source }, func(f family) ruleset.Field { return f.destination }, ruleset.DestinationPort}
 }
 
 // viaUnderlay matches if the interface is neither loopback, nor a pod's veth, nor a WireGuard device of the mesh.
@@ -123,11 +124,40 @@ func (c compiler) addAudit(f Filter) {
 func (c compiler) addDecision(name string, v packetView, filters []ruleset.Rule) string {
 	return c.addChain(name,
 		c.addressIn("cluster", v.client, slices.Concat(c.Network.Nodes, c.Network.PodCIDRs)).accept(),
+		c.fromProvedAddress(v).accept(),
 		when().jump(c.addChain(name+"_objects", filters)),
 		inState(ruleset.StateRelated).accept(),
 		when(ruleset.Translated{}).leave(),
 		c.portIn(v.port, singlePorts(identity.UDP, c.Network.OpenUDPPorts())).accept(),
 		when().goTo(c.addChain("control_protocols", controlProtocols().accept())))
+}
+
+// provedSet, followed by a family's suffix, names the set of Network.Proved. The name is fixed, so that the next agent
+// finds the set.
+const provedSet = "proved"
+
+func (c compiler) fromProvedAddress(v packetView) (m match) {
+	for _, f := range families() {
+		set := &ruleset.Set{SetSpec: ruleset.SetSpec{Name: provedSet + f.suffix, Key: []ruleset.Type{f.source.Type()}}, Elements: map[ruleset.Key]ruleset.Value{}}
+		for _, addr := range c.Network.Proved {
+			if addr.BitLen() == f.bits {
+				set.Elements[ruleset.ExactKey(ruleset.AddrPart(addr))] = ruleset.Value{}
+			}
+		}
+		if len(set.Elements) > 0 {
+			c.Sets[set.Name] = set
+			m = append(m, when(ruleset.Lookup{Fields: []ruleset.Field{v.client(f)}, Set: set.Name})...)
+		}
+	}
+	return m
+}
+
+// IsProvedIn reports whether a result of Compile has addr as one of Network.Proved.
+func IsProvedIn(table ruleset.Ruleset, addr netip.Addr) (found bool) {
+	if set := table.Sets[provedSet+families()[addr.BitLen()/128].suffix]; set != nil {
+		_, found = set.Elements[ruleset.ExactKey(ruleset.AddrPart(addr))]
+	}
+	return found
 }
 
 // controlProtocols matches what a host needs to stay on its network, and ping.
@@ -174,7 +204,7 @@ func (c compiler) addFilter(f Filter, v packetView, reopened match) string {
 	}
 	// The restriction also applies if DNAT leads from another port to a management port. See
 	// Filter.aliasesManagementPort.
-	alias := c.addHashedChain("alias", slices.Concat(c.portIn(v.port, ports), c.managementClients(f, packetView{v.client, ruleset.ServerPort}, reopened)).goTo(filter))
+	alias := c.addHashedChain("alias", slices.Concat(c.portIn(v.port, ports), c.managementClients(f, packetView{v.client, v.dialed, ruleset.ServerPort}, reopened)).goTo(filter))
 	toManagement := when(ruleset.Translated{}).and(c.portIn(ruleset.ServerPort, ports)).and(c.addressIn("nodes", serverAddress, f.Nodes))
 	return c.addHashedChain("restricted", toManagement.goTo(alias), when().goTo(filter))
 }
@@ -202,13 +232,28 @@ func (c compiler) addObject(o Object, v packetView) string {
 		if r.Ports != nil {
 			m = c.portIn(v.port, r.Ports)
 		}
-		if r.From != nil {
-			m = m.and(c.addressIn("net", v.client, r.From))
-		}
-		for _, accept := range m.accept() {
+		for _, accept := range m.and(c.addressesOf(r, v)).accept() {
 			accept.Comment = fmt.Sprintf("%.100s rule %d", o.Name, r.Index)
 			rules = append(rules, accept)
 		}
 	}
 	return c.addHashedChain("allow", rules)
+}
+
+// addressesOf matches the clients and destinations of a rule.
+func (c compiler) addressesOf(r Rule, v packetView) (m match) {
+	switch {
+	case r.From == nil && r.To == nil:
+		return when()
+	case r.To == nil:
+		return c.addressIn("net", v.client, r.From)
+	case r.From == nil:
+		return c.addressIn("net", v.dialed, r.To)
+	}
+	for _, f := range families() {
+		if from, to := f.only(r.From), f.only(r.To); len(from) > 0 && len(to) > 0 {
+			m = append(m, c.addressIn("net", v.client, from).and(c.addressIn("net", v.dialed, to))...)
+		}
+	}
+	return m
 }

@@ -72,7 +72,7 @@ func condition(status metav1.ConditionStatus, reason, format string, args ...any
 
 func accepted(o Object) metav1.Condition {
 	if len(o.Errors) > 0 {
-		return condition(metav1.ConditionFalse, "Invalid", "%s. An invalid ingress rule allows nothing, and an invalid management section restricts nothing.", o.ErrorSummary())
+		return condition(metav1.ConditionFalse, "Invalid", "%s. An invalid ingress rule allows nothing, and an invalid management section leaves the last confirmed one in force.", o.ErrorSummary())
 	}
 	return condition(metav1.ConditionTrue, "Accepted", "All rules are valid.")
 }
@@ -101,15 +101,19 @@ func (r rollout) managementRestricted(o Object, enforced metav1.Condition) metav
 	case !m.Requested:
 		return condition(metav1.ConditionFalse, "NotRequested", "The object has no spec.management.from.")
 	case m.Digest == "":
-		return condition(metav1.ConditionFalse, "Invalid", "The restriction is invalid, so the management ports stay open to all.")
+		return condition(metav1.ConditionFalse, "Invalid", "The restriction is invalid, so %s.", o.UnconfirmedEffect())
 	case o.AwaitsConfirmation():
-		return condition(metav1.ConditionFalse, "Unconfirmed", "The management ports stay open to all. Confirm the restriction with kith policy apply or, without any check, with: %s", o.ConfirmCommand())
+		return condition(metav1.ConditionFalse, "Unconfirmed", "The restriction is not confirmed, so %s. Confirm it with kith policy apply or, without any check, with: %s",
+			o.UnconfirmedEffect(), o.ConfirmCommand())
 	case len(r.unrestricted) > 0 && (enforced.Status != metav1.ConditionFalse || enforced.Reason == "Pending"):
 		return condition(metav1.ConditionFalse, "PortsOpen", "Management ports are open to all on %s. kith status shows why.", abbreviate(r.unrestricted, ", "))
 	case enforced.Status != metav1.ConditionTrue:
 		return enforced
 	case len(r.publicPorts) > 0:
 		return condition(metav1.ConditionFalse, "OpenedByRule", "The restriction is in force, but the objects allow every address on TCP %s.", abbreviate(r.publicPorts, ", "))
+	case m.Kept != nil:
+		return condition(metav1.ConditionTrue, "Confirmed", "The list extends a confirmed one. To keep it in force if the object is ever recreated, set its annotation %s to %s.",
+			ConfirmedAnnotation, m.Digest)
 	case !m.Confirmed():
 		return condition(metav1.ConditionTrue, "Trial", "The restriction ends at %s unless it is confirmed.", o.Window.Until.Format(time.RFC3339))
 	}

@@ -46,12 +46,11 @@ type Filter struct {
 	Restricted bool
 }
 
-// Enforced returns the filter that is in force at the given time, on a node that the objects select. One unconfirmed
-// list keeps the management ports open, because it may have replaced the list that had the operator's address.
+// Enforced returns the filter that is in force at the given time, on a node that the objects select. An unconfirmed
+// list restricts nothing by itself, but adds to the confirmed ones.
 func Enforced(selected []Object, n Network, now time.Time) Filter {
-	f := AsWritten(slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return !o.EnforcedAt(now) }), n)
-	f.Restricted = f.Restricted && !slices.ContainsFunc(f.Objects, Object.AwaitsConfirmation)
-	return f
+	objects := slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return !o.EnforcedAt(now) })
+	return Filter{n, objects, slices.ContainsFunc(objects, Object.restricts) && !slices.ContainsFunc(objects, Object.HasLostList)}
 }
 
 // AsWritten returns the filter that would be in force if all objects were enforced and confirmed.
@@ -70,13 +69,17 @@ func Audited(selected []Object, n Network, now time.Time) (Filter, bool) {
 func (f Filter) ManagementPorts() []uint16 {
 	ports := append(f.ControlPlanePorts(), SSHPort)
 	for _, o := range f.Objects {
-		ports = append(ports, o.Management.Ports...)
+		_, more := o.Management.withKept()
+		ports = append(ports, more...)
 	}
 	return sortedSet(ports)
 }
 
-// PublicManagementPorts returns the management ports that every address of an IP family may reach.
+// PublicManagementPorts returns the management ports that every address of an IP family may reach at a node's address.
 func (f Filter) PublicManagementPorts() []uint16 {
+	f = f.withRules(func(r Rule) bool {
+		return r.To == nil || slices.ContainsFunc(f.Nodes, func(node netip.Prefix) bool { return anyContains(r.To, node.Addr()) })
+	})
 	return slices.DeleteFunc(f.ManagementPorts(), func(port uint16) bool {
 		if len(f.AwaitedNodes()) > 0 && slices.Contains(f.ControlPlanePorts(), port) {
 			return false
@@ -116,7 +119,7 @@ func (f Filter) Decide(c Connection) Decision {
 	}
 	for _, o := range f.Objects {
 		for _, r := range o.Rules {
-			if r.matchesPort(c.Protocol, port) && (r.From == nil || anyContains(r.From, c.Client)) {
+			if r.matchesPort(c.Protocol, port) && (r.From == nil || anyContains(r.From, c.Client)) && r.matchesDestination(c.Dialed.Addr()) {
 				return Decision{Allowed: true, Reason: fmt.Sprintf("rule %d of NodeFirewall %s allows it", r.Index, o.Name), Object: o.Name}
 			}
 		}
@@ -125,6 +128,14 @@ func (f Filter) Decide(c Connection) Decision {
 		return f.decideManagement(c.Client, port)
 	}
 	return Decision{Reason: fmt.Sprintf("no rule of NodeFirewall %s allows it", abbreviate(Names(f.Objects), ", "))}
+}
+
+// DependsOnNAT reports whether the verdict for c may differ from that of Decide, because a NAT in front of the node
+// changes the address that a rule's destinations must match.
+func (f Filter) DependsOnNAT(c Connection) bool {
+	return anyContains(f.NATAddresses, c.Dialed.Addr()) && slices.ContainsFunc(f.Objects, func(o Object) bool {
+		return slices.ContainsFunc(o.Rules, func(r Rule) bool { return r.To != nil && r.matchesPort(c.Protocol, c.Dialed.Port()) })
+	})
 }
 
 // aliasesManagementPort reports whether DNAT leads c from another port to a node's management port. A rule for port 443
@@ -148,6 +159,8 @@ func (f Filter) decideManagement(client netip.Addr, port uint16) Decision {
 	}
 	return Decision{Unlisted: true, Reason: fmt.Sprintf("it is a management port, and management.from of NodeFirewall %s does not list the client", abbreviate(Names(f.Objects), ", "))}
 }
+
+func (r Rule) matchesDestination(addr netip.Addr) bool { return r.To == nil || anyContains(r.To, addr) }
 
 func (r Rule) matchesPort(protocol identity.Protocol, port uint16) bool {
 	return r.Ports == nil || slices.ContainsFunc(r.Ports, func(p PortRange) bool { return p.Protocol == protocol && p.First <= port && port <= p.Last })

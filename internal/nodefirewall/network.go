@@ -21,6 +21,8 @@ type Network struct {
 	// Nodes has the verified addresses of all nodes, and those of the API server.
 	Nodes    []netip.Prefix
 	PodCIDRs []netip.Prefix
+	// Proved are the sorted addresses among [Claims] at which a node has shown that it receives packets.
+	Proved []netip.Addr
 	// NATAddresses are the addresses from which nodes may appear, but which other hosts may share. They reach only the
 	// control plane ports.
 	NATAddresses []netip.Prefix
@@ -58,12 +60,49 @@ func NewNetwork(self overlay.Node, nodes []overlay.Node, apiServer []netip.AddrP
 		for _, addr := range slices.Concat(unverifiedAddresses(node), seenByHubs[node.Name]) {
 			n.NATAddresses = append(n.NATAddresses, HostPrefix(addr))
 		}
+		if servesAPI && slices.Contains(unresponsive, node.Name) {
+			n.NATAddresses = append(n.NATAddresses, returnAddresses(node, apiServer)...)
+		}
 		inOtherSite := node.Labels[overlay.SiteLabel] != self.Labels[overlay.SiteLabel]
 		if servesAPI && inOtherSite && node.Hub == "" && slices.Contains(unresponsive, node.Name) {
 			n.LostNodes = append(n.LostNodes, NATNode{node.Name, seenByHubs[node.Name]})
 		}
 	}
 	return n
+}
+
+// returnAddresses returns the secondary addresses from which a node that is down may connect to the API server. It can
+// prove none of them before its agent runs. An IPv6 address stands for its /64, because a temporary address (RFC 8981)
+// changes with each boot.
+func returnAddresses(node overlay.Node, apiServer []netip.AddrPort) (all []netip.Prefix) {
+	for _, addr := range node.Secondary {
+		if slices.ContainsFunc(apiServer, func(endpoint netip.AddrPort) bool { return endpoint.Addr().Is4() == addr.Is4() }) {
+			all = append(all, netip.PrefixFrom(addr, min(addr.BitLen(), 64)).Masked())
+		}
+	}
+	return all
+}
+
+// Claim is an address that other nodes report as theirs, without proof.
+type Claim struct {
+	Nodes []string
+	// OnInterface is false for an address that only a Node's status lists, which other hosts behind a NAT may share.
+	OnInterface bool
+}
+
+// Claims returns the addresses that the node self admits once they are proved. It omits those that self has too, such
+// as the address of docker0.
+func Claims(self overlay.Node, nodes []overlay.Node) map[netip.Addr]Claim {
+	all := map[netip.Addr]Claim{}
+	for _, node := range nodes {
+		for _, addr := range slices.Concat(node.Secondary, node.Stated) {
+			all[addr] = Claim{append(all[addr].Nodes, node.Name), all[addr].OnInterface || slices.Contains(node.Secondary, addr)}
+		}
+	}
+	for _, addr := range slices.Concat(self.Addresses, self.Secondary, self.Stated) {
+		delete(all, addr)
+	}
+	return all
 }
 
 func unverifiedAddresses(node overlay.Node) []netip.Addr {
@@ -89,7 +128,9 @@ func natAddressesByNode(nodes []overlay.Node) map[string][]netip.Addr {
 }
 
 // Contains reports whether addr is inside the cluster.
-func (n Network) Contains(addr netip.Addr) bool { return anyContains(n.Nodes, addr) || n.IsPod(addr) }
+func (n Network) Contains(addr netip.Addr) bool {
+	return anyContains(n.Nodes, addr) || n.IsPod(addr) || slices.Contains(n.Proved, addr)
+}
 
 // IsPod reports whether addr is in a pod CIDR.
 func (n Network) IsPod(addr netip.Addr) bool { return anyContains(n.PodCIDRs, addr) }

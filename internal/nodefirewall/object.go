@@ -48,10 +48,11 @@ type Object struct {
 	Errors     []FieldError
 }
 
-// Rule allows the connections that match both From and Ports. A nil list matches everything.
+// Rule allows the connections that match From, To and Ports. A nil list matches everything.
 type Rule struct {
 	Index int // in spec.ingress
 	From  []netip.Prefix
+	To    []netip.Prefix // matches the address that the client connects to
 	Ports []PortRange
 }
 
@@ -68,24 +69,6 @@ func (p PortRange) String() string {
 	return fmt.Sprintf("%d-%d/%s", p.First, p.Last, p.Protocol)
 }
 
-// Management is an object's spec.management.
-type Management struct {
-	Ports []uint16 // TCP ports in addition to the default ones
-	// Requested is true if the object has a list of sources, even an invalid one.
-	Requested bool
-	From      []netip.Prefix
-	// Digest identifies the restriction and the nodes that it selects. It is empty if either is invalid.
-	Digest string
-	// Confirmation is the value of ConfirmedAnnotation.
-	Confirmation string
-}
-
-// Confirmed reports whether the restriction is permanent.
-func (m Management) Confirmed() bool { return m.Digest != "" && m.Confirmation == m.Digest }
-
-// Lists reports whether the restriction admits a client.
-func (m Management) Lists(client netip.Addr) bool { return anyContains(m.From, client) }
-
 // FieldError is an invalid field of an object.
 type FieldError struct{ Field, Message string }
 
@@ -93,17 +76,6 @@ func (e FieldError) String() string { return e.Field + ": " + e.Message }
 
 // EnforcedAt reports whether the object is neither in audit mode nor outside its enforcement window.
 func (o Object) EnforcedAt(now time.Time) bool { return !o.Audit && o.Window.Covers(now) }
-
-// AwaitsConfirmation reports whether the object keeps the management ports open although it has a list of sources.
-func (o Object) AwaitsConfirmation() bool {
-	m := o.Management
-	return m.Requested && !m.Confirmed() && (!o.InTrial || m.Digest == "")
-}
-
-// ConfirmCommand returns the command that confirms the object's restriction without a trial.
-func (o Object) ConfirmCommand() string {
-	return fmt.Sprintf("kubectl annotate --overwrite nodefirewall %s %s=%s", o.Name, ConfirmedAnnotation, o.Management.Digest)
-}
 
 // ErrorSummary returns the first few errors.
 func (o Object) ErrorSummary() string { return abbreviate(o.Errors, "; ") }
@@ -127,6 +99,9 @@ func (o Object) Selects(nodeLabels map[string]string) bool {
 func Select(all []Object, nodeLabels map[string]string) []Object {
 	selected := slices.DeleteFunc(slices.Clone(all), func(o Object) bool { return !o.Selects(nodeLabels) })
 	slices.SortFunc(selected, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
+	for i, o := range selected {
+		selected[i].Management = o.Management.onNode(nodeLabels)
+	}
 	return selected
 }
 
@@ -138,6 +113,9 @@ func Version(selected []Object) string {
 	var parts []any
 	for _, o := range selected {
 		parts = append(parts, o.UID, o.Generation, o.Audit, o.InTrial, o.Window.From.Unix(), o.Window.Until.Unix(), o.Management.Confirmed(), len(o.Rules))
+		if kept := o.Management.Kept; kept != nil { // otherwise, the result must equal that of older agents
+			parts = append(parts, kept.From, kept.Ports)
+		}
 	}
 	return shortHash(parts...)
 }
@@ -146,6 +124,10 @@ func Version(selected []Object) string {
 func LabelKeys(all []Object) (keys []string) {
 	for _, o := range all {
 		requirements, _ := o.Selector.Requirements()
+		if kept := o.Management.Kept; kept != nil {
+			more, _ := kept.Selector.Requirements()
+			requirements = slices.Concat(requirements, more)
+		}
 		for _, r := range requirements {
 			keys = append(keys, r.Key())
 		}

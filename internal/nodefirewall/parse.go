@@ -25,11 +25,12 @@ import (
 
 // The limits of one object.
 const (
-	MaxRules           = 64
-	MaxPortsPerRule    = 256
-	MaxCIDRs           = 20000 // in all ingress rules together
-	maxManagementCIDRs = 1024
-	maxManagementPorts = 16
+	MaxRules               = 64
+	MaxPortsPerRule        = 256
+	MaxCIDRs               = 20000 // of the clients, in all ingress rules together
+	MaxDestinationsPerRule = 64
+	maxManagementCIDRs     = 1024
+	maxManagementPorts     = 16
 )
 
 // Parse converts a NodeFirewall. It accepts any content, and lists what is invalid in Object.Errors.
@@ -50,11 +51,14 @@ func Parse(u *unstructured.Unstructured) Object {
 		p.Selector, p.Rules = labels.Everything(), nil
 	}
 	p.parseAnnotations(u.GetAnnotations())
+	if p.HasLostList() {
+		p.Management.Kept = parseConfirmed(u)
+	}
 	return p.Object
 }
 
-// restoreNullLists returns the rules as the user wrote them, if kubectl apply has dropped a "from" or "ports" without a
-// value and so widened a rule. Otherwise it returns stored.
+// restoreNullLists returns the rules as the user wrote them, if kubectl apply has dropped a list without a value and so
+// widened a rule. Otherwise it returns stored.
 func restoreNullLists(stored any, lastApplied string) any {
 	var manifest map[string]any
 	if !strings.Contains(lastApplied, ":null") || json.Unmarshal([]byte(lastApplied), &manifest) != nil {
@@ -161,8 +165,8 @@ func (p *parser) parseRules(value any) {
 	cidrs := 0
 	for i, item := range items[:min(len(items), MaxRules)] {
 		field, errorsBefore := fmt.Sprintf("spec.ingress[%d]", i), len(p.Errors)
-		fields := p.mapping(field, item, "from", "ports")
-		r := Rule{Index: i, From: p.parseSources(field, fields, MaxCIDRs)}
+		fields := p.mapping(field, item, "from", "to", "ports")
+		r := Rule{Index: i, From: p.parseCIDRs(field, fields, "from", MaxCIDRs), To: p.parseCIDRs(field, fields, "to", MaxDestinationsPerRule)}
 		for portField, port := range p.optionalList(field, fields, "ports", MaxPortsPerRule) {
 			r.Ports = append(r.Ports, p.parsePortRange(portField, port))
 		}
@@ -176,8 +180,8 @@ func (p *parser) parseRules(value any) {
 	}
 }
 
-func (p *parser) parseSources(parent string, fields map[string]any, maxItems int) (all []netip.Prefix) {
-	for field, item := range p.optionalList(parent, fields, "from", maxItems) {
+func (p *parser) parseCIDRs(parent string, fields map[string]any, key string, maxItems int) (all []netip.Prefix) {
+	for field, item := range p.optionalList(parent, fields, key, maxItems) {
 		text, _ := item.(string)
 		switch cidr, err := netip.ParsePrefix(text); {
 		case err != nil || cidr.Addr().Is4In6():
@@ -225,7 +229,7 @@ func (p *parser) parseManagement(value any) {
 	const field = "spec.management"
 	fields, m := p.mapping(field, value, "from", "ports"), &p.Management
 	_, m.Requested = fields["from"]
-	m.From = p.parseSources(field, fields, maxManagementCIDRs)
+	m.From = p.parseCIDRs(field, fields, "from", maxManagementCIDRs)
 	for portField, item := range p.optionalList(field, fields, "ports", maxManagementPorts) {
 		if port := p.parsePort(portField, item, 1); port != 0 {
 			m.Ports = append(m.Ports, port)

@@ -81,7 +81,8 @@ func TestManagementPortsCloseOnlyWhenConfirmed(t *testing.T) {
 		"trial with a bad end":    {object(spec, "trial=lapses", "enforce-until=soon"), true},
 		"window without a trial":  {object(spec, until), true},
 		"invalid trial":           {object("management: {from: [10.0.0.1/8]}", "trial=lapses", until), true},
-		"beside an unconfirmed":   {append(object(spec, confirmation), object(spec)...), true},
+		"beside an unconfirmed":   {append(object(spec, confirmation), object(spec)...), false},
+		"beside a lost list":      {append(object(spec, confirmation), object(spec, "management-confirmed=stale")...), true},
 		"beside an audited list":  {append(object(spec, confirmation), object(spec, "mode=audit")...), false},
 		"beside one with no list": {append(object(spec, confirmation), object("")...), false},
 	} {

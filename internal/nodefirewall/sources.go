@@ -20,16 +20,25 @@ func (f Filter) isManagement(s service) bool {
 
 func (f Filter) managementSources() (all []netip.Prefix) {
 	for _, o := range f.Objects {
-		all = append(all, o.Management.From...)
+		from, _ := o.Management.withKept()
+		all = append(all, from...)
 	}
 	return all
 }
 
-// allowedSources returns the clients that the objects let reach s.
+// withRules returns f with only the rules that keep accepts.
+func (f Filter) withRules(keep func(Rule) bool) Filter {
+	f.Objects = slices.Clone(f.Objects)
+	for i, o := range f.Objects {
+		f.Objects[i].Rules = slices.DeleteFunc(slices.Clone(o.Rules), func(r Rule) bool { return !keep(r) })
+	}
+	return f
+}
+
+// allowedSources returns the clients that the objects let reach s. It ignores the rules' destinations.
 func (f Filter) allowedSources(s service) (all []netip.Prefix) {
-	everybody := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 	if len(f.Objects) == 0 || f.isManagement(s) && !f.Restricted {
-		return everybody
+		return everybody()
 	}
 	if f.isManagement(s) {
 		all = f.managementSources()
@@ -40,10 +49,14 @@ func (f Filter) allowedSources(s service) (all []netip.Prefix) {
 				continue
 			}
 			if r.From == nil {
-				return everybody
+				return everybody()
 			}
 			all = append(all, r.From...)
 		}
 	}
 	return all
+}
+
+func everybody() []netip.Prefix {
+	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 }

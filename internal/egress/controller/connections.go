@@ -46,18 +46,26 @@ func (c *Controller) deleteStaleConnections(ctx context.Context) error {
 
 // checkConnections deletes the stale entries. It does nothing until the rules and routes are in the kernel.
 func (c *Controller) checkConnections(inherited map[netip.Addr]bool) (checked bool, err error) {
+	nodes := c.Nodes()
+	var candidates map[string]egress.Candidate
 	c.mu.Lock()
-	state, installed, former := c.committed, c.installed, c.former
+	state, installed, former, formerPaths := c.committed, c.installed, c.former, c.checked
 	ready := state != nil && installed != nil
 	if ready {
-		c.former = nil
+		candidates = c.candidates(state.Objects, nodes)
+		c.former, c.checked = nil, gatewaysWithAddresses(installed, candidates)
 	}
 	c.mu.Unlock()
 	hasPods := func(s egress.State) bool { return len(s.Selected) > 0 }
 	if !ready || !hasPods(*state) && !slices.ContainsFunc(former, hasPods) && len(inherited) == 0 {
 		return ready, nil
 	}
-	check := egress.ConnectionCheck{State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(c.Nodes()), NoMasquerade: c.NoMasquerade}
+	check := egress.ConnectionCheck{State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(nodes), NoMasquerade: c.NoMasquerade, Candidates: candidates}
+	atLastCheck := append(former, *state)[0]
+	check.FormerPath = func(pod, destination netip.Addr) (string, netip.Addr) {
+		o, _ := atLastCheck.ObjectFor(pod, destination)
+		return formerPaths[o.Name].Gateway, o.SourceLike(destination, formerPaths[o.Name].Sources)
+	}
 	check.WasSelected = func(pod, destination netip.Addr) bool {
 		return inherited[pod] || slices.ContainsFunc(former, func(s egress.State) bool { _, selected := s.ObjectFor(pod, destination); return selected })
 	}
@@ -68,4 +76,13 @@ func (c *Controller) checkConnections(inherited map[netip.Addr]bool) (checked bo
 		return false, err
 	}
 	return true, c.DeleteConnections(check.IsStale)
+}
+
+// gatewaysWithAddresses returns the value of Controller.checked for a result of egress.Select.
+func gatewaysWithAddresses(selected map[string]string, candidates map[string]egress.Candidate) map[string]egress.Path {
+	all := map[string]egress.Path{}
+	for name, gateway := range selected {
+		all[name] = egress.Path{Gateway: gateway, Sources: candidates[gateway].Addresses}
+	}
+	return all
 }

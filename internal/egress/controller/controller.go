@@ -47,7 +47,11 @@ type Options struct {
 	Probes func() []path.Path
 	// Committed is Compiler.EgressState for the rules in the kernel. ok is false until the enforcer has written them.
 	Committed func(ctx context.Context, known uint64) (state egress.State, version uint64, ok bool)
-	// DeleteConnections deletes the conntrack entries that match.
+	// Connect opens and closes a TCP connection from a local IP.
+	Connect func(ctx context.Context, from netip.Addr, to netip.AddrPort) error
+	// Misrouted returns the value of Rules.Misrouted for one address, given the node's pod CIDRs.
+	Misrouted func(source netip.Addr, podCIDRs []netip.Prefix) ([]netip.Prefix, error)
+	// DeleteConnections deletes the conntrack entries that match, and resets the local pods' TCP connections among them.
 	DeleteConnections func(match func(egress.Connection) bool) error
 	NoMasquerade      []netip.Prefix
 	// InheritedPods are the selected pod IPs in the previous agent's table. It is nil if that table had no
@@ -59,7 +63,7 @@ type Options struct {
 // concurrently.
 type Controller struct {
 	Options
-	// StatusChanged is notified when the result of Report or Addresses changes.
+	// StatusChanged is notified when the result of Report, Addresses or Failures changes.
 	StatusChanged task.Signal
 
 	started            time.Time
@@ -81,6 +85,12 @@ type Controller struct {
 	former              []egress.State // replaced values of committed that no conntrack check has seen, with local pods only
 	paths               map[string]egress.Path
 	report              *string
+	outages             []egress.Outage
+	// checked has the gateway and the gateway's addresses of each object, as of the last conntrack check.
+	checked map[string]egress.Path
+
+	probes    map[string]*egress.ProbeState // by the name of a served object
+	misrouted map[netip.Addr][]netip.Prefix // the results of Options.Misrouted since the routes last changed
 }
 
 // New returns a Controller. Its Tasks must run for it to work.
@@ -92,6 +102,7 @@ func New(o Options) *Controller {
 func (c *Controller) Tasks() map[string]task.Func {
 	return map[string]task.Func{
 		"ping egress gateways": c.pingGateways, "follow egress rules": c.followKernel, "delete stale egress connections": c.deleteStaleConnections,
+		"probe egress uplinks": c.probeUplinks,
 	}
 }
 
@@ -135,6 +146,7 @@ func (c *Controller) Rules(nodes []overlay.Node) egress.Rules {
 	objects, _ := c.Objects()
 	c.mu.Lock()
 	r := egress.Rules{Node: c.Node, Objects: objects, Local: c.localAddresses(objects), Routed: egress.RoutedRanges(objects, c.kernelRoutes), Mark: overlay.EgressMark}
+	r.Misrouted, r.Outages = c.misroutedFrom(r.Local, nodes), c.outages
 	c.mu.Unlock()
 	if len(r.Objects)+len(r.Routed) == 0 {
 		return egress.Rules{}
@@ -194,6 +206,7 @@ func (c *Controller) inheritSelection(objects []egress.Object, routes map[string
 			c.selected[o.Name] = c.Node
 		}
 	}
+	c.checked = gatewaysWithAddresses(c.selected, nil)
 }
 
 func (c *Controller) recordSelection(selected map[string]string) {
@@ -216,12 +229,13 @@ func (c *Controller) recordSelection(selected map[string]string) {
 func (c *Controller) candidates(objects []egress.Object, nodes []overlay.Node) map[string]egress.Candidate {
 	all := map[string]egress.Candidate{}
 	for _, n := range listedNodes(objects, nodes) {
-		candidate := egress.Candidate{Addresses: overlay.ParseEgressAddresses(n.EgressAddresses)}
+		candidate := egress.Candidate{Addresses: overlay.ParseEgressAddresses(n.EgressAddresses), Failures: egress.Failures(n.EgressFailures)}
 		if n.Name == c.Node {
-			candidate = egress.Candidate{Health: egress.Up, Addresses: c.localAddresses(objects)}
+			candidate = egress.Candidate{Health: egress.Up, Addresses: c.localAddresses(objects), Failures: c.failures()}
 		} else if l := c.liveness[n.Name]; l != nil {
 			candidate.Health = l.Health
 		}
+		candidate.Cordoned = n.Unschedulable
 		all[n.Name] = candidate
 	}
 	return all
@@ -291,10 +305,11 @@ func (c *Controller) setCommitted(state egress.State) {
 		}
 		c.former = append(c.former, local)
 	}
-	if c.committed == nil || !slices.Equal(c.committed.Local, state.Local) {
+	before, failures := c.committed, c.failures()
+	if c.committed = &state; before == nil || !slices.Equal(before.Local, state.Local) {
 		c.StatusChanged.Notify()
 	}
-	c.committed = &state
+	c.notifyIfFailuresDiffer(failures)
 	c.connectionsChanged.Notify()
 }
 
@@ -308,12 +323,15 @@ func (c *Controller) state() egress.State {
 	return *c.committed
 }
 
-func (c *Controller) podCIDRs(nodes []overlay.Node) []netip.Prefix {
+// self returns the local node, or the zero Node if it has no Node object.
+func (c *Controller) self(nodes []overlay.Node) overlay.Node {
 	if i := slices.IndexFunc(nodes, func(n overlay.Node) bool { return n.Name == c.Node }); i >= 0 {
-		return nodes[i].PodCIDRs
+		return nodes[i]
 	}
-	return nil
+	return overlay.Node{}
 }
+
+func (c *Controller) podCIDRs(nodes []overlay.Node) []netip.Prefix { return c.self(nodes).PodCIDRs }
 
 func anyContains(prefixes []netip.Prefix, addr netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/problems"
 )
@@ -33,7 +34,13 @@ func (c *Controller) updatePaths() {
 		paths[o.Name], confirmed = p, confirmed && !p.Unconfirmed
 	}
 	changed := !reflect.DeepEqual(paths, c.paths)
-	c.paths = paths
+	if c.paths = paths; changed {
+		c.connectionsChanged.Notify()
+	}
+	if outages := outagesOf(objects, paths, own); !slices.Equal(outages, c.outages) {
+		c.outages = outages
+		c.Reconcile()
+	}
 	if wait := firstReportTimeout - time.Since(c.started); c.report == nil && !confirmed && wait > 0 {
 		time.AfterFunc(wait, c.kernelChanged.Notify)
 		return
@@ -42,6 +49,18 @@ func (c *Controller) updatePaths() {
 		c.report = &report
 		c.StatusChanged.Notify()
 	}
+}
+
+// outagesOf returns the value of Rules.Outages for a node with the given pod CIDRs.
+func outagesOf(objects []egress.Object, paths map[string]egress.Path, podCIDRs []netip.Prefix) (all []egress.Outage) {
+	for _, o := range objects {
+		for _, cidr := range podCIDRs {
+			if p := paths[o.Name]; o.Accepted() && !p.Unconfirmed && o.HasDestinationsLike(cidr.Addr()) && !o.SourceLike(cidr.Addr(), p.Sources).IsValid() {
+				all = append(all, egress.Outage{Object: o.Name, IPv4: cidr.Addr().Is4()})
+			}
+		}
+	}
+	return all
 }
 
 // Report returns this node's egress.Report, and false while it is not known yet.
@@ -72,6 +91,10 @@ func (c *Controller) Use(o egress.Object, pod, destination netip.Addr) agentapi.
 	defer c.mu.Unlock()
 	p, known := c.paths[o.Name]
 	switch {
+	case !o.Accepted():
+		p = egress.Path{Failure: "it is rejected: " + o.Message}
+	case c.committed != nil && (!local || p.Gateway == c.Node) && anyContains(c.committed.MisroutedOf(o), destination):
+		p = egress.Path{Gateway: c.Node, Failure: fmt.Sprintf("gateway %s drops it, because a routing rule gives its source IP another route than forwarded packets take", c.Node)}
 	case !local && c.committed != nil:
 		p = egress.Path{Gateway: c.Node, Sources: c.committed.Local}
 	case !known:
@@ -80,6 +103,8 @@ func (c *Controller) Use(o egress.Object, pod, destination netip.Addr) agentapi.
 	use := agentapi.GatewayUse{Name: o.Name, Node: p.Gateway, Source: o.SourceLike(destination, p.Sources)}
 	if !use.Source.IsValid() { // otherwise, a failure concerns only the other IP family
 		use.Failure = cmp.Or(p.Failure, fmt.Sprintf("gateway %s has no address of the destination's IP family", p.Gateway))
+	} else if p.Undelivered {
+		use.Warning = p.Failure
 	}
 	return use
 }
@@ -132,6 +157,10 @@ func (c *Controller) Status() []agentapi.EgressGateway {
 // Diagnostics reports the objects whose traffic is dropped. That is an error if they select a local pod.
 func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 	state, hasPods := c.state(), map[string]bool{}
+	if len(state.Objects) == 0 {
+		return nil
+	}
+	own := c.podCIDRs(c.Nodes())
 	for _, g := range c.Status() {
 		hasPods[g.Name] = g.Pods > 0
 	}
@@ -164,6 +193,32 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 				Code: agentapi.CodeEgressDestinationIgnored, Object: p.Object, Detail: fmt.Sprintf("the destination %s is in the cluster or link-local", ignored[0]),
 			}))
 		}
+	}
+	return append(all, partialFailures(state, own)...)
+}
+
+// partialFailures reports the conflicts, ties and misrouted destinations of the accepted objects.
+func partialFailures(state egress.State, podCIDRs []netip.Prefix) (all []agentapi.Problem) {
+	add := func(code agentapi.Code, severity agentapi.Severity, o egress.Object, detail string) {
+		all = append(all, problems.WithDefaults(agentapi.Problem{Code: code, Severity: severity, Object: "EgressGateway " + o.Name, Detail: detail}))
+	}
+	for i, o := range state.Objects {
+		if len(o.Conflicts) > 0 {
+			severity := agentapi.SeverityWarning
+			for pod := range state.Selected {
+				if severity == agentapi.SeverityWarning && anyContains(podCIDRs, pod) && state.ConflictAffects(i, pod) {
+					severity = agentapi.SeverityError
+				}
+			}
+			add(agentapi.CodeEgressGatewayRejected, severity, o, o.ConflictMessage)
+		}
+		if misrouted := state.MisroutedOf(o); len(misrouted) > 0 {
+			add(agentapi.CodeEgressGatewayMisrouted, agentapi.SeverityError, o, fmt.Sprintf("the traffic to %s is dropped, because a routing rule for %s selects another route than forwarded packets take",
+				conditions.Abbreviate(misrouted), o.SourceLike(misrouted[0].Addr(), state.Local)))
+		}
+	}
+	for _, tie := range state.Ties() {
+		add(agentapi.CodeEgressGatewayOrderedByAge, agentapi.SeverityWarning, tie[1], fmt.Sprintf("EgressGateway %s selects one of its pods for the same destination, and applies only because it is older", tie[0].Name))
 	}
 	return all
 }

@@ -64,7 +64,11 @@ func parseGateway(u *unstructured.Unstructured) egress.Object {
 		return values
 	}
 	subject, _ := crdwatch.Decode[egress.Subject](fields["subject"]) // Parse rejects the zero Subject
-	o := egress.Parse(egress.Spec{Subject: subject, Destinations: list("destinations"), Except: list("except"), Nodes: list("nodes"), Addresses: list("addresses")})
+	priority, _ := crdwatch.Decode[*int32](fields["priority"])
+	o := egress.Parse(egress.Spec{
+		Subject: subject, Destinations: list("destinations"), Except: list("except"), Nodes: list("nodes"), Addresses: list("addresses"),
+		Priority: priority, ProbeTargets: list("probeTargets"),
+	})
 	if len(undecodable) > 0 {
 		o.Reason, o.Message = egress.ReasonInvalid, fmt.Sprintf("%s is not a list of strings; use the CRD that is installed with Kith", undecodable[0])
 	}
@@ -121,5 +125,5 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 
 // SetStatus writes an object's status if it differs. It keeps the transition times, and the conditions of other types.
 func (w *Watch) SetStatus(ctx context.Context, o egress.Object, want egress.Status) error {
-	return w.watch.PatchStatus(ctx, o.Name, o.UID, want.Conditions, map[string]string{"gateways": want.Gateways})
+	return w.watch.PatchStatus(ctx, o.Name, o.UID, want.Conditions, map[string]any{"gateways": want.Gateways})
 }

@@ -71,6 +71,8 @@ type Controller struct {
 	InputChanged task.Signal
 	// StatusChanged is notified when the result of Starting or Report may have changed.
 	StatusChanged task.Signal
+	// Proofs must run for the other nodes' secondary addresses to be admitted.
+	Proofs AddressProofs
 
 	// reconciling is held during a reconciliation, and guards the next two fields.
 	reconciling sync.Mutex
@@ -120,6 +122,9 @@ func (s state) needsLease(now time.Time) bool {
 
 // Run reconciles the table until ctx is canceled.
 func (c *Controller) Run(ctx context.Context) error {
+	if inherited, err := c.Table.Read(ctx); err == nil {
+		c.Proofs.inherit(inherited)
+	}
 	var backoff task.Backoff
 	for changed, modified := c.InputChanged.Subscribe(), false; ctx.Err() == nil; {
 		c.reconciling.Lock()
@@ -187,8 +192,12 @@ func (c *Controller) readInput(s *state, unresponsive []string) bool {
 	before, now := *s, time.Now()
 	if len(all) == 0 {
 		*s = state{err: s.err}
+		c.Proofs.setClaims(nil)
 	} else if !c.selectObjects(s, all, unresponsive) {
 		return false
+	}
+	if before.known && len(before.selected) == 0 && len(s.selected) > 0 {
+		s.network.Proved = c.Proofs.await() // so that the node's first rules cut no connection of another node
 	}
 	s.known, s.nextTransition = true, time.Time{}
 	if times := nodefirewall.Transitions(s.selected, now); len(times) > 0 {
@@ -224,6 +233,11 @@ func (c *Controller) selectObjects(s *state, all []nodefirewall.Object, unrespon
 	}
 	s.all, s.selected = all, nodefirewall.Select(all, c.self.Labels)
 	s.unused = slices.DeleteFunc(nodefirewall.Names(all), func(name string) bool { return used[name] })
+	if len(s.selected) > 0 {
+		c.Proofs.setClaims(nodefirewall.Claims(*c.self, nodes))
+	} else {
+		c.Proofs.setClaims(nil)
+	}
 	s.network = c.network(*c.self, nodes, unresponsive)
 	return true
 }
@@ -231,6 +245,7 @@ func (c *Controller) selectObjects(s *state, all []nodefirewall.Object, unrespon
 func (c *Controller) network(self overlay.Node, nodes []overlay.Node, unresponsive []string) nodefirewall.Network {
 	n := nodefirewall.NewNetwork(self, nodes, c.APIServer(), unresponsive)
 	n.WireGuardPort = c.WireGuardPort
+	n.Proved, _ = c.Proofs.proved()
 	return n
 }
 
@@ -243,6 +258,18 @@ func (c *Controller) writeTable(ctx context.Context) (differed bool, err error) 
 		c.want = &inherited
 	}
 	return false, err
+}
+
+// AwaitObject blocks until the cluster has an object, or ctx is canceled.
+func (c *Controller) AwaitObject(ctx context.Context) {
+	changed := c.InputChanged.Subscribe()
+	defer c.InputChanged.Unsubscribe(changed)
+	for all, _ := c.Objects(); len(all) == 0 && ctx.Err() == nil; all, _ = c.Objects() {
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+	}
 }
 
 // Filter returns the enforced objects with the current network. The network is set even if no object selects this node.

@@ -34,14 +34,8 @@ func (r *Recorder) Run(ctx context.Context) error {
 	c := r.Controller
 	// Reading starts as soon as an object exists, without waiting for the table. A connection that the new table cuts
 	// may send no packets after the first ones.
-	for changed := c.InputChanged.Subscribe(); ctx.Err() == nil; {
-		if all, _ := c.Objects(); len(all) > 0 && c.Logging().Enabled {
-			break
-		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		}
+	if c.AwaitObject(ctx); ctx.Err() != nil || !c.Logging().Enabled {
+		return nil
 	}
 	r.node = &flow.Who{Node: c.Node}
 	for backoff := new(task.Backoff); ctx.Err() == nil; {
@@ -72,6 +66,7 @@ func (r *Recorder) record(packets []flow.Sight, lost uint64) {
 	}
 	for _, p := range packets {
 		if d, ok := nodefirewall.DenialOf(p.Prefix); ok {
+			r.Controller.Proofs.noteDenied(p.Source.Addr())
 			records = append(records, r.build(s, d, p))
 		} else if strings.HasSuffix(p.Prefix, nodefirewall.OverflowSuffix) {
 			records = append(records, r.lossRecord(1, "this is a lower bound; the node's limit of records per second was exceeded"))

@@ -109,7 +109,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 		if slices.Contains(s.unused, o.Name) {
 			add(agentapi.CodeNodeFirewallUnused, name, "no node has the labels "+o.Selector.String())
 		} else if o.EnforcedAt(now) && o.AwaitsConfirmation() && o.Management.Digest != "" {
-			add(agentapi.CodeManagementUnconfirmed, name, "it lacks the annotation "+nodefirewall.ConfirmedAnnotation+"="+o.Management.Digest)
+			add(agentapi.CodeManagementUnconfirmed, name, "it lacks the annotation "+nodefirewall.ConfirmedAnnotation+"="+o.Management.Digest+", so "+o.UnconfirmedEffect())
 		}
 	}
 	if err := c.Forbidden(); err != nil {
@@ -123,7 +123,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 	if now.Sub(s.lastDrift) < time.Hour {
 		add(agentapi.CodePolicyTableModified, "", fmt.Sprintf("another process modified the nftables table inet %s, last at %s", nodefirewall.Table, s.lastDrift.UTC().Format("15:04:05 MST")))
 	}
-	return all
+	return append(all, c.Proofs.diagnostics()...)
 }
 
 // Check returns the kernel's verdict for a flow, for kith why. It returns false if the firewall does not apply.
@@ -148,6 +148,8 @@ func (c *Controller) Check(f agentapi.Flow) (agentapi.Check, bool) {
 		check.Result, check.Detail = agentapi.CheckUnknown, "the node firewall was not checked: "+err.Error()
 	case !s.known:
 		check.Detail = "this is the verdict of the rules that an earlier agent left; the NodeFirewalls have not been read yet"
+	case s.filter(now).DependsOnNAT(connection):
+		check.Result, check.Detail = agentapi.CheckUnknown, "a rule names destinations, and the node may see another one than its public address: trace node/NAME"
 	case accepts && !d.Allowed:
 		check.Result, check.Detail = agentapi.CheckUnknown, "the kernel accepts it, although "+d.Reason
 	case !accepts && d.Allowed:

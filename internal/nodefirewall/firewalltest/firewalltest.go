@@ -95,7 +95,8 @@ func randomList(r *rand.Rand, item func(*rand.Rand) string) string {
 
 func randomRule(r *rand.Rand) string {
 	from, ports := "from: "+randomList(r, randomCIDR), "ports: "+randomList(r, randomPorts)
-	return "{" + Pick(r, from, ports, ports, from+", "+ports, from+", "+ports) + "}"
+	to := Pick(r, "", "", "", ", to: "+randomList(r, randomCIDR), `, to: [192.0.2.1/32, "2001:db8::1/128"]`)
+	return "{" + Pick(r, from, ports, ports, from+", "+ports, from+", "+ports) + to + "}"
 }
 
 func randomCIDR(r *rand.Rand) string {

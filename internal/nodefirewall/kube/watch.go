@@ -45,9 +45,10 @@ func (w *Watch) List() (all []nodefirewall.Object, known bool) {
 	return all, known
 }
 
-// SetConditions writes an object's conditions if they differ. It keeps transition times, and conditions of other types.
+// SetConditions writes an object's conditions and its confirmed restriction, if they differ. It keeps transition
+// times, and conditions of other types.
 func (w *Watch) SetConditions(ctx context.Context, o nodefirewall.Object, want []metav1.Condition) error {
-	return w.PatchStatus(ctx, o.Name, o.UID, want, nil)
+	return w.PatchStatus(ctx, o.Name, o.UID, want, o.StatusFields())
 }
 
 // CheckNewConnection returns nil if this pod can list NodeFirewalls over a new connection to the API server.

@@ -104,6 +104,7 @@ func Run(ctx context.Context, o Options) error {
 	maps.Copy(tasks, a.pods.tasks())
 	maps.Copy(tasks, a.egress.tasks())
 	maps.Copy(tasks, a.firewall.tasks())
+	maps.Copy(tasks, a.interfaceTasks())
 	maps.Copy(tasks, a.bootTasks(a.boot))
 	maps.Copy(tasks, a.objectEventTasks(&a.policy.tenantAudit))
 	// The enforcer stops last, because other tasks need it to roll back unfinished work.
@@ -193,6 +194,7 @@ func (a *agent) wireComponents() {
 		propagateNodes:  a.propagateNodes,
 		egress:          a.egress.controller,
 		egressWatch:     a.egress.watch,
+		addressProofs:   &a.firewall.controller.Proofs,
 		traceFlows:      func(flows []policy.Flow) ([]agentapi.Passage, error) { return a.flowTracer().Pass(flows) },
 	})
 	a.mesh.wire(meshDeps{
@@ -210,6 +212,11 @@ func (a *agent) wireComponents() {
 		validatedNodes:  a.mesh.validatedNodes,
 		notReadyReasons: a.notReadyReasons,
 	}
+	a.wireOptionalComponents(conntrack)
+}
+
+// wireOptionalComponents connects the components that are idle until their custom resources exist.
+func (a *agent) wireOptionalComponents(conntrack kernel.Table) {
 	a.egress.egressDeps = egressDeps{
 		enforcer:       a.policy.enforcer,
 		conntrack:      conntrack,
@@ -217,6 +224,7 @@ func (a *agent) wireComponents() {
 		validatedNodes: a.mesh.validatedNodes,
 		clusterRanges:  a.serviceAndAPIServerRanges,
 		probes:         a.mesh.probePaths,
+		attachments:    a.pods.ipam.List,
 		propagateNodes: a.propagateNodes,
 		reportChanged:  a.policy.appliedPolicies.Republish,
 	}
@@ -228,6 +236,7 @@ func (a *agent) wireComponents() {
 		flowRecorder:   a.policy.flowRecorder,
 		serviceName:    a.policy.flowOutputs.serviceNames.Lookup,
 		reportChanged:  a.policy.appliedPolicies.Republish,
+		sendToNode:     a.mesh.sendToNode,
 	})
 }
 

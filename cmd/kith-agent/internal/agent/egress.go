@@ -1,30 +1,32 @@
 package agent
 
 import (
-	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"maps"
+	"net"
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
+	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/egress"
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	"github.com/kithnet/kith/internal/linkwatch"
-	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/internal/tcpprobe"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 	"github.com/kithnet/kith/overlay/path"
-	"github.com/kithnet/kith/overlay/wireguard"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
@@ -52,6 +54,7 @@ type egressDeps struct {
 	validatedNodes *engine.Nodes
 	clusterRanges  func() []netip.Prefix
 	probes         func() []path.Path
+	attachments    func() []cni.Attachment
 	propagateNodes func()
 	reportChanged  func()
 }
@@ -77,6 +80,7 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 		Ping:      func(ctx context.Context, to netip.Addr) error { return inspect.Ping(ctx, to, uint16(os.Getpid())) },
 		Probes:    func() []path.Path { return ec.probes() },
 		Committed: ec.committedState, DeleteConnections: ec.deleteConnections,
+		Connect: connectFrom, Misrouted: misroutedFrom,
 	})
 	return ec, nil
 }
@@ -100,28 +104,6 @@ func inheritedGatewayPods() (pods map[netip.Addr]bool, err error) {
 	return pods, err
 }
 
-// interfaceAddresses lists the IPs of the node's interfaces. It skips Kith's own interfaces, and any interface that is
-// down or has no carrier.
-func interfaceAddresses() ([]netip.Addr, error) {
-	links, err := nldump.Links()
-	if err != nil {
-		return nil, err
-	}
-	usable := map[string]bool{}
-	for _, link := range links {
-		attrs := link.Attrs()
-		usable[attrs.Name] = attrs.RawFlags&unix.IFF_RUNNING != 0 && !strings.HasPrefix(attrs.Name, kithInterfacePrefix)
-	}
-	placed, err := new(wireguard.Interfaces).Addresses()
-	var all []netip.Addr
-	for _, p := range placed {
-		if usable[p.Interface] {
-			all = append(all, p.Addr)
-		}
-	}
-	return all, err
-}
-
 // onObjectsChanged handles a change of the EgressGateways. It must queue the new rules before it returns, because a
 // starting pod assumes that they are queued once the watch has caught up.
 func (ec *egressComponent) onObjectsChanged() {
@@ -140,10 +122,53 @@ func (ec *egressComponent) committedState(ctx context.Context, known uint64) (st
 	return state, version, ok && err == nil
 }
 
+// deleteConnections deletes the matching conntrack entries, and resets the local pods' TCP connections among them. A
+// client that only reads would otherwise wait forever.
 func (ec *egressComponent) deleteConnections(match func(egress.Connection) bool) error {
-	return ec.conntrack.DeleteMatching(func(c conntrack.Connection) bool {
-		return match(egress.Connection{Client: c.Opener, Server: c.Answerer, Source: c.TranslatedSource})
+	byClient := map[netip.Addr][]tcpprobe.Connection{}
+	err := ec.conntrack.DeleteMatching(func(c conntrack.Connection) bool {
+		matches := match(egress.Connection{Client: c.Opener, Server: c.Answerer, Source: c.TranslatedSource})
+		if matches && c.IsOpenTCP() {
+			byClient[c.Opener] = append(byClient[c.Opener], tcpprobe.Connection{Local: c.Client, Remote: c.Dialed})
+		}
+		return matches
 	})
+	const maxConcurrentPods = 16
+	var resets errgroup.Group
+	resets.SetLimit(maxConcurrentPods)
+	for _, pod := range ec.attachments() {
+		for _, addr := range pod.Addresses {
+			if all := byClient[addr]; len(all) > 0 {
+				resets.Go(func() error { return tcpprobe.Reset(pod.HostInterface, pod.PodMAC, all) })
+			}
+		}
+	}
+	return errors.Join(err, resets.Wait())
+}
+
+func connectFrom(ctx context.Context, from netip.Addr, to netip.AddrPort) error {
+	conn, err := new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPortFrom(from, 0), to)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// misroutedFrom compares the routes of an egress address with those of the node's mesh IP, which is in a pod CIDR.
+func misroutedFrom(source netip.Addr, podCIDRs []netip.Prefix) ([]netip.Prefix, error) {
+	var likePod netip.Addr
+	for _, addr := range overlay.MeshAddresses(podCIDRs) {
+		if addr.Is4() == source.Is4() {
+			likePod = addr
+		}
+	}
+	return netwalk.RoutedDifferently(source, likePod, egress.InternalRanges(nil))
+}
+
+// watchRoutes notifies the controller when a route or a routing rule changes.
+func (ec *egressComponent) watchRoutes(ctx context.Context) error {
+	groups := []uint{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE}
+	return watchRtnetlink(ctx, groups, func(linkwatch.Message) bool { return true }, ec.controller.RoutesChanged)
 }
 
 // gatewayUse returns how traffic from a pod to a destination leaves, or nil if no EgressGateway applies to it.
@@ -160,7 +185,7 @@ func (ec *egressComponent) gatewayUse(ctx context.Context, pod, destination neti
 func (ec *egressComponent) tasks() map[string]task.Func {
 	all := map[string]task.Func{
 		"watch egress gateways":    ec.watch.Run,
-		"watch egress addresses":   ec.watchAddresses,
+		"watch egress routes":      ec.watchRoutes,
 		"publish egress addresses": ec.publishAddresses,
 		"report egress gateways": func(ctx context.Context) error {
 			return onEach(ctx, ec.controller.StatusChanged.Subscribe(), ec.reportChanged)
@@ -182,28 +207,7 @@ func onEach(ctx context.Context, signal <-chan struct{}, do func()) error {
 	}
 }
 
-// watchAddresses notifies the controller when an interface goes up or down, or gains or loses an IP.
-func (ec *egressComponent) watchAddresses(ctx context.Context) error {
-	watcher, err := linkwatch.Open(unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR)
-	if err != nil {
-		return err
-	}
-	ec.controller.InterfacesChanged()
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error {
-		const scopeOffset = 3 // in struct ifaddrmsg; link scope is ignored, because every pod's veth has such an IP
-		return watcher.Run(ctx, func(m linkwatch.Message) bool {
-			if m.Header.Type == unix.RTM_NEWLINK || m.Header.Type == unix.RTM_DELLINK {
-				return !bytes.Contains(m.Data, []byte(compile.VethPrefix)) // ignore pods' veths, by name
-			}
-			return len(m.Data) > scopeOffset && m.Data[scopeOffset] != unix.RT_SCOPE_LINK
-		})
-	})
-	g.Go(func() error { return onEach(ctx, watcher.Changed(), ec.controller.InterfacesChanged) })
-	return g.Wait()
-}
-
-// publishAddresses keeps overlay.EgressAddressesAnnotation current on the local Node, even if the Node is recreated.
+// publishAddresses keeps the gateway's annotations current on the local Node, even if the Node is recreated.
 func (ec *egressComponent) publishAddresses(ctx context.Context) error {
 	changed, nodes := ec.controller.StatusChanged.Subscribe(), ec.nodeWatch.Changed()
 	for {
@@ -217,7 +221,7 @@ func (ec *egressComponent) publishAddresses(ctx context.Context) error {
 		if _, exists := ec.validatedNodes.Get(ec.node); !known || !exists {
 			continue
 		}
-		if err := ec.nodeWatch.PublishEgressAddresses(ctx, addresses); err != nil {
+		if err := cmp.Or(ec.nodeWatch.PublishEgressFailures(ctx, string(ec.controller.Failures())), ec.nodeWatch.PublishEgressAddresses(ctx, addresses)); err != nil {
 			return task.IgnoreCanceled(ctx, err)
 		}
 	}

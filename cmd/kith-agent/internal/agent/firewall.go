@@ -17,6 +17,7 @@ import (
 	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
 	firewallkernel "github.com/kithnet/kith/internal/nodefirewall/kernel"
 	firewallkube "github.com/kithnet/kith/internal/nodefirewall/kube"
+	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
@@ -44,6 +45,7 @@ type firewallDeps struct {
 	flowRecorder   *observe.Observer
 	serviceName    func(protocol string, destination netip.AddrPort) string
 	reportChanged  func()
+	sendToNode     func(node string, message []byte)
 }
 
 func newFirewallComponent(env *environment, api apiClients) *firewallComponent {
@@ -65,6 +67,19 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 			return nodefirewall.Logging{Enabled: fc.flowRecorder.Reports()}
 		}),
 	}
+	fc.controller.Proofs.Challenge = func(to netip.Addr, token []byte) error { return firewallkernel.SendChallenge(fc.node, to, token) }
+	fc.controller.Proofs.Changed = fc.controller.InputChanged.Notify
+}
+
+// answerChallenges proves this node's addresses to the other nodes' firewalls, once the cluster has an object.
+func (fc *firewallComponent) answerChallenges(ctx context.Context) error {
+	fc.controller.AwaitObject(ctx)
+	_, err := task.Retry(ctx, fc.log, "address challenges", func() (struct{}, error) {
+		return struct{}{}, firewallkernel.ReceiveChallenges(ctx, func(node string, token []byte) {
+			fc.sendToNode(node, peermessage.AddressProof.Encode(token))
+		})
+	})
+	return task.IgnoreCanceled(ctx, err)
 }
 
 // networkIsKnown reports whether the Nodes and the API server's endpoints have been listed. Until then, the nodes come
@@ -88,6 +103,8 @@ func (fc *firewallComponent) tasks() map[string]task.Func {
 		"watch node firewalls":       fc.watch.Run,
 		"enforce the node firewall":  func(ctx context.Context) error { return errors.Join(c.Run(ctx), fc.table.Close()) },
 		"renew the management lease": c.RenewLease,
+		"challenge node addresses":   c.Proofs.Run,
+		"prove node addresses":       fc.answerChallenges,
 		"record firewall flows":      recorder.Run,
 		"report the node firewall": func(ctx context.Context) error {
 			// The firewall does not wait for pods and policies, because a rebooted node is open until the firewall's

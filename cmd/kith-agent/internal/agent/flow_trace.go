@@ -3,12 +3,14 @@ package agent
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"os"
 	"slices"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/nft"
@@ -20,7 +22,7 @@ import (
 // self-check that compares the kernel's verdicts with the policies.
 func (a *agent) flowTracer() passage.Node {
 	return passage.Node{
-		Network: a.currentNetwork,
+		Network: a.tracedNetwork,
 		Pods: func() (all []passage.Pod) {
 			for _, at := range a.pods.ipam.List() {
 				all = append(all, passage.Pod{Attachment: at, Seen: enforce.Attachment(at)})
@@ -47,7 +49,7 @@ func (a *agent) inspectFlow(ctx context.Context, f agentapi.Flow, p *agentapi.Pa
 // flowInspector returns the inspector that checks routes and other firewalls for a flow, and sends probes.
 func (a *agent) flowInspector() inspect.Node {
 	return inspect.Node{
-		Network: a.currentNetwork, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full,
+		Network: a.tracedNetwork, OwnerOf: a.ownerOfSecondaryAddress, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full,
 		Gateways: inspect.Gateways{Use: a.egress.gatewayUse, Look: withKernelTable, Mark: overlay.EgressMark},
 		Sockets:  &a.policy.probeSockets,
 	}
@@ -63,6 +65,26 @@ func (a *agent) currentNetwork() compile.Network {
 	n := compilerNetwork(a.node, nodes, a.noMasquerade())
 	n.Exceptions = a.mesh.guardExceptions(nodes)
 	return n
+}
+
+// tracedNetwork is currentNetwork with this node's secondary addresses, which the kernel treats as local although no
+// rule names them.
+func (a *agent) tracedNetwork() compile.Network {
+	n := a.currentNetwork()
+	self, _ := a.mesh.validatedNodes.Get(a.node)
+	if i := slices.IndexFunc(n.Nodes, func(node policy.Node) bool { return node.Name == a.node }); i >= 0 {
+		n.Nodes[i].Stated = slices.Concat(n.Nodes[i].Stated, self.Secondary)
+	}
+	return n
+}
+
+func (a *agent) ownerOfSecondaryAddress(addr netip.Addr) string {
+	for _, n := range a.mesh.validatedNodes.List() {
+		if slices.Contains(n.Secondary, addr) {
+			return n.Name
+		}
+	}
+	return ""
 }
 
 // withKernelTable opens the nftables table for the duration of one query.

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 
+	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
+
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
@@ -81,6 +83,7 @@ type policyDeps struct {
 	liveNodes       func() []string
 	sendToNode      func(node string, message []byte)
 	sendToNodeOfPod func(pod netip.Addr, message []byte)
+	addressProofs   *firewallcontroller.AddressProofs
 	sendToAllNodes  func(message []byte)
 	propagateNodes  func()
 	egress          *egresscontroller.Controller
@@ -200,6 +203,8 @@ func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 		pc.flowRecorder.Hear(from.Name, from.CIDRs, body)
 	case peermessage.ProbeSocket:
 		pc.probeSockets.Receive(from.Name, body)
+	case peermessage.AddressProof:
+		pc.addressProofs.Receive(from.Name, body)
 	case peermessage.EnforcementReport:
 		pc.digestExchange.Receive(from.Name, body)
 	case peermessage.HistoryReport, peermessage.HistoryReload:

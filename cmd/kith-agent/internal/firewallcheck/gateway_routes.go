@@ -27,7 +27,7 @@ func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 	}
 	for _, o := range p.Egress.Objects {
 		i := slices.IndexFunc(o.Addresses, func(ip netip.Addr) bool { _, isLocal := owners[ip]; return isLocal })
-		if i < 0 || !p.Egress.Serves(o) || owners[o.Addresses[i]] == "" {
+		if i < 0 || !p.Egress.Serves(o) || owners[o.Addresses[i]] == "" || len(p.Egress.MisroutedOf(o)) > 0 { // the last is reported as an error
 			continue
 		}
 		source, owner := o.Addresses[i], owners[o.Addresses[i]]

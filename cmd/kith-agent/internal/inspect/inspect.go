@@ -33,8 +33,10 @@ type Node struct {
 	CheckLink func(context.Context, cni.Attachment) error
 	// ConntrackFull returns a message if the conntrack table is full, and nil otherwise.
 	ConntrackFull func() []string
-	Gateways      Gateways
-	Sockets       *ProbeSockets
+	// OwnerOf, if set, returns the name of another node that has an IP as a secondary address, or "".
+	OwnerOf  func(netip.Addr) string
+	Gateways Gateways
+	Sockets  *ProbeSockets
 }
 
 // location classifies an IP address relative to this node.
@@ -114,7 +116,7 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 	network := n.Network()
 	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
 	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
-	if n.inspectGateway(ctx, f, from, p) {
+	if to.location != localNode && n.inspectGateway(ctx, f, from, p) {
 		return
 	}
 	if keepsNodeIP(network.Exceptions.NodeGuard, f, from) {
@@ -133,6 +135,7 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 		}
 		p.Checks = append(p.Checks, n.checkNode(from, to, c)...)
 		p.Checks = append(p.Checks, checkPeers(ctx, network, from, to)...)
+		n.inspectUnderlayHop(ctx, c, from, to, p)
 	}
 	if to.location == localPod {
 		check := n.checkServer(ctx, to.pod, c)

@@ -69,17 +69,21 @@ func (k *kernelReader) routeTo(a netip.Addr) (route, error) {
 // Outgoing returns the interface through which the current network namespace sends a locally generated packet from
 // sourcePort to the given destination.
 func Outgoing(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, error) {
+	r, err := outgoingRoute(protocol, sourcePort, to)
+	return r.link.name, err
+}
+
+func outgoingRoute(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {
 	k := &kernelReader{family: unix.AF_INET}
 	if to.Addr().Is6() {
 		k.family = unix.AF_INET6
 	}
 	var err error
 	if k.routeConn, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
-		return "", fmt.Errorf("open routing socket: %w", err)
+		return route{}, fmt.Errorf("open routing socket: %w", err)
 	}
 	defer k.routeConn.Close()
-	r, err := k.routeFromPort(protocol, sourcePort, to)
-	return r.link.name, err
+	return k.routeFromPort(protocol, sourcePort, to)
 }
 
 func (k *kernelReader) routeFromPort(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {

@@ -29,6 +29,9 @@ func OfFirewall(before, after nodefirewall.Object) (findings []string) {
 	if r, found := lostField(removed, added, func(r rule) bool { return r.Ports != nil }, sameClients); found {
 		findings = append(findings, fmt.Sprintf("spec.ingress[%d] lost its field ports, and now allows all ports", r.Index))
 	}
+	if r, found := lostField(removed, added, func(r rule) bool { return r.To != nil }, samePorts); found {
+		findings = append(findings, fmt.Sprintf("spec.ingress[%d] lost its field to, and now applies to all addresses", r.Index))
+	}
 	if before.Management.Requested && !after.Management.Requested {
 		findings = append(findings, "management.from was removed, so the object no longer restricts the management ports")
 	}
@@ -43,7 +46,7 @@ func sameClients(a, b rule) bool { return slices.Equal(a.From, b.From) }
 // without returns the rules that have no equal in others. Positions do not count, because rules may be reordered.
 func without(rules, others []rule) []rule {
 	return slices.DeleteFunc(slices.Clone(rules), func(a rule) bool {
-		return slices.ContainsFunc(others, func(b rule) bool { return samePorts(a, b) && sameClients(a, b) })
+		return slices.ContainsFunc(others, func(b rule) bool { return samePorts(a, b) && sameClients(a, b) && slices.Equal(a.To, b.To) })
 	})
 }
 

@@ -1,0 +1,119 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"net/netip"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/nldump"
+	"github.com/kithnet/kith/overlay/wireguard"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/task"
+)
+
+// interfaceTasks returns the tasks that follow the IPs of the node's interfaces, by name.
+func (a *agent) interfaceTasks() map[string]task.Func {
+	var changed task.Signal
+	forPublisher := changed.Subscribe()
+	return map[string]task.Func{
+		"watch interfaces": func(ctx context.Context) error {
+			return watchInterfaces(ctx, func() {
+				a.egress.controller.InterfacesChanged()
+				a.egress.controller.RoutesChanged() // the kernel does not report the IPv4 routes that go with an interface
+				changed.Notify()
+			})
+		},
+		"publish secondary addresses": func(ctx context.Context) error { return a.publishSecondaryAddresses(ctx, forPublisher) },
+	}
+}
+
+// interfaceAddresses lists the IPs of the node's interfaces. It skips Kith's own interfaces, and any interface that is
+// down or has no carrier.
+func interfaceAddresses() ([]netip.Addr, error) {
+	links, err := nldump.Links()
+	if err != nil {
+		return nil, err
+	}
+	usable := map[string]bool{}
+	for _, link := range links {
+		attrs := link.Attrs()
+		usable[attrs.Name] = attrs.RawFlags&unix.IFF_RUNNING != 0 && !strings.HasPrefix(attrs.Name, kithInterfacePrefix)
+	}
+	placed, err := new(wireguard.Interfaces).Addresses()
+	var all []netip.Addr
+	for _, p := range placed {
+		if usable[p.Interface] {
+			all = append(all, p.Addr)
+		}
+	}
+	return all, err
+}
+
+// watchInterfaces calls onChange once, and then whenever an interface goes up or down, or gains or loses an IP.
+func watchInterfaces(ctx context.Context, onChange func()) error {
+	const scopeOffset = 3 // in struct ifaddrmsg; link scope is ignored, because every pod's veth has such an IP
+	return watchRtnetlink(ctx, []uint{unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR}, func(m linkwatch.Message) bool {
+		if m.Header.Type == unix.RTM_NEWLINK || m.Header.Type == unix.RTM_DELLINK {
+			return !bytes.Contains(m.Data, []byte(compile.VethPrefix)) // ignore pods' veths, by name
+		}
+		return len(m.Data) > scopeOffset && m.Data[scopeOffset] != unix.RT_SCOPE_LINK
+	}, onChange)
+}
+
+// watchRtnetlink calls onChange once, and then after each relevant notification of the groups.
+func watchRtnetlink(ctx context.Context, groups []uint, relevant func(linkwatch.Message) bool, onChange func()) error {
+	watcher, err := linkwatch.Open(groups...)
+	if err != nil {
+		return err
+	}
+	onChange()
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return watcher.Run(ctx, relevant) })
+	g.Go(func() error { return onEach(ctx, watcher.Changed(), onChange) })
+	return g.Wait()
+}
+
+// minPublishInterval keeps an address that flaps from flooding the API server and every agent.
+const minPublishInterval = 500 * time.Millisecond
+
+// publishSecondaryAddresses keeps overlay.SecondaryAddressesAnnotation current on the local Node.
+func (a *agent) publishSecondaryAddresses(ctx context.Context, interfacesChanged <-chan struct{}) error {
+	nodesChanged := a.mesh.validatedNodes.Changed()
+	if a.mesh.nodeWatch.WaitSynced(ctx) != nil {
+		return nil
+	}
+	var interfaces []netip.Addr // nil if they must be listed again
+	for {
+		var err error
+		if interfaces == nil {
+			interfaces, err = interfaceAddresses()
+		}
+		var retry <-chan time.Time
+		if self, exists := a.mesh.validatedNodes.Get(a.node); err != nil {
+			a.log.Warn("failed to list the node's IPs; retrying", "error", err)
+			retry = time.After(task.LastPause)
+		} else if exists {
+			if err := a.mesh.nodeWatch.PublishSecondaryAddresses(ctx, self.SecondaryAmong(interfaces)); err != nil {
+				return task.IgnoreCanceled(ctx, err)
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(minPublishInterval):
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-interfacesChanged:
+			interfaces = nil
+		case <-nodesChanged:
+		case <-retry:
+		}
+	}
+}

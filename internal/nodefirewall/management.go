@@ -1,0 +1,145 @@
+package nodefirewall
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
+)
+
+// Management is an object's spec.management.
+type Management struct {
+	Ports []uint16 // TCP ports in addition to the default ones
+	// Requested is true if the object has a list of sources, even an invalid one.
+	Requested bool
+	From      []netip.Prefix
+	// Digest identifies the restriction and the nodes that it selects. It is empty if either is invalid.
+	Digest string
+	// Confirmation is the value of ConfirmedAnnotation.
+	Confirmation string
+	// Kept is the restriction that was confirmed before the object was edited, if it is known. Its sources and ports
+	// apply in addition to those above, so that an edit neither locks anybody out nor opens the ports to all.
+	Kept *Restriction
+}
+
+// Restriction is a confirmed version of an object's management list.
+type Restriction struct {
+	Selector labels.Selector
+	From     []netip.Prefix
+	Ports    []uint16
+}
+
+// Confirmed reports whether the confirmation is for the object's current restriction.
+func (m Management) Confirmed() bool { return m.Digest != "" && m.Confirmation == m.Digest }
+
+// Lists reports whether the restriction admits a client.
+func (m Management) Lists(client netip.Addr) bool {
+	return anyContains(m.From, client) || m.Kept != nil && anyContains(m.Kept.From, client)
+}
+
+// withKept returns the sources and ports of m together with those of m.Kept.
+func (m Management) withKept() ([]netip.Prefix, []uint16) {
+	if m.Kept == nil {
+		return m.From, m.Ports
+	}
+	return slices.Concat(m.From, m.Kept.From), slices.Concat(m.Ports, m.Kept.Ports)
+}
+
+// onNode returns m as it applies to a node with the given labels. Nothing was ever confirmed for a node that only the
+// edited selector matches.
+func (m Management) onNode(nodeLabels labels.Set) Management {
+	if m.Kept != nil && !m.Kept.Selector.Matches(nodeLabels) {
+		m.Kept, m.Confirmation = nil, ""
+	}
+	return m
+}
+
+// restricts reports whether the object closes the management ports to unlisted sources.
+func (o Object) restricts() bool {
+	m := o.Management
+	return m.Confirmed() || m.Digest != "" && o.InTrial || m.Kept != nil
+}
+
+// HasLostList reports whether the object was edited after its confirmation, and the confirmed list is unknown. It then
+// keeps the management ports open, because that list may have had the operator's address.
+func (o Object) HasLostList() bool {
+	return o.Management.Requested && o.Management.Confirmation != "" && !o.restricts()
+}
+
+// AwaitsConfirmation reports whether the object's restriction is not in force as it is written. An edit that only adds
+// sources or ports needs no confirmation.
+func (o Object) AwaitsConfirmation() bool {
+	m := o.Management
+	if m.Kept == nil {
+		return m.Requested && !o.restricts()
+	}
+	return m.Digest == "" || !slices.Equal(selectorTerms(o.Selector), selectorTerms(m.Kept.Selector)) ||
+		len(subtract(ipSet(m.Kept.From), ipSet(m.From))) > 0 ||
+		slices.ContainsFunc(m.Kept.Ports, func(port uint16) bool { return !slices.Contains(m.Ports, port) })
+}
+
+// UnconfirmedEffect returns a clause that says what applies while the object awaits its confirmation.
+func (o Object) UnconfirmedEffect() string {
+	switch {
+	case o.Management.Kept != nil:
+		return "the last confirmed list stays in force on its nodes, with the new entries added"
+	case o.HasLostList():
+		return "the management ports are open to all"
+	}
+	return "the management ports stay open to all, unless another object restricts them"
+}
+
+// ConfirmCommand returns the command that confirms the object's restriction without a trial.
+func (o Object) ConfirmCommand() string {
+	return fmt.Sprintf("kubectl annotate --overwrite nodefirewall %s %s=%s", o.Name, ConfirmedAnnotation, o.Management.Digest)
+}
+
+// Restriction returns the object's restriction as it is written.
+func (o Object) Restriction() *Restriction {
+	return &Restriction{o.Selector, o.Management.From, o.Management.Ports}
+}
+
+// confirmedField is the field of the status that stores the last confirmed Restriction. The annotation has only its
+// digest.
+const confirmedField = "confirmed"
+
+// StatusFields returns the fields of the object's status that must change with its confirmation. A nil value removes a
+// field.
+func (o Object) StatusFields() map[string]any {
+	m := o.Management
+	switch {
+	case !m.Requested || m.Confirmation == "":
+		return map[string]any{confirmedField: nil}
+	case !m.Confirmed():
+		return nil
+	}
+	from, ports := []any{}, []any{}
+	for _, cidr := range m.From {
+		from = append(from, cidr.String())
+	}
+	for _, port := range m.Ports {
+		ports = append(ports, int64(port))
+	}
+	return map[string]any{confirmedField: map[string]any{"nodeSelector": strings.Join(selectorTerms(o.Selector), ","), "from": from, "ports": ports}}
+}
+
+// parseConfirmed returns the restriction that StatusFields has stored in u, or nil.
+func parseConfirmed(u *unstructured.Unstructured) *Restriction {
+	value, _, _ := unstructured.NestedFieldNoCopy(u.Object, "status", confirmedField)
+	fields, _ := value.(map[string]any)
+	text, isText := fields["nodeSelector"].(string)
+	selector, err := labels.Parse(text)
+	var p parser
+	r := &Restriction{Selector: selector, From: p.parseCIDRs("", fields, "from", maxManagementCIDRs)}
+	ports, _ := fields["ports"].([]any)
+	for _, port := range ports[:min(len(ports), maxManagementPorts)] {
+		r.Ports = append(r.Ports, p.parsePort("", port, 1))
+	}
+	if !isText || err != nil || len(r.From) == 0 || len(p.Errors) > 0 {
+		return nil
+	}
+	return r
+}
