@@ -20,7 +20,12 @@ func (c *connectionPath) sourceHop(h agentResponses) Station {
 			return s
 		}
 	}
+	if c.sentFrom.IsValid() && c.sentFrom != c.from.address {
+		s.addNote("%s sends it from its secondary address %s", c.from.node, c.sentFrom)
+	}
 	switch a := h.first(); {
+	case c.assumption != "":
+		s.markDiverted(s.addNote("%s", c.assumption))
 	case c.from.isAPIServerPlaceholder():
 		s.markUnclear(s.addNote(apiServerUnknownNote))
 	case c.from.isPlaceholder():
@@ -103,7 +108,11 @@ func (c *connectionPath) serviceHop(h agentResponses) Station {
 		c.verifyDNATNode(&s, h)
 	}
 	if c.hasUnknownEntryNode() {
-		s.markDiverted(s.addNote("the load balancer of Service %s chooses a node, and pods see that node's address", c.service.Service))
+		effect := "pods see that node's address"
+		if c.service.OuterNearOnly {
+			effect = "may change the client's IP and the port"
+		}
+		s.markDiverted(s.addNote("the load balancer of Service %s chooses a node, and %s", c.service.Service, effect))
 		if port := c.service.port.Node; port != 0 {
 			s.addNote("to check the pods' policies, trace a NodePort, such as node/NAME:%d", port)
 		}
@@ -122,8 +131,12 @@ func (c *connectionPath) verifyDNATNode(s *Station, h agentResponses) {
 	case s.Verdict != Stops:
 	case c.service.frontendType == viaExternalIP:
 		s.markDiverted(s.addNote("the node does not translate %s itself, and the load balancer was not checked", c.dialedAddr))
+	case c.dialsAddressBehindNAT():
+		s.markDiverted(s.addNote("%s is on no interface, so a NAT may translate it: trace node/%s", c.dialedAddr.Addr(), c.dnatNode))
 	case c.service.frontendType == viaHostPort:
 		s.addNote("recreate the pod if its hostPort rules are not restored")
+	case !slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.All(), c.dialedAddr.Addr()) }) && c.service.frontendType == viaNodePort:
+		s.addNote("kube-proxy serves NodePorts on a secondary address only if its nodePortAddresses contain it")
 	default:
 		s.addNote("check kube-proxy on %s", c.dnatNode)
 	}

@@ -53,6 +53,12 @@ func (c *connectionPath) gatewayHop(h agentResponses) (Station, agentapi.Gateway
 	if source.isDivertedInSourcePod() {
 		s.Says = fmt.Sprintf("EgressGateway %s may be bypassed: it covers only what leaves the pod through Kith's interface", use.Name)
 	}
+	if warning := source.Passage.EgressGateway.Warning; warning != "" {
+		s.markUnclear(s.addNote("%s", warning))
+	}
+	if c.to.node != "" {
+		s.markDiverted(s.addNote("%s is a secondary address of %s, and the path from the gateway to it was not checked", c.to.address, c.to.node))
+	}
 	if use.Failure != "" {
 		use = agentapi.GatewayUse{Name: use.Name, Node: use.Node, Failure: use.Failure}
 		s.Says = fmt.Sprintf("EgressGateway %s: %s", use.Name, use.Failure)

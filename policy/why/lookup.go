@@ -68,9 +68,13 @@ func (w World) resolvedPaths(q Question, from []endpoint) (all []connectionPath,
 		return nil, DNS, "", fmt.Errorf("%s resolves to %s: traffic to it never leaves the pod or node", q.To.Name, q.To.Resolved[0])
 	}
 	for _, a := range addresses {
-		var paths []connectionPath
-		if paths, kind, reason, err = w.findPaths(Question{From: q.From, To: Target{Address: a}, Port: q.Port}, from); err != nil {
-			return nil, kind, "", err
+		paths, at, why, err := w.findPaths(Question{From: q.From, To: Target{Address: a}, Port: q.Port}, from)
+		if err != nil {
+			return nil, at, "", err
+		}
+		// The reason for an IP of the source's family explains more than that for the other family.
+		if reason == "" || slices.ContainsFunc(from, func(e endpoint) bool { return e.address.Is4() == a.Is4() }) {
+			kind, reason = at, why
 		}
 		all = append(all, paths...)
 	}

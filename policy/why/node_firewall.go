@@ -2,28 +2,40 @@ package why
 
 import "github.com/kithnet/kith/agentapi"
 
-// firewallHop returns the hop for the firewall of the node at which an outside client's connection arrives. It returns
-// false if that node has none.
+// entryIndex returns the index of the request to the node at which the connection arrives from outside the tunnel.
+func (c *connectionPath) entryIndex() int {
+	if c.from.node == "" {
+		return 0
+	}
+	return 1
+}
+
+// firewallHop returns the hop for the firewall of the node at which the connection arrives. It returns false if that
+// node has none, or knows the source as one of the cluster's addresses.
 func (c *connectionPath) firewallHop(h agentResponses) (Station, bool) {
-	checks := h.first().checksOfKind(agentapi.CheckNodeFirewall)
-	if c.from.node != "" || len(checks) == 0 {
+	checks := h.byIndex(c.entryIndex()).checksOfKind(agentapi.CheckNodeFirewall)
+	if len(checks) == 0 {
 		return Station{}, false
 	}
-	node := h.requests[0].Node
+	node := h.requests[c.entryIndex()].Node
 	s := Station{Kind: Firewall, Node: node, Verdict: Passes, Says: node + ": " + checks[0].Detail, Checks: checks}
-	if checks[0].Result == agentapi.CheckFailed {
+	switch {
+	case c.hasUnknownEntryNode():
+		s.markUnclear("")
+		s.addNote("this holds if the load balancer chooses %s, and keeps the client's IP and the port", node)
+	case checks[0].Result == agentapi.CheckFailed:
 		s.markStopped(s.Says)
-	} else if checks[0].Result != agentapi.CheckPassed {
+	case checks[0].Result != agentapi.CheckPassed:
 		s.markUnclear(s.Says)
 	}
-	if c.hasUnknownEntryNode() {
-		s.addNote("the load balancer may choose another node, whose NodeFirewalls may differ")
+	if c.sentFrom.IsValid() && s.Verdict != Passes {
+		s.addNote("%s sends from %s, and has not proved that address to %s", c.from.node, c.sentFrom, node)
 	}
 	return s, true
 }
 
-// hasUnknownEntryNode reports whether a load balancer may send the connection to any node. The path assumes the
-// backend's node.
+// hasUnknownEntryNode reports whether a load balancer whose IP is on no single node receives the connection. The path
+// assumes that it is passed unchanged to the backend's node.
 func (c *connectionPath) hasUnknownEntryNode() bool {
-	return c.from.node == "" && c.service != nil && c.service.frontendType == viaExternalIP && !c.service.OuterNearOnly
+	return c.from.node == "" && c.service != nil && c.service.frontendType == viaExternalIP && c.service.node == ""
 }

@@ -18,7 +18,7 @@ func TestNodeFirewallDecidesBeforeTheService(t *testing.T) {
 		{"node/n-1:30080", agentapi.CheckPassed, Passes, "firewall"},
 		{"node/n-1:30080", agentapi.CheckFailed, Stops, "at firewall"},
 		{"node/n-1:30080", agentapi.CheckUnknown, Unclear, "at firewall"},
-		{"198.51.100.1:80", agentapi.CheckFailed, Stops, "may choose another node"},
+		{"198.51.100.1:80", agentapi.CheckFailed, Unclear, "this holds if the load balancer chooses n-2"},
 		{"198.51.100.1:80", agentapi.CheckPassed, Unclear, "trace a NodePort, such as node/NAME:30080"},
 	} {
 		j := mustPlan(t, clusterWithoutPolicies(), "203.0.113.7", tt.to)

@@ -1,6 +1,7 @@
 package why
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -26,6 +27,10 @@ type connectionPath struct {
 	// resolvedDomain is the name that the source pod must have resolved to the destination's IP, as inferred by
 	// withInferredDNSAnswer.
 	resolvedDomain policy.Domain
+	// sentFrom is the source IP between the source's node and the next one, if that is not an IP of the Node.
+	sentFrom netip.Addr
+	// assumption, if set, is a guess on which the whole path rests.
+	assumption string
 }
 
 // Journey is a planned trace: the path of a connection as far as it is known without querying the agents.
@@ -39,6 +44,7 @@ type Journey struct {
 	alternatives      []connectionPath // paths from the same source to other destination pods
 	fallbackProbe     *Ask             // the real connection to attempt with --probe if path is nil
 	lookup            Lookup           // set if a domain name must be resolved first
+	otherOwner        *Journey         // the trace through a Service, if a hostPort has the same IP and port
 }
 
 // maxPaths limits the number of paths that are evaluated. The source and destination can each match many pods, and
@@ -74,11 +80,29 @@ func (w World) Plan(q Question) (Journey, error) {
 	switch {
 	case len(all) == 0:
 		j.fallbackProbe = w.serviceProbe(q, from)
-		return j.stoppedAt(kind, reason), nil
+		if j = j.stoppedAt(kind, reason); w.isOtherPortOfLoadBalancer(q) {
+			j.failedHops[0].Verdict, j.failedHops[0].cause = Unclear, reason+", and the host that has this IP was not checked"
+		}
+		return j, nil
 	case all[0].from.node == "" && all[0].to.node == "":
 		return j, fmt.Errorf("%s and %s are both outside the cluster", all[0].from, all[0].to)
 	}
+	if s := all[0].service; s != nil && s.frontendType == viaHostPort {
+		q.To = Target{Address: all[0].dialedAddr.Addr()}
+		if others, _, _, _ := w.pathsWithoutHostPorts(q, from); len(others) > 0 && others[0].service != nil {
+			j.otherOwner = new(w.choosePath(j, others))
+		}
+	}
 	return w.choosePath(j, all), nil
+}
+
+// OtherOwner returns another trace to try, if a hostPort and a Service have the destination's IP and port. The order of
+// the node's NAT rules decides between them. [Result.IsTranslatedAsPlanned] tells which trace is right.
+func (j Journey) OtherOwner() (Journey, bool) {
+	if j.otherOwner == nil {
+		return j, false
+	}
+	return *j.otherOwner, true
 }
 
 func isGroupAddress(a netip.Addr) bool {
@@ -94,6 +118,14 @@ func (w World) findPaths(q Question, from []endpoint) (all []connectionPath, kin
 	if all := w.hostPortPaths(q, from); len(all) > 0 {
 		return all, Balancing, "", nil
 	}
+	if addresses := w.primaryAddresses(q.To); slices.ContainsFunc(addresses, func(a netip.Addr) bool { return w.serviceAt(a, q.Port) != nil }) {
+		q.To.Resolved = addresses
+		return w.resolvedPaths(q, from)
+	}
+	return w.pathsWithoutHostPorts(q, from)
+}
+
+func (w World) pathsWithoutHostPorts(q Question, from []endpoint) (all []connectionPath, kind Kind, reason string, err error) {
 	a, reason, err := w.findServiceAccess(q.To, q.Port)
 	switch {
 	case err != nil:
@@ -132,7 +164,7 @@ func (w World) directPaths(q Question, from []endpoint) (all []connectionPath, k
 				continue
 			}
 			flow := policy.Flow{Source: f.address, Destination: t.address, Protocol: port.Protocol, Port: port.Number}
-			all = append(all, connectionPath{from: f, to: t, egressFlow: flow, ingressFlow: flow, sendingNode: f.node, dialedAddr: netip.AddrPortFrom(t.address, port.Number)})
+			all = append(all, connectionPath{from: f, to: t.asSeenFrom(f.node), egressFlow: flow, ingressFlow: flow, sendingNode: f.node, dialedAddr: netip.AddrPortFrom(t.address, port.Number)})
 		}
 	}
 	return all, Destination, "the source and destination have no IP family in common", nil
@@ -169,7 +201,7 @@ func (w World) choosePath(j Journey, all []connectionPath) Journey {
 	for i := range all {
 		c := &all[i]
 		c.invalidPolicies = w.Refused
-		c.evaluatePolicies(w.Cluster, j.query.To)
+		c.evaluatePolicies(w.withSecondaryAddresses(c), j.query.To)
 		if c.Allowed {
 			continue
 		}
@@ -259,7 +291,7 @@ func (j Journey) Asks() []Ask {
 	}
 	if c.isRelayed() {
 		f := c.ingressFlow
-		f.Source = c.from.address
+		f.Source = cmp.Or(c.sentFrom, c.from.address)
 		ask(c.dnatNode, f)
 	}
 	if c.to.node != "" && (c.to.node != c.from.node || c.ingressFlow != c.egressFlow) {

@@ -60,6 +60,13 @@ type Result struct {
 	Probe *Probe `json:"probe,omitempty"`
 }
 
+// IsTranslatedAsPlanned reports whether a node's NAT rules were found to lead to the traced Service or hostPort.
+func (r Result) IsTranslatedAsPlanned() bool {
+	return slices.ContainsFunc(r.Stations, func(s Station) bool {
+		return s.Kind == Balancing && slices.ContainsFunc(s.Checks, func(c agentapi.Check) bool { return c.Kind == agentapi.CheckNAT && c.Result == agentapi.CheckPassed })
+	})
+}
+
 // Station is one hop of a trace.
 type Station struct {
 	Kind    Kind    `json:"station"`
@@ -128,7 +135,7 @@ func (j Journey) Arrive(answers []Answer, now time.Time) Result {
 			r.EgressGateway = &use
 		}
 		if hop, _ := c.firewallHop(h); hop.Verdict == Stops {
-			answers = answers[:1] // the records of later nodes are those of other connections
+			answers = answers[:c.entryIndex()+1] // the records of later nodes are those of other connections
 		}
 		r.Seen = c.recentFlows(answers)
 	}
@@ -138,8 +145,9 @@ func (j Journey) Arrive(answers []Answer, now time.Time) Result {
 
 func (c *connectionPath) buildHops(h agentResponses) []Station {
 	all := []Station{c.sourceHop(h)}
-	if hop, ok := c.firewallHop(h); ok {
-		all = append(all, hop)
+	firewall, hasFirewall := c.firewallHop(h)
+	if hasFirewall && c.from.node == "" {
+		all = append(all, firewall)
 	}
 	if c.service != nil {
 		all = append(all, c.serviceHop(h))
@@ -150,6 +158,9 @@ func (c *connectionPath) buildHops(h agentResponses) []Station {
 	if c.gatewayUse(h.first()) != nil {
 		hop, _ := c.gatewayHop(h)
 		all = append(all, hop)
+	}
+	if hasFirewall && c.from.node != "" {
+		all = append(all, firewall)
 	}
 	if c.usesTunnel() || c.sendingNode == c.from.node && c.encryption(h) == Encrypted {
 		all = append(all, c.tunnelHop(h))

@@ -30,7 +30,7 @@ type serviceAccess struct {
 	frontendType
 	port        ServicePort
 	address     netip.Addr // the IP that the user specified, if any
-	node        string     // the node of a NodePort or hostPort
+	node        string     // the node of a NodePort or hostPort, or the one that has an external IP
 	usesPodPort bool       // the client uses a pod's own port, which a headless Service does not translate
 }
 
@@ -103,11 +103,13 @@ func (w World) findServiceAccess(t Target, requested Port) (a *serviceAccess, re
 			a.frontendType = viaHeadless
 		}
 	}
-	for i, s := range w.Services {
-		if slices.Contains(s.Addresses, t.Address) {
-			a = &serviceAccess{Service: &w.Services[i], address: t.Address}
-		} else if slices.Contains(s.Outer, t.Address) {
-			a = &serviceAccess{Service: &w.Services[i], address: t.Address, frontendType: viaExternalIP}
+	if a == nil {
+		if a = w.serviceAt(t.Address, requested); a != nil {
+			return a, "", nil
+		}
+		// Without a Service for the port, a node's IP leads to the node, even if it is also a load balancer's.
+		if owners := w.servicesAt(t.Address); len(owners) > 0 && (w.endpointAt(t.Address).node == "" || !requested.isSet()) {
+			a = &owners[0]
 		}
 	}
 	if a == nil {
@@ -118,6 +120,37 @@ func (w World) findServiceAccess(t Target, requested Port) (a *serviceAccess, re
 	}
 	reason, err = a.selectPort(requested)
 	return a, reason, err
+}
+
+// servicesAt returns the Services that have an IP. Several may share an external IP, on different ports.
+func (w World) servicesAt(address netip.Addr) (all []serviceAccess) {
+	for i, s := range w.Services {
+		if slices.Contains(s.Addresses, address) {
+			all = append(all, serviceAccess{Service: &w.Services[i], address: address})
+		} else if slices.Contains(s.Outer, address) {
+			all = append(all, serviceAccess{Service: &w.Services[i], address: address, frontendType: viaExternalIP, node: w.nodeWithInterface(address)})
+		}
+	}
+	return all
+}
+
+// serviceAt returns the Service that has an IP and a port, or nil.
+func (w World) serviceAt(address netip.Addr, requested Port) *serviceAccess {
+	if requested.Number > 0 && w.endpointAt(address).node != "" {
+		requested.Protocol = max(requested.Protocol, identity.TCP) // as for the node's own ports
+	}
+	for _, a := range w.servicesAt(address) {
+		if reason, _ := a.selectPort(requested); reason == "" && requested.isSet() {
+			return &a
+		}
+	}
+	return nil
+}
+
+// isOtherPortOfLoadBalancer reports whether q names a Service's external IP, but a port that no Service has there.
+func (w World) isOtherPortOfLoadBalancer(q Question) bool {
+	owners := w.servicesAt(q.To.Address)
+	return len(owners) > 0 && owners[0].frontendType == viaExternalIP && q.Port.isSet() && w.serviceAt(q.To.Address, q.Port) == nil && w.endpointAt(q.To.Address).node == ""
 }
 
 // selectPort sets a.port to the requested Service port, or to the Service's only port if none was requested. It returns
@@ -147,7 +180,7 @@ func (a *serviceAccess) selectPort(requested Port) (reason string, err error) {
 // findNodePort returns the Service that has the requested NodePort, if t is a node. Otherwise it returns nil.
 func (w World) findNodePort(t Target, requested Port) *serviceAccess {
 	for _, n := range w.Cluster.Nodes {
-		if !(t.Kind == kindNode && t.Name == n.Name) && !slices.Contains(n.KnownBy(policy.Deny), t.Address) {
+		if !(t.Kind == kindNode && t.Name == n.Name) && !slices.Contains(n.KnownBy(policy.Deny), t.Address) && !slices.Contains(w.Secondary[t.Address], n.Name) {
 			continue
 		}
 		for i, s := range w.Services {
@@ -168,10 +201,10 @@ func (w World) servicePaths(a serviceAccess, from endpoint) (all []connectionPat
 		return nil, "has a ClusterIP, which is reachable only from inside the cluster, unless a host routes it to a node"
 	}
 	entryNode := from.node // the node that DNATs to a backend
-	if a.frontendType == viaNodePort {
+	if a.frontendType == viaNodePort || from.node == "" {
 		entryNode = a.node
 	}
-	localOnly := a.frontendType == viaClusterIP && a.NearOnly || a.frontendType == viaNodePort && a.OuterNearOnly && from.node != entryNode
+	localOnly := a.frontendType == viaClusterIP && a.NearOnly || a.OuterNearOnly && from.node != entryNode
 	sameFamilyCount, readyCount := 0, 0
 	for _, b := range a.Backends {
 		if !b.Ready || !a.usesPodPort && b.Port != a.port.Name {
@@ -233,7 +266,7 @@ func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entryNode 
 
 // frontendAddr returns the IP and port that a client connects to.
 func (w World) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
-	if a.node != "" {
+	if a.frontendType == viaNodePort || a.frontendType == viaHostPort {
 		return netip.AddrPortFrom(cmp.Or(a.address, w.nodeAddress(a.node, client)), a.port.Node)
 	}
 	for _, address := range a.Addresses {

@@ -32,7 +32,7 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 	if c == nil || c.Allowed {
 		return nil, nil
 	}
-	if c.hasUnknownEntryNode() {
+	if c.hasUnknownEntryNode() && !c.service.OuterNearOnly {
 		return nil, errors.New("the source that the pod sees depends on the load balancer: trace a NodePort")
 	}
 	var all []Suggestion

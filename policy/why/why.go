@@ -7,6 +7,7 @@
 // Invariants:
 //   - The policy decision for each direction is that of policy.Decide.
 //   - Among several pods or backends, the trace shows the first that the policies deny, if any.
+//   - A verdict that rests on an assumption, such as the node that a load balancer chooses, is Unclear.
 //   - A hop passes only if an agent verified it on the node. Otherwise it is Unclear, with the reason.
 //
 // Out of scope: querying the API server, agents and DNS, and rendering the result (cmd/kith).
@@ -30,6 +31,8 @@ type World struct {
 	Services []Service
 	// ServiceCIDRs holds the ClusterIP ranges, if they are known.
 	ServiceCIDRs []netip.Prefix
+	// Secondary has, for each IP that is on a node's interface but not in its Node, the names of the nodes that have it.
+	Secondary map[netip.Addr][]string
 	// Unfit describes unhealthy Node conditions, such as NotReady or resource pressure, by node name.
 	Unfit map[string]string
 	// Refused holds the validation errors of invalid policies, by name. Cluster contains those policies with their
@@ -124,6 +127,8 @@ type endpoint struct {
 	node    string
 	// "pod" or "Service" if the IP is in a pod CIDR or Service CIDR but is not assigned; otherwise empty
 	unassignedKind string
+	// holders names the nodes that have the IP as a secondary address. node is one of them.
+	holders []string
 }
 
 func (e endpoint) String() string {
@@ -178,6 +183,9 @@ func (w World) endpointAt(a netip.Addr) endpoint {
 			}
 			return p
 		}
+	}
+	if holders := w.Secondary[a]; len(holders) > 0 {
+		return endpoint{address: a, node: holders[0], holders: holders}
 	}
 	if slices.ContainsFunc(w.ServiceCIDRs, func(c netip.Prefix) bool { return c.Contains(a) }) {
 		return endpoint{address: a, unassignedKind: "Service"}

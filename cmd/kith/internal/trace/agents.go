@@ -83,18 +83,29 @@ func LocalLookup(ctx context.Context, socket, request string) (agentapi.LookupRe
 
 // checkPath asks the agents on a connection's planned path j, in parallel, how their kernels handle the connection, and
 // combines the responses. An agent that does not respond appears in the result with its error.
-func (a agentClient) checkPath(ctx context.Context, j why.Journey) why.Result {
-	asks := j.Asks()
+//
+// It also returns j as corrected by the responses.
+func (a agentClient) checkPath(ctx context.Context, j why.Journey) (why.Result, why.Journey) {
+	answers := a.queryAll(ctx, j.Asks())
+	if len(answers) > 0 {
+		if observed, differs := j.WithObservedSource(answers[0]); differs {
+			j, answers = observed, append(answers[:1], a.queryAll(ctx, observed.Asks()[1:])...)
+		}
+	}
+	if ask, ok := j.GatewayAsk(answers); ok {
+		answers[0].Gateway = new(a.query(ctx, ask))
+	}
+	return j.Arrive(answers, time.Now()), j
+}
+
+func (a agentClient) queryAll(ctx context.Context, asks []why.Ask) []why.Answer {
 	answers := make([]why.Answer, len(asks))
 	var group sync.WaitGroup
 	for i, ask := range asks {
 		group.Go(func() { answers[i] = a.query(ctx, ask) })
 	}
 	group.Wait()
-	if ask, ok := j.GatewayAsk(answers); ok {
-		answers[0].Gateway = new(a.query(ctx, ask))
-	}
-	return j.Arrive(answers, time.Now())
+	return answers
 }
 
 func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {

@@ -144,7 +144,7 @@ func (s *objectSelection) addAddresses(ctx context.Context, all []netip.Addr, po
 }
 
 // addNodePort adds the possible destinations of a connection to a port of a node: that node's pods with such a
-// hostPort, and the Services with such a NodePort.
+// hostPort, and the Services with such a NodePort, or with such a port on an external IP.
 func (s *objectSelection) addNodePort(ctx context.Context, node string, port why.Port) error {
 	if port.Number == 0 {
 		return nil
@@ -154,7 +154,9 @@ func (s *objectSelection) addNodePort(ctx context.Context, node string, port why
 			return slices.ContainsFunc(p.HostPorts, func(h why.HostPort) bool { return h.Number == port.Number })
 		}),
 		s.addServices(ctx, "", metav1.ListOptions{}, func(o why.Service) bool {
-			return slices.ContainsFunc(o.Ports, func(p why.ServicePort) bool { return p.Node == port.Number })
+			return slices.ContainsFunc(o.Ports, func(p why.ServicePort) bool {
+				return p.Node == port.Number || p.Number == port.Number && len(o.Outer) > 0
+			})
 		}))
 }
 
@@ -177,7 +179,7 @@ func (s *objectSelection) addPodsWithIP(ctx context.Context, a netip.Addr) error
 
 func (s *objectSelection) nodeWithIP(a netip.Addr) string {
 	for _, n := range s.nodes {
-		if slices.ContainsFunc(n.Status.Addresses, func(own corev1.NodeAddress) bool { return own.Address == a.String() }) {
+		if slices.ContainsFunc(n.Status.Addresses, func(own corev1.NodeAddress) bool { return own.Address == a.String() }) || slices.Contains(secondaryAddresses(n), a) {
 			return n.Name
 		}
 	}

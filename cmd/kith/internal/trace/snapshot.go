@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/why"
 )
@@ -55,9 +56,12 @@ func BuildModel(s cluster.Snapshot) (w why.World, err error) {
 	if s.Nodes == nil {
 		w.Cluster.Nodes = nodesFromPods(pods.Items)
 	}
-	w.Unfit = map[string]string{}
-	for i := range nodes.Items {
-		w.Unfit[nodes.Items[i].Name] = unhealthyConditions(&nodes.Items[i])
+	w.Unfit, w.Secondary = map[string]string{}, map[netip.Addr][]string{}
+	for i, n := range nodes.Items {
+		w.Unfit[n.Name] = unhealthyConditions(&nodes.Items[i])
+		for _, a := range secondaryAddresses(n) {
+			w.Secondary[a] = append(w.Secondary[a], n.Name)
+		}
 	}
 	waiting := map[identity.PodKey]bool{}
 	for i := range pods.Items {
@@ -72,6 +76,10 @@ func BuildModel(s cluster.Snapshot) (w why.World, err error) {
 		w.Services = append(w.Services, convertService(&services.Items[i], endpoints.Items))
 	}
 	return w, nil
+}
+
+func secondaryAddresses(n corev1.Node) []netip.Addr {
+	return overlay.ParseSecondaryAddresses(n.Annotations[overlay.SecondaryAddressesAnnotation])
 }
 
 // nodesFromPods infers the nodes from their pods, for a user who may not list Nodes.

@@ -70,7 +70,13 @@ func run(ctx context.Context, agents agentClient, q why.Question, lookUp lookupF
 
 // checkPaths sets the result by querying the agents along the planned path and its alternatives.
 func (r *Report) checkPaths(ctx context.Context) {
-	if r.Result = r.agents.checkPath(ctx, r.plannedPath); r.Verdict == why.Passes {
+	r.Result, r.plannedPath = r.agents.checkPath(ctx, r.plannedPath)
+	if other, exists := r.plannedPath.OtherOwner(); exists && !r.IsTranslatedAsPlanned() {
+		if result, path := r.agents.checkPath(ctx, other); result.IsTranslatedAsPlanned() {
+			r.Result, r.plannedPath = result, path
+		}
+	}
+	if r.Verdict == why.Passes {
 		r.checkAlternativePaths(ctx)
 	}
 }
@@ -87,7 +93,7 @@ func (r *Report) checkAlternativePaths(ctx context.Context) {
 	var group errgroup.Group
 	group.SetLimit(2) // an agent accepts only a few concurrent requests
 	for i := range results {
-		group.Go(func() error { results[i] = r.agents.checkPath(ctx, others[i]); return nil })
+		group.Go(func() error { results[i], others[i] = r.agents.checkPath(ctx, others[i]); return nil })
 	}
 	_ = group.Wait() // failures are in the results
 	verified := 1

@@ -1,0 +1,88 @@
+package why
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// nodeWithInterface returns the node to which the network delivers packets for an IP, or "" if that is not known.
+func (w World) nodeWithInterface(a netip.Addr) string {
+	if i := slices.IndexFunc(w.Cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.Addresses, a) }); i >= 0 {
+		return w.Cluster.Nodes[i].Name
+	}
+	if holders := w.Secondary[a]; len(holders) == 1 {
+		return holders[0]
+	}
+	return ""
+}
+
+// primaryAddresses returns the first IP of each family of the node that t names.
+func (w World) primaryAddresses(t Target) (all []netip.Addr) {
+	for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		if a := w.nodeAddress(t.Name, family); t.Kind == kindNode && a != family {
+			all = append(all, a)
+		}
+	}
+	return all
+}
+
+// asSeenFrom returns e for a client on the given node, which delivers packets for its own IPs locally.
+func (e endpoint) asSeenFrom(node string) endpoint {
+	if slices.Contains(e.holders, node) {
+		e.node, e.holders = node, []string{node}
+	}
+	return e
+}
+
+// withSecondaryAddresses adapts a path to the secondary addresses at its ends, and returns the cluster in which its
+// policies must be evaluated. Only the node that has such an address knows it as a node's.
+func (w World) withSecondaryAddresses(c *connectionPath) policy.Cluster {
+	for _, e := range []endpoint{c.from, c.to, w.endpointAt(c.dialedAddr.Addr()).asSeenFrom(c.from.node)} {
+		if len(e.holders) > 1 && (c.service == nil || c.service.frontendType != viaExternalIP) {
+			c.assumption = fmt.Sprintf("%s is on several nodes (%s), and this trace assumes %s", e.address, strings.Join(e.holders, ", "), e.node)
+		}
+	}
+	if len(c.from.holders) > 0 && c.from.node != c.to.node && c.ingressFlow.Source == c.from.address {
+		c.ingressFlow.Source = w.nodeAddress(c.from.node, c.from.address) // the tunnel translates it
+	}
+	cluster := w.Cluster
+	for _, e := range []endpoint{c.from, c.to} {
+		i := slices.IndexFunc(cluster.Nodes, func(n policy.Node) bool { return n.Name == e.node })
+		if len(e.holders) > 0 && c.from.node == c.to.node && i >= 0 {
+			cluster.Nodes = slices.Clone(cluster.Nodes)
+			cluster.Nodes[i].Stated = append(slices.Clip(cluster.Nodes[i].Stated), e.address)
+		}
+	}
+	return cluster
+}
+
+// WithObservedSource returns the trace with the source IP that the source's node has reported in its answer, and true
+// if the next node does not know that IP as the source node's. The caller must then query the agents again.
+func (j Journey) WithObservedSource(source Answer) (Journey, bool) {
+	if j.path == nil || j.path.from.node == "" || source.Passage == nil || !source.Passage.SentFrom.IsValid() {
+		return j, false
+	}
+	c, sentFrom := *j.path, source.Passage.SentFrom
+	if c.from.pod == nil && j.query.From.Address.IsValid() {
+		sentFrom = c.from.address // the client binds its socket to this IP
+	}
+	if slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.Addresses, sentFrom) }) {
+		return j, false
+	}
+	if c.sentFrom = sentFrom; cmp.Or(c.dnatNode, c.to.node) == c.to.node || c.dnatNode == c.from.node {
+		c.ingressFlow.Source = sentFrom
+		c.evaluatePolicies(c.cluster, j.query.To)
+	}
+	j.path = &c
+	return j, true
+}
+
+// dialsAddressBehindNAT reports whether the client connects to an IP that a Node lists, but no interface has.
+func (c *connectionPath) dialsAddressBehindNAT() bool {
+	return slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.Stated, c.dialedAddr.Addr()) }) && len(c.to.holders) == 0
+}

@@ -1,0 +1,38 @@
+package why
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestSharedAndFloatingAddresses(t *testing.T) {
+	floating, duplicate := netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("192.0.2.101")
+	w := clusterWithoutPolicies()
+	nodeIP := w.nodeAddress("n-1", floating)
+	w.Secondary = map[netip.Addr][]string{floating: {"n-2"}, duplicate: {"n-1", "n-2"}}
+	for i, s := range w.Services {
+		if len(s.Outer) > 0 { // as on k3s
+			w.Services[i].Outer = append(s.Outer, nodeIP)
+		}
+	}
+	for _, tt := range []struct {
+		to   string
+		want Verdict
+		text string
+	}{
+		{nodeIP.String() + ":22", Passes, "n-1"},
+		{nodeIP.String() + ":80", Passes, "shop/api"},
+		{"node/n-1:80", Passes, "shop/api"},
+		{"198.51.100.1:22", Unclear, "the host that has this IP was not checked"},
+		{floating.String() + ":22", Passes, "n-2"},
+		{floating.String() + ":30080", Passes, "shop/api"},
+		{duplicate.String() + ":22", Unclear, "is on several nodes"},
+	} {
+		j := mustPlan(t, w, "203.0.113.7", tt.to)
+		if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
+			t.Errorf("%+v: got:\n%s", tt, resultText(r))
+		}
+	}
+}
