@@ -39,8 +39,8 @@ it cannot reach the API server. Answering "n" restores the previous policies at 
 The new version of an existing policy is created as NAME-trial. The old version is suspended during the trial
 and is enforced again if the trial expires.
 
-A NodeFirewall is kept only if new connections from this machine still reach the API server and the nodes'
-management ports, and every kubelet still reaches the API server. It needs a --confirm of at least 30s.
+A NodeFirewall is kept only if new connections still reach the API server and SSH on at least one node, and
+every kubelet still reaches the API server. It needs a --confirm of at least 30s. Nodes that are down are skipped.
 
 The exit code is 0 if the policies are confirmed on all nodes, 1 if they are not, and 2 if an error prevented
 applying them.`,

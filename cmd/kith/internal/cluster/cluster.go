@@ -57,6 +57,8 @@ type Client struct {
 	// Warn, if not nil, is called with a message if RBAC forbids listing the nodes, because nodes without an agent pod
 	// then go unnoticed.
 	Warn func(string)
+	// SkipNodes names the nodes that Agents omits.
+	SkipNodes []string
 }
 
 // New returns a client whose requests time out after timeout (0 for no limit).
@@ -113,7 +115,7 @@ func (c *Client) Agents(ctx context.Context) ([]Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	agents := matchAgents(slices.Collect(maps.Keys(nodes)), pods)
+	agents := slices.DeleteFunc(matchAgents(slices.Collect(maps.Keys(nodes)), pods), func(a Agent) bool { return slices.Contains(c.SkipNodes, a.Node) })
 	for i, a := range agents {
 		if n := nodes[a.Node]; n != nil {
 			agents[i].Object, agents[i].NetworkError = n, networkError(n)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/url"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -13,6 +15,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
@@ -77,4 +80,23 @@ func (n NodeStatus) FirewallVersion() string {
 		return ""
 	}
 	return cmp.Or(n.Report.NodeFirewall.Version, "unknown")
+}
+
+// APIServerHosts returns the host through which this client reaches the API server, and the one that kubeadm gives to
+// joining nodes.
+func (c *Client) APIServerHosts(ctx context.Context) (hosts []string) {
+	servers := []string{c.config.Host}
+	if info, err := c.API.CoreV1().ConfigMaps(metav1.NamespacePublic).Get(ctx, "cluster-info", metav1.GetOptions{}); err == nil {
+		if config, err := clientcmd.Load([]byte(info.Data["kubeconfig"])); err == nil {
+			for _, cluster := range config.Clusters {
+				servers = append(servers, cluster.Server)
+			}
+		}
+	}
+	for _, server := range servers {
+		if u, err := url.Parse(server); err == nil && u.Hostname() != "" && !slices.Contains(hosts, u.Hostname()) {
+			hosts = append(hosts, u.Hostname())
+		}
+	}
+	return hosts
 }

@@ -58,10 +58,10 @@ func firewallPolicies(found []manifest.NodeFirewall) ([]*trialPolicy, error) {
 	return append(first, last...), nil
 }
 
-// isFullyEnforced reports whether a stored object has the effect that its spec describes, so that applying the same
-// spec would change nothing.
+// isFullyEnforced reports whether a stored object has the effect that its spec describes, and its confirmation is
+// current, so that applying the same spec would change nothing.
 func isFullyEnforced(o nodefirewall.Object) bool {
-	return o.EnforcedAt(time.Now()) && !o.AwaitsConfirmation() && len(o.Errors) == 0
+	return o.EnforcedAt(time.Now()) && o.Management.Requested == o.Management.Confirmed() && len(o.Errors) == 0
 }
 
 // wait is like [confirmation.wait], but the objects are kept only if the access check passes, whatever the user

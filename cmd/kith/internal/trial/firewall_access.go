@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -21,7 +19,6 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/nodefirewall"
-	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -43,8 +40,10 @@ type accessCheck struct {
 	exposures []agentapi.Exposure
 	// unconfirmed has the trial's objects whose management list is not confirmed in the cluster yet.
 	unconfirmed []nodefirewall.Object
-	// reachable has the management endpoints that accepted a connection from this machine at the start.
-	reachable []netip.AddrPort
+	// logins are the nodes' ports for SSH and the like.
+	logins logins
+	// exposedAt is when exposures was read.
+	exposedAt time.Time
 	// publicPorts has the management ports that are open to all on a node with a restriction.
 	publicPorts []uint16
 }
@@ -66,17 +65,13 @@ func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewa
 		return nil, err
 	}
 	var failed []error
+	a.exposedAt = time.Now()
 	a.exposures, failed = k.Exposures(ctx, a.agents)
 	if _, err := a.kubeletHeartbeats(ctx); errors.Join(append(failed, err)...) != nil {
 		return nil, errors.Join(append(failed, err)...)
 	}
-	var candidates []netip.AddrPort
-	for i, agent := range a.agents {
-		if selected := nodefirewall.Select(slices.Concat(objects, a.before), agent.Object.Labels); len(selected) > 0 {
-			candidates = append(candidates, managementEndpoints(agent.Object, a.exposures[i], selected)...)
-		}
-	}
-	a.reachable, _ = connectAll(ctx, candidates)
+	a.logins = a.findLogins(ctx, slices.Concat(objects, a.before))
+	a.warnAboutLoadBalancers(ctx)
 	return a, nil
 }
 
@@ -96,7 +91,7 @@ func (a *accessCheck) checkNothingExpires(objects []nodefirewall.Object) error {
 // findUnconfirmed sets a.unconfirmed. It returns an error for an object whose effect a trial would not show.
 func (a *accessCheck) findUnconfirmed(objects []nodefirewall.Object) error {
 	others := slices.DeleteFunc(slices.Clone(a.before), func(old nodefirewall.Object) bool {
-		return !old.EnforcedAt(time.Now()) || !old.AwaitsConfirmation() || slices.Contains(nodefirewall.Names(objects), old.Name)
+		return !old.EnforcedAt(time.Now()) || !old.HasLostList() || slices.Contains(nodefirewall.Names(objects), old.Name)
 	})
 	for _, o := range objects {
 		if !slices.ContainsFunc(a.agents, func(agent cluster.Agent) bool { return o.Selects(agent.Object.Labels) }) {
@@ -118,54 +113,6 @@ func (a *accessCheck) findUnconfirmed(objects []nodefirewall.Object) error {
 	return nil
 }
 
-// managementEndpoints returns each address of a node with each management port on which it listens.
-func managementEndpoints(node *corev1.Node, e agentapi.Exposure, objects []nodefirewall.Object) (all []netip.AddrPort) {
-	ports := slices.Clone(e.ManagementPorts)
-	for _, o := range objects {
-		ports = append(ports, o.Management.Ports...)
-	}
-	hub, _ := netip.ParseAddrPort(node.Annotations[overlay.HubAnnotation])
-	addrs := []netip.Addr{hub.Addr()}
-	for _, address := range node.Status.Addresses {
-		addr, _ := netip.ParseAddr(address.Address)
-		addrs = append(addrs, addr)
-	}
-	for _, l := range e.Listeners {
-		for _, addr := range addrs {
-			endpoint := netip.AddrPortFrom(addr, l.Address.Port())
-			if addr.IsGlobalUnicast() && l.Protocol == "TCP" && slices.Contains(ports, endpoint.Port()) && !slices.Contains(all, endpoint) {
-				all = append(all, endpoint)
-			}
-		}
-	}
-	return all
-}
-
-// connectAll opens and closes one TCP connection to each endpoint.
-func connectAll(ctx context.Context, endpoints []netip.AddrPort) (connected []netip.AddrPort, failed []string) {
-	succeeded := make([]bool, len(endpoints))
-	var group errgroup.Group
-	group.SetLimit(4 * cluster.Concurrency)
-	for i, endpoint := range endpoints {
-		group.Go(func() error {
-			conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", endpoint.String())
-			if succeeded[i] = err == nil; err != nil {
-				return err
-			}
-			return conn.Close()
-		})
-	}
-	_ = group.Wait() // the results are in succeeded
-	for i, endpoint := range endpoints {
-		if succeeded[i] {
-			connected = append(connected, endpoint)
-		} else {
-			failed = append(failed, endpoint.String())
-		}
-	}
-	return connected, failed
-}
-
 // verify returns nil once all nodes enforce the rules, and the operator and every kubelet still have access. It calls
 // onCut for the nodes' sockets that the rules have cut off.
 func (a *accessCheck) verify(ctx context.Context, onCut func(flow.Record)) error {
@@ -182,13 +129,15 @@ func (a *accessCheck) verify(ctx context.Context, onCut func(flow.Record)) error
 	}
 	for i, agent := range a.agents {
 		for _, c := range known[i].Cut {
-			onCut(cutRecord(agent.Node, c))
+			if !a.isDead(agent.Node, c) {
+				onCut(cutRecord(agent.Node, c))
+			}
 		}
 	}
-	if _, lost := connectAll(ctx, a.reachable); len(lost) > 0 {
-		return fmt.Errorf("this machine can no longer connect to %s: add its address in each IP family to management.from", output.Abbreviate(lost))
+	fmt.Fprintln(a.out, "New connections from this machine reach the API server.")
+	if err := a.awaitLogins(ctx, known); err != nil {
+		return err
 	}
-	fmt.Fprintf(a.out, "New connections from this machine reach the API server, and the management ports that responded before (%d).\n", len(a.reachable))
 	if err := a.awaitListedClients(ctx, known); err != nil {
 		return err
 	}
@@ -197,6 +146,17 @@ func (a *accessCheck) verify(ctx context.Context, onCut func(flow.Record)) error
 	}
 	fmt.Fprintln(a.out, "Every kubelet still reaches the API server.")
 	return nil
+}
+
+// isDead reports whether the client of a socket no longer exists, and prints the socket if so. The agent has asked each
+// idle client for an ACK before the trial.
+func (a *accessCheck) isDead(node string, c agentapi.CutConnection) bool {
+	dead := c.Idle > agentapi.NudgeAfter+time.Since(a.exposedAt)
+	if dead {
+		fmt.Fprintf(a.out, "The connection from %s to %s:%d does not count: it has been idle for %s, and its client did not answer before the trial.\n",
+			c.Client.Addr(), node, c.Dialed.Port(), c.Idle.Round(time.Second))
+	}
+	return dead
 }
 
 func (a *accessCheck) checkAPIServer(ctx context.Context) error {
@@ -270,20 +230,9 @@ func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []c
 // machine's access alone proves nothing about a list, because the machine may be a node, or be allowed by another rule.
 func (a *accessCheck) awaitListedClients(ctx context.Context, known []agentapi.Exposure) error {
 	for _, o := range a.unconfirmed {
-		prompted := false
-		err := a.poll(ctx, func() error {
-			current, _ := a.Exposures(ctx, a.agents) // a node that does not respond has no clients
-			for i, agent := range a.agents {
-				if client, found := newListedClient(o, known[i], current[i]); found && o.Selects(agent.Object.Labels) {
-					fmt.Fprintf(a.out, "%s accepted a new management connection from %s, which NodeFirewall %s lists.\n", agent.Node, client, o.Name)
-					return nil
-				}
-			}
-			if !prompted {
-				prompted = true
-				fmt.Fprintf(a.out, "Waiting: open a new SSH or API connection to a node that NodeFirewall %s selects, from an address in its management.from that is not a node.\n", o.Name)
-			}
-			return fmt.Errorf("no selected node has seen a new connection to a management port from an address in management.from of NodeFirewall %s", o.Name)
+		what := fmt.Sprintf("to a management port of a node that NodeFirewall %s selects, from an address in its management.from that is not a node", o.Name)
+		err := a.awaitNewConnection(ctx, known, what, func(agent cluster.Agent, c agentapi.ManagementConnection) bool {
+			return o.Management.Lists(c.Client.Addr()) && o.Selects(agent.Object.Labels)
 		})
 		if err != nil {
 			return err
@@ -292,13 +241,44 @@ func (a *accessCheck) awaitListedClients(ctx context.Context, known []agentapi.E
 	return nil
 }
 
-func newListedClient(o nodefirewall.Object, before, now agentapi.Exposure) (netip.Addr, bool) {
-	for _, client := range now.ManagementClients {
-		if o.Management.Lists(client.Addr()) && !slices.Contains(before.ManagementClients, client) {
-			return client.Addr(), true
+// awaitNewConnection waits until a node has admitted a matching management connection that is not in known. If there
+// is none at first, it asks the user for the connection that what describes.
+func (a *accessCheck) awaitNewConnection(ctx context.Context, known []agentapi.Exposure, what string, matches func(cluster.Agent, agentapi.ManagementConnection) bool) error {
+	prompt := sync.OnceFunc(func() { fmt.Fprintf(a.out, "Waiting: open a new connection %s.\n", what) })
+	return a.poll(ctx, func() error {
+		current, _ := a.Exposures(ctx, a.agents) // a node that does not respond has no clients
+		for i, agent := range a.agents {
+			for _, c := range newConnections(known[i], current[i]) {
+				if matches(agent, c) {
+					fmt.Fprintf(a.out, "%s accepted a new connection from %s to %s.\n", agent.Node, c.Client.Addr(), describePort(c.Port))
+					return nil
+				}
+			}
+		}
+		prompt()
+		return fmt.Errorf("no node has seen a new connection %s", what)
+	})
+}
+
+// newConnections returns the management connections in now that are not in before. Those of an older agent have no port.
+func newConnections(before, now agentapi.Exposure) (all []agentapi.ManagementConnection) {
+	for i, client := range now.ManagementClients {
+		c := agentapi.ManagementConnection{Client: client}
+		if i < len(now.ManagementConnections) {
+			c = now.ManagementConnections[i]
+		}
+		if !slices.Contains(before.ManagementClients, client) {
+			all = append(all, c)
 		}
 	}
-	return netip.Addr{}, false
+	return all
+}
+
+func describePort(port uint16) string {
+	if port == 0 {
+		return "a management port"
+	}
+	return fmt.Sprint("port ", port)
 }
 
 // kubeletHeartbeats returns the resource version of each Node's Lease.

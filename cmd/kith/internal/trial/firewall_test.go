@@ -55,8 +55,8 @@ func TestOnlyDenialsOfLikelyClientsFailATrial(t *testing.T) {
 
 func TestAccessIsTestedOnlyWhileTheRestrictionIsInForce(t *testing.T) {
 	objects := []nodefirewall.Object{firewalltest.Confirmed(firewalltest.Object(t, "a", "management: {from: [10.0.0.0/8]}"))}
-	if err := oneNodeCheck(firewalltest.Object(t, "other", "management: {from: [10.0.0.0/8]}")).findUnconfirmed(objects); err == nil {
-		t.Error("got no error beside an unconfirmed object, want one")
+	if err := oneNodeCheck(firewalltest.Object(t, "other", "management: {from: [10.0.0.0/8]}", "management-confirmed=stale")).findUnconfirmed(objects); err == nil {
+		t.Error("got no error beside an object that keeps the ports open, want one")
 	}
 	a := oneNodeCheck()
 	if err := a.findUnconfirmed(objects); err != nil || len(a.unconfirmed) != 1 {
@@ -72,8 +72,8 @@ func TestAccessIsTestedOnlyWhileTheRestrictionIsInForce(t *testing.T) {
 		}
 	}
 	known := agentapi.Exposure{ManagementClients: kithtest.AddrPorts("10.0.0.1:1")}
-	for client, want := range map[string]bool{"10.0.0.1:1": false, "192.0.2.1:2": false, "10.0.0.1:2": true} {
-		if _, got := newListedClient(objects[0], known, agentapi.Exposure{ManagementClients: kithtest.AddrPorts(client)}); got != want {
+	for client, want := range map[string]bool{"10.0.0.1:1": false, "10.0.0.1:2": true} {
+		if got := len(newConnections(known, agentapi.Exposure{ManagementClients: kithtest.AddrPorts(client)})) > 0; got != want {
 			t.Errorf("%s: got evidence %t, want %t", client, got, want)
 		}
 	}

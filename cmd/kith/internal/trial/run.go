@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/internal/configvalues"
 )
@@ -47,6 +48,9 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	if err != nil {
 		return Unchanged, err
 	}
+	if k, err = o.withoutDownNodes(ctx, k); err != nil {
+		return Unchanged, err
+	}
 	firewalls, err := o.prepareFirewalls(ctx, k, objects)
 	if err != nil {
 		return Unchanged, err
@@ -71,6 +75,16 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 		return Unconfirmed, err
 	}
 	return o.awaitConfirmation(ctx, t, confirmation{plan: plan, readyBefore: ready})
+}
+
+// withoutDownNodes returns a client that skips the nodes which are down. They carry no traffic that a trial could
+// observe, and get the result when they return.
+func (o Options) withoutDownNodes(ctx context.Context, k *cluster.Client) (_ *cluster.Client, err error) {
+	live := *k
+	if live.SkipNodes, err = k.DownNodes(ctx); len(live.SkipNodes) > 0 {
+		fmt.Fprintf(o.Err, "warning: these nodes are down, and get the result untested when they return: %s\n", output.Abbreviate(live.SkipNodes))
+	}
+	return &live, err
 }
 
 // checkPoliciesCanExpire returns an error if the agents would ignore a policy's expiry time, and so never roll it back.
@@ -132,7 +146,11 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 			return Unconfirmed, fmt.Errorf("policies kept, but %w", err)
 		}
 	}
-	fmt.Fprintln(o.Out, "Policies kept on all nodes.")
+	if len(t.SkipNodes) > 0 {
+		fmt.Fprintf(o.Out, "Policies kept on all nodes except those that are down: %s.\n", output.Abbreviate(t.SkipNodes))
+	} else {
+		fmt.Fprintln(o.Out, "Policies kept on all nodes.")
+	}
 	return Confirmed, nil
 }
 

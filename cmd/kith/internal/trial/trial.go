@@ -262,7 +262,7 @@ func (t *trial) putTrialObject(ctx context.Context, o *trialPolicy, u unstructur
 	if err != nil {
 		return err
 	}
-	err = t.Put(ctx, o.resource, whole)
+	err = t.Put(ctx, o.resource, whole, clientSideApplyManager)
 	// Without a response, the write may have succeeded: the new rules can cut the connection that created them.
 	if _, refused := errors.AsType[*apierrors.StatusError](err); !refused {
 		o.trialName = policy.Name{Namespace: o.key.Namespace, Name: u.GetName()}
@@ -316,6 +316,7 @@ func (t *trial) makePermanent(ctx context.Context) error {
 				*u = *withAnnotation(*u, key, "")
 			}
 			copyContent(u, kept)
+			removeLastAppliedMetadata(u)
 			u.SetLabels(mergeMaps(u.GetLabels(), kept.GetLabels()))
 			u.SetAnnotations(mergeMaps(u.GetAnnotations(), kept.GetAnnotations()))
 			if o.firewall != nil {
@@ -332,6 +333,9 @@ func (t *trial) makePermanent(ctx context.Context) error {
 			return fmt.Errorf("keep policy %s: %w", o.key, err)
 		}
 		fmt.Fprintf(t.out, "%s kept\n", o.key)
+		if err := t.Edit(ctx, o.resource, o.key.Name, o.releaseFields); err != nil {
+			fmt.Fprintf(t.out, "warning: server-side apply may be unable to change or remove the fields of %s: %v\n", o.key, err)
+		}
 	}
 	return nil
 }
