@@ -47,7 +47,7 @@ func (c console) suggestFirewall(cmd *cobra.Command, f *policySuggestFlags, args
 	if _, err := c.out.Write(text); err != nil {
 		return fmt.Errorf("write the NodeFirewall: %w", err)
 	}
-	fmt.Fprintln(c.err, "note: the draft is in audit mode, and allows its ports from every address; delete those that should not be public")
+	fmt.Fprintln(c.err, "note: the draft is in audit mode, and allows most of its ports from every address; delete those that should not be public")
 	for _, gap := range draft.Gaps {
 		fmt.Fprintf(c.err, "warning: the draft may lack ports: %v\n", gap)
 	}

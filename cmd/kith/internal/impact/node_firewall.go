@@ -24,7 +24,7 @@ func (r *DiffReport) compareFirewalls(before, after []nodefirewall.Object, apiSe
 	}
 	changes, complete := nodefirewall.Compare(before, after, network, time.Now())
 	if r.firewallsTooComplex = !complete; !complete {
-		r.omissions = append(r.omissions, "some combinations of Node labels, because the NodeFirewalls' selectors are too complex; compare fewer at a time")
+		r.omissions = append(r.omissions, "some combinations of Node labels, because the NodeFirewalls' selectors or destinations are too complex; compare fewer at a time")
 	}
 	for _, c := range changes {
 		r.firewallChanges = append(r.firewallChanges, newFirewallChange(c))
@@ -36,9 +36,12 @@ func newFirewallChange(from nodefirewall.Change) Change {
 	for _, p := range from.Ports {
 		line.Ports = append(line.Ports, diff.Range{Protocol: p.Protocol, First: p.First, Last: p.Last})
 	}
-	c := newChange(line, []string{from.Nodes.String()}, []string{describeClients(from.From)})
+	c := newChange(line, []string{from.Nodes.String()}, []string{describeAddresses(from.From, "every outside host")})
 	c.Ports = strings.Replace(c.Ports, "ICMP and others", "protocols without ports", 1) // ping is always allowed
 	c.NodeFirewall, c.CIDRs = true, from.From
+	if c.Destinations = from.To; from.To != nil {
+		c.Ports += " at " + describeAddresses(from.To, "every address")
+	}
 	if from.OnlyToPods {
 		c.Ports += " as a hostPort or Service port"
 	}
@@ -52,8 +55,8 @@ func newFirewallChange(from nodefirewall.Change) Change {
 	return c
 }
 
-// describeClients lists the CIDRs, or their complement if that list is shorter.
-func describeClients(cidrs []netip.Prefix) string {
+// describeAddresses lists the CIDRs, or their complement if that list is shorter. all describes all addresses.
+func describeAddresses(cidrs []netip.Prefix, all string) string {
 	var b netipx.IPSetBuilder
 	for _, cidr := range cidrs {
 		b.AddPrefix(cidr)
@@ -62,9 +65,9 @@ func describeClients(cidrs []netip.Prefix) string {
 	others, _ := b.IPSet() // the CIDRs are valid
 	prefix := ""
 	if rest := others.Prefixes(); len(rest) == 0 {
-		return "every outside host"
+		return all
 	} else if len(rest) < len(cidrs) {
-		prefix, cidrs = "every outside host except ", rest
+		prefix, cidrs = all+" except ", rest
 	}
 	var texts []string
 	for _, cidr := range cidrs {
@@ -75,16 +78,23 @@ func describeClients(cidrs []netip.Prefix) string {
 
 // firewallsToCompare returns the NodeFirewalls of m, with a note for each one whose effect depends on an annotation. If
 // neither m nor other has a confirmation annotation, every management list counts as confirmed, because the annotations
-// are then presumably kept only in the cluster.
+// are then presumably kept only in the cluster. So does an edited list whose confirmed version is not in other.
 func firewallsToCompare(m, other manifest.Manifests) (objects []nodefirewall.Object, notes []string) {
 	confirmedInFiles := slices.ContainsFunc(slices.Concat(m.NodeFirewalls, other.NodeFirewalls), func(f manifest.NodeFirewall) bool { return f.Management.Confirmation != "" })
 	for _, f := range m.NodeFirewalls {
+		confirmed := slices.IndexFunc(other.NodeFirewalls, func(o manifest.NodeFirewall) bool {
+			return o.Name == f.Name && o.Management.Digest == f.Management.Confirmation
+		})
 		switch annotation := fmt.Sprintf("%s: %q", nodefirewall.ConfirmedAnnotation, f.Management.Digest); {
 		case !f.EnforcedAt(time.Now()):
 			notes = append(notes, fmt.Sprintf("NodeFirewall %s is in audit mode (not enforced)", f.Name))
 		case !f.AwaitsConfirmation():
-		case confirmedInFiles:
-			notes = append(notes, fmt.Sprintf("NodeFirewall %s leaves the management ports open, because it lacks the annotation %s", f.Name, annotation))
+		case f.HasLostList() && confirmed >= 0:
+			if f.Management.Kept = other.NodeFirewalls[confirmed].Restriction(); f.AwaitsConfirmation() {
+				notes = append(notes, fmt.Sprintf("NodeFirewall %s lacks the annotation %s, so %s", f.Name, annotation, f.UnconfirmedEffect()))
+			}
+		case confirmedInFiles && !f.HasLostList():
+			notes = append(notes, fmt.Sprintf("NodeFirewall %s lacks the annotation %s, so %s", f.Name, annotation, f.UnconfirmedEffect()))
 		default:
 			f.Management.Confirmation = f.Management.Digest
 			notes = append(notes, fmt.Sprintf("NodeFirewall %s is compared as if its management list were confirmed; that needs kith policy apply, or the annotation %s", f.Name, annotation))

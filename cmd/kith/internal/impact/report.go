@@ -51,6 +51,8 @@ type Change struct {
 	// NodeFirewall is true if Subjects are nodes, and Peers describes the outside hosts in CIDRs.
 	NodeFirewall bool           `json:"nodeFirewall,omitempty"`
 	CIDRs        []netip.Prefix `json:"cidrs,omitempty"`
+	// Destinations limits a change of a NodeFirewall to some of the addresses that clients connect to.
+	Destinations []netip.Prefix `json:"destinations,omitempty"`
 }
 
 // portRange is a range of ports of one protocol. The protocol "others" represents all protocols that have no ports.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"maps"
 	"net/netip"
 	"slices"
@@ -28,13 +29,29 @@ import (
 type exposedPort struct {
 	number   int32
 	protocol corev1.Protocol
+	scope
+}
+
+// scope holds the fields from and to of a rule, as YAML lists. An empty field matches all addresses.
+type scope struct{ from, to string }
+
+func cidrList(all []netip.Prefix) string {
+	if len(all) == 0 {
+		return ""
+	}
+	text, _ := json.Marshal(all) // cannot fail
+	return strings.ReplaceAll(string(text), ",", ", ")
 }
 
 // portUsers names the Services, pods or nodes that expose each port.
 type portUsers map[exposedPort][]string
 
-func (u portUsers) add(number int32, protocol corev1.Protocol, user string) {
-	if p := (exposedPort{number, cmp.Or(protocol, corev1.ProtocolTCP)}); number != 0 && !slices.Contains(u[p], user) {
+func portOf(number int32, protocol corev1.Protocol) exposedPort {
+	return exposedPort{number: number, protocol: cmp.Or(protocol, corev1.ProtocolTCP)}
+}
+
+func (u portUsers) add(p exposedPort, user string) {
+	if p.number != 0 && !slices.Contains(u[p], user) {
 		u[p] = append(u[p], user)
 	}
 }
@@ -47,6 +64,7 @@ type FirewallDraft struct {
 	selector                                       *metav1.LabelSelector
 	loadBalancers, nodePorts, hostPorts, listeners portUsers
 	managementPorts                                []uint16
+	nodeAddresses                                  []string
 }
 
 func newFirewallDraft(selector *metav1.LabelSelector) *FirewallDraft {
@@ -60,8 +78,12 @@ func DraftFirewall(ctx context.Context, k *cluster.Client, nodeLabels string) (*
 		return nil, fmt.Errorf("-l %s: %w", nodeLabels, err)
 	}
 	var nodes []string
+	d := newFirewallDraft(selector)
 	if err := cluster.EachItem(ctx, k.API.CoreV1().Nodes().List, metav1.ListOptions{LabelSelector: nodeLabels}, func(n *corev1.Node) error {
 		nodes = append(nodes, n.Name)
+		for _, a := range n.Status.Addresses {
+			d.nodeAddresses = append(d.nodeAddresses, a.Address)
+		}
 		return nil
 	}); err != nil {
 		return nil, cluster.RequestError("list", cluster.Nodes, err)
@@ -73,7 +95,6 @@ func DraftFirewall(ctx context.Context, k *cluster.Client, nodeLabels string) (*
 	if agents = slices.DeleteFunc(agents, func(a cluster.Agent) bool { return !slices.Contains(nodes, a.Node) }); len(agents) == 0 {
 		return nil, fmt.Errorf("no node that runs Kith has the labels %q", nodeLabels)
 	}
-	d := newFirewallDraft(selector)
 	exposures, failed := k.Exposures(ctx, agents)
 	for i, a := range agents {
 		d.addNode(a.Node, exposures[i])
@@ -110,21 +131,61 @@ func (d *FirewallDraft) addNode(name string, e agentapi.Exposure) {
 	d.managementPorts = slices.Compact(slices.Sorted(slices.Values(append(d.managementPorts, e.ManagementPorts...))))
 	for _, l := range e.Listeners {
 		if port := l.Address.Port(); l.Protocol == "UDP" || l.Protocol == "TCP" && !slices.Contains(e.ManagementPorts, port) {
-			d.listeners.add(int32(port), corev1.Protocol(l.Protocol), name)
+			d.listeners.add(portOf(int32(port), corev1.Protocol(l.Protocol)), name)
 		}
 	}
 }
 
+// addService adds a Service's ports. The nodes must have been added.
 func (d *FirewallDraft) addService(s *corev1.Service) {
-	name := s.Namespace + "/" + s.Name
+	name, clients := s.Namespace+"/"+s.Name, cidrList(sourceRanges(s))
 	for _, p := range s.Spec.Ports {
-		d.nodePorts.add(p.NodePort, p.Protocol, name)
+		nodePort, port := portOf(p.NodePort, p.Protocol), portOf(p.Port, p.Protocol)
+		if nodePort.from = clients; clients != "" {
+			d.nodePorts.add(nodePort, name+" (add its load balancer's addresses if it is a proxy)")
+		} else {
+			d.nodePorts.add(nodePort, name)
+		}
+		if len(s.Spec.ExternalIPs) == 0 { // source ranges do not apply to external IPs
+			port.from = clients
+		}
+		if d.protectedUse(port) != "" {
+			port.to = cidrList(d.ownAddresses(s))
+		}
 		if s.Spec.Type == corev1.ServiceTypeLoadBalancer || len(s.Spec.ExternalIPs) > 0 {
-			d.loadBalancers.add(p.Port, p.Protocol, name)
+			d.loadBalancers.add(port, name)
 		}
 	}
-	d.nodePorts.add(s.Spec.HealthCheckNodePort, corev1.ProtocolTCP, name+" (health check)")
-	delete(d.listeners, exposedPort{s.Spec.HealthCheckNodePort, corev1.ProtocolTCP})
+	d.nodePorts.add(portOf(s.Spec.HealthCheckNodePort, corev1.ProtocolTCP), name+" (health check)")
+	delete(d.listeners, portOf(s.Spec.HealthCheckNodePort, corev1.ProtocolTCP))
+}
+
+// sourceRanges returns the clients to which a load balancer is restricted, or nil.
+func sourceRanges(s *corev1.Service) (all []netip.Prefix) {
+	texts := s.Spec.LoadBalancerSourceRanges
+	if len(texts) == 0 {
+		texts = strings.Split(s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey], ",")
+	}
+	for _, text := range texts {
+		if cidr, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil && s.Spec.Type == corev1.ServiceTypeLoadBalancer {
+			all = append(all, cidr.Masked())
+		}
+	}
+	return all
+}
+
+// ownAddresses returns a Service's load balancer and external IPs, except those that are also a Node's.
+func (d *FirewallDraft) ownAddresses(s *corev1.Service) (all []netip.Prefix) {
+	texts := slices.Clone(s.Spec.ExternalIPs)
+	for _, ingress := range s.Status.LoadBalancer.Ingress {
+		texts = append(texts, ingress.IP)
+	}
+	for _, text := range texts {
+		if addr, err := netip.ParseAddr(text); err == nil && !slices.Contains(d.nodeAddresses, text) {
+			all = append(all, nodefirewall.HostPrefix(addr))
+		}
+	}
+	return all
 }
 
 // addPod adds a pod's hostPorts. It skips a hostNetwork pod, because the node's sockets already include the ports on
@@ -136,21 +197,23 @@ func (d *FirewallDraft) addPod(p *corev1.Pod) {
 	for _, container := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
 		for _, port := range container.Ports {
 			if ip, _ := netip.ParseAddr(port.HostIP); !ip.IsLoopback() {
-				d.hostPorts.add(port.HostPort, port.Protocol, p.Namespace+"/"+p.Name)
+				d.hostPorts.add(portOf(port.HostPort, port.Protocol), p.Namespace+"/"+p.Name)
 			}
 		}
 	}
 }
 
 // protectedUse names the program that listens on a port of the nodes, if the program normally has no clients outside
-// the cluster. A rule opens its port on every address, so a rule for a Service on the same port would also expose the
-// program.
+// the cluster. A rule without destinations opens its port on every address, so such a rule for a Service on the same
+// port would also expose the program.
 func (d *FirewallDraft) protectedUse(p exposedPort) string {
 	const firstEphemeralPort, lastEphemeralPort = 32768, 60999
 	switch {
+	case p.to != "":
+		return ""
 	case p.protocol == corev1.ProtocolTCP && slices.Contains(d.managementPorts, uint16(p.number)):
 		return "the nodes' management port, even if you restrict it"
-	case d.listeners[p] == nil:
+	case d.listeners[portOf(p.number, p.protocol)] == nil:
 		return ""
 	case p.protocol == corev1.ProtocolUDP && firstEphemeralPort <= p.number && p.number <= lastEphemeralPort:
 		return "what is probably a client's socket; allow it if it is a VPN"
@@ -165,7 +228,7 @@ func (d *FirewallDraft) protectedUse(p exposedPort) string {
 
 func (u portUsers) sorted() []exposedPort {
 	return slices.SortedFunc(maps.Keys(u), func(a, b exposedPort) int {
-		return cmp.Or(cmp.Compare(a.number, b.number), cmp.Compare(a.protocol, b.protocol))
+		return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to), cmp.Compare(a.number, b.number), cmp.Compare(a.protocol, b.protocol))
 	})
 }
 
@@ -190,16 +253,17 @@ func (d *FirewallDraft) YAML() []byte {
 		title string
 		ports portUsers
 	}{{"Load balancer and external IPs", d.loadBalancers}, {"NodePorts", d.nodePorts}, {"hostPorts", d.hostPorts}, {"Node processes and hostNetwork pods", d.listeners}} {
-		var open []string
+		var scopes []scope
+		open := map[scope][]string{}
 		for _, p := range section.ports.sorted() {
 			if use := d.protectedUse(p); use != "" {
 				closed = append(closed, section.ports.line(p)+"; a rule would expose "+use)
 			} else {
-				open = append(open, section.ports.line(p))
+				scopes, open[p.scope] = append(scopes, p.scope), append(open[p.scope], section.ports.line(p))
 			}
 		}
-		for chunk := range slices.Chunk(open, nodefirewall.MaxPortsPerRule) {
-			fmt.Fprintf(&b, "  # %s\n  - from: [0.0.0.0/0, \"::/0\"]\n    ports:\n    %s\n", section.title, strings.Join(chunk, "\n    "))
+		for _, s := range slices.Compact(scopes) {
+			s.writeRules(&b, section.title, open[s])
 		}
 	}
 	if len(closed) > 0 {
@@ -207,4 +271,14 @@ func (d *FirewallDraft) YAML() []byte {
 	}
 	fmt.Fprintf(&b, "  # The management ports, TCP %v, stay open to all unless you restrict them:\n  # management: {from: [198.51.100.0/24]}\n", d.managementPorts)
 	return b.Bytes()
+}
+
+func (s scope) writeRules(w io.Writer, title string, ports []string) {
+	for chunk := range slices.Chunk(ports, nodefirewall.MaxPortsPerRule) {
+		fmt.Fprintf(w, "  # %s\n  - from: %s\n", title, cmp.Or(s.from, `[0.0.0.0/0, "::/0"]`))
+		if s.to != "" {
+			fmt.Fprintf(w, "    to: %s\n", s.to)
+		}
+		fmt.Fprintf(w, "    ports:\n    %s\n", strings.Join(chunk, "\n    "))
+	}
 }

@@ -28,8 +28,23 @@ func TestDraftOpensNoPortOfAClusterComponent(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, d.YAML())
 	}
-	const want = "true edge=true,role notin (db) [{0 [0.0.0.0/0 ::/0] [9100/TCP]} {1 [0.0.0.0/0 ::/0] [30001/TCP]} {2 [0.0.0.0/0 ::/0] [53/UDP]} {3 [0.0.0.0/0 ::/0] [179/TCP]}]"
+	const want = "true edge=true,role notin (db) [{0 [0.0.0.0/0 ::/0] [] [9100/TCP]} {1 [0.0.0.0/0 ::/0] [] [30001/TCP]} {2 [0.0.0.0/0 ::/0] [] [53/UDP]} {3 [0.0.0.0/0 ::/0] [] [179/TCP]}]"
 	if f := found.NodeFirewalls[0]; fmt.Sprint(f.Audit, f.Selector, f.Rules) != want || f.Manifest.Object["explicit"] != true {
 		t.Errorf("got %v, want an explicit object with %s", f.Object, want)
+	}
+}
+
+func TestDraftKeepsSourceRangesAndNamesALoadBalancerOnPort22(t *testing.T) {
+	selector, _ := parseNodeSelector("")
+	d := newFirewallDraft(selector)
+	d.addNode("n1", agentapi.Exposure{ManagementPorts: []uint16{22}})
+	d.addService(&corev1.Service{
+		Spec:   corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, LoadBalancerSourceRanges: []string{" 198.51.100.0/24"}, Ports: []corev1.ServicePort{{Port: 22}, {Port: 5432, NodePort: 30001}}},
+		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "192.0.2.100"}}}},
+	})
+	found, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(d.YAML()), NodeFirewalls: true})
+	const want = "[{0 [198.51.100.0/24] [] [5432/TCP]} {1 [198.51.100.0/24] [192.0.2.100/32] [22/TCP]} {2 [198.51.100.0/24] [] [30001/TCP]}]"
+	if err != nil || fmt.Sprint(found.NodeFirewalls[0].Rules) != want {
+		t.Errorf("got %v and\n%s\nwant the rules %s", err, d.YAML(), want)
 	}
 }
