@@ -103,7 +103,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
 	"cmd/kith-wireguard":              {imports: []string{"overlay/wireguard", "overlay/wireguard/userspace", "config"}},
 	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "identity", "internal/apiwatch", "internal/configvalues", "internal/history", "internal/nodefirewall", "policy/flow", "policy/flow/stream"}},
-	"cmd/kith/internal/conntest":      {imports: []string{"cmd/kith/connectivity", "cmd/kith/internal/cluster", "cmd/kith/internal/nodepaths", "cmd/kith/internal/output", "cmd/kith/internal/trace"}},
+	"cmd/kith/internal/conntest":      {imports: []string{"agentapi", "cmd/kith/connectivity", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/nodepaths", "cmd/kith/internal/output", "cmd/kith/internal/trace", "internal/egress", "internal/nodefirewall", "policy/why"}},
 	"cmd/kith/internal/flows":         {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "internal/names", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/nodefirewall", "policy", "policy/diff", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith/internal/input":         {imports: []string{"policy/flow"}},
@@ -114,7 +114,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/status":        {imports: []string{"agentapi", "internal/nodefirewall", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "config", "internal/problems", "overlay", "policy"}},
 	"cmd/kith/internal/suggest":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "internal/nodefirewall", "internal/peerkeys", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/internal/sysdump":       {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "cmd/kith/internal/status", "policy/flow", "policy/flow/stream"}},
-	"cmd/kith/internal/trace":         {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/peerkeys", "policy", "policy/flow", "policy/flow/stream", "policy/why"}},
+	"cmd/kith/internal/trace":         {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/peerkeys", "overlay", "policy", "policy/flow", "policy/flow/stream", "policy/why"}},
 	"cmd/kith/internal/trial":         {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/configvalues", "internal/nodefirewall", "overlay", "policy", "policy/flow"}},
 	"cmd/kith/internal/uibackend":     {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/flows", "cmd/kith/internal/impact", "cmd/kith/internal/output", "cmd/kith/internal/status", "cmd/kith/internal/suggest", "cmd/kith/internal/trace", "cmd/kith/manifest", "cmd/kith/ui", "internal/history", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/status":                 {imports: []string{"agentapi"}},
@@ -168,7 +168,8 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/localpod/kube": {edge: true, imports: []string{"cmd/kith-agent/internal/localpod", "cni", "internal/apiwatch"}},
 	"internal/phrase":                       {pure: true},
 	"internal/nldump":                       {shared: true},
-	"internal/sockdiag":                     {shared: true},
+	"internal/sockdiag":                     {shared: true, imports: []string{"internal/nfnetlink"}},
+	"internal/tcpprobe":                     {shared: true},
 	"internal/peermessage":                  {pure: true},
 	"cmd/kith/internal/kinds":               {pure: true},
 	"internal/testsyscall":                  {}, // only tests may import it
@@ -177,7 +178,7 @@ var packageRules = map[string]packageRule{
 	"internal/egress/kube":                  {imports: []string{"internal/apiwatch", "internal/crdwatch", "internal/egress", "policy"}},
 
 	// The firewall's table uses the nftables and NFLOG clients of the policy table.
-	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "policy/flow", "policy/ruleset", "task"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},
+	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "internal/tcpprobe", "policy/flow", "policy/ruleset", "task"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},
 	// The recorder implements observe.Sink, and uses its types.
 	"internal/history/recorder": {imports: []string{"agentapi", "identity", "internal/history", "internal/peermessage", "internal/problems", "policy", "policy/flow", "task"}, exceptions: []string{"policy/observe"}},
 	// The store implements an interface of the recorder, and uses its types.

@@ -43,11 +43,14 @@ const (
 	// NodeTraffic is reported together with Tunnel, if an agent has encryptNodes set.
 	NodeTraffic = "node-traffic"
 	Throughput  = "throughput"
+	// Firewalls and Gateways check the cluster's own NodeFirewalls and EgressGateways, if it has any.
+	Firewalls = "firewalls"
+	Gateways  = "gateways"
 )
 
 // Names returns the names of all checks that --only can select. Agents and Start always run.
 func Names() []string {
-	return []string{Pods, MTU, ClusterIP, Hairpin, NodePort, HostPort, DNS, Outside, Nodes, Policy, Tunnel, Throughput}
+	return []string{Pods, MTU, ClusterIP, Hairpin, NodePort, HostPort, DNS, Outside, Nodes, Policy, Tunnel, Throughput, Firewalls, Gateways}
 }
 
 // Place is the test topology: the nodes with their test pods, and the Services and ports whose backends are the open

@@ -31,6 +31,9 @@ type Cluster struct {
 	Why func(ctx context.Context, from, to string) string
 	// NodePaths runs the Nodes check, which connects the given nodes to each other. If it is nil, the check is omitted.
 	NodePaths func(ctx context.Context, nodes []string) (Result, error)
+	// Objects runs the check Firewalls or Gateways on the given nodes. It returns no result if the cluster has no such
+	// object. If it is nil, both checks are omitted.
+	Objects func(ctx context.Context, check string, nodes []string) ([]Result, error)
 }
 
 // Agent holds the status report of a node's agent, or the error that prevented reading it.
@@ -109,6 +112,9 @@ func (t *Test) runAll(ctx context.Context) error {
 			return err
 		}
 		t.addResult(r)
+	}
+	if err := t.runObjectChecks(ctx); err != nil {
+		return err
 	}
 	if t.options.selectsAny(Tunnel) {
 		after, err := t.cluster.Agents(ctx)
@@ -284,4 +290,20 @@ func (t *Test) measureThroughput(ctx context.Context) {
 
 func formatRate(r echo.Reply) string {
 	return fmt.Sprintf("%.0f Mbit/s", float64(r.Bytes)*8/1e6/r.Took.Seconds())
+}
+
+func (t *Test) runObjectChecks(ctx context.Context) error {
+	for _, check := range []string{Firewalls, Gateways} {
+		if !t.options.selectsAny(check) || t.cluster.Objects == nil {
+			continue
+		}
+		results, err := t.cluster.Objects(ctx, check, t.topology.nodeNames())
+		if err != nil {
+			return err
+		}
+		for _, r := range results {
+			t.addResult(r)
+		}
+	}
+	return nil
 }

@@ -29,6 +29,9 @@ func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connec
 		NodePaths: func(ctx context.Context, nodes []string) (connectivity.Result, error) {
 			return checkNodePaths(ctx, k, nodes, o.Patience)
 		},
+		Objects: func(ctx context.Context, check string, nodes []string) ([]connectivity.Result, error) {
+			return checkObjects(ctx, k, check, nodes, o.Only)
+		},
 		Ask: func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error {
 			at := cluster.ContainerKey{Namespace: namespace, Pod: pod, Container: connectivity.Container}
 			return k.ExecStream(ctx, at, []string{"/kith-echo", "ask"}, requests, replies)
