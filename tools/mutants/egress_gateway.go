@@ -5,6 +5,26 @@ package main
 func egressGatewayMutants() []mutant {
 	return []mutant{
 		{
+			name: "a drained node stays the gateway", file: "internal/egress/select.go",
+			right: "return !candidates[node].Cordoned", wrong: "return true",
+			pkg: "./internal/egress", test: "TestSelectKeepsAWorkingGateway",
+		},
+		{
+			name: "a node without an uplink stays the gateway", file: "internal/egress/select.go",
+			right: "return candidates[node].Failures.Of(o) == \"\"", wrong: "return o.Accepted()",
+			pkg: "./internal/egress", test: "TestSelectKeepsAWorkingGateway",
+		},
+		{
+			name: "one overlap rejects a whole EgressGateway", file: "internal/egress/resolve.go",
+			right: "len(o.Routed()) > 0", wrong: "len(o.Conflicts) == 0",
+			pkg: "./internal/egress", test: "TestConflictDropsOnlyTheOverlap",
+		},
+		{
+			name: "age overrides priority", file: "internal/egress/resolve.go",
+			right: "cmp.Or(comparePriority(a, b), ", wrong: "cmp.Or(",
+			pkg: "./internal/egress", test: "TestPriorityOverridesAge",
+		},
+		{
 			name: "a gateway may send from the cluster's addresses", file: "internal/egress/select.go",
 			right: "subtract(all, internal)", wrong: "subtract(all, nil)",
 			pkg: "./internal/egress", test: "TestRoutesAreDisjointAndAvoidTheCluster",

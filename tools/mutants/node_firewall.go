@@ -5,12 +5,32 @@ func nodeFirewallMutants() []mutant {
 	const model, controller = "internal/nodefirewall", "internal/nodefirewall/controller"
 	return []mutant{
 		{
+			name: "an edit of a confirmed list opens the ports", file: "internal/nodefirewall/management.go",
+			right: " && o.InTrial || m.Kept != nil", wrong: " && o.InTrial",
+			pkg: "./internal/nodefirewall", test: "TestEditAdmitsOnlyTheConfirmedAndTheNewList",
+		},
+		{
+			name: "any node can prove an address", file: "internal/nodefirewall/controller/address_proofs.go",
+			right: " && slices.Contains(s.Nodes, node)", wrong: "",
+			pkg: "./internal/nodefirewall/controller", test: "TestOnlyAClaimantWithTheTokenProvesAnAddress",
+		},
+		{
+			name: "a load balancer hides its node's ports from kith why", file: "policy/why/service.go",
+			right: "(w.endpointAt(t.Address).node == \"\" || !requested.isSet())", wrong: "true",
+			pkg: "./policy/why", test: "TestSharedAndFloatingAddresses",
+		},
+		{
+			name: "a draft ignores source ranges", file: "cmd/kith/internal/suggest/node_firewall.go",
+			right: "cidrList(sourceRanges(s))", wrong: "cidrList(nil)",
+			pkg: "./cmd/kith/internal/suggest", test: "TestDraftKeepsSourceRangesAndNamesALoadBalancerOnPort22",
+		},
+		{
 			name: "the node firewall matches the port after DNAT", file: model + "/compile.go",
 			right: "ruleset.OriginalDestinationPort}", wrong: "ruleset.ServerPort}",
 			pkg: "./" + model, test: "TestCompiledRulesMatchReferenceAtAnyLaterTime",
 		},
 		{
-			name: "any digest confirms a management list", file: model + "/object.go",
+			name: "any digest confirms a management list", file: model + "/management.go",
 			right: "m.Confirmation == m.Digest", wrong: `m.Confirmation != ""`,
 			pkg: "./" + model, test: "TestManagementPortsCloseOnlyWhenConfirmed",
 		},

@@ -25,7 +25,7 @@ func safeguardMutants() []mutant {
 		},
 		{
 			name: "an emptied from does not count as widening", file: "cmd/kith-agent/internal/widening/widening.go",
-			right: "samePorts); found", wrong: "samePorts); found && false",
+			right: "r.From != nil }, samePorts); found", wrong: "r.From != nil }, samePorts); found && false",
 			pkg: "./cmd/kith-agent/internal/agent", test: "TestWidenedObjectGetsOneEvent",
 		},
 		{

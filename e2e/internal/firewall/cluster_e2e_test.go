@@ -185,3 +185,19 @@ func (c *testCluster) requireScan(to netip.Addr, want ...int) {
 		c.T.Fatalf("scan of %s: got %d responding ports %v, want %v", to, len(got), got[:min(len(got), 20)], want)
 	}
 }
+
+// checkConnects tests a TCP connection from a network namespace. If source is invalid, the kernel chooses one.
+func checkConnects(netns string, source netip.Addr, to netip.AddrPort, want bool) error {
+	d := net.Dialer{Timeout: 2 * time.Second, LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}
+	err := nsenter.Path(netns, func() error {
+		conn, err := d.Dial("tcp", to.String())
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+	if (err == nil) != want {
+		return fmt.Errorf("%s to %s: got %v, want connected: %t", source, to, err, want)
+	}
+	return nil
+}

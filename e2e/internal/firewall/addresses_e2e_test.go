@@ -1,0 +1,81 @@
+//go:build e2e
+
+package firewall
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
+)
+
+func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
+	c := withExternalOperator(fixture.Start(t, cluster.Spec{Name: "fwaddr", Nodes: 2, Stack: cluster.Dual}))
+	node, own := fixture.NodeNetns(c.NodeName(1)), c.SpareAddresses(1)
+	c.MustApply(fixture.IdlePod("client", c.NodeName(1)))
+	pod := c.PodNetns(c.NodeName(1), "client")
+	c.MustKubectl("apply", "-f", c.firewallFile("web", webRule))
+	c.awaitReasons("web", "Accepted Enforced NotRequested")
+	kubelet := func(like netip.Addr) netip.AddrPort {
+		return netip.AddrPortFrom(c.Members[0].Addresses[like.BitLen()/128], 10250)
+	}
+	awaitAdmitted := func() {
+		t.Helper()
+		for _, a := range own {
+			c.Await("the kubelet admits "+a.String(), func() error { return checkConnects(node, a, kubelet(a), true) })
+			c.Await("the kubelet admits the pod", func() error { return checkConnects(pod, netip.Addr{}, kubelet(a), true) })
+		}
+	}
+
+	t.Log("Linux prefers a new IPv6 address as the source")
+	c.RunOnNode(1, fmt.Sprintf("ip address add %s/24 dev eth0; ip address add %s/64 dev eth0 nodad", own[0], own[1]))
+	awaitAdmitted()
+	c.AwaitKith(fmt.Sprintf("why node/%s %s", c.NodeName(1), kubelet(own[1])), 0)
+	c.AwaitKith(fmt.Sprintf("why %s %s", c.strangers[0], netip.AddrPortFrom(own[0], 10250)), 1, "no rule of NodeFirewall web allows it")
+
+	t.Log("a node cannot claim a stranger's address")
+	c.RunOnNode(1, fmt.Sprintf("echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip link add claim up type bridge; ip address add %s dev claim; ip address add %s dev claim nodad preferred_lft 0", c.strangers[0], c.strangers[1]))
+	c.AwaitKubectlOutput("get node "+c.NodeName(1)+" -o jsonpath={.metadata.annotations}", c.strangers[0].String(), c.strangers[1].String())
+	for _, a := range c.strangers {
+		c.requireScan(kubelet(a).Addr(), 22, 80, 443, 6443, 9345)
+	}
+	c.RunOnNode(1, "ip link del claim")
+
+	t.Log("the proofs survive a restart of the agent that holds them")
+	c.Must(c.Kill(c.NodeName(0), "kith-agent"))
+	for range 20 {
+		c.Must(checkConnects(node, own[1], kubelet(own[1]), true))
+	}
+	c.AwaitKith("status", 0)
+	awaitAdmitted()
+
+	t.Log("an address that moves to another host is outside the cluster")
+	c.RunOnNode(1, fmt.Sprintf("ip address del %s/24 dev eth0", own[0]))
+	c.Await("the table lacks the address", func() error {
+		if strings.Contains(c.RunOnNode(0, "nft list table inet kith_firewall"), own[0].String()) {
+			return fmt.Errorf("it has %s", own[0])
+		}
+		return nil
+	})
+
+	t.Log("an address that cannot be proved is reported")
+	unproved := c.SpareAddresses(2)[0]
+	c.RunOnNode(1, fmt.Sprintf("nft 'table inet early { chain in { type filter hook prerouting priority -400; ip daddr %s ip protocol icmp drop; }; }'; ip address add %[1]s/24 dev eth0", unproved))
+	c.Await("kith status reports the address", func() error {
+		c.Must(checkConnects(node, unproved, kubelet(unproved), false))
+		_, err := c.CheckKith("status", 1, "NodeAddressUnproved", unproved.String())
+		return err
+	})
+	c.RunOnNode(1, "nft delete table inet early")
+	c.Await("the next denial leads to a proof", func() error { return checkConnects(node, unproved, kubelet(unproved), true) })
+
+	t.Log("denials can be exported")
+	c.MustKith("config set flows.export=denied flows.exportFirewall=true", 0)
+	c.Await("the export has a denial of the firewall", func() error {
+		c.Must(c.checkPort("tcp", kubelet(own[0]), false))
+		return fixture.Contains(c.MustKubectl("-n", "kith-system", "logs", "-l", "app.kubernetes.io/name=kith", "-c", "flows", "--tail=100"), `"firewall":`, c.strangers[0].String())
+	})
+}
