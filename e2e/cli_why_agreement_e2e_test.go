@@ -101,9 +101,10 @@ type whyResult struct {
 // whyComparison compares the verdicts of kith why with real connections.
 type whyComparison struct {
 	*whyFixture
-	random *rand.Rand
-	mu     sync.Mutex
-	counts map[string]int // number of cases, counted both under the key "verdict" and under "kind verdict"
+	random         *rand.Rand
+	floatingHolder string // the node that has the floating IP
+	mu             sync.Mutex
+	counts         map[string]int // number of cases, counted both under the key "verdict" and under "kind verdict"
 }
 
 var (
@@ -111,22 +112,31 @@ var (
 	whySeed  = fixture.Flag(flag.Int, "why-seed", "KITH_WHY_SEED", fixture.Seed(), "seed of those connections")
 )
 
-// TestWhyAgreesWithRealConnections picks random sources, destinations, policies and faults. `kith why` must never
-// contradict a real connection, and may be unsure about at most 5% of the connections.
+// TestWhyAgreesWithRealConnections picks random sources, destinations, policies, firewalls, gateways and faults.
+// `kith why` must never contradict a real connection, and may be unsure about at most 10% of the connections. A run of
+// at least 100 cases turns node encryption on halfway.
 func TestWhyAgreesWithRealConnections(t *testing.T) {
 	cases, seed := *whyCases, *whySeed
 	w := whyComparison{whyFixture: newWhyFixture(t.Context(), t), random: rand.New(rand.NewPCG(uint64(seed), 0)), counts: map[string]int{}}
 	w.deployPodsAndServices()
 	w.checkProbeFlag()
+	w.deployEdge()
 	faults, policies := whyFaults(), whyPolicySpecs()
 	w.random.Shuffle(len(policies), func(i, j int) { policies[i], policies[j] = policies[j], policies[i] })
-	total := 0
-	for round := 0; total < cases; round++ {
-		total += w.runRound(policies[round%len(policies)], faults[round%len(faults)])
+	total, round := 0, 0
+	runUntil := func(cases int) {
+		for ; total < cases; round++ {
+			total += w.runRound(policies[round%len(policies)], faults[round%len(faults)])
+		}
 	}
+	if cases >= 100 {
+		runUntil(cases / 2)
+		defer w.encryptNodes()()
+	}
+	runUntil(cases)
 	t.Logf("seed %d, %d cases: %v", seed, total, w.counts)
-	if w.counts["unclear"]*20 > total || min(w.counts["passes"], w.counts["stops"])*10 < total {
-		t.Error("want at most 5 % unclear, and at least 10 % of each other verdict")
+	if w.counts["unclear"]*10 > total || min(w.counts["passes"], w.counts["stops"])*10 < total {
+		t.Error("want at most 10 % unclear, and at least 10 % of each other verdict")
 	}
 }
 
@@ -185,7 +195,7 @@ func (w *whyComparison) checkProbeFlag() {
 	}
 }
 
-// runRound compares two connections of each kind under one policy and one fault, and returns the number of connections.
+// runRound compares connections of each kind under one policy, one edge and one fault, and returns their number.
 func (w *whyComparison) runRound(spec string, f whyFault) int {
 	start, victim := time.Now(), w.random.IntN(len(whyPodNames))
 	pod, peer := whyPodNames[victim:][:1], whyPodNames[victim^2:][:1]
@@ -194,6 +204,7 @@ func (w *whyComparison) runRound(spec string, f whyFault) int {
 	if f.runInPodNetns {
 		where = pod
 	}
+	edge := w.drawEdge()
 	w.runShellIn(where, fill(f.inject))
 	defer func() {
 		if w.runShellIn(where, fill(f.repair)); f.slowToDetect {
@@ -205,8 +216,9 @@ func (w *whyComparison) runRound(spec string, f whyFault) int {
 	}
 	defer w.applyPolicy(fill(spec))()
 	drawn := map[whyCase]bool{}
-	for i, kind := range []string{"pod", "ClusterIP", "NodePort", "hostPort", "node", "external"} {
-		for len(drawn) < 2*(i+1) {
+	perKind := max(2, *whyCases/500)
+	for i, kind := range []string{"pod", "ClusterIP", "NodePort", "hostPort", "node", "external", "shared IP", "secondary IP"} {
+		for len(drawn) < perKind*(i+1) {
 			drawn[w.randomCase(kind, victim)] = true
 		}
 	}
@@ -216,7 +228,7 @@ func (w *whyComparison) runRound(spec string, f whyFault) int {
 		group.Go(func() { w.compareWithRealConnection(c, slots) })
 	}
 	group.Wait()
-	w.Logf("%s: fault %q around pod %s, policy %s", time.Since(start).Round(time.Millisecond), f.name, pod, spec)
+	w.Logf("%s: fault %q around pod %s, policy %s, %s", time.Since(start).Round(time.Millisecond), f.name, pod, spec, edge)
 	return len(drawn)
 }
 
@@ -249,7 +261,15 @@ func (w *whyComparison) randomCase(kind string, victim int) whyCase {
 	node := func() string { return "node/" + pick(sharedCluster.Members[0].Name, w.nearNode, w.farNode) }
 	from, to, protocol := whyPodNames[pod():][:1], pod(), pick("", "", "/UDP")
 	c := whyCase{kind: kind, from: pick(from, from, from, from, node(), w.outsideIP()), to: whyPodNames[to:][:1]}
+	if kind != "pod" && kind != "ClusterIP" {
+		c.from = pick(c.from, c.from, w.outsideIP()) // the only client that a firewall filters
+	}
 	switch kind {
+	case "shared IP":
+		balancerPort := strconv.Itoa(firstWhyBalancerPort+to) + protocol
+		c.to, c.port = pick(node(), w.addresses["node/"+w.nearNode], w.floatingIP()), pick(balancerPort, balancerPort, balancerPort, hostProcessPort)
+	case "secondary IP":
+		c.to, c.port = pick(w.secondaryIP(), w.floatingIP()), pick(hostProcessPort, "icmp", strconv.Itoa(firstWhyNodePort+to)+protocol, strconv.Itoa(firstWhyHostPort+to)+protocol)
 	case "pod":
 		c.port = pick("8080", "8080", "8080", "8081/UDP", "icmp", "8099")
 	case "ClusterIP":
