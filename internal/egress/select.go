@@ -12,8 +12,11 @@ type Candidate struct {
 	Health Health
 	// Addresses are the objects' addresses that are on the candidate's interfaces.
 	Addresses []netip.Addr
-	Failures  Failures
-	Cordoned  bool
+	// Known are the candidate's IPs that it has published for other purposes. It advertises one in Addresses only a
+	// moment after an object has named it.
+	Known    []netip.Addr
+	Failures Failures
+	Cordoned bool
 }
 
 // Select returns the gateway of each accepted object, by object name. candidates has the Nodes that exist, and previous
@@ -66,7 +69,10 @@ func selectNode(group []Object, nodes []string, candidates map[string]Candidate,
 	}
 	for _, o := range group {
 		for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-			prefer(func(node string) bool { return o.SourceLike(family, candidates[node].Addresses).IsValid() })
+			// The current gateway must not lose a race to advertise the address of a new object.
+			prefer(func(node string) bool {
+				return o.SourceLike(family, candidates[node].Addresses).IsValid() || node == current && o.SourceLike(family, candidates[node].Known).IsValid()
+			})
 		}
 	}
 	for _, o := range group {

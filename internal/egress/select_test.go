@@ -40,6 +40,7 @@ func TestSelectKeepsAWorkingGateway(t *testing.T) {
 		"all are dead":                         {candidate(Down, first, six), candidate(Down, second), "b", "b"},
 		"the agent is down":                    {candidate(AgentDown, first), candidate(Up, second), "a", "b"},
 		"only a node without an agent has one": {candidate(AgentDown, first), candidate(Up), "a", "a"},
+		"a new address is not advertised yet":  {Candidate{Health: Up, Addresses: kithtest.Addrs(first), Known: kithtest.Addrs(six)}, candidate(Up, second, six), "a", "a"},
 		"drained":                              {cordoned(candidate(Up, first)), candidate(Up, second), "a", "b"},
 		"only a drained node has an address":   {cordoned(candidate(Up, first)), candidate(Up), "a", "a"},
 		"the uplink is dead":                   {withoutUplink(candidate(Up, first)), cordoned(candidate(Up, second)), "a", "b"},

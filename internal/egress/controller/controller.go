@@ -229,7 +229,7 @@ func (c *Controller) recordSelection(selected map[string]string) {
 func (c *Controller) candidates(objects []egress.Object, nodes []overlay.Node) map[string]egress.Candidate {
 	all := map[string]egress.Candidate{}
 	for _, n := range listedNodes(objects, nodes) {
-		candidate := egress.Candidate{Addresses: overlay.ParseEgressAddresses(n.EgressAddresses), Failures: egress.Failures(n.EgressFailures)}
+		candidate := egress.Candidate{Addresses: overlay.ParseEgressAddresses(n.EgressAddresses), Known: slices.Concat(n.Addresses, n.Secondary), Failures: egress.Failures(n.EgressFailures)}
 		if n.Name == c.Node {
 			candidate = egress.Candidate{Health: egress.Up, Addresses: c.localAddresses(objects), Failures: c.failures()}
 		} else if l := c.liveness[n.Name]; l != nil {
