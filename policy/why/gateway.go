@@ -41,6 +41,7 @@ func (c *connectionPath) gatewayHop(h agentResponses) (Station, agentapi.Gateway
 		switch {
 		case at.Passage == nil:
 			h.markIfUnverified(&s, *at)
+		case c.to.node == use.Node: // the gateway delivers the packet to itself
 		case at.Passage.EgressGateway == nil:
 			use.Failure = fmt.Sprintf("gateway %s does not know that the pod is selected; check and upgrade its agent", use.Node)
 		default:
@@ -50,6 +51,9 @@ func (c *connectionPath) gatewayHop(h agentResponses) (Station, agentapi.Gateway
 		}
 	}
 	s.Says = fmt.Sprintf("EgressGateway %s: leaves through %s, and the destination sees %s", use.Name, use.Node, use.Source)
+	if c.to.node == use.Node {
+		s.Says = fmt.Sprintf("EgressGateway %s: goes to its gateway %s", use.Name, use.Node)
+	}
 	if source.isDivertedInSourcePod() {
 		s.Says = fmt.Sprintf("EgressGateway %s may be bypassed: it covers only what leaves the pod through Kith's interface", use.Name)
 	}
