@@ -13,7 +13,7 @@ type Failure string
 
 // The failures of a gateway.
 const (
-	ProbeFailed Failure = "probe" // no probe target accepts a connection
+	ProbeFailed Failure = "probe" // in some IP family, no probe target accepts a connection
 	Misrouted   Failure = "route" // see Rules.Misrouted
 )
 
@@ -21,7 +21,7 @@ func (f Failure) describe(gateway string) string {
 	if f == Misrouted {
 		return fmt.Sprintf("gateway %s has a routing rule for the source IP, which forwarded packets cannot follow", gateway)
 	}
-	return fmt.Sprintf("gateway %s reaches none of spec.probeTargets", gateway)
+	return fmt.Sprintf("gateway %s reaches none of spec.probeTargets in an IP family", gateway)
 }
 
 // Failures is the value of a gateway's annotation. Each entry has a hash of an object's name and a Failure, so that the

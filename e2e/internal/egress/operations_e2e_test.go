@@ -42,10 +42,8 @@ func TestGatewaysInDailyOperation(t *testing.T) {
 	c.step("source-based route", c.routeBySource)
 	c.step("overlap and priority", c.overlap)
 	c.step("no gateway", c.loseAllGateways)
-	c.step("deletion", func() {
-		c.whileReading(c.pod.connect("tcp", freePort, c.addresses[1]), func() { c.MustKubectl("delete", "egressgateway", "billing") })
-	})
-	c.step("two teams", c.followTwoTeamsExample)
+	c.whileReading(c.pod.connect("tcp", freePort, c.addresses[1]), func() { c.MustKubectl("delete", "egressgateway", "billing") })
+	c.followTwoTeamsExample()
 }
 
 // whileReading requires that a change resets connections on which nothing is sent.
@@ -92,17 +90,18 @@ func (c *operatedCluster) resetIdleReaders() {
 }
 
 func (c *operatedCluster) failUplink() {
-	c.patch("billing", fmt.Sprintf(`{"probeTargets": [%q]}`, netip.AddrPortFrom(c.OutsideAddresses()[0], freePort)))
-	cut := func(node int) {
-		c.RunOnNode(node, fmt.Sprintf("nft 'table ip uplink { chain out { type filter hook postrouting priority 0; ip daddr %s drop; }; }'", c.OutsideAddresses()[0]))
+	servers := c.OutsideAddresses()
+	c.patch("billing", `{"probeTargets": `+yamlList(netip.AddrPortFrom(servers[0], freePort), netip.AddrPortFrom(servers[1], freePort))+`}`)
+	cut := func(node int, family string, server netip.Addr) {
+		c.RunOnNode(node, fmt.Sprintf("nft 'table inet uplink { chain out { type filter hook postrouting priority 0; %s daddr %s meta l4proto tcp drop; }; }'", family, server))
 	}
-	cut(1)
+	cut(1, "ip6", servers[1])
 	c.pod.connect("tcp", guardedPort, c.addresses[2])
-	cut(2)
+	cut(2, "ip", servers[0])
 	c.AwaitKith("status", 1, "reaches none of spec.probeTargets")
-	c.RunOnNode(1, "nft delete table ip uplink")
+	c.RunOnNode(1, "nft delete table inet uplink")
 	c.pod.connect("tcp", guardedPort, c.addresses[1])
-	c.RunOnNode(2, "nft delete table ip uplink")
+	c.RunOnNode(2, "nft delete table inet uplink")
 	c.patch("billing", `{"probeTargets": null}`)
 	c.AwaitKith("status", 0)
 }
@@ -134,10 +133,19 @@ func (c *operatedCluster) overlap() {
 	c.requireOpen(open, c.addresses[1])
 	c.MustKubectl("delete", "egressgateway", "partner")
 
+	// A second team's object does not move the first one, whichever gateway advertises its address first.
 	other := c.SpareAddresses(3)
 	c.setAddresses("add", 1, other)
+	c.setAddresses("add", 2, c.SpareAddresses(4))
+	c.AwaitKubectlOutput("get nodes -o jsonpath={..annotations}", other[0].String(), other[1].String())
+	c.MustApply(gatewayYAML("reports", everything, c.nodes, slices.Concat(other, c.SpareAddresses(4))))
+	c.awaitStatus("reports", "Accepted Enforced Available "+c.NodeName(1))
+	c.requireOpen(open, c.addresses[1])
+	c.MustKubectl("delete", "egressgateway", "reports")
+
 	c.MustApply(strings.Replace(gatewayYAML("newer", everything, c.nodes, other), "app: newer", "app: billing", 1))
 	c.AwaitKith("status", 0, "EgressGatewayOrderedByAge")
+	c.permitted = append(c.permitted, other...)
 	c.patch("newer", `{"priority": 1}`)
 	c.pod.connect("tcp", freePort, other)
 	c.MustKubectl("delete", "egressgateway", "newer")
@@ -162,7 +170,6 @@ func (c *operatedCluster) loseAllGateways() {
 func (c *operatedCluster) followTwoTeamsExample() {
 	page, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "policy", "egress-gateway.md"))
 	c.Must(err)
-	c.setAddresses("add", 2, c.SpareAddresses(4))
 	red, blue := [2]netip.Addr{c.addresses[1][0], c.addresses[2][0]}, [2]netip.Addr{c.SpareAddresses(3)[0], c.SpareAddresses(4)[0]}
 	c.MustApply(strings.NewReplacer("edge-1", c.NodeName(1), "edge-2", c.NodeName(2),
 		"192.0.2.10", red[0].String(), "192.0.2.11", red[1].String(), "192.0.2.20", blue[0].String(), "192.0.2.21", blue[1].String(),

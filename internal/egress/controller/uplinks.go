@@ -3,6 +3,7 @@ package controller
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"net/netip"
 	"reflect"
@@ -38,29 +39,37 @@ func (c *Controller) probeUplinks(ctx context.Context) error {
 	}
 }
 
-// probeAll returns an error for each object none of whose targets accepts a connection. It skips the targets for which
-// this node has no source IP, because a missing address is already reported.
+// probeAll returns an error for each object that has an IP family in which no target accepts a connection. It skips the
+// targets for which this node has no source IP, because a missing address is already reported.
 func (c *Controller) probeAll(ctx context.Context, objects []egress.Object) map[string]error {
 	ctx, cancel := context.WithTimeout(ctx, egress.ProbeInterval)
 	defer cancel()
+	type uplink struct {
+		object string
+		source netip.Addr
+	}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
-	local, results := c.state().Local, map[string]error{}
+	local, byUplink := c.state().Local, map[uplink]error{}
 	for _, o := range objects {
 		for _, target := range o.ProbeTargets {
-			if source := o.SourceLike(target.Addr(), local); source.IsValid() {
+			if u := (uplink{o.Name, o.SourceLike(target.Addr(), local)}); u.source.IsValid() {
 				probes.Go(func() {
-					err := c.Connect(ctx, source, target)
+					err := c.Connect(ctx, u.source, target)
 					mu.Lock()
 					defer mu.Unlock()
-					if _, known := results[o.Name]; !known || err == nil {
-						results[o.Name] = err
+					if _, known := byUplink[u]; !known || err == nil {
+						byUplink[u] = err
 					}
 				})
 			}
 		}
 	}
 	probes.Wait()
+	results := map[string]error{}
+	for u, err := range byUplink {
+		results[u.object] = errors.Join(results[u.object], err)
+	}
 	return results
 }
 
