@@ -83,9 +83,9 @@ func TestReleasedObjectsKeepTheirEffect(t *testing.T) {
 	c.Must(err)
 	c.MustApply(strings.Replace(string(manifest), "type: RollingUpdate\n    rollingUpdate:\n", "type: OnDelete\n    rollingUpdate:\n", 1))
 	c.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", "--timeout=5m")
-	for _, node := range []int{2, gateway, 0} { // a new source with an old gateway, and then an old source with a new one
+	for i, node := range []int{2, gateway, 0} { // a new source with an old gateway, and then an old source with a new one
 		c.MustKubectl("-n", "kith-system", "delete", "pods", "-l", "app.kubernetes.io/name=kith", "--field-selector", "spec.nodeName="+c.NodeName(node))
-		c.AwaitKubectlOutput("-n kith-system get pods -l app.kubernetes.io/name=kith -o jsonpath={..image}{..containerStatuses[0].ready} --field-selector spec.nodeName="+c.NodeName(node), c.Image+"true")
+		c.AwaitKubectlOutput("-n kith-system get daemonset kith -o jsonpath={.status.updatedNumberScheduled}/{.status.numberReady}", fmt.Sprint(i+1, "/3"))
 		c.awaitReasons("web", "Accepted Enforced Confirmed")
 		c.MustKubectl("wait", "--for=condition=Available", "--timeout=5m", "egressgateway/client")
 		requireEffect()
