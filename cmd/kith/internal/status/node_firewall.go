@@ -21,6 +21,7 @@ func printNodeFirewalls(w io.Writer, nodes []cluster.NodeStatus) {
 		return
 	}
 	var lines [][2]string
+	var openAtBoot []string
 	nodesByLine := map[[2]string][]string{}
 	for _, n := range nodes {
 		line := [2]string{"unknown", "unknown"}
@@ -28,6 +29,9 @@ func printNodeFirewalls(w io.Writer, nodes []cluster.NodeStatus) {
 			line = [2]string{"none", "all ports are open"}
 		} else if n.FirewallVersion() != "" && n.Report.NodeFirewall.Version != "" {
 			line = describeNodeFirewall(n.Report.NodeFirewall)
+			if len(n.Report.NodeFirewall.Enforced) > 0 && n.Report.Boot == "" {
+				openAtBoot = append(openAtBoot, n.Node)
+			}
 		}
 		if nodesByLine[line] == nil {
 			lines = append(lines, line)
@@ -41,6 +45,9 @@ func printNodeFirewalls(w io.Writer, nodes []cluster.NodeStatus) {
 		printRow(t, line[0], line[1], output.Abbreviate(nodesByLine[line]))
 	}
 	_ = t.Flush()
+	if len(openAtBoot) > 0 {
+		fmt.Fprintf(w, "After a reboot, these nodes are open until their agent runs (see bootProtection): %s\n", output.Abbreviate(openAtBoot))
+	}
 }
 
 func describeNodeFirewall(f *agentapi.NodeFirewall) [2]string {

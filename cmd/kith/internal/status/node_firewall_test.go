@@ -27,7 +27,8 @@ func TestNodeWithoutCurrentFirewallIsAnError(t *testing.T) {
 	}
 	var out strings.Builder
 	printNodeFirewalls(&out, c.Nodes)
-	const want = "web restricted: 22; open to all: 6443 current none all ports are open older unknown unknown inherited, dead"
+	const want = "web restricted: 22; open to all: 6443 current none all ports are open older unknown unknown inherited, dead " +
+		"After a reboot, these nodes are open until their agent runs (see bootProtection): current"
 	if got := strings.Join(strings.Fields(out.String()), " "); !strings.HasSuffix(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
