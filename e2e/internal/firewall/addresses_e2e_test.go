@@ -72,6 +72,23 @@ func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
 	c.RunOnNode(1, "nft delete table inet early")
 	c.Await("the next denial leads to a proof", func() error { return checkConnects(node, unproved, kubelet(unproved), true) })
 
+	t.Log("many load balancer IPs do not displace the address of another interface")
+	second := c.SpareAddresses(3)[0]
+	c.RunOnNode(1, fmt.Sprintf("ip link add eth1 up type veth peer name eth2; ip link set eth2 up; ip address add %s dev eth1; "+
+		"echo 0 >/proc/sys/net/ipv4/conf/all/arp_ignore; for i in $(seq 70); do ip address add 10.8.0.$i dev eth0; done", second))
+	c.AwaitKith("status", 0, "has reached the limit of 64", "After a reboot, these nodes are open")
+	c.Await("the kubelet admits the other interface", func() error { return checkConnects(node, second, kubelet(second), true) })
+
+	t.Log("the proofs of a dead node expire")
+	c.Must(c.Cut(c.NodeName(1)))
+	c.onOutside(fmt.Sprintf("ip address add %s dev eth0", second))
+	c.RunOnNode(0, "ip neighbor flush to "+second.String())
+	c.Await("the address's new host is denied", func() error { return checkConnects(c.OutsideNetns(), second, kubelet(second), false) })
+	c.Must(checkConnects(c.OutsideNetns(), second, c.nodePort(0, 6443), true)) // so the host has a path to the node
+	c.Must(c.Heal(c.NodeName(1)))
+	c.RunOnNode(1, "ip link del eth1")
+	c.MustKith("status --wait", 0)
+
 	t.Log("denials can be exported")
 	c.MustKith("config set flows.export=denied flows.exportFirewall=true", 0)
 	c.Await("the export has a denial of the firewall", func() error {

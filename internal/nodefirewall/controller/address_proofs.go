@@ -32,12 +32,14 @@ const (
 
 // AddressProofs finds out which of the addresses that other nodes claim are really theirs. It sends a random token to
 // each address, outside the tunnel. An address is proved once a node that claims it returns the token through the
-// tunnel, where WireGuard authenticates the sender. A proof lasts while any node claims the address, because an agent
-// that is down cannot repeat it.
+// tunnel, where WireGuard authenticates the sender. A proof is renewed regularly, and expires otherwise, because another
+// host may get the address of a node that is down.
 //
 // The zero value sends nothing.
 type AddressProofs struct {
-	// Challenge sends a token to an address. Changed is called after an address has been proved.
+	// Lifetime is how long a proof lasts. It must cover an agent's restart.
+	Lifetime time.Duration
+	// Challenge sends a token to an address. Changed is called after the proved addresses have changed.
 	Challenge func(to netip.Addr, token []byte) error
 	Changed   func()
 
@@ -53,9 +55,9 @@ type claimState struct {
 	nodefirewall.Claim
 	token  [tokenLen]byte
 	proved bool
-	// since is when the claim appeared, and due is the time of the next challenge.
-	since, due, deniedAt time.Time
-	delay                time.Duration
+	// since is when the claim appeared, due is the time of the next challenge, and expiry is the end of the proof.
+	since, due, expiry, deniedAt time.Time
+	delay                        time.Duration
 }
 
 // inherit keeps the proofs in the table that an earlier agent or the boot unit has loaded.
@@ -73,7 +75,7 @@ func (p *AddressProofs) setClaims(claims map[netip.Addr]nodefirewall.Claim) {
 	for addr, claim := range claims {
 		s := p.claims[addr]
 		if s == nil {
-			s = &claimState{proved: p.inherited != nil && p.inherited(addr), since: time.Now()}
+			s = &claimState{proved: p.inherited != nil && p.inherited(addr), since: time.Now(), expiry: time.Now().Add(p.Lifetime)}
 			rand.Read(s.token[:])
 		}
 		if !slices.Equal(s.Nodes, claim.Nodes) {
@@ -105,14 +107,15 @@ func (p *AddressProofs) Run(ctx context.Context) error {
 	}
 }
 
-// takeDue returns the tokens to send now, and when the next one is due.
+// takeDue ends the expired proofs. It returns the tokens to send now, and when it must be called again.
 func (p *AddressProofs) takeDue(now time.Time) (tokens map[netip.Addr][tokenLen]byte, next time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	tokens = map[netip.Addr][tokenLen]byte{}
 	for addr, s := range p.claims {
-		if s.proved {
-			continue
+		if s.proved && !s.expiry.After(now) {
+			s.proved = false
+			p.Changed()
 		}
 		if !s.due.After(now) {
 			tokens[addr] = s.token
@@ -120,6 +123,9 @@ func (p *AddressProofs) takeDue(now time.Time) (tokens map[netip.Addr][tokenLen]
 		}
 		if next.IsZero() || s.due.Before(next) {
 			next = s.due
+		}
+		if s.proved && s.expiry.Before(next) {
+			next = s.expiry
 		}
 	}
 	return tokens, next
@@ -130,10 +136,15 @@ func (p *AddressProofs) Receive(node string, token []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.claims {
-		if !s.proved && subtle.ConstantTimeCompare(s.token[:], token) == 1 && slices.Contains(s.Nodes, node) {
-			s.proved = true
-			p.provedChanged.Notify()
-			p.Changed()
+		if subtle.ConstantTimeCompare(s.token[:], token) == 1 && slices.Contains(s.Nodes, node) {
+			rand.Read(s.token[:])
+			s.due, s.expiry, s.delay = time.Now().Add(p.Lifetime/renewalsPerLease), time.Now().Add(p.Lifetime), firstChallengeDelay
+			p.dueChanged.Notify()
+			if !s.proved {
+				s.proved = true
+				p.provedChanged.Notify()
+				p.Changed()
+			}
 		}
 	}
 }

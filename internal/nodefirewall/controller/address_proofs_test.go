@@ -17,7 +17,7 @@ func TestOnlyAClaimantWithTheTokenProvesAnAddress(t *testing.T) {
 	claims := nodefirewall.Claims(self, []overlay.Node{
 		self, {Name: "owner", Secondary: []netip.Addr{bridge, floating}}, {Name: "liar", Secondary: kithtest.Addrs("198.51.100.9")},
 	})
-	p := AddressProofs{Changed: func() {}}
+	p := AddressProofs{Changed: func() {}, Lifetime: time.Hour}
 	requireProved := func(step, want string) {
 		t.Helper()
 		if got, _ := p.proved(); fmt.Sprint(got) != want {
@@ -36,6 +36,14 @@ func TestOnlyAClaimantWithTheTokenProvesAnAddress(t *testing.T) {
 	requireProved("wrong answers", "[]")
 	p.Receive("owner", token[:])
 	requireProved("right answer", "[192.0.2.100]")
+
+	if renewal, _ := p.takeDue(time.Now().Add(p.Lifetime / 2)); renewal[floating] == token || renewal[floating] == [tokenLen]byte{} {
+		t.Errorf("got the renewal %v, want a new token", renewal[floating])
+	}
+	requireProved("unanswered renewal", "[192.0.2.100]")
+	p.takeDue(time.Now().Add(p.Lifetime))
+	p.Receive("owner", token[:])
+	requireProved("dead owner", "[]")
 
 	p.setClaims(nil)
 	p.setClaims(claims)

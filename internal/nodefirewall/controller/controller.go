@@ -89,6 +89,7 @@ type state struct {
 	known          bool                  // the rules come from the API server's objects
 	all, selected  []nodefirewall.Object // in the cluster, and for this node
 	unused         []string              // the objects that select no node
+	crowded        []string              // the other nodes that may have more secondary addresses than they publish
 	network        nodefirewall.Network
 	nextTransition time.Time
 	bootScript     string
@@ -231,7 +232,12 @@ func (c *Controller) selectObjects(s *state, all []nodefirewall.Object, unrespon
 	if c.self == nil {
 		return false
 	}
-	s.all, s.selected = all, nodefirewall.Select(all, c.self.Labels)
+	s.all, s.selected, s.crowded = all, nodefirewall.Select(all, c.self.Labels), nil
+	for _, n := range nodes {
+		if len(s.selected) > 0 && n.Name != c.Node && len(n.Secondary) >= overlay.MaxSecondaryAddresses {
+			s.crowded = append(s.crowded, n.Name)
+		}
+	}
 	s.unused = slices.DeleteFunc(nodefirewall.Names(all), func(name string) bool { return used[name] })
 	if len(s.selected) > 0 {
 		c.Proofs.setClaims(nodefirewall.Claims(*c.self, nodes))

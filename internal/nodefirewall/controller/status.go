@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -111,6 +112,10 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 		} else if o.EnforcedAt(now) && o.AwaitsConfirmation() && o.Management.Digest != "" {
 			add(agentapi.CodeManagementUnconfirmed, name, "it lacks the annotation "+nodefirewall.ConfirmedAnnotation+"="+o.Management.Digest+", so "+o.UnconfirmedEffect())
 		}
+	}
+	for _, node := range s.crowded {
+		add(agentapi.CodeNodeAddressUnproved, "node "+node, fmt.Sprintf("it has reached the limit of %d secondary addresses, and the node firewall denies any others", overlay.MaxSecondaryAddresses))
+		all[len(all)-1].Severity = agentapi.SeverityWarning // the others are usually load balancer IPs, which send nothing
 	}
 	if err := c.Forbidden(); err != nil {
 		add(agentapi.CodeNodeFirewallsUnreadable, "", err.Error())

@@ -68,7 +68,7 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 		}),
 	}
 	fc.controller.Proofs.Challenge = func(to netip.Addr, token []byte) error { return firewallkernel.SendChallenge(fc.node, to, token) }
-	fc.controller.Proofs.Changed = fc.controller.InputChanged.Notify
+	fc.controller.Proofs.Changed, fc.controller.Proofs.Lifetime = fc.controller.InputChanged.Notify, fc.controller.LeaseDuration
 }
 
 // answerChallenges proves this node's addresses to the other nodes' firewalls, once the cluster has an object.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,7 +35,8 @@ func (a *agent) interfaceTasks() map[string]task.Func {
 }
 
 // interfaceAddresses lists the IPs of the node's interfaces. It skips Kith's own interfaces, and any interface that is
-// down or has no carrier.
+// down or has no carrier. The first IPs of all interfaces come first, so that many load balancer IPs on one interface do
+// not push those of another beyond a limit.
 func interfaceAddresses() ([]netip.Addr, error) {
 	links, err := nldump.Links()
 	if err != nil {
@@ -46,13 +48,22 @@ func interfaceAddresses() ([]netip.Addr, error) {
 		usable[attrs.Name] = attrs.RawFlags&unix.IFF_RUNNING != 0 && !strings.HasPrefix(attrs.Name, kithInterfacePrefix)
 	}
 	placed, err := new(wireguard.Interfaces).Addresses()
-	var all []netip.Addr
+	type family struct {
+		link string
+		is4  bool
+	}
+	var byRank [][]netip.Addr
+	ranks := map[family]int{}
 	for _, p := range placed {
-		if usable[p.Interface] {
-			all = append(all, p.Addr)
+		if f := (family{p.Interface, p.Addr.Is4()}); usable[p.Interface] {
+			if ranks[f] == len(byRank) {
+				byRank = append(byRank, nil)
+			}
+			byRank[ranks[f]] = append(byRank[ranks[f]], p.Addr)
+			ranks[f]++
 		}
 	}
-	return all, err
+	return slices.Concat(byRank...), err
 }
 
 // watchInterfaces calls onChange once, and then whenever an interface goes up or down, or gains or loses an IP.
