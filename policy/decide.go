@@ -249,7 +249,7 @@ func (c Cluster) Isolating(a netip.Addr, d Direction) []Name {
 // peerIsLocalNode reports whether the peer is the node on which the subject runs.
 func (c Cluster) peerIsLocalNode(e flowSide) bool {
 	n, ok := c.nodeOwningPodIP(e.subjectAddr)
-	return e.peer == nil && (isNodeLocal(e.peerAddr) || ok && n.hasAddr(e.peerAddr))
+	return e.peer == nil && (isNodeLocal(e.peerAddr) || ok && (n.hasAddr(e.peerAddr) || slices.Contains(n.Secondary, e.peerAddr)))
 }
 
 // isNodeLocal reports whether a is a link-local IP, such as that of NodeLocal DNSCache. These IPs are not routed, so

@@ -172,3 +172,15 @@ func TestDecideIgnoresPodOfUnknownNamespace(t *testing.T) {
 		t.Errorf("got %+v, want a denial: an unknown namespace must not match as if it had no labels", v.Ingress)
 	}
 }
+
+func TestSecondaryAddressIsLocalOnlyToItsNodesPods(t *testing.T) {
+	pod, floating := addr("10.244.2.5"), addr("192.0.2.100")
+	for i := range testCluster().Nodes {
+		c := testCluster()
+		c.Policies, c.Nodes[i].Secondary = []policy.Policy{policyForBarPod(t, policy.Egress)}, []netip.Addr{floating}
+		want := c.Nodes[i].PodCIDRs[0].Contains(pod)
+		if v := policy.Decide(c, policy.Flow{Source: pod, Destination: floating, Protocol: identity.TCP, Port: 6443}); v.Allowed != want {
+			t.Errorf("address on %s: got %+v, want allowed: %t", c.Nodes[i].Name, v.Egress, want)
+		}
+	}
+}

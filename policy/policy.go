@@ -188,4 +188,7 @@ type Node struct {
 	Addresses []netip.Addr
 	Stated    []netip.Addr // unverified IPs that appear only in the Node's status; only Deny rules match them
 	Mesh      []netip.Addr // the node's IPs in its own pod CIDRs, used as the source of its traffic into the mesh
+	// Secondary has other IPs of the node's interfaces. Only the node's own pods know them as the node's, and no node
+	// selector matches them.
+	Secondary []netip.Addr
 }

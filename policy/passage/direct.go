@@ -14,7 +14,7 @@ import (
 // isExternal reports whether a belongs to no node, pod CIDR or local pod.
 func (n Node) isExternal(a netip.Addr) bool {
 	return podAt(n.Pods(), a) == nil && !slices.ContainsFunc(n.Network().Nodes, func(node policy.Node) bool {
-		return slices.Contains(node.All(), a) || slices.ContainsFunc(node.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
+		return slices.Contains(append(node.All(), node.Secondary...), a) || slices.ContainsFunc(node.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 	})
 }
 

@@ -140,7 +140,7 @@ func (n Node) traceFlow(f agentapi.Flow) (agentapi.Passage, error) {
 func (n Node) isLocalAddr(address netip.Addr) bool {
 	network := n.Network()
 	return slices.ContainsFunc(network.Nodes, func(other policy.Node) bool {
-		return other.Name == network.Node && slices.Contains(other.All(), address)
+		return other.Name == network.Node && slices.Contains(append(other.All(), other.Secondary...), address)
 	})
 }
 

@@ -55,7 +55,7 @@ func (w World) withSecondaryAddresses(c *connectionPath) policy.Cluster {
 		i := slices.IndexFunc(cluster.Nodes, func(n policy.Node) bool { return n.Name == e.node })
 		if len(e.holders) > 0 && c.from.node == c.to.node && i >= 0 {
 			cluster.Nodes = slices.Clone(cluster.Nodes)
-			cluster.Nodes[i].Stated = append(slices.Clip(cluster.Nodes[i].Stated), e.address)
+			cluster.Nodes[i].Secondary = []netip.Addr{e.address}
 		}
 	}
 	return cluster

@@ -182,6 +182,11 @@ func (p *Paths) nodeOf(a netip.Addr) *simulatedNode {
 			return n
 		}
 	}
+	for _, n := range p.nodes {
+		if slices.Contains(n.Secondary, a) {
+			return n
+		}
+	}
 	return nil
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/nft"
@@ -22,7 +21,7 @@ import (
 // self-check that compares the kernel's verdicts with the policies.
 func (a *agent) flowTracer() passage.Node {
 	return passage.Node{
-		Network: a.tracedNetwork,
+		Network: a.currentNetwork,
 		Pods: func() (all []passage.Pod) {
 			for _, at := range a.pods.ipam.List() {
 				all = append(all, passage.Pod{Attachment: at, Seen: enforce.Attachment(at)})
@@ -49,7 +48,7 @@ func (a *agent) inspectFlow(ctx context.Context, f agentapi.Flow, p *agentapi.Pa
 // flowInspector returns the inspector that checks routes and other firewalls for a flow, and sends probes.
 func (a *agent) flowInspector() inspect.Node {
 	return inspect.Node{
-		Network: a.tracedNetwork, OwnerOf: a.ownerOfSecondaryAddress, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full,
+		Network: a.currentNetwork, OwnerOf: a.ownerOfSecondaryAddress, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full,
 		Gateways: inspect.Gateways{Use: a.egress.gatewayUse, Look: withKernelTable, Mark: overlay.EgressMark},
 		Sockets:  &a.policy.probeSockets,
 	}
@@ -64,17 +63,6 @@ func (a *agent) currentNetwork() compile.Network {
 	nodes := a.mesh.validatedNodes.List()
 	n := compilerNetwork(a.node, nodes, a.noMasquerade())
 	n.Exceptions = a.mesh.guardExceptions(nodes)
-	return n
-}
-
-// tracedNetwork is currentNetwork with this node's secondary addresses, which the kernel treats as local although no
-// rule names them.
-func (a *agent) tracedNetwork() compile.Network {
-	n := a.currentNetwork()
-	self, _ := a.mesh.validatedNodes.Get(a.node)
-	if i := slices.IndexFunc(n.Nodes, func(node policy.Node) bool { return node.Name == a.node }); i >= 0 {
-		n.Nodes[i].Stated = slices.Concat(n.Nodes[i].Stated, self.Secondary)
-	}
 	return n
 }
 

@@ -104,6 +104,9 @@ func compilerNetwork(self string, nodes []overlay.Node, noMasquerade []netip.Pre
 			Name: node.Name, Labels: node.Labels, PodCIDRs: node.PodCIDRs,
 			Addresses: node.Addresses, Stated: node.Stated, Mesh: overlay.MeshAddresses(node.PodCIDRs),
 		})
+		if node.Name == self {
+			n.Nodes[len(n.Nodes)-1].Secondary = node.Secondary
+		}
 	}
 	return n
 }

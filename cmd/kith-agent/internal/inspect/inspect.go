@@ -75,7 +75,7 @@ func (n Node) classifyAddr(network compile.Network, a netip.Addr) endpoint {
 	}
 	for _, node := range network.Nodes {
 		e := endpoint{address: a, node: node}
-		switch isNodeAddr, inCIDR := slices.Contains(node.All(), a), anyPrefixContains(node.PodCIDRs, a); {
+		switch isNodeAddr, inCIDR := slices.Contains(append(node.All(), node.Secondary...), a), anyPrefixContains(node.PodCIDRs, a); {
 		case isNodeAddr && node.Name == network.Node:
 			e.location = localNode
 		case inCIDR && node.Name == network.Node:
