@@ -32,14 +32,14 @@ func (s fieldSet) add(other fieldSet) {
 func fieldsOf(e metav1.ManagedFieldsEntry) fieldSet {
 	fields := fieldSet{}
 	if e.FieldsV1 != nil {
-		_ = json.Unmarshal(e.FieldsV1.Raw, &fields) // the API server has validated it
+		_ = json.Unmarshal(e.FieldsV1.GetRawBytes(), &fields) // the API server has validated it
 	}
 	return fields
 }
 
 func withFields(e metav1.ManagedFieldsEntry, fields fieldSet) metav1.ManagedFieldsEntry {
 	raw, _ := json.Marshal(fields) // cannot fail
-	e.FieldsV1 = &metav1.FieldsV1{Raw: raw}
+	e.FieldsV1 = metav1.NewFieldsV1(string(raw))
 	return e
 }
 
