@@ -89,7 +89,7 @@ func (c compiler) addBaseChain(name, hook string, priority int32, rules []rulese
 }
 
 // addEnforcement adds the chains that drop packets. They evaluate replies too, so that a stricter rule stops both
-// directions of an open connection. Forwarded traffic without DNAT, such as that of a VM on a bridge, is not filtered.
+// directions of an open connection. Forwarded traffic without NAT, such as that of a VM on a bridge, is not filtered.
 func (c compiler) addEnforcement() {
 	c.addDynamicSet(LeaseSet, ruleset.L4Proto)
 	decide := when().jump(c.addDecision("decide", conntrackView(), c.scheduledFilters(conntrackView())))
@@ -105,19 +105,29 @@ func (c compiler) addEnforcement() {
 		decide, when().goTo(c.addDenial(Denial{Target: flow.TargetConnection, Reply: true}))))
 	c.addBaseChain("output", "output", enforcePriority, reply)
 
-	// The forward chain tests for DNAT first, so that direct traffic between pods costs only that one test.
-	c.addBaseChain("forward", "forward", enforcePriority, when(ruleset.Translated{}).goTo(c.addChain("translated",
-		inDirection(ruleset.Original).and(viaUnderlay(ruleset.InInterface)).goTo(c.addChain("to_backend", decide, c.denyServed(Denial{}))),
-		reply)))
+	// The forward chain tests for DNAT first, so that direct traffic between pods costs only one test per rule.
+	toBackend := c.addChain("to_backend", decide, c.denyServed(Denial{}))
+	c.addBaseChain("forward", "forward", enforcePriority, slices.Concat(
+		when(ruleset.Translated{}).goTo(c.addChain("translated", fromClient().goTo(toBackend), reply)),
+		c.toTunneledNode("to_peer", toBackend)))
+}
+
+func fromClient() match { return viaUnderlay(ruleset.InInterface).and(inDirection(ruleset.Original)) }
+
+// toTunneledNode sends to a chain what an outside host routes through this node's tunnel to another node. The tunnel
+// gives such a connection this node's IP, so the other node's firewall would admit it.
+func (c compiler) toTunneledNode(name, chain string) []ruleset.Rule {
+	return fromClient().and(when(ruleset.Interface{Field: ruleset.OutInterface, Name: "kith*"})).goTo(c.addChain(name,
+		c.addressIn("pods", serverAddress, c.Network.PodCIDRs).leave(), when().goTo(chain)))
 }
 
 // addAudit adds the chains that count and log what f would deny.
 func (c compiler) addAudit(f Filter) {
 	decide := when().jump(c.addDecision("audit_decide", conntrackView(), when().goTo(c.addFilter(f, conntrackView(), nil))))
-	fromClient := inDirection(ruleset.Original).and(viaUnderlay(ruleset.InInterface))
-	c.addBaseChain("audit_input", "input", auditPriority, fromClient.goTo(c.addChain("audit_to_node", decide, c.denyLocal(Denial{Audit: true}))))
+	c.addBaseChain("audit_input", "input", auditPriority, fromClient().goTo(c.addChain("audit_to_node", decide, c.denyLocal(Denial{Audit: true}))))
+	toBackend := c.addChain("audit_to_backend", decide, c.denyServed(Denial{Audit: true}))
 	c.addBaseChain("audit_forward", "forward", auditPriority,
-		when(ruleset.Translated{}).and(fromClient).goTo(c.addChain("audit_to_backend", decide, c.denyServed(Denial{Audit: true}))))
+		slices.Concat(when(ruleset.Translated{}).and(fromClient()).goTo(toBackend), c.toTunneledNode("audit_to_peer", toBackend)))
 }
 
 // addDecision adds a chain that accepts what no object can deny, and what the given rules accept.

@@ -3,6 +3,7 @@
 package firewall
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -90,9 +91,21 @@ func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
 	c.MustKith("status --wait", 0)
 
 	t.Log("denials can be exported")
-	c.MustKith("config set flows.export=denied flows.exportFirewall=true", 0)
+	c.MustKith("config set flows.export=denied flows.exportFirewall=true encryptNodes=true", 0)
 	c.Await("the export has a denial of the firewall", func() error {
 		c.Must(c.checkPort("tcp", kubelet(own[0]), false))
 		return fixture.Contains(c.MustKubectl("-n", "kith-system", "logs", "-l", "app.kubernetes.io/name=kith", "-c", "flows", "--tail=100"), `"firewall":`, c.strangers[0].String())
 	})
+
+	t.Log("an outside host does not become a node by routing through its tunnel")
+	c.AwaitKith("status", 0, "2 of 2 also encrypt traffic to node IPs")
+	c.serve(node, 80, 9000)
+	for family, far := range c.Members[1].Addresses {
+		c.onOutside(fmt.Sprintf("ip route add %s via %s", far, c.Members[0].Addresses[family]))
+		c.awaitPort(netip.AddrPortFrom(far, 80), true)
+		c.Must(errors.Join(c.checkPort("tcp", netip.AddrPortFrom(far, 9000), false), c.checkPort("udp", netip.AddrPortFrom(far, 9000), false)))
+	}
+	c.MustKubectl("patch", "nodefirewall", "web", "--type=merge", "-p", fmt.Sprintf(`{"spec": {"nodeSelector": {"matchLabels": {"kubernetes.io/hostname": %q}}}}`, c.NodeName(1)))
+	c.AwaitKith("status", 0, "through these nodes without a firewall: "+c.NodeName(0))
+	c.awaitPort(c.nodePort(1, 9000), true) // so the connections above did take the tunnel
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/connectivity"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/phrase"
 )
@@ -56,7 +57,7 @@ func checkFirewalls(ctx context.Context, k *cluster.Client, nodes []string, r *c
 		return err
 	}
 	tried, accepted := connectToListeners(ctx, k, agents, r)
-	r.Says = fmt.Sprintf("current on %s; of %s, %d admit this machine, as the rules allow", phrase.Count(len(agents), "node"), phrase.Count(tried, "listening port"), accepted)
+	r.Says = fmt.Sprintf("current on %s; of %s, this machine reaches %s", phrase.Count(len(agents), "node"), phrase.Count(tried, "listening port"), cmp.Or(output.Abbreviate(accepted), "none"))
 	return err
 }
 
@@ -76,7 +77,7 @@ func firewallProblem(n cluster.NodeStatus, selected []nodefirewall.Object) strin
 
 // connectToListeners connects to the nodes' TCP listeners, and adds a failure for each connection that a node accepted
 // against its rules. The node judges the open connections, because only it knows this machine's address after NAT.
-func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster.Agent, r *connectivity.Result) (tried, accepted int) {
+func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster.Agent, r *connectivity.Result) (tried int, accepted []string) {
 	before, failed := k.Exposures(ctx, agents)
 	var mu sync.Mutex
 	var dials errgroup.Group
@@ -97,8 +98,9 @@ func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster
 	}
 	_ = dials.Wait() // the results are in open
 	after, failedAfter := k.Exposures(ctx, agents)
-	for _, conn := range open {
+	for endpoint, conn := range open {
 		_ = conn.Close()
+		accepted = append(accepted, endpoint.String())
 	}
 	for i, a := range agents {
 		if err := cmp.Or(failed[i], failedAfter[i]); err != nil {
@@ -110,7 +112,8 @@ func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster
 			}
 		}
 	}
-	return tried, len(open)
+	slices.Sort(accepted)
+	return tried, accepted
 }
 
 // listeningEndpoints returns a node's first addresses with the TCP ports on which it listens there.

@@ -21,7 +21,7 @@ func printNodeFirewalls(w io.Writer, nodes []cluster.NodeStatus) {
 		return
 	}
 	var lines [][2]string
-	var openAtBoot []string
+	var openAtBoot, bypasses []string
 	nodesByLine := map[[2]string][]string{}
 	for _, n := range nodes {
 		line := [2]string{"unknown", "unknown"}
@@ -29,9 +29,11 @@ func printNodeFirewalls(w io.Writer, nodes []cluster.NodeStatus) {
 			line = [2]string{"none", "all ports are open"}
 		} else if n.FirewallVersion() != "" && n.Report.NodeFirewall.Version != "" {
 			line = describeNodeFirewall(n.Report.NodeFirewall)
-			if len(n.Report.NodeFirewall.Enforced) > 0 && n.Report.Boot == "" {
-				openAtBoot = append(openAtBoot, n.Node)
-			}
+		}
+		if enforcesFirewall(n) && n.Report.Boot == "" {
+			openAtBoot = append(openAtBoot, n.Node)
+		} else if n.Ready() && !enforcesFirewall(n) && sumTotals([]cluster.NodeStatus{n}).NodeTrafficEncrypted > 0 {
+			bypasses = append(bypasses, n.Node)
 		}
 		if nodesByLine[line] == nil {
 			lines = append(lines, line)
@@ -45,9 +47,16 @@ func printNodeFirewalls(w io.Writer, nodes []cluster.NodeStatus) {
 		printRow(t, line[0], line[1], output.Abbreviate(nodesByLine[line]))
 	}
 	_ = t.Flush()
+	if len(bypasses) > 0 && slices.ContainsFunc(nodes, enforcesFirewall) {
+		fmt.Fprintf(w, "A neighbor can reach the other nodes' ports by routing through these nodes without a firewall: %s\n", output.Abbreviate(bypasses))
+	}
 	if len(openAtBoot) > 0 {
 		fmt.Fprintf(w, "After a reboot, these nodes are open until their agent runs (see bootProtection): %s\n", output.Abbreviate(openAtBoot))
 	}
+}
+
+func enforcesFirewall(n cluster.NodeStatus) bool {
+	return n.FirewallVersion() != "" && len(n.Report.NodeFirewall.Enforced) > 0
 }
 
 func describeNodeFirewall(f *agentapi.NodeFirewall) [2]string {
