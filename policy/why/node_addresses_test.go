@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/agentapi"
 )
 
 func TestSharedAndFloatingAddresses(t *testing.T) {
@@ -34,5 +36,15 @@ func TestSharedAndFloatingAddresses(t *testing.T) {
 		if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
 			t.Errorf("%+v: got:\n%s", tt, resultText(r))
 		}
+	}
+}
+
+func TestEncryptedPathToANodePortChecksItsTunnel(t *testing.T) {
+	j := mustPlan(t, clusterWithoutPolicies(), "node/n-1", "node/n-2:30080")
+	answers := healthyResponses(j)
+	answers[0].Passage.Encrypted = new(true)
+	answers[0].addCheck(agentapi.CheckTunnel, agentapi.CheckFailed)
+	if r := j.Arrive(answers, time.Time{}); r.Verdict == Passes || r.At != Tunnel {
+		t.Errorf("want a doubt about the tunnel, got:\n%s", resultText(r))
 	}
 }

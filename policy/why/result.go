@@ -162,9 +162,7 @@ func (c *connectionPath) buildHops(h agentResponses) []Station {
 	if hasFirewall && c.from.node != "" {
 		all = append(all, firewall)
 	}
-	if c.usesTunnel() || c.sendingNode == c.from.node && c.encryption(h) == Encrypted {
-		all = append(all, c.tunnelHop(h))
-	}
+	all = append(all, c.tunnelHops(h)...)
 	if c.to.node != "" {
 		all = append(all, c.policyHop(Ingress, h))
 	}

@@ -15,38 +15,53 @@ func (c *connectionPath) usesTunnel() bool {
 	return c.sendingNode != "" && c.to.node != "" && c.sendingNode != c.to.node && (meshAddress || c.to.pod != nil && !c.to.pod.HostNetwork)
 }
 
+// tunnelHops returns a hop for each tunnel on the path. With node encryption, a NodePort of a third node needs two.
+func (c *connectionPath) tunnelHops(h agentResponses) (all []Station) {
+	for i := 1; i < len(h.requests); i++ {
+		from, to, sender, isLast := h.requests[i-1].Node, h.requests[i].Node, h.byIndex(i-1), i == len(h.requests)-1
+		encrypted := sender.Passage != nil && sender.Passage.Encrypted != nil && *sender.Passage.Encrypted
+		if from == to || !encrypted && !(isLast && c.usesTunnel()) {
+			continue
+		}
+		pings := sender.checksOfKind(agentapi.CheckTunnel)
+		if isLast { // an earlier receiver's check is about the next tunnel
+			pings = slices.Concat(pings, h.last().checksOfKind(agentapi.CheckTunnel))
+		}
+		all = append(all, h.tunnelHop(from, to, choosePing(pings)))
+	}
+	return all
+}
+
 // tunnelHop returns the hop for the WireGuard tunnel between two nodes. It uses the sending node's status, or the
 // receiving node's if the sender's is unavailable.
 //
 // It combines two signals, each unreliable alone. The agents' periodic probes lag by seconds, and also fail when the
 // tunnel works but the other agent is down. A ping that the sender makes for this trace is current, but may be lost.
 // The tunnel is therefore reported as down only if both fail.
-func (c *connectionPath) tunnelHop(h agentResponses) Station {
-	from, to := c.sendingNode, c.to.node
+func (r agentResponses) tunnelHop(from, to string, ping agentapi.Check) Station {
 	s := Station{Kind: Tunnel, Node: from, Verdict: Passes}
-	ping := h.tunnelPing(from)
 	if ping.Result != "" {
 		s.Checks = []agentapi.Check{ping}
 	}
-	r := h.byNode(from).Report
-	if r == nil {
-		from, to, r = to, from, h.last().Report
+	report := r.byNode(from).Report
+	if report == nil {
+		from, to, report = to, from, r.byNode(to).Report
 	}
-	if r == nil {
+	if report == nil {
 		s.Says = fmt.Sprintf("%s → %s was not checked: no status from either agent", to, from)
 		s.markUnclear(s.Says)
 		return s
 	}
-	if slices.ContainsFunc(r.Diagnostics, func(p agentapi.Problem) bool {
+	if slices.ContainsFunc(report.Diagnostics, func(p agentapi.Problem) bool {
 		return p.Code == agentapi.CodeMigrationUnencrypted && p.Object == "node "+to
 	}) {
 		s.Says = fmt.Sprintf("%s still uses the previous CNI plugin, whose network was not checked", to)
 		s.markUnclear(s.Says)
 		return s
 	}
-	probes, configured := s.describeTunnel(r, from+" → "+to, to, h.now)
+	probes, configured := s.describeTunnel(report, from+" → "+to, to, r.now)
 	silent := !probes.SilentSince.IsZero()
-	silence := fmt.Sprintf("%s has had no response from %s through the tunnel for %s%s", from, to, h.now.Sub(probes.SilentSince).Round(time.Second), h.nodeConditionsSuffix(to))
+	silence := fmt.Sprintf("%s has had no response from %s through the tunnel for %s%s", from, to, r.now.Sub(probes.SilentSince).Round(time.Second), r.nodeConditionsSuffix(to))
 	switch {
 	case ping.Result == agentapi.CheckPassed:
 		s.addNote("verified: %s", ping.Detail)
@@ -65,7 +80,7 @@ func (c *connectionPath) tunnelHop(h agentResponses) Station {
 	if ping.Detail != "" {
 		s.addNote("%s", ping.Detail)
 	}
-	for _, problem := range r.Diagnostics {
+	for _, problem := range report.Diagnostics {
 		if problem.Object == "node "+to {
 			s.addNote("%s", problem)
 		}
@@ -73,10 +88,10 @@ func (c *connectionPath) tunnelHop(h agentResponses) Station {
 	return s
 }
 
-// tunnelPing returns the result of the sender's ping through the tunnel. If the ping did not succeed and the receiver
+// choosePing returns the result of the sender's ping through the tunnel. If the ping did not succeed and the receiver
 // also reports a tunnel check (it does if it blocks pings), the receiver's check is returned instead.
-func (r agentResponses) tunnelPing(sender string) (result agentapi.Check) {
-	for _, c := range slices.Concat(r.byNode(sender).checksOfKind(agentapi.CheckTunnel), r.last().checksOfKind(agentapi.CheckTunnel)) {
+func choosePing(checks []agentapi.Check) (result agentapi.Check) {
+	for _, c := range checks {
 		if result.Result != agentapi.CheckPassed {
 			result = c
 		}
