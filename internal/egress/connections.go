@@ -6,7 +6,10 @@ import (
 )
 
 // Connection is a conntrack entry. Server is the destination after DNAT, and Source is the client's IP after SNAT.
-type Connection struct{ Client, Server, Source netip.Addr }
+type Connection struct {
+	Client, Server, Source netip.Addr
+	ClientPort, ServerPort uint16
+}
 
 // ConnectionCheck finds the conntrack entries whose SNAT contradicts the current rules. The kernel chooses a
 // connection's source IP once, so such a connection would hang, or keep an address that it is no longer entitled to.
@@ -24,6 +27,9 @@ type ConnectionCheck struct {
 	// source IP may be unknown. Candidates has the gateways' current addresses.
 	FormerPath func(pod, destination netip.Addr) (gateway string, source netip.Addr)
 	Candidates map[string]Candidate
+	// BeforeSwitch, if set, has the connections that were open when the routes moved to another gateway. Later ones
+	// already use the new gateway.
+	BeforeSwitch map[Connection]bool
 }
 
 // lostRemoteGateway reports whether a local pod's connection went through another node that no longer translates it.
@@ -37,6 +43,9 @@ func (k ConnectionCheck) lostRemoteGateway(c Connection) bool {
 		return false
 	}
 	o, selected := k.ObjectFor(c.Client, c.Server)
+	if selected && k.Gateways[o.Name] != gateway && k.BeforeSwitch != nil {
+		return k.BeforeSwitch[c]
+	}
 	return !selected || k.Gateways[o.Name] != gateway ||
 		source.IsValid() && !(slices.Contains(o.Addresses, source) && slices.Contains(k.Candidates[gateway].Addresses, source))
 }

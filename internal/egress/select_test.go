@@ -142,3 +142,17 @@ func TestUplinkChangesStateAfterThreeProbesInARow(t *testing.T) {
 		t.Errorf("got the states %s, want %s", got, want)
 	}
 }
+
+func TestSwitchResetsOnlyTheConnectionsOfTheFormerGateway(t *testing.T) {
+	pod, server := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("198.51.100.7")
+	older := Connection{Client: pod, Server: server, Source: pod, ClientPort: 40000}
+	newer := Connection{Client: pod, Server: server, Source: pod, ClientPort: 40001}
+	check := ConnectionCheck{
+		State:    State{Selected: map[netip.Addr][]int{pod: {0}}, Rules: Rules{Node: "self", Objects: Resolve([]Object{newObject("o", 0, "0.0.0.0/0", "a b", "192.0.2.10")})}},
+		Gateways: map[string]string{"o": "b"}, PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), BeforeSwitch: map[Connection]bool{older: true},
+		FormerPath: func(_, _ netip.Addr) (string, netip.Addr) { return "a", netip.Addr{} },
+	}
+	if !check.IsStale(older) || check.IsStale(newer) {
+		t.Errorf("got stale %t for the older connection and %t for the newer one, want only the older", check.IsStale(older), check.IsStale(newer))
+	}
+}

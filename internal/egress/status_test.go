@@ -86,7 +86,7 @@ func TestOnlyConnectionsWithTheWrongSourceAreStale(t *testing.T) {
 			NoMasquerade: kithtest.Prefixes("203.0.113.0/24"), FormerAddresses: kithtest.Addrs(address),
 			WasSelected: func(pod, _ netip.Addr) bool { return pod == addr(deselected) },
 		}
-		if got := check.IsStale(Connection{addr(tt.client), addr(tt.server), addr(tt.source)}); got != tt.want {
+		if got := check.IsStale(Connection{Client: addr(tt.client), Server: addr(tt.server), Source: addr(tt.source)}); got != tt.want {
 			t.Errorf("%+v: got %t", tt, got)
 		}
 	}

@@ -2,11 +2,13 @@ package controller
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/overlay"
 )
 
 // Each check dumps the conntrack table, so it is followed by a pause of checkPauseFactor times its duration, and at
@@ -48,19 +50,23 @@ func (c *Controller) deleteStaleConnections(ctx context.Context) error {
 func (c *Controller) checkConnections(inherited map[netip.Addr]bool) (checked bool, err error) {
 	nodes := c.Nodes()
 	var candidates map[string]egress.Candidate
+	var beforeSwitch map[egress.Connection]bool
 	c.mu.Lock()
 	state, installed, former, formerPaths := c.committed, c.installed, c.former, c.checked
 	ready := state != nil && installed != nil
 	if ready {
 		candidates = c.candidates(state.Objects, nodes)
 		c.former, c.checked = nil, gatewaysWithAddresses(installed, candidates)
+		if beforeSwitch = c.beforeSwitch; !c.isSwitching() {
+			c.beforeSwitch = nil
+		}
 	}
 	c.mu.Unlock()
 	hasPods := func(s egress.State) bool { return len(s.Selected) > 0 }
 	if !ready || !hasPods(*state) && !slices.ContainsFunc(former, hasPods) && len(inherited) == 0 {
 		return ready, nil
 	}
-	check := egress.ConnectionCheck{State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(nodes), NoMasquerade: c.NoMasquerade, Candidates: candidates}
+	check := egress.ConnectionCheck{State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(nodes), NoMasquerade: c.NoMasquerade, Candidates: candidates, BeforeSwitch: beforeSwitch}
 	atLastCheck := append(former, *state)[0]
 	check.FormerPath = func(pod, destination netip.Addr) (string, netip.Addr) {
 		o, _ := atLastCheck.ObjectFor(pod, destination)
@@ -76,6 +82,42 @@ func (c *Controller) checkConnections(inherited map[netip.Addr]bool) (checked bo
 		return false, err
 	}
 	return true, c.DeleteConnections(check.IsStale)
+}
+
+// isSwitching reports whether routes to another node are about to change. The caller holds c.mu.
+func (c *Controller) isSwitching() bool {
+	for name, gateway := range c.installed {
+		if next := c.selected[name]; gateway != c.Node && next != "" && next != gateway {
+			return true
+		}
+	}
+	return false
+}
+
+// recordConnectionsBeforeSwitch lists the local pods' connections if their gateway is about to change. Afterward, the
+// entries do not show which gateway a connection has used.
+func (c *Controller) recordConnectionsBeforeSwitch(nodes []overlay.Node) {
+	c.mu.Lock()
+	switching := c.isSwitching()
+	c.mu.Unlock()
+	if !switching {
+		return
+	}
+	state, own, open := c.state(), c.podCIDRs(nodes), map[egress.Connection]bool{}
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(state.Selected)), func(pod netip.Addr) bool { return anyContains(own, pod) }) {
+		return
+	}
+	err := c.DeleteConnections(func(connection egress.Connection) bool {
+		if state.Selected[connection.Client] != nil {
+			open[connection] = true
+		}
+		return false
+	})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.beforeSwitch = open; err != nil {
+		c.beforeSwitch = nil // the check then resets all of them
+	}
 }
 
 // gatewaysWithAddresses returns the value of Controller.checked for a result of egress.Select.

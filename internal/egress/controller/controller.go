@@ -88,6 +88,8 @@ type Controller struct {
 	outages             []egress.Outage
 	// checked has the gateway and the gateway's addresses of each object, as of the last conntrack check.
 	checked map[string]egress.Path
+	// beforeSwitch is the value of ConnectionCheck.BeforeSwitch for the next check.
+	beforeSwitch map[egress.Connection]bool
 
 	probes    map[string]*egress.ProbeState // by the name of a served object
 	misrouted map[netip.Addr][]netip.Prefix // the results of Options.Misrouted since the routes last changed
@@ -174,6 +176,12 @@ const settlingTime = 10 * time.Second
 
 // Routes selects the gateways, and returns the destinations to route to each. current holds the routes in the kernel.
 func (c *Controller) Routes(nodes []overlay.Node, current map[string][]netip.Prefix) map[string][]netip.Prefix {
+	routes := c.selectRoutes(nodes, current)
+	c.recordConnectionsBeforeSwitch(nodes)
+	return routes
+}
+
+func (c *Controller) selectRoutes(nodes []overlay.Node, current map[string][]netip.Prefix) map[string][]netip.Prefix {
 	objects, synced := c.Objects()
 	var internal []netip.Prefix
 	if len(objects) > 0 {

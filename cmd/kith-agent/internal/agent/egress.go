@@ -127,7 +127,7 @@ func (ec *egressComponent) committedState(ctx context.Context, known uint64) (st
 func (ec *egressComponent) deleteConnections(match func(egress.Connection) bool) error {
 	byClient := map[netip.Addr][]tcpprobe.Connection{}
 	err := ec.conntrack.DeleteMatching(func(c conntrack.Connection) bool {
-		matches := match(egress.Connection{Client: c.Opener, Server: c.Answerer, Source: c.TranslatedSource})
+		matches := match(egress.Connection{Client: c.Opener, Server: c.Answerer, Source: c.TranslatedSource, ClientPort: c.Client.Port(), ServerPort: c.Dialed.Port()})
 		if matches && c.IsOpenTCP() {
 			byClient[c.Opener] = append(byClient[c.Opener], tcpprobe.Connection{Local: c.Client, Remote: c.Dialed})
 		}
