@@ -77,7 +77,7 @@ func TestEachCommandEvaluatesOrReportsEachKind(t *testing.T) {
 		{"convert $cilium $new", kindOutcome{stderr: "ignored kinds: KIND"}, kindOutcome{stderr: "ignored kinds: KIND"}},
 		{"convert $cilium $new -o json", kindOutcome{stdout: "ignored kinds: KIND"}, kindOutcome{stdout: "ignored kinds: KIND"}},
 		// The user may not start a trial. The error for a NodeFirewall shows that apply has tried to.
-		{"apply $new --kubeconfig $kubeconfig", kindOutcome{code: exitUsage, stderr: "not applied: PLURAL"}, kindOutcome{code: exitUsage, stderr: "forbidden"}},
+		{"apply $new --kubeconfig $kubeconfig", kindOutcome{code: exitUsage, stderr: "not applied: PLURAL"}, kindOutcome{code: exitUsage, stderr: "nodefirewalls"}},
 	} {
 		untested = slices.DeleteFunc(untested, func(name string) bool { return strings.HasPrefix(tt.args, name+" ") })
 		for _, kind := range kinds.All() {

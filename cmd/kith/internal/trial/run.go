@@ -48,9 +48,7 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	if err != nil {
 		return Unchanged, err
 	}
-	if k, err = o.withoutDownNodes(ctx, k); err != nil {
-		return Unchanged, err
-	}
+	k = o.withoutDownNodes(ctx, k)
 	firewalls, err := o.prepareFirewalls(ctx, k, objects)
 	if err != nil {
 		return Unchanged, err
@@ -79,12 +77,13 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 
 // withoutDownNodes returns a client that skips the nodes which are down. They carry no traffic that a trial could
 // observe, and get the result when they return.
-func (o Options) withoutDownNodes(ctx context.Context, k *cluster.Client) (_ *cluster.Client, err error) {
+func (o Options) withoutDownNodes(ctx context.Context, k *cluster.Client) *cluster.Client {
 	live := *k
-	if live.SkipNodes, err = k.DownNodes(ctx); len(live.SkipNodes) > 0 {
+	// After an error, no node is skipped. The steps that need the agents report it.
+	if live.SkipNodes, _ = k.DownNodes(ctx); len(live.SkipNodes) > 0 {
 		fmt.Fprintf(o.Err, "warning: these nodes are down, and get the result untested when they return: %s\n", output.Abbreviate(live.SkipNodes))
 	}
-	return &live, err
+	return &live
 }
 
 // checkPoliciesCanExpire returns an error if the agents would ignore a policy's expiry time, and so never roll it back.
