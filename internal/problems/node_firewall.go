@@ -28,8 +28,8 @@ var nodeFirewallProblems = []Entry{
 		Remedy:  "Apply the manifest or chart of this version, whose ClusterRole allows it.",
 	},
 	{
-		Code: agentapi.CodeNodeAddressUnproved, Severity: agentapi.SeverityError,
-		Meaning: "The node firewall denies a [secondary address](../reference/node-firewall.md#secondary-addresses) of another node, because that node has not proved it.",
+		Code: agentapi.CodeNodeAddressUnproved, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "The node firewall denies a [secondary address](../reference/node-firewall.md#secondary-addresses) of another node, because that node has not proved it. This is a warning if that node has more addresses than it can publish.",
 		Effect:  "Connections fail if that node or its pods send them from this address.",
 		Remedy:  "Let this node ping the address, and check that the other node's agent runs. Or allow the address in a NodeFirewall.",
 	},
