@@ -266,11 +266,11 @@ func (c *Controller) writeTable(ctx context.Context) (differed bool, err error) 
 	return false, err
 }
 
-// AwaitObject blocks until the cluster has an object, or ctx is canceled.
-func (c *Controller) AwaitObject(ctx context.Context) {
+// AwaitObjects blocks until the cluster has an object or has none, as exist says, or until ctx is canceled.
+func (c *Controller) AwaitObjects(ctx context.Context, exist bool) {
 	changed := c.InputChanged.Subscribe()
 	defer c.InputChanged.Unsubscribe(changed)
-	for all, _ := c.Objects(); len(all) == 0 && ctx.Err() == nil; all, _ = c.Objects() {
+	for all, _ := c.Objects(); len(all) > 0 != exist && ctx.Err() == nil; all, _ = c.Objects() {
 		select {
 		case <-ctx.Done():
 		case <-changed:

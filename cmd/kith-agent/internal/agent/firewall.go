@@ -71,15 +71,23 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 	fc.controller.Proofs.Changed, fc.controller.Proofs.Lifetime = fc.controller.InputChanged.Notify, fc.controller.LeaseDuration
 }
 
-// answerChallenges proves this node's addresses to the other nodes' firewalls, once the cluster has an object.
+// answerChallenges proves this node's addresses to the other nodes' firewalls. Its sockets are open only while the
+// cluster has an object.
 func (fc *firewallComponent) answerChallenges(ctx context.Context) error {
-	fc.controller.AwaitObject(ctx)
-	_, err := task.Retry(ctx, fc.log, "address challenges", func() (struct{}, error) {
-		return struct{}{}, firewallkernel.ReceiveChallenges(ctx, func(node string, token []byte) {
-			fc.sendToNode(node, peermessage.AddressProof.Encode(token))
+	for fc.controller.AwaitObjects(ctx, true); ctx.Err() == nil; fc.controller.AwaitObjects(ctx, true) {
+		inUse, stop := context.WithCancel(ctx)
+		go func() { fc.controller.AwaitObjects(inUse, false); stop() }()
+		_, err := task.Retry(inUse, fc.log, "address challenges", func() (struct{}, error) {
+			return struct{}{}, firewallkernel.ReceiveChallenges(inUse, func(node string, token []byte) {
+				fc.sendToNode(node, peermessage.AddressProof.Encode(token))
+			})
 		})
-	})
-	return task.IgnoreCanceled(ctx, err)
+		err = task.IgnoreCanceled(inUse, err)
+		if stop(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // networkIsKnown reports whether the Nodes and the API server's endpoints have been listed. Until then, the nodes come
