@@ -226,6 +226,7 @@ func (c *guideCluster) tryThroughLoadBalancer() {
 	c.MustKith("policy apply -f "+fixture.WriteTempFile(c.T, c.withListEntry("10.8.0.0/27")), 1, "all of its clients reach the API server")
 	c.CLI.Stdin = "y\n"
 	c.setAPIServer(netip.MustParseAddrPort("10.8.0.1:6443"))
+	c.onOutside("nft delete table ip balancer")
 	c.requireVPNOnly()
 }
 
