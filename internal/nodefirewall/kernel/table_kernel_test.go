@@ -287,7 +287,10 @@ func TestExposureListsListenersAndOutsideClients(t *testing.T) {
 	kithtest.Inside(t, l.node, func() {
 		e, err := Exposure(nodefirewall.AsWritten([]nodefirewall.Object{firewalltest.Object(t, "closed", "")}, firewalltest.Network()))
 		slices.SortFunc(e.Listeners, func(a, b agentapi.Listener) int { return a.Address.Compare(b.Address) })
-		const want = "{[{TCP 192.0.2.1:22} {UDP 192.0.2.1:53} {TCP 192.0.2.1:6443} {TCP [2001:db8::1]:80}] [22 6443 9345] [192.0.2.9:10001] [{[2001:db8::9]:10003 [2001:db8::1]:80 false}]}"
+		for i := range e.Cut {
+			e.Cut[i].Idle = 0 // it depends on the machine's speed
+		}
+		const want = "{[{TCP 192.0.2.1:22} {UDP 192.0.2.1:53} {TCP 192.0.2.1:6443} {TCP [2001:db8::1]:80}] [22 6443 9345] [192.0.2.9:10001] [{192.0.2.9:10001 22}] [{[2001:db8::9]:10003 [2001:db8::1]:80 false 0s}]}"
 		if got := fmt.Sprint(e); got != want || err != nil {
 			t.Errorf("got %s (%v), want %s", got, err, want)
 		}
