@@ -133,13 +133,21 @@ func TestPathHasOnlyTheSourcesThatWork(t *testing.T) {
 
 func TestUplinkChangesStateAfterThreeProbesInARow(t *testing.T) {
 	var s ProbeState
-	got := ""
-	for _, probe := range "xx.xxx..x..." {
-		s.Observe(map[rune]error{'x': os.ErrDeadlineExceeded}[probe])
-		got += map[bool]string{true: "F", false: "-"}[s.Failed]
-	}
-	if want := "-----FFFFFF-"; got != want {
-		t.Errorf("got the states %s, want %s", got, want)
+	lost := os.ErrDeadlineExceeded
+	for i, step := range []struct {
+		probes     []error
+		wantFailed bool
+	}{
+		{[]error{lost, lost, nil, lost, lost}, false},
+		{[]error{lost}, true},
+		{[]error{nil, nil, lost, nil, nil}, true},
+		{[]error{nil}, false},
+	} {
+		for _, err := range step.probes {
+			if s.Observe(err); s.Failed != step.wantFailed {
+				t.Fatalf("step %d: got failed %t, want %t", i, s.Failed, step.wantFailed)
+			}
+		}
 	}
 }
 
