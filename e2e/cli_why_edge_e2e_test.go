@@ -18,7 +18,7 @@ import (
 // both nodes. They also share a floating IP.
 const firstWhyBalancerPort = 18170
 
-// whyFirewallSpecs returns the specs of the NodeFirewalls. An empty spec stands for no object.
+// whyFirewallSpecs returns the specs of the NodeFirewalls. An empty spec means that none exists.
 func whyFirewallSpecs() []string {
 	return []string{
 		"",
@@ -29,7 +29,7 @@ func whyFirewallSpecs() []string {
 	}
 }
 
-// whyGatewaySpecs returns the nodes and addresses of the EgressGateways. An empty spec stands for no object.
+// whyGatewaySpecs returns the nodes and addresses of the EgressGateways. An empty spec means that none exists.
 func whyGatewaySpecs() []string {
 	return []string{
 		"",

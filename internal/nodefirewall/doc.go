@@ -6,7 +6,7 @@
 //
 // Invariants:
 //   - No object affects pods, the mesh, verified node addresses, or a node's own connections.
-//   - An invalid rule allows nothing. An invalid or unconfirmed management list locks nobody out.
+//   - An invalid rule allows nothing. An invalid or unconfirmed management list never removes a client's access.
 //   - The kernel follows enforcement windows and reopens the management ports without the agent.
 //
 // Out of scope: writing the table, renewing the management lease and recording flows

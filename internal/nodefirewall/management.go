@@ -21,7 +21,7 @@ type Management struct {
 	// Confirmation is the value of ConfirmedAnnotation.
 	Confirmation string
 	// Kept is the restriction that was confirmed before the object was edited, if it is known. Its sources and ports
-	// apply in addition to those above, so that an edit neither locks anybody out nor opens the ports to all.
+	// apply in addition to those above, so that an edit neither removes a client's access nor opens the ports to all.
 	Kept *Restriction
 }
 

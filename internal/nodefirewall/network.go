@@ -72,8 +72,8 @@ func NewNetwork(self overlay.Node, nodes []overlay.Node, apiServer []netip.AddrP
 }
 
 // returnAddresses returns the secondary addresses from which a node that is down may connect to the API server. It can
-// prove none of them before its agent runs. An IPv6 address stands for its /64, because a temporary address (RFC 8981)
-// changes with each boot.
+// prove none of them before its agent runs. An IPv6 address is widened to its /64, because a temporary address
+// (RFC 8981) changes with each boot.
 func returnAddresses(node overlay.Node, apiServer []netip.AddrPort) (all []netip.Prefix) {
 	for _, addr := range node.Secondary {
 		if slices.ContainsFunc(apiServer, func(endpoint netip.AddrPort) bool { return endpoint.Addr().Is4() == addr.Is4() }) {

@@ -96,7 +96,7 @@ func (c *guideCluster) requireVPNOnly() {
 }
 
 func (c *guideCluster) tryAndCommit() {
-	// This machine stands for a CI system that uses the API server.
+	// The test harness also uses the API server, so list it as the guide says for a CI system.
 	manifest := strings.Replace(c.example("## 1."), "[10.8.0.0/24]", fmt.Sprintf("[10.8.0.0/24, %s/32]", c.MachineAddresses()[0]), 1)
 	var lines []string
 	for line := range strings.Lines(strings.NewReplacer("edge-1", c.NodeName(0)).Replace(c.example("## 2."))) {

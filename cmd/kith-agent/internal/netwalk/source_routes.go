@@ -27,7 +27,7 @@ func RoutedDifferently(source, other netip.Addr, ignored []netip.Prefix) ([]neti
 	for _, p := range ignored {
 		covered.AddPrefix(p)
 	}
-	// All addresses whose longest matching prefix is the same have the same routes, so one lookup stands for them.
+	// All addresses whose longest matching prefix is the same have the same routes, so one lookup is enough.
 	for _, p := range slices.Backward(prefixes[:min(len(prefixes), maxComparedPrefixes)]) {
 		var rest netipx.IPSetBuilder
 		longer, _ := covered.IPSet() // all prefixes are valid
