@@ -266,11 +266,20 @@ func (c *Controller) writeTable(ctx context.Context) (differed bool, err error) 
 	return false, err
 }
 
-// AwaitObjects blocks until the cluster has an object or has none, as exist says, or until ctx is canceled.
-func (c *Controller) AwaitObjects(ctx context.Context, exist bool) {
+// AwaitObject blocks until the cluster has an object, or ctx is canceled.
+func (c *Controller) AwaitObject(ctx context.Context) {
+	c.awaitObjectCount(ctx, func(n int) bool { return n > 0 })
+}
+
+// AwaitNoObject blocks until the cluster has no object, or ctx is canceled.
+func (c *Controller) AwaitNoObject(ctx context.Context) {
+	c.awaitObjectCount(ctx, func(n int) bool { return n == 0 })
+}
+
+func (c *Controller) awaitObjectCount(ctx context.Context, done func(int) bool) {
 	changed := c.InputChanged.Subscribe()
 	defer c.InputChanged.Unsubscribe(changed)
-	for all, _ := c.Objects(); len(all) > 0 != exist && ctx.Err() == nil; all, _ = c.Objects() {
+	for all, _ := c.Objects(); !done(len(all)) && ctx.Err() == nil; all, _ = c.Objects() {
 		select {
 		case <-ctx.Done():
 		case <-changed:

@@ -34,7 +34,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 	c := r.Controller
 	// Reading starts as soon as an object exists, without waiting for the table. A connection that the new table cuts
 	// may send no packets after the first ones.
-	if c.AwaitObjects(ctx, true); ctx.Err() != nil || !c.Logging().Enabled {
+	if c.AwaitObject(ctx); ctx.Err() != nil || !c.Logging().Enabled {
 		return nil
 	}
 	r.node = &flow.Who{Node: c.Node}

@@ -74,9 +74,9 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 // answerChallenges proves this node's addresses to the other nodes' firewalls. Its sockets are open only while the
 // cluster has an object.
 func (fc *firewallComponent) answerChallenges(ctx context.Context) error {
-	for fc.controller.AwaitObjects(ctx, true); ctx.Err() == nil; fc.controller.AwaitObjects(ctx, true) {
+	for fc.controller.AwaitObject(ctx); ctx.Err() == nil; fc.controller.AwaitObject(ctx) {
 		inUse, stop := context.WithCancel(ctx)
-		go func() { fc.controller.AwaitObjects(inUse, false); stop() }()
+		go func() { fc.controller.AwaitNoObject(inUse); stop() }()
 		_, err := task.Retry(inUse, fc.log, "address challenges", func() (struct{}, error) {
 			return struct{}{}, firewallkernel.ReceiveChallenges(inUse, func(node string, token []byte) {
 				fc.sendToNode(node, peermessage.AddressProof.Encode(token))
