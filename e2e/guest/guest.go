@@ -53,6 +53,28 @@ type Job struct {
 	MemoryMiB int
 	// Verbose includes kernel messages in the output.
 	Verbose bool
+	// CountInstructions gives the guest one CPU, and a clock that advances by a nanosecond per instruction. CPU times
+	// are then counts of instructions, which do not depend on the host's load.
+	CountInstructions bool
+}
+
+// AddTool makes a dynamically linked program of the host available in the guest's PATH.
+func (j *Job) AddTool(ctx context.Context, name string) error {
+	path, err := exec.LookPath(name)
+	if err != nil {
+		return err
+	}
+	libraries, err := exec.CommandContext(ctx, "ldd", path).Output()
+	if err != nil {
+		return fmt.Errorf("list the libraries of %s: %w", path, err)
+	}
+	j.Files["/bin/"+filepath.Base(path)] = path
+	for word := range strings.FieldsSeq(string(libraries)) {
+		if filepath.IsAbs(word) {
+			j.Files[word] = word
+		}
+	}
+	return nil
 }
 
 // Run boots the kernel, runs the program and returns its exit code. Everything the guest prints goes to out.
@@ -106,15 +128,20 @@ func bootQEMU(ctx context.Context, kernel Kernel, j Job, m vmRun) error {
 	// One host thread runs both virtual CPUs in turn. With a thread per CPU, QEMU 7.2 can keep a translation of code that
 	// the other CPU is patching, including the patch's temporary breakpoint. The kernel then hangs or panics on that
 	// breakpoint. Linux patches itself for ordinary events, such as the first TCP connection.
-	cmd := exec.CommandContext(ctx, "qemu-system-x86_64",
-		"-accel", "tcg,thread=single", "-cpu", "qemu64", "-M", "q35", "-smp", "2", "-m", strconv.Itoa(memory),
+	processors := []string{"-cpu", "qemu64", "-smp", "2"}
+	if j.CountInstructions {
+		// AVX2 gives WireGuard's cipher its usual code. With ERMS, a copy would count as one instruction per byte.
+		processors = []string{"-cpu", "max,-erms,-la57", "-smp", "1", "-icount", "shift=0,sleep=off"}
+	}
+	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", append(processors,
+		"-accel", "tcg,thread=single", "-M", "q35", "-m", strconv.Itoa(memory),
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", kernel.imagePath(), "-initrd", m.initramfsPath(),
 		"-append", "rdinit=/init console=ttyS0 panic=-1 oops=panic mitigations=off audit=0 nokaslr tsc=nowatchdog clocksource=tsc "+
 			"no_timer_check rcupdate.rcu_expedited=1 random.trust_cpu=on cryptomgr.notests "+level,
 		"-chardev", "stdio,id=console,signal=off", "-device", "isa-serial,chardev=console",
 		"-chardev", "file,id=result,path="+filepath.Join(m.dir, "result"), "-device", "isa-serial,chardev=result",
-	)
+	)...)
 	var stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = m.out, &stderr
 	// Give QEMU a parent-death signal, because a test binary that panics does not stop its children. The kernel sends

@@ -20,7 +20,7 @@ var preloadedModules = []string{
 	"crc32c_generic", "wireguard", "tun", "veth", "dummy", "bridge", "vxlan", "sctp", "sch_netem", "ifb", "sch_ingress", "cls_u32", "act_mirred",
 	"nf_tables", "nf_conntrack", "nf_conntrack_netlink", "nft_ct", "nft_nat", "nft_masq", "nft_redir", "nft_chain_nat",
 	"nft_reject_inet", "nft_fib_inet", "nft_limit", "nft_log", "nfnetlink_log", "nft_numgen", "ip_vs", "ip_vs_rr",
-	"nft_compat", "ipt_rpfilter", "ip6t_rpfilter",
+	"nft_compat", "ipt_rpfilter", "ip6t_rpfilter", "nft_reject_ipv4", "nft_reject_ipv6", "nft_socket",
 }
 
 // kernelModule is a decompressed kernel module that is ready to load.

@@ -1,7 +1,7 @@
 // Command guest runs a static program as root in a virtual machine with Debian's cloud kernel, and exits with the
 // program's exit code:
 //
-//	go run ./cmd/guest [-env KEY=value] [-file GUESTPATH=HOSTPATH] [-timeout 10m] [-verbose] PROGRAM [args]
+//	go run ./cmd/guest [-env KEY=value] [-file GUESTPATH=HOSTPATH] [-tool NAME] [-count] [-timeout 10m] [-verbose] PROGRAM [args]
 //
 // Run it inside the checkout, because it compiles the guest's init process with the go command.
 package main
@@ -45,6 +45,10 @@ func run(ctx context.Context) (int, error) {
 		j.Files[at] = source
 		return nil
 	})
+	flag.Func("tool", "`NAME` of a program of this machine to copy in, with its libraries (repeatable)", func(name string) error {
+		return j.AddTool(ctx, name)
+	})
+	flag.BoolVar(&j.CountInstructions, "count", false, "make the guest's clock count instructions, one per nanosecond")
 	flag.DurationVar(&j.Timeout, "timeout", 10*time.Minute, "end the guest after this time")
 	flag.BoolVar(&j.Verbose, "verbose", false, "show the kernel's messages")
 	flag.Parse()
