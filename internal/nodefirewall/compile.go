@@ -84,8 +84,8 @@ func viaUnderlay(field ruleset.Field) match {
 func inDirection(d ruleset.CTDirection) match { return when(ruleset.Direction{Of: d}) }
 func inState(s ruleset.CTState) match         { return when(ruleset.State{States: s}) }
 
-func (c compiler) addBaseChain(name, hook string, priority int32, rules []ruleset.Rule) {
-	c.Chains[c.addChain(name, rules)].Hook = &ruleset.Hook{Type: "filter", Name: hook, Priority: priority}
+func (c compiler) addBaseChain(name, hook string, priority int32, rules ...[]ruleset.Rule) {
+	c.Chains[c.addChain(name, rules...)].Hook = &ruleset.Hook{Type: "filter", Name: hook, Priority: priority}
 }
 
 // addEnforcement adds the chains that drop packets. They evaluate replies too, so that a stricter rule stops both
@@ -96,20 +96,32 @@ func (c compiler) addEnforcement() {
 	untracked := c.addChain("untracked",
 		when().jump(c.addDecision("decide_untracked", headerView(), c.scheduledFilters(headerView()))),
 		when().goTo(c.addDenial(Denial{Target: flow.TargetUnserved, Untracked: true})))
-	c.addBaseChain("input", "input", enforcePriority, viaUnderlay(ruleset.InInterface).goTo(c.addChain("to_node",
+	c.addBaseChain("input", "input", enforcePriority, c.wireGuardShortcuts(ruleset.DestinationPort), viaUnderlay(ruleset.InInterface).goTo(c.addChain("to_node",
 		inDirection(ruleset.Reply).accept(),
 		inState(ruleset.StateInvalid|ruleset.StateUntracked).goTo(untracked),
 		decide, c.denyLocal(Denial{}))))
 
 	reply := inDirection(ruleset.Reply).and(viaUnderlay(ruleset.OutInterface)).goTo(c.addChain("to_client",
 		decide, when().goTo(c.addDenial(Denial{Target: flow.TargetConnection, Reply: true}))))
-	c.addBaseChain("output", "output", enforcePriority, reply)
+	c.addBaseChain("output", "output", enforcePriority, c.wireGuardShortcuts(ruleset.SourcePort), reply)
 
 	// The forward chain tests for DNAT first, so that direct traffic between pods costs only one test per rule.
 	toBackend := c.addChain("to_backend", decide, c.denyServed(Denial{}))
 	c.addBaseChain("forward", "forward", enforcePriority, slices.Concat(
 		when(ruleset.Translated{}).goTo(c.addChain("translated", fromClient().goTo(toBackend), reply)),
 		c.toTunneledNode("to_peer", toBackend)))
+}
+
+// wireGuardShortcuts accepts the packets of WireGuard's ports, which no object can deny. They carry all pod traffic
+// between nodes.
+func (c compiler) wireGuardShortcuts(localPort ruleset.Field) (rules []ruleset.Rule) {
+	for _, port := range []uint16{c.Network.WireGuardPort, c.Network.WireGuardPort + 1} {
+		rules = append(rules, ruleset.Rule{Comment: ruleset.ShortcutComment, Exprs: []ruleset.Expr{
+			ruleset.Protocol{Number: uint8(identity.UDP)}, ruleset.PortIs{Field: localPort, Number: port}, ruleset.Untranslated{},
+			ruleset.Verdict{Kind: ruleset.Accept},
+		}})
+	}
+	return rules
 }
 
 func fromClient() match { return viaUnderlay(ruleset.InInterface).and(inDirection(ruleset.Original)) }

@@ -121,6 +121,9 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 		x.addOwnNodePortRules(f)
 		x.addPreviousPluginRules(f)
 	}
+	for _, f := range ipFamilies() {
+		x.addGuardShortcuts(f)
+	}
 	for _, chain := range base.GuardAndNATChains(mesh) {
 		chain.Rules = append(x.rulesByChain[chain.Name], chain.Rules...)
 		w.desired.putChain(chain)

@@ -121,7 +121,9 @@ func (r *exceptionRules) putNodeEncryptionRules() {
 		protocols = append(protocols, ruleset.ExactKey(ruleset.ProtocolPart(number)))
 	}
 	want.replaceElements(ruleset.SetTunneledProtocols, protocols)
+	shortcuts := r.writer.current.nodeShortcuts()
 	for _, chain := range slices.Concat(r.nodeGuardChains(g), r.replyPathChains(g), reversePathChains(g)) {
+		chain.Rules = append(shortcuts[chain.Name], chain.Rules...)
 		want.putChain(chain)
 	}
 }

@@ -115,6 +115,12 @@ func addAllExprTypes(r ruleset.Ruleset) {
 	r.Chains["in_1"].Rules[0].Comment = strings.Repeat("x", maxCommentLen)
 	putChain(r, "forward", &ruleset.Hook{Type: "filter", Name: "forward", Priority: 0},
 		exprList{ruleset.ClampMSS{}},
+		exprList{ruleset.SYNFlag{}, ruleset.Untranslated{}, ruleset.Mark{Mask: ruleset.ArrivedBit}, accept},
+		exprList{ruleset.ECT1{}, ruleset.NotFromLoopback{}, ruleset.ToEthernet{}, accept},
+		exprList{ruleset.Protocol{Number: 17}, ruleset.PortIs{Field: ruleset.SourcePort, Number: 0x0304}, ruleset.PortIs{Field: ruleset.DestinationPort, Number: 1}, accept},
+		exprList{inPrefix(ruleset.IPSource, ruleset.Equal, "10.244.0.0/16"), inPrefix(ruleset.IPDestination, ruleset.NotEqual, "127.0.0.0/8"), accept},
+		exprList{inPrefix(ruleset.IPSource, ruleset.NotEqual, "10.244.1.0/24"), inPrefix(ruleset.IPDestination, ruleset.Equal, "192.0.2.1/32"), accept},
+		exprList{inPrefix(ruleset.IP6Source, ruleset.Equal, "fd00:1::/64"), inPrefix(ruleset.IP6Destination, ruleset.NotEqual, "fd00:2::/61"), accept},
 		exprList{ruleset.Lookup{Fields: f{ruleset.OriginalSource, ruleset.ReplySource}, Set: "self4"}, accept},
 		exprList{ruleset.Lookup{Fields: f{ruleset.OriginalSource6, ruleset.ReplySource6}, Set: "self6"}, accept},
 		exprList{ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}, ruleset.Verdict{Kind: ruleset.Jump, Chain: "in_1"}},
@@ -200,3 +206,7 @@ func exactKey(fields ...string) ruleset.Key {
 func rangeKey(low, high string) ruleset.Key { return ruleset.Key{Low: low, High: high} }
 
 func ipBytes(s string) string { return string(netip.MustParseAddr(s).AsSlice()) }
+
+func inPrefix(field ruleset.Field, op ruleset.Op, prefix string) ruleset.InPrefix {
+	return ruleset.InPrefix{Field: field, Op: op, Prefix: netip.MustParsePrefix(prefix)}
+}

@@ -79,7 +79,7 @@ func (r *ruleReader) readPacketMark() ruleset.Expr {
 		return r.fail()
 	}
 	e := ruleset.Mark{Mask: parseNativeEndian32(string(bits.Mask)), Value: parseNativeEndian32(string(cmp.Data))}
-	if e.Mask == ruleset.ArrivedBit {
+	if e.Mask == ruleset.ArrivedBit && e.Value == ruleset.ArrivedBit {
 		return ruleset.Arrived{}
 	}
 	return e

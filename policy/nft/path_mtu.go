@@ -34,8 +34,9 @@ func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
 		}
 		w.add(load, &expr.Cmp{Op: expr.CmpOpLt, Register: firstRegister, Data: size})
 	case ruleset.NotWhole:
-		w.requireFamily(unix.NFPROTO_IPV4)
+		// Every received packet passes this test, so the comparison that nearly all of them fail precedes that of the family.
 		w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: ipv4FlagsOffset, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, ipv4FirstFragment))
+		w.requireFamily(unix.NFPROTO_IPV4)
 		w.matchECT1()
 	case ruleset.KeepWhole:
 		w.requireFamily(unix.NFPROTO_IPV4)
@@ -81,11 +82,15 @@ func (r *ruleReader) readPathMTUExpr() (ruleset.Expr, bool) {
 		return e, true
 	}
 	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == ipv4ECNOffset {
-		r.skip(5)
+		r.skip(3)
+		if _, writes := r.peek(0).(*expr.Immediate); !writes {
+			return ruleset.ECT1{}, true
+		}
+		r.skip(2)
 		return ruleset.KeepWhole{}, true
 	}
 	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == ipv4FlagsOffset {
-		r.skip(5)
+		r.skip(7)
 		return ruleset.NotWhole{}, true
 	}
 	return nil, false

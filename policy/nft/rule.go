@@ -26,6 +26,7 @@ const (
 	tcpFlagsMask     = "\x17" // FIN, SYN, RST and ACK
 	tcpOptionMSS     = 2      // kind of the TCP option; its layout is kind, length, two-byte size
 	linkTypeEthernet = "\x01\x00"
+	loopbackOctet    = "\x7f"
 )
 
 // Conntrack keys for the addresses of one IP family, which neither x/sys/unix nor google/nftables defines.
@@ -109,6 +110,10 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.add(&expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister}, maskExpr(nativeEndian32(uint32(e.States))), compareExpr(ruleset.NotEqual, nativeEndian32(0)))
 	case ruleset.Translated:
 		w.matchConnStatus(ctStatusDNAT, ruleset.NotEqual)
+	case ruleset.Untranslated:
+		w.matchConnStatus(ctStatusDNAT, ruleset.Equal)
+	case ruleset.InPrefix, ruleset.PortIs, ruleset.SYNFlag, ruleset.ECT1, ruleset.NotFromLoopback, ruleset.ToEthernet:
+		w.addHeaderMatch(e)
 	case ruleset.Unconfirmed:
 		w.matchConnStatus(ctStatusConfirmed, ruleset.Equal)
 	case ruleset.Direction:
@@ -131,7 +136,7 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.addPathMTUExpr(e)
 	case ruleset.ToLoopback:
 		w.requireFamily(unix.NFPROTO_IPV4)
-		w.add(loadFirstDestinationOctet(), compareExpr(ruleset.Equal, "\x7f"))
+		w.add(loadFirstDestinationOctet(), compareExpr(ruleset.Equal, loopbackOctet))
 	case ruleset.ConnMark:
 		w.matchConnMark(e)
 	case ruleset.HasSocket:
@@ -228,7 +233,7 @@ func (w *ruleWriter) matchTCPFlags(compared string, op ruleset.Op, value string)
 
 // clampMSS lowers the MSS option to fit the route, in every packet with the SYN flag, including SYN-ACK.
 func (w *ruleWriter) clampMSS() {
-	w.matchTCPFlags(tcpFlagsSYN, ruleset.NotEqual, "\x00")
+	w.addHeaderMatch(ruleset.SYNFlag{})
 	w.add(&expr.Rt{Key: expr.RtTCPMSS, Register: firstRegister})
 	w.add(&expr.Byteorder{SourceRegister: firstRegister, DestRegister: firstRegister, Op: expr.ByteorderHton, Len: 2, Size: 2})
 	w.add(&expr.Exthdr{SourceRegister: firstRegister, Op: expr.ExthdrOpTcpopt, Type: tcpOptionMSS, Offset: 2, Len: 2})

@@ -104,6 +104,12 @@ func (r *ruleReader) readExpr() ruleset.Expr {
 		switch e.Key {
 		case expr.MetaKeyMARK:
 			return r.readPacketMark()
+		case expr.MetaKeyIIF:
+			r.skip(2)
+			return ruleset.NotFromLoopback{}
+		case expr.MetaKeyOIFTYPE:
+			r.skip(2)
+			return ruleset.ToEthernet{}
 		case metaKeyTime:
 			return r.readTimeBefore()
 		}
@@ -123,6 +129,14 @@ func (r *ruleReader) readExpr() ruleset.Expr {
 		return e
 	}
 	if e, ok := r.readSourceToServer(); ok {
+		return e
+	}
+	if cmp, ok := r.peek(1).(*expr.Cmp); ok && cmp.Op == expr.CmpOpEq && firstComparedByte(cmp) == loopbackOctet[0] &&
+		reflect.DeepEqual(r.peek(0), loadFirstDestinationOctet()) {
+		r.skip(2)
+		return ruleset.ToLoopback{}
+	}
+	if e, ok := r.readHeaderMatch(); ok {
 		return e
 	}
 	if cmp, ok := r.peek(1).(*expr.Cmp); ok {
@@ -177,10 +191,6 @@ func (r *ruleReader) readComparison(cmp *expr.Cmp) ruleset.Expr {
 		r.skip(2)
 		return ruleset.Direction{Of: ruleset.CTDirection(firstComparedByte(cmp))}
 	}
-	if reflect.DeepEqual(r.peek(0), loadFirstDestinationOctet()) {
-		r.skip(2)
-		return ruleset.ToLoopback{}
-	}
 	switch f, _ := fieldLoadedBy(r.peek(0)); f {
 	case ruleset.InInterface, ruleset.OutInterface:
 		r.skip(2)
@@ -209,11 +219,14 @@ func (r *ruleReader) readProtocolMatch(number byte) ruleset.Expr {
 		if bits != nil && string(bits.Mask) == tcpFlagRST {
 			return ruleset.ResetFlag{}
 		}
+		if bits != nil && string(bits.Mask) == tcpFlagsSYN {
+			return ruleset.SYNFlag{}
+		}
 		if flags == tcpFlagsSYNACK[0] {
 			return ruleset.SYNACK{}
 		}
 		return ruleset.NotSYN{}
-	case ok && compared && string(code.Data) == icmpFragmentationNeeded:
+	case ok && compared && number == unix.IPPROTO_ICMP && string(code.Data) == icmpFragmentationNeeded:
 		r.skip(4)
 		return ruleset.FragmentationNeeded{}
 	case ok && load.Len == 1:
@@ -233,9 +246,13 @@ func (r *ruleReader) isMSSClamp() bool {
 // readConnStatus decodes a test of a conntrack status bit.
 func (r *ruleReader) readConnStatus() ruleset.Expr {
 	bit, ok := r.peek(1).(*expr.Bitwise)
+	cmp, compared := r.peek(2).(*expr.Cmp)
 	r.skip(3)
 	if ok && string(bit.Mask) == nativeEndian32(ctStatusConfirmed) {
 		return ruleset.Unconfirmed{}
+	}
+	if compared && cmp.Op == expr.CmpOpEq {
+		return ruleset.Untranslated{}
 	}
 	return ruleset.Translated{}
 }

@@ -67,7 +67,7 @@ func (c Claims) String() string {
 }
 
 func (KeepWhole) String() string { return "ip ecn ect1 ip frag-off set 16384" }
-func (NotWhole) String() string  { return "ip frag-off 8192 ip ecn ect1" }
+func (NotWhole) String() string  { return "@nh,48,16 8192 ip ecn ect1" }
 
 func (l Lookup) String() string { return joinFields(l.Fields) + " " + l.Op.String() + "@" + l.Set }
 

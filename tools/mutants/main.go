@@ -61,7 +61,7 @@ func allMutants() []mutant {
 		antiSpoofingMutants(), underlayLeakMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(),
 		meshPortMutants(), nodeHardeningMutants(), dnsMutants(), dnsNamespaceMutants(), conntrackLimitMutants(), conntrackFairShareMutants(),
 		pathMTUMutants(), vethRepairMutants(), driftWatchMutants(), mtuConfirmationMutants(), selfCheckMutants(),
-		auditModeMutants(), directDigestMutants(), fastPathMutants(), podDetachMutants(), nodeReportingMutants(),
+		auditModeMutants(), directDigestMutants(), fastPathMutants(), shortcutMutants(), podDetachMutants(), nodeReportingMutants(),
 		scaleMutants(), inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(),
 		apiOutageMutants(), routingMutants(), podEnvironmentMutants(), egressGatewayMutants(), nodeFirewallMutants(),
 		secondaryInterfaceMutants(),

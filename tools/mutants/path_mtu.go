@@ -27,7 +27,7 @@ func pathMTUMutants() []mutant {
 		},
 		{
 			name: "routers may fragment the probes of kernel WireGuard", file: fixedChains,
-			right: "rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),", wrong: "",
+			right: "rule.Jump(chainDontFragment, ruleset.ECT1{}),", wrong: "",
 			// Use a unit test, because a kernel test would catch this mutant only on some kernel versions.
 			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set",
 		},

@@ -37,16 +37,11 @@ type Packet struct {
 	Claimed             uint32     // for a packet-too-big error, the MTU that it reports
 	TCPFlags            uint8      // the flags byte of the TCP header
 	Arrived             bool       // at the output hook, whether the packet passed the input hook first, as with IPVS
+	Mark                uint32     // the packet mark before the hook
 	Now                 time.Time  // the node's clock
 	Conn                Conn
 	Address             netip.Addr // the node's IP on Out, which masquerading uses as the source
 }
-
-const (
-	protoTCP = 6
-	flagSYN  = 2
-	flagRST  = 4
-)
 
 // Ports are the ports in a packet's transport header.
 type Ports struct{ Source, Destination uint16 }
@@ -62,6 +57,8 @@ type Conn struct {
 	Protocol        uint8      // for an ICMP error, the protocol of the quoted connection; zero means the packet's own
 	// for an ICMP error, the server's port in the quoted connection; used only if Protocol is set
 	ServerPort uint16
+	Mark       uint32    // the conntrack mark, which holds the fast path's stamp
+	Labels     [2]uint64 // the bitmap of conntrack labels
 }
 
 // Result is the outcome for a packet at one hook.
@@ -69,8 +66,9 @@ type Result struct {
 	Dropped    bool
 	By         string // the chain and rule that dropped it
 	Masquerade bool
-	Priority   uint32 // the packet's final priority field, which the rules use as scratch space
-	Mark       uint32 // the bits of the packet mark that the rules set
+	Priority   uint32    // the packet's final priority field, which the rules use as scratch space
+	Mark       uint32    // the packet mark after the hook
+	Labels     [2]uint64 // the conntrack labels after the hook
 }
 
 // Hook evaluates a packet in all base chains of a hook, in the order of their priorities.
@@ -90,7 +88,10 @@ func evalHook(t Table, hook string, p Packet) (Result, Packet, error) {
 	slices.SortFunc(bases, func(a, b ruleset.ChainSpec) int {
 		return cmp.Or(cmp.Compare(a.Hook.Priority, b.Hook.Priority), strings.Compare(a.Name, b.Name))
 	})
-	w := packetEvaluator{table: t, packet: p}
+	w := packetEvaluator{table: t, packet: p, result: Result{Mark: p.Mark, Labels: p.Conn.Labels}}
+	if p.Arrived {
+		w.result.Mark |= ruleset.ArrivedBit
+	}
 	for _, c := range bases {
 		if c.Hook.Type == "nat" && (!w.hasConntrackEntry() || p.Conn.Direction == ruleset.Reply || w.packet.Source != p.Source) {
 			continue
@@ -187,6 +188,8 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 		return p.Conn.State&e.States != 0, nil
 	case ruleset.Translated:
 		return pe.hasConntrackEntry() && p.Conn.Translated, nil
+	case ruleset.Untranslated:
+		return pe.hasConntrackEntry() && !p.Conn.Translated, nil
 	case ruleset.Unconfirmed:
 		return pe.hasConntrackEntry() && p.Conn.State == ruleset.StateNew, nil
 	case ruleset.Beyond, ruleset.HasSocket:
@@ -194,30 +197,15 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 	case ruleset.Direction:
 		return pe.hasConntrackEntry() && p.Conn.Direction == e.Of, nil
 	case ruleset.Arrived:
-		return p.Arrived, nil
-	case ruleset.ToLoopback:
-		return p.Destination.Is4() && p.Destination.IsLoopback(), nil
+		return pe.result.Mark&ruleset.ArrivedBit != 0, nil
+	case ruleset.Mark:
+		return pe.result.Mark&e.Mask == e.Value, nil
 	case ruleset.ConnMark:
-		// Simulated connections always have a conntrack mark of zero, so they never take the fast path.
-		return pe.hasConntrackEntry() && e.Value == 0, nil
+		return pe.hasConntrackEntry() && p.Conn.Mark&e.Mask == e.Value, nil
+	case ruleset.ConnLabel:
+		return pe.hasConntrackEntry() && pe.result.Labels[e.Bit/64]>>(e.Bit%64)&1 != 0, nil
 	case ruleset.Before:
 		return p.Now.Unix() < e.Second, nil
-	case ruleset.Protocol:
-		return p.Protocol == e.Number, nil
-	case ruleset.NotSYN:
-		const fin, ack = 1, 16
-		return p.Protocol == protoTCP && p.TCPFlags&(fin|flagSYN|flagRST|ack) != flagSYN, nil
-	case ruleset.ResetFlag:
-		return p.Protocol == protoTCP && p.TCPFlags&flagRST != 0, nil
-	case ruleset.ClampMSS:
-		return p.Protocol == protoTCP && p.TCPFlags&flagSYN != 0, nil
-	case ruleset.ICMPType:
-		four := e.Protocol == 1
-		return p.Protocol == e.Protocol && p.Source.Is4() == four && p.ICMPType == e.Type, nil
-	case ruleset.FragmentationNeeded:
-		return p.Protocol == 1 && p.Source.Is4() && p.ICMPType == 3 && p.ICMPCode == 4, nil
-	case ruleset.Claims:
-		return p.Protocol == e.Protocol && p.Claimed < uint32(e.Size), nil
 	case ruleset.Lookup:
 		if _, ok := pe.lookupKey(e.Fields); !ok {
 			return false, nil
@@ -229,11 +217,14 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 		_, ok := pe.lookupKey(e.Fields)
 		return err == nil && (found || ok && !pe.table.Full(e.Set)), err
 	}
+	if matches, ok := p.matchHeader(e); ok {
+		return matches, nil
+	}
 	return pe.evalAction(e)
 }
 
-// evalAction evaluates the expressions that change the packet or use its priority, mark or labels, and reports whether
-// the rule continues.
+// evalAction evaluates the expressions that change the packet or use its priority, and reports whether the rule
+// continues.
 func (pe *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
 	switch e := e.(type) {
 	case ruleset.PriorityMap:
@@ -250,18 +241,20 @@ func (pe *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
 	case ruleset.PriorityUnknown:
 		pe.priority = identity.Unknown
 		return true, nil
-	case ruleset.Mark, ruleset.ConnLabel, ruleset.SYNACK:
-		return false, nil // marks and labels only select a reply's route, which is not simulated
+	case ruleset.SetArrived:
+		pe.result.Mark |= ruleset.ArrivedBit
+		return true, nil
+	case ruleset.AddConnLabel:
+		pe.result.Labels[e.Bit/64] |= 1 << (e.Bit % 64)
+		return true, nil
 	case ruleset.SetMark:
 		pe.result.Mark = pe.result.Mark&^e.Mask | e.Value
 		return true, nil
 	case ruleset.SourceToServer:
 		pe.packet.Source = pe.packet.Conn.Reply
 		return true, nil
-	case ruleset.AddConnLabel, ruleset.Counter, ruleset.SetArrived, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
+	case ruleset.Counter, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
 		return true, nil
-	case ruleset.KeepWhole, ruleset.NotWhole:
-		return false, nil // simulated packets are never fragmented, and have no ECN mark
 	case ruleset.Masquerade:
 		pe.result.Masquerade = true
 		pe.packet.Source = pe.packet.Address

@@ -30,6 +30,8 @@ const (
 	chainFromPod            = "from_pod"  // anti-spoofing checks for packets from a pod's veth
 	ChainFromMesh           = "from_mesh" // packets from the WireGuard devices
 	chainToPod              = "to_pod"    // drops packets for a pod's veth that is still or again blocked
+	chainClampMSS           = "clamp_mss" // lowers the MSS of TCP handshakes to fit the route
+	chainDontFragment       = "set_df"    // sets the Don't Fragment flag on path MTU probes
 	ChainMeshNAT            = "mesh_nat"  // chooses the source IP of packets that enter the tunnel
 )
 

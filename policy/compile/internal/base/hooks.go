@@ -13,8 +13,7 @@ import (
 //   - A pod sends only from its own addresses.
 //   - A pod's veth passes nothing until it is in the set of opened (unblocked) interfaces.
 //
-// Nearly all packets belong to unblocked pods, so the first rules accept those with one set lookup, which costs no more
-// than comparing an interface name.
+// Shortcuts has the rules that precede these, and accept most packets.
 func guardChains() []ruleset.Chain {
 	veths := VethPrefix + "*"
 	return []ruleset.Chain{
@@ -61,7 +60,8 @@ func guardChains() []ruleset.Chain {
 			rule.Drop(NotHere),
 		}),
 		rule.BaseChain("postrouting", ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityLast}, slices.Concat(
-			[]ruleset.Rule{rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.OutInterface))},
+			// Testing the link type first saves the lookup for packets into the tunnel.
+			[]ruleset.Rule{rule.Accept(ruleset.ToEthernet{}, rule.InSet(ruleset.SetOpened, ruleset.OutInterface))},
 			perMeshDevice(func(device string) ruleset.Rule { return rule.Accept(rule.OutInterface(device)) }),
 			[]ruleset.Rule{
 				rule.Goto(chainToPod, rule.OutInterface(veths)),
@@ -85,9 +85,7 @@ func enforcementChains() []ruleset.Chain {
 	veths := VethPrefix + "*"
 	return []ruleset.Chain{
 		rule.BaseChain("forward_egress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityFilter}, []ruleset.Rule{
-			// Clamping costs a route lookup. Two local pods do not need it, because each announces an MSS that fits its veth.
-			rule.New(ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: veths}, ruleset.ClampMSS{}),
-			rule.New(ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: veths}, ruleset.ClampMSS{}),
+			rule.Jump(chainClampMSS, ruleset.SYNFlag{}),
 			rule.Jump(ruleset.ChainFastPath),
 			rule.Goto(chainEgressDispatch, ruleset.State{States: ruleset.StateEstablished}),
 			rule.Jump(chainRateLimits, ruleset.Unconfirmed{}),
@@ -98,6 +96,11 @@ func enforcementChains() []ruleset.Chain {
 			rule.Jump(chainForwardLostTCP, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
 			rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),
 			rule.Goto(chainEgressDispatch),
+		}),
+		// Clamping costs a route lookup. Two local pods do not need it, because each announces an MSS that fits its veth.
+		rule.RegularChain(chainClampMSS, []ruleset.Rule{
+			rule.New(ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: veths}, ruleset.ClampMSS{}),
+			rule.New(ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: veths}, ruleset.ClampMSS{}),
 		}),
 		rule.RegularChain(chainEgressDispatch, append(egressDispatcher().entryRules(), rule.Goto(ruleset.ChainStampEgress))),
 		rule.BaseChain("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngressPolicies}, []ruleset.Rule{
@@ -116,7 +119,8 @@ func enforcementChains() []ruleset.Chain {
 		rule.RegularChain(chainIngressDispatch, ingressPolicyRules()),
 		inputChain(),
 		rule.BaseChain("output", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityFilter}, []ruleset.Rule{
-			rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),
+			rule.Jump(chainDontFragment, ruleset.ECT1{}),
+			rule.Shortcut(rule.Accept(ruleset.Mark{Mask: ruleset.ArrivedBit}, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: veths})),
 			rule.Jump(ChainICMPErrorTypes, rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}),
 			rule.Accept(rule.OutInterface(veths), ruleset.ResetFlag{}),
 			rule.Goto(chainIPVSEgress, ruleset.Arrived{}),
@@ -125,6 +129,7 @@ func enforcementChains() []ruleset.Chain {
 			rule.Accept(rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 58}),
 			rule.Goto(chainPodHostTraffic, rule.OutInterface(veths)),
 		}),
+		rule.RegularChain(chainDontFragment, []ruleset.Rule{rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{})}),
 		rule.RegularChain(chainPodHostTraffic, slices.Concat([]ruleset.Rule{
 			// The postrouting hook also drops packets for a blocked interface, but that is too late: the pod could be
 			// attached in between, and the packet would have skipped its policies.
@@ -149,7 +154,9 @@ func dropFromBlockedVeth() ruleset.Rule {
 func inputChain() ruleset.Chain {
 	veths := VethPrefix + "*"
 	return rule.BaseChain("input", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityFilter}, slices.Concat([]ruleset.Rule{
-		rule.New(ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}, ruleset.SetArrived{}),
+		rule.New(ruleset.NotFromLoopback{}, ruleset.SetArrived{}),
+		// An ICMP error is never in the established state.
+		rule.Shortcut(rule.Accept(ruleset.State{States: ruleset.StateEstablished}, ruleset.Untranslated{}, notKithInterface(ruleset.InInterface))),
 		rule.Jump(ruleset.MapProved4, ruleset.FragmentationNeeded{}),
 		rule.Jump(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),
 		rule.Jump(chainMeshPortsInput, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),

@@ -1,0 +1,47 @@
+package base
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// Shortcuts returns the rules that start the prerouting and postrouting guards for one IP family. They accept the three
+// kinds of packets that pod traffic consists of: those of a veth, of the tunnel, and WireGuard's own on the underlay.
+// own is a pod CIDR of this node, and cluster contains the pod CIDRs of all nodes.
+//
+// The rules start with cheap comparisons that the other kinds of packets fail. A packet therefore pays for only
+// one interface name, which costs three times as much, and for no lookup in an interval set, which costs eight times.
+func Shortcuts(own, cluster netip.Prefix) (prerouting, postrouting []ruleset.Rule) {
+	source, destination := ruleset.IP6Source, ruleset.IP6Destination
+	fromPod := rule.Goto(chainFromPod, ruleset.InPrefix{Field: source, Prefix: own}, rule.InInterface(VethPrefix+"*"))
+	if own.Addr().Is4() {
+		source, destination = ruleset.IPSource, ruleset.IPDestination
+		fromPod = rule.Accept(rule.InSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource),
+			notIn(destination, netip.MustParsePrefix("127.0.0.0/8")))
+	}
+	toOwn := ruleset.InPrefix{Field: destination, Prefix: own}
+	underlay := func(device ruleset.Field) ruleset.Rule {
+		return rule.Accept(notIn(source, cluster), notIn(destination, cluster), notKithInterface(device))
+	}
+	prerouting = slices.Concat([]ruleset.Rule{underlay(ruleset.InInterface), fromPod},
+		perMeshDevice(func(device string) ruleset.Rule { return rule.Accept(toOwn, rule.InInterface(device)) }))
+	postrouting = []ruleset.Rule{underlay(ruleset.OutInterface)}
+	for _, rules := range [][]ruleset.Rule{prerouting, postrouting} {
+		for i, r := range rules {
+			rules[i] = rule.Shortcut(r)
+		}
+	}
+	return prerouting, postrouting
+}
+
+func notIn(field ruleset.Field, p netip.Prefix) ruleset.InPrefix {
+	return ruleset.InPrefix{Field: field, Op: ruleset.NotEqual, Prefix: p}
+}
+
+// notKithInterface matches an interface that is neither a pod's veth nor a WireGuard device.
+func notKithInterface(field ruleset.Field) ruleset.Interface {
+	return ruleset.Interface{Field: field, Op: ruleset.NotEqual, Name: "kith*"}
+}

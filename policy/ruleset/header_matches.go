@@ -1,0 +1,68 @@
+package ruleset
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+)
+
+// Matches that compare a packet with a constant. Each costs a third of a set lookup or an interface name, or less.
+type (
+	// InPrefix matches if the IP address in Field is (or is not) in Prefix, which must be masked and of the field's
+	// family. Packets of the other family match neither way.
+	InPrefix struct {
+		Field  Field
+		Op     Op
+		Prefix netip.Prefix
+	}
+	// PortIs matches if Field, which is SourcePort or DestinationPort, has the given value.
+	PortIs struct {
+		Field  Field
+		Number uint16
+	}
+	// SYNFlag matches TCP packets with the SYN flag, including SYN-ACK.
+	SYNFlag struct{}
+	// ECT1 matches IPv4 packets whose ECN field is ECT(1), which marks path MTU probes.
+	ECT1 struct{}
+	// Untranslated matches packets of connections without DNAT.
+	Untranslated struct{}
+	// NotFromLoopback matches packets whose input interface is not the loopback interface.
+	NotFromLoopback struct{}
+	// ToEthernet matches packets whose output interface is an Ethernet device, such as a veth.
+	ToEthernet struct{}
+)
+
+// Equal reports whether both expressions match the same packets.
+func (p InPrefix) Equal(other InPrefix) bool { return p == other }
+
+// Masked reports whether the kernel loads the whole address and masks it, instead of loading only the prefix's bytes.
+// That includes a prefix of three bytes, because the kernel's inlined loads handle only one, two or four.
+func (p InPrefix) Masked() bool { return p.Prefix.Bits()%8 != 0 || p.Prefix.Bits() == 24 }
+
+// String returns the text that nft compiles to the same expressions as Kith.
+func (p InPrefix) String() string {
+	if !p.Masked() {
+		return fmt.Sprintf("%s %s%s", p.Field, p.Op, p.Prefix)
+	}
+	mask, _ := netip.AddrFromSlice(net.CIDRMask(p.Prefix.Bits(), p.Prefix.Addr().BitLen()))
+	return fmt.Sprintf("%s & %s %s %s", p.Field, mask, [...]string{Equal: "==", NotEqual: "!="}[p.Op], p.Prefix.Addr())
+}
+
+func (p PortIs) String() string        { return fmt.Sprintf("%s %d", p.Field, p.Number) }
+func (SYNFlag) String() string         { return "tcp flags syn" }
+func (NotFromLoopback) String() string { return `iif != "lo"` }
+func (ToEthernet) String() string      { return "meta oiftype ether" }
+func (ECT1) String() string            { return "ip ecn ect1" }
+func (Untranslated) String() string    { return "ct status ! dnat" }
+
+func (NotFromLoopback) isExpr() {}
+func (ToEthernet) isExpr()      {}
+func (InPrefix) isExpr()        {}
+func (PortIs) isExpr()          {}
+func (SYNFlag) isExpr()         {}
+func (ECT1) isExpr()            {}
+func (Untranslated) isExpr()    {}
+
+// ShortcutComment is the comment of a rule that gives common packets their verdict early. Removing all such rules changes
+// no packet's verdict, mark or conntrack labels.
+const ShortcutComment = "shortcut"

@@ -1,0 +1,21 @@
+package main
+
+// shortcutMutants returns faults in the rules that give common packets their verdict early.
+func shortcutMutants() []mutant {
+	const guards, nodes, firewall = "policy/compile/internal/base/shortcuts.go", "policy/compile/shortcuts.go", "internal/nodefirewall/compile.go"
+	compared := func(name, file, right, wrong string) mutant {
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/ruleset/sim", test: "TestShortcutsChangeNoResult"}
+	}
+	return []mutant{
+		compared("a shortcut accepts a pod's forged source", guards, ", notKithInterface(device))", ")"),
+		compared("a shortcut accepts cleartext to a pod", guards, " notIn(destination, cluster),", ""),
+		compared("a shortcut lets a pod reach the node's loopback", guards, `"127.0.0.0/8"`, `"126.0.0.0/8"`),
+		compared("a shortcut ignores a deleted node's pod CIDR", nodes, "slices.Clone(n.Vacated)", "slices.Clone(n.Vacated[:0])"),
+		compared("a shortcut takes a node's IP for a pod's", nodes, "slices.Concat(g.Addresses, n.Exceptions.NodeAddresses), pods.Contains", "g.Addresses[:0], pods.Contains"),
+		compared("a shortcut accepts DNAT to WireGuard's port", firewall, " ruleset.Untranslated{},", ""),
+		{
+			name: "the guards have no shortcuts", file: "policy/compile/network.go", right: "x.addGuardShortcuts(f)", wrong: "_ = f",
+			pkg: "./policy/ruleset/sim", test: "TestEstablishedCrossNodePacketStaysWithinItsRuleBudget",
+		},
+	}
+}
