@@ -227,7 +227,7 @@ func TestPrivilegedSourcePortRangeExcludesPortsThatBypassTunnel(t *testing.T) {
 }
 
 func TestRoutingRulesPrecedeRulesOfOtherSoftware(t *testing.T) {
-	for foreign, want := range map[int]string{0: "70-74", 9: "70-74", 10: "5-9", 64: "55-59", 65: "60-64", 69: "60-64", 70: "65-69", 74: "65-69", 75: "70-74"} {
+	for foreign, want := range map[int]string{0: "68-74", 9: "68-74", 10: "3-9", 64: "53-59", 65: "58-64", 69: "58-64", 70: "63-69", 74: "63-69", 75: "68-74"} {
 		m, _ := computeWithRouting(Routing{EncryptNodes: true, FirstForeignRule: map[Family]int{IPv4: foreign}}, encryptingCluster(), nil)
 		var priorities []int
 		for _, r := range m.Rules {
@@ -237,6 +237,27 @@ func TestRoutingRulesPrecedeRulesOfOtherSoftware(t *testing.T) {
 		}
 		if got := fmt.Sprintf("%d-%d", slices.Min(priorities), slices.Max(priorities)); got != want {
 			t.Errorf("with a foreign rule at %d: got priorities %s, want %s", foreign, got, want)
+		}
+	}
+}
+
+func TestPodShortcutPrecedesAllRulesUnlessItWouldSkipOneThatMatters(t *testing.T) {
+	betweenPodCIDRs := encryptingCluster()
+	betweenPodCIDRs[1].Own = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
+	for name, tt := range map[string]struct {
+		routing Routing
+		nodes   []Node
+		want    string
+	}{
+		"node encryption":                     {Routing{EncryptNodes: true}, encryptingCluster(), "[ipv4 68: from 10.244.0.0/22 to 10.244.0.0/22 goto 74]"},
+		"no rules to skip":                    {Routing{}, testCluster(), "[]"},
+		"a strict reverse path check":         {Routing{EncryptNodes: true, StrictReversePath: []Family{IPv4}}, encryptingCluster(), "[]"},
+		"a node IP between the nodes' ranges": {Routing{EncryptNodes: true}, betweenPodCIDRs, "[]"},
+	} {
+		m, _ := computeWithRouting(tt.routing, tt.nodes, nil)
+		early := slices.DeleteFunc(m.Rules, func(r Rule) bool { return r.Family != IPv4 || r.Priority >= exemptPriority })
+		if got := fmt.Sprint(early); got != tt.want {
+			t.Errorf("%s: got %s, want %s", name, got, tt.want)
 		}
 	}
 }

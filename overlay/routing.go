@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/kithnet/kith/internal/supernet"
 )
 
 // Kith's routing tables. They are empty, and no rule refers to them, unless the cluster uses node encryption, has
@@ -38,14 +40,15 @@ const rerouteMark = 0x0b000000
 // The priorities of Kith's routing rules. A rule that exempts traffic from the tunnel jumps to LastRulePriority rather
 // than to the main table, so that the rules of other software still apply.
 //
-// If other software has a rule at or before these priorities, all five are decreased by a multiple of ruleBlockSize
+// If other software has a rule at or before these priorities, all of them are decreased by a multiple of ruleBlockSize
 // until they precede that rule. Moving by whole blocks ensures that Kith's old and new rules never interleave.
 const (
-	exemptPriority     = 70
-	remoteSitePriority = 71
-	siteExemptPriority = 72
-	localSitePriority  = 73
-	LastRulePriority   = 74
+	podShortcutPriority = 68 // see podShortcut
+	exemptPriority      = 70
+	remoteSitePriority  = 71
+	siteExemptPriority  = 72
+	localSitePriority   = 73
+	LastRulePriority    = 74
 
 	ruleBlockSize = LastRulePriority - exemptPriority + 1
 	// FirstOvertakenPriority is the lowest priority number that another program's rule can have for Kith to still move
@@ -167,7 +170,7 @@ type Rule struct {
 	Priority int
 	Family   Family
 	Protocol uint8
-	From     netip.Prefix
+	From, To netip.Prefix
 	Mark     uint32
 	// MarkBits matches a mark that has all of these bits set, regardless of its other bits.
 	MarkBits uint32
@@ -181,7 +184,12 @@ type Rule struct {
 
 // Target returns the priority that an exemption rule jumps to, which is the priority of Kith's last rule. That is
 // LastRulePriority, unless Kith's rules have been shifted to precede the rules of other software.
-func (r Rule) Target() int { return r.Priority - r.Priority%ruleBlockSize + ruleBlockSize - 1 }
+func (r Rule) Target() int {
+	if r.To.IsValid() {
+		return r.Priority + LastRulePriority - podShortcutPriority
+	}
+	return r.Priority - r.Priority%ruleBlockSize + ruleBlockSize - 1
+}
 
 // String formats the rule like `ip rule`.
 func (r Rule) String() string {
@@ -189,6 +197,9 @@ func (r Rule) String() string {
 	fmt.Fprintf(&b, "%s %d:", r.Family, r.Priority)
 	if r.From.IsValid() {
 		fmt.Fprintf(&b, " from %s", r.From)
+	}
+	if r.To.IsValid() {
+		fmt.Fprintf(&b, " to %s", r.To)
 	}
 	for _, selector := range []struct {
 		format string
@@ -265,12 +276,39 @@ func (b *meshBuilder) addRules() {
 		}
 		if lanes := b.addLaneTables(family); len(lanes) > 0 {
 			rules, shift = append(rules, lanes...), b.routing.rulePriorityShift(family)
+		} else if nodes {
+			rules = append(rules, b.podShortcut(family)...)
 		}
 		for _, r := range rules {
 			r.Family, r.Priority = family, r.Priority-shift
 			b.mesh.Rules = append(b.mesh.Rules, r)
 		}
 	}
+}
+
+// podShortcut returns a rule that lets lookups between pods skip the rules for node IPs. The kernel would otherwise
+// compare about 30 rules in each of a packet's four lookups. The shortcut would also skip the rules of the lanes' tables,
+// so it cannot be used with them.
+//
+// The rule has its own priority, because rules of equal priority apply in the order in which they were added. Older
+// agents ignore To. They can still delete the rule, because From tells it from the others, and because they derive a
+// target above its priority: 69 would not allow that.
+func (b *meshBuilder) podShortcut(family Family) []Rule {
+	like := netip.IPv4Unspecified()
+	if family == IPv6 {
+		like = netip.IPv6Unspecified()
+	}
+	cidrs := slices.Clone(b.mesh.Unreachable)
+	for _, r := range b.mesh.PodRoutes() {
+		cidrs = append(cidrs, r.CIDR)
+	}
+	pods := supernet.Of(cidrs, like)
+	if !pods.IsValid() || slices.ContainsFunc(b.mesh.Routes, func(r Route) bool {
+		return (r.Table == RemoteSiteTable || r.Table == LocalSiteTable) && pods.Overlaps(r.CIDR)
+	}) {
+		return nil
+	}
+	return []Rule{{Priority: podShortcutPriority, From: pods, To: pods}}
 }
 
 // rulePriorityShift returns how much Kith's rule priorities must decrease so that all of Kith's rules precede the first

@@ -45,6 +45,9 @@ func toNetlinkRule(r overlay.Rule) *netlink.Rule {
 	if r.From.IsValid() {
 		rule.Src = toIPNet(r.From)
 	}
+	if r.To.IsValid() {
+		rule.Dst = toIPNet(r.To)
+	}
 	if r.Mark != 0 {
 		rule.Mark, rule.Mask = r.Mark, new(uint32(math.MaxUint32))
 	}
@@ -128,6 +131,9 @@ func fromNetlinkRule(family overlay.Family, r netlink.Rule) overlay.Rule {
 	}
 	if r.Src != nil {
 		rule.From = toPrefix(*r.Src)
+	}
+	if r.Dst != nil {
+		rule.To = toPrefix(*r.Dst)
 	}
 	if r.Sport != nil {
 		rule.SourcePort = r.Sport.Start
