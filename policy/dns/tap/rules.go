@@ -91,8 +91,8 @@ func (t *captureTable) addRules() {
 			{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, cmpEqual(1)}, // conntrack's reply direction
 			matchUntracked(), // node-local DNS caches exempt their traffic from conntrack
 		} {
-			r := f.matchAddrInSet(f.dstOffset, setPods)
-			r = append(r, matchSourcePort53()...)
+			// Every packet that leaves an interface meets these rules, so the cheapest test is the first.
+			r := append(matchSourcePort53(), f.matchAddrInSet(f.dstOffset, setPods)...)
 			r = append(r, matchProtocolInSet(t, setHeartbeat)...)
 			entryRules = append(entryRules, append(append(r, known...), gotoChain("from"+f.nameSuffix)))
 		}
