@@ -12,6 +12,8 @@ OPEN  ?=
 STAGES ?=
 BENCH ?= .
 RUNS ?= 5
+RELEASE ?=
+KERNEL ?= 6.12
 SIZES ?= 100,1000
 SCALE_FLAGS ?=
 KIND_FLAGS ?=
@@ -31,10 +33,10 @@ export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcfla
 
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
-.PHONY: help demo test test-full stages lint bench bench-peers bench-scale curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help demo test test-full stages lint bench bench-instructions bench-cross-node bench-peers bench-scale curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' Makefile
 
 demo: go root ## Start a three-node cluster and demonstrate policies (KEEP=1 keeps the cluster)
 	@echo "Compiling the standard library"; GOGC=400 go build net/http
@@ -56,6 +58,14 @@ bench: go root ## Run the benchmarks (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -benchmem ./identity/... ./overlay/... ./policy/... ./cni/...
 	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./policy/internal/datapathtest ./cmd/kith-agent/internal/agent ./internal/nodefirewall/kernel
 	@go -C e2e test -run '^$$' -bench '$(BENCH)' -tags e2e -timeout 60m ./bench/...
+
+bench-instructions: go root ## Count the instructions of traffic between two nodes, in QEMU with kernel WireGuard (KERNEL=6.12)
+	@go test -c -tags kernel -ldflags '-s -w' -o build/agent.test ./cmd/kith-agent/internal/agent
+	@KITH_GUEST_KERNEL=$(KERNEL) go -C e2e run ./cmd/guest -count -timeout 60m -tool nft -file /etc/protocols=/etc/protocols \
+		-file testdata=../cmd/kith-agent/internal/agent/testdata ../build/agent.test -test.run '^$$' -test.bench CrossNode -test.benchtime 3x
+
+bench-cross-node: go root ## Time traffic between two nodes against bare WireGuard and flannel (RELEASE=e1667523 adds that release)
+	@go -C e2e run ./cmd/crossnode -release '$(RELEASE)'
 
 bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and no agent; takes 20 minutes (RUNS=5)
 	@go -C e2e run ./cmd/peers -runs $(RUNS)

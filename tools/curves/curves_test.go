@@ -17,15 +17,10 @@ BenchmarkAddPeer/10-2          	     100	  12 ns/op	       500.0 apply-µs/op
 BenchmarkIdentities/1000-2     	     100	  12 ns/op	         0.200 ms/change	        10.0 MB
 BenchmarkIdentities/100000-2   	     100	  12 ns/op	         0.200 ms/change	      1000.0 MB
 PASS
-=== here
 goos: linux
 BenchmarkWay-2   	     200	  17156158 ns/op	         1.231 free-connect-ratio	         1.164 free-echo-ratio	         1.181 free-stream-ratio	     13164 ns/echo-without
 BenchmarkWay-2 200 1 ns/op 1.300 free-echo-ratio
 BenchmarkWay-2 200 1 ns/op 1.100 free-echo-ratio
-PASS
-=== guest
-goos: linux
-BenchmarkWay-2   	      10	1907583043 ns/op	         1.500 evaluated-connect-ratio	         0.5558 evaluated-echo-ratio	         0.7795 evaluated-stream-ratio
 PASS
 `
 
@@ -48,7 +43,7 @@ func TestUpdatePageReplacesOnlyMarkedTables(t *testing.T) {
 		"| | 10 | 1,000 | 100,000 | × 10 |", "| Packet, by policies per pod, µs | 2.5 | 2.6 | | 1.0 |",
 		"| Memory, by identities, MB | | 10 | 1000 | 10.0 |", "by peers, ms | 0.50 |",
 		"CPU: Example. Cores: not recorded. Kernel: Linux 6.1.", "## Large policies",
-		"| Host | Without policies | 1.16 (1.10–1.30) | 1.18 | 1.23 |", "| Debian kernel in QEMU | With policies, fast path off | 0.56 | 0.78 | 1.50 |",
+		"| Without policies | 1.16 (1.10–1.30) | 1.18 | 1.23 |", "| With policies, fast path off | – | – | – |",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page lacks %q:\n%s", want, text)

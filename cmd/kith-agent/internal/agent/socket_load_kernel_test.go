@@ -1,0 +1,251 @@
+//go:build kernel
+
+package agent
+
+import (
+	"errors"
+	"net/netip"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"testing"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// The load generator of BenchmarkCrossNode. Its client and server are two threads that block in raw system calls, so
+// the Go scheduler adds nothing to their cost.
+
+const (
+	loadPort  = 5301
+	chunkSize = 64 << 10
+	udpWindow = 32 // datagrams in flight
+)
+
+// workload is one kind of traffic. Both ends handle n units, and return an error if a unit is lost.
+type workload struct {
+	name           string
+	socketType     int
+	units          int
+	client, server func(s loadSocket, n int) error
+}
+
+// loadSocket is a listening or bound socket for a server. For a client, it only has the server's address.
+type loadSocket struct {
+	fd, socketType int
+	address        netip.AddrPort
+}
+
+func workloads() []workload {
+	return []workload{
+		{"request", unix.SOCK_STREAM, 500, sendRequests, answerRequests},
+		{"stream", unix.SOCK_STREAM, 96, sendStream, discardStream},
+		{"udp", unix.SOCK_DGRAM, 1280, sendDatagrams, echoDatagrams},
+		{"connect", unix.SOCK_STREAM, 100, once(sendRequests), once(answerRequests)},
+	}
+}
+
+// once returns an end that opens a new connection for each unit.
+func once(end func(loadSocket, int) error) func(loadSocket, int) error {
+	return func(s loadSocket, n int) (err error) {
+		for i := 0; i < n && err == nil; i++ {
+			err = end(s, 1)
+		}
+		return err
+	}
+}
+
+// rawCall makes a system call with a descriptor, a pointer and a number, and repeats it after a signal.
+func rawCall(call uintptr, fd int, pointer unsafe.Pointer, number int) (int, error) {
+	for {
+		n, _, errno := unix.RawSyscall(call, uintptr(fd), uintptr(pointer), uintptr(number))
+		if errno == 0 {
+			return int(n), nil
+		}
+		if errno != unix.EINTR {
+			return 0, errno
+		}
+	}
+}
+
+func rawRead(fd int, b []byte) (int, error) {
+	return rawCall(unix.SYS_READ, fd, unsafe.Pointer(&b[0]), len(b))
+}
+
+func rawWrite(fd int, b []byte) (err error) {
+	for n := 0; len(b) > 0 && err == nil; b = b[n:] {
+		n, err = rawCall(unix.SYS_WRITE, fd, unsafe.Pointer(&b[0]), len(b))
+	}
+	return err
+}
+
+// open returns a new socket whose reads time out, and the server's address.
+func (s loadSocket) open() (fd int, address unix.Sockaddr, err error) {
+	family := unix.AF_INET6
+	address = &unix.SockaddrInet6{Addr: s.address.Addr().As16(), Port: int(s.address.Port())}
+	if s.address.Addr().Is4() {
+		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: s.address.Addr().As4(), Port: int(s.address.Port())}
+	}
+	if fd, err = unix.Socket(family, s.socketType|unix.SOCK_CLOEXEC, 0); err == nil {
+		err = unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, new(unix.NsecToTimeval(tunnelTimeout.Nanoseconds())))
+	}
+	return fd, address, err
+}
+
+func (s loadSocket) connected(use func(fd int) error) error {
+	fd, address, err := s.open()
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	if err := unix.Connect(fd, address); err != nil {
+		return err
+	}
+	return use(fd)
+}
+
+func (s loadSocket) accepted(use func(fd int) error) error {
+	fd, err := rawCall(unix.SYS_ACCEPT, s.fd, nil, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return use(fd)
+}
+
+// readToEnd discards data until the other end closes the connection.
+func readToEnd(fd int, buffer []byte) error {
+	for {
+		if n, err := rawRead(fd, buffer); n == 0 {
+			return err
+		}
+	}
+}
+
+func sendRequests(s loadSocket, n int) error {
+	return s.connected(func(fd int) (err error) {
+		var b [1]byte
+		for i := 0; i < n && err == nil; i++ {
+			if err = rawWrite(fd, b[:]); err == nil {
+				_, err = rawRead(fd, b[:])
+			}
+		}
+		return errors.Join(err, readToEnd(fd, b[:]))
+	})
+}
+
+func answerRequests(s loadSocket, n int) error {
+	return s.accepted(func(fd int) error { return echo(fd, make([]byte, 1), n) })
+}
+
+func echo(fd int, b []byte, n int) (err error) {
+	for i := 0; i < n && err == nil; i++ {
+		if _, err = rawRead(fd, b); err == nil {
+			err = rawWrite(fd, b)
+		}
+	}
+	return err
+}
+
+func sendStream(s loadSocket, n int) error {
+	return s.connected(func(fd int) (err error) {
+		chunk := make([]byte, chunkSize)
+		for i := 0; i < n && err == nil; i++ {
+			err = rawWrite(fd, chunk)
+		}
+		return errors.Join(err, unix.Shutdown(fd, unix.SHUT_WR), readToEnd(fd, chunk))
+	})
+}
+
+func discardStream(s loadSocket, _ int) error {
+	return s.accepted(func(fd int) error { return readToEnd(fd, make([]byte, 2*chunkSize)) })
+}
+
+func sendDatagrams(s loadSocket, n int) error {
+	return s.connected(func(fd int) (err error) {
+		var b [64]byte
+		for i := 0; i < n+udpWindow && err == nil; i++ {
+			if i >= udpWindow {
+				_, err = rawRead(fd, b[:])
+			}
+			if i < n && err == nil {
+				err = rawWrite(fd, b[:])
+			}
+		}
+		return err
+	})
+}
+
+func echoDatagrams(s loadSocket, n int) error {
+	b := make([]byte, 64)
+	_, client, err := unix.Recvfrom(s.fd, b, unix.MSG_PEEK)
+	for errors.Is(err, unix.EINTR) {
+		_, client, err = unix.Recvfrom(s.fd, b, unix.MSG_PEEK)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.Connect(s.fd, client), echo(s.fd, b, n))
+}
+
+// measure runs the workload between two network namespaces, and returns the CPU time per unit: that of the two ends,
+// and of all other processes. The latter include the kernel's threads, in which WireGuard runs.
+func (w workload) measure(t testing.TB, from, to *testNetns, at netip.Addr) float64 {
+	t.Helper()
+	// A thread in a raw system call keeps its P, and would block a garbage collection.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	s := loadSocket{socketType: w.socketType, address: netip.AddrPortFrom(at, loadPort)}
+	mustDo(t, "listen", to.do(func() error {
+		fd, address, err := s.open()
+		s.fd = fd
+		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, address))
+		if err == nil && w.socketType == unix.SOCK_STREAM {
+			err = unix.Listen(fd, 128)
+		}
+		return err
+	}))
+	defer unix.Close(s.fd)
+	var used [2]time.Duration
+	results := make(chan error)
+	before := cpuTimeOfOtherProcesses(t)
+	for i, end := range []func(loadSocket, int) error{w.server, w.client} {
+		go func() {
+			results <- []*testNetns{to, from}[i].do(func() error {
+				start := readClock(unix.CLOCK_THREAD_CPUTIME_ID)
+				err := end(s, w.units)
+				used[i] = readClock(unix.CLOCK_THREAD_CPUTIME_ID) - start
+				return err
+			})
+		}()
+	}
+	mustDo(t, w.name, errors.Join(<-results, <-results))
+	total := used[0] + used[1]
+	for pid, after := range cpuTimeOfOtherProcesses(t) {
+		total += max(after-before[pid], 0)
+	}
+	return float64(total) / float64(w.units)
+}
+
+// readClock returns zero for the clock of a process that has exited.
+func readClock(clock int32) time.Duration {
+	var now unix.Timespec
+	_ = unix.ClockGettime(clock, &now)
+	return time.Duration(now.Nano())
+}
+
+func cpuTimeOfOtherProcesses(t testing.TB) map[int]time.Duration {
+	entries, err := os.ReadDir("/proc")
+	mustDo(t, "list processes", err)
+	all := map[int]time.Duration{}
+	for _, entry := range entries {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil && pid != os.Getpid() {
+			const schedulerClock = 2 // CPUCLOCK_SCHED; the encoding is that of clock_getcpuclockid(3)
+			all[pid] = readClock(int32(^pid<<3 | schedulerClock))
+		}
+	}
+	return all
+}
