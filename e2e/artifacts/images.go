@@ -15,7 +15,8 @@ import (
 //   - network-specs and invalid-segment, for Kubernetes' [sig-network] specs
 //   - kubernetes and etcd, for clusters whose control plane runs in containers
 //   - netpol and kube-router, which package peers compares with Kith
-//   - flannel, for the migration tests
+//   - flannel, for the migration tests and package peers
+//   - flannel-userspace, whose WireGuard backend uses an existing device of wireguard-go
 func (b *Builder) Image(ctx context.Context, name string) (string, error) {
 	if usePrebuilt() {
 		return b.prebuiltPath(prebuiltImages, name+".tar")
@@ -32,7 +33,7 @@ func (b *Builder) imageLocked(ctx context.Context, name string) (string, error) 
 	describe, ok := map[string]func(context.Context) (image.Image, error){
 		"pause": b.pauseImage, "coredns": b.corednsImage, "agnhost": b.agnhostImage,
 		"busybox": b.busyboxImage, "flows": b.flowsImage, "conformance": b.conformanceImage, "kubernetes": b.kubernetesImage, "etcd": b.etcdImage,
-		"netpol": b.netpolImage, "kube-router": b.kubeRouterImage, "flannel": b.flannelImage,
+		"netpol": b.netpolImage, "kube-router": b.kubeRouterImage, "flannel": b.flannelImage("flanneld"), "flannel-userspace": b.flannelImage("flanneld-userspace"),
 		"network-specs": b.networkSpecsImage, "invalid-segment": b.invalidSegmentImage,
 	}[name]
 	if !ok {
@@ -111,9 +112,11 @@ func (b *Builder) kubeRouterImage(ctx context.Context) (image.Image, error) {
 
 // flannelImage describes an image that contains only flanneld. The container must mount the node's /usr to get iptables
 // and the C library.
-func (b *Builder) flannelImage(ctx context.Context) (image.Image, error) {
-	flanneld, err := b.programLocked(ctx, "flanneld")
-	return image.Image{Names: []string{FlannelImage}, Files: programWithUsrMount("/opt/bin/flanneld", flanneld)}, err
+func (b *Builder) flannelImage(program string) func(context.Context) (image.Image, error) {
+	return func(ctx context.Context) (image.Image, error) {
+		flanneld, err := b.programLocked(ctx, program)
+		return image.Image{Names: []string{FlannelImage}, Files: programWithUsrMount("/opt/bin/flanneld", flanneld)}, err
+	}
 }
 
 // programWithUsrMount returns the image files for one program, a mount point /usr, and the usual symbolic links into

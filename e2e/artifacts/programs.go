@@ -20,17 +20,51 @@ type programSpec struct {
 	localDir       string // directory under e2e, if module is empty
 	pkg            string // package to build, relative to the module or to localDir
 	tags           string
-	ldflags        string   // linker flags in addition to -s -w
-	test           bool     // build a test binary
-	cgo            bool     // needs the C toolchain
-	inputDirs      []string // additional directories under e2e that are part of the cache key
-	extraFiles     []string // files under e2e that are added to the module's main package; see patchModule
-	omitImports    []string // blank imports to remove from patchedFile
-	patchedFile    string   // file of the module; the default is main.go
-	debianPackages []string // Debian packages that the build needs
+	ldflags        string     // linker flags in addition to -s -w
+	test           bool       // build a test binary
+	cgo            bool       // needs the C toolchain
+	inputDirs      []string   // additional directories under e2e that are part of the cache key
+	extraFiles     []string   // files under e2e that are added to the module's main package; see patchModule
+	omitImports    []string   // blank imports to remove from patchedFile
+	patchedFile    string     // file of the module; the default is main.go
+	edit           sourceEdit // a further change to the module, if any
+	debianPackages []string   // Debian packages that the build needs
 	// If set, the upstream module is built with the dependencies of e2e/go.mod and these, as module@version, instead of
 	// its own. It then shares compiled packages with Kubernetes.
 	extraModules []string
+}
+
+// sourceEdit replaces text that occurs once in a file of an upstream module.
+type sourceEdit struct{ file, old, new string }
+
+func (e sourceEdit) apply(module string) error {
+	if e.file == "" {
+		return nil
+	}
+	path := filepath.Join(module, e.file)
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if n := strings.Count(string(content), e.old); n != 1 {
+		return fmt.Errorf("edit %s: it contains %q %d times, want once", e.file, e.old, n)
+	}
+	return os.WriteFile(path, []byte(strings.Replace(string(content), e.old, e.new, 1)), 0o644)
+}
+
+// flanneldSpec omits flannel's UDP and Tencent backends, which need cgo and a cloud SDK.
+func flanneldSpec(edit sourceEdit) programSpec {
+	return programSpec{module: FlannelModule, pkg: ".", omitImports: []string{"backend/udp", "backend/tencentvpc"}, extraModules: flannelDependencies(), edit: edit}
+}
+
+// adoptWireGuardDevice makes flannel's WireGuard backend use an existing device instead of creating one in the kernel.
+// The backend needs no other change for wireguard-go, because it configures the device with wgctrl.
+func adoptWireGuardDevice() sourceEdit {
+	return sourceEdit{file: "pkg/backend/wireguard/device.go", old: "err := netlink.LinkAdd(wglan)", new: `tun, err := netlink.LinkByName(wglan.Name)
+	if err == nil {
+		wglan.Index = tun.Attrs().Index
+		err = netlink.LinkSetMTU(tun, wglan.MTU)
+	}`}
 }
 
 // clampingRunc is the name of the artifact that is runc with e2e/cmd/runc-clamp compiled in. When runc is built rather
@@ -96,20 +130,20 @@ func programSpecs() map[string]programSpec {
 		"loopback":                {module: plugins, pkg: "./plugins/main/loopback"},
 		"ptp":                     {module: plugins, pkg: "./plugins/main/ptp"},
 		"bridge":                  {module: plugins, pkg: "./plugins/main/bridge"},
-		// omit flannel's UDP and Tencent backends, which need cgo and a cloud SDK
-		"flanneld":   {module: FlannelModule, pkg: ".", omitImports: []string{"backend/udp", "backend/tencentvpc"}, extraModules: flannelDependencies()},
-		"host-local": {module: plugins, pkg: "./plugins/ipam/host-local"},
-		"static":     {module: plugins, pkg: "./plugins/ipam/static"},
-		"macvlan":    {module: plugins, pkg: "./plugins/main/macvlan"},
-		"portmap":    {module: plugins, pkg: "./plugins/meta/portmap"},
-		"bandwidth":  {module: plugins, pkg: "./plugins/meta/bandwidth"},
-		"crictl":     {module: "sigs.k8s.io/cri-tools@" + crictlVersion, pkg: "./cmd/crictl"},
-		"kind":       {module: "sigs.k8s.io/kind@" + KindVersion, pkg: "."},
-		"runc-clamp": {localDir: "cmd/runc-clamp", pkg: "."},
-		"webload":    {localDir: "cmd/webload", pkg: "."},
-		"csiplugin":  {localDir: "cmd/csiplugin", pkg: "."},
-		"flows":      {localDir: "cmd/flows", pkg: "."},
-		"node":       {localDir: "cmd/node", pkg: ".", inputDirs: []string{"node"}},
+		"flanneld":                flanneldSpec(sourceEdit{}),
+		"flanneld-userspace":      flanneldSpec(adoptWireGuardDevice()),
+		"host-local":              {module: plugins, pkg: "./plugins/ipam/host-local"},
+		"static":                  {module: plugins, pkg: "./plugins/ipam/static"},
+		"macvlan":                 {module: plugins, pkg: "./plugins/main/macvlan"},
+		"portmap":                 {module: plugins, pkg: "./plugins/meta/portmap"},
+		"bandwidth":               {module: plugins, pkg: "./plugins/meta/bandwidth"},
+		"crictl":                  {module: "sigs.k8s.io/cri-tools@" + crictlVersion, pkg: "./cmd/crictl"},
+		"kind":                    {module: "sigs.k8s.io/kind@" + KindVersion, pkg: "."},
+		"runc-clamp":              {localDir: "cmd/runc-clamp", pkg: "."},
+		"webload":                 {localDir: "cmd/webload", pkg: "."},
+		"csiplugin":               {localDir: "cmd/csiplugin", pkg: "."},
+		"flows":                   {localDir: "cmd/flows", pkg: "."},
+		"node":                    {localDir: "cmd/node", pkg: ".", inputDirs: []string{"node"}},
 	}
 }
 
@@ -181,6 +215,9 @@ func (b *Builder) findProgram(ctx context.Context, name string) string {
 func (b *Builder) programKey(name string, p programSpec) (string, error) {
 	inputs := []string{name, p.module, p.pkg, p.tags, p.ldflags, fmt.Sprint(p.cgo, p.test)}
 	inputs = slices.Concat(inputs, p.omitImports, p.extraModules)
+	if p.edit.file != "" {
+		inputs = append(inputs, p.edit.file, p.edit.old, p.edit.new)
+	}
 	dirs := p.inputDirs
 	if p.module == "" {
 		dirs = append([]string{p.localDir}, dirs...)
@@ -213,7 +250,7 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 			return err
 		}
 	}
-	if len(p.extraFiles)+len(p.omitImports)+len(p.extraModules) > 0 {
+	if len(p.extraFiles)+len(p.omitImports)+len(p.extraModules) > 0 || p.edit.file != "" {
 		joined, err := os.MkdirTemp("", "kith-joined-")
 		if err != nil {
 			return err
@@ -242,10 +279,13 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 }
 
 // patchModule copies a module to a directory and modifies the copy, because the go command's overlays cannot add files
-// to a module. It removes p.omitImports and adds p.extraFiles. One of the added files defines main, so the module's own
-// function main is renamed to "upstream".
+// to a module. It applies p.edit, removes p.omitImports and adds p.extraFiles. One of the added files defines main, so
+// the module's own function main is renamed to "upstream".
 func (b *Builder) patchModule(to, module string, p programSpec) error {
 	if err := os.CopyFS(to, os.DirFS(module)); err != nil {
+		return err
+	}
+	if err := p.edit.apply(to); err != nil {
 		return err
 	}
 	own := filepath.Join(to, cmp.Or(p.patchedFile, "main.go"))
