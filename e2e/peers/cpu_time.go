@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -108,4 +109,37 @@ func readCPUStatUsage(file string) (time.Duration, error) {
 	_, rest, _ := strings.Cut(string(text), "usage_usec ")
 	us, err := strconv.ParseInt(strings.Fields(rest + " ?")[0], 10, 64)
 	return time.Duration(us) * time.Microsecond, err
+}
+
+// kernelThreads returns the PIDs of the kernel's threads, which are the children of kthreadd. It fails in a PID
+// namespace, which hides them.
+func kernelThreads() ([]int, error) {
+	if name, _ := os.ReadFile("/proc/2/comm"); string(name) != "kthreadd\n" {
+		return nil, errors.New("the kernel's threads are not visible: run in the host's PID namespace")
+	}
+	files, err := filepath.Glob("/proc/[0-9]*/stat")
+	var pids []int
+	for _, file := range files {
+		text, _ := os.ReadFile(file) // empty if the process has exited
+		// The state and the parent's PID follow the name, which may contain spaces and parentheses.
+		fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
+		if len(fields) > 1 && fields[1] == "2" {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+			pids = append(pids, pid)
+		}
+	}
+	return pids, err
+}
+
+// readCPUClocks returns the CPU time of each process that still exists.
+func readCPUClocks(pids []int) map[int]time.Duration {
+	const cpuClockSched = 2 // see make_process_cpuclock in the kernel's include/linux/posix-timers.h
+	times := make(map[int]time.Duration, len(pids))
+	for _, pid := range pids {
+		var t unix.Timespec
+		if unix.ClockGettime(int32(^pid<<3|cpuClockSched), &t) == nil {
+			times[pid] = time.Duration(t.Nano())
+		}
+	}
+	return times
 }

@@ -3,6 +3,7 @@ package peers
 import (
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,11 +16,11 @@ import (
 
 // Ports of the sockets that the benchmark opens in the pods.
 const (
-	streamPort      = 7801
 	echoPort        = 7802
 	connectPort     = 7803
 	probePort       = 7804
 	secondProbePort = 7805
+	firstStreamPort = 7810
 )
 
 const (
@@ -68,28 +69,51 @@ func listenTCP(e *window.End, port int) (int, error) {
 	return fd, unix.Listen(fd, 4096)
 }
 
-// streamTCP sends data on one TCP connection for the duration d, and returns the number of bytes received.
-func streamTCP(from, to *window.End, d time.Duration) (int, error) {
-	listener, err := listenTCP(to, streamPort)
+// connectTCP returns both sockets of a new TCP connection.
+func connectTCP(from, to *window.End, port int) (near, far int, err error) {
+	listener, err := listenTCP(to, port)
 	if err != nil {
-		return 0, err
+		return -1, -1, err
 	}
 	defer unix.Close(listener)
-	sender, err := podSocket(from, unix.SOCK_STREAM, 0)
+	if near, err = podSocket(from, unix.SOCK_STREAM, 0); err != nil {
+		return -1, -1, err
+	}
+	if err = connectRetryingEINTR(near, podSockaddr(to, port)); err == nil {
+		far, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC)
+		for errors.Is(err, unix.EINTR) {
+			far, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC)
+		}
+	}
+	if err != nil {
+		unix.Close(near)
+		return -1, -1, fmt.Errorf("connect %s → %s: %w", from.Address, to.Address, err)
+	}
+	return near, far, nil
+}
+
+// streamTCP sends data on parallel TCP connections for the duration d, and returns the number of bytes received.
+func streamTCP(from, to *window.End, connections int, d time.Duration) (int, error) {
+	var received atomic.Int64
+	var all sync.WaitGroup
+	errs := make([]error, connections)
+	for i := range connections {
+		all.Go(func() {
+			var n int
+			n, errs[i] = streamOnce(from, to, firstStreamPort+i, d)
+			received.Add(int64(n))
+		})
+	}
+	all.Wait()
+	return int(received.Load()), errors.Join(errs...)
+}
+
+func streamOnce(from, to *window.End, port int, d time.Duration) (int, error) {
+	sender, receiver, err := connectTCP(from, to, port)
 	if err != nil {
 		return 0, err
 	}
 	defer unix.Close(sender)
-	if err := connectRetryingEINTR(sender, podSockaddr(to, streamPort)); err != nil {
-		return 0, fmt.Errorf("connect %s → %s: %w", from.Address, to.Address, err)
-	}
-	receiver, _, err := unix.Accept4(listener, unix.SOCK_CLOEXEC)
-	for errors.Is(err, unix.EINTR) {
-		receiver, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC)
-	}
-	if err != nil {
-		return 0, err
-	}
 	defer unix.Close(receiver)
 	arrived := make(chan int)
 	go func() {
@@ -113,8 +137,19 @@ func streamTCP(from, to *window.End, d time.Duration) (int, error) {
 	return <-arrived, err
 }
 
-// echoUDP performs sequential UDP round trips for the duration d, and returns their number.
-func echoUDP(from, to *window.End, d time.Duration) (int, error) {
+// echoTCP performs sequential round trips on one TCP connection for the duration d, and returns their number.
+func echoTCP(from, to *window.End, d time.Duration) (int, error) {
+	near, far, err := connectTCP(from, to, echoPort)
+	if err != nil {
+		return 0, err
+	}
+	defer unix.Close(near)
+	defer unix.Close(far)
+	return echo(near, far, 1, d)
+}
+
+// echoUDP performs UDP round trips for the duration d, inFlight at a time, and returns their number.
+func echoUDP(from, to *window.End, inFlight int, d time.Duration) (int, error) {
 	near, err := podSocket(from, unix.SOCK_DGRAM, echoPort)
 	if err != nil {
 		return 0, err
@@ -124,36 +159,51 @@ func echoUDP(from, to *window.End, d time.Duration) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	defer unix.Close(far)
 	if err := errors.Join(unix.Connect(near, podSockaddr(to, echoPort)), unix.Connect(far, podSockaddr(from, echoPort))); err != nil {
 		return 0, err
 	}
-	var over atomic.Bool
+	return echo(near, far, inFlight, d)
+}
+
+// echo sends requests on the socket near and answers them on far, and returns the number of responses. A lost message
+// is an error. The first request travels alone, because a policy agent may hold back a connection's first packet.
+func echo(near, far, inFlight int, d time.Duration) (int, error) {
 	var answering sync.WaitGroup
 	answering.Go(func() {
-		defer unix.Close(far)
-		buffer := make([]byte, echoLen)
-		for !over.Load() {
-			if n, err := unix.Read(far, buffer); err == nil {
-				_, _ = unix.Write(far, buffer[:n])
-			}
+		for buffer := make([]byte, echoLen); transfer(unix.Read, far, buffer) == nil && transfer(unix.Write, far, buffer) == nil; {
 		}
 	})
-	count, buffer := 0, make([]byte, echoLen)
-	for start := time.Now(); time.Since(start) < d && err == nil; count++ {
-		if _, err = unix.Write(near, buffer); err == nil {
-			_, err = unix.Read(near, buffer)
+	defer answering.Wait()
+	defer func() { _ = unix.Shutdown(far, unix.SHUT_RD) }() // ends the echo server's read
+	buffer, start := make([]byte, echoLen), time.Now()
+	sent, received := 0, 0
+	for {
+		for limit := min(inFlight, received+1); sent-received < limit && (sent == 0 || time.Since(start) < d); sent++ {
+			if err := transfer(unix.Write, near, buffer); err != nil {
+				return 0, fmt.Errorf("send request %d: %w", sent+1, err)
+			}
 		}
-		for errors.Is(err, unix.EINTR) {
-			_, err = unix.Read(near, buffer)
+		if received == sent {
+			return received, nil
 		}
+		if err := transfer(unix.Read, near, buffer); err != nil {
+			return 0, fmt.Errorf("receive response %d of %d: %w", received+1, sent, err)
+		}
+		received++
 	}
-	over.Store(true)
-	_, _ = unix.Write(near, buffer) // wake up the echo server, so that it exits
-	answering.Wait()
-	if err != nil {
-		return 0, fmt.Errorf("echo %s → %s: %w", from.Address, to.Address, err)
+}
+
+// transfer reads or writes one whole message.
+func transfer(call func(int, []byte) (int, error), fd int, message []byte) error {
+	n, err := call(fd, message)
+	for errors.Is(err, unix.EINTR) {
+		n, err = call(fd, message)
 	}
-	return count, nil
+	if err == nil && n != len(message) {
+		return io.ErrUnexpectedEOF
+	}
+	return err
 }
 
 // measureConnects opens TCP connections from several threads for the duration d, and returns the latency of each. It

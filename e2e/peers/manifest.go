@@ -22,38 +22,44 @@ var kubeRouterManifest string
 func (l *Lab) agentManifest(ctx context.Context, c *contender) (string, error) {
 	switch c.key {
 	case "kith":
-		text, err := os.ReadFile(filepath.Join(filepath.Dir(l.builder.Module), "deploy", "kith.yaml"))
-		if err != nil {
-			return "", err
-		}
-		return patchDaemonSets(string(text), c.key, "")
+		return kithManifest(filepath.Dir(l.builder.Module), c.key)
 	case "knp":
-		dir, err := artifacts.ModuleDir(ctx, "sigs.k8s.io/kube-network-policies@"+artifacts.KubeNetworkPoliciesVersion)
-		if err != nil {
-			return "", err
-		}
-		text, err := os.ReadFile(filepath.Join(dir, "install.yaml"))
-		if err != nil {
-			return "", err
-		}
-		return patchDaemonSets(string(text), c.key, artifacts.KubeNetworkPoliciesImage)
+		return networkPoliciesManifest(ctx, c.key)
 	}
 	return patchDaemonSets(kubeRouterManifest, c.key, artifacts.KubeRouterImage)
+}
+
+// kithManifest returns the manifest of the source tree at root, for the nodes with the given label.
+func kithManifest(root, label string) (string, error) {
+	text, err := os.ReadFile(filepath.Join(root, "deploy", "kith.yaml"))
+	if err != nil {
+		return "", err
+	}
+	return patchDaemonSets(string(text), label, "")
+}
+
+// networkPoliciesManifest returns the manifest of kube-network-policies, for the nodes with the given label.
+func networkPoliciesManifest(ctx context.Context, label string) (string, error) {
+	dir, err := artifacts.ModuleDir(ctx, "sigs.k8s.io/kube-network-policies@"+artifacts.KubeNetworkPoliciesVersion)
+	if err != nil {
+		return "", err
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "install.yaml"))
+	if err != nil {
+		return "", err
+	}
+	return patchDaemonSets(string(text), label, artifacts.KubeNetworkPoliciesImage)
 }
 
 // patchDaemonSets restricts a manifest's DaemonSets to the nodes whose nodeLabel is label, and sets their image unless
 // image is empty. It also removes liveness probes, which a suspended agent would fail, and the flag that logs every
 // packet.
 func patchDaemonSets(manifest, label, image string) (string, error) {
-	documents := strings.Split("\n"+manifest, "\n---\n")
-	for i, text := range documents {
-		if !strings.Contains(text, "\nkind: DaemonSet\n") {
-			continue
-		}
-		var set appsv1.DaemonSet
-		if err := yaml.Unmarshal([]byte(text), &set); err != nil {
-			return "", fmt.Errorf("read DaemonSet: %w", err)
-		}
+	sets, documents, err := splitDaemonSets(manifest)
+	if err != nil {
+		return "", err
+	}
+	for _, set := range sets {
 		pod := &set.Spec.Template.Spec
 		pod.NodeSelector = map[string]string{nodeLabel: label}
 		for k := range pod.Containers {
@@ -68,7 +74,25 @@ func patchDaemonSets(manifest, label, image string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		documents[i] = string(out)
+		documents = append(documents, string(out))
 	}
-	return strings.Join(documents, "\n---\n"), nil
+	return strings.Join(documents, documentSeparator), nil
+}
+
+const documentSeparator = "\n---\n"
+
+// splitDaemonSets returns a manifest's DaemonSets, and the text of its other documents.
+func splitDaemonSets(manifest string) (sets []*appsv1.DaemonSet, others []string, err error) {
+	for text := range strings.SplitSeq("\n"+manifest, documentSeparator) {
+		if !strings.Contains(text, "\nkind: DaemonSet\n") {
+			others = append(others, text)
+			continue
+		}
+		set := &appsv1.DaemonSet{}
+		if err := yaml.Unmarshal([]byte(text), set); err != nil {
+			return nil, nil, fmt.Errorf("read DaemonSet: %w", err)
+		}
+		sets = append(sets, set)
+	}
+	return sets, others, nil
 }

@@ -38,14 +38,9 @@ const (
 )
 
 func (l *Lab) createPolicies(ctx context.Context) error {
-	if err := l.Apply(ctx, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+benchNamespace+"}\n"); err != nil {
-		return err
-	}
 	all := []*networkingv1.NetworkPolicy{
-		newPolicy("target", roleTarget, networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{From: peersWithRoles(roleClient)}}}),
-		newPolicy("client", roleClient, networkingv1.NetworkPolicySpec{
-			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
-			Egress:      []networkingv1.NetworkPolicyEgressRule{{To: peersWithRoles(roleServer, roleTarget)}}}),
+		ingressPolicy("target", roleTarget, roleClient),
+		clientPolicy(),
 	}
 	for i := len(all); i < policyCount; i++ {
 		subject, peer := fmt.Sprintf("app%d", i), fmt.Sprintf("client%d", i)
@@ -55,14 +50,29 @@ func (l *Lab) createPolicies(ctx context.Context) error {
 		if i == serverPolicyStride {
 			peer = roleClient
 		}
-		all = append(all, newPolicy(fmt.Sprintf("p%d", i), subject, networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{From: peersWithRoles(peer)}}}))
+		all = append(all, ingressPolicy(fmt.Sprintf("p%d", i), subject, peer))
 	}
+	return l.submitPolicies(ctx, all...)
+}
+
+func (l *Lab) submitPolicies(ctx context.Context, all ...*networkingv1.NetworkPolicy) error {
 	for _, p := range all {
 		if _, err := l.client.NetworkingV1().NetworkPolicies(benchNamespace).Create(ctx, p, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 			return err
 		}
 	}
 	return nil
+}
+
+// clientPolicy isolates the clients in both directions.
+func clientPolicy() *networkingv1.NetworkPolicy {
+	return newPolicy("client", roleClient, networkingv1.NetworkPolicySpec{
+		PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
+		Egress:      []networkingv1.NetworkPolicyEgressRule{{To: peersWithRoles(roleServer, roleTarget)}}})
+}
+
+func ingressPolicy(name, role, peerRole string) *networkingv1.NetworkPolicy {
+	return newPolicy(name, role, networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{From: peersWithRoles(peerRole)}}})
 }
 
 func newPolicy(name, role string, spec networkingv1.NetworkPolicySpec) *networkingv1.NetworkPolicy {
@@ -94,8 +104,25 @@ func (l *Lab) createPod(ctx context.Context, name, role, node string) error {
 	return err
 }
 
-// createPermanentPods creates the pods that exist during the whole benchmark, and finds their network namespaces.
+// createPermanentPods creates the pods that exist during the whole benchmark.
 func (l *Lab) createPermanentPods(ctx context.Context) error {
+	var all []podGroup
+	for _, c := range l.contenders {
+		if c.skipReason == nil {
+			all = append(all, podGroup{c.node, c.key, permanentRoles()})
+		}
+	}
+	return l.createEndpoints(ctx, all)
+}
+
+// podGroup describes the pods of one node. Each is named ROLE-KEY.
+type podGroup struct {
+	node, key string
+	roles     []string
+}
+
+// createEndpoints creates pods, and adds their network namespaces to l.endpoints.
+func (l *Lab) createEndpoints(ctx context.Context, groups []podGroup) error {
 	ctx, cancel := context.WithTimeout(ctx, podTimeout)
 	defer cancel() // also stops the namespace watches
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
@@ -110,10 +137,7 @@ func (l *Lab) createPermanentPods(ctx context.Context) error {
 		defer mu.Unlock()
 		at[e.Address] = e
 	}
-	for _, c := range l.contenders {
-		if c.skipReason != nil {
-			continue
-		}
+	for _, c := range groups {
 		root, err := l.Root(c.node)
 		if err != nil {
 			return err
@@ -121,7 +145,7 @@ func (l *Lab) createPermanentPods(ctx context.Context) error {
 		if err := window.Spy(ctx, window.Site{Node: c.node, Root: root, Family: unix.AF_INET}, found); err != nil {
 			return err
 		}
-		for _, role := range permanentRoles() {
+		for _, role := range c.roles {
 			if err := l.createPod(ctx, role+"-"+c.key, role, c.node); err != nil {
 				return err
 			}
@@ -132,7 +156,7 @@ func (l *Lab) createPermanentPods(ctx context.Context) error {
 		for l.endpoints[name] == nil {
 			p, err := l.client.CoreV1().Pods(benchNamespace).Get(ctx, name, metav1.GetOptions{})
 			if err != nil {
-				return err
+				return fmt.Errorf("wait for the address of pod %s: %w", name, err)
 			}
 			address, _ := netip.ParseAddr(p.Status.PodIP)
 			mu.Lock()

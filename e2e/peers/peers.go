@@ -7,6 +7,8 @@
 // same kernel. While one agent is measured under policy and pod changes, the others are suspended. Nodes without Kith
 // use the reference CNI plugin ptp, which like Kith creates one veth per pod and no bridge. The "no agent" baseline is
 // that plugin alone.
+//
+// [CrossNode] measures traffic between two nodes instead, against bare WireGuard and flannel.
 package peers
 
 import (
@@ -58,13 +60,12 @@ func allContenders() []*contender {
 // Lab is a cluster with one node for each contender.
 type Lab struct {
 	*cluster.Cluster
-	client           kubernetes.Interface
-	builder          *artifacts.Builder
-	contenders       []*contender
-	endpoints        map[string]*window.End // permanent pods by name
-	tunnelTestBinary string                 // path of the test binary with the tunnel benchmark
-	excludedAgents   []string               // agent executables to leave out
-	reusedCluster    bool                   // the cluster was already running, so Down leaves it up
+	client         kubernetes.Interface
+	builder        *artifacts.Builder
+	contenders     []*contender
+	endpoints      map[string]*window.End // permanent pods by name
+	excludedAgents []string               // agent executables to leave out
+	reusedCluster  bool                   // the cluster was already running, so Down leaves it up
 }
 
 // Up starts a cluster, or reuses a running one named "compare", and installs the contenders. without lists the
@@ -138,12 +139,7 @@ func (l *Lab) buildAgentImages(ctx context.Context) ([]string, error) {
 
 // setUpContenders assigns each contender a node, and creates the agents, policies and pods.
 func (l *Lab) setUpContenders(ctx context.Context) error {
-	config, err := clientcmd.BuildConfigFromFlags("", l.Kubeconfig())
-	if err != nil {
-		return err
-	}
-	config.QPS, config.Burst = 500, 500
-	if l.client, err = kubernetes.NewForConfig(config); err != nil {
+	if err := l.prepareCluster(ctx); err != nil {
 		return err
 	}
 	for i, c := range l.contenders {
@@ -153,7 +149,7 @@ func (l *Lab) setUpContenders(ctx context.Context) error {
 		what string
 		do   func(context.Context) error
 	}{
-		{"agents", l.installAgents}, {"policies", l.createPolicies}, {"pods", l.createPermanentPods}, {"the tunnel's benchmark", l.buildTunnelBenchmark},
+		{"agents", l.installAgents}, {"policies", l.createPolicies}, {"pods", l.createPermanentPods},
 	} {
 		if err := step.do(ctx); err != nil {
 			return fmt.Errorf("%s: %w", step.what, err)
@@ -163,11 +159,25 @@ func (l *Lab) setUpContenders(ctx context.Context) error {
 	return nil
 }
 
-func (l *Lab) installAgents(ctx context.Context) error {
-	// The benchmark needs no DNS, and CoreDNS would add background load.
-	if _, err := l.Kubectl(ctx, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0"); err != nil {
+// prepareCluster connects to the API server, creates benchNamespace and removes CoreDNS, which would add background
+// load.
+func (l *Lab) prepareCluster(ctx context.Context) error {
+	config, err := clientcmd.BuildConfigFromFlags("", l.Kubeconfig())
+	if err != nil {
 		return err
 	}
+	config.QPS, config.Burst = 500, 500
+	if l.client, err = kubernetes.NewForConfig(config); err != nil {
+		return err
+	}
+	if err := l.Apply(ctx, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+benchNamespace+"}\n"); err != nil {
+		return err
+	}
+	_, err = l.Kubectl(ctx, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
+	return err
+}
+
+func (l *Lab) installAgents(ctx context.Context) error {
 	for _, c := range l.contenders {
 		if _, err := l.Kubectl(ctx, "label", "--overwrite", "node", c.node, nodeLabel+"="+c.key); err != nil {
 			return err
@@ -211,22 +221,33 @@ const ptpConflist = `{"cniVersion": "1.0.0", "name": "plain", "plugins": [{"type
 
 // installPTPConfig configures a node to use the reference CNI plugins ptp and host-local.
 func (l *Lab) installPTPConfig(ctx context.Context, node string) error {
+	cidr, err := l.awaitPodCIDR(ctx, node)
+	if err != nil {
+		return err
+	}
+	return l.writeConflist(node, fmt.Appendf(nil, ptpConflist, podMTU, cidr))
+}
+
+func (l *Lab) writeConflist(node string, conflist []byte) error {
 	root, err := l.Root(node)
 	if err != nil {
 		return err
 	}
+	dir := filepath.Join(root, "etc/cni/net.d")
+	return errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, "10-plain.conflist"), conflist, 0o644))
+}
+
+func (l *Lab) awaitPodCIDR(ctx context.Context, node string) (string, error) {
 	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		n, err := l.client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
 		if err != nil {
-			return err
+			return "", err
 		}
 		if n.Spec.PodCIDR != "" {
-			dir := filepath.Join(root, "etc/cni/net.d")
-			return errors.Join(os.MkdirAll(dir, 0o755),
-				os.WriteFile(filepath.Join(dir, "10-plain.conflist"), fmt.Appendf(nil, ptpConflist, podMTU, n.Spec.PodCIDR), 0o644))
+			return n.Spec.PodCIDR, nil
 		}
 		if time.Since(start) > time.Minute {
-			return errors.New("the node gets no pod CIDR")
+			return "", errors.New("the node gets no pod CIDR")
 		}
 	}
 }

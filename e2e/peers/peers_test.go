@@ -112,16 +112,6 @@ func TestProberMeasuresDenyAndAllowLatency(t *testing.T) {
 	}
 }
 
-func TestBenchmarkMetricParsesValueByUnit(t *testing.T) {
-	const line = "BenchmarkTunnelPolicy/userspace-2 \t 1\t 101.5 CPU-of-plain-%\t 98.20 kept-%\t 3.1 plain-Gbit/s\n"
-	if kept, cost := benchmarkMetric(line, "kept-%"), benchmarkMetric(line, "CPU-of-plain-%"); kept != 98.2 || cost != 101.5 {
-		t.Errorf("got %v and %v, want 98.2 and 101.5", kept, cost)
-	}
-	if f := benchmarkMetric(line, "ns/op"); f != 0 {
-		t.Errorf("got %v for a missing unit, want 0", f)
-	}
-}
-
 // TestContendersAlternateAndFailIndependently checks that contenders are measured in alternating turns, that each gets
 // the median of its turns, and that one contender's failure does not affect the others.
 func TestContendersAlternateAndFailIndependently(t *testing.T) {

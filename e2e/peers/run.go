@@ -47,9 +47,6 @@ func (l *Lab) Run(ctx context.Context, runs int, limit time.Duration) (*Table, e
 		for _, m := range all {
 			l.builder.Say("run %d of %d: policies and pods change under %s", run+1, runs, m.name)
 			err := errors.Join(m.err, l.measureAlone(ctx, m.contender, m.values))
-			if m.key == "kith" {
-				err = errors.Join(err, l.measureTunnel(ctx, m.values))
-			}
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}

@@ -83,12 +83,12 @@ func (l *Lab) trafficBenchmarks() []trafficBenchmark {
 		// cpuPerUnit returns ns per byte, which equals the row's unit, s per GB
 		{rowStream, func(c *contender) (float64, error) {
 			return l.cpuPerUnit(c, func() (int, error) {
-				return streamTCP(l.podEndpoint(roleClient, c), l.podEndpoint(roleServer, c), turnDuration)
+				return streamTCP(l.podEndpoint(roleClient, c), l.podEndpoint(roleServer, c), 1, turnDuration)
 			})
 		}},
 		{rowEcho, func(c *contender) (float64, error) {
 			ns, err := l.cpuPerUnit(c, func() (int, error) {
-				return echoUDP(l.podEndpoint(roleClient, c), l.podEndpoint(roleServer, c), turnDuration)
+				return echoUDP(l.podEndpoint(roleClient, c), l.podEndpoint(roleServer, c), 1, turnDuration)
 			})
 			return toMicroseconds(time.Duration(ns)), err
 		}},

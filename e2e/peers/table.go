@@ -31,13 +31,11 @@ const (
 	rowLeakedPackets      rowTitle = "denied packets that a new pod receives, one sent each ms: most"
 	rowChurn              rowTitle = "agent, 20 pods up and down: CPU s"
 	rowIdle               rowTitle = "agent, idle: % of a core"
-	rowTunnelThroughput   rowTitle = "tunnel, of the same without policies: % throughput"
-	rowTunnelCost         rowTitle = "tunnel, of the same without policies: CPU ×"
 )
 
 func allRows() []rowTitle {
 	return []rowTitle{rowStream, rowEcho, rowConnect, rowConnectUnisolated, rowConnectionRate, rowDenyLatency, rowTerminateLatency, rowAllowLatencyP50, rowAllowLatencyP99,
-		rowFirstPacketLatency, rowLeakedPackets, rowChurn, rowIdle, rowTunnelThroughput, rowTunnelCost}
+		rowFirstPacketLatency, rowLeakedPackets, rowChurn, rowIdle}
 }
 
 // rowValues holds one contender's results from one run.
@@ -59,6 +57,14 @@ func newTable(contenders []*contender, runs int) *Table {
 func loadAverage() string {
 	text, _ := os.ReadFile("/proc/loadavg")
 	return strings.Fields(string(text) + " ?")[0]
+}
+
+// describeHost returns a sentence about this machine, for measurements that began at start and have just ended.
+func describeHost(start time.Time, initialLoadAvg string) string {
+	var name unix.Utsname
+	_ = unix.Uname(&name) // fails only for a bad pointer
+	return fmt.Sprintf("%s, Linux %s, %d cores, load %s before and %s after.",
+		start.Format("2006-01-02 15:04"), unix.ByteSliceToString(name.Release[:]), runtime.NumCPU(), initialLoadAvg, loadAverage())
 }
 
 func (t *Table) add(run int, c *contender, v rowValues) {
@@ -128,13 +134,8 @@ func (t *Table) Write(w io.Writer) error {
 			return kith / none, measured && also
 		}))))
 	}
-	var name unix.Utsname
-	if err := unix.Uname(&name); err != nil {
-		return err
-	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s, Linux %s, %d cores, load %s before and %s after. Median (range) of %d runs that took turns, %d policies.\n\n",
-		t.startTime.Format("2006-01-02 15:04"), unix.ByteSliceToString(name.Release[:]), runtime.NumCPU(), t.initialLoadAvg, loadAverage(), len(t.runs), policyCount)
+	fmt.Fprintf(&b, "%s Median (range) of %d runs that took turns, %d policies.\n\n", describeHost(t.startTime, t.initialLoadAvg), len(t.runs), policyCount)
 	writeAligned(&b, lines)
 	for _, c := range t.contenders {
 		if c.skipReason != nil {
