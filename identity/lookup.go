@@ -69,6 +69,21 @@ func (t *Table) Addresses(i *Identity) iter.Seq[netip.Addr] {
 	}
 }
 
+// Nodes iterates over the Pod.Node of each pod that has identity i.
+func (t *Table) Nodes(i *Identity) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		e := t.entries[i.key]
+		if e == nil {
+			return
+		}
+		for _, r := range e.pods {
+			if !yield(r.node.Value()) {
+				return
+			}
+		}
+	}
+}
+
 // Counts returns the numbers of pods, namespaces and identities in the table.
 func (t *Table) Counts() (pods, namespaces, identities int) {
 	for _, s := range t.namespaces {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/task"
@@ -55,11 +56,12 @@ const (
 	// policiesPerQuery is the number of listed policies that cost the API server about as much as one request.
 	policiesPerQuery = 100
 	// delayPerQuery and delayPerNode set the cost of a round of queries, which is proportional to the number of
-	// queries or of nodes. On average, a node thus sends at most 20 queries per second, and all nodes together start
-	// at most 500 rounds per second.
+	// queries or of competing nodes. On average, a node thus sends at most 20 queries per second, and the nodes that
+	// compete with each other start at most 500 rounds per second.
 	delayPerQuery = 50 * time.Millisecond
 	delayPerNode  = 2 * time.Millisecond
-	// burstRounds is the number of rounds of queriesPerRound queries that may start without a pause after a quiet period.
+	// burstRounds is the number of rounds that may start without a pause after a quiet period, if each has
+	// queriesPerRound queries and competes with all nodes.
 	burstRounds     = 5
 	queriesPerRound = 3
 	queryRetryDelay = 200 * time.Millisecond
@@ -78,24 +80,64 @@ func (b *labelBarrier) run(ctx context.Context) error {
 			return running.Wait()
 		case <-deferred:
 		}
-		round := b.planRound(b.takeQueued())
+		changes := b.takeQueued()
+		round := b.planRound(changes)
 		if len(round.groups) == 0 {
 			continue
 		}
 		for _, g := range round.groups {
 			running.Go(func() error { b.awaitAndRelease(ctx, g); return nil })
 		}
-		refilled = time.Now().Add(max(time.Until(refilled), 0) + b.roundCost(len(round.queries)))
+		cost := roundCost(len(round.queries), b.competingNodes(ctx, changes))
+		refilled = time.Now().Add(max(time.Until(refilled), 0) + cost)
 		select {
 		case <-ctx.Done():
-		case <-time.After(time.Until(refilled) - (burstRounds-1)*b.roundCost(queriesPerRound)):
+		case <-time.After(time.Until(refilled) - (burstRounds-1)*roundCost(queriesPerRound, b.nodeCount())):
 		}
 	}
 }
 
 // roundCost returns the time in which the token bucket regains what a round takes from it.
-func (b *labelBarrier) roundCost(queries int) time.Duration {
-	return max(time.Duration(queries)*delayPerQuery, time.Duration(b.nodeCount())*delayPerNode)
+func roundCost(queries, competingNodes int) time.Duration {
+	return max(time.Duration(queries)*delayPerQuery, time.Duration(competingNodes)*delayPerNode)
+}
+
+// competingNodes returns the number of nodes with which a round shares the cluster's rate of rounds. That is all nodes,
+// unless the round has only new pods.
+//
+// Every node sees every new pod and every policy, so the nodes can divide the rate without talking to each other. Each
+// new pod in the cluster gets an equal part, which is divided among the nodes that defer the pod. A round with r of the
+// last R new pods, which k nodes defer, therefore has the share r/(R×k). The shares of all nodes add up to at most 1.
+func (b *labelBarrier) competingNodes(ctx context.Context, changes map[objectKey]deferredChange) int {
+	b.mu.Lock()
+	inCluster := b.newPods
+	b.newPods = 0
+	b.mu.Unlock()
+	all := b.nodeCount()
+	if roundCost(queriesPerRound, all) == roundCost(queriesPerRound, 1) {
+		return all // the cluster is too small for the result to matter
+	}
+	var pods []identity.Pod
+	for _, c := range changes {
+		if !c.isNewPod {
+			return all
+		}
+		pods = append(pods, *c.pod)
+	}
+	competing := make(chan int, 1)
+	b.enforcer.Update(func(r *compile.Compiler) {
+		if deferring, ok := r.NodesWithStake(pods); ok {
+			competing <- min(all, deferring*max(inCluster, len(pods))/len(pods))
+		} else {
+			competing <- all
+		}
+	})
+	select {
+	case <-ctx.Done():
+		return all
+	case nodes := <-competing:
+		return nodes
+	}
 }
 
 // queryRound is one round of queries that confirm that the watches have caught up with the API server. Each query runs

@@ -5,14 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/random"
+	"github.com/kithnet/kith/policy/ruleset/sim"
 	"github.com/kithnet/kith/task"
 )
 
@@ -76,6 +82,92 @@ func TestLabelChurnCausesFewQueries(t *testing.T) {
 				t.Errorf("%d nodes: got %d queries per second, want at most %d", nodes, n, maxQueries)
 			}
 		})
+	}
+}
+
+// TestRoundsForNewPodsShareTheClustersRate creates 100 pods per second in a cluster of 1,000 nodes. Each pod is a peer of
+// one group of nodes, which includes this node for some of them. All nodes together must use the cluster's rate of
+// rounds, and not exceed it.
+func TestRoundsForNewPodsShareTheClustersRate(t *testing.T) {
+	const nodes, seconds = 1000, 60
+	for _, tt := range []struct{ groups, nodesPerGroup int }{{1, 100}, {1, 1000}, {4, 50}, {20, 50}} {
+		synctest.Test(t, func(t *testing.T) {
+			var rounds, others atomic.Int64
+			other := countingSource{&others, respondAtOnce}
+			b, e := startBarrier(t, Sources{other, countingSource{&rounds, respondAtOnce}, other}, nodes)
+			e.Update(func(c *compile.Compiler) { putPeerGroups(c, tt.groups, tt.nodesPerGroup); b.enable() })
+			create := func(from, to int) {
+				for i := from; i < to; i++ {
+					p := identity.Pod{Namespace: "shop", Name: fmt.Sprint("new", i), UID: "u", Node: "far", Labels: map[string]string{"peer": fmt.Sprint(i % tt.groups)}}
+					for range 2 { // the second event is a status update
+						e.Update(func(c *compile.Compiler) { b.applyPods(identity.PodChange{Put: []identity.Pod{p}}, c) })
+					}
+					time.Sleep(10 * time.Millisecond)
+				}
+			}
+			create(0, 100*seconds/2) // uses up the burst
+			before := rounds.Load()
+			create(100*seconds/2, 100*seconds)
+			if rate := int(rounds.Load()-before) * tt.groups * tt.nodesPerGroup / (seconds / 2); rate < 400 || rate > 550 {
+				t.Errorf("%+v: got %d rounds per second from all nodes, want about 500", tt, rate)
+			}
+		})
+	}
+}
+
+// putPeerGroups adds groups of pods, each pod on a node of its own, and a policy per group that allows the pods with the
+// label peer=GROUP. The local pod is in group 0.
+func putPeerGroups(c *compile.Compiler, groups, size int) {
+	putBaseInput(c)
+	for g := range groups {
+		member := labels.Set{"group": fmt.Sprint(g)}
+		peer := policy.Peer{OwnNamespace: true, Pods: labels.Set{"peer": fmt.Sprint(g)}.AsSelector()}
+		c.PutPolicy(policy.Policy{
+			Namespace: "shop", Name: fmt.Sprint("group", g), Subject: member.AsSelector(),
+			Ingress: &policy.Rules{{Peers: []policy.Peer{peer}, AllPorts: true}},
+		})
+		for n := g * size; n < (g+1)*size; n++ {
+			p := identity.Pod{Namespace: "shop", Name: fmt.Sprint("member", n), UID: "u1", Node: fmt.Sprint("node", n), Labels: member}
+			if n == 0 {
+				p.Name = testAttachment.Pod.Name
+			}
+			c.PutPod(p)
+		}
+	}
+	c.PutAttachment(Attachment(testAttachment))
+}
+
+// TestNodesWithStakeCountsEveryNodeThatDefersANewPod compares one node's estimate with the decisions of all nodes. An
+// estimate that is too low would let the nodes exceed the cluster's rate of rounds.
+func TestNodesWithStakeCountsEveryNodeThatDefersANewPod(t *testing.T) {
+	deferred := 0
+	for seed := range testscale.Seeds(t, 200) {
+		c := random.Cluster(random.New(seed))
+		var compilers []*compile.Compiler
+		for _, n := range c.Nodes {
+			in := sim.Input(c, n.Name)
+			in.Pods = slices.Clone(in.Pods)
+			for i := range in.Pods {
+				in.Pods[i].Node = nodeOfPod(in, in.Pods[i])
+			}
+			compilers = append(compilers, compile.CompilerOf(in))
+		}
+		for _, p := range c.Pods {
+			p.Name += "-replica"
+			want := 0
+			for _, compiler := range compilers {
+				if _, defers := compiler.PodStake(p); defers {
+					want++
+				}
+			}
+			if got, ok := compilers[0].NodesWithStake([]identity.Pod{p}); !ok || got < want {
+				t.Fatalf("seed %d, pod %s: got %d nodes (%t), want at least %d", seed, p.Key(), got, ok, want)
+			}
+			deferred += want
+		}
+	}
+	if deferred == 0 {
+		t.Error("got no deferred pod, want some")
 	}
 }
 

@@ -36,6 +36,7 @@ type labelBarrier struct {
 	queued         map[objectKey]deferredChange // deferred changes for which no API query has started yet
 	inFlight       map[objectKey]deferredChange // deferred changes that are waiting for a running API query
 	deferrals      uint64                       // counts the calls of deferChange
+	newPods        int                          // pods that have appeared in the cluster since the last round, deferred or not
 	lastQueryError string
 }
 
@@ -52,6 +53,7 @@ type deferredChange struct {
 	pod       *identity.Pod
 	namespace *identity.Namespace
 	mustSync  compile.Stake
+	isNewPod  bool
 	leftToADD bool   // run skips the change, because the queries of the pod's CNI ADD will confirm it
 	sequence  uint64 // the value of labelBarrier.deferrals at the oldest change that this one includes
 }
@@ -75,15 +77,13 @@ func (b *labelBarrier) enable() {
 func (b *labelBarrier) hasDeferred(pod identity.PodKey) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, k := range []objectKey{pod, {Namespace: pod.Namespace}} {
-		if _, ok := b.queued[k]; ok {
-			return true
-		}
-		if _, ok := b.inFlight[k]; ok {
-			return true
-		}
-	}
-	return false
+	return b.defers(pod) || b.defers(objectKey{Namespace: pod.Namespace})
+}
+
+func (b *labelBarrier) defers(k objectKey) bool {
+	_, queued := b.queued[k]
+	_, inFlight := b.inFlight[k]
+	return queued || inFlight
 }
 
 // applyPolicy applies a changed policy. If the change would stop the policy's enforcement only because its Namespace is
@@ -116,18 +116,24 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 		b.discard(k)
 	}
 	for _, p := range c.Put {
-		stake, mustWait := compile.Stake{}, false
-		if b.enabled {
-			stake, mustWait = r.PodStake(p)
+		if !b.enabled {
+			immediate.Put = append(immediate.Put, p)
+			continue
 		}
+		before, known := r.Known(p.Key())
+		isNew := !known || before.UID != p.UID
+		if isNew && !b.defers(p.Key()) {
+			b.newPods++
+		}
+		stake, mustWait := r.PodStake(p)
 		if !mustWait {
 			b.discard(p.Key())
 			immediate.Put = append(immediate.Put, p)
 			continue
 		}
 		latest := p
-		b.deferChange(p.Key(), deferredChange{pod: &latest, mustSync: stake, leftToADD: b.canWaitForADD(p, stake, r)})
-		if before, known := r.Known(p.Key()); known && before.UID == p.UID {
+		b.deferChange(p.Key(), deferredChange{pod: &latest, mustSync: stake, isNewPod: isNew, leftToADD: b.canWaitForADD(p, stake, r)})
+		if !isNew {
 			p.Labels, p.Ports = before.Labels, before.Ports
 			immediate.Put = append(immediate.Put, p)
 		} else if known {
