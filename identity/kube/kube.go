@@ -32,10 +32,11 @@ type Sink struct {
 
 // Watch watches pods and namespaces.
 type Watch struct {
-	client           kubernetes.Interface
-	pods             *forwardingStore[identity.Pod, identity.PodKey]
-	namespaces       *forwardingStore[identity.Namespace, string]
-	activeNamespaces activeNamespaceSet
+	client                     kubernetes.Interface
+	pods                       *forwardingStore[identity.Pod, identity.PodKey]
+	namespaces                 *forwardingStore[identity.Namespace, string]
+	activeNamespaces           activeNamespaceSet
+	podSource, namespaceSource *apiwatch.Source
 }
 
 // New returns a Watch, which is idle until Run is called.
@@ -45,6 +46,10 @@ func New(client kubernetes.Interface, sink Sink) *Watch {
 		w.activeNamespaces.applyChange(c)
 		sink.Namespaces(c)
 	})
+	core := client.CoreV1()
+	w.podSource = apiwatch.New(core.Pods(metav1.NamespaceAll), w.pods,
+		apiwatch.Options{Name: apiwatch.Pods, FieldSelector: apiwatch.UnfinishedPods, Transform: w.pods.compact})
+	w.namespaceSource = apiwatch.New(core.Namespaces(), w.namespaces, apiwatch.Options{Name: apiwatch.Namespaces, Transform: w.namespaces.compact})
 	return w
 }
 
@@ -89,7 +94,7 @@ func (w *Watch) CatchUpPod(ctx context.Context, k identity.PodKey) error {
 		return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
 	}
 	for i := range list.Items {
-		err = errors.Join(err, w.pods.delivered.wait(ctx, list.Items[i].ResourceVersion))
+		err = errors.Join(err, w.pods.delivered.wait(ctx, list.Items[i].ResourceVersion, w.podSource.RetryNow))
 	}
 	return err
 }
@@ -113,7 +118,7 @@ func (w *Watch) catchUpNamespaces(ctx context.Context, options metav1.ListOption
 		return fmt.Errorf("list namespaces: %w", err)
 	}
 	for i := range list.Items {
-		err = errors.Join(err, w.namespaces.delivered.wait(ctx, list.Items[i].ResourceVersion))
+		err = errors.Join(err, w.namespaces.delivered.wait(ctx, list.Items[i].ResourceVersion, w.namespaceSource.RetryNow))
 	}
 	return err
 }
@@ -125,12 +130,8 @@ func listByName(name string) metav1.ListOptions {
 
 // Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
-	core := w.client.CoreV1()
-	pods := apiwatch.New(core.Pods(metav1.NamespaceAll), w.pods,
-		apiwatch.Options{Name: apiwatch.Pods, FieldSelector: apiwatch.UnfinishedPods, Transform: w.pods.compact})
-	namespaces := apiwatch.New(core.Namespaces(), w.namespaces, apiwatch.Options{Name: apiwatch.Namespaces, Transform: w.namespaces.compact})
 	var g errgroup.Group
-	g.Go(func() error { pods.Run(ctx); return nil })
-	g.Go(func() error { namespaces.Run(ctx); return nil })
+	g.Go(func() error { w.podSource.Run(ctx); return nil })
+	g.Go(func() error { w.namespaceSource.Run(ctx); return nil })
 	return g.Wait()
 }

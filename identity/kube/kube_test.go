@@ -118,7 +118,7 @@ func TestWatchDeliversInitialListCreationsAndDeletions(t *testing.T) {
 }
 
 func TestNamespaceIsActiveOnlyIfItExistsAndIsNotTerminating(t *testing.T) {
-	w := New(nil, Sink{Namespaces: func(identity.NamespaceChange) {}})
+	w := New(fake.NewClientset(), Sink{Namespaces: func(identity.NamespaceChange) {}})
 	namespace := func(name string, ends *metav1.Time) any {
 		slimmed, err := w.namespaces.compact(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, DeletionTimestamp: ends}})
 		if err != nil {

@@ -26,8 +26,9 @@ func (v *deliveredVersion) set(version string) {
 	v.changed = make(chan struct{})
 }
 
-// wait blocks until the given resource version, or a later one, has been delivered.
-func (v *deliveredVersion) wait(ctx context.Context, version string) error {
+// wait blocks until the given resource version, or a later one, has been delivered. It calls behind before it
+// blocks.
+func (v *deliveredVersion) wait(ctx context.Context, version string, behind func()) error {
 	for {
 		v.mu.Lock()
 		have, moved := v.version, v.changed
@@ -35,6 +36,7 @@ func (v *deliveredVersion) wait(ctx context.Context, version string) error {
 		if versionAtLeast(have, version) {
 			return nil
 		}
+		behind()
 		select {
 		case <-moved:
 		case <-ctx.Done():

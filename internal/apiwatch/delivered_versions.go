@@ -177,8 +177,8 @@ func (v *DeliveredVersions) CatchUp(ctx context.Context, list func(context.Conte
 		if object == "" {
 			return nil
 		}
-		if before.Err != nil {
-			v.Source.retryNow() // the list shows that the server and the CRD are back
+		if v.Source != nil {
+			v.Source.RetryNow() // the list shows that the server and the CRD are back
 		}
 	}
 }

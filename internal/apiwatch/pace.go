@@ -28,6 +28,9 @@ const (
 	// listTimePerObject is the time per node and object over which precautionary lists are spread. It limits these
 	// lists of all nodes together to about 2,000 objects per second and resource.
 	listTimePerObject = 500 * time.Microsecond
+	// relistPeriodDivisor limits the delay of a list without which the watch cannot resume to a fifth of the period,
+	// because the node misses all changes meanwhile.
+	relistPeriodDivisor = 5
 	// pageTimeout limits the request for one page of a list. It exceeds the API server's own default limit of one
 	// minute.
 	pageTimeout = 70 * time.Second
@@ -55,6 +58,15 @@ func (p pace) watchDuration(s State) time.Duration {
 // listSpread returns the period over which the nodes spread their lists of a collection with this many objects.
 func (p pace) listSpread(objects int) time.Duration {
 	return time.Duration(p.nodes) * time.Duration(objects) * listTimePerObject
+}
+
+// relistDelay returns how long to wait before a list, after a request has failed with err. A restart of the API server
+// or a restore of etcd ends the watches of all nodes at once, and none of them can resume.
+func (p pace) relistDelay(objects int, err error) time.Duration {
+	if !cannotResume(err) {
+		return 0
+	}
+	return rand.N(min(p.listSpread(objects), p.period(State{})/relistPeriodDivisor) + 1)
 }
 
 // retryDelay adds jitter to a backoff. If the server responded, the delay grows with the cluster, because the server

@@ -60,7 +60,8 @@ type Source struct {
 	client  paging.Resource[paging.List]
 	store   Store
 	retry   chan struct{}
-	digest  Digest // used only by Run
+	digest  Digest  // used only by Run
+	phase   float64 // random, from 0 to 1
 
 	mu    sync.Mutex
 	state State
@@ -72,7 +73,7 @@ func New[L paging.List](client paging.Resource[L], store Store, o Options) *Sour
 		o.Transform = func(object any) (any, error) { return object, nil }
 	}
 	return &Source{
-		options: o, client: selectingClient[L]{client, o}, store: store, retry: make(chan struct{}, 1),
+		options: o, client: selectingClient[L]{client, o}, store: store, retry: make(chan struct{}, 1), phase: rand.Float64(),
 		state: State{Name: o.Name, Auxiliary: o.Auxiliary},
 	}
 }
@@ -110,8 +111,12 @@ func (s *Source) modify(do func(*State)) {
 	do(&s.state)
 }
 
-// retryNow ends the delay after a failed request.
-func (s *Source) retryNow() {
+// RetryNow ends the delay after a failed request, if there is one. Call it when something waits for the collection, and
+// the server is known to respond.
+func (s *Source) RetryNow() {
+	if s.State().Err == nil {
+		return
+	}
 	select {
 	case s.retry <- struct{}{}:
 	default:
@@ -159,25 +164,32 @@ func (s *Source) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-s.retry:
-		case <-time.After(pace.retryDelay(backoff.Next(), err)):
+		case <-time.After(pace.retryDelay(backoff.Next(), err) + pace.relistDelay(s.digest.Len(), err)):
 		}
 	}
 }
 
 // nextList returns when to list again after a watch or a list has ended with err. If the watch cannot be resumed, the
-// list is due at once. Otherwise the nodes spread their lists over time, and keep watching meanwhile.
+// list is due as soon as Run's delay ends. Otherwise the nodes spread their lists over time, and keep watching meanwhile.
 func (s *Source) nextList(err error, p pace) (due time.Time, needed bool) {
 	spread := p.listSpread(s.digest.Len())
 	switch {
 	case err == nil:
 		return time.Time{}, false
 	case errors.Is(err, errUnconfirmed):
-		return time.Now(), time.Since(s.State().Confirmed) >= spread
-	case errors.Is(err, errAhead), apierrors.IsResourceExpired(err), apierrors.IsGone(err), apierrors.IsNotFound(err),
-		apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge):
+		// All nodes lose their confirmations together, so each one lists at its own phase of the spread.
+		phase := time.Duration(s.phase * float64(spread))
+		return time.Now(), s.State().Confirmed.Add(phase).Truncate(spread).Before(time.Now().Add(phase).Truncate(spread))
+	case cannotResume(err), apierrors.IsNotFound(err):
 		return time.Now(), true
 	}
 	return time.Now().Add(rand.N(spread + 1)), true
+}
+
+// cannotResume reports whether the server no longer has the changes since the store's version.
+func cannotResume(err error) bool {
+	return errors.Is(err, errAhead) || apierrors.IsResourceExpired(err) || apierrors.IsGone(err) ||
+		apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge)
 }
 
 // list replaces the content of the store with the server's current objects.

@@ -101,10 +101,67 @@ func TestLargeClusterWithoutBookmarksIsListedRarely(t *testing.T) {
 			}
 		}
 		server.do(func() {
-			if server.fullLists != 3 {
+			if server.fullLists < 3 || server.fullLists > 4 {
 				t.Errorf("got %d lists in 500 s, want the first and one per 200 s", server.fullLists)
 			}
 		})
+	})
+}
+
+// TestNodesDoNotListAtOnce gives 50 of 5,000 nodes the same fault at the same time, and counts their lists in each
+// fifth of the time over which the lists should spread.
+func TestNodesDoNotListAtOnce(t *testing.T) {
+	for name, tt := range map[string]struct {
+		faults  serverFaults
+		objects int
+		spread  time.Duration
+	}{
+		"expired version": {serverFaults{watchErr: apierrors.NewResourceExpired("too old")}, 50, maxPeriod / relistPeriodDivisor},
+		"no bookmarks":    {serverFaults{noBookmarks: true}, 600, 1500 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var servers []*modelServer
+			for range 50 {
+				server, _ := startLargeInformer(t, tt.objects, tt.faults)
+				servers = append(servers, server)
+			}
+			for fifth := 0; len(servers) > 0; fifth++ {
+				time.Sleep(tt.spread / 5)
+				waiting := len(servers)
+				servers = slices.DeleteFunc(servers, func(s *modelServer) (listed bool) {
+					s.do(func() { listed = s.fullLists > 1 })
+					return listed
+				})
+				if listed := waiting - len(servers); listed > 30 || fifth > 6 {
+					t.Fatalf("%s: got %d lists in fifth %d, want about 10 in each of the first five", name, listed, fifth)
+				}
+			}
+		})
+	}
+}
+
+// startLargeInformer runs an Informer in a cluster of 5,000 nodes, on a server that has faults from the start.
+func startLargeInformer(t *testing.T, objects int, faults serverFaults) (*modelServer, *Informer) {
+	server, m := &modelServer{faults: faults}, &Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 5000 }}
+	for i := range objects {
+		server.write(watch.Added, strconv.Itoa(i))
+	}
+	informer := NewInformer(server, Options{Name: Pods}, func(_, _ any) {})
+	go informer.Run(m.Observe(t.Context()))
+	synctest.Wait()
+	return server, informer
+}
+
+func TestRetryNowEndsDelayOfList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, informer := startLargeInformer(t, 200, serverFaults{watchErr: apierrors.NewResourceExpired("too old")})
+		server.do(func() { server.faults = serverFaults{} })
+		server.write(watch.Deleted, "1")
+		informer.RetryNow()
+		synctest.Wait()
+		if got, want := informer.State().Digest, server.digest(); got != want {
+			t.Errorf("got the digest %s, want the current one %s", got, want)
+		}
 	})
 }
 

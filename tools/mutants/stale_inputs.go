@@ -10,7 +10,7 @@ func staleInputMutants() []mutant {
 		},
 		{
 			name: "an unconfirmed watch causes no list", file: "internal/apiwatch/source.go",
-			right: "time.Since(s.State().Confirmed) >= spread", wrong: "false",
+			right: "return time.Now(), s.State()", wrong: "return time.Now(), false && s.State()",
 			pkg: "./internal/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", says: "dropped events",
 		},
 		{
