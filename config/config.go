@@ -130,6 +130,9 @@ type Policy struct {
 	// DirectDigests makes each node report which ClusterNetworkPolicies it has applied (as a digest) directly to the
 	// other nodes, through the tunnel, instead of in a Node annotation.
 	DirectDigests bool
+	// AnnotatedDigests keeps the digest in the Node annotation. It is set if the key policy.directDigests is false. If
+	// neither this field nor DirectDigests is set, the size of the cluster decides.
+	AnnotatedDigests bool
 	// ReopenManagementAfter is how long a NodeFirewall restricts the management ports after the agent last reached the
 	// API server over a new connection.
 	ReopenManagementAfter time.Duration

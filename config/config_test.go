@@ -97,6 +97,8 @@ func TestParseAppliesValuesOverDefaults(t *testing.T) {
 	}
 	mtu := Default()
 	mtu.Underlay.MTU = 1280
+	annotated := Default()
+	annotated.Policy.AnnotatedDigests = true
 	tests := []struct {
 		name, text string
 		want       Config
@@ -109,6 +111,8 @@ func TestParseAppliesValuesOverDefaults(t *testing.T) {
 		{"flow style", "underlay: {mtu: 1280}", mtu},
 		{"quoted", `underlay: {"mtu": "1280"}`, mtu},
 		{"auto", "underlay: {mtu: auto, interface: auto, reaches: auto, family: auto}", Default()},
+		{"automatic digest mode", "policy: {directDigests: auto}", Default()},
+		{"annotated digests", "policy: {directDigests: false}", annotated},
 		{"empty list", "nonMasqueradeCIDRs: []", Default()},
 	}
 	for _, tt := range tests {

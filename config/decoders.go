@@ -65,7 +65,7 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"policy.nameServers":       ipListDecoder(&c.Policy.NameServers),
 		"policy.offload":           boolDecoder(&c.Policy.Offload),
 		"policy.tenantAudit":       invertedBoolDecoder(&c.Policy.IgnoreTenantAudit),
-		"policy.directDigests":     boolDecoder(&c.Policy.DirectDigests),
+		"policy.directDigests":     digestModeDecoder(&c.Policy),
 
 		"policy.reopenManagementAfter": reopenDelayDecoder(&c.Policy.ReopenManagementAfter),
 
@@ -128,6 +128,20 @@ func boolDecoder(to *bool) valueDecoder {
 		isTrue := slices.Contains([]string{"true", "True", "TRUE"}, s)
 		return isTrue, isTrue || slices.Contains([]string{"false", "False", "FALSE"}, s)
 	})
+}
+
+func digestModeDecoder(to *Policy) valueDecoder {
+	return func(node *yaml.Node) *valueError {
+		if node.Kind == yaml.ScalarNode && node.Value == "auto" {
+			return nil
+		}
+		if problem := boolDecoder(&to.DirectDigests)(node); problem != nil {
+			problem.fix = "use auto, true or false"
+			return problem
+		}
+		to.AnnotatedDigests = !to.DirectDigests
+		return nil
+	}
 }
 
 // invertedBoolDecoder returns a decoder that stores the opposite of the key's value.

@@ -3807,6 +3807,42 @@ rules:
     resources: [traffichistories]
     verbs: [get, list, watch]
 ---
+# Separates the short lists that pod starts and label changes wait for from the agents' other requests. Lists of all pods or
+# NetworkPolicies have cluster scope, so they do not match, and stay in the default flow with the writes.
+apiVersion: flowcontrol.apiserver.k8s.io/v1
+kind: FlowSchema
+metadata:
+  name: kith
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.4.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  # Before the built-in kube-system-service-accounts (900) and service-accounts (9000).
+  matchingPrecedence: 850
+  # The level of the service accounts in kube-system. A level of Kith's own would take concurrency from all others.
+  priorityLevelConfiguration:
+    name: workload-high
+  distinguisherMethod:
+    type: ByNamespace
+  rules:
+    - subjects:
+        - kind: ServiceAccount
+          serviceAccount:
+            name: kith
+            namespace: kith-system
+      resourceRules:
+        - apiGroups: ["", networking.k8s.io]
+          resources: [pods, networkpolicies]
+          verbs: [list]
+          namespaces: ["*"]
+        - apiGroups: ["", policy.networking.k8s.io, kith.network]
+          resources: [namespaces, clusternetworkpolicies, egressgateways]
+          verbs: [list]
+          clusterScope: true
+---
 # An agent publishes its signing key and claim as annotations of the Node that its token names. This is the mesh's root of
 # trust: without this policy, a compromised node could replace another node's signing key and act as that node. An agent may
 # also remove its Node's startup taint and set NetworkUnavailable to False, or to True while its new signing key is not accepted.
@@ -4310,9 +4346,10 @@ data:
       # Bits of the conntrack mark that `offload` uses: at least 4 adjacent bits outside 0x0100e000. Other software on the node must
       # not use them. With fewer bits, the agent has to clear old marks more often.
       #conntrackMarkMask: "0xfe000000"
-      # Each agent reports a digest of the ClusterNetworkPolicies that it enforces. Send it through the tunnel instead of writing it
-      # to the Node annotation `kith.network/cluster-policies`, so that a policy change updates no Node. Recommended above 50 nodes.
-      #directDigests: false
+      # Each agent reports a digest of the ClusterNetworkPolicies that it enforces. `true` sends it through the tunnel, so that a
+      # policy change updates no Node. `false` writes it to the Node annotation `kith.network/cluster-policies`. `auto` uses the tunnel
+      # above 50 nodes.
+      #directDigests: auto
       # A node whose agent has not reached the API server for this long opens the management ports that a NodeFirewall restricts.
       # From `30s` to `24h`.
       #reopenManagementAfter: 10m
@@ -4429,7 +4466,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: 8f9c5ebaaeee941c7eb4799f46920cf973989c1d048f35dc7e7d9bb73d1d7b32
+        checksum/config: ef4622b908bb19e016c85ea1270ac090cc47a7915b06cf7638f1b5b1243c248a
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4524,7 +4561,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: 8f9c5ebaaeee941c7eb4799f46920cf973989c1d048f35dc7e7d9bb73d1d7b32
+        checksum/config: ef4622b908bb19e016c85ea1270ac090cc47a7915b06cf7638f1b5b1243c248a
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

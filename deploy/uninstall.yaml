@@ -79,6 +79,11 @@ kind: ValidatingAdmissionPolicy
 metadata:
   name: kith-node
 ---
+apiVersion: flowcontrol.apiserver.k8s.io/v1
+kind: FlowSchema
+metadata:
+  name: kith
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestAgentTokenHasLeastPrivilege checks the limits of an agent's service account token. The token may annotate only
@@ -71,6 +73,10 @@ func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 		`"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]`:     "only change a Node's annotations",
 	})
 	checkStatusPatches(ctx, t, config, other, map[string]string{`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "the Node that it runs on"})
+}
+
+func TestPodStartRequestsHaveTheirOwnFlowSchema(t *testing.T) {
+	fixture.Must(t, fixture.CheckFlowSchema(t.Context(), sharedCluster.Kubeconfig()))
 }
 
 // checkStatusPatches applies each key of tests as a patch to a Node's status, using the kubeconfig file config. The map

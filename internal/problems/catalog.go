@@ -454,9 +454,9 @@ var policyProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeDirectDigestsRecommended, Severity: agentapi.SeverityWarning,
-		Meaning: "The cluster has more than 50 nodes, and [`policy.directDigests`](../policy/cluster-network-policy.md#how-nodes-report) is off.",
+		Meaning: "The cluster has more than 50 nodes, and [`policy.directDigests`](../policy/cluster-network-policy.md#how-nodes-report) is set to `false`.",
 		Effect:  "Each ClusterNetworkPolicy change updates every Node, and every agent receives all of these updates.",
-		Remedy:  "Run kith config set policy.directDigests=true, or set the key in the Helm values.",
+		Remedy:  "Run kith config unset policy.directDigests, or remove the key from the Helm values.",
 	},
 	{
 		Code: agentapi.CodePolicyTableModified, Severity: agentapi.SeverityWarning,

@@ -194,7 +194,7 @@ var preflightProblems = []Entry{
 	},
 	{
 		Code: PreflightLargeCluster, Severity: agentapi.SeverityWarning, AfterInstall: agentapi.CodeDirectDigestsRecommended,
-		Meaning: "The cluster has more than 50 nodes, and `policy.directDigests` is off.",
-		Advice:  "Turn it on, and [size the agent](sizing.md).",
+		Meaning: "The cluster has more than 50 nodes, and `policy.directDigests` is set to `false`.",
+		Advice:  "Remove the key.",
 	},
 }

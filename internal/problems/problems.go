@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// MaxNodesWithoutDirectDigests is the cluster size above which the preflight and the agents recommend
-// policy.directDigests.
+// MaxNodesWithoutDirectDigests is the cluster size above which agents send their digests directly, unless
+// policy.directDigests is false. In that case, the preflight and the agents warn.
 const MaxNodesWithoutDirectDigests = 50
 
 // rolloutStepTime is how long one step of a rollout may take, including an image pull or a reboot.

@@ -31,6 +31,10 @@ config: {}
 # a static pod in another namespace starts only if it uses hostNetwork. Example: `[kube-system]`.
 mirrorPodNamespaces: []
 
+# Create the FlowSchema `kith`, so that the requests that pod starts wait for do not queue behind the agents' other requests
+# (docs/reference/limits.md). Set this to `false` if you may not create FlowSchemas.
+flowSchema: true
+
 clusterNetworkPolicies:
   # Install and upgrade the ClusterNetworkPolicy CRD (experimental channel, which supports domain names), and the admission
   # policy `kith-crd`, which rejects its deletion or downgrade. Helm leaves a CRD alone that is newer or was installed by other

@@ -37,6 +37,7 @@ func Run(c *fixture.Cluster, row Row) {
 	c.T.Helper()
 	before := withoutNode(c, row.Guest).Snapshot()
 	c.RunKith(0, "install", timeoutFlag(c), requestTimeoutFlag, "--image", c.Image, "--config", fixture.WriteTempFile(c.T, "encryptNodes: true\n"+row.Config))
+	c.Must(fixture.CheckFlowSchema(c.T.Context(), c.Kubeconfig()))
 	applyFeatures(c)
 	row.verify(c)
 

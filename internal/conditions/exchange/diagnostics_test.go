@@ -4,14 +4,14 @@ import "testing"
 
 func TestWriterRecommendsDirectDigestsAbove50Nodes(t *testing.T) {
 	for _, tt := range []struct {
-		node   string
-		nodes  int
-		direct bool
-		want   int
-	}{{"n0", 50, false, 0}, {"n0", 51, false, 1}, {"n0", 51, true, 0}, {"n1", 51, false, 0}} {
-		e := &Exchange{Node: tt.node, Direct: tt.direct, Writer: func() string { return "n0" }}
+		node  string
+		nodes int
+		mode  Mode
+		want  int
+	}{{"n0", 50, Annotated, 0}, {"n0", 51, Annotated, 1}, {"n0", 51, Direct, 0}, {"n0", 51, Automatic, 0}, {"n1", 51, Annotated, 0}} {
+		e := &Exchange{Node: tt.node, Mode: tt.mode, Writer: func() string { return "n0" }}
 		if got := e.Diagnostics(tt.nodes); len(got) != tt.want {
-			t.Errorf("%s of %d nodes, direct %t: got %v, want %d problems", tt.node, tt.nodes, tt.direct, got, tt.want)
+			t.Errorf("%s of %d nodes, mode %d: got %v, want %d problems", tt.node, tt.nodes, tt.mode, got, tt.want)
 		}
 	}
 }

@@ -1,8 +1,8 @@
 // Package exchange delivers each node's [conditions.Report] to the writer. The writer is the agent that writes status
 // conditions: the first live agent by name.
 //
-// By default, the report is an annotation of the Node, which other programs may read. Every agent watches every Node,
-// so the API traffic of one policy change then grows with the square of the number of nodes. With Exchange.Direct, the
+// In a small cluster, the report is an annotation of the Node, which other programs may read. Every agent watches every Node,
+// so the API traffic of one policy change then grows with the square of the number of nodes. In direct mode, the
 // annotation is a constant marker, and each agent sends its report to the writer through the tunnel, which
 // authenticates the sender.
 //
@@ -57,8 +57,7 @@ type Nodes interface {
 type Exchange struct {
 	Node  string
 	Nodes Nodes
-	// Direct sends the report to the writer instead of storing it in the Node's annotation.
-	Direct bool
+	Mode  Mode
 	// Writer returns the name of the agent that writes the conditions: the first live agent by name.
 	Writer func() string
 	// Send sends a message to a node. Delivery is not guaranteed.
@@ -78,7 +77,7 @@ func (e *Exchange) Publish(ctx context.Context, report conditions.Report) error 
 	e.trackWriter(writer)
 	e.recordLocal(report, annotations)
 	writerAnnotation := annotations[writer]
-	if !e.Direct || writer != e.Node && writerAnnotation != "" && !isMarker(writerAnnotation) {
+	if !e.Mode.isDirect(annotations) || writer != e.Node && writerAnnotation != "" && !isMarker(writerAnnotation) {
 		return e.Nodes.PublishEnforced(ctx, report.String())
 	}
 	if writer != e.Node {

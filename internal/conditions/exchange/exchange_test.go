@@ -44,9 +44,10 @@ type fakeAgent struct {
 type publishMode int
 
 const (
-	modeDirect   publishMode = iota
-	modeAnnotate             // annotates its digest, as in the default configuration
-	modeLegacy               // an older release: annotates its digest, and reads only annotations
+	modeAutomatic = publishMode(Automatic)
+	modeDirect    = publishMode(Direct)
+	modeAnnotate  = publishMode(Annotated)
+	modeLegacy    = publishMode(-1) // an older release: annotates its digest, and reads only annotations
 )
 
 func nodeName(i int) string { return fmt.Sprintf("n%04d", i) }
@@ -136,7 +137,7 @@ func (f *fakeCluster) startAgent(i int, r publishMode) {
 		kube.NewStatusWriter(log, policies, a.Enforced, f.setStatus).Run(ctx, a.applied.Changed(), nil)
 	}
 	if r != modeLegacy {
-		a.exchange = &Exchange{Node: a.name, Nodes: a, Direct: r == modeDirect, Writer: a.writer, Send: a.send}
+		a.exchange = &Exchange{Node: a.name, Nodes: a, Mode: Mode(r), Writer: a.writer, Send: a.send}
 		publish = func(ctx context.Context, digest string) error {
 			return a.exchange.Publish(ctx, conditions.Report{Policies: digest})
 		}
@@ -222,6 +223,49 @@ func TestDirectModeAvoidsNodeWritesOnPolicyEdit(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestAutomaticModeFollowsClusterSizeWithoutFlapping(t *testing.T) {
+	runFakeCluster(t, 50, modeAutomatic, func(f *fakeCluster) {
+		size := 50
+		for _, step := range []struct{ size, writesPerEdit int }{{50, 50}, {51, 0}, {50, 0}, {41, 0}, {42, 0}, {40, 40}, {41, 41}, {50, 50}} {
+			for ; size < step.size; size++ {
+				f.startAgent(size, modeAutomatic)
+			}
+			for ; size > step.size; size-- {
+				f.stopAgent(size - 1)
+				f.withLock(func() { delete(f.annotations, nodeName(size-1)) })
+			}
+			f.startAgent(0, modeAutomatic) // a restart of the writer must not change the mode
+			f.waitForConvergence()
+			if writes, _ := f.editPolicy(f.policyGeneration + 1); writes != step.writesPerEdit {
+				f.Errorf("%d nodes: got %d Node writes for an edit, want %d", size, writes, step.writesPerEdit)
+			}
+			f.expectEnforcedCount("after the edit", size, size)
+		}
+	})
+}
+
+func TestAutomaticModeWaitsForUpgradeOfWriter(t *testing.T) {
+	for _, older := range []publishMode{modeLegacy, modeAnnotate} {
+		runFakeCluster(t, largeClusterSize, older, func(f *fakeCluster) {
+			for i := 1; i < largeClusterSize; i++ {
+				f.startAgent(i, modeAutomatic)
+			}
+			for _, step := range []struct {
+				writer        publishMode
+				writesPerEdit int
+			}{{older, largeClusterSize}, {modeAutomatic, 0}, {older, largeClusterSize}} {
+				f.startAgent(0, step.writer)
+				f.waitForConvergence()
+				if writes, _ := f.editPolicy(f.policyGeneration + 1); writes != step.writesPerEdit {
+					f.Errorf("writer in mode %d: got %d Node writes for an edit, want %d", step.writer, writes, step.writesPerEdit)
+				}
+				f.waitForConvergence()
+				f.expectEnforcedCount("after the edit", largeClusterSize, largeClusterSize)
+			}
+		})
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/internal/conditions/exchange"
 	"github.com/kithnet/kith/internal/conditions/writer"
@@ -24,6 +25,16 @@ func (a *agent) publishEnforced(ctx context.Context) error {
 		}
 		return a.policy.digestExchange.Publish(ctx, conditions.Report{Policies: digest, Gateways: gateways, Firewall: a.firewall.controller.Report()})
 	}))
+}
+
+func digestMode(p config.Policy) exchange.Mode {
+	switch {
+	case p.DirectDigests:
+		return exchange.Direct
+	case p.AnnotatedDigests:
+		return exchange.Annotated
+	}
+	return exchange.Automatic
 }
 
 // writeConditions keeps the status conditions of all kinds up to date while this agent is the elected writer.

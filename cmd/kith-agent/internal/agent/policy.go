@@ -146,7 +146,7 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.input.OrderAfterEgressGateways(pc.egressWatch)
 	pc.conntrackLimiter = limiter.New(pc.log, pc.conntrack, conntrackLimitRules{pc.enforcer}, pc.attachments)
 	pc.digestExchange = &exchange.Exchange{
-		Node: pc.node, Nodes: pc.nodeWatch, Direct: pc.cfg.Policy.DirectDigests, Writer: pc.conditionWriter, Send: pc.sendToNode,
+		Node: pc.node, Nodes: pc.nodeWatch, Mode: digestMode(pc.cfg.Policy), Writer: pc.conditionWriter, Send: pc.sendToNode,
 	}
 }
 

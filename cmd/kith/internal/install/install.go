@@ -114,7 +114,10 @@ func isAgentDaemonSet(u *unstructured.Unstructured) bool {
 
 func (i Installer) applyAll(ctx context.Context, current Current, s Settings, objects []*unstructured.Unstructured) error {
 	for _, u := range objects {
-		if err := i.Retry(ctx, func() error { return i.apply(ctx, current, u) }); err != nil {
+		err := i.Retry(ctx, func() error { return i.apply(ctx, current, u) })
+		if isForbiddenFlowSchema(u, err) {
+			i.Printf("warning: skipped %s, without which pods start more slowly while the API server is overloaded: %v", kindAndName(u), err)
+		} else if err != nil {
 			return fmt.Errorf("apply %s: %w", kindAndName(u), err)
 		}
 	}
@@ -122,6 +125,12 @@ func (i Installer) applyAll(ctx context.Context, current Current, s Settings, ob
 	return i.Retry(ctx, func() error {
 		return ignoreNotFound(i.API.CoreV1().ConfigMaps(Namespace).Delete(ctx, savedConfigMap, metav1.DeleteOptions{}))
 	})
+}
+
+// isForbiddenFlowSchema reports whether the user may not write the FlowSchema, which is the only object that Kith works
+// without.
+func isForbiddenFlowSchema(u *unstructured.Unstructured, err error) bool {
+	return u.GetKind() == "FlowSchema" && apierrors.IsForbidden(err)
 }
 
 func (i Installer) apply(ctx context.Context, current Current, u *unstructured.Unstructured) error {

@@ -78,9 +78,12 @@ func (i Installer) deleteObjects(ctx context.Context, keptKinds ...string) error
 		if u.GetKind() == "Namespace" || u.GetKind() == "CustomResourceDefinition" || slices.Contains(keptKinds, u.GetKind()) {
 			continue
 		}
-		if err := i.Retry(ctx, func() error {
+		err := i.Retry(ctx, func() error {
 			return ignoreNotFound(i.resourceClient(u).Delete(ctx, u.GetName(), metav1.DeleteOptions{}))
-		}); err != nil {
+		})
+		if isForbiddenFlowSchema(u, err) {
+			i.Printf("warning: %s may remain, and has no effect without the agents: %v", kindAndName(u), err)
+		} else if err != nil {
 			return fmt.Errorf("delete %s: %w", kindAndName(u), err)
 		}
 	}

@@ -64,9 +64,9 @@ func (c *clusterFacts) evaluate() Report {
 }
 
 func (c *clusterFacts) checkSize(f findings) {
-	if len(c.nodes) > problems.MaxNodesWithoutDirectDigests && !c.cfg.Policy.DirectDigests {
+	if len(c.nodes) > problems.MaxNodesWithoutDirectDigests && c.cfg.Policy.AnnotatedDigests {
 		f.addWarning(problems.PreflightLargeCluster, "", fmt.Sprintf("each ClusterNetworkPolicy change would update all %d Nodes", len(c.nodes)),
-			"Set policy.directDigests to true in the configuration, and see docs/install/sizing.md.")
+			"Remove policy.directDigests from the configuration.")
 	}
 }
 

@@ -45,14 +45,14 @@ func addFlannel(s *clusterFacts) {
 
 func TestPreflightRecommendsDirectDigestsAbove50Nodes(t *testing.T) {
 	for _, tt := range []struct {
-		nodes    int
-		direct   bool
-		warnings int
-	}{{50, false, 0}, {51, false, 1}, {51, true, 0}} {
+		nodes     int
+		annotated bool
+		warnings  int
+	}{{50, true, 0}, {51, true, 1}, {51, false, 0}} {
 		s, f := &clusterFacts{nodes: make([]*node, tt.nodes)}, findings{}
-		s.cfg.Policy.DirectDigests = tt.direct
+		s.cfg.Policy.AnnotatedDigests = tt.annotated
 		if s.checkSize(f); len(f) != tt.warnings {
-			t.Errorf("%d nodes, directDigests %t: got %v, want %d warnings", tt.nodes, tt.direct, f.sorted(), tt.warnings)
+			t.Errorf("%d nodes, annotated digests %t: got %v, want %d warnings", tt.nodes, tt.annotated, f.sorted(), tt.warnings)
 		}
 	}
 }

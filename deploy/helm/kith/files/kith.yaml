@@ -76,9 +76,10 @@
   # Bits of the conntrack mark that `offload` uses: at least 4 adjacent bits outside 0x0100e000. Other software on the node must
   # not use them. With fewer bits, the agent has to clear old marks more often.
   #conntrackMarkMask: "0xfe000000"
-  # Each agent reports a digest of the ClusterNetworkPolicies that it enforces. Send it through the tunnel instead of writing it
-  # to the Node annotation `kith.network/cluster-policies`, so that a policy change updates no Node. Recommended above 50 nodes.
-  #directDigests: false
+  # Each agent reports a digest of the ClusterNetworkPolicies that it enforces. `true` sends it through the tunnel, so that a
+  # policy change updates no Node. `false` writes it to the Node annotation `kith.network/cluster-policies`. `auto` uses the tunnel
+  # above 50 nodes.
+  #directDigests: auto
   # A node whose agent has not reached the API server for this long opens the management ports that a NodeFirewall restricts.
   # From `30s` to `24h`.
   #reopenManagementAfter: 10m
