@@ -39,6 +39,7 @@ func run(ctx context.Context) error {
 	repeatUntil := flag.Duration("repeat-until", 5*time.Minute, "time into the whole run after which the remaining measurements run once")
 	flag.DurationVar(&o.Limit, "timeout", 10*time.Minute, "time limit for each size")
 	flag.StringVar(&o.Phases, "phases", "", "regular expression that selects among: "+strings.Join(scale.PhaseNames(), ", "))
+	flag.StringVar(&o.Kubernetes, "kubernetes", "", "minor `release` of the API server, such as 1.32; older releases need micromamba")
 	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")
 	flag.StringVar(&o.CLI, "cli", "", "absolute path of a kith to measure instead of the checkout's")
 	flag.StringVar(&o.Output, "output", "", "`directory` for logs and for profiles of the first agent; profiling adds CPU time")

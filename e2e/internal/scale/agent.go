@@ -1,7 +1,6 @@
 package scale
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -87,13 +86,6 @@ func (a *agent) writeFiles(ctx context.Context) error {
 	}
 	secrets := filepath.Join(a.dir, "run/secrets/kubernetes.io/serviceaccount")
 	config := fmt.Sprintf("stateDir: %[1]s/state\ncni: {confDir: %[1]s/cni}\nmetrics: {pprof: true}\n", a.dir)
-	program, err := os.ReadFile(a.bench.agentPath())
-	if err != nil {
-		return err
-	}
-	if bytes.Contains(program, []byte("policy.directDigests")) { // a build given with -agent may reject this key
-		config += "policy: {directDigests: true}\n"
-	}
 	ca, err := os.ReadFile(a.bench.config.CAFile)
 	return errors.Join(err, os.MkdirAll(secrets, 0o700), os.Mkdir(filepath.Join(a.dir, "cni"), 0o700),
 		os.WriteFile(filepath.Join(secrets, "token"), []byte(token.Status.Token), 0o600),

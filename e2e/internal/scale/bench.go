@@ -19,6 +19,7 @@ type bench struct {
 	job
 	startTime time.Time
 	apiServer process
+	etcd      process
 	config    *rest.Config
 	client    kubernetes.Interface
 	agents    []*agent

@@ -32,7 +32,7 @@ func (b *bench) startControlPlane(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = b.startProcess("etcd", exec.Command(b.Set.Bin("etcd"), "--data-dir="+filepath.Join(b.Dir, "etcd"), "--unsafe-no-fsync",
+	b.etcd, err = b.startProcess("etcd", exec.Command(b.Set.Bin("etcd"), "--data-dir="+filepath.Join(b.Dir, "etcd"), "--unsafe-no-fsync",
 		"--quota-backend-bytes=8000000000", "--listen-client-urls="+etcdURL, "--advertise-client-urls="+etcdURL))
 	if err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 
 const (
 	editsPerRound = 150
+	peersPerRound = 100
 	peersPerBurst = 5 // the agent's burst of ordering checks
 	// quietTime is how long without a further nftables commit an edit counts as complete. One edit may take several
 	// commits.
@@ -106,7 +107,8 @@ func (b *bench) measurePolicyEdits(ctx context.Context) error {
 }
 
 // measureRemotePeers starts pods on simulated nodes that a policy of the first node allows, each as soon as the previous
-// one is allowed. It records the time from the request that creates a pod until its IP is in the first node's nftables.
+// one is allowed. It records the time from the request that creates a pod until its IP is in the first node's nftables,
+// and the requests that the agents make meanwhile.
 func (b *bench) measureRemotePeers(ctx context.Context) error {
 	// Let the agent's rate limit recover from the earlier phases.
 	if err := sleep(ctx, max(settleTime, peersPerBurst*time.Duration(b.Nodes)*policyListDelayPerNode)); err != nil {
@@ -117,22 +119,34 @@ func (b *bench) measureRemotePeers(ctx context.Context) error {
 		return err
 	}
 	defer socket.Close()
-	var delays []float64
-	err = b.repeatEvent(2*peersPerBurst, func() error {
-		created := time.Now()
-		p, err := b.startPod(ctx, b.peerOfPolicy(0), b.simulatedNode())
-		if err != nil {
-			return err
-		}
-		committed, err := awaitElement(commits, netip.MustParseAddr(p.address).AsSlice())
-		delays = append(delays, committed.Sub(created).Seconds()*1000)
-		return errors.Join(err, b.stopPod(ctx, p))
-	})
+	listsBefore, inSchemaBefore, err := b.servedLists(ctx)
 	if err != nil {
 		return err
 	}
-	b.results.add(rowPeerBurst, quantile(delays[:peersPerBurst], 0.5))
-	b.results.add(rowPeerSustained, quantile(delays[peersPerBurst:], 0.5))
+	var delays []float64
+	all, err := b.measureCosts(ctx, func() error {
+		return b.repeatEvent(peersPerRound, func() error {
+			created := time.Now()
+			p, err := b.startPod(ctx, b.peerOfPolicy(0), b.simulatedNode())
+			if err != nil {
+				return err
+			}
+			committed, err := awaitElement(commits, netip.MustParseAddr(p.address).AsSlice())
+			delays = append(delays, committed.Sub(created).Seconds()*1000)
+			return errors.Join(err, b.stopPod(ctx, p))
+		})
+	})
+	lists, inSchema, errLists := b.servedLists(ctx)
+	if err := errors.Join(err, errLists); err != nil {
+		return err
+	}
+	b.results.add(rowPeerDelay.withVariant("p50"), quantile(delays, 0.5))
+	b.results.add(rowPeerDelay.withVariant("p99"), quantile(delays, 0.99))
+	b.results.add(rowPeerLists, (lists-listsBefore)/peersPerRound)
+	b.results.add(rowPeerSchemaLists, (inSchema-inSchemaBefore)/peersPerRound)
+	b.results.add(rowPeerListRate, (lists-listsBefore)/all[0].elapsedSeconds)
+	b.results.add(rowPeerBytes, all[0].apiKB/peersPerRound)
+	b.results.add(rowPeerCPU, 1000*all[0].cpuSeconds/peersPerRound)
 	return nil
 }
 

@@ -210,13 +210,13 @@ func (b *bench) measureRestart(ctx context.Context) error {
 	if err := a.stop(); err != nil {
 		return fmt.Errorf("stop the agent: %w", err)
 	}
-	serverBefore, err := b.apiServer.cpuTime()
+	before, err := b.readServerUsage(ctx)
 	start := time.Now()
 	if err := errors.Join(err, a.run(ctx)); err != nil {
 		return err
 	}
 	elapsed := time.Since(start)
-	serverAfter, err := b.apiServer.cpuTime()
+	after, err := b.readServerUsage(ctx)
 	if err := errors.Join(err, sleep(ctx, settleTime)); err != nil {
 		return err
 	}
@@ -227,7 +227,9 @@ func (b *bench) measureRestart(ctx context.Context) error {
 	}
 	b.results.add(rowStartTime, elapsed.Seconds())
 	b.results.add(rowStartCPU, u.cpu.Seconds())
-	b.results.add(rowStartServerCPU, (serverAfter - serverBefore).Seconds())
+	b.results.add(rowStartServerCPU, (after.apiServerCPU - before.apiServerCPU).Seconds())
+	b.results.add(rowStartEtcdCPU, (after.etcdCPU - before.etcdCPU).Seconds())
+	b.results.add(rowStartEtcdBytes, (after.etcdBytes-before.etcdBytes)/1e6)
 	b.results.add(rowStartRSS, peak)
 	b.results.add(rowStartBytes, float64(u.apiBytes)/1e6)
 	return nil

@@ -40,6 +40,7 @@ type Options struct {
 	RepeatUntil    time.Time     // after this time, no phase is repeated
 	Limit          time.Duration // timeout for each cluster size
 	Phases         string        // regular expression that selects the phases to run
+	Kubernetes     string        // minor release of the API server; empty: the default of the tests
 	Agent          string        // path of kith-agent; empty: build it
 	CLI            string        // path of kith; empty: build it
 	Output         string        // directory for logs and profiles; empty: discard logs, and do not profile
@@ -57,6 +58,8 @@ type job struct {
 }
 
 const maxNodes = 5000
+
+func (o Options) variant() artifacts.Variant { return artifacts.Variant{Kubernetes: o.Kubernetes} }
 
 func (o Options) validate() error {
 	if _, err := regexp.Compile(o.Phases); err != nil {
@@ -84,7 +87,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 	}
 	root := filepath.Dir(builder.Module)
 	j := job{Options: o, Bin: filepath.Join(root, "build", "scale"), Manifest: filepath.Join(root, "deploy", "kith.yaml")}
-	if j.Set, err = builder.Cluster(ctx, artifacts.Tests); err != nil {
+	if j.Set, err = builder.ClusterVariant(ctx, artifacts.Tests, o.variant()); err != nil {
 		return err
 	}
 	builder.Say("building Kith")

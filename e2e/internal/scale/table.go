@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/kithnet/kith/e2e/artifacts"
 )
 
 // rowTitle is the title of a row of the results table.
@@ -26,13 +24,19 @@ const (
 	rowRSS                rowTitle = "Running: RSS MiB"
 	rowIdleCPU            rowTitle = "Idle: % of a core"
 	rowAdd                rowTitle = "CNI ADD: %s ms"
-	rowPeerBurst          rowTitle = "Remote pod created → allowed, first five in a row: p50 ms"
-	rowPeerSustained      rowTitle = "Remote pod created → allowed, further pods: p50 ms"
+	rowPeerDelay          rowTitle = "100 remote pods in a row, created → allowed: %s ms"
+	rowPeerLists          rowTitle = "100 remote pods in a row: lists per pod, all real agents"
+	rowPeerSchemaLists    rowTitle = "100 remote pods in a row: of these, in the FlowSchema kith"
+	rowPeerListRate       rowTitle = "100 remote pods in a row: lists per second, all real agents"
+	rowPeerBytes          rowTitle = "100 remote pods in a row: API kB per pod"
+	rowPeerCPU            rowTitle = "100 remote pods in a row: CPU ms per pod"
 	rowStartRSS           rowTitle = "Start: peak RSS MiB"
 	rowStartTime          rowTitle = "Start: s until ready"
 	rowStartCPU           rowTitle = "Start: CPU s"
 	rowStartBytes         rowTitle = "Start: API MB"
 	rowStartServerCPU     rowTitle = "Start: API server CPU s"
+	rowStartEtcdCPU       rowTitle = "Start: etcd CPU s"
+	rowStartEtcdBytes     rowTitle = "Start: MB read from etcd"
 	rowLocalCPU           rowTitle = "Starting and stopping 20 local pods: CPU s"
 	rowPodCPU             rowTitle = "Remote pod lifetime: CPU ms"
 	rowPodBytes           rowTitle = "Remote pod lifetime: API kB"
@@ -56,8 +60,9 @@ func allRows() []rowTitle {
 	all := []rowTitle{
 		rowLatency.withVariant("p50"), rowLatency.withVariant("p99"), rowAgentLatency.withVariant("p50"), rowAgentLatency.withVariant("p99"), rowEditCPU, rowEditBytes, rowRSS, rowIdleCPU,
 	}
-	all = append(all, rowAdd.withVariant("p50"), rowAdd.withVariant("maximum"), rowPeerBurst, rowPeerSustained,
-		rowStartRSS, rowStartTime, rowStartCPU, rowStartBytes, rowStartServerCPU)
+	all = append(all, rowAdd.withVariant("p50"), rowAdd.withVariant("maximum"),
+		rowPeerDelay.withVariant("p50"), rowPeerDelay.withVariant("p99"), rowPeerLists, rowPeerSchemaLists, rowPeerListRate, rowPeerBytes, rowPeerCPU,
+		rowStartRSS, rowStartTime, rowStartCPU, rowStartBytes, rowStartServerCPU, rowStartEtcdCPU, rowStartEtcdBytes)
 	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime, rowGatewayHeap, rowGatewayRSS, rowGatewayStartRSS)
 	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
 		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowNamespaceBytes, rowNamespaceServerCPU, rowPodSize, rowNodeSize,
@@ -107,7 +112,7 @@ func writeTable(w io.Writer, o Options, columns []results) error {
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "Measured on %s: Linux %s, %d cores of %s, Kubernetes %s.\n",
-		time.Now().Format(time.DateOnly), unix.ByteSliceToString(system.Release[:]), runtime.NumCPU(), cpuModel(), artifacts.KubernetesVersion)
+		time.Now().Format(time.DateOnly), unix.ByteSliceToString(system.Release[:]), runtime.NumCPU(), cpuModel(), o.variant().Version())
 	fmt.Fprintf(&text, "%g pods and %g policies per node, %d real agents. Values are the median and range of up to %d rounds, per agent.\n\n|",
 		o.Pods, o.Policies, o.Agents, o.Rounds)
 	for _, nodes := range o.Sizes {
