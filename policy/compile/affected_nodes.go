@@ -9,40 +9,35 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-const (
-	// maxEstimatedIdentities and maxSubjectMatches limit the work of NodesWithStake, which delays other updates.
-	maxEstimatedIdentities = 8
-	maxSubjectMatches      = 100_000
-)
+// maxSubjectMatches limits the work of NodesWithStake, which delays other updates.
+const maxSubjectMatches = 100_000
 
-// NodesWithStake returns an upper bound of the number of nodes on which PodStake reports a stake for one of the given
-// new pods. It returns false if the bound would take too long to compute. It reads every policy in the cluster.
-func (c *Compiler) NodesWithStake(newPods []identity.Pod) (count int, ok bool) {
-	byKey := map[identity.Key]*identity.Identity{}
-	for _, p := range newPods {
-		if id := c.identities.Imagine(p); id != nil {
-			byKey[id.Key()] = id
-		}
-		if len(byKey) > maxEstimatedIdentities {
-			return 0, false
-		}
+// NodesWithStake returns an upper bound of the number of nodes on which PodStake reports a stake for a new pod. It
+// returns false if the pod's namespace is unknown, or if the bound would take too long to compute. It reads every
+// policy in the cluster.
+func (c *Compiler) NodesWithStake(newPod identity.Pod) (count int, ok bool) {
+	newID := c.identities.Imagine(newPod)
+	if newID == nil {
+		return 0, false
 	}
-	newIDs := slices.Collect(maps.Values(byKey))
-	nodes, counted, matches := map[string]bool{}, map[*identity.Identity]bool{}, 0
+	var affected []policy.Policy
 	for _, policies := range append(slices.Collect(maps.Values(c.policies.auditPolicies.policies)), c.policies.enforced) {
 		for _, p := range policies {
-			if !rulesMayWiden(&p, policy.Ingress, newIDs) && !rulesMayWiden(&p, policy.Egress, newIDs) {
-				continue
+			if rulesMayWiden(p.Namespace, policy.Ingress, p.Ingress, newID) || rulesMayWiden(p.Namespace, policy.Egress, p.Egress, newID) {
+				affected = append(affected, p)
 			}
-			for subject := range c.possibleSubjects(p) {
-				if matches++; matches > maxSubjectMatches {
-					return 0, false
-				}
-				if !counted[subject] && p.Selects(subject.Namespace(), subject.NamespaceLabels(), subject.Labels()) {
-					counted[subject] = true
-					for node := range c.identities.Nodes(subject) {
-						nodes[node] = true
-					}
+		}
+	}
+	nodes, counted, matches := map[string]bool{}, map[*identity.Identity]bool{}, 0
+	for _, p := range affected {
+		for subject := range c.possibleSubjects(p) {
+			if matches++; matches > maxSubjectMatches {
+				return 0, false
+			}
+			if !counted[subject] && p.Selects(subject.Namespace(), subject.NamespaceLabels(), subject.Labels()) {
+				counted[subject] = true
+				for node := range c.identities.Nodes(subject) {
+					nodes[node] = true
 				}
 			}
 		}
@@ -57,10 +52,9 @@ func (c *Compiler) possibleSubjects(p policy.Policy) iter.Seq[*identity.Identity
 	return c.identities.Identities()
 }
 
-// rulesMayWiden reports whether a policy may allow more traffic in a direction once a pod with one of the given
-// identities becomes known. It covers the three cases of PodStake for a new pod.
-func rulesMayWiden(p *policy.Policy, d policy.Direction, newIDs []*identity.Identity) bool {
-	rules := p.In(d)
+// rulesMayWiden reports whether the rules of a policy in a namespace may allow more traffic once a pod with the given
+// identity becomes known. It covers the three cases of PodStake for a new pod.
+func rulesMayWiden(namespace string, d policy.Direction, rules *policy.Rules, newID *identity.Identity) bool {
 	if rules == nil {
 		return false
 	}
@@ -71,7 +65,7 @@ func rulesMayWiden(p *policy.Policy, d policy.Direction, newIDs []*identity.Iden
 			return true
 		}
 		for _, peer := range r.Peers {
-			if peer.OfPods() && (r.Action == policy.Deny || peerSelectsAny(p.Namespace, peer, newIDs)) || !peer.OfPods() && resolvesNames {
+			if peer.OfPods() && (r.Action == policy.Deny || peerSelects(namespace, peer, newID)) || !peer.OfPods() && resolvesNames {
 				return true
 			}
 		}
@@ -79,10 +73,10 @@ func rulesMayWiden(p *policy.Policy, d policy.Direction, newIDs []*identity.Iden
 	return false
 }
 
-func peerSelectsAny(namespace string, peer policy.Peer, ids []*identity.Identity) bool {
+func peerSelects(namespace string, peer policy.Peer, id *identity.Identity) bool {
 	s := peerSet{namespaceSelector: peer.Namespaces, podSelector: peer.Pods}
 	if peer.OwnNamespace {
 		s.namespace = namespace
 	}
-	return slices.ContainsFunc(ids, s.selects)
+	return s.selects(id)
 }

@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/task"
@@ -88,11 +87,15 @@ func (b *labelBarrier) run(ctx context.Context) error {
 		for _, g := range round.groups {
 			running.Go(func() error { b.awaitAndRelease(ctx, g); return nil })
 		}
-		cost := roundCost(len(round.queries), b.competingNodes(ctx, changes))
+		nodes := b.nodeCount()
+		if time.Now().Before(refilled) { // a single round after a quiet period does not need its share
+			b.share.estimate(changes, nodes)
+		}
+		cost := roundCost(len(round.queries), b.share.takeCompetingNodes(changes, nodes))
 		refilled = time.Now().Add(max(time.Until(refilled), 0) + cost)
 		select {
 		case <-ctx.Done():
-		case <-time.After(time.Until(refilled) - (burstRounds-1)*roundCost(queriesPerRound, b.nodeCount())):
+		case <-time.After(time.Until(refilled) - (burstRounds-1)*roundCost(queriesPerRound, nodes)):
 		}
 	}
 }
@@ -100,44 +103,6 @@ func (b *labelBarrier) run(ctx context.Context) error {
 // roundCost returns the time in which the token bucket regains what a round takes from it.
 func roundCost(queries, competingNodes int) time.Duration {
 	return max(time.Duration(queries)*delayPerQuery, time.Duration(competingNodes)*delayPerNode)
-}
-
-// competingNodes returns the number of nodes with which a round shares the cluster's rate of rounds. That is all nodes,
-// unless the round has only new pods.
-//
-// Every node sees every new pod and every policy, so the nodes can divide the rate without talking to each other. Each
-// new pod in the cluster gets an equal part, which is divided among the nodes that defer the pod. A round with r of the
-// last R new pods, which k nodes defer, therefore has the share r/(R×k). The shares of all nodes add up to at most 1.
-func (b *labelBarrier) competingNodes(ctx context.Context, changes map[objectKey]deferredChange) int {
-	b.mu.Lock()
-	inCluster := b.newPods
-	b.newPods = 0
-	b.mu.Unlock()
-	all := b.nodeCount()
-	if roundCost(queriesPerRound, all) == roundCost(queriesPerRound, 1) {
-		return all // the cluster is too small for the result to matter
-	}
-	var pods []identity.Pod
-	for _, c := range changes {
-		if !c.isNewPod {
-			return all
-		}
-		pods = append(pods, *c.pod)
-	}
-	competing := make(chan int, 1)
-	b.enforcer.Update(func(r *compile.Compiler) {
-		if deferring, ok := r.NodesWithStake(pods); ok {
-			competing <- min(all, deferring*max(inCluster, len(pods))/len(pods))
-		} else {
-			competing <- all
-		}
-	})
-	select {
-	case <-ctx.Done():
-		return all
-	case nodes := <-competing:
-		return nodes
-	}
 }
 
 // queryRound is one round of queries that confirm that the watches have caught up with the API server. Each query runs

@@ -160,7 +160,7 @@ func TestNodesWithStakeCountsEveryNodeThatDefersANewPod(t *testing.T) {
 					want++
 				}
 			}
-			if got, ok := compilers[0].NodesWithStake([]identity.Pod{p}); !ok || got < want {
+			if got, ok := compilers[0].NodesWithStake(p); !ok || got < want {
 				t.Fatalf("seed %d, pod %s: got %d nodes (%t), want at least %d", seed, p.Key(), got, ok, want)
 			}
 			deferred += want

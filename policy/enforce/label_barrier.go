@@ -28,7 +28,8 @@ type labelBarrier struct {
 	sources        Sources
 	egressGateways ClusterPolicySource // may be nil
 	nodeCount      func() int          // number of nodes in the cluster, for rate limiting
-	changeDeferred task.Signal         // signaled when a change is deferred
+	share          *rateShare
+	changeDeferred task.Signal // signaled when a change is deferred
 
 	mu             sync.Mutex
 	enabled        bool
@@ -36,7 +37,6 @@ type labelBarrier struct {
 	queued         map[objectKey]deferredChange // deferred changes for which no API query has started yet
 	inFlight       map[objectKey]deferredChange // deferred changes that are waiting for a running API query
 	deferrals      uint64                       // counts the calls of deferChange
-	newPods        int                          // pods that have appeared in the cluster since the last round, deferred or not
 	lastQueryError string
 }
 
@@ -61,6 +61,7 @@ type deferredChange struct {
 func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sources, nodes func() int) *labelBarrier {
 	return &labelBarrier{
 		log: log, enforcer: e, ipFilter: s, sources: sources, nodeCount: nodes,
+		share:  &rateShare{enforcer: e, estimates: map[string]stakeEstimate{}},
 		queued: map[objectKey]deferredChange{}, inFlight: map[objectKey]deferredChange{},
 	}
 }
@@ -123,7 +124,7 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 		before, known := r.Known(p.Key())
 		isNew := !known || before.UID != p.UID
 		if isNew && !b.defers(p.Key()) {
-			b.newPods++
+			b.share.newPods.Add(1)
 		}
 		stake, mustWait := r.PodStake(p)
 		if !mustWait {

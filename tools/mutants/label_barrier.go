@@ -20,6 +20,11 @@ func labelBarrierMutants() []mutant {
 			pkg: pkg, test: "TestStartupWaitsForPolicyWatches",
 		},
 		{
+			name: "a node ignores the new pods that other nodes check for", file: "policy/enforce/label_barrier.go",
+			right: "b.share.newPods.Add(1)", wrong: "b.share.newPods.Add(0)",
+			pkg: pkg, test: "TestRoundsForNewPodsShareTheClustersRate",
+		},
+		{
 			name: "every label change causes an API query", file: "policy/enforce/catch_up.go",
 			right: "time.Duration(queries)*delayPerQuery", wrong: "0*delayPerQuery",
 			pkg: pkg, test: "TestLabelChurnCausesFewQueries",
