@@ -98,7 +98,9 @@ func TestRoundsForNewPodsShareTheClustersRate(t *testing.T) {
 			e.Update(func(c *compile.Compiler) { putPeerGroups(c, tt.groups, tt.nodesPerGroup); b.enable() })
 			create := func(from, to int) {
 				for i := from; i < to; i++ {
-					p := identity.Pod{Namespace: "shop", Name: fmt.Sprint("new", i), UID: "u", Node: "far", Labels: map[string]string{"peer": fmt.Sprint(i % tt.groups)}}
+					p := identity.Pod{Namespace: "shop", Name: fmt.Sprint("new", i), UID: "u", Node: "far", Labels: map[string]string{
+						"peer": fmt.Sprint(i % tt.groups), "apps.kubernetes.io/pod-index": fmt.Sprint(i),
+					}}
 					for range 2 { // the second event is a status update
 						e.Update(func(c *compile.Compiler) { b.applyPods(identity.PodChange{Put: []identity.Pod{p}}, c) })
 					}
@@ -112,6 +114,28 @@ func TestRoundsForNewPodsShareTheClustersRate(t *testing.T) {
 				t.Errorf("%+v: got %d rounds per second from all nodes, want about 500", tt, rate)
 			}
 		})
+	}
+}
+
+func TestLabelsAddedDuringRoundWaitAgainOnlyIfTheyMayWidenAccess(t *testing.T) {
+	for key, wantDeferred := range map[string]bool{"topology.kubernetes.io/zone": false, "admin": true} {
+		c := compile.CompilerOf(compile.Input{})
+		putPeerGroups(c, 1, 1)
+		admins := policy.Peer{OwnNamespace: true, Pods: labels.Set{"admin": "a"}.AsSelector()}
+		c.PutPolicy(policy.Policy{Namespace: "shop", Name: "admins", Subject: labels.Everything(), Ingress: &policy.Rules{{Peers: []policy.Peer{admins}, AllPorts: true}}})
+		b := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), Sources{}, func() int { return 1 })
+		b.enable()
+		p := identity.Pod{Namespace: "shop", Name: "new", UID: "u", Labels: map[string]string{"peer": "0"}}
+		b.applyPods(identity.PodChange{Put: []identity.Pod{p}}, c)
+		if len(b.takeQueued()) != 1 {
+			t.Fatal("the new pod was not deferred")
+		}
+		p.Labels = map[string]string{"peer": "0", key: "a"}
+		b.applyPods(identity.PodChange{Put: []identity.Pod{p}}, c)
+		b.applyDeferred([]objectKey{p.Key()}, c)
+		if b.hasDeferred(p.Key()) != wantDeferred || c.SameLabels(p) == wantDeferred {
+			t.Errorf("label %s: got deferred %t and applied %t, want deferred %t", key, b.hasDeferred(p.Key()), c.SameLabels(p), wantDeferred)
+		}
 	}
 }
 

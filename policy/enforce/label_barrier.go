@@ -276,7 +276,9 @@ func (b *labelBarrier) applyDeferred(keys []objectKey, r *compile.Compiler) {
 	}
 }
 
-// applyDeferredPod applies a pod's deferred labels and ports, and takes all other fields from its newest version.
+// applyDeferredPod applies a pod's deferred labels and ports, and takes all other fields from its newest version. It
+// then treats that version as if it had just arrived, so labels that cannot widen access need no second round. The API
+// server adds such labels when it binds a pod to a node in a zone.
 func (b *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
 	if c, newer := b.queued[p.Key()]; newer {
 		if c.pod.UID != p.UID {
@@ -287,8 +289,11 @@ func (b *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
 		p.Labels, p.Ports = labels, ports
 	}
 	b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{p}}, r)
-	if c, newer := b.queued[p.Key()]; newer && r.SameLabels(*c.pod) {
-		delete(b.queued, p.Key())
+	if c, newer := b.queued[p.Key()]; newer {
+		if _, mustWait := r.PodStake(*c.pod); !mustWait {
+			delete(b.queued, p.Key())
+			b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{*c.pod}}, r)
+		}
 	}
 }
 

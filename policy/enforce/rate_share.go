@@ -39,9 +39,16 @@ type stakeEstimate struct {
 	at    time.Time
 }
 
-// estimateKey is equal for pods that all selectors treat alike.
+// estimateKey is equal for the pods of one rollout. It ignores the labels with which Kubernetes tells such pods apart.
 func estimateKey(p *identity.Pod) string {
-	return p.Namespace + "/" + identity.MakeLabels(p.Labels).String()
+	shared := maps.Clone(p.Labels)
+	for _, key := range []string{
+		"topology.kubernetes.io/region", "topology.kubernetes.io/zone",
+		"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index",
+	} {
+		delete(shared, key)
+	}
+	return p.Namespace + "/" + identity.MakeLabels(shared).String()
 }
 
 // takeCompetingNodes returns the inverse of the share of a round with the given changes, and starts counting the new
