@@ -58,6 +58,8 @@ type Exchange struct {
 	Node  string
 	Nodes Nodes
 	Mode  Mode
+	// ClusterSize returns the number of nodes, with or without an agent. Only Automatic needs it.
+	ClusterSize func() int
 	// Writer returns the name of the agent that writes the conditions: the first live agent by name.
 	Writer func() string
 	// Send sends a message to a node. Delivery is not guaranteed.
@@ -77,7 +79,7 @@ func (e *Exchange) Publish(ctx context.Context, report conditions.Report) error 
 	e.trackWriter(writer)
 	e.recordLocal(report, annotations)
 	writerAnnotation := annotations[writer]
-	if !e.Mode.isDirect(annotations) || writer != e.Node && writerAnnotation != "" && !isMarker(writerAnnotation) {
+	if !e.isDirect(annotations) || writer != e.Node && writerAnnotation != "" && !isMarker(writerAnnotation) {
 		return e.Nodes.PublishEnforced(ctx, report.String())
 	}
 	if writer != e.Node {

@@ -23,14 +23,15 @@ import (
 // fakeCluster runs the agents' real publishing and status loops against in-memory Nodes and an in-memory tunnel.
 type fakeCluster struct {
 	*testing.T
-	mu               sync.Mutex
-	agents           map[string]*fakeAgent
-	annotations      map[string]string
-	isolatedNode     string // a partitioned node, which neither sends nor receives messages
-	policyGeneration int64
-	nodeWrites       int
-	messageCount     int
-	conditions       []string // every Enforced condition written, in order
+	mu                sync.Mutex
+	agents            map[string]*fakeAgent
+	annotations       map[string]string
+	isolatedNode      string // a partitioned node, which neither sends nor receives messages
+	nodesWithoutAgent int
+	policyGeneration  int64
+	nodeWrites        int
+	messageCount      int
+	conditions        []string // every Enforced condition written, in order
 }
 
 type fakeAgent struct {
@@ -137,7 +138,7 @@ func (f *fakeCluster) startAgent(i int, r publishMode) {
 		kube.NewStatusWriter(log, policies, a.Enforced, f.setStatus).Run(ctx, a.applied.Changed(), nil)
 	}
 	if r != modeLegacy {
-		a.exchange = &Exchange{Node: a.name, Nodes: a, Mode: Mode(r), Writer: a.writer, Send: a.send}
+		a.exchange = &Exchange{Node: a.name, Nodes: a, Mode: Mode(r), ClusterSize: f.size, Writer: a.writer, Send: a.send}
 		publish = func(ctx context.Context, digest string) error {
 			return a.exchange.Publish(ctx, conditions.Report{Policies: digest})
 		}
@@ -161,6 +162,11 @@ func (f *fakeCluster) stopAgent(i int) {
 		a.stop()
 		f.withLock(func() { delete(f.agents, a.name) })
 	}
+}
+
+func (f *fakeCluster) size() (nodes int) {
+	f.withLock(func() { nodes = len(f.annotations) + f.nodesWithoutAgent })
+	return nodes
 }
 
 func (f *fakeCluster) withLock(do func()) {
@@ -243,6 +249,16 @@ func TestAutomaticModeFollowsClusterSizeWithoutFlapping(t *testing.T) {
 				f.Errorf("%d nodes: got %d Node writes for an edit, want %d", size, writes, step.writesPerEdit)
 			}
 			f.expectEnforcedCount("after the edit", size, size)
+		}
+	})
+}
+
+func TestAutomaticModeCountsNodesWithoutAgent(t *testing.T) {
+	runFakeCluster(t, 2, modeAutomatic, func(f *fakeCluster) {
+		f.withLock(func() { f.nodesWithoutAgent = largeClusterSize })
+		f.waitForConvergence()
+		if writes, _ := f.editPolicy(2); writes != 0 {
+			f.Errorf("got %d Node writes for an edit, want 0", writes)
 		}
 	})
 }

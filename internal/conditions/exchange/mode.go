@@ -21,13 +21,14 @@ const maxNodesToLeaveDirect = 40
 // isDirect reports whether to send reports through the tunnel, given the annotation of each Node that has one. Between
 // the two thresholds, most annotations show the current mode. The result thus depends only on the Nodes, so all agents
 // agree, including one that has just started.
-func (m Mode) isDirect(annotations map[string]string) bool {
-	switch {
-	case m != Automatic:
-		return m == Direct
-	case len(annotations) > problems.MaxNodesWithoutDirectDigests:
+func (e *Exchange) isDirect(annotations map[string]string) bool {
+	if e.Mode != Automatic {
+		return e.Mode == Direct
+	}
+	switch nodes := max(e.ClusterSize(), len(annotations)); {
+	case nodes > problems.MaxNodesWithoutDirectDigests:
 		return true
-	case len(annotations) <= maxNodesToLeaveDirect:
+	case nodes <= maxNodesToLeaveDirect:
 		return false
 	}
 	markers := 0

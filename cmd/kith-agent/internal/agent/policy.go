@@ -147,6 +147,7 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.conntrackLimiter = limiter.New(pc.log, pc.conntrack, conntrackLimitRules{pc.enforcer}, pc.attachments)
 	pc.digestExchange = &exchange.Exchange{
 		Node: pc.node, Nodes: pc.nodeWatch, Mode: digestMode(pc.cfg.Policy), Writer: pc.conditionWriter, Send: pc.sendToNode,
+		ClusterSize: func() int { return len(pc.validatedNodes.List()) },
 	}
 }
 
