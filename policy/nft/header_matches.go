@@ -33,10 +33,11 @@ func (w *ruleWriter) addHeaderMatch(e ruleset.Expr) {
 	}
 }
 
+// matchPrefix loads only the bytes of a prefix that ends at a byte boundary, as the nft tool does.
 func (w *ruleWriter) matchPrefix(e ruleset.InPrefix) {
 	w.requireFamily(familyOfField(e.Field))
 	load, addr := loadField(e.Field, firstRegister).(*expr.Payload), e.Prefix.Addr().AsSlice()
-	if e.Masked() {
+	if e.Prefix.Bits()%8 != 0 {
 		w.add(load, maskExpr(string(net.CIDRMask(e.Prefix.Bits(), 8*len(addr)))), compareExpr(e.Op, string(addr)))
 		return
 	}

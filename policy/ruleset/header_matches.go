@@ -2,7 +2,6 @@ package ruleset
 
 import (
 	"fmt"
-	"net"
 	"net/netip"
 )
 
@@ -35,19 +34,7 @@ type (
 // Equal reports whether both expressions match the same packets.
 func (p InPrefix) Equal(other InPrefix) bool { return p == other }
 
-// Masked reports whether the kernel loads the whole address and masks it, instead of loading only the prefix's bytes.
-// That includes a prefix of three bytes, because the kernel's inlined loads handle only one, two or four.
-func (p InPrefix) Masked() bool { return p.Prefix.Bits()%8 != 0 || p.Prefix.Bits() == 24 }
-
-// String returns the text that nft compiles to the same expressions as Kith.
-func (p InPrefix) String() string {
-	if !p.Masked() {
-		return fmt.Sprintf("%s %s%s", p.Field, p.Op, p.Prefix)
-	}
-	mask, _ := netip.AddrFromSlice(net.CIDRMask(p.Prefix.Bits(), p.Prefix.Addr().BitLen()))
-	return fmt.Sprintf("%s & %s %s %s", p.Field, mask, [...]string{Equal: "==", NotEqual: "!="}[p.Op], p.Prefix.Addr())
-}
-
+func (p InPrefix) String() string      { return fmt.Sprintf("%s %s%s", p.Field, p.Op, p.Prefix) }
 func (p PortIs) String() string        { return fmt.Sprintf("%s %d", p.Field, p.Number) }
 func (SYNFlag) String() string         { return "tcp flags syn" }
 func (NotFromLoopback) String() string { return `iif != "lo"` }
