@@ -33,6 +33,7 @@ const (
 // agent is a node that runs kith-agent and kith-wireguard in its own network namespace.
 type agent struct {
 	process
+	wireGuard  process
 	bench      *bench
 	nodeIndex  int
 	dir        string
@@ -71,7 +72,7 @@ func (b *bench) newAgent(ctx context.Context, index int) (a *agent, err error) {
 	// limit, and its garbage collection would then take CPU time from the processes being measured.
 	wireguard := a.command(filepath.Join(b.Bin, "kith-wireguard"))
 	wireguard.Env = append(wireguard.Env, "GOMEMLIMIT=off")
-	_, err = b.startProcess(nodeName(index)+"-wireguard", wireguard)
+	a.wireGuard, err = b.startProcess(nodeName(index)+"-wireguard", wireguard)
 	return a, err
 }
 

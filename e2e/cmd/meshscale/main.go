@@ -1,0 +1,49 @@
+// Command meshscale measures full meshes of real agents, and prints a Markdown table.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/kithnet/kith/e2e/internal/meshscale"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx); err != nil {
+		fmt.Fprintln(os.Stderr, "meshscale:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context) error {
+	if len(os.Args) == 3 && os.Args[1] == meshscale.InsideCommand {
+		return meshscale.Inside(ctx, os.Args[2], os.Stdout)
+	}
+	var o meshscale.Options
+	sizes := flag.String("nodes", "12,25,50", "comma-separated mesh sizes")
+	flag.DurationVar(&o.Limit, "timeout", 6*time.Minute, "time limit for each size")
+	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")
+	flag.StringVar(&o.Output, "output", "", "`directory` for logs and for profiles of the first agent; profiling adds CPU time")
+	flag.Parse()
+	for size := range strings.SplitSeq(*sizes, ",") {
+		n, err := strconv.Atoi(size)
+		if err != nil {
+			return fmt.Errorf("parse -nodes: %w", err)
+		}
+		o.Sizes = append(o.Sizes, n)
+	}
+	if os.Geteuid() != 0 {
+		return errors.New("namespaces and mounts need root")
+	}
+	return meshscale.Run(ctx, o, os.Stdout)
+}

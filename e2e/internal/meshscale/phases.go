@@ -1,0 +1,233 @@
+package meshscale
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kithnet/kith/e2e/internal/scale"
+)
+
+const (
+	// idleTime is a multiple of the intervals of the agent's periodic tasks. It ends before WireGuard renews the first
+	// sessions, which happens after two minutes.
+	idleTime = 30 * time.Second
+	// quietTime precedes the idle measurement, because agents check the lanes to a new node for a few seconds.
+	quietTime = 10 * time.Second
+	// partitionTime is long enough for probes and gossip to give up on the other side.
+	partitionTime = 30 * time.Second
+	// statusInterval is the time between two status requests to an agent that has not settled.
+	statusInterval = 250 * time.Millisecond
+	// islandBridge holds the nodes that the partition cuts off.
+	islandBridge = "island"
+)
+
+// mesh holds the nodes of one size, and the results measured on them.
+type mesh struct {
+	job
+	started    time.Time
+	cluster    *scale.Cluster
+	nodes      []*node
+	generation uint32 // the key generation that the last rotation requested
+	results    column
+}
+
+// event is a change after which the mesh must converge. Only trigger and the convergence are measured.
+type event struct {
+	name             string
+	prepare, trigger func(context.Context) error
+}
+
+func (m *mesh) run(ctx context.Context) (err error) {
+	if m.cluster, err = scale.StartCluster(ctx, m.Cluster); err != nil {
+		return err
+	}
+	last := m.Cluster.Nodes - 1
+	for _, e := range []event{
+		{"Cold start", m.addNodesUpTo(last), m.startAgentsFrom(0)},
+		{"Join", m.addNodesUpTo(last + 1), m.startAgentsFrom(last)},
+		{"Key rotation", m.measureIdle, m.rotate},
+		{"Healed partition", m.partition, m.moveHalfTo(scale.Bridge)},
+	} {
+		if err := e.prepare(ctx); err != nil {
+			return fmt.Errorf("prepare %q: %w", e.name, err)
+		}
+		if err := m.measureEvent(ctx, e); err != nil {
+			return fmt.Errorf("measure %q: %w", e.name, err)
+		}
+		fmt.Fprintf(os.Stderr, "  [%5.1fs] %s\n", time.Since(m.started).Seconds(), e.name)
+	}
+	return nil
+}
+
+func (m *mesh) addNodesUpTo(count int) func(context.Context) error {
+	return func(ctx context.Context) error {
+		for len(m.nodes) < count {
+			n, err := m.newNode(ctx, len(m.nodes))
+			if err != nil {
+				return err
+			}
+			m.nodes = append(m.nodes, n)
+		}
+		return nil
+	}
+}
+
+func (m *mesh) startAgentsFrom(first int) func(context.Context) error {
+	return func(ctx context.Context) error {
+		var g errgroup.Group
+		for _, n := range m.nodes[first:] {
+			g.Go(func() error { return n.StartAgent(ctx) })
+		}
+		return g.Wait()
+	}
+}
+
+func (m *mesh) rotate(ctx context.Context) error {
+	var response struct{ Generation uint32 }
+	err := m.nodes[0].call(ctx, http.MethodPost, "/v1/mesh/rotate", &response)
+	m.generation = response.Generation
+	return err
+}
+
+// partition cuts half of the nodes off from the other half and from the API server. No link goes down, so the nodes
+// notice only that packets are lost.
+func (m *mesh) partition(ctx context.Context) error {
+	err := scale.RunIP(ctx, "link add "+islandBridge+" type bridge", "link set "+islandBridge+" up")
+	if err := errors.Join(err, m.moveHalfTo(islandBridge)(ctx), sleep(ctx, partitionTime)); err != nil {
+		return err
+	}
+	s, err := m.nodes[0].status(ctx)
+	if err == nil && s.silentPeers() < len(m.nodes)/2 {
+		err = fmt.Errorf("%s has lost %d peers in the partition, want %d", m.nodes[0].Name, s.silentPeers(), len(m.nodes)/2)
+	}
+	return err
+}
+
+func (m *mesh) moveHalfTo(bridge string) func(context.Context) error {
+	return func(ctx context.Context) error {
+		var commands []string
+		for _, n := range m.nodes[len(m.nodes)-len(m.nodes)/2:] {
+			commands = append(commands, "link set "+n.Port+" master "+bridge)
+		}
+		return scale.RunIP(ctx, commands...)
+	}
+}
+
+// measureEvent triggers e, and records when all pairs exchanged packets, when all agents had settled, and the resources
+// used until then.
+func (m *mesh) measureEvent(ctx context.Context, e event) error {
+	var connected, settled time.Duration
+	used, err := m.measureUsage(ctx, e.name, func() error {
+		start := time.Now()
+		g, ctx := errgroup.WithContext(ctx)
+		g.Go(func() error {
+			err := exchangePackets(ctx, m.nodes)
+			connected = time.Since(start)
+			return err
+		})
+		g.Go(func() error {
+			if err := e.trigger(ctx); err != nil {
+				return err
+			}
+			return m.awaitSettled(ctx)
+		})
+		err := g.Wait()
+		settled = time.Since(start)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// Settling moves routes between the lanes, so the earlier packets do not prove that the final state works.
+	if err := exchangePackets(ctx, m.nodes); err != nil {
+		return err
+	}
+	m.results.add(e.name+": all pairs pass packets (s)", connected.Seconds())
+	m.results.add(e.name+": all agents settled (s)", settled.Seconds())
+	m.results.add(e.name+": agent's CPU (ms)", 1000*used.agentCPU)
+	m.results.add(e.name+": received (kB)", used.bytes/1000)
+	return nil
+}
+
+// awaitSettled waits for one agent after another, so that few status requests add to the measured CPU time.
+func (m *mesh) awaitSettled(ctx context.Context) error {
+	for _, n := range m.nodes {
+		for {
+			s, err := n.status(ctx)
+			if err == nil {
+				m.results.WireGuard = s.Device.Kind
+				err = s.checkSettled(len(m.nodes), m.generation)
+			}
+			if err == nil {
+				break
+			}
+			if sleep(ctx, statusInterval) != nil {
+				return fmt.Errorf("wait for %s to settle: %w", n.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (m *mesh) measureIdle(ctx context.Context) error {
+	if err := sleep(ctx, quietTime); err != nil {
+		return err
+	}
+	used, err := m.measureUsage(ctx, "Idle", func() error { return sleep(ctx, idleTime) })
+	if err != nil {
+		return err
+	}
+	seconds := idleTime.Seconds()
+	m.results.add("Idle: agent's CPU (% of a core)", 100*used.agentCPU/seconds)
+	m.results.add("Idle: wireguard-go's CPU (% of a core)", 100*used.wireGuardCPU/seconds)
+	m.results.add("Idle: received (kB/s)", used.bytes/1000/seconds)
+	m.results.add("Idle: received (packets/s)", used.packets/seconds)
+	return nil
+}
+
+// measureUsage runs work, and returns what the mean node used meanwhile. If profiles are wanted, it also saves a CPU
+// profile of the first agent for the first ten seconds.
+func (m *mesh) measureUsage(ctx context.Context, name string, work func() error) (usage, error) {
+	before, err := meanUsage(m.nodes)
+	if err != nil {
+		return usage{}, err
+	}
+	var profile errgroup.Group
+	if m.Profile {
+		profile.Go(func() error { return m.saveProfile(ctx, strings.ReplaceAll(strings.ToLower(name), " ", "-")+".cpu") })
+	}
+	if err := work(); err != nil {
+		return usage{}, err
+	}
+	after, err := meanUsage(m.nodes)
+	return after.minus(before), errors.Join(err, profile.Wait())
+}
+
+func (m *mesh) saveProfile(ctx context.Context, file string) error {
+	for {
+		data, err := m.nodes[0].Get(ctx, "/debug/pprof/profile?seconds=10")
+		if err == nil {
+			return os.WriteFile(filepath.Join(m.Cluster.Logs, file), data, 0o644)
+		}
+		if sleep(ctx, statusInterval) != nil { // the agent may not be listening yet
+			return fmt.Errorf("profile %s: %w", m.nodes[0].Name, err)
+		}
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
+}
