@@ -239,7 +239,7 @@ func (s *Store) Revision() uint64 { return s.revision }
 
 // Claims returns every node's current claim, sorted by node name.
 func (s *Store) Claims() []Claim {
-	var out []Claim
+	out := slices.Grow([]Claim(nil), len(s.nodes))
 	for _, a := range s.nodes {
 		if a.signedBytes != nil {
 			c := a.claim

@@ -61,7 +61,7 @@ func (n *Nodes) List() []overlay.Node { return n.Grants().Nodes }
 
 // Get returns the named node and whether it exists.
 func (n *Nodes) Get(name string) (overlay.Node, bool) {
-	nodes := n.List()
+	nodes := n.currentGrants().Nodes
 	i := slices.IndexFunc(nodes, func(node overlay.Node) bool { return node.Name == name })
 	if i < 0 {
 		return overlay.Node{}, false
@@ -73,13 +73,19 @@ func (n *Nodes) Get(name string) (overlay.Node, bool) {
 // address. It first verifies the nodes' claims (signed endpoint advertisements). An accepted CIDR is not revoked later,
 // so the advertised IPs that it must not cover have to be known beforehand.
 func (n *Nodes) Grants() overlay.Grants {
+	g := n.currentGrants()
+	return overlay.Grants{Nodes: slices.Clone(g.Nodes), Problems: slices.Clone(g.Problems)}
+}
+
+// currentGrants is like Grants, but its result is shared and must not be modified.
+func (n *Nodes) currentGrants() overlay.Grants {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	inputs := &grantInputs{n.watch.HasSynced(), n.bounds()}
 	if nodes, claims := tryReceive(n.nodesChanged), tryReceive(n.claimsChanged); nodes || claims || !reflect.DeepEqual(inputs, n.lastInputs) {
 		n.recomputeGrants(inputs)
 	}
-	return overlay.Grants{Nodes: slices.Clone(n.granted.Nodes), Problems: slices.Clone(n.granted.Problems)}
+	return n.granted
 }
 
 func (n *Nodes) recomputeGrants(inputs *grantInputs) {
@@ -102,7 +108,7 @@ func tryReceive(signal <-chan struct{}) bool {
 
 // News returns the validation problems that are new since the previous call.
 func (n *Nodes) News() []overlay.Problem {
-	problems := n.Grants().Problems
+	problems := n.currentGrants().Problems
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	currentProblems := make(map[overlay.Problem]bool, len(problems))

@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/path"
-	"github.com/kithnet/kith/overlay/rotation"
 	"github.com/kithnet/kith/task"
 )
 
@@ -50,6 +48,7 @@ type PathTracker struct {
 	Changed <-chan struct{}
 
 	evidence *pmtuEvidence
+	index    peerIndex
 }
 
 // peerPollInterval is how often the WireGuard peers are polled. Polling is needed because WireGuard sends no events for
@@ -100,90 +99,14 @@ func (t *PathTracker) Track(ctx context.Context) error {
 	if err != nil {
 		t.Log.Debug("failed to read ICMP drop counters; path MTU changes may be detected late", "error", err)
 	}
-	all := probeTargets(mesh, peers, t.Members(), t.Carrier)
-	err = t.Prober.Follow(mesh.OwnAddresses(), markForReprobe(all, peers, mesh, doubted))
+	t.index.update(mesh, peers, t.Members(), time.Now())
+	err = t.Prober.Follow(mesh.OwnAddresses(), t.index.probeTargets(t.Carrier, doubted))
 	now := time.Now()
-	if proved := mtus.mergeInherited(mtus.confirmedUnderlayMTUs(mesh, peers, t.Prober.Paths(), now), now); !slices.Equal(proved, mtus.confirmed) {
+	if proved := mtus.mergeInherited(mtus.confirmedUnderlayMTUs(&t.index, t.Prober.Paths(), now), now); !slices.Equal(proved, mtus.confirmed) {
 		t.Rules.SetProved(proved)
 		mtus.confirmed = proved
 	}
 	return err
-}
-
-// probeTargets returns a target for each peer that shares an IP family with this node. The target's address is the
-// peer's first mesh IP in a shared family. Each target combines the peer's status on both WireGuard devices, because
-// probes simply follow the route, to whichever device it uses.
-func probeTargets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Member, underlayMTU Carrier) []path.Destination {
-	names := nodeNamesByKey(mesh)
-	received := map[string]int64{}
-	endpoints, session := map[string]netip.AddrPort{}, map[string]bool{}
-	for _, p := range peers {
-		session[names[p.Key]] = session[names[p.Key]] || time.Since(p.LastHandshake) < rotation.RejectAfterTime
-		received[names[p.Key]] += p.ReceivedBytes
-		if p.Endpoint.IsValid() {
-			endpoints[names[p.Key]] = p.Endpoint
-		}
-	}
-	alive := map[string]bool{}
-	for _, m := range members {
-		alive[m.Name] = m.Alive
-	}
-	sessions := laneSessions(mesh, peers)
-	var out []path.Destination
-	routes := map[netip.Prefix]overlay.Route{}
-	for _, r := range slices.Backward(mesh.PodRoutes()) {
-		if r.Src.IsValid() {
-			routes[r.CIDR] = r
-		}
-	}
-	for _, p := range mesh.Lanes[0].Peers {
-		if route, ok := firstUsableRoute(routes, p.AllowedIPs); ok {
-			limit, hint := probeSizes(route.MTU, endpoints[p.Name], underlayMTU)
-			out = append(out, path.Destination{Address: overlay.MeshAddress(route.CIDR), Target: path.Target{
-				Name: p.Name, Limit: limit, Hint: hint, Received: received[p.Name], Alive: alive[p.Name], NoSession: !session[p.Name],
-				Sessions: sessions[p.Name],
-			}})
-		}
-	}
-	return out
-}
-
-// laneSessions returns the state of the sessions on both WireGuard devices, by node name.
-func laneSessions(mesh overlay.Mesh, peers []overlay.PeerStatus) map[string][claim.Lanes]path.LaneSession {
-	hasSession, protected := make(map[claim.Key]bool, len(peers)), map[string]bool{}
-	for _, p := range peers {
-		hasSession[p.Key] = time.Since(p.LastHandshake) < rotation.RejectAfterTime
-	}
-	for _, lane := range mesh.Lanes {
-		for _, p := range lane.Peers {
-			protected[p.Name] = protected[p.Name] || !p.Preshared.IsZero()
-		}
-	}
-	out := make(map[string][claim.Lanes]path.LaneSession, len(protected))
-	for i, lane := range mesh.Lanes {
-		for _, p := range lane.Peers {
-			sessions := out[p.Name]
-			switch {
-			case !hasSession[p.Key]:
-			case protected[p.Name] && p.Preshared.IsZero():
-				sessions[i] = path.LaneUnprotected
-			default:
-				sessions[i] = path.LaneUp
-			}
-			out[p.Name] = sessions
-		}
-	}
-	return out
-}
-
-// firstUsableRoute returns the route to the first of cidrs that has one.
-func firstUsableRoute(routes map[netip.Prefix]overlay.Route, cidrs []netip.Prefix) (overlay.Route, bool) {
-	for _, cidr := range cidrs {
-		if r, ok := routes[cidr]; ok {
-			return r, true
-		}
-	}
-	return overlay.Route{}, false
 }
 
 // probeSizes returns two packet sizes for probing endpoint. limit is the largest packet that this node can send into
@@ -198,31 +121,4 @@ func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU Carrier) (limit, h
 		return mtu, 0
 	}
 	return min(mtu, overlay.Fits(routeMTU, endpoint)), overlay.Fits(cachedMTU, endpoint)
-}
-
-// markForReprobe sets Doubted on each target whose WireGuard endpoint is in addresses, so that its path MTU is probed
-// again.
-func markForReprobe(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh, addresses map[netip.Addr]bool) []path.Destination {
-	doubted := map[string]bool{}
-	names := nodeNamesByKey(mesh)
-	for _, p := range peers {
-		if addresses[p.Endpoint.Addr().Unmap()] {
-			doubted[names[p.Key]] = true
-		}
-	}
-	for i := range all {
-		all[i].Doubted = doubted[all[i].Name]
-	}
-	return all
-}
-
-// nodeNamesByKey maps the peers' public keys on both devices to their node names.
-func nodeNamesByKey(mesh overlay.Mesh) map[claim.Key]string {
-	names := map[claim.Key]string{}
-	for _, lane := range mesh.Lanes {
-		for _, p := range lane.Peers {
-			names[p.Key] = p.Name
-		}
-	}
-	return names
 }

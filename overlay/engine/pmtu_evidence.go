@@ -2,13 +2,13 @@ package engine
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/path"
 )
 
@@ -109,49 +109,24 @@ func confirmedMTU(p path.Path, deviceMTU int, firstSeen, now time.Time) int {
 	return 0
 }
 
-// updateFirstSeen records when each node first appeared in paths, and forgets the nodes that are no longer there.
-func (e *pmtuEvidence) updateFirstSeen(paths []path.Path, now time.Time) {
-	since := make(map[string]time.Time, len(paths))
+// confirmedUnderlayMTUs returns the confirmed underlay path MTU for the IP of each peer that is at its own address.
+func (e *pmtuEvidence) confirmedUnderlayMTUs(peers *peerIndex, paths []path.Path, now time.Time) []Proof {
+	if e.firstSeen == nil {
+		e.firstSeen = map[string]time.Time{}
+	}
+	maps.DeleteFunc(e.firstSeen, func(name string, _ time.Time) bool { return peers.find(name) == nil })
+	out := slices.Grow([]Proof(nil), len(e.confirmed))
 	for _, p := range paths {
-		since[p.Node] = now
-		if first, known := e.firstSeen[p.Node]; known {
-			since[p.Node] = first
+		peer := peers.find(p.Node)
+		if peer == nil {
+			continue
 		}
-	}
-	e.firstSeen = since
-}
-
-// confirmedUnderlayMTUs returns the confirmed underlay path MTU for each peer's IP. It omits a peer whose two WireGuard
-// devices have endpoints at different IPs, or whose endpoint is not its node's address, because that peer could be
-// spoofing another host's IP.
-func (e *pmtuEvidence) confirmedUnderlayMTUs(mesh overlay.Mesh, peers []overlay.PeerStatus, paths []path.Path, now time.Time) []Proof {
-	e.updateFirstSeen(paths, now)
-	at := map[claim.Key]netip.AddrPort{}
-	for _, p := range peers {
-		at[p.Key] = p.Endpoint
-	}
-	proved := map[string]int{}
-	deviceMTU := mesh.Lanes[0].MTU
-	for _, p := range paths {
-		proved[p.Node] = confirmedMTU(p, deviceMTU, e.firstSeen[p.Node], now)
-	}
-	endpoints := map[string]netip.AddrPort{}
-	for _, lane := range mesh.Lanes {
-		for _, p := range lane.Peers {
-			endpoint := at[p.Key]
-			switch other, twice := endpoints[p.Name]; {
-			case !endpoint.IsValid():
-			case twice && other.Addr() != endpoint.Addr(), endpoint.Addr().Unmap() != p.Endpoint.Addr().Unmap():
-				delete(proved, p.Name)
-			default:
-				endpoints[p.Name] = endpoint
-			}
+		if _, known := e.firstSeen[p.Node]; !known {
+			e.firstSeen[p.Node] = now
 		}
-	}
-	var out []Proof
-	for name, size := range proved {
-		if endpoint, known := endpoints[name]; known && size > 0 {
-			size = overlay.Carries(size, deviceMTU, endpoint)
+		size := confirmedMTU(p, peers.deviceMTU, e.firstSeen[p.Node], now)
+		if endpoint, own := peer.ownEndpoint(); own && size > 0 {
+			size = overlay.Carries(size, peers.deviceMTU, endpoint)
 			out = append(out, Proof{Address: endpoint.Addr().Unmap(), Size: uint16(min(size, math.MaxUint16))})
 		}
 	}

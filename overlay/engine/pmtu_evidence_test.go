@@ -48,12 +48,12 @@ func TestProbeTargetsUseSharedFamilyAndRouteMTU(t *testing.T) {
 	mesh, _ := overlay.Compute(local, nodes, fakeClaims{}.SetNodes(nodes[:3]), nil)
 	endpoint := netip.MustParseAddrPort("192.0.2.2:51820")
 	peers := []overlay.PeerStatus{{Key: claim.Key{2}, Endpoint: endpoint, ReceivedBytes: 7, LastHandshake: time.Now()}, {Lane: 1, Key: claim.Key{12}, ReceivedBytes: 10}}
-	got := probeTargets(mesh, peers, []overlay.Member{{Name: "n2", Alive: true}, {Name: "n3"}}, func(got netip.AddrPort) (int, int, error) {
+	got := indexPeers(mesh, peers, overlay.Member{Name: "n2", Alive: true}, overlay.Member{Name: "n3"}).probeTargets(func(got netip.AddrPort) (int, int, error) {
 		if got != endpoint {
 			t.Errorf("looked up the MTU of unexpected endpoint %s", got)
 		}
 		return 9000, 1300, nil
-	})
+	}, nil)
 	want := []path.Destination{
 		{Target: path.Target{Name: "n2", Limit: 1440, Hint: 1232, Received: 17, Alive: true, Sessions: [claim.Lanes]path.LaneSession{path.LaneUp}}, Address: kithtest.Addrs("10.244.2.1")[0]},
 		{Target: path.Target{Name: "n3", Limit: 1440, NoSession: true}, Address: kithtest.Addrs("fd00:3::1")[0]},
@@ -108,7 +108,7 @@ func TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize(t *testing.T) {
 				mesh.Lanes[i].Peers[0].Endpoint = netip.MustParseAddrPort(c.nodeEndpoint)
 			}
 		}
-		got := e.confirmedUnderlayMTUs(mesh, c.peers, paths, now)
+		got := e.confirmedUnderlayMTUs(indexPeers(mesh, c.peers), paths, now)
 		if diff := cmp.Diff(c.want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", what, diff)
 		}
@@ -174,12 +174,30 @@ func TestReprobeMatchesPeerEndpointOnEitherDevice(t *testing.T) {
 	nodes := testNodes[:2:2]
 	mesh, _ := overlay.Compute(newTestEngine(newFakeInputs()).Local, nodes, fakeClaims{}.SetNodes(nodes), nil)
 	peers := []overlay.PeerStatus{{Key: mesh.Lanes[0].Peers[0].Key}, {Lane: 1, Key: mesh.Lanes[1].Peers[0].Key, Endpoint: netip.MustParseAddrPort("[::ffff:192.0.2.2]:51821")}}
-	all := []path.Destination{{Target: path.Target{Name: mesh.Lanes[0].Peers[0].Name}}, {Target: path.Target{Name: "another"}}}
-	for _, contradicted := range []bool{true, false} {
-		got := markForReprobe(all, peers, mesh, map[netip.Addr]bool{kithtest.Addrs("192.0.2.2")[0]: contradicted})
-		if got[0].Doubted != contradicted || got[1].Doubted {
-			t.Errorf("contradicted %v: got targets %+v", contradicted, got)
+	carrier := func(netip.AddrPort) (int, int, error) { return 1500, 1500, nil }
+	for ip, want := range map[string]bool{"192.0.2.2": true, "192.0.2.3": false} {
+		got := indexPeers(mesh, peers).probeTargets(carrier, map[netip.Addr]bool{kithtest.Addrs(ip)[0]: true})
+		if got[0].Doubted != want {
+			t.Errorf("contradicted %s: got targets %+v", ip, got)
 		}
+	}
+}
+
+func indexPeers(mesh overlay.Mesh, peers []overlay.PeerStatus, members ...overlay.Member) *peerIndex {
+	var x peerIndex
+	x.update(mesh, peers, members, time.Now())
+	return &x
+}
+
+// TestPeerIndexKeepsNothingFromThePreviousUpdate checks that reused storage does not revive a session or a member.
+func TestPeerIndexKeepsNothingFromThePreviousUpdate(t *testing.T) {
+	nodes := testNodes[:2:2]
+	mesh, _ := overlay.Compute(newTestEngine(newFakeInputs()).Local, nodes, fakeClaims{}.SetNodes(nodes), nil)
+	session := []overlay.PeerStatus{{Key: mesh.Lanes[0].Peers[0].Key, ReceivedBytes: 7, LastHandshake: time.Now()}}
+	reused := indexPeers(mesh, session, overlay.Member{Name: "n2", Alive: true})
+	reused.update(mesh, nil, nil, time.Now())
+	if got, want := reused.peers, indexPeers(mesh, nil).peers; len(got) != 1 || got[0] != want[0] {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 

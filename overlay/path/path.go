@@ -109,6 +109,7 @@ type Path struct {
 type Table struct {
 	config          Config
 	lastProbeNumber uint64
+	updates         uint64 // the number of calls to Follow
 	paths           map[string]*pathState
 	sorted          []*pathState // the values of paths, by node name
 	nextScan        time.Time    // Due does nothing before this time
@@ -128,9 +129,9 @@ func New(config Config) *Table { return &Table{config: config, paths: map[string
 
 // Follow sets the nodes to probe. Nodes that were already targets keep their state.
 func (t *Table) Follow(now time.Time, targets []Target) {
-	named := make(map[string]bool, len(targets))
+	t.updates++
+	known := len(t.paths)
 	for _, target := range targets {
-		named[target.Name] = true
 		w := t.paths[target.Name]
 		if w == nil {
 			w = newPathState(&t.config, now.Add(t.startOffset(target.Name)))
@@ -139,8 +140,13 @@ func (t *Table) Follow(now time.Time, targets []Target) {
 			t.paths[target.Name] = w
 		}
 		w.updateTarget(now, target)
+		w.listedIn = t.updates
 	}
-	maps.DeleteFunc(t.paths, func(name string, _ *pathState) bool { return !named[name] })
+	added := len(t.paths) > known
+	maps.DeleteFunc(t.paths, func(_ string, w *pathState) bool { return w.listedIn != t.updates })
+	if !added && len(t.paths) == known {
+		return
+	}
 	t.sorted = slices.SortedFunc(maps.Values(t.paths), func(a, b *pathState) int { return strings.Compare(a.target.Name, b.target.Name) })
 }
 
@@ -181,8 +187,8 @@ func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 func (t *Table) appendDueProbes(probes []Probe, w *pathState, now time.Time) []Probe {
 	for _, size := range w.dueSizes(now) {
 		t.lastProbeNumber++
-		s := sentProbe{size: size, sentAt: now, unfragmented: w.sendsUnfragmented(size)}
-		w.inFlight[t.lastProbeNumber] = s
+		s := sentProbe{number: t.lastProbeNumber, size: size, sentAt: now, unfragmented: w.sendsUnfragmented(size)}
+		w.inFlight = append(w.inFlight, s)
 		if !w.shouldWithhold(s) {
 			probes = append(probes, Probe{Node: w.target.Name, Number: t.lastProbeNumber, Size: size, Whole: s.unfragmented})
 		}

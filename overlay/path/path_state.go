@@ -1,6 +1,9 @@
 package path
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 const (
 	lossWindow           = 20 // the number of minimum-size ("small") probes over which loss is measured
@@ -18,6 +21,7 @@ const (
 
 // sentProbe is a probe that awaits its response.
 type sentProbe struct {
+	number       uint64
 	size         int
 	sentAt       time.Time
 	timedOut     bool // the timeout has passed, but a late response may still arrive
@@ -30,7 +34,8 @@ type pathState struct {
 	target   Target
 	search   mtuSearch
 	lanes    laneCheck
-	inFlight map[uint64]sentProbe
+	inFlight []sentProbe
+	listedIn uint64 // the value of Table.updates when the node was last a target
 	// idleUntil caches nextDeadline, so that a scan skips this path. A new target or a response resets it.
 	idleUntil time.Time
 
@@ -52,7 +57,7 @@ type pathState struct {
 }
 
 func newPathState(config *Config, start time.Time) *pathState {
-	return &pathState{config: config, search: mtuSearch{config: config, nextCheck: start}, inFlight: map[uint64]sentProbe{}, nextSmallProbe: start, lastTraffic: start}
+	return &pathState{config: config, search: mtuSearch{config: config, nextCheck: start}, nextSmallProbe: start, lastTraffic: start}
 }
 
 func (ps *pathState) updateTarget(now time.Time, target Target) {
@@ -99,19 +104,15 @@ func (ps *pathState) shouldWithhold(s sentProbe) bool {
 }
 
 func (ps *pathState) expireProbes(now time.Time) {
-	for number, s := range ps.inFlight {
-		age := now.Sub(s.sentAt)
-		if age >= ps.config.Timeout && !s.timedOut {
-			s.timedOut = true
-			ps.inFlight[number] = s
+	for i, s := range ps.inFlight {
+		if !s.timedOut && now.Sub(s.sentAt) >= ps.config.Timeout {
+			ps.inFlight[i].timedOut = true
 			if s.size == 0 {
 				ps.recordLoss(now, s)
 			}
 		}
-		if age >= lateResponseTimeouts*ps.config.Timeout {
-			delete(ps.inFlight, number)
-		}
 	}
+	ps.inFlight = slices.DeleteFunc(ps.inFlight, func(s sentProbe) bool { return now.Sub(s.sentAt) >= lateResponseTimeouts*ps.config.Timeout })
 }
 
 func (ps *pathState) recordLoss(now time.Time, s sentProbe) {
@@ -137,11 +138,12 @@ func (ps *pathState) recordOutcome(o probeOutcome) {
 }
 
 func (ps *pathState) onResponse(now time.Time, number uint64) {
-	s, known := ps.inFlight[number]
-	if !known {
+	i := slices.IndexFunc(ps.inFlight, func(s sentProbe) bool { return s.number == number })
+	if i < 0 {
 		return
 	}
-	delete(ps.inFlight, number)
+	s := ps.inFlight[i]
+	ps.inFlight = slices.Delete(ps.inFlight, i, i+1)
 	ps.idleUntil = time.Time{}
 	if !ps.unresponsiveSince.IsZero() {
 		// The path may have changed during the outage.

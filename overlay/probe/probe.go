@@ -53,6 +53,7 @@ func New(port uint16, config path.Config) *Prober {
 	return &Prober{
 		port: port, table: path.New(config), changed: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		messages: make(chan []byte, maxQueuedMessages), messageHeads: map[string]messageHead{},
+		ipByNode: map[string]netip.Addr{}, nodeByIP: map[netip.Addr]string{},
 	}
 }
 
@@ -60,7 +61,8 @@ func New(port uint16, config path.Config) *Prober {
 func (p *Prober) Follow(own []netip.Addr, targets []path.Destination) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.ipByNode, p.nodeByIP = map[string]netip.Addr{}, map[netip.Addr]string{}
+	clear(p.ipByNode)
+	clear(p.nodeByIP)
 	follow := make([]path.Target, 0, len(targets))
 	for _, t := range targets {
 		p.ipByNode[t.Name], p.nodeByIP[t.Address] = t.Address, t.Name

@@ -171,7 +171,7 @@ func (l *lane) createDevice(ctx context.Context) error {
 		attrs.Name = l.name
 		return l.rtnetlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	}
-	if _, err := l.readConfig(ctx); !present || isNotServed(err) {
+	if _, err := l.readConfig(ctx, func(devicePeer) {}); !present || isNotServed(err) {
 		return absentError(controlDir, l.name)
 	} else if err != nil {
 		return err

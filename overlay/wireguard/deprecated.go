@@ -1,6 +1,7 @@
 package wireguard
 
 import (
+	"errors"
 	"net/netip"
 
 	"github.com/kithnet/kith/overlay"
@@ -10,4 +11,8 @@ import (
 type PeerStatus = overlay.PeerStatus
 
 // Deprecated: Use Device.Carrier.
-func PathMTU(endpoint netip.AddrPort) (int, error) { return pathMTU(endpoint) }
+func PathMTU(endpoint netip.AddrPort) (int, error) {
+	var r pathMTUReader
+	mtu, err := r.read(endpoint)
+	return mtu, errors.Join(err, r.close())
+}

@@ -95,8 +95,10 @@ type Options struct {
 // Device manages both WireGuard devices (lanes) in the network namespace in which it was opened.
 type Device struct {
 	sharedState
-	lanes [claim.Lanes]*lane
-	watch *linkwatch.Watcher
+	lanes     [claim.Lanes]*lane
+	watch     *linkwatch.Watcher
+	pathMTUs  pathMTUReader
+	peerCount atomic.Int32 // the length of the last result of Peers
 }
 
 // sharedState holds the netlink clients and settings that both WireGuard devices use.
@@ -159,27 +161,20 @@ func (d *Device) Kind() Mode { return d.mode }
 // routes. It supports only one receiver.
 func (d *Device) Changed() <-chan struct{} { return d.watch.Changed() }
 
+// Revision returns a counter that Run increases whenever any link, address, route or routing rule changes.
+func (d *Device) Revision() uint64 { return d.watch.Revision() }
+
 // Run watches for rtnetlink events until ctx is canceled.
 func (d *Device) Run(ctx context.Context) error { return d.watch.Run(ctx, d.affectedBy) }
 
 // Close closes the sockets. It leaves the devices unchanged.
 func (d *Device) Close() error {
 	d.rtnetlink.Close()
-	err := d.wgClient.Close()
+	err := errors.Join(d.wgClient.Close(), d.pathMTUs.close())
 	if d.watch != nil {
 		err = errors.Join(err, d.watch.Close())
 	}
 	return err
-}
-
-// readConfig returns the device's WireGuard configuration and peers.
-func (l *lane) readConfig(ctx context.Context) (*wgtypes.Device, error) {
-	var dev *wgtypes.Device
-	err := l.callWithTimeout(ctx, func() (err error) {
-		dev, err = l.wgClient.Device(l.name)
-		return err
-	})
-	return dev, err
 }
 
 func (l *lane) configure(ctx context.Context, config wgtypes.Config) error {

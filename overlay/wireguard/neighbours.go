@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -17,7 +18,38 @@ import (
 // flag it as externally learned (NTF_EXT_LEARNED). Such entries neither count toward the table's limit nor get evicted.
 // The kernel still resolves them, and follows changes of their MAC address.
 type Neighbours struct {
+	// Revision, if set, returns a counter that changes whenever a link, route or routing rule does. Keep then looks up
+	// the next hops only after such a change, or for other IPs.
+	Revision func() uint64
+
 	pinned map[neighborKey]struct{}
+	lookup *nextHopLookup // the last successful lookup, or nil
+}
+
+// nextHopLookup is the result of looking up the next hops to the IPs in reached.
+type nextHopLookup struct {
+	revision uint64
+	reached  []netip.Addr
+	hops     map[neighborKey]struct{}
+	usesARP  map[int]bool // by link index
+}
+
+func (n *Neighbours) lookUp(reached []netip.Addr) (l *nextHopLookup, err error) {
+	l = &nextHopLookup{reached: slices.SortedFunc(slices.Values(reached), netip.Addr.Compare)}
+	if n.Revision != nil {
+		l.revision = n.Revision()
+		if last := n.lookup; last != nil && last.revision == l.revision && slices.Equal(last.reached, l.reached) {
+			return last, nil
+		}
+	}
+	if l.usesARP, err = linksUsingARP(); err != nil {
+		return nil, err
+	}
+	if l.hops, err = nextHops(reached); err != nil {
+		return nil, err
+	}
+	n.lookup = l
+	return l, nil
 }
 
 // neighborKey identifies a neighbor entry by link index and IP.
@@ -29,14 +61,11 @@ type neighborKey struct {
 // Keep pins the next hops to the given IPs and the gateways of all routes. It unpins the entries from the previous call
 // that are no longer needed.
 func (n *Neighbours) Keep(reached []netip.Addr) error {
-	links, err := linksUsingARP()
+	lookup, err := n.lookUp(reached)
 	if err != nil {
 		return err
 	}
-	want, err := nextHops(reached)
-	if err != nil {
-		return err
-	}
+	want, links := lookup.hops, lookup.usesARP
 	have, err := listNeighbors()
 	if err != nil {
 		return err
@@ -88,8 +117,13 @@ func nextHops(reached []netip.Addr) (map[neighborKey]struct{}, error) {
 			add(hop.LinkIndex, hop.Gw)
 		}
 	}
+	rtnetlink, err := netlink.NewHandle(unix.NETLINK_ROUTE) // one socket for all lookups
+	if err != nil {
+		return nil, fmt.Errorf("open rtnetlink: %w", err)
+	}
+	defer rtnetlink.Close()
 	for _, addr := range reached {
-		routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{Mark: overlay.UnderlayMark})
+		routes, err := rtnetlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{Mark: overlay.UnderlayMark})
 		if err != nil {
 			continue // no route, so no next hop
 		}

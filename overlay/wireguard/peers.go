@@ -127,27 +127,17 @@ func (l *lane) recordEndpoints(peers []wgtypes.PeerConfig) {
 
 // Peers returns the status of all peers on both devices, sorted by public key.
 func (d *Device) Peers(ctx context.Context) ([]overlay.PeerStatus, error) {
-	var out []overlay.PeerStatus
+	out := slices.Grow([]overlay.PeerStatus(nil), int(d.peerCount.Load()))
 	for i, l := range d.lanes {
-		peers, err := l.readPeers(ctx)
+		err := l.readPeers(ctx, func(p devicePeer) {
+			p.Lane = i
+			out = append(out, p.PeerStatus)
+		})
 		if err != nil {
 			return nil, err
 		}
-		for _, p := range peers {
-			status := overlay.PeerStatus{
-				Lane:          i,
-				Key:           claim.Key(p.PublicKey),
-				AllowedIPs:    toPrefixes(p.AllowedIPs),
-				LastHandshake: normalizeHandshakeTime(p.LastHandshakeTime),
-				ReceivedBytes: p.ReceiveBytes,
-				SentBytes:     p.TransmitBytes,
-			}
-			if p.Endpoint != nil {
-				status.Endpoint = toAddrPort(p.Endpoint)
-			}
-			out = append(out, status)
-		}
 	}
+	d.peerCount.Store(int32(len(out)))
 	slices.SortFunc(out, func(a, b overlay.PeerStatus) int { return a.Key.Compare(b.Key) })
 	return out, nil
 }
@@ -162,24 +152,15 @@ func (d *Device) Print(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-func (l *lane) readPeers(ctx context.Context) ([]wgtypes.Peer, error) {
-	dev, err := l.readConfig(ctx)
-	if isNotServed(err) && l.mode == Kernel {
-		return nil, nil // the agent has not created the device yet
+func (l *lane) readPeers(ctx context.Context, visit func(devicePeer)) error {
+	_, err := l.readConfig(ctx, visit)
+	switch {
+	case isNotServed(err) && l.mode == Kernel:
+		return nil // the agent has not created the device yet
+	case isNotServed(err):
+		return ErrAbsent
+	case err != nil:
+		return fmt.Errorf("read peers of %s: %w", l.name, err)
 	}
-	if isNotServed(err) {
-		return nil, ErrAbsent
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read peers of %s: %w", l.name, err)
-	}
-	return dev.Peers, nil
-}
-
-// normalizeHandshakeTime maps the Unix epoch, which wireguard-go reports for "never", to the zero time.
-func normalizeHandshakeTime(t time.Time) time.Time {
-	if t.Unix() <= 0 {
-		return time.Time{}
-	}
-	return t
+	return nil
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
@@ -56,14 +55,20 @@ func (l *lane) read(ctx context.Context, into *overlay.Lane) ([]overlay.Route, e
 	if err != nil {
 		return nil, err
 	}
-	dev, err := l.readConfig(ctx)
+	var peers []overlay.Peer
+	config, err := l.readConfig(ctx, func(p devicePeer) {
+		peers = append(peers, overlay.Peer{
+			Key: p.Key, Endpoint: l.reportedEndpoint(p.Key, p.Endpoint), AllowedIPs: p.AllowedIPs, Keepalive: p.keepalive, Preshared: p.preshared,
+		})
+	})
 	if isNotServed(err) {
 		return routes, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read device %s: %w", l.name, err)
 	}
-	l.readDevice(into, dev)
+	into.Device, into.Key = l.name, config.publicKey
+	into.ListenPort, into.Peers = config.listenPort, peers
 	return routes, nil
 }
 
@@ -96,28 +101,10 @@ func isNotServed(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
-func (l *lane) readDevice(into *overlay.Lane, dev *wgtypes.Device) {
-	into.Device = l.name
-	if dev.PrivateKey != (wgtypes.Key{}) {
-		into.Key = claim.Key(dev.PublicKey)
-	}
-	into.ListenPort = uint16(dev.ListenPort)
-	for _, p := range dev.Peers {
-		key := claim.Key(p.PublicKey)
-		into.Peers = append(into.Peers, overlay.Peer{
-			Key:        key,
-			Endpoint:   l.reportedEndpoint(key, p.Endpoint),
-			AllowedIPs: toPrefixes(p.AllowedIPs),
-			Keepalive:  p.PersistentKeepaliveInterval,
-			Preshared:  overlay.Preshared(p.PresharedKey),
-		})
-	}
-}
-
 // reportedEndpoint returns the endpoint that this process last set for a peer, or else the peer's current endpoint.
 // This hides endpoint changes caused by roaming, so that the next plan does not undo them.
-func (l *lane) reportedEndpoint(key claim.Key, current *net.UDPAddr) netip.AddrPort {
-	if current == nil {
+func (l *lane) reportedEndpoint(key claim.Key, current netip.AddrPort) netip.AddrPort {
+	if !current.IsValid() {
 		return netip.AddrPort{}
 	}
 	l.mu.Lock()
@@ -125,7 +112,7 @@ func (l *lane) reportedEndpoint(key claim.Key, current *net.UDPAddr) netip.AddrP
 	if set, ok := l.configuredEndpoints[key]; ok {
 		return set
 	}
-	return toAddrPort(current)
+	return current
 }
 
 func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route, error) {

@@ -91,7 +91,7 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 		func(ctx context.Context) error { return mc.followNodeRoutes(ctx, m) },
 		func(ctx context.Context) error { return mc.self.Follow(ctx, address, members, mc.gossipKeys) },
 		func(ctx context.Context) error {
-			return engine.KeepNeighbours(ctx, mc.log, &wireguard.Neighbours{}, mc.reservedRanges, mc.validatedNodes)
+			return engine.KeepNeighbours(ctx, mc.log, &wireguard.Neighbours{Revision: mc.device.Revision}, mc.reservedRanges, mc.validatedNodes)
 		},
 	} {
 		g.Go(func() error { return run(ctx) })

@@ -123,6 +123,7 @@ func (p *planner) plan() {
 	}
 	p.planLocalPods()
 	p.planRelays()
+	p.needs = slices.Grow(p.needs, 2*len(p.Nodes))
 	encrypted := 0
 	for i, n := range p.Nodes {
 		if n.Name == p.Node {

@@ -46,6 +46,7 @@ const maxSampleRuns = 64
 type Firewalls struct {
 	kernel *kernelReader
 	links  cache[string, link]
+	walk   walk // reused, because a large cluster has thousands of samples
 }
 
 // OpenFirewalls opens the firewalls of the calling thread's network namespace, for the IP family of familyAddr.
@@ -54,7 +55,7 @@ func OpenFirewalls(familyAddr netip.Addr) (*Firewalls, error) {
 	if err != nil {
 		return nil, err
 	}
-	k.evaluatesSamples = true
+	k.evaluatesSamples, k.routes = true, cache[routeQuery, route]{}
 	if err := k.addLegacyFilters(); err != nil {
 		k.close()
 		return nil, fmt.Errorf("read iptables-legacy tables: %w", err)
@@ -88,14 +89,15 @@ func (f *Firewalls) simulate(s Sample, options *alternatives) (*Drop, error) {
 	return w.filterSample(request.in)
 }
 
-// startWalk returns a walk for s, and the first packet of each direction.
+// startWalk returns a walk for s, which replaces the previous one, and the first packet of each direction.
 func (f *Firewalls) startWalk(s Sample, options *alternatives) (w *walk, request, reply packet) {
 	t := tuple{netip.AddrPortFrom(s.Client, clientPort), s.Server}
-	w = &walk{Connection: Connection{Protocol: s.Protocol}, kernel: f.kernel, alternatives: options, originalTuple: t, replyTuple: t.reversed()}
+	w = &f.walk
+	*w = walk{Connection: Connection{Protocol: s.Protocol}, kernel: f.kernel, alternatives: options, originalTuple: t, replyTuple: t.reversed()}
 	if s.Dialed.IsValid() {
 		w.originalTuple.destination = s.Dialed
 	}
-	f.kernel.routes = cache[routeQuery, route]{}
+	clear(f.kernel.routes)
 	return w, packet{tuple: t, phase: phaseRequest, in: f.locate(s.Client, s.In)},
 		packet{tuple: w.replyTuple, phase: phaseResponse, in: f.locate(s.Server.Addr(), s.Out)}
 }
