@@ -157,10 +157,12 @@ func (pb *planBuilder) removeRules() {
 // removeRoutes removes stale routes. It skips a route that an earlier step has already replaced, either with a route
 // through the other WireGuard device or by converting it to or from an unreachable route.
 func (pb *planBuilder) removeRoutes() {
-	set := difference(pb.want.Routes, pb.have.Routes)
+	replaced := map[Route]bool{} // keyed by CIDR and Table only
+	for _, r := range difference(pb.want.Routes, pb.have.Routes) {
+		replaced[Route{CIDR: r.CIDR, Table: r.Table}] = true
+	}
 	for _, r := range difference(pb.have.Routes, pb.want.Routes) {
-		replaced := slices.ContainsFunc(set, func(s Route) bool { return s.CIDR == r.CIDR && s.Table == r.Table })
-		if !replaced && (r.Table != 0 || !slices.Contains(pb.want.Unreachable, r.CIDR)) {
+		if !replaced[Route{CIDR: r.CIDR, Table: r.Table}] && (r.Table != 0 || !slices.Contains(pb.want.Unreachable, r.CIDR)) {
 			pb.add(RemoveRoute{On: On{r.Lane}, CIDR: r.CIDR, Table: r.Table})
 		}
 	}

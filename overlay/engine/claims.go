@@ -9,6 +9,7 @@ import (
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/internal/pace"
 	"github.com/kithnet/kith/task"
 )
 
@@ -16,12 +17,14 @@ import (
 // claim.Store for concurrent use by gossip and the Engine. It logs rejected claims at most once a minute per node and
 // cause, so that peers cannot flood the log.
 type Claims struct {
-	log     *slog.Logger
-	changed task.Signal
-	now     func() time.Time
+	log      *slog.Logger
+	changed  task.Signal
+	throttle pace.Throttle // for the claims from gossip
+	now      func() time.Time
 
-	mu    sync.Mutex
-	store *claim.Store
+	mu        sync.Mutex
+	store     *claim.Store
+	nodeCount int
 	// time of the last log line per node and cause; Detail is empty in the map keys
 	lastLogged map[claim.Rejection]time.Time
 }
@@ -49,7 +52,7 @@ func (c *Claims) Verify(h claim.Heard) error {
 	before := c.store.Revision()
 	err := c.store.Verify(h, c.now())
 	if c.store.Revision() != before {
-		c.changed.Notify()
+		c.throttle.Notify(c.nodeCount, c.changed.Notify)
 	}
 	var r claim.Rejection
 	if errors.As(err, &r) {
@@ -71,6 +74,7 @@ func (c *Claims) Conflict(name string) {
 func (c *Claims) SetNodes(nodes []overlay.Node) []claim.Claim {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.nodeCount = len(nodes)
 	before := c.store.Revision()
 	for _, r := range c.store.SetNodes(overlay.Claimants(nodes)) {
 		c.logRejection(r)

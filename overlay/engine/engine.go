@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/internal/pace"
 	"github.com/kithnet/kith/task"
 )
 
@@ -115,7 +116,8 @@ func (e *Engine) State() State {
 	return e.state
 }
 
-// Run reconciles the mesh after every change, and retries failures with backoff, until ctx is canceled.
+// Run reconciles the mesh after every change, and retries failures with backoff, until ctx is canceled. The changes
+// that arrive during the pause after a reconciliation share the next one.
 func (e *Engine) Run(ctx context.Context) error {
 	var backoff task.Backoff
 	nodes, members, claims := e.Nodes.Changed(), e.Members.Changed(), e.Claims.Changed()
@@ -128,6 +130,7 @@ func (e *Engine) Run(ctx context.Context) error {
 			backoff.Reset()
 			retry = nil
 		}
+		pauseEnd := time.Now().Add(pace.Pause(len(e.State().Mesh.Lanes[0].Peers)))
 		select {
 		case <-ctx.Done():
 			return nil
@@ -138,6 +141,14 @@ func (e *Engine) Run(ctx context.Context) error {
 		case <-paths:
 		case <-lanes:
 		case <-retry:
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(time.Until(pauseEnd)):
+		}
+		for _, pending := range []<-chan struct{}{nodes, members, claims, device, paths, lanes} {
+			tryReceive(pending)
 		}
 	}
 }
@@ -277,8 +288,12 @@ func (e *Engine) syncGossipSeeds(nodes []overlay.Node, members []overlay.Member)
 func (e *Engine) setState(next State, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	logged := make(map[overlay.Problem]bool, len(e.state.Problems))
+	for _, p := range e.state.Problems {
+		logged[p] = true
+	}
 	for _, p := range next.Problems {
-		if !slices.Contains(e.state.Problems, p) {
+		if !logged[p] {
 			e.Log.Warn("mesh problem", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 		}
 		if p.Kind == overlay.OwnNodeMissing {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -259,4 +260,34 @@ func TestCleartextBlockingRulesPrecedeDeviceChanges(t *testing.T) {
 	if err := e.reconcile(t.Context()); err != nil || len(f.plans) != 1 || waited != 1 {
 		t.Errorf("without a change: got error %v, plans %v and %d Guard calls, want no new ones", err, f.plans, waited)
 	}
+}
+
+// TestBurstOfEventsSharesReconciliations checks that one event from each node does not cause a reconciliation each, and
+// that the last event is not lost.
+func TestBurstOfEventsSharesReconciliations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeInputs()
+		f.nodes = testNodes
+		m := newTestEngine(f)
+		var count int
+		var last time.Time
+		m.Changed = func() { count, last = count+1, time.Now() }
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error)
+		go func() { done <- m.Run(ctx) }()
+		var lastEvent time.Time
+		for range 50 {
+			time.Sleep(time.Microsecond)
+			select {
+			case f.membersChanged <- struct{}{}:
+			default:
+			}
+			lastEvent = time.Now()
+		}
+		time.Sleep(time.Minute)
+		cancel()
+		if err := <-done; err != nil || count != 2 || last.Before(lastEvent) {
+			t.Errorf("got error %v and %d reconciliations, the last at %s, want 2 and the last after %s", err, count, last, lastEvent)
+		}
+	})
 }

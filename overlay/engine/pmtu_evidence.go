@@ -2,7 +2,6 @@ package engine
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"net/netip"
 	"slices"
@@ -37,18 +36,9 @@ func (e *pmtuEvidence) mergeInherited(current []Proof, at time.Time) []Proof {
 	if at.Sub(e.agentStart) >= initialProbeGrace {
 		return current
 	}
-	out := slices.Clone(current)
-	for _, p := range e.inherited {
-		i := slices.IndexFunc(out, func(known Proof) bool { return known.Address == p.Address })
-		switch {
-		case i < 0:
-			out = append(out, p)
-		case p.Size < out[i].Size:
-			out[i] = p
-		}
-	}
+	out := slices.Concat(current, e.inherited)
 	slices.SortFunc(out, compareByAddressAndSize)
-	return out
+	return slices.CompactFunc(out, func(a, b Proof) bool { return a.Address == b.Address })
 }
 
 func compareByAddressAndSize(a, b Proof) int {
@@ -109,20 +99,27 @@ func confirmedMTU(p path.Path, deviceMTU int, firstSeen, now time.Time) int {
 	return 0
 }
 
+// updateFirstSeen records when each node first appeared in paths, and forgets the nodes that are no longer there.
+func (e *pmtuEvidence) updateFirstSeen(paths []path.Path, now time.Time) {
+	isNew := func(p path.Path) bool { return e.firstSeen[p.Node].IsZero() }
+	if len(paths) == len(e.firstSeen) && !slices.ContainsFunc(paths, isNew) {
+		return
+	}
+	since := make(map[string]time.Time, len(paths))
+	for _, p := range paths {
+		since[p.Node] = cmp.Or(e.firstSeen[p.Node], now)
+	}
+	e.firstSeen = since
+}
+
 // confirmedUnderlayMTUs returns the confirmed underlay path MTU for the IP of each peer that is at its own address.
 func (e *pmtuEvidence) confirmedUnderlayMTUs(peers *peerIndex, paths []path.Path, now time.Time) []Proof {
-	if e.firstSeen == nil {
-		e.firstSeen = map[string]time.Time{}
-	}
-	maps.DeleteFunc(e.firstSeen, func(name string, _ time.Time) bool { return peers.find(name) == nil })
+	e.updateFirstSeen(paths, now)
 	out := slices.Grow([]Proof(nil), len(e.confirmed))
 	for _, p := range paths {
 		peer := peers.find(p.Node)
 		if peer == nil {
 			continue
-		}
-		if _, known := e.firstSeen[p.Node]; !known {
-			e.firstSeen[p.Node] = now
 		}
 		size := confirmedMTU(p, peers.deviceMTU, e.firstSeen[p.Node], now)
 		if endpoint, own := peer.ownEndpoint(); own && size > 0 {

@@ -125,8 +125,14 @@ func (r *roster) forget(name string) {
 	}
 }
 
+// setSeeds replaces the seeds. Only a change starts a rejoin round, because each join exchanges the state of all
+// members.
 func (r *roster) setSeeds(seeds map[string][]netip.AddrPort) {
 	r.mu.Lock()
+	defer r.mu.Unlock()
+	if maps.EqualFunc(r.seeds, seeds, slices.Equal) {
+		return
+	}
 	for _, addrs := range r.seeds {
 		for _, old := range addrs {
 			r.releaseIP(old)
@@ -138,7 +144,6 @@ func (r *roster) setSeeds(seeds map[string][]netip.AddrPort) {
 			r.ipRefCounts[seed.Addr()]++
 		}
 	}
-	r.mu.Unlock()
 	notifyNonBlocking(r.seedsChanged)
 }
 

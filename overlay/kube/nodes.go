@@ -22,6 +22,7 @@ import (
 	"log/slog"
 	"reflect"
 	"sync"
+	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/kubernetes"
@@ -29,6 +30,7 @@ import (
 
 	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/internal/pace"
 	"github.com/kithnet/kith/task"
 )
 
@@ -40,6 +42,10 @@ type Nodes struct {
 	informer *apiwatch.Informer
 	labels   labelFilter
 	changed  task.Signal
+	// claimThrottle paces the updates that change only a claim, of which a key rotation causes two per node. All other
+	// changes are reported at once, because the nftables rules depend on them.
+	claimThrottle pace.Throttle
+	count         atomic.Int64 // the number of Nodes
 	// selfChanged fires for every update of the local Node, including those that do not affect the mesh.
 	selfChanged task.Signal
 	// policyDigestChanged fires when the result of Enforced may have changed.
@@ -61,8 +67,17 @@ func (n *Nodes) handleChange(before, after any) {
 	if before == nil || after == nil || policyDigest(before) != policyDigest(after) {
 		n.policyDigestChanged.Notify()
 	}
-	if !reflect.DeepEqual(n.toMeshNode(before), n.toMeshNode(after)) {
+	if before == nil {
+		n.count.Add(1)
+	} else if after == nil {
+		n.count.Add(-1)
+	}
+	old, current := n.toMeshNode(before), n.toMeshNode(after)
+	claimChanged := old.Claim != current.Claim
+	if old.Claim = current.Claim; !reflect.DeepEqual(old, current) {
 		n.changed.Notify()
+	} else if claimChanged {
+		n.claimThrottle.Notify(int(n.count.Load()), n.changed.Notify)
 	}
 }
 

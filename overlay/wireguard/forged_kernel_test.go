@@ -135,6 +135,44 @@ func TestLocalRouteAndLinkMTUsLimitUnderlayMTU(t *testing.T) {
 	}
 }
 
+// TestCarrierFollowsLinkMTUChanges checks that one function from Device.Carrier, which the agent keeps while it runs,
+// returns a link's current MTU.
+func TestCarrierFollowsLinkMTUChanges(t *testing.T) {
+	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
+	carrier := n.dev.Carrier(9000)
+	for _, want := range []int{1500, 1300, 1400} {
+		n.do(func() {
+			if err := netlink.LinkSetMTU(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}, want); err != nil {
+				t.Error(err)
+			}
+		})
+		for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
+			var limit, cachedMTU int
+			var err error
+			n.do(func() { limit, cachedMTU, err = carrier(netip.MustParseAddrPort("172.31.0.2:51820")) })
+			if limit == want && cachedMTU == want {
+				break
+			}
+			if time.Now().After(end) {
+				t.Fatalf("got limit %d, cached MTU %d and error %v, want %d", limit, cachedMTU, err, want)
+			}
+		}
+	}
+}
+
+// TestPathMTULookupDoesNotKeepThePreviousSource checks that a lookup selects its route without the source IP of the
+// lookup before it, although both use one socket.
+func TestPathMTULookupDoesNotKeepThePreviousSource(t *testing.T) {
+	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
+	n.do(func() {
+		for _, addr := range []string{"127.0.0.1", "172.31.0.2"} { // a loopback source has no route to another host
+			if _, _, err := n.dev.Carrier(1500)(netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
 // tooBigError describes an ICMP "fragmentation needed" or "packet too big" error.
 type tooBigError struct {
 	router netip.Addr

@@ -126,6 +126,36 @@ func (l *neighborLink) pinNextHops(n *wireguard.Neighbours, reached ...netip.Add
 	})
 }
 
+// TestNeighborsAreRepinnedWithoutALookupAndFollowRouteChanges checks that the reuse of a lookup hides neither a deleted
+// entry, nor a new IP, nor a new route.
+func TestNeighborsAreRepinnedWithoutALookupAndFollowRouteChanges(t *testing.T) {
+	s, revision := newNeighborLink(t), uint64(0)
+	n := wireguard.Neighbours{Revision: func() uint64 { return revision }}
+	first, second, gateway := netip.MustParseAddr("172.31.0.10"), netip.MustParseAddr("172.31.0.11"), netip.MustParseAddr("172.31.0.12")
+	wantPinned := func(after string, addr netip.Addr, reached ...netip.Addr) {
+		t.Helper()
+		if s.pinNextHops(&n, reached...); s.neighborEntry(addr).Flags&netlink.NTF_EXT_LEARNED == 0 {
+			t.Errorf("after %s: got entry %+v for %s, want a pinned one", after, s.neighborEntry(addr), addr)
+		}
+	}
+	wantPinned("the first call", first, first)
+	entry := s.neighborEntry(first)
+	s.node.do(func() {
+		if err := netlink.NeighDel(&entry); err != nil {
+			t.Error(err)
+		}
+	})
+	wantPinned("its deletion", first, first)
+	wantPinned("a new IP", second, first, second)
+	s.node.do(func() {
+		if err := netlink.RouteAdd(&netlink.Route{Dst: netlink.NewIPNet(first.AsSlice()), Gw: gateway.AsSlice()}); err != nil {
+			t.Error(err)
+		}
+	})
+	revision++
+	wantPinned("a new route", gateway, first, second)
+}
+
 // TestNextHopNeighborsArePinnedAndFollowMACChanges checks that the neighbor entries of gateways and on-link IPs are
 // protected from eviction, whether or not they existed before. The kernel must still resolve them and follow a change
 // of MAC address.

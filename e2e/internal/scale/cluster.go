@@ -6,6 +6,10 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/vishvananda/netns"
@@ -77,13 +81,25 @@ func (c *Cluster) AddNode(ctx context.Context, index int) (*Node, error) {
 // StartAgent starts the node's agent, and waits until it is ready.
 func (n *Node) StartAgent(ctx context.Context) error { return n.agent.run(ctx) }
 
-// CPUTime returns the CPU time of the node's agent and of its kith-wireguard.
+// CPUTime returns the CPU time of the node's agent, and of the worker process in which kith-wireguard runs wireguard-go.
 func (n *Node) CPUTime() (agent, wireGuard time.Duration, err error) {
 	if n.agent.cmd != nil {
 		agent, err = n.agent.cpuTime()
 	}
-	wireGuard, errWireGuard := n.agent.wireGuard.cpuTime()
-	return agent, wireGuard, errors.Join(err, errWireGuard)
+	lists, errList := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", n.agent.wireGuard.cmd.Process.Pid))
+	if len(lists) == 0 {
+		return 0, 0, errors.Join(errList, errors.New("find the worker of kith-wireguard: /proc does not list its children"))
+	}
+	for _, list := range lists {
+		children, errRead := os.ReadFile(list)
+		err = errors.Join(err, errRead)
+		for child := range strings.FieldsSeq(string(children)) {
+			pid, errParse := strconv.Atoi(child)
+			used, errCPU := process{&exec.Cmd{Path: "wireguard-go", Process: &os.Process{Pid: pid}}}.cpuTime()
+			wireGuard, err = wireGuard+used, errors.Join(err, errParse, errCPU)
+		}
+	}
+	return agent, wireGuard, err
 }
 
 // RunIP runs ip(8) commands in the calling thread's network namespace.

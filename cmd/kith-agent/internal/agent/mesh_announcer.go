@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -90,7 +91,13 @@ func (mc *meshComponent) sendToNode(node string, message []byte) {
 	if m == nil {
 		return
 	}
-	if cidrs := m.engine.State().Mesh.PodCIDRs()[node]; len(cidrs) > 0 {
+	mesh := m.engine.State().Mesh
+	i := slices.IndexFunc(mesh.Lanes[0].Peers, func(p overlay.Peer) bool { return p.Name == node })
+	if i < 0 {
+		return
+	}
+	mesh.Lanes[0].Peers = mesh.Lanes[0].Peers[i : i+1] // PodCIDRs copies the CIDRs of every peer
+	if cidrs := mesh.PodCIDRs()[node]; len(cidrs) > 0 {
 		if err := mc.announcer.Tell(cidrs[0].Addr(), message); err != nil {
 			mc.log.Debug("failed to send the digest of the ClusterNetworkPolicies", "node", node, "error", err)
 		}
