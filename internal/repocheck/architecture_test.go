@@ -38,7 +38,7 @@ var packageRules = map[string]packageRule{
 	"overlay/claim":                   {pure: true},
 	"overlay/disk":                    {imports: []string{"internal/atomicfile", "overlay", "overlay/claim", "overlay/preshared"}},
 	"overlay/engine":                  {controller: true, imports: []string{"agentapi", "internal/problems", "overlay", "overlay/claim", "overlay/internal/pace", "overlay/path", "overlay/preshared", "overlay/rotation", "task"}},
-	"overlay/internal/pace":           {controller: true},
+	"overlay/internal/pace":           {controller: true, shared: true},
 	"overlay/gossip":                  {imports: []string{"overlay", "overlay/claim", "task"}},
 	"overlay/kube":                    {imports: []string{"internal/apiwatch", "internal/paging", "overlay", "overlay/claim", "overlay/internal/pace", "task"}},
 	"overlay/path":                    {pure: true},

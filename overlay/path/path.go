@@ -241,6 +241,16 @@ func (t *Table) Paths() []Path {
 	return out
 }
 
+// Responsive returns the sorted names of the nodes that answered their last probe. It is cheaper than Paths.
+func (t *Table) Responsive() (names []string) {
+	for _, w := range t.sorted {
+		if !w.responsiveSince.IsZero() {
+			names = append(names, w.target.Name)
+		}
+	}
+	return names
+}
+
 // MTUs yields the name and MTU of each node whose path MTU is known. It is cheaper than Paths.
 func (t *Table) MTUs() iter.Seq2[string, int] {
 	return func(yield func(string, int) bool) {

@@ -31,7 +31,7 @@ func TestNodeIsReportedUnreachableOnlyIfAliveInGossip(t *testing.T) {
 			w.runFor(time.Second)
 			w.updateTargets()
 		}
-		if p := w.pathTo("n"); p.Unreachable != unreachable || p.Responsive.IsZero() == responsive {
+		if p := w.pathTo("n"); p.Unreachable != unreachable || p.Responsive.IsZero() == responsive || (len(w.table.Responsive()) == 1) != responsive {
 			t.Errorf("%s: %+v", when, p)
 		}
 	}

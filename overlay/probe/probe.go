@@ -210,6 +210,13 @@ func (p *Prober) Paths() []path.Path {
 	return p.table.Paths()
 }
 
+// Responsive returns the sorted names of the nodes that answered their last probe.
+func (p *Prober) Responsive() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.table.Responsive()
+}
+
 // Remake returns the nodes whose WireGuard peers should be recreated now. It returns a node at most once per outage.
 func (p *Prober) Remake() []string {
 	p.mu.Lock()

@@ -24,19 +24,20 @@ const routeProtocol = netlink.RouteProtocol(0x4b)
 // wireguard-go is not running, its Lane has an empty Device field, but its addresses and routes are still returned.
 func (d *Device) Read(ctx context.Context) (overlay.Mesh, error) {
 	var mesh overlay.Mesh
-	var err error
-	if mesh.Unreachable, mesh.Fallbacks, err = d.readUnreachable(); err != nil {
-		return overlay.Mesh{}, err
+	own, err := d.listOwnRoutes()
+	if err != nil {
+		return overlay.Mesh{}, fmt.Errorf("list routes: %w", err)
 	}
+	mesh.Unreachable, mesh.Fallbacks = own.unreachable, own.fallbacks
 	if mesh.Rules, err = d.readRules(); err != nil {
 		return overlay.Mesh{}, err
 	}
 	for i, l := range d.lanes {
-		routes, err := l.read(ctx, &mesh.Lanes[i])
+		linkIndex, err := l.read(ctx, &mesh.Lanes[i])
 		if err != nil {
 			return overlay.Mesh{}, err
 		}
-		for _, r := range routes {
+		for _, r := range own.byLinkIndex[linkIndex] {
 			r.Lane = i
 			mesh.Routes = append(mesh.Routes, r)
 		}
@@ -45,15 +46,15 @@ func (d *Device) Read(ctx context.Context) (overlay.Mesh, error) {
 	return mesh, nil
 }
 
-func (l *lane) read(ctx context.Context, into *overlay.Lane) ([]overlay.Route, error) {
+// read reads the device into a Lane, and returns its link index, or -1 if there is no device.
+func (l *lane) read(ctx context.Context, into *overlay.Lane) (int, error) {
 	link, present, err := l.findLink()
 	if err != nil || !present || !l.matchesMode(link) {
-		return nil, err
+		return -1, err
 	}
 	l.linkIndex.Store(int32(link.Attrs().Index))
-	routes, err := l.readLink(into, link)
-	if err != nil {
-		return nil, err
+	if err := l.readLink(into, link); err != nil {
+		return -1, err
 	}
 	var peers []overlay.Peer
 	config, err := l.readConfig(ctx, func(p devicePeer) {
@@ -62,14 +63,14 @@ func (l *lane) read(ctx context.Context, into *overlay.Lane) ([]overlay.Route, e
 		})
 	})
 	if isNotServed(err) {
-		return routes, nil
+		return link.Attrs().Index, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read device %s: %w", l.name, err)
+		return -1, fmt.Errorf("read device %s: %w", l.name, err)
 	}
 	into.Device, into.Key = l.name, config.publicKey
 	into.ListenPort, into.Peers = config.listenPort, peers
-	return routes, nil
+	return link.Attrs().Index, nil
 }
 
 func (l *lane) findLink() (netlink.Link, bool, error) {
@@ -115,14 +116,14 @@ func (l *lane) reportedEndpoint(key claim.Key, current netip.AddrPort) netip.Add
 	return current
 }
 
-func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route, error) {
+func (l *lane) readLink(into *overlay.Lane, link netlink.Link) error {
 	into.MTU = link.Attrs().MTU
 	// Report a device whose sysctls were modified as down, so that the next plan has a SetUp step, which restores the
 	// sysctls.
 	into.Up = link.Attrs().Flags&net.FlagUp != 0 && l.sysctls.hasDeviceSettings(l.name)
 	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return l.rtnetlink.AddrList(link, netlink.FAMILY_ALL) })
 	if err != nil {
-		return nil, fmt.Errorf("list addresses of %s: %w", l.name, err)
+		return fmt.Errorf("list addresses of %s: %w", l.name, err)
 	}
 	for _, a := range addrs {
 		p := toPrefix(*a.IPNet)
@@ -130,42 +131,41 @@ func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route,
 			into.Addresses = append(into.Addresses, p.Addr())
 		}
 	}
-	routes, err := l.listOwnRoutes(&netlink.Route{Type: unix.RTN_UNICAST, LinkIndex: link.Attrs().Index}, netlink.RT_FILTER_OIF)
-	if err != nil {
-		return nil, fmt.Errorf("list routes of %s: %w", l.name, err)
-	}
-	out := make([]overlay.Route, 0, len(routes))
-	for _, r := range routes {
-		src, _ := netip.AddrFromSlice(r.Src)
-		route := overlay.Route{CIDR: toPrefix(*r.Dst), Src: src.Unmap(), MTU: r.MTU}
-		if r.Table != unix.RT_TABLE_MAIN {
-			route.Table = r.Table
-		}
-		out = append(out, route)
-	}
-	return out, nil
+	return nil
 }
 
-func (s *sharedState) readUnreachable() (own []netip.Prefix, fallbacks []overlay.Fallback, err error) {
-	routes, err := s.listOwnRoutes(&netlink.Route{Type: unix.RTN_UNREACHABLE}, 0)
-	if err != nil {
-		return nil, nil, fmt.Errorf("list unreachable routes: %w", err)
-	}
-	for _, r := range routes {
-		if r.Table == unix.RT_TABLE_MAIN {
-			own = append(own, toPrefix(*r.Dst))
-		} else {
-			fallbacks = append(fallbacks, overlay.Fallback{CIDR: toPrefix(*r.Dst), Table: r.Table})
-		}
-	}
-	return own, fallbacks, nil
+// ownRoutes holds Kith's routes from all tables.
+type ownRoutes struct {
+	unreachable []netip.Prefix
+	fallbacks   []overlay.Fallback
+	byLinkIndex map[int][]overlay.Route // the unicast routes
 }
 
-// listOwnRoutes returns Kith's routes of one type, from all tables.
-func (s *sharedState) listOwnRoutes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
-	filter.Protocol = routeProtocol
-	mask |= netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE | netlink.RT_FILTER_TABLE
-	return nldump.Retry(func() ([]netlink.Route, error) {
-		return s.rtnetlink.RouteListFiltered(netlink.FAMILY_ALL, filter, mask)
+// listOwnRoutes reads all types of routes in one dump, because the kernel returns every route of the node for each dump.
+func (s *sharedState) listOwnRoutes() (ownRoutes, error) {
+	return nldump.Retry(func() (ownRoutes, error) {
+		own := ownRoutes{byLinkIndex: map[int][]overlay.Route{}}
+		filter, mask := &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE
+		err := s.rtnetlink.RouteListFilteredIter(netlink.FAMILY_ALL, filter, mask, func(r netlink.Route) bool {
+			own.add(r)
+			return true
+		})
+		return own, err
 	})
+}
+
+func (o *ownRoutes) add(r netlink.Route) {
+	table := r.Table
+	if table == unix.RT_TABLE_MAIN {
+		table = 0
+	}
+	switch {
+	case r.Type == unix.RTN_UNICAST:
+		src, _ := netip.AddrFromSlice(r.Src)
+		o.byLinkIndex[r.LinkIndex] = append(o.byLinkIndex[r.LinkIndex], overlay.Route{CIDR: toPrefix(*r.Dst), Src: src.Unmap(), MTU: r.MTU, Table: table})
+	case r.Type == unix.RTN_UNREACHABLE && table == 0:
+		o.unreachable = append(o.unreachable, toPrefix(*r.Dst))
+	case r.Type == unix.RTN_UNREACHABLE:
+		o.fallbacks = append(o.fallbacks, overlay.Fallback{CIDR: toPrefix(*r.Dst), Table: table})
+	}
 }

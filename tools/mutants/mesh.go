@@ -198,7 +198,7 @@ func meshPlanMutants() []mutant {
 		},
 		{
 			name: "a replaced route is also removed", file: diff,
-			right: "if !replaced && ", wrong: "if (!replaced || true) && ",
+			right: "replaced[Route{CIDR: r.CIDR, Table: r.Table}] = true", wrong: "replaced[Route{CIDR: r.CIDR, Table: r.Table}] = false",
 			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
 		},
 		{

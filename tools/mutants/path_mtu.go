@@ -60,8 +60,8 @@ func mtuConfirmationMutants() []mutant {
 			pkg: "./overlay/engine", test: "TestConfirmedMTUExpiresUnlessRenewed",
 		},
 		{
-			name: "a peer confirms the MTU of an IP that is not its node's", file: "overlay/engine/pmtu_evidence.go",
-			right: ", endpoint.Addr().Unmap() != p.Endpoint.Addr().Unmap():", wrong: ":",
+			name: "a peer confirms the MTU of an IP that is not its node's", file: "overlay/engine/peer_index.go",
+			right: " || at.Unmap() != l.configured.Addr().Unmap())", wrong: ")",
 			pkg: "./overlay/engine", test: "TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize", says: "endpoint is another host",
 		},
 		{

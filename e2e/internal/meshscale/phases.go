@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	// idleTime is a multiple of the intervals of the agent's periodic tasks. It ends before WireGuard renews the first
-	// sessions, which happens after two minutes.
+	// idleTime is a multiple of the intervals of the agent's periodic tasks. It is too short to include the handshakes
+	// with which WireGuard renews each session every two minutes.
 	idleTime = 30 * time.Second
-	// quietTime precedes the idle measurement, because agents check the lanes to a new node for a few seconds.
+	// quietTime separates two measurements, because settled agents still check their lanes and negotiate the preshared
+	// keys of the idle lane for a few seconds.
 	quietTime = 10 * time.Second
 	// partitionTime is long enough for probes and gossip to give up on the other side.
 	partitionTime = 30 * time.Second
@@ -43,6 +44,7 @@ type mesh struct {
 type event struct {
 	name             string
 	prepare, trigger func(context.Context) error
+	keepsTraffic     bool // all pairs pass packets from the start, so that time is not reported
 }
 
 func (m *mesh) run(ctx context.Context) (err error) {
@@ -51,10 +53,10 @@ func (m *mesh) run(ctx context.Context) (err error) {
 	}
 	last := m.Cluster.Nodes - 1
 	for _, e := range []event{
-		{"Cold start", m.addNodesUpTo(last), m.startAgentsFrom(0)},
-		{"Join", m.addNodesUpTo(last + 1), m.startAgentsFrom(last)},
-		{"Key rotation", m.measureIdle, m.rotate},
-		{"Healed partition", m.partition, m.moveHalfTo(scale.Bridge)},
+		{name: "Cold start", prepare: m.addNodesUpTo(last), trigger: m.startAgentsFrom(0)},
+		{name: "Join", prepare: m.addLastNode, trigger: m.startAgentsFrom(last)},
+		{name: "Key rotation", prepare: m.measureIdle, trigger: m.rotate, keepsTraffic: true},
+		{name: "Healed partition", prepare: m.partition, trigger: m.moveHalfTo(scale.Bridge)},
 	} {
 		if err := e.prepare(ctx); err != nil {
 			return fmt.Errorf("prepare %q: %w", e.name, err)
@@ -78,6 +80,13 @@ func (m *mesh) addNodesUpTo(count int) func(context.Context) error {
 		}
 		return nil
 	}
+}
+
+func (m *mesh) addLastNode(ctx context.Context) error {
+	if err := sleep(ctx, quietTime); err != nil {
+		return err
+	}
+	return m.addNodesUpTo(m.Cluster.Nodes)(ctx)
 }
 
 func (m *mesh) startAgentsFrom(first int) func(context.Context) error {
@@ -150,7 +159,9 @@ func (m *mesh) measureEvent(ctx context.Context, e event) error {
 	if err := exchangePackets(ctx, m.nodes); err != nil {
 		return err
 	}
-	m.results.add(e.name+": all pairs pass packets (s)", connected.Seconds())
+	if !e.keepsTraffic {
+		m.results.add(e.name+": all pairs pass packets (s)", connected.Seconds())
+	}
 	m.results.add(e.name+": all agents settled (s)", settled.Seconds())
 	m.results.add(e.name+": agent's CPU (ms)", 1000*used.agentCPU)
 	m.results.add(e.name+": received (kB)", used.bytes/1000)

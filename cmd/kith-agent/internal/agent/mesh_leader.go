@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/overlay/path"
 )
 
 // liveNodes returns the sorted names of the nodes whose agents are alive, including this node. It returns nil until
@@ -14,21 +13,16 @@ func (mc *meshComponent) liveNodes() []string {
 	if m == nil {
 		return nil
 	}
-	return liveNodeNames(mc.node, m.gossip.Members(), m.prober.Paths())
+	return liveNodeNames(mc.node, m.gossip.Members(), m.prober.Responsive())
 }
 
 // liveNodeNames returns self, the live members and the nodes that respond to probes, sorted and without duplicates.
 // Probes count so that agents agree on the leader even while gossip is partitioned.
-func liveNodeNames(self string, members []overlay.Member, paths []path.Path) []string {
-	live := []string{self}
+func liveNodeNames(self string, members []overlay.Member, responsive []string) []string {
+	live := append([]string{self}, responsive...)
 	for _, m := range members {
 		if m.Alive {
 			live = append(live, m.Name)
-		}
-	}
-	for _, p := range paths {
-		if !p.Responsive.IsZero() {
-			live = append(live, p.Node)
 		}
 	}
 	slices.Sort(live)
