@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 
 	"github.com/vishvananda/netlink"
 
@@ -38,6 +39,8 @@ func (m *mesh) newNode(ctx context.Context, index int) (*node, error) {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
 	return &node{n, client}, nsenter.Do(n.Netns, func() error { return scale.RunIP(ctx, commands...) })
 }
+
+func (n *node) meshIP() netip.Addr { return n.PodCIDR.Addr().Next() }
 
 func macAddress(index int) string { return fmt.Sprintf("02:00:00:00:00:%02x", index) }
 

@@ -26,6 +26,9 @@ const (
 	partitionTime = 30 * time.Second
 	// statusInterval is the time between two status requests to an agent that has not settled.
 	statusInterval = 250 * time.Millisecond
+	// concurrentStarts limits how many agents are starting at once. Fifty at once overload two cores for so long that
+	// their requests time out and are repeated, which nodes with their own cores would not cause.
+	concurrentStarts = 4
 	// islandBridge holds the nodes that the partition cuts off.
 	islandBridge = "island"
 )
@@ -44,6 +47,7 @@ type mesh struct {
 type event struct {
 	name             string
 	prepare, trigger func(context.Context) error
+	startsAgents     bool // trigger returns when the agents are ready, and that time is reported
 	keepsTraffic     bool // all pairs pass packets from the start, so that time is not reported
 }
 
@@ -53,8 +57,8 @@ func (m *mesh) run(ctx context.Context) (err error) {
 	}
 	last := m.Cluster.Nodes - 1
 	for _, e := range []event{
-		{name: "Cold start", prepare: m.addNodesUpTo(last), trigger: m.startAgentsFrom(0)},
-		{name: "Join", prepare: m.addLastNode, trigger: m.startAgentsFrom(last)},
+		{name: "Cold start", prepare: m.addNodesUpTo(last), trigger: m.startAgentsFrom(0), startsAgents: true},
+		{name: "Join", prepare: m.addLastNode, trigger: m.startAgentsFrom(last), startsAgents: true},
 		{name: "Key rotation", prepare: m.measureIdle, trigger: m.rotate, keepsTraffic: true},
 		{name: "Healed partition", prepare: m.partition, trigger: m.moveHalfTo(scale.Bridge)},
 	} {
@@ -92,8 +96,14 @@ func (m *mesh) addLastNode(ctx context.Context) error {
 func (m *mesh) startAgentsFrom(first int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		var g errgroup.Group
+		g.SetLimit(concurrentStarts)
 		for _, n := range m.nodes[first:] {
-			g.Go(func() error { return n.StartAgent(ctx) })
+			g.Go(func() error {
+				if err := n.StartAgent(ctx); err != nil {
+					return fmt.Errorf("start %s: %w", n.Name, err)
+				}
+				return nil
+			})
 		}
 		return g.Wait()
 	}
@@ -133,21 +143,20 @@ func (m *mesh) moveHalfTo(bridge string) func(context.Context) error {
 // measureEvent triggers e, and records when all pairs exchanged packets, when all agents had settled, and the resources
 // used until then.
 func (m *mesh) measureEvent(ctx context.Context, e event) error {
-	var connected, settled time.Duration
+	var triggered, connected, settled time.Duration
 	used, err := m.measureUsage(ctx, e.name, func() error {
 		start := time.Now()
+		if err := e.trigger(ctx); err != nil {
+			return err
+		}
+		triggered = time.Since(start)
 		g, ctx := errgroup.WithContext(ctx)
 		g.Go(func() error {
 			err := exchangePackets(ctx, m.nodes)
 			connected = time.Since(start)
 			return err
 		})
-		g.Go(func() error {
-			if err := e.trigger(ctx); err != nil {
-				return err
-			}
-			return m.awaitSettled(ctx)
-		})
+		g.Go(func() error { return m.awaitSettled(ctx) })
 		err := g.Wait()
 		settled = time.Since(start)
 		return err
@@ -158,6 +167,9 @@ func (m *mesh) measureEvent(ctx context.Context, e event) error {
 	// Settling moves routes between the lanes, so the earlier packets do not prove that the final state works.
 	if err := exchangePackets(ctx, m.nodes); err != nil {
 		return err
+	}
+	if e.startsAgents {
+		m.results.add(e.name+": all agents ready (s)", triggered.Seconds())
 	}
 	if !e.keepsTraffic {
 		m.results.add(e.name+": all pairs pass packets (s)", connected.Seconds())

@@ -38,7 +38,7 @@ func writeTable(w io.Writer, columns []column) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "Measured on %s: Linux %s, %d cores of %s, Kubernetes %s, %s WireGuard.\n", time.Now().Format(time.DateOnly),
 		unix.ByteSliceToString(system.Release[:]), runtime.NumCPU(), scale.CPUModel(), artifacts.KubernetesVersion, longest.WireGuard)
-	text.WriteString("All nodes share these cores. CPU time and traffic are the mean per node.\n\n|")
+	text.WriteString("All nodes share these cores, with GOMAXPROCS=1. CPU time and traffic are the mean per node.\n\n|")
 	for _, c := range columns {
 		fmt.Fprintf(&text, " | %d nodes", c.Nodes)
 	}

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -101,7 +102,7 @@ func (a *agent) command(args ...string) *exec.Cmd {
 		"--net=" + netnsPath(a.netns), "unshare", "--mount", "--propagation=slave",
 		"sh", "-c", `mount -n --bind "$0" /run && exec "$@"`, filepath.Join(a.dir, "run"),
 	}
-	cmd := exec.Command("nsenter", append(wrappers, args...)...)
+	cmd := exec.Command("nsenter", slices.Concat(wrappers, a.bench.nodeWrapper, args)...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
 	return cmd
 }

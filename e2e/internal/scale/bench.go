@@ -27,6 +27,7 @@ type bench struct {
 	eventSeq  int // incremented for each generated update, and used in its content so that no update is a no-op
 
 	gatewaysMeasured bool
+	nodeWrapper      []string // a command that execs each program on a node; may be empty
 }
 
 // phase is a named setup step or measurement. A measurement runs once per round.

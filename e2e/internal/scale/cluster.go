@@ -41,7 +41,10 @@ func StartCluster(ctx context.Context, o ClusterOptions) (*Cluster, error) {
 	if os.Getpid() != 1 {
 		return nil, errors.New("start a cluster: this is not the first process of a new PID namespace")
 	}
-	b := &bench{startTime: time.Now(), job: job{
+	// A real control plane has cores of its own. At equal priority, dozens of nodes would starve the API server.
+	// With one thread each for Go code, the nodes also spend less of the shared cores on waking idle threads.
+	wrapper := []string{"nice", "-n", "15", "env", "GOMAXPROCS=1"}
+	b := &bench{startTime: time.Now(), nodeWrapper: wrapper, job: job{
 		Options: Options{Agents: o.Nodes, Agent: o.Agent},
 		Nodes:   o.Nodes, Dir: o.Dir, Logs: o.Logs, Bin: o.Bin, Set: o.Set, Manifest: o.Manifest,
 	}}
