@@ -58,7 +58,8 @@ type Self struct {
 	// may be nil.
 	Advertisement func() (Advertisement, bool)
 
-	lastError atomic.Pointer[string]
+	annotation claimAnnotation // used only by Publish
+	lastError  atomic.Pointer[string]
 }
 
 // addressPollInterval is how often the interface addresses are checked, because they can change without a Node update.
@@ -142,8 +143,9 @@ func (s *Self) buildPublication() (p overlay.Publication, ok bool, err error) {
 		if err := s.Claim.Update(func(c *claim.Claim) { c.UID = self.UID }); err != nil {
 			return p, false, err
 		}
-		_, signed = s.Claim.Current()
+		current, signed = s.Claim.Current()
 	}
+	signed = s.annotation.update(current, signed, time.Now())
 	local, err := s.interfaceAddresses()
 	if err != nil {
 		return p, false, err
