@@ -31,7 +31,7 @@ func run(ctx context.Context) error {
 	}
 	var o meshscale.Options
 	sizes := flag.String("nodes", "12,25,50", "comma-separated mesh sizes")
-	flag.DurationVar(&o.Limit, "timeout", 6*time.Minute, "time limit for each size")
+	flag.DurationVar(&o.Limit, "timeout", 15*time.Minute, "time limit for each size")
 	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")
 	flag.StringVar(&o.Output, "output", "", "`directory` for logs and for profiles of the first agent; profiling adds CPU time")
 	flag.Parse()
