@@ -30,7 +30,7 @@ func run(ctx context.Context) error {
 		return meshscale.Inside(ctx, os.Args[2], os.Stdout)
 	}
 	var o meshscale.Options
-	sizes := flag.String("nodes", "12,25,50", "comma-separated mesh sizes")
+	sizes := flag.String("nodes", "6,12,25", "comma-separated mesh sizes; 50 nodes saturate two cores")
 	flag.DurationVar(&o.Limit, "timeout", 15*time.Minute, "time limit for each size")
 	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")
 	flag.StringVar(&o.Output, "output", "", "`directory` for logs and for profiles of the first agent; profiling adds CPU time")
