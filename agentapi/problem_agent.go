@@ -23,7 +23,7 @@ const (
 	// CodePodCIDRCoversLocalServer means that a gateway or DNS server of the node has appeared inside a pod CIDR that
 	// is in use.
 	CodePodCIDRCoversLocalServer Code = "PodCIDRCoversLocalServer"
-	// CodeHostPortReserved means that a pod requests a hostPort that Kith itself uses.
+	// CodeHostPortReserved means that a pod or a Service requests a port of the node that Kith itself uses.
 	CodeHostPortReserved Code = "HostPortReserved"
 	// CodeServiceRulesDeleted means that kube-proxy's rules have disappeared from the node.
 	CodeServiceRulesDeleted Code = "ServiceRulesDeleted"

@@ -178,7 +178,7 @@ var podProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeHostPortReserved, Severity: agentapi.SeverityWarning,
-		Meaning: "A pod's hostPort is one of Kith's ports.",
+		Meaning: "A pod's hostPort is one of Kith's ports, or a Service uses such a port on a node's IP and gets no traffic there.",
 		Effect:  "Kith refuses to set up a new sandbox for this pod.",
 		Advice:  "Change either port.",
 	},

@@ -76,7 +76,7 @@ func (r rule) String() string {
 }
 
 // readBaseChains reads the base chains of all active tables. It skips Kith's own tables, except for kith_hostports
-// and the chains that mark packets for reverse path checks.
+// and the chains that mark packets for reverse path checks or reserve ports.
 func (k *kernelReader) readBaseChains() error {
 	everything := func(*netlink.AttributeEncoder) {}
 	tables, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
@@ -97,7 +97,7 @@ func (k *kernelReader) readBaseChains() error {
 	k.chainsByHook = map[uint32][]baseChain{}
 	for _, m := range chains {
 		t := nftObject{family: m.Header[0], table: m.Text(unix.NFTA_CHAIN_TABLE)}
-		if m.Has(unix.NFTA_CHAIN_HOOK) && (active[t] || t.inSameTable(m.Text(unix.NFTA_CHAIN_NAME)).marksArrivals()) {
+		if name := t.inSameTable(m.Text(unix.NFTA_CHAIN_NAME)); m.Has(unix.NFTA_CHAIN_HOOK) && (active[t] || name.marksArrivals() || name.reservesPorts()) {
 			c := parseBaseChain(t, m.Attributes)
 			at, _ := slices.BinarySearchFunc(k.chainsByHook[c.hook], c.priority, baseChain.comparePriority)
 			// Insert the chain before older chains of equal priority, which is the kernel's order.
@@ -105,6 +105,11 @@ func (k *kernelReader) readBaseChains() error {
 		}
 	}
 	return nil
+}
+
+// reservesPorts reports whether o is one of Kith's chains that keep other tables' DNAT off its node-to-node ports.
+func (o nftObject) reservesPorts() bool {
+	return o.family == unix.NFPROTO_INET && o.table == "kith" && (o.name == "reserved_prerouting" || o.name == "reserved_output")
 }
 
 func parseBaseChain(table nftObject, a nfnetlink.Attributes) baseChain {

@@ -217,6 +217,8 @@ func (w *walk) translateDestination(hook uint32) error {
 	}
 	switch {
 	case v.dnatTarget == w.Target, !v.dnatTarget.IsValid() && w.Dialed == w.Target:
+	case v.dnatTarget.IsValid() && v.rule.chain.reservesPorts():
+		return newFinding(agentapi.CheckNAT, agentapi.CheckFailed, "Kith uses port %d on node IPs, so %s is not translated: give the Service another port", w.Dialed.Port(), w.Dialed)
 	case v.dnatTarget.IsValid():
 		w.choseOtherEndpoint = w.Dialed != w.Target
 		return newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s translates %s to %s, not to %s", v.rule, w.Dialed, v.dnatTarget, w.Target)
