@@ -16,6 +16,7 @@ RELEASE ?=
 KERNEL ?= 6.12
 SIZES ?= 100,1000
 SCALE_FLAGS ?=
+MESH_FLAGS ?=
 KIND_FLAGS ?=
 BIN ?= bin
 REGISTRY ?=
@@ -33,7 +34,7 @@ export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcfla
 
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
-.PHONY: help demo test test-full stages lint bench bench-instructions bench-cross-node bench-peers bench-scale curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help demo test test-full stages lint bench bench-instructions bench-cross-node bench-peers bench-scale bench-mesh curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' Makefile
@@ -73,6 +74,9 @@ bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and
 
 bench-scale: go root ## Measure agents against a real API server with simulated nodes (SIZES=100,1000 SCALE_FLAGS=-h)
 	@go -C e2e run ./cmd/scale -nodes $(SIZES) $(SCALE_FLAGS)
+
+bench-mesh: go root ## Measure full meshes of real agents (MESH_FLAGS=-h)
+	@go -C e2e run ./cmd/meshscale $(MESH_FLAGS)
 
 curves: go root ## Measure scaling with policies, pods and nodes, and update docs/performance.md
 	@go -C tools run ./curves
