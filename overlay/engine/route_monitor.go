@@ -30,9 +30,15 @@ type RouteMonitor struct {
 	State func() State
 	// StateChanged fires when the result of State may have changed.
 	StateChanged <-chan struct{}
+	// Misrouted reports whether the node has dropped packets for pods since the previous call, because they were routed
+	// outside the tunnel. That is the evidence for a conflict that affects only marked packets. It may be nil.
+	Misrouted func() bool
 
 	mu       sync.Mutex
 	problems []agentapi.Problem
+	ifMarked []agentapi.Problem // reported only while packets are misrouted
+	// the last times at which Misrouted was called, and returned true
+	lastAsked, lastMisrouted time.Time
 }
 
 const (
@@ -42,13 +48,26 @@ const (
 	// conflict is gone, because the kernel sends no notification for IPv4 routes that are removed along with their
 	// device.
 	conflictRecheckInterval = 3 * time.Second
+	// misroutedMemory is how long a misrouted packet counts as evidence.
+	misroutedMemory = time.Minute
 )
 
 // Diagnostics returns the result of the last check.
 func (m *RouteMonitor) Diagnostics() []agentapi.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Clone(m.problems)
+	if len(m.ifMarked) == 0 || m.Misrouted == nil {
+		return slices.Clone(m.problems)
+	}
+	// After a long pause, the packets may have been dropped at any time.
+	if m.Misrouted() && time.Since(m.lastAsked) < misroutedMemory {
+		m.lastMisrouted = time.Now()
+	}
+	m.lastAsked = time.Now()
+	if time.Since(m.lastMisrouted) > misroutedMemory {
+		return slices.Clone(m.problems)
+	}
+	return slices.Concat(m.problems, m.ifMarked)
 }
 
 // Run checks for conflicts after each change to the kernel's or the mesh's routes, until ctx is canceled.
@@ -86,7 +105,7 @@ func (m *RouteMonitor) appliedRoutes() overlay.Mesh {
 
 // updateProblems checks for conflicts, stores them as diagnostics, and reports whether there are any.
 func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bool {
-	var found []agentapi.Problem
+	var found, ifMarked []agentapi.Problem
 	conflicts, err := routes.Conflicts(mesh)
 	if err != nil {
 		found = append(found, problems.WithDefaults(agentapi.Problem{
@@ -97,7 +116,11 @@ func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bo
 		}))
 	}
 	for _, c := range conflicts {
-		found = append(found, conflictProblem(c))
+		if c.Mark == 0 {
+			found = append(found, conflictProblem(c))
+		} else {
+			ifMarked = append(ifMarked, conflictProblem(c))
+		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -106,7 +129,7 @@ func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bo
 			m.Log.Warn("routing problem", "code", p.Code, "problem", p.String())
 		}
 	}
-	m.problems = found
+	m.problems, m.ifMarked = found, ifMarked
 	return len(found) > 0
 }
 
@@ -118,6 +141,9 @@ func conflictProblem(c overlay.RouteConflict) agentapi.Problem {
 		Remedy: "Delete the route, or the interface or address that it belongs to.",
 	})
 	p.Detail += phrase.AndMore(" ", len(c.CIDRs)-1)
+	if c.Mark != 0 {
+		p.Detail += fmt.Sprintf(" if a packet has the mark %#x, and the node is dropping misrouted packets", c.Mark)
+	}
 	if c.Table != overlay.MainTable && c.Rule > 0 {
 		p.Remedy = fmt.Sprintf("Exclude the cluster's pod range in the software that added the rule, or run `%s rule add to POD_RANGE lookup main priority %d`.",
 			ipCommand(c.CIDRs[0]), c.Rule-1)

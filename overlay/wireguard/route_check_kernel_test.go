@@ -124,6 +124,19 @@ func TestRuleForOnePodIsAConflict(t *testing.T) {
 	}
 }
 
+// TestRuleForMarkIsAConflictForThatMark adds the rules of a router with several uplinks. The second rule leads to the
+// main table, as Tailscale's rule for its own packets does.
+func TestRuleForMarkIsAConflictForThatMark(t *testing.T) {
+	n, check := newRouteCheckNode(t, "10.244.2.2")
+	n.changeRouting(foreignRoute(unix.RTN_UNICAST, "0.0.0.0/0", 100),
+		foreignRule(1000, 100, func(r *netlink.Rule) { r.Mark, r.Mask = 0x100, new(uint32(0x3f00)) }),
+		foreignRule(1001, unix.RT_TABLE_MAIN, func(r *netlink.Rule) { r.Mark = 0x80000 }))
+	got, err := check.Conflicts(n.desiredMesh())
+	if err != nil || len(got) != 1 || got[0].Rule != 1000 || got[0].Mark != 0x100 {
+		t.Errorf("got %+v and %v, want rule 1000 with the mark 0x100", got, err)
+	}
+}
+
 // TestRuleForNodeIPIsAConflict adds the source routing that cloud-init and netplan set up on a node with two uplinks.
 // It diverts the node's replies to pods.
 func TestRuleForNodeIPIsAConflict(t *testing.T) {

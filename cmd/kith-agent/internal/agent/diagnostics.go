@@ -20,6 +20,9 @@ func (a *agent) diagnostics() []agentapi.Problem {
 	all := slices.Concat(a.pods.conflist.Diagnostics(), a.pods.lastCheckProblems(), a.pods.hostRepairer.Diagnostics(), a.policy.firewalls.diagnostics(),
 		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics(), a.egress.diagnostics(), a.firewall.controller.Diagnostics(),
 		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics(), a.configCheck.diagnostics(), a.bypassedGateways())
+	if self, known := a.mesh.validatedNodes.Get(a.mesh.node); known {
+		all = append(all, servicesOnReservedPorts(ReservedPorts(a.cfg), self.Addresses, a.policy.flowOutputs.serviceNames.Lookup)...)
+	}
 	if err := a.pods.ipam.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeNoFreeAddress, Detail: err.Error()}))
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/task"
 )
 
@@ -129,8 +131,20 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 		mc.readyChanged.Notify()
 		mc.changed.Notify()
 	}
-	m.routeMonitor = &engine.RouteMonitor{Log: mc.log, State: m.engine.State, StateChanged: mc.changed.Subscribe()}
+	m.routeMonitor = &engine.RouteMonitor{Log: mc.log, State: m.engine.State, StateChanged: mc.changed.Subscribe(), Misrouted: watchMisroutedPackets()}
 	return m
+}
+
+// watchMisroutedPackets returns a function that reports whether the guard has dropped packets for pods since the
+// previous call, because they were about to leave outside the tunnel.
+func watchMisroutedPackets() func() bool {
+	tally := nft.NewTally()
+	return func() bool {
+		counted, _ := tally.Read() // a failure is no evidence, and the metrics report it
+		return slices.ContainsFunc(counted, func(c ruleset.Counted) bool {
+			return c.Chain == "postrouting" && compile.CauseOf(c.Chain, c.Sets) == compile.LeavesInClear
+		})
+	}
 }
 
 // monitorRoutes watches for routes and routing rules that override the mesh's, until ctx is canceled.
