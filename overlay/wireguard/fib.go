@@ -104,15 +104,15 @@ func (f fib) withSelectedSources(own []netip.Addr) (copies []fib) {
 }
 
 // withSelectedMarks returns a copy of f for each mark that a rule of other software selects.
-func (f fib) withSelectedMarks() (copies []fib) {
+func (f fib) withSelectedMarks() (marked []fib) {
 	for _, r := range f.rules {
-		isNew := !slices.ContainsFunc(copies, func(other fib) bool { return other.mark == r.Mark })
-		if r.Mark != 0 && !r.Invert && r.Protocol != uint8(routeProtocol) && isNew && len(copies) < maxConflicts {
+		isNew := !slices.ContainsFunc(marked, func(other fib) bool { return other.mark == r.Mark })
+		if r.Mark != 0 && !r.Invert && r.Protocol != uint8(routeProtocol) && isNew && len(marked) < maxConflicts {
 			f.mark = r.Mark
-			copies = append(copies, f)
+			marked = append(marked, f)
 		}
 	}
-	return copies
+	return marked
 }
 
 func hasMark(r netlink.Rule, mark uint32) bool {

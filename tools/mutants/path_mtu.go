@@ -29,7 +29,7 @@ func pathMTUMutants() []mutant {
 			name: "routers may fragment the probes of kernel WireGuard", file: fixedChains,
 			right: "rule.Jump(chainDontFragment, ruleset.ECT1{}),", wrong: "",
 			// Use a unit test, because a kernel test would catch this mutant only on some kernel versions.
-			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set",
+			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "jump set_df",
 		},
 		{
 			name: "a fragmented probe is reassembled and accepted", file: "policy/compile/internal/base/probes.go", tags: kernelTag,
