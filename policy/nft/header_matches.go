@@ -19,6 +19,8 @@ func (w *ruleWriter) addHeaderMatch(e ruleset.Expr) {
 	switch e := e.(type) {
 	case ruleset.InPrefix:
 		w.matchPrefix(e)
+	case ruleset.ToLoopback:
+		w.matchPrefix(toLoopback())
 	case ruleset.PortIs:
 		w.add(loadField(e.Field, firstRegister), compareExpr(ruleset.Equal, string(binary.BigEndian.AppendUint16(nil, e.Number))))
 	case ruleset.SYNFlag:
@@ -31,6 +33,11 @@ func (w *ruleWriter) addHeaderMatch(e ruleset.Expr) {
 	case ruleset.ToEthernet:
 		w.add(&expr.Meta{Key: expr.MetaKeyOIFTYPE, Register: firstRegister}, compareExpr(ruleset.Equal, linkTypeEthernet))
 	}
+}
+
+// toLoopback returns the match that is encoded like ruleset.ToLoopback.
+func toLoopback() ruleset.InPrefix {
+	return ruleset.InPrefix{Field: ruleset.IPDestination, Prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{127}), 8)}
 }
 
 // matchPrefix loads only the bytes of a prefix that ends at a byte boundary, as the nft tool does.
@@ -78,7 +85,10 @@ func (r *ruleReader) readHeaderMatch() (ruleset.Expr, bool) {
 			break
 		}
 		r.skip(length)
-		return ruleset.InPrefix{Field: field, Op: ruleset.Op(cmp.Op), Prefix: prefix}, true
+		if e := (ruleset.InPrefix{Field: field, Op: ruleset.Op(cmp.Op), Prefix: prefix}); e != toLoopback() {
+			return e, true
+		}
+		return ruleset.ToLoopback{}, true
 	}
 	return nil, false
 }

@@ -26,7 +26,6 @@ const (
 	tcpFlagsMask     = "\x17" // FIN, SYN, RST and ACK
 	tcpOptionMSS     = 2      // kind of the TCP option; its layout is kind, length, two-byte size
 	linkTypeEthernet = "\x01\x00"
-	loopbackOctet    = "\x7f"
 )
 
 // Conntrack keys for the addresses of one IP family, which neither x/sys/unix nor google/nftables defines.
@@ -110,10 +109,10 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.add(&expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister}, maskExpr(nativeEndian32(uint32(e.States))), compareExpr(ruleset.NotEqual, nativeEndian32(0)))
 	case ruleset.Translated:
 		w.matchConnStatus(ctStatusDNAT, ruleset.NotEqual)
+	case ruleset.InPrefix, ruleset.PortIs, ruleset.SYNFlag, ruleset.ECT1, ruleset.NotFromLoopback, ruleset.ToEthernet, ruleset.ToLoopback:
+		w.addHeaderMatch(e)
 	case ruleset.Untranslated:
 		w.matchConnStatus(ctStatusDNAT, ruleset.Equal)
-	case ruleset.InPrefix, ruleset.PortIs, ruleset.SYNFlag, ruleset.ECT1, ruleset.NotFromLoopback, ruleset.ToEthernet:
-		w.addHeaderMatch(e)
 	case ruleset.Unconfirmed:
 		w.matchConnStatus(ctStatusConfirmed, ruleset.Equal)
 	case ruleset.Direction:
@@ -134,9 +133,6 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.addMarkExpr(e)
 	case ruleset.FragmentationNeeded, ruleset.Claims, ruleset.KeepWhole, ruleset.NotWhole:
 		w.addPathMTUExpr(e)
-	case ruleset.ToLoopback:
-		w.requireFamily(unix.NFPROTO_IPV4)
-		w.add(loadFirstDestinationOctet(), compareExpr(ruleset.Equal, loopbackOctet))
 	case ruleset.ConnMark:
 		w.matchConnMark(e)
 	case ruleset.HasSocket:
@@ -372,11 +368,6 @@ func familyOfAddr(a netip.Addr) byte {
 
 func loadTransportByte(offset uint32) expr.Any {
 	return &expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 1, DestRegister: firstRegister}
-}
-
-// loadFirstDestinationOctet returns an expression that loads the first byte of the IPv4 destination.
-func loadFirstDestinationOctet() *expr.Payload {
-	return &expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 1, DestRegister: firstRegister}
 }
 
 func maskExpr(bits string) *expr.Bitwise {

@@ -131,11 +131,6 @@ func (r *ruleReader) readExpr() ruleset.Expr {
 	if e, ok := r.readSourceToServer(); ok {
 		return e
 	}
-	if cmp, ok := r.peek(1).(*expr.Cmp); ok && cmp.Op == expr.CmpOpEq && firstComparedByte(cmp) == loopbackOctet[0] &&
-		reflect.DeepEqual(r.peek(0), loadFirstDestinationOctet()) {
-		r.skip(2)
-		return ruleset.ToLoopback{}
-	}
 	if e, ok := r.readHeaderMatch(); ok {
 		return e
 	}
