@@ -124,7 +124,7 @@ func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.
 		s.Says += fmt.Sprintf(", MTU %d", w.MTU)
 	}
 	if w.MTU > 0 && w.MTU < r.Device.MTU && !relayed {
-		s.addNote("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets", r.Device.MTU)
+		s.addNote("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets, or did in the last five minutes", r.Device.MTU)
 	}
 	return w, true
 }
