@@ -13,9 +13,9 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// TestDirectDigestsSettingStopsNodeAnnotationWrites turns the setting policy.directDigests on and off. In a small cluster,
-// each agent reports the policies that it enforces in an annotation on its Node. With the setting, agents must stop updating
-// that annotation, and still be counted in a policy's Enforced condition.
+// TestDirectDigestsSettingStopsNodeAnnotationWrites turns the setting policy.directDigests on and off. In a small
+// cluster, each agent reports the policies that it enforces in an annotation on its Node. With the setting, agents must
+// stop updating that annotation, and still be counted in a policy's Enforced condition.
 func TestDirectDigestsSettingStopsNodeAnnotationWrites(t *testing.T) {
 	fixture.SkipUnlessFull(t, "restarts all agents twice")
 	ctx := t.Context()

@@ -287,12 +287,12 @@ func (b *meshBuilder) addRules() {
 }
 
 // podShortcut returns a rule that lets lookups between pods skip the rules for node IPs. The kernel would otherwise
-// compare about 30 rules in each of a packet's four lookups. The shortcut would also skip the rules of the lanes' tables,
-// so it cannot be used with them.
+// compare about 30 rules in each of a packet's four lookups. The shortcut would also skip the rules of the lanes'
+// tables, so it cannot be used with them.
 //
 // The rule has its own priority, because rules of equal priority apply in the order in which they were added. Older
-// agents ignore To. They can still delete the rule, because From tells it from the others, and because they derive a
-// target above its priority: 69 would not allow that.
+// agents ignore To, but must be able to delete the rule after a rollback. From distinguishes it from the other rules
+// for them. The priority is not 69, because they would derive the target 69, and the kernel refuses a jump to itself.
 func (b *meshBuilder) podShortcut(family Family) []Rule {
 	like := netip.IPv4Unspecified()
 	if family == IPv6 {

@@ -170,7 +170,8 @@ func (s *Source) Run(ctx context.Context) {
 }
 
 // nextList returns when to list again after a watch or a list has ended with err. If the watch cannot be resumed, the
-// list is due as soon as Run's delay ends. Otherwise the nodes spread their lists over time, and keep watching meanwhile.
+// list is due as soon as Run's delay ends. Otherwise the nodes spread their lists over time, and keep watching
+// meanwhile.
 func (s *Source) nextList(err error, p pace) (due time.Time, needed bool) {
 	spread := p.listSpread(s.digest.Len())
 	switch {

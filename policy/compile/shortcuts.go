@@ -21,8 +21,8 @@ func (n Network) podSupernet(f ipFamily) netip.Prefix {
 	return supernet.Widen(supernet.Of(pods, f.unspecified()), nodes)
 }
 
-// addGuardShortcuts adds the shortcuts of the prerouting and postrouting guards. It must run after the functions that add
-// exceptions to these chains, because an exception may drop what a shortcut accepts.
+// addGuardShortcuts adds the shortcuts of the prerouting and postrouting guards. It must run after the functions that
+// add exceptions to these chains, because an exception may drop what a shortcut accepts.
 func (r *exceptionRules) addGuardShortcuts(f ipFamily) {
 	network := r.writer.current
 	cluster := network.podSupernet(f)

@@ -85,8 +85,8 @@ func TestLabelChurnCausesFewQueries(t *testing.T) {
 	}
 }
 
-// TestRoundsForNewPodsShareTheClustersRate creates 100 pods per second in a cluster of 1,000 nodes. Each pod is a peer of
-// one group of nodes, which includes this node for some of them. All nodes together must use the cluster's rate of
+// TestRoundsForNewPodsShareTheClustersRate creates 100 pods per second in a cluster of 1,000 nodes. Each pod is a peer
+// of one group of nodes, which includes this node for some of them. All nodes together must use the cluster's rate of
 // rounds, and not exceed it.
 func TestRoundsForNewPodsShareTheClustersRate(t *testing.T) {
 	const nodes, seconds = 1000, 60

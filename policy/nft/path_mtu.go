@@ -34,7 +34,8 @@ func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
 		}
 		w.add(load, &expr.Cmp{Op: expr.CmpOpLt, Register: firstRegister, Data: size})
 	case ruleset.NotWhole:
-		// Every received packet passes this test, so the comparison that nearly all of them fail precedes that of the family.
+		// Every received packet passes this test, so the comparison that nearly all of them fail precedes that of the
+		// family.
 		w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: ipv4FlagsOffset, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, ipv4FirstFragment))
 		w.requireFamily(unix.NFPROTO_IPV4)
 		w.matchECT1()

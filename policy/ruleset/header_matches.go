@@ -5,7 +5,7 @@ import (
 	"net/netip"
 )
 
-// Matches that compare a packet with a constant. Each costs a third of a set lookup or an interface name, or less.
+// Matches that compare a packet with a constant. They cost less than a set lookup or an interface name.
 type (
 	// InPrefix matches if the IP address in Field is (or is not) in Prefix, which must be masked and of the field's
 	// family. Packets of the other family match neither way.
@@ -50,6 +50,6 @@ func (SYNFlag) isExpr()         {}
 func (ECT1) isExpr()            {}
 func (Untranslated) isExpr()    {}
 
-// ShortcutComment is the comment of a rule that gives common packets their verdict early. Removing all such rules changes
-// no packet's verdict, mark or conntrack labels.
+// ShortcutComment is the comment of a rule that gives common packets their verdict early. Removing all such rules
+// changes no packet's verdict, mark or conntrack labels.
 const ShortcutComment = "shortcut"

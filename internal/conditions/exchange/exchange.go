@@ -1,8 +1,8 @@
 // Package exchange delivers each node's [conditions.Report] to the writer. The writer is the agent that writes status
 // conditions: the first live agent by name.
 //
-// In a small cluster, the report is an annotation of the Node, which other programs may read. Every agent watches every Node,
-// so the API traffic of one policy change then grows with the square of the number of nodes. In direct mode, the
+// In a small cluster, the report is an annotation of the Node, which other programs may read. Every agent watches every
+// Node, so the API traffic of one policy change then grows with the square of the number of nodes. In direct mode, the
 // annotation is a constant marker, and each agent sends its report to the writer through the tunnel, which
 // authenticates the sender.
 //

@@ -30,8 +30,8 @@ import (
 // BenchmarkCrossNode measures the CPU time of traffic between pods on two nodes, as a multiple of the time with the same
 // tunnel and only kube-proxy's table. Policies isolate both pods. The underlay and the pods use the same IP family.
 //
-// `make bench-instructions` runs it in a guest whose clock counts instructions. On any other machine, the result includes
-// the CPU time of unrelated processes.
+// `make bench-instructions` runs it in a guest whose clock counts instructions. On any other machine, the result
+// includes the CPU time of unrelated processes.
 func BenchmarkCrossNode(b *testing.B) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		b.Run(name, func(b *testing.B) {

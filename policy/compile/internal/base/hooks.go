@@ -13,7 +13,7 @@ import (
 //   - A pod sends only from its own addresses.
 //   - A pod's veth passes nothing until it is in the set of opened (unblocked) interfaces.
 //
-// Shortcuts has the rules that precede these, and accept most packets.
+// Most packets do not reach these rules, because those of [Shortcuts] precede them.
 func guardChains() []ruleset.Chain {
 	veths := VethPrefix + "*"
 	return []ruleset.Chain{

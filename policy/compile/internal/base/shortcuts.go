@@ -8,12 +8,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Shortcuts returns the rules that start the prerouting and postrouting guards for one IP family. They accept the three
-// kinds of packets that pod traffic consists of: those of a veth, of the tunnel, and WireGuard's own on the underlay.
-// own is a pod CIDR of this node, and cluster contains the pod CIDRs of all nodes.
+// Shortcuts returns the rules that start the prerouting and postrouting guards for one IP family. They accept what pod
+// traffic consists of: packets from a veth, packets from the tunnel, and WireGuard's own packets on the underlay. own is
+// a pod CIDR of this node, and cluster contains the pod CIDRs of all nodes.
 //
-// The rules start with cheap comparisons that the other kinds of packets fail. A packet therefore pays for only
-// one interface name, which costs three times as much, and for no lookup in an interval set, which costs eight times.
+// Comparing an interface name costs about three times as much as comparing an address, and a lookup in an interval set
+// eight times. The rules therefore start with comparisons that the other kinds of packets fail, and use no such set.
 func Shortcuts(own, cluster netip.Prefix) (prerouting, postrouting []ruleset.Rule) {
 	source, destination := ruleset.IP6Source, ruleset.IP6Destination
 	fromPod := rule.Goto(chainFromPod, ruleset.InPrefix{Field: source, Prefix: own}, rule.InInterface(VethPrefix+"*"))
