@@ -32,7 +32,7 @@ func main() {
 
 // harnessPackages returns the packages for nodes, for compiling runc, for guests and for test images.
 func harnessPackages() []string {
-	return append(artifacts.NodePackages(), "gcc", "libc6-dev", "libseccomp-dev", "pkg-config",
+	return append(artifacts.NodePackages(), "gcc", "libc6-dev", "libseccomp-dev", "pkg-config", "wireguard-tools",
 		"qemu-system-arm", "qemu-system-x86", "xz-utils", "e2fsprogs", "netbase", "ipset", "wget")
 }
 
