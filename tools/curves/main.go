@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"syscall"
@@ -78,8 +79,9 @@ func runBenchmarks(ctx context.Context, root string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	version := regexp.MustCompile(`^\d+\.\d+`).Find(kernel) // the rest names the machine's build
 	var out bytes.Buffer
-	fmt.Fprintf(io.MultiWriter(&out, os.Stdout), "date: %s\ncores: %d\nkernel: Linux %s", time.Now().Format(time.DateOnly), runtime.NumCPU(), kernel)
+	fmt.Fprintf(io.MultiWriter(&out, os.Stdout), "date: %s\ncores: %d\nkernel: Linux %s\n", time.Now().Format(time.DateOnly), runtime.NumCPU(), version)
 	for _, dir := range order {
 		cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-tags", tags[dir], "-benchtime", "300ms", "-timeout", "30m",
 			"-bench", "^Benchmark("+strings.Join(names[dir], "|")+")$", "./"+dir)
