@@ -5,7 +5,7 @@
 // same for the pod side, where it adopts a new MAC address instead of reverting it.
 //
 // Invariants:
-//   - The kernel's state is read only after an event, or to retry a repair.
+//   - The kernel's state is read only after an event, to retry a repair, or after quietPassInterval without either.
 //   - A deleted attachment is never restored: its record is checked under a lock that excludes CNI operations.
 //   - An object that keeps being changed is reported, and repaired with exponential backoff.
 //
@@ -36,6 +36,9 @@ const (
 	// minPassInterval and maxPassInterval. The delay batches changes, and limits CPU use on nodes with high pod churn.
 	minPassInterval, maxPassInterval = time.Second, 2 * time.Second
 	passDelayFactor                  = 10
+	// quietPassInterval is the longest time between two passes. The kernel sends no event when accept_source_route,
+	// accept_ra or addr_gen_mode changes, and a hardening script may set them on every interface.
+	quietPassInterval = time.Minute
 	// repairsBeforeBackoff is how many times a veth or sysctl is repaired without delay. After that, another process is
 	// assumed to be undoing the repairs, and backoff starts.
 	repairsBeforeBackoff = 10
@@ -129,16 +132,16 @@ func (r *Repairer) Run(ctx context.Context, sides SidesReader, tryLock func(cni.
 			return nil
 		case <-time.After(min(max(passDelayFactor*time.Since(start), minPassInterval), maxPassInterval)):
 		}
-		var retry <-chan time.Time
+		wait := quietPassInterval
 		if !retryAt.IsZero() {
-			retry = time.After(time.Until(retryAt))
+			wait = time.Until(retryAt)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
 		case <-ended:
-		case <-retry:
+		case <-time.After(wait):
 		}
 	}
 }

@@ -170,7 +170,7 @@ func TestVethIsRestoredOnChangeNotificationWithoutPolling(t *testing.T) {
 	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
 		passes := func() int { return withLock(w, func() int { return w.readCount }) }
 		before := passes()
-		advanceTime(time.Hour)
+		advanceTime(quietPassInterval / 2)
 		if n := passes() - before; n != 0 {
 			t.Errorf("got %d reads without an event, want 0", n)
 		}
@@ -181,6 +181,18 @@ func TestVethIsRestoredOnChangeNotificationWithoutPolling(t *testing.T) {
 		}
 		if p := u.Problems(); len(p) > 0 {
 			t.Errorf("got unexpected problems %q", p)
+		}
+	})
+}
+
+func TestSysctlThatChangesWithoutAnEventIsRestored(t *testing.T) {
+	withRepairer(t, func(t *testing.T, _ *Repairer, w *fakeNode, a cni.Attachment) {
+		side := healthyHostSide(a)
+		side.Settings[cni.Setting{Family: "ipv4", Name: "accept_source_route"}.Path(a.HostInterface)] = "1"
+		w.update(func() { w.hostSides[a.HostInterface] = side })
+		advanceTime(quietPassInterval + maxPassInterval)
+		if n := w.restoreCount(); n != 1 {
+			t.Errorf("got %d repairs, want 1", n)
 		}
 	})
 }
