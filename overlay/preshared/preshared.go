@@ -17,7 +17,7 @@
 //   - Keys never appear in logs or formatted output.
 //
 // Out of scope: transport, when to request a key, storage and the clock. docs/concepts/encryption.md describes the
-// guarantees and their limits.
+// guarantees and their limits, and docs/design/keys.md describes the protocol.
 package preshared
 
 import (
