@@ -107,7 +107,8 @@ func logCluster(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// installerSteps are the commands that docs/install/upgrade.md gives for one installer.
+// installerSteps are the commands that docs/install/upgrade.md and docs/reference/older-versions.md give for one
+// installer.
 type installerSteps struct{ upgrade, rollback, uninstall func() }
 
 // install installs a release with the given Helm version, or from its manifest if helmPackage is empty.
