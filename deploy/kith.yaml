@@ -4331,10 +4331,7 @@ data:
 
     # Policy enforcement.
     #policy:
-      # Maximum size of one policy in elements, 8192 to 1048576. Each CIDR, `except` entry and port counts as 1. A domain name or a
-      # pod or node selector counts as 64, or 2048 if it selects without a label value. Identical selectors count once. A rule that
-      # exceeds the limit fails closed: an allow rule allows nothing, and a Deny or Pass rule denies everything. The agent's log,
-      # `kith status` and the policy's conditions report this.
+      # Maximum size of one policy in elements, 8192 to 1048576. A rule that exceeds it fails closed (docs/reference/limits.md).
       #maxElements: 65536
       # Additional DNS servers whose responses are trusted for `domainNames` rules. Kith always trusts the cluster DNS (Services in
       # kube-system labeled `k8s-app=kube-dns`, and their endpoints), the node's DNS servers and 169.254.0.0/16. Pods with a custom
@@ -4416,7 +4413,8 @@ data:
       # CIDRs that contain the IPs of all nodes. Other addresses that a Node reports are not routed to it. If empty, any address is
       # accepted except those of the local gateways and DNS servers.
       #cidrs: []
-      # CIDRs of addresses that nodes serve but do not report, such as a keepalived IP. Replies from them stay outside the tunnel.
+      # CIDRs of addresses that nodes have but do not report, such as a keepalived IP. All traffic from them is unencrypted and keeps
+      # its source. Replies to unencrypted requests do not need this.
       #virtualIPs: []
 
     # Coexistence with the previous CNI plugin during a migration (docs/install/migration.md).
@@ -4466,7 +4464,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: ef4622b908bb19e016c85ea1270ac090cc47a7915b06cf7638f1b5b1243c248a
+        checksum/config: 4e5d8c6adfacc5bc9b6731c7c9ced17050cffe1ea7916c520e4144bdb33e3a0d
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4561,7 +4559,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: ef4622b908bb19e016c85ea1270ac090cc47a7915b06cf7638f1b5b1243c248a
+        checksum/config: 4e5d8c6adfacc5bc9b6731c7c9ced17050cffe1ea7916c520e4144bdb33e3a0d
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

@@ -67,10 +67,6 @@ const helmIntro = `# Helm values
 
 The chart supports Helm 3 and Helm 4, installs into any namespace, and rejects unknown values.
 [Agent configuration](configuration.md) lists the keys under ~config~.
-
-~~~sh
-helm install kith deploy/helm/kith -n kith-system --create-namespace -f values.yaml
-~~~
 `
 
 // TestSourceOfReferencePagesIsTheChart checks that the generated reference pages are current, and that every key has a

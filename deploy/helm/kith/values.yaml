@@ -24,7 +24,7 @@ image:
 imagePullSecrets: []
 
 # Agent configuration keys that differ from the defaults in `files/kith.yaml`. Unknown keys are rejected, and a change restarts
-# the agents. The chart mounts the host directories named here. Example: `{encryptNodes: true, wireguard: {port: 51821}}`.
+# the agents. The chart mounts the host directories named here. Example: `{encryptNodes: true, flows: {history: true}}`.
 config: {}
 
 # Namespaces in which kubelets may create mirror pods. If empty, all are allowed. List every namespace that has static pods:
@@ -63,14 +63,11 @@ userspaceWireGuard:
   standby: true
 
 resources:
-  # Resources of the agent. The requests fit about 200 nodes and 10,000 pods. For 1,000 nodes with 30,000 pods and as many
-  # policies, request 100m and 256Mi; see docs/performance.md. The Go heap is limited to 75% of the memory limit
-  # (`GOMEMLIMIT` overrides this), because kernel memory for the agent's rules also counts toward the limit.
+  # Resources of the agent (docs/install/sizing.md). The Go heap is limited to 75% of the memory limit, unless you set `GOMEMLIMIT`.
   agent:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 2Gi}
-  # Resources of wireguard-go, which is idle if the kernel has WireGuard. It uses about 10 MiB without peers, 13 MiB with 100
-  # idle peers and 72 MiB with 100 active ones. Its heap is limited to 256 MiB (`GOMEMLIMIT` overrides this).
+  # Resources of wireguard-go, which is idle if the kernel has WireGuard.
   wireguard:
     requests: {cpu: 50m, memory: 32Mi}
     limits: {memory: 512Mi}
