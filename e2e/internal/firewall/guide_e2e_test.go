@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// guideCluster follows docs/policy/management-ports.md. The operator works on the external host, through a VPN that
+// guideCluster follows docs/policy/node-firewall.md. The operator works on the external host, through a VPN that
 // ends on the first node.
 type guideCluster struct {
 	*testCluster
@@ -29,7 +29,7 @@ type guideCluster struct {
 
 func TestManagementGuide(t *testing.T) {
 	c := guideCluster{testCluster: withExternalOperator(fixture.Start(t, cluster.Spec{Name: "fwguide", Nodes: 3, Stack: cluster.IPv4}))}
-	page, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "policy", "management-ports.md"))
+	page, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "policy", "node-firewall.md"))
 	c.Must(err)
 	c.page = string(page)
 	for _, node := range c.Members {

@@ -144,7 +144,7 @@ func (c *testCluster) newNodeJoins(node int, publicIP netip.Addr) {
 	if c.reachesAPIServer(node) == nil {
 		c.T.Fatal("a machine without a Node reaches the restricted API server")
 	}
-	page, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "policy", "management-ports.md"))
+	page, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "policy", "node-firewall.md"))
 	c.Must(err)
 	object := regexp.MustCompile("(?s)## Add a node.*?```yaml\n(.*?)```").FindStringSubmatch(string(page))[1]
 	c.Must(c.Apply(c.T.Context(), strings.ReplaceAll(object, "203.0.113.21", publicIP.String())))
