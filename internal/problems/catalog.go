@@ -25,7 +25,7 @@ const (
 	CodeUnclassified        agentapi.Code = "Unclassified"
 )
 
-// catalog lists the problems of a running installation, in the order of docs/operations/troubleshooting.md.
+// catalog lists the problems of a running installation, in the order of docs/reference/problem-codes.md.
 var catalog = []docSection{
 	{"Agents", slices.Concat(agentProblems, inputProblems, stateFileProblems)},
 	{"Pods and CNI", podProblems},
@@ -43,7 +43,7 @@ var agentProblems = []Entry{
 		Meaning: "The CLI cannot query the agent through exec or [its Lease](status.md#when-exec-does-not-reach-a-node).",
 		Effect:  "The state of the node is unknown. If its agent is down, pods cannot start there.",
 		Remedy:  "Check the node and its agent pod, and that you have permission to create pods/exec, or to get and patch Leases.",
-		Advice:  "See [RBAC](../reference/rbac.md).",
+		Advice:  "See [RBAC](rbac.md).",
 	},
 	{
 		Code: CodeAgentNotReady, Severity: agentapi.SeverityError,
@@ -130,17 +130,17 @@ var podProblems = []Entry{
 		Meaning: "A pod's CNI ADD has failed or hung for 20 seconds.",
 		Effect:  "The pod stays in ContainerCreating.",
 		Remedy:  "Correct the cause; the kubelet retries by itself. The agent's log has each attempt.",
-		Advice:  "A [static pod](../reference/limits.md#static-pods) needs its mirror pod.",
+		Advice:  "A [static pod](limits.md#static-pods) needs its mirror pod.",
 	},
 	{
 		Code: agentapi.CodeStateNotWritable, Severity: agentapi.SeverityError,
 		Meaning: "The agent cannot write its IP allocations.",
 		Effect:  "New pods cannot start on this node. Running pods keep their network, and can be deleted.",
-		Advice:  "Free space on [the disk](../reference/limits.md#full-disk) of `stateDir`.",
+		Advice:  "Free space on [the disk](limits.md#full-disk) of `stateDir`.",
 	},
 	{
 		Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError,
-		Meaning: "A pod interface was deleted or set down, a repair failed, or a [static pod](../reference/limits.md#static-pods) lost its mirror pod.",
+		Meaning: "A pod interface was deleted or set down, a repair failed, or a [static pod](limits.md#static-pods) lost its mirror pod.",
 		Effect:  "The pod may have no network.",
 		Remedy:  "Delete the pod so that it is recreated.",
 		Advice:  "For a static pod, allow its mirror pod instead.",
@@ -184,7 +184,7 @@ var podProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeServiceRulesDeleted, Severity: agentapi.SeverityWarning, SeverityVaries: true, ErrorAfter: 20 * time.Second,
-		Meaning: "kube-proxy's rules have [disappeared](drift.md#the-nftables-table), as after `nft flush ruleset` or `iptables -t nat -F`. This is an error after 20 seconds.",
+		Meaning: "kube-proxy's rules have [disappeared](../operations/drift.md#the-nftables-table), as after `nft flush ruleset` or `iptables -t nat -F`. This is an error after 20 seconds.",
 		Effect:  "Services, NodePorts and cluster DNS fail on the node.",
 		Remedy:  "Restart kube-proxy on the node. Make the firewall's file, such as /etc/nftables.conf, flush only its own tables.",
 	},
@@ -197,21 +197,21 @@ var podProblems = []Entry{
 	{
 		Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityError, SeverityVaries: true,
 		Meaning: "Another firewall, or the sysctl of an uplink, drops forwarded pod traffic. This is an error if it drops traffic within the cluster by default.",
-		Advice:  "[Allow forwarding](firewalls.md#allow-forwarding).",
+		Advice:  "[Allow forwarding](../operations/firewalls.md#allow-forwarding).",
 	},
 	{
 		Code: agentapi.CodeFirewallDropsNodeTraffic, Severity: agentapi.SeverityError, SeverityVaries: true,
-		Meaning: "Another firewall drops the node's own traffic with its pods or through the tunnel.",
-		Advice:  "[Allow traffic to the node](firewalls.md#allow-traffic-to-the-node).",
+		Meaning: "Another firewall drops the node's own traffic with its pods or through the tunnel. This is an error for the agents' messages, encrypted node traffic, the kubelet's probes, the API server and IPVS Services.",
+		Advice:  "[Allow traffic to the node](../operations/firewalls.md#allow-traffic-to-the-node).",
 	},
 	{
 		Code: agentapi.CodePodTrafficDiverted, Severity: agentapi.SeverityError, SeverityVaries: true,
 		Meaning: "Another firewall exempts the pods' connections from conntrack, or passes them to a transparent proxy. A proxy is an error only if there is an EgressGateway.",
-		Advice:  "[Exempt the pods](firewalls.md#rules-that-divert-pod-traffic) from the rule.",
+		Advice:  "[Exempt the pods](../operations/firewalls.md#rules-that-divert-pod-traffic) from the rule.",
 	},
 	{
 		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityWarning,
-		Meaning: "Kith accepts pod traffic before a drop rule of iptables' FORWARD chain, or [encrypted node traffic](firewalls.md#allow-traffic-to-the-node) misses a drop rule.",
+		Meaning: "Kith accepts pod traffic before a drop rule of iptables' FORWARD chain, or [encrypted node traffic](../operations/firewalls.md#allow-traffic-to-the-node) misses a drop rule.",
 		Effect:  "The rule does not apply to pods.",
 		Remedy:  "Set honorForwardRules: true to apply it. If it is not meant for pods, add ! -i kith+ ! -o kith+ to it.",
 	},
@@ -238,14 +238,14 @@ var tunnelProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeReversePathConflict, Severity: agentapi.SeverityError,
-		Meaning: "Another firewall has a [strict reverse path check](reverse-path.md) that ignores packet marks. It is a warning if only the idle lane is affected.",
+		Meaning: "Another firewall has a [strict reverse path check](../operations/reverse-path.md) that ignores packet marks. It is a warning if only the idle lane is affected.",
 		Effect:  "It drops some traffic from other nodes' IPs, and replies through egress gateways.",
 		Remedy:  "Use `fib saddr . mark . iif` or `-m rpfilter --validmark` in that rule. For firewalld, upgrade it or set `IPv6_rpfilter=no`.",
 	},
 	{
 		Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError,
 		Meaning: "Another route or routing rule overrides Kith's.",
-		Advice:  "[Remove or bypass it](drift.md#route-conflicts). Give a rule that captures traffic to node IPs a priority of 10 or more.",
+		Advice:  "[Remove or bypass it](../operations/drift.md#route-conflicts). Give a rule that captures traffic to node IPs a priority of 10 or more.",
 	},
 	{
 		Code: agentapi.CodeRouteCheckFailed, Severity: agentapi.SeverityWarning,
@@ -378,7 +378,7 @@ var gossipProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning,
-		Meaning: "A node's gossip exceeded [a limit](../reference/gossip.md#dropped-gossip-traffic).",
+		Meaning: "A node's gossip exceeded [a limit](gossip.md#dropped-gossip-traffic).",
 		Effect:  "Updates from it may be delayed.",
 		Remedy:  "Check which process on that node sends to the gossip port.",
 	},
@@ -387,7 +387,7 @@ var gossipProblems = []Entry{
 		Meaning: "The Secret `kith-gossip` is invalid, or is missing and not restored yet.",
 		Effect:  "Agents ignore the invalid entry, and a node without a gossip key cannot join.",
 		Remedy:  "Correct the Secret.",
-		Advice:  "See [its format](key-rotation.md#gossip-key).",
+		Advice:  "See [its format](../operations/key-rotation.md#gossip-key).",
 	},
 	{
 		Code: CodeKeyRotationWaiting, Severity: agentapi.SeverityWarning,
@@ -399,7 +399,7 @@ var gossipProblems = []Entry{
 		Code: agentapi.CodeSigningKeyChanged, Severity: agentapi.SeverityWarning, SeverityVaries: true,
 		Meaning: "A Node's signing key differs from the pinned key. `kith status` makes this an error if the node's agent really uses the new key.",
 		Effect:  "Only claims signed with the pinned key are accepted.",
-		Advice:  "If it was reimaged, [accept the key](key-rotation.md#accept-a-new-signing-key). Otherwise, check who modified the Node.",
+		Advice:  "If it was reimaged, [accept the key](../operations/key-rotation.md#accept-a-new-signing-key). Otherwise, check who modified the Node.",
 	},
 	{
 		Code: agentapi.CodeDuplicateWireGuardKey, Severity: agentapi.SeverityError,
@@ -424,7 +424,7 @@ var gossipProblems = []Entry{
 		Meaning: "A node's claims failed verification.",
 		Effect:  "They did not change the mesh.",
 		Remedy:  `Search the agent's log for "claim rejected".`,
-		Advice:  "Look up [the cause](../reference/gossip.md#rejected-claims).",
+		Advice:  "Look up [the cause](gossip.md#rejected-claims).",
 	},
 }
 
@@ -466,7 +466,7 @@ var policyProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeKernelDisagrees, Severity: agentapi.SeverityError, SeverityVaries: true, ProtectionOnly: true,
-		Meaning: "The [self-check](drift.md#policy-self-check) found a wrong verdict. This is an error while the fault lasts, and then a warning.",
+		Meaning: "The [self-check](../operations/drift.md#policy-self-check) found a wrong verdict. This is an error while the fault lasts, and then a warning.",
 		Advice:  "Unless the table was modified, report a bug.",
 	},
 	{
@@ -489,7 +489,7 @@ var policyProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeDNSRateExceeded, Severity: agentapi.SeverityWarning,
-		Meaning: "A pod exceeds the [DNS inspection rate](../reference/limits.md#dns-inspection).",
+		Meaning: "A pod exceeds the [DNS inspection rate](limits.md#dns-inspection).",
 		Effect:  "FQDN policies may not allow all IPs that the pod resolves.",
 		Remedy:  "Reduce the pod's DNS query rate, for example by caching responses.",
 	},
@@ -500,7 +500,7 @@ var policyProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeConntrackNearlyFull, Severity: agentapi.SeverityWarning,
-		Meaning: "The conntrack table is nearly full, and no single pod is responsible.",
+		Meaning: "The conntrack table is nearly full, and no single pod is responsible. It may fill up.",
 		Effect:  "When the table is full, the kernel drops new connections.",
 		Remedy:  "Before that happens, raise net.netfilter.nf_conntrack_max on the node.",
 	},

@@ -29,19 +29,19 @@ var nodeFirewallProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeNodeAddressUnproved, Severity: agentapi.SeverityError, SeverityVaries: true,
-		Meaning: "The node firewall denies a [secondary address](../reference/node-firewall.md#secondary-addresses) of another node, because that node has not proved it. This is a warning if that node has more addresses than it can publish.",
+		Meaning: "The node firewall denies a [secondary address](node-firewall.md#secondary-addresses) of another node, because that node has not proved it. This is a warning if that node has more addresses than it can publish.",
 		Effect:  "Connections fail if that node or its pods send them from this address.",
 		Remedy:  "Let this node ping the address, and check that the other node's agent runs. Or allow the address in a NodeFirewall.",
 	},
 	{
 		Code: agentapi.CodeManagementUnconfirmed, Severity: agentapi.SeverityError, ProtectionOnly: true,
-		Meaning: "A [restriction of the management ports](../reference/node-firewall.md#confirmation) is new or has changed, and is not confirmed.",
+		Meaning: "A [restriction of the management ports](node-firewall.md#confirmation) is new or has changed, and is not confirmed.",
 		Effect:  "Addresses that were removed from a confirmed list stay admitted. Without a confirmed list, SSH and the API server are open to all.",
 		Remedy:  "Apply the object with kith policy apply.",
 	},
 	{
 		Code: agentapi.CodeManagementReopened, Severity: agentapi.SeverityError, ProtectionOnly: true,
-		Meaning: "A node has [lifted the restriction](../reference/node-firewall.md#when-the-ports-reopen) of some or all management ports, to prevent a lock-out.",
+		Meaning: "A node has [lifted the restriction](node-firewall.md#when-the-ports-reopen) of some or all management ports, to prevent a lock-out.",
 		Effect:  "Any host can connect to these ports. All other rules still apply.",
 		Remedy:  "Restore the connection to the API server. For a missing node, start it, delete its Node, or add its site's address to management.from.",
 	},

@@ -36,7 +36,7 @@ const (
 	PreflightLargeCluster           agentapi.Code = "LargeCluster"
 )
 
-// preflightProblems is the source of the generated table in docs/install/preflight.md. The entries have no Remedy,
+// preflightProblems is the source of the last table in docs/reference/problem-codes.md. The entries have no Remedy,
 // because each preflight check writes a remedy that includes the values it found.
 var preflightProblems = []Entry{
 	{
@@ -62,12 +62,12 @@ var preflightProblems = []Entry{
 	{
 		Code: PreflightMountPropagation, Severity: agentapi.SeverityError,
 		Meaning: "The node's root mount is private, so the runtime refuses Kith's pods.",
-		Advice:  "Run `mount --make-rshared /` at [every boot](requirements.md#container-runtime).",
+		Advice:  "Run `mount --make-rshared /` at [every boot](../install/requirements.md#container-runtime).",
 	},
 	{
 		Code: PreflightPodCIDRMissing, Severity: agentapi.SeverityError,
 		Meaning: "The Node has no `spec.podCIDR`.",
-		Advice:  "Enable `--allocate-node-cidrs`, or [deploy node-ipam-controller](requirements.md#cluster).",
+		Advice:  "Enable `--allocate-node-cidrs`, or [deploy node-ipam-controller](../install/requirements.md#cluster).",
 	},
 	{
 		Code: PreflightPodCIDRRejected, Severity: agentapi.SeverityError,
@@ -78,7 +78,7 @@ var preflightProblems = []Entry{
 	{
 		Code: PreflightServiceCIDRReserved, Severity: agentapi.SeverityError, SeverityVaries: true,
 		Meaning: "A Service range overlaps the relay addresses, 248.0.0.0/6. Traffic to it is dropped once there is a hub; a warning without sites or hubs.",
-		Advice:  "Use another Service range, or no [sites](sites.md).",
+		Advice:  "Use another Service range, or no [sites](../install/sites.md).",
 	},
 	{
 		Code: agentapi.CodeReversePathConflict, Severity: agentapi.SeverityError,
@@ -129,17 +129,17 @@ var preflightProblems = []Entry{
 	{
 		Code: PreflightOtherPolicyEngine, Severity: agentapi.SeverityError, SeverityVaries: true,
 		Meaning: "The policy controller of k3s or kube-router is enabled, or has left its rules; a warning if Kith is already installed, or the rules cannot be read.",
-		Advice:  "[Disable it and delete its rules](k3s.md#network-policy-controller).",
+		Advice:  "[Disable it and delete its rules](../install/k3s.md#network-policy-controller).",
 	},
 	{
 		Code: PreflightMigrationRequired, Severity: agentapi.SeverityError,
 		Meaning: "Another plugin provides the pod network, and routes `spec.podCIDR`.",
-		Advice:  "[Migrate live](migration.md#live-migration).",
+		Advice:  "[Migrate live](../install/migration.md#live-migration).",
 	},
 	{
 		Code: PreflightOutageRequired, Severity: agentapi.SeverityError,
 		Meaning: "Another plugin provides the pod network, and cannot run beside Kith.",
-		Advice:  "[Plan an outage](migration.md#migration-with-a-planned-outage).",
+		Advice:  "[Plan an outage](../install/migration.md#migration-with-a-planned-outage).",
 	},
 	{
 		Code: PreflightPodsNotAttached, Severity: agentapi.SeverityWarning,
@@ -150,11 +150,11 @@ var preflightProblems = []Entry{
 	{
 		Code: PreflightUnderlayAddress, Severity: agentapi.SeverityError,
 		Meaning: "No address of the node matches `underlay`.",
-		Advice:  "[Select the network](README.md#nodes-with-multiple-networks).",
+		Advice:  "[Select the network](../install/README.md#nodes-with-multiple-networks).",
 	},
 	{
 		Code: PreflightPortInUse, Severity: agentapi.SeverityError, SeverityVaries: true,
-		Meaning: "Another process has bound one of [Kith's ports](requirements.md#ports); a warning if it may be an agent that started with an earlier configuration.",
+		Meaning: "Another process has bound one of [Kith's ports](../install/requirements.md#ports); a warning if it may be an agent that started with an earlier configuration.",
 		Advice:  "Stop it, or change the port.",
 	},
 	{
@@ -164,18 +164,18 @@ var preflightProblems = []Entry{
 	},
 	{
 		Code: PreflightPortsUnchecked, Severity: agentapi.SeverityWarning,
-		Meaning: "Ports could not be [probed](#port-probes), so a firewall may block them.",
-		Advice:  "Check the firewalls for [Kith's ports](requirements.md#ports).",
+		Meaning: "Ports could not be [probed](../install/preflight.md#port-probes), so a firewall may block them.",
+		Advice:  "Check the firewalls for [Kith's ports](../install/requirements.md#ports).",
 	},
 	{
 		Code: PreflightTailscaleConflict, Severity: agentapi.SeverityWarning,
 		Meaning: "`encryptNodes` or sites would tunnel a Node's Tailscale IP, and Tailscale would drop that traffic.",
-		Advice:  "[Exclude the IP](requirements.md#tailscale-and-other-vpns).",
+		Advice:  "[Exclude the IP](../install/requirements.md#tailscale-and-other-vpns).",
 	},
 	{
 		Code: PreflightFeaturesWillBeLost, Severity: agentapi.SeverityWarning,
 		Meaning: "Cilium provides a feature that Kith lacks, such as its kube-proxy replacement, load balancer IPs, or L2 or BGP announcements.",
-		Advice:  "[Replace it](migration.md) before you remove Cilium.",
+		Advice:  "[Replace it](../install/migration.md) before you remove Cilium.",
 	},
 	{
 		Code: PreflightMTU, Severity: agentapi.SeverityError, SeverityVaries: true,

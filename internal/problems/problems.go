@@ -1,6 +1,6 @@
 // Package problems is the catalog of the problems that Kith reports. Each code is defined once, with its severity,
 // effect and remedy, for the agents, the CLI and the manual. After a change, run "make generate" to update the tables
-// in docs/operations/troubleshooting.md and docs/install/preflight.md.
+// in docs/reference/problem-codes.md.
 package problems
 
 import (
@@ -27,10 +27,11 @@ type Entry struct {
 	ErrorAfter time.Duration
 	// ProtectionOnly is set if the problem concerns protection, and says nothing about the pod network or a tunnel.
 	ProtectionOnly bool
-	// Meaning is the Markdown description of the condition, for the manual.
+	// Meaning is the Markdown description of the condition, for the manual. Links in Meaning and Advice are relative to
+	// docs/reference.
 	Meaning string
 	// Effect and Remedy are the plain-text defaults for the fields of agentapi.Problem. They are empty if the reporting
-	// code always provides its own text.
+	// code always provides its own text. The manual omits Effect, because every report prints it.
 	Effect, Remedy string
 	// Advice is Markdown that appears only in the manual, after Remedy. It adds links, or summarizes remedies that vary
 	// by report.

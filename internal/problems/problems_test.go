@@ -48,40 +48,43 @@ func TestCatalogEntriesAreCompleteAndUnique(t *testing.T) {
 	}
 }
 
+const preflightIntroduction = "[`kith preflight`](../install/preflight.md) reports these codes. " +
+	"Where the severity varies, a problem is an error unless its\ndescription calls it a warning."
+
 func TestManualMatchesCatalog(t *testing.T) {
 	var sections []string
 	for _, s := range catalog {
-		sections = append(sections, "### "+s.title+"\n\n"+markdownTable(s.entries))
+		sections = append(sections, "## "+s.title+"\n\n"+markdownTable(s.entries))
 	}
-	checkGenerated(t, "../../docs/operations/troubleshooting.md", strings.Join(sections, "\n"))
-	checkGenerated(t, "../../docs/install/preflight.md", markdownTable(preflightProblems))
+	sections = append(sections, "## Preflight\n\n"+preflightIntroduction+"\n\n"+markdownTable(preflightProblems))
+	checkGenerated(t, "../../docs/reference/problem-codes.md", strings.Join(sections, "\n"))
 }
 
 func markdownTable(entries []Entry) string {
 	escape := strings.NewReplacer("*", `\*`, "|", `\|`, "<", `\<`).Replace
 	sentences := func(parts ...string) string { return strings.Join(strings.Fields(strings.Join(parts, " ")), " ") }
 	var b strings.Builder
-	b.WriteString("| Code | Severity | Meaning and effect | Remedy |\n| --- | --- | --- | --- |\n")
+	b.WriteString("| Code | Severity | Meaning | Remedy |\n| --- | --- | --- | --- |\n")
 	for _, e := range entries {
 		severity := string(e.Severity)
 		if e.SeverityVaries {
 			severity = "varies"
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", e.Code, severity,
-			sentences(e.Meaning, escape(e.Effect), crossReference(e)), sentences(escape(e.Remedy), e.Advice))
+			sentences(e.Meaning, crossReference(e)), sentences(escape(e.Remedy), e.Advice))
 	}
 	return b.String()
 }
 
-// crossReference returns a sentence that links a preflight code to the corresponding runtime code, or the reverse. It
-// returns "" if the entry has no counterpart with a different name.
+// crossReference returns a sentence that names the runtime code that corresponds to a preflight code, or the reverse.
+// It returns "" if the entry has no counterpart with a different name.
 func crossReference(e Entry) string {
 	if e.AfterInstall != "" {
-		return fmt.Sprintf("After the installation, this is [`%s`](../operations/troubleshooting.md#problem-codes).", e.AfterInstall)
+		return fmt.Sprintf("After the installation, this is `%s`.", e.AfterInstall)
 	}
 	for _, p := range preflightProblems {
 		if p.AfterInstall == e.Code {
-			return fmt.Sprintf("The preflight calls this [`%s`](../install/preflight.md#problems).", p.Code)
+			return fmt.Sprintf("The preflight calls this `%s`.", p.Code)
 		}
 	}
 	return ""
