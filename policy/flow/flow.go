@@ -2,7 +2,7 @@
 //
 // A connection has one Record for each direction that is evaluated: egress on the source's node and ingress on the
 // destination's. A Ring stores the newest records, and a Query filters them. The JSON form of a Record is stable:
-// fields may be added, but are never renamed or redefined (see docs/operations/flows.md).
+// fields may be added, but are never renamed or redefined (see docs/reference/flows.md).
 //
 // Invariants:
 //   - A Ring never exceeds its memory limit.
