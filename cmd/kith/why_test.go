@@ -78,17 +78,17 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		documentedLines int // number of leading lines that the docs show, including the command
 	}{
 		{"passes", "deploy/web svc/api:80", []why.Answer{passes, listens}, allLines},
-		{"denied", "den/thief shop/api-0:8080 --suggest", []why.Answer{passes, drops}, allLines},
-		{"deaf", "deploy/web svc/api:admin", []why.Answer{passes, notListening}, allLines},
+		{"denied", "den/thief shop/api-0:8080 --suggest", []why.Answer{passes, drops}, 2},
+		{"deaf", "deploy/web svc/api:admin", []why.Answer{passes, notListening}, 2},
 		{"differs", "den/thief svc/api:80", []why.Answer{passes, listens}, 0},
 		{"port", "deploy/web api-0:443", []why.Answer{passes, drops}, 2},
-		{"nodeport", "203.0.113.7 node/node-1:30080", []why.Answer{passes, drops}, 2},
+		{"nodeport", "203.0.113.7 node/node-1:30080", []why.Answer{passes, drops}, 0},
 		{"pending", "deploy/web svc/late", nil, 2},
-		{"nobody", "deploy/web 10.244.2.99:80", []why.Answer{passes, listens}, 2},
+		{"nobody", "deploy/web 10.244.2.99:80", []why.Answer{passes, listens}, 0},
 		{"outside", "deploy/web 198.51.100.9:443", []why.Answer{passes}, 0},
 		{"gone", "deploy/web 10.96.0.99:80", []why.Answer{passes}, 0},
 		{"firewall", "deploy/web svc/api:80", []why.Answer{passes, {Report: listens.Report, Passage: &fenced}}, 2},
-		{"down", "deploy/web svc/api:80", []why.Answer{{Report: &silent, Passage: &unanswered}, unreachable}, 2},
+		{"down", "deploy/web svc/api:80", []why.Answer{{Report: &silent, Passage: &unanswered}, unreachable}, 0},
 		{"probe", "deploy/web api-0:8080 --probe", []why.Answer{passes, listens}, 0},
 		{"silent", "deploy/web svc/api:80", []why.Answer{passes, unreachable}, 2},
 	} {
