@@ -9,7 +9,7 @@
 //   - A file of a newer format is not treated as damaged.
 //   - An attachment is recovered only if its veth exists, and the kernel does not contradict the runtime's record.
 //
-// Out of scope: getting a new signing key accepted. docs/operations/state-files.md has the decision for each file.
+// Out of scope: getting a new signing key accepted. docs/reference/state-files.md has the decision for each file.
 package staterecovery
 
 import (
