@@ -25,6 +25,7 @@ type mtuSearch struct {
 
 	lastHint         int       // the last MTU hint (the kernel's cached path MTU) that was handled
 	recheckAllowedAt time.Time // earliest time at which a hint or an ICMP error may trigger another search
+	lastPeerSize     int       // the size of the peer's last MTU probe that was handled
 
 	searching bool
 	// the search was triggered by a lower cached path MTU or an ICMP error, and not by the schedule
@@ -77,17 +78,31 @@ func (s *mtuSearch) startRecheck(now time.Time, floor int) {
 }
 
 // setLimit sets the largest size to probe. If the limit changes, it restarts a running search. It also starts a search
-// if the known MTU was equal to the old limit, because the path may carry more.
+// if the limit rises or the known MTU was equal to the old limit, because the path may carry more.
 func (s *mtuSearch) setLimit(now time.Time, limit int) {
 	if limit == s.limit {
 		return
 	}
-	full := s.mtu == s.limit
+	mayCarryMore := limit > s.limit || s.mtu == s.limit
 	s.limit = limit
 	s.mtu = min(s.mtu, limit)
-	if s.searching || full {
+	if s.searching || mayCarryMore {
 		s.restartSearch(now)
 	}
+}
+
+// onPeerProbe starts a search if a probe from the peer exceeds the known MTU, as it does after the MTU of the peer's
+// link was raised. The probe must also exceed the peer's previous one, so that a path that carries more in one
+// direction is not searched again and again. A probe that arrives during a check or a search is ignored, because the
+// peer repeats it.
+func (s *mtuSearch) onPeerProbe(now time.Time, size int) {
+	if size < minMTU || s.searching || s.failedAttempts > 0 {
+		return
+	}
+	if size > max(s.mtu, s.lastPeerSize) && s.mtu < s.limit {
+		s.restartSearch(now)
+	}
+	s.lastPeerSize = size
 }
 
 // restartSearch abandons any running search and schedules an immediate check, because the known MTU may be too high or

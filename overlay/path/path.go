@@ -1,8 +1,8 @@
 // Package path schedules probes through the tunnel to each peer, and derives each path's reachability, round-trip time,
 // loss and MTU from the responses.
 //
-// Input: the nodes to probe, the time, and probe responses. Output: the probes to send, when to call again, the state
-// of each path, and the WireGuard peers to recreate.
+// Input: the nodes to probe, the time, and the nodes' probes and responses. Output: the probes to send, when to call
+// again, the state of each path, and the WireGuard peers to recreate.
 //
 // Path MTU discovery follows RFC 8899: it sends padded probes that must not be fragmented, and does not rely on ICMP
 // errors. A path that drops large probes but returns small ones is an MTU black hole.
@@ -13,6 +13,7 @@
 //   - An unresponsive path keeps its last known MTU.
 //   - An MTU hint or a contradicting ICMP error never changes the MTU by itself. It triggers a few probes, at most once
 //     per interval.
+//   - A higher limit, or a larger probe from the peer, starts a search for a higher MTU at once.
 //   - An MTU is confirmed (Path.Proved) only by a probe that could not have been fragmented. Finding a lower MTU ends
 //     the confirmation.
 //   - A peer is recreated at most once per outage, and only if gossip reports the node alive and no bytes arrive from
@@ -212,6 +213,21 @@ func (t *Table) Probed(now time.Time, node string) {
 	if w := t.paths[node]; w != nil {
 		w.lastProbeReceived = now
 	}
+}
+
+// ProbedWithSize is like Probed, and also reports whether the probe's size has made a search for a higher MTU due.
+func (t *Table) ProbedWithSize(now time.Time, node string, size int) bool {
+	w := t.paths[node]
+	if w == nil {
+		return false
+	}
+	t.Probed(now, node)
+	planned := w.search.nextCheck
+	if w.search.onPeerProbe(now, size); w.search.nextCheck.Equal(planned) {
+		return false
+	}
+	w.idleUntil = time.Time{}
+	return true
 }
 
 // Remake returns the nodes whose WireGuard peers should be recreated now. It returns a node at most once per outage.

@@ -142,6 +142,54 @@ func TestIncreasedPathMTUIsDetected(t *testing.T) {
 	}
 }
 
+// TestRaisedLimitStartsSearch raises the MTU of the local link and of the network, on a path that carried less than the
+// local link.
+func TestRaisedLimitStartsSearch(t *testing.T) {
+	w := newSimNetwork(t, Target{Name: "n", Limit: 1340})
+	w.pathMTUs["n"] = 1300
+	w.runFor(time.Minute)
+	w.pathMTUs["n"], w.targets[0].Limit = 1440, 1440
+	w.updateTargets()
+	w.runFor(time.Second)
+	if got := w.pathTo("n").MTU; got != 1440 {
+		t.Errorf("got MTU %d, want 1440", got)
+	}
+}
+
+// runWithPeerProbes advances the simulation by a minute, in which the peer "n" checks the given MTU as an agent would.
+func (s *simNetwork) runWithPeerProbes(size int) {
+	for end := s.now.Add(time.Minute); s.now.Before(end); s.runFor(s.table.config.Check) {
+		s.table.ProbedWithSize(s.now, "n", 44)
+		s.table.ProbedWithSize(s.now, "n", size)
+	}
+}
+
+// TestLargerProbeFromPeerStartsSearch lowers and raises the MTU of the peer's link twice within Config.Raise.
+func TestLargerProbeFromPeerStartsSearch(t *testing.T) {
+	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	for step, mtu := range []int{1340, 1440, 1340, 1440} {
+		w.pathMTUs["n"] = mtu
+		w.runWithPeerProbes(mtu)
+		if got, want := w.pathTo("n").MTU, expectedMTU(1440, mtu); got != want {
+			t.Errorf("step %d: got MTU %d, want %d", step, got, want)
+		}
+	}
+}
+
+func TestAsymmetricPathIsNotSearchedRepeatedly(t *testing.T) {
+	probesSent := func(peerSize int) int {
+		w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+		w.pathMTUs["n"] = 1296
+		w.runWithPeerProbes(peerSize)
+		w.probesSent = 0
+		w.runWithPeerProbes(peerSize)
+		return w.probesSent
+	}
+	if got, want := probesSent(1440), probesSent(1296); got > want+2 { // the periodic probes may be out of phase
+		t.Errorf("got %d probes in a minute, want about %d as on a symmetric path", got, want)
+	}
+}
+
 func TestPathMTUNeverExceedsLocalLimit(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 8940})
 	w.runFor(time.Minute)

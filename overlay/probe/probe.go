@@ -173,11 +173,11 @@ func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort, payloa
 		return
 	}
 	_, checksLane := path.Probe{Number: got.number}.Lane()
-	switch {
+	switch half := payload[:min(len(payload), maxMessageHalf)]; {
 	case got.kind == kindMessageHead:
-		p.messageHeads[name] = messageHead{got.number, slices.Clone(payload)}
+		p.messageHeads[name] = messageHead{got.number, slices.Clone(half)}
 	case got.kind == kindMessageTail:
-		p.completeMessage(name, got.number, payload)
+		p.completeMessage(name, got.number, half)
 	case got.kind == kindResponse:
 		p.table.Answer(time.Now(), name, got.number)
 	case got.kind == kindResponseOnLane0 || got.kind == kindResponseOnLane1:
@@ -185,9 +185,10 @@ func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort, payloa
 	case checksLane && p.lanes != nil:
 		p.respondOnLanes(name, got.number)
 	case got.kind == kindRequest:
-		p.table.Probed(time.Now(), name)
 		s.send(packet{kindResponse, got.number}, 0, from)
-		return
+		if !p.table.ProbedWithSize(time.Now(), name, s.headerBytes+headerLength+len(payload)) {
+			return
+		}
 	}
 	notifyNonBlocking(p.wake)
 }

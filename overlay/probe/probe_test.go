@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -79,6 +80,34 @@ func TestProbesFromUnknownSourcesAreIgnored(t *testing.T) {
 		_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
 		if n, err := conn.Read(make([]byte, 100)); err == nil {
 			t.Errorf("%s got a response of %d bytes, want none", from, n)
+		}
+	}
+}
+
+// TestProberFollowsRaisedMTUOfPeer plays a peer whose link gets a higher MTU after the prober has found the lower one.
+// The prober's own schedule would not try a larger size within testTimeout.
+func TestProberFollowsRaisedMTUOfPeer(t *testing.T) {
+	peer, err := listen(netip.AddrPortFrom(mustParseAddr("127.39.0.2"), testPort))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer peer.conn.Close()
+	var peerMTU atomic.Int64
+	go peer.receiveLoop(func(s *socket, p packet, from netip.AddrPort, padding []byte) {
+		if p.kind == kindRequest && ipv4UDPHeaderBytes+headerLength+len(padding) <= int(peerMTU.Load()) {
+			s.send(packet{kindResponse, p.number}, 0, from)
+		}
+	})
+	to := newDestination("b", "127.39.0.2")
+	to.Limit = 1440
+	a := startProber(t, mustParseAddr("127.39.0.1"), to)
+	for _, mtu := range []int{1424, 1440} {
+		peerMTU.Store(int64(mtu))
+		for end := time.Now().Add(testTimeout); a.MTUs()["b"] != mtu; time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("timed out waiting for the path MTU %d; got paths %+v", mtu, a.Paths())
+			}
+			peer.send(packet{kindRequest, 1}, mtu, netip.AddrPortFrom(mustParseAddr("127.39.0.1"), testPort))
 		}
 	}
 }

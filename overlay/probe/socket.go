@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"syscall"
@@ -102,9 +103,8 @@ func (s *socket) send(p packet, size int, to netip.AddrPort) {
 
 // receiveLoop calls handle with each valid packet and the bytes after its header, until the socket is closed.
 func (s *socket) receiveLoop(handle func(*socket, packet, netip.AddrPort, []byte)) {
-	b := make([]byte, headerLength+maxMessageHalf)
+	b := make([]byte, math.MaxUint16) // fits a probe's padding, whose length shows what the path carries
 	for {
-		// The kernel discards the padding that does not fit in the buffer.
 		n, from, err := s.conn.ReadFromUDPAddrPort(b)
 		if errors.Is(err, net.ErrClosed) {
 			return
