@@ -36,6 +36,7 @@ func (n Node) checkDirectToPod(f agentapi.Flow) (agentapi.Check, error) {
 	case result.Dropped:
 		return agentapi.Check{
 			Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed,
+			// The CLI recognizes "Kith drops", and then does not print that the table accepts the connection.
 			Detail: "Kith drops traffic from outside the cluster to pod IPs: use a Service or a hostPort, or add the source to nonMasqueradeCIDRs",
 		}, nil
 	}

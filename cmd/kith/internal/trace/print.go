@@ -3,6 +3,7 @@ package trace
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -107,10 +108,19 @@ func Details(s why.Station) []string {
 	lines = append(lines, s.Notes...)
 	// Omit the kernel's verdict if the kernel drops a connection that the policies allow only because a domain rule is
 	// still waiting for a DNS response. One of s.Notes explains that case.
-	if s.Kernel != nil && (s.Kernel.Passes || s.Verdict != why.Passes) {
+	if s.Kernel != nil && (s.Kernel.Passes || s.Verdict != why.Passes) && !isOverruled(*s.Kernel, s.Checks) {
 		lines = append(lines, "Kith's nftables table "+describeKernelVerdict(s.Kernel.DroppedBy))
 	}
 	return lines
+}
+
+// isOverruled reports whether the kernel's verdict accepts a connection that, according to a check, Kith drops for how
+// it arrives. The verdict assumes that a connection arrives in a permitted way, such as through a NodePort. Agents
+// identify such a check only by its text.
+func isOverruled(k why.Kernel, checks []agentapi.Check) bool {
+	return k.Passes && slices.ContainsFunc(checks, func(c agentapi.Check) bool {
+		return c.Result == agentapi.CheckFailed && strings.Contains(c.Detail, "Kith drops ")
+	})
 }
 
 // describeKernelVerdict describes what the kernel does with a connection. droppedBy names the rule that drops it, or is
@@ -132,7 +142,9 @@ func MismatchWarning(s why.Station) string {
 
 // PrintLocal writes this node's verdict and checks for a flow.
 func PrintLocal(w io.Writer, local LocalReport) {
-	fmt.Fprintf(w, "Kith's nftables table on this node %s\n", describeKernelVerdict(local.DroppedBy))
+	if !isOverruled(why.Kernel{Passes: local.Passes}, local.Checks) {
+		fmt.Fprintf(w, "Kith's nftables table on this node %s\n", describeKernelVerdict(local.DroppedBy))
+	}
 	if g := local.EgressGateway; g != nil && g.Failure == "" {
 		fmt.Fprintf(w, "EgressGateway %s: leaves through %s, and the destination sees %s\n", g.Name, g.Node, g.Source)
 	}
