@@ -61,8 +61,9 @@ type RouteConflict struct {
 	Table int
 	Route string         // as `ip route` prints it; empty if the rule itself rejects the packets
 	CIDRs []netip.Prefix // the pod CIDRs that the conflicting route or rule covers, entirely or in part
-	// Mark is not zero if only packets with this mark are affected. It is unknown whether any packet has the mark.
-	Mark uint32
+	// Selector is set if the rule affects only packets with a certain mark, input interface or port, such as "fwmark
+	// 0x100". It is unknown whether there are such packets.
+	Selector string
 }
 
 // String describes the route, its table and the rule.

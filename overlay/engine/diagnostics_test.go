@@ -39,7 +39,7 @@ type fakeRoutes struct {
 	changed  chan struct{}
 	conflict atomic.Bool
 	checks   atomic.Int32
-	mark     uint32
+	selector string
 }
 
 func (f *fakeRoutes) Changed() <-chan struct{} { return f.changed }
@@ -48,7 +48,7 @@ func (f *fakeRoutes) Conflicts(m overlay.Mesh) ([]overlay.RouteConflict, error) 
 	if f.checks.Add(1); !f.conflict.Load() {
 		return nil, nil
 	}
-	return []overlay.RouteConflict{{Rule: 5270, Table: 52, Route: "10.0.0.0/8 dev vpn0", CIDRs: m.Unreachable, Mark: f.mark}}, nil
+	return []overlay.RouteConflict{{Rule: 5270, Table: 52, Route: "10.0.0.0/8 dev vpn0", CIDRs: m.Unreachable, Selector: f.selector}}, nil
 }
 
 func TestRouteMonitorChecksOnlyAfterChanges(t *testing.T) {
@@ -80,25 +80,34 @@ func TestRouteMonitorChecksOnlyAfterChanges(t *testing.T) {
 }
 
 func TestConflictForMarkIsReportedOnlyWhilePacketsAreMisrouted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		routes, misrouted := &fakeRoutes{mark: 0x100}, false
-		routes.conflict.Store(true)
-		m := &RouteMonitor{Log: slog.New(slog.DiscardHandler), Misrouted: func() bool { return misrouted }, State: func() State {
-			return State{Up: true, Mesh: overlay.Mesh{Unreachable: kithtest.Prefixes("10.244.1.0/24")}}
-		}}
-		go m.Run(t.Context(), routes)
-		for i, step := range []struct {
-			misrouted bool
-			want      int
-		}{{true, 0}, {false, 0}, {true, 1}, {false, 1}, {false, 0}} { // the first call covers an unknown period
-			time.Sleep(40 * time.Second)
-			misrouted = step.misrouted
-			if got := m.Diagnostics(); len(got) != step.want {
-				t.Errorf("step %d: got %v, want %d problems", i, got, step.want)
+	type step struct {
+		misrouted bool // since the previous step
+		want      int
+	}
+	for name, steps := range map[string][]step{
+		"drops before the first read": {{true, 1}, {false, 1}, {false, 0}},
+		"drops only before the rule":  {{false, 0}, {true, 1}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			routes, misrouted := &fakeRoutes{selector: "fwmark 0x100"}, new(atomic.Bool)
+			routes.conflict.Store(true)
+			misrouted.Store(true)
+			m := &RouteMonitor{Log: slog.New(slog.DiscardHandler), Misrouted: func() bool { return misrouted.Swap(false) }, State: func() State {
+				return State{Up: true, Mesh: overlay.Mesh{Unreachable: kithtest.Prefixes("10.244.1.0/24")}}
+			}}
+			go m.Run(t.Context(), routes)
+			for i, step := range steps {
+				time.Sleep(40 * time.Second)
+				if step.misrouted {
+					misrouted.Store(true)
+				}
+				if got := m.Diagnostics(); len(got) != step.want {
+					t.Errorf("%s, step %d: got %v, want %d problems", name, i, got, step.want)
+				}
 			}
-		}
-		if n := routes.checks.Load(); n != 1 {
-			t.Errorf("got %d checks without a route change, want 1", n)
-		}
-	})
+			if n := routes.checks.Load(); n != 1 {
+				t.Errorf("%s: got %d checks without a route change, want 1", name, n)
+			}
+		})
+	}
 }

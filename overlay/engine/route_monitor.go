@@ -31,14 +31,13 @@ type RouteMonitor struct {
 	// StateChanged fires when the result of State may have changed.
 	StateChanged <-chan struct{}
 	// Misrouted reports whether the node has dropped packets for pods since the previous call, because they were routed
-	// outside the tunnel. That is the evidence for a conflict that affects only marked packets. It may be nil.
+	// outside the tunnel. That is the evidence for a conflict that affects only some packets. It may be nil.
 	Misrouted func() bool
 
-	mu       sync.Mutex
-	problems []agentapi.Problem
-	ifMarked []agentapi.Problem // reported only while packets are misrouted
-	// the last times at which Misrouted was called, and returned true
-	lastAsked, lastMisrouted time.Time
+	mu            sync.Mutex
+	problems      []agentapi.Problem
+	ifSelected    []agentapi.Problem // reported only while packets are misrouted
+	lastMisrouted time.Time          // when Misrouted last gave evidence
 }
 
 const (
@@ -52,22 +51,21 @@ const (
 	misroutedMemory = time.Minute
 )
 
-// Diagnostics returns the result of the last check.
+// Diagnostics returns the result of the last check. Call it regularly, because a misrouted packet counts as recent at
+// the first call after it was dropped.
 func (m *RouteMonitor) Diagnostics() []agentapi.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.ifMarked) == 0 || m.Misrouted == nil {
+	if len(m.ifSelected) == 0 || m.Misrouted == nil {
 		return slices.Clone(m.problems)
 	}
-	// After a long pause, the packets may have been dropped at any time.
-	if m.Misrouted() && time.Since(m.lastAsked) < misroutedMemory {
+	if m.Misrouted() {
 		m.lastMisrouted = time.Now()
 	}
-	m.lastAsked = time.Now()
 	if time.Since(m.lastMisrouted) > misroutedMemory {
 		return slices.Clone(m.problems)
 	}
-	return slices.Concat(m.problems, m.ifMarked)
+	return slices.Concat(m.problems, m.ifSelected)
 }
 
 // Run checks for conflicts after each change to the kernel's or the mesh's routes, until ctx is canceled.
@@ -105,7 +103,7 @@ func (m *RouteMonitor) appliedRoutes() overlay.Mesh {
 
 // updateProblems checks for conflicts, stores them as diagnostics, and reports whether there are any.
 func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bool {
-	var found, ifMarked []agentapi.Problem
+	var found, ifSelected []agentapi.Problem
 	conflicts, err := routes.Conflicts(mesh)
 	if err != nil {
 		found = append(found, problems.WithDefaults(agentapi.Problem{
@@ -116,10 +114,10 @@ func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bo
 		}))
 	}
 	for _, c := range conflicts {
-		if c.Mark == 0 {
+		if c.Selector == "" {
 			found = append(found, conflictProblem(c))
 		} else {
-			ifMarked = append(ifMarked, conflictProblem(c))
+			ifSelected = append(ifSelected, conflictProblem(c))
 		}
 	}
 	m.mu.Lock()
@@ -129,7 +127,10 @@ func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bo
 			m.Log.Warn("routing problem", "code", p.Code, "problem", p.String())
 		}
 	}
-	m.problems, m.ifMarked = found, ifMarked
+	if len(m.ifSelected) == 0 && len(ifSelected) > 0 && m.Misrouted != nil {
+		m.Misrouted() // packets that were dropped before the rule appeared are no evidence against it
+	}
+	m.problems, m.ifSelected = found, ifSelected
 	return len(found) > 0
 }
 
@@ -141,8 +142,8 @@ func conflictProblem(c overlay.RouteConflict) agentapi.Problem {
 		Remedy: "Delete the route, or the interface or address that it belongs to.",
 	})
 	p.Detail += phrase.AndMore(" ", len(c.CIDRs)-1)
-	if c.Mark != 0 {
-		p.Detail += fmt.Sprintf(" if a packet has the mark %#x, and the node is dropping misrouted packets", c.Mark)
+	if c.Selector != "" {
+		p.Detail += fmt.Sprintf(" if a packet matches %q, and the node is dropping misrouted packets", c.Selector)
 	}
 	if c.Table != overlay.MainTable && c.Rule > 0 {
 		p.Remedy = fmt.Sprintf("Exclude the cluster's pod range in the software that added the rule, or run `%s rule add to POD_RANGE lookup main priority %d`.",

@@ -17,8 +17,8 @@ import (
 // CIDRs. It is used to choose the addresses for kernel route lookups, and to work out what a lookup does not return:
 // which rule matched, and which route caused an error.
 type fib struct {
-	src  netip.Addr
-	mark uint32
+	src      netip.Addr
+	selected selector
 	// index of the interface on which packets from src arrive, or 0 if src is an IP of the node itself
 	podLinkIndex        int
 	rules               []netlink.Rule // sorted by priority
@@ -103,25 +103,6 @@ func (f fib) withSelectedSources(own []netip.Addr) (copies []fib) {
 	return copies
 }
 
-// withSelectedMarks returns a copy of f for each mark that a rule of other software selects.
-func (f fib) withSelectedMarks() (marked []fib) {
-	for _, r := range f.rules {
-		isNew := !slices.ContainsFunc(marked, func(other fib) bool { return other.mark == r.Mark })
-		if r.Mark != 0 && !r.Invert && r.Protocol != uint8(routeProtocol) && isNew && len(marked) < maxConflicts {
-			f.mark = r.Mark
-			marked = append(marked, f)
-		}
-	}
-	return marked
-}
-
-func hasMark(r netlink.Rule, mark uint32) bool {
-	if r.Mask == nil {
-		return r.Mark == 0 || r.Mark == mark
-	}
-	return (r.Mark^mark)&*r.Mask == 0
-}
-
 // sampleIPs returns the IPs to look up for cidr: its first pod IP, and one IP in each narrower prefix that has a route
 // or a rule.
 func (f fib) sampleIPs(cidr netip.Prefix) []netip.Addr {
@@ -161,8 +142,8 @@ func (f fib) rulesFor(dst netip.Addr) []netlink.Rule {
 	var out []netlink.Rule
 	next := 0
 	for _, r := range f.rules {
-		selects := contains(r.Src, f.src) && contains(r.Dst, dst) && hasMark(r, f.mark) && r.Tos == 0 && r.Sport == nil && r.Dport == nil &&
-			r.OifName == "" && (r.IifName == "" || r.IifName == "lo") && (r.UIDRange == nil || r.UIDRange.Start == 0)
+		selects := contains(r.Src, f.src) && contains(r.Dst, dst) && f.selected.matches(r) && r.Tos == 0 &&
+			r.OifName == "" && (r.UIDRange == nil || r.UIDRange.Start == 0)
 		switch {
 		case r.Priority < next, selects == r.Invert:
 		case r.Goto >= 0:

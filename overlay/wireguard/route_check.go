@@ -22,8 +22,8 @@ const maxConflicts = 10
 
 // RouteCheck finds routes and rules that take precedence over Kith's, by asking the kernel to look up pod IPs. The
 // lookups simulate an unmarked packet from the node's mesh IP, and from each node IP or pod that a rule selects by its
-// source. If these find nothing, further lookups have the marks that rules select. It does not detect rules that select
-// by input interface or port.
+// source. If these find nothing, it evaluates the rules for packets with each mark, input interface and port that a
+// rule selects.
 type RouteCheck struct {
 	nodeIPs            *func() []netip.Addr // a pointer, so that RouteCheck stays comparable
 	rtnetlink          *netlink.Handle
@@ -126,9 +126,9 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 			}
 		}
 		c.podSourcePrefixes.Store(new(slices.Clone(selectors)))
-		conflicts, err := c.conflictsIn(sources, ofFamily, mesh.Unreachable)
-		if marked := f.withSelectedMarks(); err == nil && len(conflicts) == 0 && len(marked) > 0 {
-			conflicts, err = c.conflictsIn(marked, ofFamily, mesh.Unreachable)
+		conflicts, err := c.conflictsIn(sources, ofFamily, mesh.Unreachable, c.lookup)
+		if selected := f.withRuleSelectors(); err == nil && len(conflicts) == 0 && len(selected) > 0 {
+			conflicts, err = c.conflictsIn(selected, ofFamily, mesh.Unreachable, findDiversion)
 		}
 		if out = append(out, conflicts...); err != nil {
 			return out, err
@@ -137,17 +137,17 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 	return out, nil
 }
 
-func (c *RouteCheck) conflictsIn(sources []fib, cidrs, local []netip.Prefix) ([]overlay.RouteConflict, error) {
+func (c *RouteCheck) conflictsIn(sources []fib, cidrs, local []netip.Prefix, lookup func(fib, netip.Addr) (routeMatch, bool, error)) ([]overlay.RouteConflict, error) {
 	var out []overlay.RouteConflict
 	for _, cidr := range cidrs {
 		for _, dst := range sources[0].sampleIPs(cidr) {
 			for _, f := range sources {
-				hit, found, err := c.lookup(f, dst)
+				hit, found, err := lookup(f, dst)
 				if err != nil {
 					return out, err
 				}
 				if found && hit.overrides(cidr, local) {
-					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: c.formatRoute(hit.route), Mark: f.mark}, cidr)
+					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: c.formatRoute(hit.route), Selector: f.selected.String()}, cidr)
 				}
 			}
 		}
@@ -169,7 +169,7 @@ func addConflict(all []overlay.RouteConflict, c overlay.RouteConflict, cidr neti
 
 // lookup returns the route that the kernel selects for dst, and the rule that selected its table.
 func (c *RouteCheck) lookup(f fib, dst netip.Addr) (routeMatch, bool, error) {
-	routes, err := c.rtnetlink.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), IifIndex: f.podLinkIndex, Mark: f.mark, FIBMatch: true})
+	routes, err := c.rtnetlink.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), IifIndex: f.podLinkIndex, FIBMatch: true})
 	var errno unix.Errno
 	switch {
 	case errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.EINVAL, unix.EACCES, unix.EHOSTUNREACH, unix.ENETUNREACH}, errno):

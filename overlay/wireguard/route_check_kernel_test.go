@@ -124,16 +124,29 @@ func TestRuleForOnePodIsAConflict(t *testing.T) {
 	}
 }
 
-// TestRuleForMarkIsAConflictForThatMark adds the rules of a router with several uplinks. The second rule leads to the
-// main table, as Tailscale's rule for its own packets does.
-func TestRuleForMarkIsAConflictForThatMark(t *testing.T) {
-	n, check := newRouteCheckNode(t, "10.244.2.2")
-	n.changeRouting(foreignRoute(unix.RTN_UNICAST, "0.0.0.0/0", 100),
-		foreignRule(1000, 100, func(r *netlink.Rule) { r.Mark, r.Mask = 0x100, new(uint32(0x3f00)) }),
-		foreignRule(1001, unix.RT_TABLE_MAIN, func(r *netlink.Rule) { r.Mark = 0x80000 }))
-	got, err := check.Conflicts(n.desiredMesh())
-	if err != nil || len(got) != 1 || got[0].Rule != 1000 || got[0].Mark != 0x100 {
-		t.Errorf("got %+v and %v, want rule 1000 with the mark 0x100", got, err)
+// TestRuleForSomePacketsIsAConflictForThosePackets adds the rules of a router with several uplinks. The second rule
+// leads to the main table, as Tailscale's rule for its own packets does.
+func TestRuleForSomePacketsIsAConflictForThosePackets(t *testing.T) {
+	_, pods, _ := net.ParseCIDR("10.244.0.0/16")
+	for want, selects := range map[string]func(*netlink.Rule){
+		"fwmark 0x100":      func(r *netlink.Rule) { r.Mark, r.Mask = 0x100, new(uint32(0x3f00)) },
+		"iif eth0":          func(r *netlink.Rule) { r.IifName = "eth0" },
+		"dport 443":         func(r *netlink.Rule) { r.IPProto, r.Dport = unix.IPPROTO_TCP, netlink.NewRulePortRange(443, 444) },
+		"iif eth0 sport 53": func(r *netlink.Rule) { r.IifName, r.Sport = "eth0", netlink.NewRulePortRange(53, 53) },
+	} {
+		t.Run(want, func(t *testing.T) {
+			n, check := newRouteCheckNode(t, "10.244.2.2")
+			n.changeRouting(foreignRoute(unix.RTN_UNICAST, "0.0.0.0/0", 100), foreignRule(1000, 100, selects),
+				foreignRule(1001, unix.RT_TABLE_MAIN, func(r *netlink.Rule) { r.Mark = 0x80000 }))
+			got, err := check.Conflicts(n.desiredMesh())
+			if err != nil || len(got) != 1 || got[0].Rule != 1000 || got[0].Selector != want {
+				t.Errorf("got %+v and %v, want rule 1000 with the selector %q", got, err, want)
+			}
+			n.changeRouting(foreignRule(999, unix.RT_TABLE_MAIN, func(r *netlink.Rule) { r.Dst = pods }))
+			if got := describeConflicts(n, check); got != "" {
+				t.Errorf("after the suggested remedy: got %s, want no conflict", got)
+			}
+		})
 	}
 }
 
