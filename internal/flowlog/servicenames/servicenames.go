@@ -1,4 +1,5 @@
-// Package servicenames finds the Service behind the address that a client connected to, for flow records.
+// Package servicenames finds the Service behind the address that a client connected to, for flow records and
+// for the report of a Service on one of Kith's ports.
 //
 // Input: a watch of all Services. Output: a Service's namespace/name, by cluster IP, external IP or node port.
 //

@@ -44,12 +44,10 @@ func (pc *policyComponent) wireFlowOutputs() {
 	o.exporter = flowexport.New(export)
 }
 
-// flowOutputTasks returns the tasks of the outputs that the configuration enables, by name.
+// flowOutputTasks returns the tasks of the outputs that the configuration enables, by name. The watch of Services runs
+// even without flow records, because servicesOnReservedPorts needs it too.
 func (pc *policyComponent) flowOutputTasks() map[string]task.Func {
-	tasks := map[string]task.Func{}
-	if pc.cfg.Flows.MemoryMiB > 0 {
-		tasks["watch Services"] = pc.flowOutputs.serviceNames.Run
-	}
+	tasks := map[string]task.Func{"watch Services": pc.flowOutputs.serviceNames.Run}
 	if pc.cfg.Flows.Events {
 		tasks["write denial Events"] = pc.flowOutputs.events.Run
 	}

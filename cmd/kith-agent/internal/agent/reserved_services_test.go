@@ -18,3 +18,11 @@ func TestServiceOnWireGuardPortOfNodeIPIsReported(t *testing.T) {
 		t.Errorf("got %v, want one problem that names vpn/here and wireguard.port", got)
 	}
 }
+
+func TestServicesAreWatchedWithoutFlowRecords(t *testing.T) {
+	a := newTestAgent()
+	a.cfg.Flows.MemoryMiB = 0
+	if a.policy.flowOutputTasks()["watch Services"] == nil {
+		t.Error("got no watch of Services, want one for the report of reserved ports")
+	}
+}
