@@ -49,6 +49,21 @@ func TestDiffComparesNodeFirewalls(t *testing.T) {
 	}
 }
 
+func TestDiffNamesTheIPFamilyOfARule(t *testing.T) {
+	write := func(peers string) string {
+		return firewallDir(t, "kind: NodeFirewall\nmetadata: {name: web}\nspec: {nodeSelector: {}, ingress: [{"+peers+", ports: [{port: 80}]}]}")
+	}
+	for _, tt := range []struct{ before, after, want string }{
+		{"from: [0.0.0.0/0]", "from: [10.0.0.0/8]", "- from every outside IPv4 host except 10.0.0.0/8: 80/TCP"},
+		{"from: ['::/0']", "from: ['2001:db8::/32']", "- from every outside IPv6 host except 2001:db8::/32: 80/TCP"},
+		{"from: [10.0.0.0/8]", "from: [10.0.0.0/8], to: [192.0.2.1/32]", "- from 10.0.0.0/8: 80/TCP at every IPv4 address except 192.0.2.1/32\n"},
+	} {
+		if code, out, errs := runKith(t, "policy", "diff", write(tt.before), write(tt.after)); code != exitDifferent || !strings.Contains(out, tt.want) {
+			t.Errorf("%s: got code %d, want %d and %q:\n%s%s", tt.after, code, exitDifferent, tt.want, out, errs)
+		}
+	}
+}
+
 func TestDiffRejectsMistypedNodeFirewallKind(t *testing.T) {
 	dir := firewallDir(t, "kind: NodeFirewal\nmetadata: {name: web}")
 	if code, _, errs := runKith(t, "policy", "diff", dir, dir); code != exitUsage || !strings.Contains(errs, "NodeFirewal is not supported") {

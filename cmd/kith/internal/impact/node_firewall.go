@@ -36,11 +36,11 @@ func newFirewallChange(from nodefirewall.Change) Change {
 	for _, p := range from.Ports {
 		line.Ports = append(line.Ports, diff.Range{Protocol: p.Protocol, First: p.First, Last: p.Last})
 	}
-	c := newChange(line, []string{from.Nodes.String()}, []string{describeAddresses(from.From, "every outside host")})
+	c := newChange(line, []string{from.Nodes.String()}, []string{describeAddresses(from.From, "every outside", "host")})
 	c.Ports = strings.Replace(c.Ports, "ICMP and others", "protocols without ports", 1) // ping is always allowed
 	c.NodeFirewall, c.CIDRs = true, from.From
 	if c.Destinations = from.To; from.To != nil {
-		c.Ports += " at " + describeAddresses(from.To, "every address")
+		c.Ports += " at " + describeAddresses(from.To, "every", "address")
 	}
 	if from.OnlyToPods {
 		c.Ports += " as a hostPort or Service port"
@@ -55,15 +55,24 @@ func newFirewallChange(from nodefirewall.Change) Change {
 	return c
 }
 
-// describeAddresses lists the CIDRs, or their complement if that list is shorter. all describes all addresses.
-func describeAddresses(cidrs []netip.Prefix, all string) string {
+// describeAddresses lists the CIDRs or, if that is shorter, the rest of their IP families. The words every and noun
+// describe all addresses. The name of the IP family goes between them, if the CIDRs have only one.
+func describeAddresses(cidrs []netip.Prefix, every, noun string) string {
 	var b netipx.IPSetBuilder
-	for _, cidr := range cidrs {
-		b.AddPrefix(cidr)
-	}
 	b.Complement()
+	switch {
+	case !slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Addr().Is6() }):
+		b.RemovePrefix(netip.PrefixFrom(netip.IPv6Unspecified(), 0))
+		every += " IPv4"
+	case !slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Addr().Is4() }):
+		b.RemovePrefix(netip.PrefixFrom(netip.IPv4Unspecified(), 0))
+		every += " IPv6"
+	}
+	for _, cidr := range cidrs {
+		b.RemovePrefix(cidr)
+	}
 	others, _ := b.IPSet() // the CIDRs are valid
-	prefix := ""
+	all, prefix := every+" "+noun, ""
 	if rest := others.Prefixes(); len(rest) == 0 {
 		return all
 	} else if len(rest) < len(cidrs) {
