@@ -6,7 +6,8 @@ import "net/netip"
 const (
 	// CodeEgressGatewayRejected means that an EgressGateway is invalid, or conflicts with one that takes precedence.
 	CodeEgressGatewayRejected Code = "EgressGatewayRejected"
-	// CodeEgressGatewayUnavailable means that the node reaches no gateway that has one of an object's addresses.
+	// CodeEgressGatewayUnavailable means that the node reaches no gateway that has one of an object's addresses. A
+	// standby gateway that lacks its address also reports it, as a warning.
 	CodeEgressGatewayUnavailable Code = "EgressGatewayUnavailable"
 	// CodeEgressGatewaysUnreadable means that the agent's RBAC role does not let it list EgressGateways.
 	CodeEgressGatewaysUnreadable Code = "EgressGatewaysUnreadable"

@@ -168,6 +168,15 @@ func (p Path) explainMissing(o Object, missing []netip.Addr, candidates map[stri
 	return text
 }
 
+// Unassigned returns the object's addresses that no listed node has, in the IP families in which the given node has no
+// address. The result is empty for the standby of a floating IP, because another node has that IP.
+func Unassigned(o Object, node string, candidates map[string]Candidate) []netip.Addr {
+	return filter(o.Addresses, func(a netip.Addr) bool {
+		assigned := slices.ContainsFunc(o.Nodes, func(other string) bool { return slices.Contains(candidates[other].Addresses, a) })
+		return !assigned && o.HasDestinationsLike(a) && !o.SourceLike(a, candidates[node].Addresses).IsValid()
+	})
+}
+
 // Routes returns the prefixes to route to each selected gateway, by node name.
 func Routes(objects []Object, selected map[string]string, internal []netip.Prefix) map[string][]netip.Prefix {
 	routes := map[string][]netip.Prefix{}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
@@ -32,6 +34,7 @@ type fakeNode struct {
 	routes     map[string][]netip.Prefix
 	rules      egress.Rules
 	version    uint64
+	interfaces []netip.Addr
 	pings      int
 	probes     []path.Path
 	controller *Controller
@@ -65,7 +68,7 @@ func (n *fakeNode) start(t *testing.T) {
 		Objects:       func() ([]egress.Object, bool) { n.mu.Lock(); defer n.mu.Unlock(); return n.objects, n.synced },
 		ClusterRanges: func() []netip.Prefix { return nil },
 		Probes:        func() []path.Path { return locked(n, func() []path.Path { return n.probes }) },
-		Interfaces:    func() ([]netip.Addr, error) { return nil, nil },
+		Interfaces:    func() ([]netip.Addr, error) { return n.interfaces, nil },
 		Ping: func(_ context.Context, to netip.Addr) error {
 			if locked(n, func() bool { n.pings++; return n.dead[to] }) {
 				return errors.New("timeout")
@@ -141,6 +144,35 @@ func TestGatewayIsUnavailableWhileItsAgentIsDown(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestStandbyWithoutItsAddressIsReported(t *testing.T) {
+	for name, tt := range map[string]struct {
+		addresses, onGateway, onStandby string
+		want                            int
+	}{
+		"a missing fixed IP": {"192.0.2.1 192.0.2.9", "192.0.2.1", "192.0.2.8", 1},
+		"fixed IPs":          {"192.0.2.1 192.0.2.9", "192.0.2.1", "192.0.2.9", 0},
+		"a spare IP":         {"192.0.2.1 192.0.2.8 192.0.2.9", "192.0.2.1", "192.0.2.9", 0},
+		"a floating IP":      {"192.0.2.1", "192.0.2.1", "192.0.2.8", 0},
+		"two floating IPs":   {"192.0.2.1 192.0.2.9", "192.0.2.1,192.0.2.9", "192.0.2.8", 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newFakeNode()
+			n.objects[0].Nodes, n.objects[0].Addresses = []string{"a", "self"}, kithtest.Addrs(strings.Fields(tt.addresses)...)
+			n.nodes[1].EgressAddresses, n.interfaces = tt.onGateway, kithtest.Addrs(tt.onStandby)
+			n.start(t)
+			n.change(func() {}, settlingTime/2)
+			if got := n.controller.Diagnostics(); len(got) > 0 {
+				t.Errorf("%s: got %v for a new object, want no problem", name, got)
+			}
+			n.change(func() {}, settlingTime)
+			got := n.controller.Diagnostics()
+			if len(got) != tt.want || tt.want > 0 && (got[0].Severity != agentapi.SeverityWarning || !strings.Contains(got[0].Detail, "[192.0.2.9]")) {
+				t.Errorf("%s: got %v, want %d warnings about 192.0.2.9", name, got, tt.want)
+			}
+		})
+	}
 }
 
 func TestPreferredGatewayWinsAlthoughItAdvertisesLater(t *testing.T) {

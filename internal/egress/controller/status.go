@@ -13,6 +13,7 @@ import (
 	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/overlay"
 )
 
 // firstReportTimeout is how long a new agent withholds its report while it waits for its gateways' first responses, so
@@ -160,7 +161,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 	if len(state.Objects) == 0 {
 		return nil
 	}
-	own := c.podCIDRs(c.Nodes())
+	nodes := c.Nodes()
 	for _, g := range c.Status() {
 		hasPods[g.Name] = g.Pods > 0
 	}
@@ -194,7 +195,27 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 			}))
 		}
 	}
-	return append(all, partialFailures(state, own)...)
+	return slices.Concat(all, c.standbyProblems(state.Objects, nodes), partialFailures(state, c.podCIDRs(nodes)))
+}
+
+// standbyProblems reports the working objects that list this node, but for which it lacks an address to take over. It
+// skips a new object, whose addresses the other gateways may not have advertised yet. The caller holds c.mu.
+func (c *Controller) standbyProblems(objects []egress.Object, nodes []overlay.Node) (all []agentapi.Problem) {
+	candidates := c.candidates(objects, nodes)
+	for _, o := range objects {
+		if !slices.Contains(o.Nodes, c.Node) || c.paths[o.Name].Gateway == "" || c.paths[o.Name].Failure != "" || time.Since(c.selectedAt[o.Name]) < settlingTime {
+			continue
+		}
+		if unassigned := egress.Unassigned(o, c.Node, candidates); len(unassigned) > 0 {
+			all = append(all, problems.WithDefaults(agentapi.Problem{
+				Code: agentapi.CodeEgressGatewayUnavailable, Object: "EgressGateway " + o.Name,
+				Detail: fmt.Sprintf("standby gateway %s has none of the addresses %v on an interface, and neither has another gateway", c.Node, unassigned),
+				Effect: "Traffic passes, but this node cannot take over if the current gateway fails.",
+				Remedy: "Assign one of these addresses to the node, or correct spec.addresses.",
+			}))
+		}
+	}
+	return all
 }
 
 // partialFailures reports the conflicts, ties and misrouted destinations of the accepted objects.
