@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/internal/meshscale"
+	"github.com/kithnet/kith/e2e/internal/scale"
 )
 
 func main() {
@@ -26,7 +27,7 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	if len(os.Args) == 3 && os.Args[1] == meshscale.InsideCommand {
+	if len(os.Args) == 3 && os.Args[1] == scale.InsideCommand {
 		return meshscale.Inside(ctx, os.Args[2], os.Stdout)
 	}
 	var o meshscale.Options

@@ -12,7 +12,6 @@ package meshscale
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,17 +19,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/internal/scale"
 )
-
-// InsideCommand is the subcommand with which Run re-executes the program as a child process. When main sees it as the
-// first argument, main must call Inside with the second argument.
-const InsideCommand = "inside"
 
 // Options configures a benchmark run.
 type Options struct {
@@ -43,7 +36,6 @@ type Options struct {
 // job is the input of the child process.
 type job struct {
 	Cluster scale.ClusterOptions
-	Limit   time.Duration
 	Profile bool
 }
 
@@ -60,7 +52,7 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 		return err
 	}
 	root := filepath.Dir(builder.Module)
-	j := job{Limit: o.Limit, Profile: o.Output != "", Cluster: scale.ClusterOptions{
+	j := job{Profile: o.Output != "", Cluster: scale.ClusterOptions{
 		Agent: o.Agent, Bin: filepath.Join(root, "build", "meshscale"), Manifest: filepath.Join(root, "deploy", "kith.yaml"),
 	}}
 	if j.Cluster.Set, err = builder.Cluster(ctx, artifacts.Tests); err != nil {
@@ -76,7 +68,7 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 	for _, nodes := range o.Sizes {
 		builder.Say("measuring %d nodes", nodes)
 		j.Cluster.Nodes = nodes
-		c, failed := j.runChild(ctx, o.Output)
+		c, failed := j.runChild(ctx, o)
 		if columns = append(columns, c); failed != nil {
 			err = errors.Join(err, fmt.Errorf("measure %d nodes: %w", nodes, failed))
 		}
@@ -86,60 +78,20 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 }
 
 // runChild measures one size in a child process with new namespaces, and returns its results.
-func (j job) runChild(ctx context.Context, output string) (c column, err error) {
+func (j job) runChild(ctx context.Context, o Options) (c column, err error) {
 	c.Nodes = j.Cluster.Nodes
-	if j.Cluster.Dir, err = os.MkdirTemp("", "kith-mesh-"); err != nil {
-		return c, err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(j.Cluster.Dir)) }()
-	if j.Cluster.Logs = j.Cluster.Dir; output != "" {
-		j.Cluster.Logs = filepath.Join(output, strconv.Itoa(c.Nodes))
-	}
-	encoded, err := json.Marshal(j)
-	if err := errors.Join(err, os.MkdirAll(j.Cluster.Logs, 0o755)); err != nil {
-		return c, err
-	}
-	// The child enforces j.Limit itself, so that it can return partial results. This later timeout is a backstop.
-	ctx, cancel := context.WithTimeout(ctx, j.Limit+time.Minute)
-	defer cancel()
-	child := exec.CommandContext(ctx, "/proc/self/exe", InsideCommand, string(encoded))
-	child.Stderr = os.Stderr
-	child.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS, Setpgid: true,
-	}
-	// The child exits when this pipe closes, which happens even if this process is killed.
-	if _, err := child.StdinPipe(); err != nil {
-		return c, err
-	}
-	results, err := child.Output()
-	if len(results) > 0 {
-		err = errors.Join(err, json.Unmarshal(results, &c))
-	}
+	err = scale.Child{Nodes: c.Nodes, Limit: o.Limit, Output: o.Output}.Run(ctx, func(dir, logs string) any {
+		j.Cluster.Dir, j.Cluster.Logs = dir, logs
+		return j
+	}, &c)
 	return c, err
 }
 
 // Inside is the child process: it builds one mesh, measures it, and writes the results as JSON.
 func Inside(ctx context.Context, encoded string, out io.Writer) error {
-	if os.Getpid() != 1 {
-		return errors.New("this command is internal: it must be the first process of a new PID namespace")
-	}
-	m := &mesh{started: time.Now()}
-	if err := json.Unmarshal([]byte(encoded), &m.job); err != nil {
-		return fmt.Errorf("decode job: %w", err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, m.Limit)
-	defer cancel()
-	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // returns when the parent has exited
-		cancel()
-	}()
-	if err := syscall.Mount("proc", "/proc", "proc", 0, ""); err != nil {
-		return fmt.Errorf("mount /proc: %w", err)
-	}
-	m.results.Nodes = m.Cluster.Nodes
-	err := m.run(ctx)
-	if err != nil && !m.Profile {
-		err = fmt.Errorf("%w (use -output to keep the logs)", err)
-	}
-	return errors.Join(err, json.NewEncoder(out).Encode(m.results))
+	return scale.RunInside(ctx, encoded, out, func(ctx context.Context, j job) (any, error) {
+		m := &mesh{job: j, started: time.Now(), results: column{Nodes: j.Cluster.Nodes}}
+		err := m.run(ctx)
+		return m.results, err
+	})
 }

@@ -11,7 +11,6 @@ package scale
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,16 +19,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
 )
-
-// InsideCommand is the subcommand with which Run re-executes the program as a child process. When main sees it as the
-// first argument, main must call Inside with the second argument.
-const InsideCommand = "inside"
 
 // Options configures a benchmark run.
 type Options struct {
@@ -113,57 +106,18 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 
 // runChild measures one cluster size in a child process with new namespaces, and returns its results.
 func (j job) runChild(ctx context.Context) (r results, err error) {
-	if j.Dir, err = os.MkdirTemp("", "kith-scale-"); err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(j.Dir)) }()
-	if j.Logs = j.Dir; j.Output != "" {
-		j.Logs = filepath.Join(j.Output, strconv.Itoa(j.Nodes))
-	}
-	encoded, err := json.Marshal(j)
-	if err := errors.Join(err, os.MkdirAll(j.Logs, 0o755)); err != nil {
-		return nil, err
-	}
-	// The child enforces j.Limit itself, so that it can return partial results. This later timeout is a backstop.
-	ctx, cancel := context.WithTimeout(ctx, j.Limit+time.Minute)
-	defer cancel()
-	child := exec.CommandContext(ctx, "/proc/self/exe", InsideCommand, string(encoded))
-	child.Stderr = os.Stderr
-	child.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS, Setpgid: true,
-	}
-	// Give the child a stdin pipe. The child exits when the pipe closes, which happens even if this process is killed.
-	if _, err := child.StdinPipe(); err != nil {
-		return nil, err
-	}
-	output, err := child.Output()
-	if len(output) > 0 {
-		err = errors.Join(err, json.Unmarshal(output, &r))
-	}
+	err = Child{Nodes: j.Nodes, Limit: j.Limit, Output: j.Output}.Run(ctx, func(dir, logs string) any {
+		j.Dir, j.Logs = dir, logs
+		return j
+	}, &r)
 	return r, err
 }
 
 // Inside is the child process: it builds one cluster, measures it, and writes the results as JSON.
 func Inside(ctx context.Context, encoded string, out io.Writer) error {
-	if os.Getpid() != 1 {
-		return errors.New("this command is internal: it must be the first process of a new PID namespace")
-	}
-	b := &bench{startTime: time.Now(), results: results{}}
-	if err := json.Unmarshal([]byte(encoded), &b.job); err != nil {
-		return fmt.Errorf("decode job: %w", err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, b.Limit)
-	defer cancel()
-	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // returns when the parent has exited
-		cancel()
-	}()
-	if err := syscall.Mount("proc", "/proc", "proc", 0, ""); err != nil {
-		return fmt.Errorf("mount /proc: %w", err)
-	}
-	err := b.run(ctx)
-	if err != nil && b.Output == "" {
-		err = fmt.Errorf("%w (use -output to keep the logs)", err)
-	}
-	return errors.Join(err, json.NewEncoder(out).Encode(b.results))
+	return RunInside(ctx, encoded, out, func(ctx context.Context, j job) (any, error) {
+		b := &bench{job: j, startTime: time.Now(), results: results{}}
+		err := b.run(ctx)
+		return b.results, err
+	})
 }
