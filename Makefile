@@ -32,6 +32,9 @@ GOENV := PATH="$(PATH)" go env
 export CGO_ENABLED := 0
 export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false)
 
+# Under sudo, give the build directories back to the checkout's owner, so that a later make without root can write to them.
+RESTORE_OWNER := $(if $(SUDO_USER),trap 'chown -Rhf --reference=. build bin' EXIT;)
+
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
 .PHONY: help demo test test-full stages lint bench bench-instructions bench-cross-node bench-peers bench-scale bench-mesh curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
@@ -41,10 +44,10 @@ help: ## List the targets
 
 demo: go root ## Start a three-node cluster and demonstrate policies (KEEP=1 keeps the cluster)
 	@echo "Compiling the standard library"; GOGC=400 go build net/http
-	@echo "Compiling the demo"; GOGC=400 go -C e2e run ./cmd/demo
+	@$(RESTORE_OWNER) echo "Compiling the demo"; GOGC=400 go -C e2e run ./cmd/demo
 
 test: go ## Run the tests that CI runs, or some stages (STAGES="lint unit")
-	@go -C tools run ./check $(STAGES)
+	@$(RESTORE_OWNER) go -C tools run ./check $(STAGES)
 
 test-full: go ## Run every stage at full length, except those that have passed on this commit
 	@go -C tools run ./check -full $(STAGES)
