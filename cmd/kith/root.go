@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,25 +22,15 @@ func (c console) rootCommand() *cobra.Command {
 			"why shop/web svc/api:80       # find out what blocks a connection",
 			"policy matrix -f policies/    # evaluate policies before applying them",
 		),
-	},
-		c.preflightCommand(f),
-		c.installCommand(f),
-		c.configCommand(f),
-		c.migrateCommand(f),
-		c.uninstallCommand(f),
-		c.statusCommand(f),
-		c.testCommand(f),
-		c.whyCommand(f),
-		c.flowsCommand(f),
-		c.uiCommand(f),
-		c.policyCommand(f),
+	}, c.exposureCommand())
+	addTask(root, "Install and configure",
+		c.preflightCommand(f), c.installCommand(f), c.configCommand(f), c.migrateCommand(f), c.uninstallCommand(f))
+	addTask(root, "Check and troubleshoot", c.statusCommand(f), c.testCommand(f), c.whyCommand(f), c.sysdumpCommand(f))
+	addTask(root, "Observe traffic and change policies", c.flowsCommand(f), c.uiCommand(f), c.policyCommand(f))
+	addTask(root, "Manage keys",
 		commandGroup(&cobra.Command{Use: "mesh", Short: "Manage the WireGuard and signing keys"}, c.meshRotateCommand(f), c.meshAcceptCommand(f)),
-		commandGroup(&cobra.Command{Use: "gossip", Short: "Manage the gossip encryption key"}, c.gossipRotateCommand(f)),
-		c.sysdumpCommand(f),
-		c.versionCommand(f),
-		c.completionCommand(),
-		c.exposureCommand(),
-	)
+		commandGroup(&cobra.Command{Use: "gossip", Short: "Manage the gossip encryption key"}, c.gossipRotateCommand(f)))
+	addTask(root, "Other commands", c.versionCommand(f), c.completionCommand())
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetOut(c.out)
 	root.SetErr(c.err)
@@ -48,6 +39,15 @@ func (c console) rootCommand() *cobra.Command {
 	f.register(root)
 	addLegacyVersion(root)
 	return root
+}
+
+// addTask adds commands to root, and lists them in its help under the given title.
+func addTask(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+	}
+	root.AddCommand(commands...)
 }
 
 // commandGroup makes g the parent of commands. Without a subcommand, g prints its help and exits with exitUsage.
@@ -109,22 +109,44 @@ func printUsage(cmd *cobra.Command) error {
 	if cmd.HasExample() {
 		fmt.Fprintf(&b, "\nExamples:\n%s\n", cmd.Example)
 	}
-	if cmd.HasAvailableSubCommands() {
-		b.WriteString("\nCommands:\n")
-	}
-	for _, sub := range cmd.Commands() {
-		if sub.IsAvailableCommand() {
-			fmt.Fprintf(&b, "  %-*s %s\n", sub.NamePadding(), sub.Name(), sub.Short)
-		}
-	}
-	if cmd.HasAvailableLocalFlags() {
-		fmt.Fprintf(&b, "\nFlags:\n%s", cmd.LocalFlags().FlagUsagesWrapped(helpWidth))
-	}
-	if runnable && !cmd.DisableFlagsInUseLine {
-		fmt.Fprintf(&b, "\nGlobal flags:\n%s", cmd.InheritedFlags().FlagUsagesWrapped(helpWidth))
+	b.WriteString(commandLists(cmd))
+	own, connection := splitFlags(cmd)
+	fmt.Fprintf(&b, "\nFlags:\n%s", own.FlagUsagesWrapped(helpWidth))
+	if !cmd.HasParent() || runnable && !cmd.DisableFlagsInUseLine {
+		fmt.Fprintf(&b, "\nConnection flags, as in kubectl:\n%s", connection.FlagUsagesWrapped(helpWidth))
 	}
 	_, err := fmt.Fprint(cmd.OutOrStderr(), b.String())
 	return err
+}
+
+// commandLists returns the part of a command's help that lists its subcommands: one list for each task, and one for the
+// subcommands that belong to no task.
+func commandLists(cmd *cobra.Command) string {
+	var b strings.Builder
+	for _, task := range slices.Concat(cmd.Groups(), []*cobra.Group{{Title: "Commands"}}) {
+		heading := "\n" + task.Title + ":\n"
+		for _, sub := range cmd.Commands() {
+			if sub.IsAvailableCommand() && sub.GroupID == task.ID {
+				fmt.Fprintf(&b, "%s  %-*s %s\n", heading, sub.NamePadding(), sub.Name(), sub.Short)
+				heading = ""
+			}
+		}
+	}
+	return b.String()
+}
+
+// splitFlags separates the flags that select the cluster and the user, which every command inherits from the root, from
+// the command's other flags.
+func splitFlags(cmd *cobra.Command) (own, connection *pflag.FlagSet) {
+	own, connection = pflag.NewFlagSet("", pflag.ContinueOnError), cmd.Root().PersistentFlags()
+	for _, flags := range []*pflag.FlagSet{cmd.LocalFlags(), cmd.InheritedFlags()} {
+		flags.VisitAll(func(flag *pflag.Flag) {
+			if connection.Lookup(flag.Name) != flag {
+				own.AddFlag(flag)
+			}
+		})
+	}
+	return own, connection
 }
 
 // flagError extends the error for an unknown flag with the advice to run --help.

@@ -36,7 +36,7 @@ func commandsAndFlags(dir string) ([]string, error) {
 		for _, flag := range flagsInHelp(help) {
 			names = append(names, command+" "+flag)
 		}
-		if !strings.Contains(help, "\nCommands:\n") {
+		if !strings.Contains(help, "\nCommands:\n") && !strings.Contains(help, " COMMAND [flags]\n") {
 			continue
 		}
 		completions, err := runCommand(bin, program, slices.Concat([]string{"__complete"}, words[1:], []string{""})...)
