@@ -184,6 +184,18 @@ func (c *Cluster) kubectlCommand(ctx context.Context, args []string) *exec.Cmd {
 	return exec.CommandContext(ctx, c.kubectlPath, append([]string{"--kubeconfig", c.Kubeconfig()}, args...)...)
 }
 
+// Environment returns the variables with which docker, kubectl and kith reach a cluster from Up.
+func (c *Cluster) Environment() []string {
+	env := []string{"KUBECONFIG=" + c.Kubeconfig()}
+	for _, variable := range c.engine.env {
+		if path, isPath := strings.CutPrefix(variable, "PATH="); isPath {
+			variable = "PATH=" + filepath.Dir(c.kubectlPath) + ":" + path
+		}
+		env = append(env, variable)
+	}
+	return env
+}
+
 // Shell runs a bash script in dir, with kind and kubectl pointed at the cluster. It stops at the first command that
 // fails.
 func (c *Cluster) Shell(ctx context.Context, dir, script string) (string, error) {

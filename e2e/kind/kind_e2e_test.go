@@ -17,10 +17,13 @@ import (
 	"github.com/kithnet/kith/e2e/kind"
 )
 
-const clusterName = "kith-e2e"
+const (
+	clusterName = "kith-e2e"
+	podSubnet   = "192.168.0.0/16"
+)
 
-// TestQuickStartWorksOnKind installs Kith on a dual-stack kind cluster with the README's commands, and checks basic pod
-// networking.
+// TestQuickStartWorksOnKind installs Kith on a dual-stack kind cluster with the README's commands, follows the first
+// guides, and checks basic pod networking.
 func TestQuickStartWorksOnKind(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test makes namespaces and mounts: run it as root")
@@ -52,11 +55,11 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 		}
 	})
 	checkSealed(t, cluster)
-	runQuickStart(t, cluster, filepath.Dir(builder.Module))
+	followGuides(t, cluster)
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
 }
 
-// withCustomPodSubnet returns a copy of a kind configuration with pods in 192.168.0.0/16, as in many kubeadm guides.
+// withCustomPodSubnet returns a copy of a kind configuration with pods in podSubnet, as in many kubeadm guides.
 // The clusters of package cluster cover kind's default subnets.
 func withCustomPodSubnet(t *testing.T, config string) string {
 	text, err := os.ReadFile(config)
@@ -65,7 +68,7 @@ func withCustomPodSubnet(t *testing.T, config string) string {
 		t.Fatalf("%s has no networking section (%v)", config, err)
 	}
 	edited := filepath.Join(t.TempDir(), "config.yaml")
-	if err := os.WriteFile(edited, []byte(before+"networking:\n  podSubnet: 192.168.0.0/16,fd00:192:168::/56\n"+after), 0o600); err != nil {
+	if err := os.WriteFile(edited, []byte(before+"networking:\n  podSubnet: "+podSubnet+",fd00:192:168::/56\n"+after), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return edited

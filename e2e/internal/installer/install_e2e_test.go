@@ -5,6 +5,7 @@ package installer
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -37,8 +38,8 @@ spec:
   egress: [{action: Accept, to: [{domainNames: [example.com]}]}]
 `
 
-// TestUninstallCleanupRestoresNodes installs Kith on a clean cluster, and checks that `kith uninstall --cleanup`
-// restores the nodes to their original state, even though a pod still runs.
+// TestUninstallCleanupRestoresNodes installs Kith on a clean cluster as the guide describes, and checks that `kith
+// uninstall --cleanup` restores the nodes to their original state, even though a pod still runs.
 func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	l := fixture.StartForInstaller(t, cluster.Spec{Name: "install", Nodes: 2})
 	l.MustKubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
@@ -46,7 +47,7 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	before := l.Snapshot()
 	l.Step("dry run matches the chart", checkDryRunMatchesChart)
 
-	fixture.CheckContains(t, l.RunKith(0, "install", "--image", l.Image), "2 nodes: 0 errors, 0 warnings", "Kith is ready")
+	followInstallGuide(l)
 	l.MustApply(userPolicies + fixture.HostPortPod(l.NodeName(1)))
 	l.KubectlWithTimeout("wait", "pod/app", "--for=condition=Ready")
 	l.MustApply(fmt.Sprintf(`{apiVersion: kith.network/v1alpha1, kind: EgressGateway, metadata: {name: mine},
@@ -69,6 +70,16 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	if got := l.MustKubectl("get", "networkpolicy/mine", "clusternetworkpolicy/mine", "egressgateway/mine", "-o", "jsonpath={.items[*].status.conditions[*].type}"); got != "" {
 		t.Errorf("the policies still have the conditions %s", got)
 	}
+}
+
+// followInstallGuide runs the steps of the installation guide that need a cluster. The fixture has already built the
+// CLI and loaded the image. Package release runs the guide's steps for those.
+func followInstallGuide(c *fixture.Cluster) {
+	path := strings.Join([]string{filepath.Dir(c.CLI.Path), filepath.Dir(c.Set.Bin("kubectl")), os.Getenv("PATH")}, ":")
+	term := fixture.NewTerminal(c.T, []string{"PATH=" + path, "KUBECONFIG=" + c.Kubeconfig(), "image=" + c.Image})
+	page := fixture.ReadPage(c.T, "docs/install/README.md")
+	term.Follow(page.Section("Install with the CLI"))
+	term.Follow(page.Section("Verify the installation"))
 }
 
 // allTemplateKeysConfig is an agent configuration that sets every key that the chart's templates read. The WireGuard
