@@ -7,9 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -168,12 +165,11 @@ func (c *operatedCluster) loseAllGateways() {
 }
 
 func (c *operatedCluster) followTwoTeamsExample() {
-	page, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "policy", "egress-gateway.md"))
-	c.Must(err)
+	example := fixture.ReadPage(c.T, "docs/policy/egress-gateway.md").Section("Overlapping objects").Blocks("yaml")[0]
 	red, blue := [2]netip.Addr{c.addresses[1][0], c.addresses[2][0]}, [2]netip.Addr{c.SpareAddresses(3)[0], c.SpareAddresses(4)[0]}
 	c.MustApply(strings.NewReplacer("edge-1", c.NodeName(1), "edge-2", c.NodeName(2),
 		"192.0.2.10", red[0].String(), "192.0.2.11", red[1].String(), "192.0.2.20", blue[0].String(), "192.0.2.21", blue[1].String(),
-	).Replace(regexp.MustCompile("(?s)## Overlapping objects.*?```yaml\n(.*?)```").FindStringSubmatch(string(page))[1]))
+	).Replace(example))
 	for gateway := range 2 {
 		for team, addresses := range map[string][2]netip.Addr{"red": red, "blue": blue} {
 			c.MustKubectl("label", "--overwrite", "namespace", "default", "team="+team)

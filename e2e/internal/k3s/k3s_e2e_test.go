@@ -4,7 +4,6 @@ package k3s
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -23,14 +22,17 @@ type k3sCluster struct {
 
 func newK3sCluster(t *testing.T) k3sCluster {
 	t.Helper()
-	page, err := os.ReadFile(fixture.RepoPath(t, "docs", "install", "k3s.md"))
-	fixture.Must(t, err)
-	blocks := regexp.MustCompile("(?s)```yaml\nconfig:\n(.*?)```").FindAllStringSubmatch(string(page), -1)
-	if len(blocks) != 2 {
-		t.Fatalf("k3s.md has %d blocks of values, want 2", len(blocks))
+	var configs []string
+	for _, block := range fixture.ReadPage(t, "docs/install/k3s.md").Blocks("yaml") {
+		if config, isValues := strings.CutPrefix(block, "config:\n"); isValues {
+			configs = append(configs, config)
+		}
+	}
+	if len(configs) != 2 {
+		t.Fatalf("k3s.md has %d blocks of values, want 2", len(configs))
 	}
 	c := fixture.StartForInstaller(t, cluster.Spec{Name: "k3s", Nodes: 2, Profile: cluster.K3s})
-	return k3sCluster{c, fixture.WriteTempFile(t, blocks[0][1]), fixture.WriteTempFile(t, blocks[1][1])}
+	return k3sCluster{c, fixture.WriteTempFile(t, configs[0]), fixture.WriteTempFile(t, configs[1])}
 }
 
 // step runs a subtest on the cluster, and reports whether it passed.

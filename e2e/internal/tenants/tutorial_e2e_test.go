@@ -8,8 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -91,7 +89,7 @@ spec:
 type tutorial struct {
 	admin user
 	dir   string
-	steps map[int]string // the shell commands of each numbered section
+	page  fixture.Page
 }
 
 // TestTutorialEnforcesDefaultDenyWithoutBreakingConnections follows the manual's tutorial with only the admin role in
@@ -99,7 +97,7 @@ type tutorial struct {
 func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 	addresses := serveExternalDomains(t, "pay.example.com", "tracker.example.com")
 	startTutorialApplication(t)
-	tu := tutorial{admin: namespaceUser(t, "orders", "admin"), dir: t.TempDir(), steps: readTutorialSteps(t)}
+	tu := tutorial{admin: namespaceUser(t, "orders", "admin"), dir: t.TempDir(), page: fixture.ReadPage(t, "docs/policy/tutorial.md")}
 	failuresAtStart := awaitTutorialRequests(t)
 
 	tu.admin.awaitTop(t, []string{"--verdict", "allowed"}, "pay.example.com:8080", "API server:", "orders-data/Deployment/db:5432", "orders/Deployment/web:8080")
@@ -143,30 +141,12 @@ func startTutorialApplication(t *testing.T) {
 	kubectl(t, "-n", "orders", "wait", "--for=condition=Available", "deployments", "--all", fmt.Sprint("--timeout=", fixture.WaitTimeout))
 }
 
-func readTutorialSteps(t *testing.T) map[int]string {
-	t.Helper()
-	page, err := os.ReadFile(filepath.Join(shared.RepoRoot, "docs", "policy", "tutorial.md"))
-	fixture.Must(t, err)
-	steps, commandBlock := map[int]string{}, regexp.MustCompile("(?s)```sh\n(.*?)```")
-	for _, section := range strings.Split(string(page), "\n## ")[1:] {
-		number, _, _ := strings.Cut(section, ".")
-		step, err := strconv.Atoi(number)
-		fixture.Must(t, err)
-		for _, block := range commandBlock.FindAllStringSubmatch(section, -1) {
-			steps[step] += block[1]
-		}
-	}
-	if len(steps) != 5 {
-		t.Fatalf("the tutorial has commands in %d steps, but this test runs 5", len(steps))
-	}
-	return steps
-}
-
 // run runs the commands of one step, which must all succeed, and returns their output.
 func (tu tutorial) run(t *testing.T, step int) string {
 	t.Helper()
 	const prelude = `code=0; kith() { "$KITH" --request-timeout=1m "$@" || code=$?; }; kubectl() { "$KUBECTL" "$@" || code=$?; }` + "\n"
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", prelude+tu.steps[step]+"exit $code")
+	script := strings.Join(tu.page.Section(fmt.Sprint(step, ".")).Blocks("sh"), "")
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", prelude+script+"exit $code")
 	cmd.Dir = tu.dir
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+tu.admin.kubeconfig, "KITH="+shared.CLI.Path, "KUBECTL="+shared.Set.Bin("kubectl"))
 	out, err := cmd.CombinedOutput()
