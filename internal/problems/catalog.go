@@ -448,13 +448,13 @@ var policyProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning,
-		Meaning: "Label changes were applied without [checking for earlier policies](../policy/network-policy.md#ordering-of-label-and-policy-changes).",
+		Meaning: "Label changes were applied without [checking for earlier policies](network-policy.md#ordering-of-label-and-policy-changes).",
 		Effect:  "A relabeled pod may briefly be allowed traffic that a new policy denies.",
 		Remedy:  "Check the API server's health and this node's connection to it.",
 	},
 	{
 		Code: agentapi.CodeDirectDigestsRecommended, Severity: agentapi.SeverityWarning,
-		Meaning: "The cluster has more than 50 nodes, and [`policy.directDigests`](../policy/cluster-network-policy.md#how-nodes-report) is set to `false`.",
+		Meaning: "The cluster has more than 50 nodes, and [`policy.directDigests`](../design/status-conditions.md) is set to `false`.",
 		Effect:  "Each ClusterNetworkPolicy change updates every Node, and every agent receives all of these updates.",
 		Remedy:  "Run kith config unset policy.directDigests, or remove the key from the Helm values.",
 	},

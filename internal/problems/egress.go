@@ -23,7 +23,7 @@ var egressProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeEgressGatewayUnavailable, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "No listed node responds, has one of the object's addresses and can deliver its traffic. This is an error on a node with a selected pod.",
+		Meaning: "No listed node responds, has one of the object's addresses and can deliver its traffic. This is an error on a node with a selected pod. A standby gateway that lacks its address also warns.",
 		Effect:  "The selected pods' traffic to its destinations is dropped, in the IP families without a working gateway.",
 		Remedy:  "Check that a node of spec.nodes is up, and that \"ip address\" on it shows an IP of spec.addresses in each IP family. Kith assigns no address. If its probes fail, check its uplink.",
 	},
@@ -66,7 +66,7 @@ var egressProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeEgressDestinationIgnored, Severity: agentapi.SeverityWarning,
-		Meaning: "A destination contains only [addresses that never use a gateway](../policy/egress-gateway.md#what-is-routed).",
+		Meaning: "A destination contains only [addresses that never use a gateway](egress-gateway.md#what-is-routed).",
 		Effect:  "Pods reach it directly, without the object's source IP.",
 		Remedy:  "Remove it from spec.destinations.",
 	},

@@ -5,7 +5,7 @@ import "github.com/kithnet/kith/agentapi"
 var nodeFirewallProblems = []Entry{
 	{
 		Code: agentapi.CodeNodeFirewallInvalid, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true,
-		Meaning: "A [NodeFirewall](../policy/node-firewall.md#invalid-objects) has an invalid field. This is an error if it voids the restriction of the management ports in an enforced object.",
+		Meaning: "A [NodeFirewall](node-firewall.md#invalid-objects) has an invalid field. This is an error if it voids the restriction of the management ports in an enforced object.",
 		Effect:  "An invalid rule allows nothing. An invalid management section leaves the management ports as they were last confirmed, or open to all.",
 		Remedy:  "Correct the field.",
 	},

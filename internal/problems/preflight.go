@@ -150,7 +150,7 @@ var preflightProblems = []Entry{
 	{
 		Code: PreflightUnderlayAddress, Severity: agentapi.SeverityError,
 		Meaning: "No address of the node matches `underlay`.",
-		Advice:  "[Select the network](../install/README.md#nodes-with-multiple-networks).",
+		Advice:  "[Select the network](../install/other-installers.md#nodes-with-multiple-networks).",
 	},
 	{
 		Code: PreflightPortInUse, Severity: agentapi.SeverityError, SeverityVaries: true,
@@ -164,7 +164,7 @@ var preflightProblems = []Entry{
 	},
 	{
 		Code: PreflightPortsUnchecked, Severity: agentapi.SeverityWarning,
-		Meaning: "Ports could not be [probed](../install/preflight.md#port-probes), so a firewall may block them.",
+		Meaning: "Ports could not be [probed](cluster-changes.md#preflight), so a firewall may block them.",
 		Advice:  "Check the firewalls for [Kith's ports](../install/requirements.md#ports).",
 	},
 	{

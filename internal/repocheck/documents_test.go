@@ -219,6 +219,22 @@ func TestDocumentedFilesExist(t *testing.T) {
 	}
 }
 
+func TestPagesThatTheCodeNamesExist(t *testing.T) {
+	page := regexp.MustCompile(`\bdocs/[\w/-]+\.md`)
+	var found int
+	for _, f := range productFiles(t) {
+		for _, name := range page.FindAllString(readFile(t, f.name), -1) {
+			found++
+			if _, err := os.Stat(name); err != nil {
+				t.Errorf("%s: %v", f.name, err)
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("no source file names a page")
+	}
+}
+
 func TestDocumentedMakeTargetsExist(t *testing.T) {
 	targets := map[string]bool{}
 	scan := bufio.NewScanner(strings.NewReader(readFile(t, "Makefile")))
@@ -248,17 +264,15 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 	mention := regexp.MustCompile(`(?i:\b(?:tcp|udp|ports?|portrange)\b[^\d.|;]{0,24}|ufw allow )(\d{4,5}(?:/TCP)?)(?:(?:\s+and\s+|[:-])(\d{4,5}))?`)
 	date := regexp.MustCompile(`\d{4}-\d\d-\d\dT`)
 	examples := map[string][]string{
-		"docs/install/upgrade.md": {"7946"}, // the former gossip port
-		"CHANGELOG.md":            {"7946"},
+		"docs/reference/older-versions.md": {"7946"}, // the former gossip port
+		"CHANGELOG.md":                     {"7946"},
 		// the kubelet's port, and the boundaries of source port ranges
 		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"},
 		"docs/install/sites.md":            {"6443"},
-		"docs/policy/node-firewall.md":     {"6443", "30000"},
-		"docs/policy/management-ports.md":  {"6443", "4501"},
+		"docs/policy/node-firewall.md":     {"6443", "4501", "2222"},
 		"docs/reference/node-firewall.md":  {"6443", "9345", "50000"},
-		"docs/reference/firewall-table.md": {"9345"},
 		"docs/reference/cli.md":            {"30080"},
-		"docs/policy/network-policy.md":    {"6443", "9443"},
+		"docs/policy/api-server.md":        {"6443", "9443"},
 		// an alternative WireGuard port, because Talos's KubeSpan uses 51820
 		"docs/install/talos.md":           {"51830"},
 		"docs/reference/configuration.md": {"7951"}, // the example for metrics.address
