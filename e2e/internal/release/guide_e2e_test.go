@@ -18,7 +18,8 @@ func TestInstallGuideBuildsAndPushesImage(t *testing.T) {
 	r.serve(t)
 	fixture.Eventually(t, func() error { return exec.Command("curl", "-fs", "http://"+r.address+"/v2/").Run() })
 	plainHTTP := fixture.WriteTempFile(t, fmt.Sprintf("[[registry]]\nlocation = %q\ninsecure = true\n", r.address))
-	term := fixture.NewTerminal(t, []string{"CONTAINERS_REGISTRIES_CONF=" + plainHTTP})
+	// The registry has no TLS. A function that bash imports from the environment passes that setting to skopeo.
+	term := fixture.NewTerminal(t, []string{`BASH_FUNC_skopeo%%=() { command skopeo --registries-conf=` + plainHTTP + ` "$@"; }`})
 	page := fixture.ReadPage(t, "docs/install/README.md").Replace("registry.example.com", r.address)
 	term.Follow(page.Section("Get the CLI"))
 	term.Follow(page.Section("Build the image"))
