@@ -64,14 +64,14 @@ func markdownTable(entries []Entry) string {
 	escape := strings.NewReplacer("*", `\*`, "|", `\|`, "<", `\<`).Replace
 	sentences := func(parts ...string) string { return strings.Join(strings.Fields(strings.Join(parts, " ")), " ") }
 	var b strings.Builder
-	b.WriteString("| Code | Severity | Meaning | Remedy |\n| --- | --- | --- | --- |\n")
+	b.WriteString("| Code | Severity | Meaning and effect | Remedy |\n| --- | --- | --- | --- |\n")
 	for _, e := range entries {
 		severity := string(e.Severity)
 		if e.SeverityVaries {
 			severity = "varies"
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", e.Code, severity,
-			sentences(e.Meaning, crossReference(e)), sentences(escape(e.Remedy), e.Advice))
+			sentences(e.Meaning, escape(e.Effect), crossReference(e)), sentences(escape(e.Remedy), e.Advice))
 	}
 	return b.String()
 }
