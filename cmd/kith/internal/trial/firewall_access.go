@@ -163,9 +163,26 @@ func (a *accessCheck) checkAPIServer(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
 	if err := a.CheckNewConnection(ctx); err != nil {
-		return fmt.Errorf("this machine can no longer connect to the API server; management.from must list its address, and that of any load balancer in between: %w", err)
+		return fmt.Errorf("this machine can no longer connect to the API server; management.from must list its address, and that of any load balancer in between%s: %w",
+			a.earlierClients(), err)
 	}
 	return nil
+}
+
+// earlierClients describes who used the management ports before the trial. One of those addresses is this machine's as
+// the nodes see it, which the operator may not know if NAT lies in between.
+func (a *accessCheck) earlierClients() string {
+	var clients []string
+	for _, e := range a.exposures {
+		for _, client := range e.ManagementClients {
+			clients = append(clients, client.Addr().String())
+		}
+	}
+	if len(clients) == 0 {
+		return ""
+	}
+	slices.Sort(clients)
+	return " (before the trial, the nodes saw " + output.Abbreviate(slices.Compact(clients)) + ")"
 }
 
 // poll repeats check until it succeeds, ctx ends, or this machine has lost the API server.

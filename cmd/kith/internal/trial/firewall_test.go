@@ -91,3 +91,16 @@ func TestTrialIsRefusedWhileAnotherObjectIsTemporary(t *testing.T) {
 		}
 	}
 }
+
+func TestLockOutNamesTheAddressesThatTheNodesSaw(t *testing.T) {
+	a := oneNodeCheck()
+	if got := a.earlierClients(); got != "" {
+		t.Errorf("without clients: got %q, want nothing", got)
+	}
+	for _, client := range []string{"198.51.100.7:40000", "198.51.100.7:40001"} {
+		a.exposures = append(a.exposures, agentapi.Exposure{ManagementClients: []netip.AddrPort{netip.MustParseAddrPort(client)}})
+	}
+	if got, want := a.earlierClients(), " (before the trial, the nodes saw 198.51.100.7)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
