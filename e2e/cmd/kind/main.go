@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/kithnet/kith/e2e/artifacts"
@@ -84,6 +85,9 @@ func createCluster(ctx context.Context, builder *artifacts.Builder, r upOptions)
 		return nil
 	}
 	builder.Say("the cluster is up")
-	fmt.Printf("export KUBECONFIG=%s\n", cluster.Kubeconfig())
+	for _, variable := range cluster.Environment() {
+		name, value, _ := strings.Cut(variable, "=")
+		fmt.Printf("export %s='%s'\n", name, strings.ReplaceAll(value, "'", `'\''`))
+	}
 	return nil
 }
