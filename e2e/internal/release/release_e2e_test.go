@@ -23,9 +23,9 @@ import (
 
 const releaseVersion = "v0.0.1-rc.1"
 
-// TestPublishedReleaseCanBeInstalled builds a release, pushes it to a registry on loopback, and installs it twice: with
-// the CLI from a release archive, and with the CLI from `go install`. The latter is built from the last commit, without
-// uncommitted changes.
+// TestPublishedReleaseCanBeInstalled builds a release, pushes it to a registry on loopback, and installs it outside the
+// checkout: with the CLI from a release archive, with the published chart, and with the CLI from `go install`. The
+// last is built from the last commit, without uncommitted changes.
 func TestPublishedReleaseCanBeInstalled(t *testing.T) {
 	r := newImageRegistry(t)
 	r.serve(t)
@@ -36,16 +36,32 @@ func TestPublishedReleaseCanBeInstalled(t *testing.T) {
 	digest := strings.TrimSpace(fixture.RunCommand(t, "", nil, fixture.ToolPath(t, "crane"), "digest", name+":"+releaseVersion))
 	image := name + ":" + releaseVersion + "@" + digest
 	fixture.CheckContains(t, fixture.RunCommand(t, "", nil, fixture.ToolPath(t, "crane"), "manifest", image), `"amd64"`, `"arm64"`)
-	fixture.CheckContains(t, fixture.RunCommand(t, "", nil, fixture.ToolPath(t, "helm"), "template", "oci://"+r.address+"/team/charts/kith", "--plain-http", "--version="+releaseVersion[1:]), "image: "+name+"@"+digest)
 	fixture.CheckContains(t, fixture.RunCommand(t, dir, nil, "cat", "kith.yaml"), "image: "+image)
 	checkReleaseArtifacts(t, dir)
 
 	unpacked := t.TempDir()
 	fixture.RunCommand(t, unpacked, nil, "tar", "-xf", filepath.Join(dir, "kith-"+releaseVersion+"-linux-"+runtime.GOARCH+".tar.gz"))
 	installed, commit := goInstallCLI(t)
-	for _, by := range []struct{ name, cli, version, flags string }{
-		{"archive", filepath.Join(unpacked, "kith"), releaseVersion, ""},
-		{"go-install", installed, commit, "--image=" + image},
+	released := filepath.Join(unpacked, "kith")
+	withCLI := func(flags ...string) func(*testing.T, *fixture.Cluster) {
+		return func(t *testing.T, l *fixture.Cluster) {
+			fixture.CheckContains(t, l.RunKith(0, append([]string{"install"}, flags...)...), image)
+		}
+	}
+	withHelm := func(t *testing.T, l *fixture.Cluster) {
+		helm := func(args ...string) string {
+			return fixture.RunCommand(t, unpacked, nil, append([]string{fixture.ToolPath(t, "helm"), "--kubeconfig", l.Kubeconfig(), "-n", "kith-system"}, args...)...)
+		}
+		helm("install", "kith", "oci://"+r.address+"/team/charts/kith", "--plain-http", "--version="+releaseVersion[1:], "--create-namespace")
+		fixture.CheckContains(t, helm("get", "manifest", "kith"), "image: "+name+"@"+digest)
+	}
+	for _, by := range []struct {
+		name, cli, version string
+		install            func(*testing.T, *fixture.Cluster)
+	}{
+		{"archive", released, releaseVersion, withCLI()},
+		{"helm", released, releaseVersion, withHelm},
+		{"go-install", installed, commit, withCLI("--image=" + image)},
 	} {
 		t.Run(by.name, func(t *testing.T) {
 			fixture.CheckContains(t, fixture.RunCommand(t, "", nil, by.cli, "--version"), by.version)
@@ -57,8 +73,9 @@ func TestPublishedReleaseCanBeInstalled(t *testing.T) {
 				r.serve(t, "nsenter", "--net=/run/netns/"+n.Name)
 			}
 			l.WaitForNodes()
-			fixture.CheckContains(t, l.RunKith(0, strings.Fields("install "+by.flags)...), image)
+			by.install(t, l)
 			fixture.Must(t, l.WaitReady(t.Context()))
+			l.RunKith(0, "status", "--wait")
 			l.RunKith(0, "test")
 			fixture.CheckContains(t, l.RunKith(0, "version"), by.version, releaseVersion)
 		})
