@@ -290,7 +290,7 @@ var tunnelProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeUnderlayAddressLost, Severity: agentapi.SeverityWarning,
-		Meaning: "No address of the node matches the configuration any more.",
+		Meaning: "No address of the node matches the configuration any more, or a dual-stack node has lost an IP family.",
 		Effect:  "The node keeps advertising its previous address.",
 		Remedy:  "Check the node's interfaces.",
 	},

@@ -23,7 +23,7 @@ var egressProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeEgressGatewayUnavailable, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "No listed node responds, has one of the object's addresses and can deliver its traffic. This is an error on a node with a selected pod. A standby gateway that lacks its address also warns.",
+		Meaning: "No listed node responds, has one of the object's addresses and can deliver its traffic. This is an error on a node with a selected pod. A standby gateway also warns if it lacks its address or its probes fail.",
 		Effect:  "The selected pods' traffic to its destinations is dropped, in the IP families without a working gateway.",
 		Remedy:  "Check that a node of spec.nodes is up, and that \"ip address\" on it shows an IP of spec.addresses in each IP family. Kith assigns no address. If its probes fail, check its uplink.",
 	},
@@ -53,7 +53,7 @@ var egressProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeEgressGatewayMisrouted, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "A gateway routes a destination through another interface than the one that has the object's address. This is an error if a routing rule for that address selects another route.",
+		Meaning: "A gateway has no route to a destination, or routes it through another interface than the one that has the object's address. This is an error if a routing rule for that address selects another route.",
 		Effect:  "With such a rule, the gateway drops these packets. Otherwise, a VPN or a cloud's source check may drop them.",
 		Remedy: "List an address of the interface that the route uses, or route the destinations through the other interface without a rule on the source IP. " +
 			"The gateway's other pods use the first address of an interface, so list a second one.",

@@ -17,6 +17,34 @@ func (s *Self) Address() (netip.Addr, error) {
 	return address, err
 }
 
+// LostFamily returns an InternalIP of a dual-stack Node if the node has no address of that IP family any more. The
+// tunnels use only one family, so they do not show the loss. The kernel deletes an interface's IPv6 addresses when its
+// MTU falls below 1280, for example.
+func (s *Self) LostFamily() (netip.Addr, bool) {
+	self, _ := s.Node()
+	if len(self.InternalIPs) < 2 {
+		return netip.Addr{}, false
+	}
+	local, err := s.Interfaces.Addresses()
+	if err != nil { // Obstacle reports it
+		return netip.Addr{}, false
+	}
+	return withoutLocalFamily(self.InternalIPs, local, s.OwnInterfaces)
+}
+
+// withoutLocalFamily returns the first listed IP whose family has no global address outside Kith's interfaces. It does
+// not look for the IP itself, because a Node may list an IP that NAT translates.
+func withoutLocalFamily(listed []netip.Addr, local []overlay.Placed, ownInterfaces string) (netip.Addr, bool) {
+	for _, ip := range listed {
+		if !slices.ContainsFunc(local, func(p overlay.Placed) bool {
+			return p.Addr.Is4() == ip.Is4() && p.Addr.IsGlobalUnicast() && !strings.HasPrefix(p.Interface, ownInterfaces)
+		}) {
+			return ip, true
+		}
+	}
+	return netip.Addr{}, false
+}
+
 func (s *Self) selectAddress() (netip.Addr, error) {
 	self, _ := s.Node()
 	switch {

@@ -69,6 +69,7 @@ func (n *fakeNode) start(t *testing.T) {
 		ClusterRanges: func() []netip.Prefix { return nil },
 		Probes:        func() []path.Path { return locked(n, func() []path.Path { return n.probes }) },
 		Interfaces:    func() ([]netip.Addr, error) { return n.interfaces, nil },
+		Connect:       func(context.Context, netip.Addr, netip.AddrPort) error { return errors.New("timeout") },
 		Ping: func(_ context.Context, to netip.Addr) error {
 			if locked(n, func() bool { n.pings++; return n.dead[to] }) {
 				return errors.New("timeout")
@@ -173,6 +174,19 @@ func TestStandbyWithoutItsAddressIsReported(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStandbyWithFailingProbesIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode()
+		n.objects[0].Nodes, n.interfaces = []string{"a", "self"}, kithtest.Addrs("192.0.2.2")
+		n.objects[0].ProbeTargets = []netip.AddrPort{netip.MustParseAddrPort("198.51.100.7:443")}
+		n.start(t)
+		n.change(func() {}, time.Minute)
+		if got := n.controller.Diagnostics(); len(got) != 1 || !strings.Contains(got[0].Detail, "standby gateway self reaches no probe target") {
+			t.Errorf("got %v, want one warning about the probes", got)
+		}
+	})
 }
 
 func TestPreferredGatewayWinsAlthoughItAdvertisesLater(t *testing.T) {

@@ -198,22 +198,28 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 	return slices.Concat(all, c.standbyProblems(state.Objects, nodes), partialFailures(state, c.podCIDRs(nodes)))
 }
 
-// standbyProblems reports the working objects that list this node, but for which it lacks an address to take over. It
-// skips a new object, whose addresses the other gateways may not have advertised yet. The caller holds c.mu.
+// standbyProblems reports the working objects that list this node, but for which it could not take over. It skips a new
+// object, whose addresses the other gateways may not have advertised yet. The caller holds c.mu.
 func (c *Controller) standbyProblems(objects []egress.Object, nodes []overlay.Node) (all []agentapi.Problem) {
 	candidates := c.candidates(objects, nodes)
 	for _, o := range objects {
 		if !slices.Contains(o.Nodes, c.Node) || c.paths[o.Name].Gateway == "" || c.paths[o.Name].Failure != "" || time.Since(c.selectedAt[o.Name]) < settlingTime {
 			continue
 		}
-		if unassigned := egress.Unassigned(o, c.Node, candidates); len(unassigned) > 0 {
-			all = append(all, problems.WithDefaults(agentapi.Problem{
-				Code: agentapi.CodeEgressGatewayUnavailable, Object: "EgressGateway " + o.Name,
-				Detail: fmt.Sprintf("standby gateway %s has none of the addresses %v on an interface, and neither has another gateway", c.Node, unassigned),
-				Effect: "Traffic passes, but this node cannot take over if the current gateway fails.",
-				Remedy: "Assign one of these addresses to the node, or correct spec.addresses.",
-			}))
+		p := agentapi.Problem{
+			Code: agentapi.CodeEgressGatewayUnavailable, Object: "EgressGateway " + o.Name,
+			Effect: "Traffic passes, but this node cannot take over if the current gateway fails.",
 		}
+		if unassigned := egress.Unassigned(o, c.Node, candidates); len(unassigned) > 0 {
+			p.Detail = fmt.Sprintf("standby gateway %s has none of the addresses %v on an interface, and neither has another gateway", c.Node, unassigned)
+			p.Remedy = "Assign one of these addresses to the node, or correct spec.addresses."
+		} else if s := c.probes[o.Name]; s != nil && s.Failed && c.paths[o.Name].Gateway != c.Node {
+			p.Detail = fmt.Sprintf("standby gateway %s reaches no probe target", c.Node)
+			p.Remedy = "Check the node's uplink and routes."
+		} else {
+			continue
+		}
+		all = append(all, problems.WithDefaults(p))
 	}
 	return all
 }

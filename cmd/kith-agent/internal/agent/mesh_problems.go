@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -59,6 +60,12 @@ func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) 
 	}
 	if detail := mc.self.Obstacle(); detail != "" {
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeUnderlayAddressLost, Detail: detail}))
+	} else if ip, lost := mc.self.LostFamily(); lost {
+		out = append(out, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeUnderlayAddressLost,
+			Detail: fmt.Sprintf("the Node lists %s, but the node has no address of that IP family", ip),
+			Effect: "In that IP family, nothing reaches the node, and its pods do not reach external hosts.",
+		}))
 	}
 	for _, d := range gossipDropsByNode(nodes, m.gossip.Dropped()) {
 		if d.Node != "" {

@@ -264,7 +264,7 @@ func TestRulesThatDivertPodTrafficAreReported(t *testing.T) {
 	}
 }
 
-func TestGatewayRouteThroughAnotherInterfaceIsReported(t *testing.T) {
+func TestGatewayWithMissingOrWrongRouteIsReported(t *testing.T) {
 	for _, destination := range []string{"0.0.0.0/0", "198.51.100.0/24", "198.51.100.7/32"} {
 		c := clusterOf(2)
 		c.Egress.Local = kithtest.Addrs("192.0.2.1")
@@ -272,6 +272,9 @@ func TestGatewayRouteThroughAnotherInterfaceIsReported(t *testing.T) {
 		onNode(t, func() {
 			shell(t, "ip route add default via 192.0.2.254")
 			expect(t, c)
+			shell(t, "ip route replace unreachable default")
+			expect(t, c, "warning EgressGatewayMisrouted", "an unreachable route matches")
+			shell(t, "ip route replace default via 192.0.2.254")
 			shell(t, "ip link add wg0 up type veth; ip route add default dev wg0 table 51820; ip rule add not fwmark 51820 table 51820")
 			expect(t, c, "warning EgressGatewayMisrouted", "192.0.2.1 is on eth0", "uses wg0")
 		})

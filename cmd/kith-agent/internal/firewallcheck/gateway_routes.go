@@ -16,8 +16,8 @@ import (
 // maxSampledDestinations limits the route lookups for one EgressGateway and IP family.
 const maxSampledDestinations = 8
 
-// misroutedGateways reports the EgressGateways whose traffic leaves this node through another interface than the one
-// that has their address. The kernel chooses the route before SNAT, so that address has no influence on it.
+// misroutedGateways reports the EgressGateways whose traffic this node cannot route, or routes through another interface
+// than the one that has their address. The kernel chooses the route before SNAT, so that address has no influence on it.
 func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 	owners := map[netip.Addr]string{}
 	for _, ip := range p.Egress.Local {
@@ -32,13 +32,19 @@ func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 		}
 		source, owner := o.Addresses[i], owners[o.Addresses[i]]
 		for _, to := range p.sampleDestinations(o) {
-			if out, err := netwalk.Outgoing(unix.IPPROTO_TCP, anyPort, netip.AddrPortFrom(to, httpsPort)); err == nil && out != owner && out != "lo" {
-				found = append(found, problems.WithDefaults(agentapi.Problem{
-					Code: agentapi.CodeEgressGatewayMisrouted, Object: "EgressGateway " + o.Name,
-					Detail: fmt.Sprintf("its address %s is on %s, but the route to %s uses %s", source, owner, to, out),
-				}))
-				break
+			problem := agentapi.Problem{Code: agentapi.CodeEgressGatewayMisrouted, Object: "EgressGateway " + o.Name}
+			switch out, err := netwalk.Outgoing(unix.IPPROTO_TCP, anyPort, netip.AddrPortFrom(to, httpsPort)); {
+			case netwalk.IsUnroutable(err):
+				problem.Detail = err.Error()
+				problem.Effect = "This gateway cannot deliver that traffic. Nodes avoid it only if the object has probeTargets."
+				problem.Remedy = "Correct the gateway's routes."
+			case err == nil && out != owner && out != "lo":
+				problem.Detail = fmt.Sprintf("its address %s is on %s, but the route to %s uses %s", source, owner, to, out)
+			default:
+				continue
 			}
+			found = append(found, problems.WithDefaults(problem))
+			break
 		}
 	}
 	return found

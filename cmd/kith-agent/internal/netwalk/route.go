@@ -73,6 +73,11 @@ func Outgoing(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, err
 	return r.link.name, err
 }
 
+// IsUnroutable reports whether an error of Outgoing means that the kernel has no usable route.
+func IsUnroutable(err error) bool {
+	return err != nil && checkFromError(err).Result == agentapi.CheckFailed
+}
+
 func outgoingRoute(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {
 	k := &kernelReader{family: unix.AF_INET}
 	if to.Addr().Is6() {
