@@ -16,8 +16,9 @@ import (
 // maxSampledDestinations limits the route lookups for one EgressGateway and IP family.
 const maxSampledDestinations = 8
 
-// misroutedGateways reports the EgressGateways whose traffic this node cannot route, or routes through another interface
-// than the one that has their address. The kernel chooses the route before SNAT, so that address has no influence on it.
+// misroutedGateways reports the EgressGateways whose traffic this node cannot route, or routes through another
+// interface than the one that has their address. The kernel chooses the route before SNAT, so that address has no
+// influence on it.
 func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 	owners := map[netip.Addr]string{}
 	for _, ip := range p.Egress.Local {
