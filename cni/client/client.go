@@ -15,6 +15,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -86,6 +88,11 @@ func (a Agent) Del(ctx context.Context, c cni.Call) error {
 	unavailable, ok := err.(*unavailableError)
 	if !ok {
 		return err
+	}
+	// Without the socket's directory, no agent has run since the node booted, or the cleanup has just removed Kith. An
+	// agent needs no record in the first case, and a record would recreate the directory in the second.
+	if _, err := os.Stat(filepath.Dir(a.Socket)); errors.Is(err, os.ErrNotExist) {
+		return nil
 	}
 	key := cni.Key{ContainerID: c.ContainerID, IfName: c.IfName}
 	// Failing to record the DEL is acceptable if the disk is full and the agent is stopped. The runtime goes on to

@@ -179,6 +179,14 @@ func TestDelReachesAgentThatStartsDuringTheCall(t *testing.T) {
 	}
 }
 
+func TestDelIsNotRecordedAfterTheCleanup(t *testing.T) {
+	a, p := newAgent(t)
+	a.Socket = filepath.Join(t.TempDir(), "removed", "agent.sock")
+	if got := errorCodeOfCall(t, a, cni.CommandDel); got != 0 || len(p.keys) != 0 {
+		t.Errorf("got code %d and pending DELs %v, want success and none", got, p.keys)
+	}
+}
+
 func TestDelThatCannotBeRecordedFails(t *testing.T) {
 	a, p := newAgent(t)
 	p.err = errors.New("no space")

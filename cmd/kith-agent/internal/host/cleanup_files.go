@@ -203,7 +203,12 @@ func (t *taskRunner) removeKithFiles(r installrecord.Record) error {
 	}
 	t.noteRemainingCallers(r)
 	for _, dir := range r.RunDirs {
-		t.removeEmptyDirectories(dir, runSubdirectories(), paths)
+		// A plugin that was already running may have recorded a DEL meanwhile. It records none once dir is gone.
+		late := findRunFiles(t.hostPath(dir))
+		if err := removeFiles(late...); err != nil {
+			return err
+		}
+		t.removeEmptyDirectories(dir, runSubdirectories(), slices.Concat(paths, late))
 	}
 	for _, dir := range t.stateDirsToRemove(r) {
 		t.removeEmptyDirectories(dir, []string{"ipam"}, paths)
