@@ -3,31 +3,52 @@
 package wireguard
 
 import (
+	"net"
 	"net/netip"
-	"os/exec"
 	"slices"
 	"testing"
+
+	"github.com/vishvananda/netlink"
 
 	"github.com/kithnet/kith/kithtest"
 )
 
-// inNodeWithRoutedPods runs test in a network namespace that has routes via a router, a local pod and a remote pod.
+// inNodeWithRoutedPods runs test in a network namespace that has routes via a router, a local pod and a remote pod. It
+// uses netlink, because the QEMU guest that runs this package has no other programs.
 func inNodeWithRoutedPods(t *testing.T, test func()) {
 	t.Helper()
-	const script = `for name in lo eth0 kith0 kith-0123456789; do
-			[ $name = lo ] || { ip link add $name type veth peer name p${name#kith}; ip link set p${name#kith} up; }
-			ip link set $name up
-		done
-		ip address add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1
-		ip address add 10.244.1.1/32 dev kith0; ip route add 10.244.2.0/24 dev kith0
-		ip route add 10.244.1.5 dev kith-0123456789; ip route add fd00::5 dev kith-0123456789
-		ip route add 192.168.82.0/24 via 10.244.1.5; ip route add fd82::/64 via fd00::5
-		ip route add 192.168.83.0/24 via 10.244.2.5
-		ip route add 192.168.84.0/24 nexthop via 10.244.1.5 nexthop via 192.0.2.9`
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
-		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
 		}
+	}
+	parse := func(cidr string) *net.IPNet {
+		n, err := netlink.ParseIPNet(cidr)
+		must(err)
+		return n
+	}
+	addLink := func(name, peer string) netlink.Link {
+		link := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name, Flags: net.FlagUp, TxQLen: -1}, PeerName: peer}
+		must(netlink.LinkAdd(link))
+		must(netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: peer}}))
+		return link
+	}
+	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+		must(netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}))
+		uplink, lane, pod := addLink("eth0", "router"), addLink("kith0", "remote"), addLink("kith-0123456789", "pod")
+		must(netlink.AddrAdd(uplink, &netlink.Addr{IPNet: parse("192.0.2.2/24")}))
+		must(netlink.AddrAdd(lane, &netlink.Addr{IPNet: parse("10.244.1.1/32")}))
+		for cidr, link := range map[string]netlink.Link{"10.244.2.0/24": lane, "10.244.1.5/32": pod, "fd00::5/128": pod} {
+			must(netlink.RouteAdd(&netlink.Route{Dst: parse(cidr), LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK}))
+		}
+		for cidr, via := range map[string]string{
+			"0.0.0.0/0": "192.0.2.1", "192.168.82.0/24": "10.244.1.5", "fd82::/64": "fd00::5", "192.168.83.0/24": "10.244.2.5",
+		} {
+			must(netlink.RouteAdd(&netlink.Route{Dst: parse(cidr), Gw: net.ParseIP(via)}))
+		}
+		hops := []*netlink.NexthopInfo{{Gw: net.ParseIP("10.244.1.5")}, {Gw: net.ParseIP("192.0.2.9")}}
+		must(netlink.RouteAdd(&netlink.Route{Dst: parse("192.168.84.0/24"), MultiPath: hops}))
 		test()
 	})
 }
