@@ -56,10 +56,10 @@ func (l *Lanes) recoverFromPeerKeyLoss(o peerView, seen Observation) {
 	case trial.running && o.keylessSession[lane]:
 		trial.running = false
 		// The handshake succeeded without a key, so the peer has lost its keys. Discard the other lane's key too,
-		// except in two cases. If the trial lane's key never completed a handshake, that key may simply not have
-		// reached the peer. If the other lane has completed a handshake during the trial, the peer still has that
+		// except in two cases. If the peer never used the trial lane's key, it may not have received that key, or may
+		// have given up on it. If the other lane has completed a handshake during the trial, the peer still has that
 		// lane's key.
-		if l.preshared.handshakeConfirmed[o.keyPair(lane)] && !o.lastHandshake[1-lane].After(trial.started) {
+		if l.preshared.usedByPeer[o.keyPair(lane)] && !o.lastHandshake[1-lane].After(trial.started) {
 			l.preshared.discard(o, 1-lane, "the node has lost its preshared keys")
 			o.history.lanes[1-lane].requestReset(seen.now)
 		}

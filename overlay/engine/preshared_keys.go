@@ -38,6 +38,9 @@ type presharedKeys struct {
 	// loadedAtStart marks the lanes that had a key on disk at startup. A key that is in neither map has never protected
 	// traffic.
 	handshakeConfirmed, loadedAtStart map[preshared.Pair]bool
+	// usedByPeer marks the lanes on which the peer has sent data with a preshared key since this agent started. A
+	// handshake does not show that, because it completes at the initiator even if the responder never learns of it.
+	usedByPeer map[preshared.Pair]bool
 }
 
 // PresharedState is the negotiation state of the preshared key for one peer and lane.
@@ -103,15 +106,16 @@ func (k *presharedKeys) step(now time.Time, peerViews []peerView, messages [][]b
 		}
 	}
 	k.handleMessages(messages, parties, now)
-	wasMissing, wasFailing, confirmed := k.missingSince, k.failingSince, k.handshakeConfirmed
+	wasMissing, wasFailing, confirmed, used := k.missingSince, k.failingSince, k.handshakeConfirmed, k.usedByPeer
 	k.missingSince, k.failingSince = map[preshared.Pair]time.Time{}, map[preshared.Pair]time.Time{}
-	k.handshakeConfirmed = make(map[preshared.Pair]bool, len(confirmed))
+	k.handshakeConfirmed, k.usedByPeer = make(map[preshared.Pair]bool, len(confirmed)), make(map[preshared.Pair]bool, len(used))
 	requestsLeft := maxRequestsPerStep
 	for _, o := range peerViews {
 		// The decisions for one lane depend on the other, so record both lanes' handshakes first.
 		for lane := range claim.Lanes {
 			pair := o.keyPair(lane)
 			k.handshakeConfirmed[pair] = !k.savedKey(o, lane).IsZero() && (confirmed[pair] || o.hasSession[lane])
+			k.usedByPeer[pair] = k.handshakeConfirmed[pair] && (used[pair] || o.receivedDataInSession(lane))
 		}
 		for lane := range claim.Lanes {
 			pair := o.keyPair(lane)

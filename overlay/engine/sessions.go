@@ -50,6 +50,7 @@ type laneHistory struct {
 	lastHandshake  time.Time
 	noSessionSince time.Time // when the lane lost its session; zero while it has one
 	lastActive     time.Time // when the session was last known to work
+	lastData       time.Time // when a transport message last arrived
 	lastInitiation time.Time // when the peer last definitely sent a handshake initiation
 	// when a handshake initiation arrived that has not led to a working session; zero if there is none
 	initiationPendingSince time.Time
@@ -118,9 +119,9 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 	case handshake.IsZero() || arrived == handshakeInitiationSize || arrived == 2*handshakeInitiationSize:
 		h.lastInitiation, h.initiationPendingSince = now, cmp.Or(h.initiationPendingSince, now)
 	case arrived%transportPaddingMultiple == 0:
-		h.lastActive, h.initiationPendingSince = h.observedAt, time.Time{}
+		h.lastActive, h.lastData, h.initiationPendingSince = h.observedAt, now, time.Time{}
 	default: // transport messages arrived, and possibly a handshake initiation too
-		h.lastActive, h.initiationPendingSince = h.observedAt, now
+		h.lastActive, h.lastData, h.initiationPendingSince = h.observedAt, now, now
 		if arrived < minMTULimitedPacket {
 			h.lastInitiation = now
 		}
@@ -145,6 +146,11 @@ func (h *laneHistory) requestReset(now time.Time) {
 func (v peerView) shouldInitiate(lane int, now time.Time) bool {
 	h := &v.history.lanes[lane]
 	return h.resetAt.Equal(now) || v.lacksSession(lane) && (now.Sub(h.noSessionSince) >= secondInitiatorDelay || now.Sub(h.resetAt) < minResetInterval)
+}
+
+// receivedDataInSession reports whether a transport message has arrived on a lane since its last handshake.
+func (v peerView) receivedDataInSession(lane int) bool {
+	return v.hasSession[lane] && (v.history.lanes[lane].lastData.After(v.lastHandshake[lane]) || v.probe.Lanes[lane].Delivered.After(v.lastHandshake[lane]))
 }
 
 func (v peerView) lacksSession(lane int) bool {

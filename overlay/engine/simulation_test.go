@@ -127,7 +127,7 @@ func TestMeshRecoversFromRareFaultSequences(t *testing.T) {
 	for name, seed := range map[string]uint64{
 		"stale request": 5792, "generations apart": 9293, "last resort": 2882, "one lane lost": 1267,
 		"peer not yet moved": 8645, "colliding resets": 8404, "trial after a handshake": 7375, "crossed first requests": 219,
-		"last resort on lane 0": 5347,
+		"last resort on lane 0": 5347, "keys lost on stalled lanes": 1425, "key unused by the peer": 1473,
 	} {
 		for _, timing := range []uint64{0, 1, 2, 7} {
 			scenario := func(s *simulation) {

@@ -70,9 +70,12 @@ func (l *Lanes) observeStalls(o peerView, now time.Time) {
 // handshakes on the lane do not complete. In addition, either the other lane is down too, or the peer's probes still
 // arrive. A peer that had the key would send its probes only on this lane.
 func (l *Lanes) peerMayHaveLostKey(o peerView, lane int) bool {
-	pending := o.history.lanes[lane].initiationPendingSince
+	pending, other := o.history.lanes[lane].initiationPendingSince, &o.history.lanes[1-lane]
+	// A session outlasts the peer's loss of its key. A lane is therefore also down if its handshakes keep failing.
+	otherIsDown := !o.hasSession[1-lane] ||
+		!other.initiationPendingSince.IsZero() && other.observedAt.Sub(other.initiationPendingSince) >= sessionEvidenceTTL
 	return o.remoteSite && o.probe.Responsive.IsZero() && !pending.IsZero() &&
-		(!o.hasSession[1-lane] && l.preshared.isLaneProtected(o, 1-lane) ||
+		(otherIsDown && l.preshared.isLaneProtected(o, 1-lane) ||
 			l.preshared.isOnlyProtectedLane(o, lane) && o.probe.Probed.After(pending))
 }
 
