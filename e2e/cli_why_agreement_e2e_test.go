@@ -60,6 +60,9 @@ func whyFaults() []whyFault {
 	}
 	const eachNATTable = `for t in kube-proxy nat cni_hostport; do if nft list tables | grep -qx "table ip $t"; then nft "add table ip $t %s"; fi; done`
 	inPod, tunnel := firewall("firewall in the pod", "input priority 0", "tcp dport 8080 drop"), firewall("tunnel blocked", "input priority -5", "udp dport 51820-51821 drop")
+	// agnhost exits if it cannot send a UDP reply, and its restart would change the results during a comparison. A pod
+	// without routes therefore also drops UDP requests from outside.
+	noUDP := firewall("", "input priority 0", `iifname != "lo" udp dport 8081 drop`)
 	inPod.runInPodNetns, tunnel.slowToDetect = true, true
 	return []whyFault{
 		firewall("one port blocked", "forward priority 10", "ip daddr POD tcp dport { 22, 8080 } drop"),
@@ -78,7 +81,7 @@ func whyFaults() []whyFault {
 		{name: "iptables rule", inject: "iptables-nft -t mangle -I FORWARD -s POD -m conntrack --ctstate NEW -j DROP", repair: "iptables-nft -t mangle -D FORWARD 1"},
 		ip("leftover route", "route", "blackhole PEER"),
 		ip("routing rule", "rule", "pref 1 from POD prohibit"),
-		{name: "pod without routes", runInPodNetns: true, inject: "ip rule add pref 1 unreachable", repair: "ip rule del pref 1"},
+		{name: "pod without routes", runInPodNetns: true, inject: noUDP.inject + "; ip rule add pref 1 unreachable", repair: "ip rule del pref 1; " + noUDP.repair},
 		inPod,
 		tunnel,
 	}
