@@ -146,12 +146,21 @@ func (r forgeryReceiver) uncountedForgeries(after fixture.AgentStatus) (all []st
 	if counted := rejectedOrDropped(after, r.maliciousNode) - rejectedOrDropped(r.statusBeforeAttack, r.maliciousNode); counted < r.floodRecordsSent {
 		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", r.floodRecordsSent, counted))
 	}
+	isCounted := func(name, cause string) bool {
+		return countRejectedForCause(after, name, cause) > countRejectedForCause(r.statusBeforeAttack, name, cause)
+	}
+	// The attacker replays the victim's claim from its Node, where a reissued claim is written only after a delay. An
+	// agent that has a newer claim from gossip rejects the replay for its epoch, before it checks the address.
+	replayCause := "wrong-address"
+	if isCounted(r.victim, "old-epoch") {
+		replayCause = "old-epoch"
+	}
 	for _, want := range []struct{ name, cause string }{
 		{r.maliciousNode, "bad-signature"}, {r.maliciousNode, "not-its-wireguard-key"}, {r.maliciousNode, "old-epoch"}, {r.maliciousNode, "version"}, {r.maliciousNode, "too-many"},
-		{r.victim, "bad-signature"}, {r.victim, "wrong-address"}, {"", "unknown-node"},
+		{r.victim, "bad-signature"}, {r.victim, replayCause}, {"", "unknown-node"},
 	} {
 		// A node ignores records about itself.
-		if r.node != want.name && countRejectedForCause(after, want.name, want.cause) <= countRejectedForCause(r.statusBeforeAttack, want.name, want.cause) {
+		if r.node != want.name && !isCounted(want.name, want.cause) {
 			all = append(all, fmt.Sprintf("%s of %q is not counted", want.cause, want.name))
 		}
 	}
