@@ -82,15 +82,17 @@ func (a Agent) Status(ctx context.Context, c cni.Call) error {
 	return err
 }
 
-// Del sends a DEL. If the agent does not reply, Del records the request in Pending and succeeds.
+// Del sends a DEL. If the agent does not reply, Del succeeds. It then records the request in Pending, unless the
+// socket's directory is missing.
 func (a Agent) Del(ctx context.Context, c cni.Call) error {
 	_, err := a.call(ctx, c, delAndStatusTimeout)
 	unavailable, ok := err.(*unavailableError)
 	if !ok {
 		return err
 	}
-	// Without the socket's directory, no agent has run since the node booted, or the cleanup has just removed Kith. An
-	// agent needs no record in the first case, and a record would recreate the directory in the second.
+	// If the socket's directory is missing, either the node has rebooted or the cleanup has removed Kith. After a reboot,
+	// the agent releases the attachment without a record, because its veth and sandbox are gone. After the cleanup, a
+	// record would recreate the directory.
 	if _, err := os.Stat(filepath.Dir(a.Socket)); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
