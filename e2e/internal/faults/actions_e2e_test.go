@@ -30,6 +30,8 @@ type action struct {
 	// stallsAgent, if nonzero, is the reason why the node's agent cannot react to other faults and repairs while this
 	// action is in effect.
 	stallsAgent stallCause
+	// blocksPodStarts means that the node's pods may get no sandbox until the repair.
+	blocksPodStarts bool
 	// healsItself means that the agents must restore the disrupted flows without waiting for the repair.
 	healsItself bool
 	// runsAlone gives the action a round of its own, because it would undo the changes of other actions.
@@ -145,7 +147,7 @@ func allActions() []*action {
 		{name: "remove-egress-address", class: lastingFault, runsOnKinds: gatewayKinds, usesResources: resourceLink, disruptsFlow: leavesThrough, inject: shellAction(
 			"ip address del $EGRESS/32 dev eth0", "! ip address show eth0 | grep $EGRESS/", "ip address add $EGRESS/32 dev eth0")},
 		{name: "pod-mac", class: lastingFault, usesResources: resourcePods, disruptsFlow: involvesPodOn, inject: changeMAC},
-		{name: "full-disk", class: lastingFault, usesResources: resourceDisk, inject: fillDisk},
+		{name: "full-disk", class: lastingFault, usesResources: resourceDisk, blocksPodStarts: true, inject: fillDisk},
 	}
 }
 

@@ -56,6 +56,12 @@ func TestEachInvariantDetectsOnlyItsOwnViolation(t *testing.T) {
 		"outage without an agent":       {roundHistory{faults: faults("freeze-agent", second, 0, 50), outages: outages(0, 50)}, late},
 		"recovery without an agent": {roundHistory{
 			faults: append(faults("freeze-agent", second, 0, 50), faults("link-down", second, 1, 5)...), outages: outages(1, 55)}, none},
+		"reboot on a full disk": {roundHistory{
+			faults: append(faults("full-disk", second, 0, 50), rebooted...), outages: outages(0, 79)}, none},
+		"late recovery after a full disk": {roundHistory{
+			faults: append(faults("full-disk", second, 0, 50), rebooted...), outages: outages(0, 81)}, late},
+		"running pods on a full disk": {roundHistory{
+			faults: append(faults("full-disk", third, 0, 50), rebooted...), outages: outages(0, 50)}, late},
 		"reported outage":           {roundHistory{faults: cut, outages: outages(0, 50), statusRuns: status(31, 1)}, none},
 		"young outage":              {roundHistory{faults: cut, outages: outages(0, 50), statusRuns: status(29, 0)}, none},
 		"unreported outage":         {roundHistory{faults: cut, outages: outages(0, 50), statusRuns: status(31, 0)}, unreported},

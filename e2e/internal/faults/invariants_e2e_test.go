@@ -161,7 +161,7 @@ func (h *roundHistory) recoveryTime(o outage) time.Duration {
 		// A stalled agent is no excuse for a broken flow by itself. But it cannot restore a flow that another fault
 		// broke, so it may prolong that outage.
 		involved := involvesNode(f.target, o.flow) || f.cutsOffAPIServer() || f.stallsAgent == watchesRefused
-		explains := disrupts(f) || disrupted && f.stallsAgent != 0 && involved
+		explains := disrupts(f) || disrupted && f.stallsAgent != 0 && involved || h.delaysPodRestart(f, o)
 		if f.healsItself {
 			f.to = f.from
 		}
@@ -170,6 +170,13 @@ func (h *roundHistory) recoveryTime(o outage) time.Duration {
 		}
 	}
 	return o.to.Sub(repaired)
+}
+
+// delaysPodRestart reports whether a fault keeps a pod of the outage's flow from starting again after a reboot.
+func (h *roundHistory) delaysPodRestart(f faultRecord, o outage) bool {
+	return f.blocksPodStarts && involvesPodOn(f.target, o.flow) && slices.ContainsFunc(h.faults, func(r faultRecord) bool {
+		return r.rebooted && r.target == f.target && r.overlaps(o.interval)
+	})
 }
 
 func (f faultRecord) cutsOffAPIServer() bool {
