@@ -149,15 +149,9 @@ func (r forgeryReceiver) uncountedForgeries(after fixture.AgentStatus) (all []st
 	isCounted := func(name, cause string) bool {
 		return countRejectedForCause(after, name, cause) > countRejectedForCause(r.statusBeforeAttack, name, cause)
 	}
-	// The attacker replays the victim's claim from its Node, where a reissued claim is written only after a delay. An
-	// agent that has a newer claim from gossip rejects the replay for its epoch, before it checks the address.
-	replayCause := "wrong-address"
-	if isCounted(r.victim, "old-epoch") {
-		replayCause = "old-epoch"
-	}
 	for _, want := range []struct{ name, cause string }{
 		{r.maliciousNode, "bad-signature"}, {r.maliciousNode, "not-its-wireguard-key"}, {r.maliciousNode, "old-epoch"}, {r.maliciousNode, "version"}, {r.maliciousNode, "too-many"},
-		{r.victim, "bad-signature"}, {r.victim, replayCause}, {"", "unknown-node"},
+		{r.victim, "bad-signature"}, {r.victim, "wrong-address"}, {"", "unknown-node"},
 	} {
 		// A node ignores records about itself.
 		if r.node != want.name && !isCounted(want.name, want.cause) {
@@ -167,6 +161,21 @@ func (r forgeryReceiver) uncountedForgeries(after fixture.AgentStatus) (all []st
 	return all
 }
 
+// currentClaim returns the claim that a node gossips, in base64. It reads the node's state file, because a reissued
+// claim reaches the Node's annotation only after a delay, and agents reject an older claim before they check its address.
+func currentClaim(t *testing.T, node string) string {
+	t.Helper()
+	body, err := sharedCluster.ExecRun(node, "tail", "-n", "+2", "/var/lib/kith/claim") // the first line is a header
+	if err != nil {
+		t.Fatal(err)
+	}
+	var record struct{ Sealed string }
+	if err := json.Unmarshal([]byte(body), &record); err != nil {
+		t.Fatalf("the claim file of %s: %v", node, err)
+	}
+	return record.Sealed
+}
+
 // runAttacker runs the attacker, a test binary of overlay/gossip, with the malicious node's credentials.
 func runAttacker(ctx context.Context, t *testing.T, maliciousNode, victim string, listeners map[string]string) {
 	t.Helper()
@@ -174,7 +183,7 @@ func runAttacker(ctx context.Context, t *testing.T, maliciousNode, victim string
 	infoOf := func(node string) nodeInfo {
 		get := func(path string) string { return kubectl(ctx, t, "get", "node", node, "-o", "jsonpath="+path) }
 		return nodeInfo{
-			Name: node, UID: get("{.metadata.uid}"), Claim: get(`{.metadata.annotations.kith\.network/claim}`),
+			Name: node, UID: get("{.metadata.uid}"), Claim: currentClaim(t, node),
 			Address: get(`{.status.addresses[?(@.type=="InternalIP")].address}`),
 		}
 	}
