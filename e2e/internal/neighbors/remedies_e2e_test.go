@@ -48,6 +48,7 @@ func checkFirewalldRemedy(c *fixture.Cluster, nodes []*neighbor.Neighbor) {
 
 	worker := nodes[1].Node
 	old := c.MustKubectl("get", "node", worker, podCIDRs)
+	moveCoreDNSOff(c, worker)
 	c.MustKubectl("delete", "node", worker)
 	c.Must(c.Restart(worker))
 	c.Must(nodes[1].Boot())
@@ -58,9 +59,22 @@ func checkFirewalldRemedy(c *fixture.Cluster, nodes []*neighbor.Neighbor) {
 		}
 		return nil
 	})
-	c.WaitForNodes()
+	// firewalld starts after kube-proxy here, unlike on a real host. It can cut kube-proxy's connection to the API
+	// server, and kube-proxy then needs 45 s to reconnect.
+	c.Await("the worker has kube-proxy's rules", func() error {
+		_, err := c.ExecRun(worker, "nft", "list", "table", "ip", "kube-proxy")
+		return err
+	})
 	awaitNoProblem(c, "Firewall")
 	c.RunKith(0, "test")
+}
+
+// moveCoreDNSOff cordons a node and replaces the CoreDNS pod, as a drain would. The API server would otherwise keep
+// sending to the pod's old IP after the Node's deletion, and kith test would report those packets as dropped.
+func moveCoreDNSOff(c *fixture.Cluster, node string) {
+	c.MustKubectl("cordon", node)
+	c.KubectlWithTimeout("-n", "kube-system", "delete", "pod", "-l", "k8s-app=kube-dns")
+	c.KubectlWithTimeout("-n", "kube-system", "rollout", "status", "deployment/coredns")
 }
 
 // checkUFWRules adds common ufw rules that conflict with Kith. kith status must report each, with a remedy that works.
