@@ -21,8 +21,9 @@ import (
 
 var guestRun = flag.String("guest-run", os.Getenv("KITH_GUEST_RUN"), "`pattern` of the tests to run in the guest")
 
-// packageTimeout limits one package's tests in the guest. They take two minutes on an idle machine.
-const packageTimeout = 20 * time.Minute
+// These timeouts limit one package's tests in the guest. The marked tests take two minutes on an idle machine, and all
+// of a package's tests can take twenty on a busy one.
+const packageTimeout, fullPackageTimeout = 20 * time.Minute, time.Hour
 
 // repoRoot is the root module's directory, relative to this package.
 const repoRoot = "../.."
@@ -103,9 +104,9 @@ func relogFailures(t *testing.T, console string) {
 // that match fullPattern instead.
 func runPackage(t *testing.T, pkg, fullPattern string, env ...string) {
 	t.Helper()
-	pattern := cmp.Or(*guestRun, markedTests(t, pkg))
+	pattern, timeout := cmp.Or(*guestRun, markedTests(t, pkg)), packageTimeout
 	if os.Getenv("KITH_SCALE") == "full" {
-		pattern = cmp.Or(*guestRun, fullPattern)
+		pattern, timeout = cmp.Or(*guestRun, fullPattern), fullPackageTimeout
 	}
 	if pattern == "" {
 		t.Skipf("NOT CHECKED here, but with KITH_SCALE=full: %s has no test with //kith:guest", pkg)
@@ -119,8 +120,8 @@ func runPackage(t *testing.T, pkg, fullPattern string, env ...string) {
 	}
 	job := guest.Job{
 		Program: compile(t, filepath.Join(repoRoot, pkg), "test", "-vet=off", "-tags=kernel", "-c"),
-		Args:    []string{"-test.v", "-test.run=" + pattern, "-test.timeout=" + (packageTimeout - 30*time.Second).String()},
-		Env:     env, Timeout: packageTimeout,
+		Args:    []string{"-test.v", "-test.run=" + pattern, "-test.timeout=" + (timeout - 30*time.Second).String()},
+		Env:     env, Timeout: timeout,
 	}
 	if data := filepath.Join(repoRoot, pkg, "testdata"); fileExists(data) {
 		job.Files = map[string]string{"testdata": data}
