@@ -109,7 +109,7 @@ func runPackage(t *testing.T, pkg, fullPattern string, env ...string) {
 		pattern, timeout = cmp.Or(*guestRun, fullPattern), fullPackageTimeout
 	}
 	if pattern == "" {
-		t.Skipf("NOT CHECKED here, but with KITH_SCALE=full: %s has no test with //kith:guest", pkg)
+		t.Fatalf("%s has no test with //kith:guest: add the directive to a test that must run in the guest", pkg)
 	}
 	// The caller's settings come first, because a Go program uses the first of duplicate variables. The scale "full" is
 	// not passed on, because emulation is too slow for more cases per test.
