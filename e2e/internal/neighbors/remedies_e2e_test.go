@@ -69,7 +69,7 @@ func checkFirewalldRemedy(c *fixture.Cluster, nodes []*neighbor.Neighbor) {
 	c.RunKith(0, "test")
 }
 
-// moveCoreDNSOff cordons a node and replaces the CoreDNS pod, as a drain would. The API server would otherwise keep
+// moveCoreDNSOff cordons a node and replaces the CoreDNS pod, as a drain would. The API server could otherwise keep
 // sending to the pod's old IP after the Node's deletion, and kith test would report those packets as dropped.
 func moveCoreDNSOff(c *fixture.Cluster, node string) {
 	c.MustKubectl("cordon", node)
