@@ -210,10 +210,13 @@ func (k *presharedKeys) handleMessages(messages [][]byte, parties map[string]*pe
 	}
 }
 
-// isStuckOnBrokenLane reports whether the routes cannot leave a broken lane. The lane is broken because the peer has
-// requested a new key for it since the last handshake, and the routes cannot move because the other lane has no key
-// yet.
+// isStuckOnBrokenLane reports whether the routes cannot leave a broken lane, because the other lane has no key yet. The
+// lane is broken if only one node has its key. The peer lacks the key if it has requested a new one since the last
+// handshake. This node may lack the key if the lane has stalled without one, because the peer's response can get lost.
 func (k *presharedKeys) isStuckOnBrokenLane(o peerView, lane int) bool {
+	if k.savedKey(o, lane).IsZero() {
+		return o.probe.Lanes[lane].Stalled() && !k.isNegotiatedAndSaved(o, 1-lane)
+	}
 	return k.agreements.Wanted(o.presharedPeer, lane).After(o.lastHandshake[lane]) && k.isOnlyProtectedLane(o, lane)
 }
 

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -46,6 +47,7 @@ type simDisk struct {
 	keys       [claim.Lanes]claim.Key
 	generation uint32
 	secrets    []preshared.Secret
+	writeErr   error // returned by every write, as on a full disk
 	// nodes and claims are the mesh cache. claims holds each node's key advertisement by node index. An entry with an
 	// empty Node name means that the node's claim is unknown.
 	nodes  []overlay.Node
@@ -71,15 +73,29 @@ func (n *simNode) hasStoredKey(key overlay.Preshared) bool {
 }
 
 func (d *simDisk) Public() ([claim.Lanes]claim.Key, uint32) { return d.keys, d.generation }
-func (d *simDisk) Label(generation uint32) error            { d.generation = generation; return nil }
 func (d *simDisk) Rotated() (time.Time, error)              { return d.node.sim.start, nil }
 func (d *simDisk) LoadSecrets() ([]preshared.Secret, error) { return d.secrets, nil }
-func (d *simDisk) SaveSecrets(all []preshared.Secret) error { d.secrets = all; return nil }
+
+func (d *simDisk) write(change func()) error {
+	if d.writeErr == nil {
+		change()
+	}
+	return d.writeErr
+}
+
+func (d *simDisk) Label(generation uint32) error {
+	return d.write(func() { d.generation = generation })
+}
+
+func (d *simDisk) SaveSecrets(all []preshared.Secret) error {
+	return d.write(func() { d.secrets = all })
+}
 
 func (d *simDisk) Renew() error {
-	d.generation++
-	d.keys[d.generation%claim.Lanes] = d.node.newKey()
-	return nil
+	return d.write(func() {
+		d.generation++
+		d.keys[d.generation%claim.Lanes] = d.node.newKey()
+	})
 }
 
 // simAgent is a simulated agent that runs the real Engine, Lanes, PathTracker and path.Table. Simulated timers replace
@@ -230,13 +246,15 @@ func (a *simAgent) mergeClaims(claims []claim.Claim) {
 
 func (a *simAgent) updateClaim(change func(*claim.Claim)) error {
 	next := a.disk.claims[a.index]
-	if change(&next); !claimsEqual(next, a.disk.claims[a.index]) {
+	if change(&next); claimsEqual(next, a.disk.claims[a.index]) {
+		return nil
+	}
+	return a.disk.write(func() {
 		a.sim.epochCounter++
 		next.Epoch = a.sim.epochCounter
 		a.disk.claims[a.index] = next
 		a.sim.logf("%s claims generation %d, settled %d", a.name, next.Generation, next.Settled)
-	}
-	return nil
+	})
 }
 
 func (a *simAgent) reconcileSoon() {
@@ -249,7 +267,9 @@ func (a *simAgent) reconcile() {
 	if a.sim.syncClock(); len(a.disk.nodes) == 0 {
 		return
 	}
-	if err := a.engine.reconcile(context.Background()); err != nil {
+	if err := a.engine.reconcile(context.Background()); err != nil && errors.Is(err, a.disk.writeErr) {
+		a.reconcileTimer.set(time.Second) // as Engine.Run retries
+	} else if err != nil {
 		a.sim.fail("%s: reconcile: %v", a.name, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/kithnet/kith/overlay"
@@ -302,6 +303,13 @@ func (n *simNode) diskLoss() simFault {
 		repair := n.reboot().start()
 		n.formatDisk()
 		return repair
+	}}
+}
+
+func (n *simNode) fullDisk() simFault {
+	return simFault{"the disk of " + n.name + " is full", func() func() {
+		n.disk.writeErr = syscall.ENOSPC
+		return func() { n.disk.writeErr = nil }
 	}}
 }
 

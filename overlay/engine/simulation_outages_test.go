@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
@@ -143,6 +144,37 @@ func TestLostPresharedKeysAreRenegotiated(t *testing.T) {
 		s.inject(0, time.Second, s.nodes[s.random.IntN(len(s.nodes))].presharedKeyLoss())
 		s.verifyRecovery(recoveryLimit)
 	})
+}
+
+// TestRebuiltNodeReconnectsIfItsPeerCannotInstallTheFirstKey checks a negotiation after which only the responder has the
+// preshared key. The requester keeps sending on that lane, with the session from before the key.
+func TestRebuiltNodeReconnectsIfItsPeerCannotInstallTheFirstKey(t *testing.T) {
+	for name, interrupt := range map[string]func(s *simulation, requester, responder *simNode){
+		"full disk": func(s *simulation, requester, _ *simNode) {
+			s.inject(0, s.randomDuration(5*time.Second, 30*time.Second), requester.fullDisk())
+		},
+		"agent restart": func(s *simulation, requester, responder *simNode) {
+			for s.runFor(time.Second); len(responder.disk.secrets) == 0 && s.now < s.lastFaultEnd+time.Minute; {
+				s.runFor(10 * time.Millisecond)
+			}
+			s.inject(0, 2*time.Second, requester.agentRestart())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forSeeds(t, 50, []topology{"nn", "nn", "nnn", "H p"}, func(s *simulation) {
+				s.runToSteadyState()
+				requester, rebuilt, lane := s.nodes[0], s.nodes[1], s.random.IntN(claim.Lanes)
+				s.inject(0, time.Second, rebuilt.diskLoss())
+				// A responder's handshake completes only when data arrives. Until then, it lets that lane's key change.
+				isData := func(m *wgMessage) bool { return m.kind == wgTransport && m.to == rebuilt.disk.keys[lane] }
+				s.inject(0, 4*time.Second, s.dropPackets("a lane loses its first data", linkFault{matches: rebuilt.isSenderOrReceiver, loss: 1, messageFilter: isData}))
+				// The requests for the two lanes then sometimes arrive apart, so that only one of them is answered.
+				s.inject(0, 2*time.Second, rebuilt.packetLoss(0.2))
+				interrupt(s, requester, rebuilt)
+				s.verifyRecovery(recoveryLimit)
+			})
+		})
+	}
 }
 
 // TestRestartedAgentAvoidsDeviceWithStaleSession checks that a restarted agent does not move its routes to a WireGuard

@@ -26,6 +26,11 @@ func meshOutageMutants() []mutant {
 			pkg: pkg, test: "TestFirstInstallationConvergesAcrossSites",
 		},
 		{
+			name: "a lost first response is not requested again", file: keys,
+			right: "return o.probe.Lanes[lane].Stalled() && !k.isNegotiatedAndSaved(o, 1-lane)", wrong: "return false",
+			pkg: pkg, test: "TestRebuiltNodeReconnectsIfItsPeerCannotInstallTheFirstKey",
+		},
+		{
 			name: "routes move on the evidence of an old handshake", file: sessions,
 			right: "!awaitsCheck && in.Now.Sub(h.lastActive) < sessionEvidenceTTL {", wrong: "in.Now.Sub(h.lastActive) < rotation.RejectAfterTime {",
 			pkg: pkg, test: "TestRestartedAgentAvoidsDeviceWithStaleSession",
