@@ -40,6 +40,11 @@ func nodeFirewallMutants() []mutant {
 			pkg: "./" + controller, test: "TestManagementPortsReopenWithoutAPIServerAndCloseWithADelay",
 		},
 		{
+			name: "two short outages of a node open the API server's ports", file: controller + "/lease.go",
+			right: "\t\t\tc.forgetReturnedNodes()\n", wrong: "",
+			pkg: "./" + controller, test: "TestAPIServerPortsOpenOnlyForOneLongOutageOfANodeBehindNAT",
+		},
+		{
 			name: "the first client of a new listener counts as a scan", file: model + "/kernel/log.go", tags: kernelTag,
 			right: "\t\tt.correctTargets(ctx, all)\n", wrong: "",
 			pkg: "./" + model + "/kernel", test: "TestNodeFirewallRecordsFollowListenersWithoutSocketExpression",

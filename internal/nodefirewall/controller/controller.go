@@ -53,8 +53,9 @@ type Options struct {
 	// the Nodes and the API server's endpoints are known.
 	Nodes     func(labelKeys []string) []overlay.Node
 	APIServer func() []netip.AddrPort
-	// LiveNodes names the nodes whose agents respond.
-	LiveNodes func() []string
+	// LiveNodes names the nodes whose agents respond. LiveNodesChanged fires when its result may have changed.
+	LiveNodes        func() []string
+	LiveNodesChanged <-chan struct{}
 	// CheckAPIServer reads NodeFirewalls over a new connection.
 	CheckAPIServer func(context.Context) error
 

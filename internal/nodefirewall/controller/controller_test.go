@@ -25,10 +25,12 @@ type testNode struct {
 	*Controller
 	t        *testing.T
 	modified task.Signal
+	gossip   task.Signal
 
 	guard            sync.Mutex
 	objects          []nodefirewall.Object // nil while unknown
 	nodes            []overlay.Node
+	livePeers        []string
 	table            ruleset.Ruleset
 	lease            time.Time
 	apiErr, writeErr error
@@ -71,6 +73,7 @@ func restrictingObjects(t *testing.T) []nodefirewall.Object {
 }
 
 func startTestNode(t *testing.T, inherited, objects []nodefirewall.Object) *testNode {
+	apiServer := netip.MustParseAddrPort("192.0.2.1:6443")
 	n := &testNode{t: t, objects: objects, nodes: []overlay.Node{{Name: "n1"}}, table: nodefirewall.Compile(nodefirewall.Input{Objects: inherited})}
 	n.Controller = &Controller{Options: Options{
 		Log: slog.New(slog.DiscardHandler), Node: "n1", LeaseDuration: 10 * time.Minute, Table: n, TableModified: n.modified.Subscribe(),
@@ -78,7 +81,8 @@ func startTestNode(t *testing.T, inherited, objects []nodefirewall.Object) *test
 		Objects:        func() ([]nodefirewall.Object, bool) { defer n.lock()(); return n.objects, n.objects != nil },
 		Nodes:          func([]string) []overlay.Node { defer n.lock()(); return n.nodes },
 		CheckAPIServer: func(context.Context) error { defer n.lock()(); return n.apiErr },
-		Forbidden:      func() error { return nil }, APIServer: func() []netip.AddrPort { return nil }, LiveNodes: func() []string { return []string{"n1"} },
+		Forbidden:      func() error { return nil }, APIServer: func() []netip.AddrPort { return []netip.AddrPort{apiServer} },
+		LiveNodes: func() []string { defer n.lock()(); return append([]string{"n1"}, n.livePeers...) }, LiveNodesChanged: n.gossip.Subscribe(),
 	}}
 	go n.Run(t.Context())
 	go n.RenewLease(t.Context())
@@ -124,6 +128,36 @@ func TestManagementPortsReopenWithoutAPIServerAndCloseWithADelay(t *testing.T) {
 		n.change(&n.InputChanged, func() { n.apiErr = nil })
 		n.expectAfter(2*time.Minute, agentapi.ManagementReopened, agentapi.CodeManagementReopened)
 		n.expectAfter(time.Minute, agentapi.ManagementRestricted)
+	})
+}
+
+// TestAPIServerPortsOpenOnlyForOneLongOutageOfANodeBehindNAT depends on the checks at each multiple of 150 seconds.
+func TestAPIServerPortsOpenOnlyForOneLongOutageOfANodeBehindNAT(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startTestNode(t, nil, restrictingObjects(t))
+		n.change(&n.InputChanged, func() {
+			n.nodes = []overlay.Node{
+				{Name: "n1", Addresses: []netip.Addr{n.APIServer()[0].Addr()}},
+				{Name: "n2", Labels: map[string]string{overlay.SiteLabel: "home"}},
+			}
+		})
+		n.expectAfter(160*time.Second, agentapi.ManagementRestricted)
+		n.change(&n.gossip, func() { n.livePeers = []string{"n2"} })
+		n.expectAfter(130*time.Second, agentapi.ManagementRestricted)
+		n.change(&n.gossip, func() { n.livePeers = nil })
+		n.expectAfter(20*time.Second, agentapi.ManagementRestricted) // down at two checks, but not between them
+
+		time.Sleep(150 * time.Second)
+		expectReopened := func(when string) {
+			if got := n.Status().Management; got != agentapi.ManagementReopened {
+				t.Errorf("%s: got %q, want %q", when, got, agentapi.ManagementReopened)
+			}
+		}
+		expectReopened("after a whole interval without n2")
+		n.change(&n.gossip, func() { n.livePeers = []string{"n2"} })
+		n.change(&n.InputChanged, func() {})
+		expectReopened("before n2 has had time to announce its address")
+		n.expectAfter(150*time.Second, agentapi.ManagementRestricted)
 	})
 }
 

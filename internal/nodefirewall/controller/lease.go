@@ -20,8 +20,8 @@ type renewalState struct {
 	err   error     // of the last check
 	// recovering is true after the first successful check that follows an expiry.
 	recovering bool
-	// missing names the nodes that were not live at the last check. unresponsive names the nodes that were missing at
-	// both of the last two checks.
+	// missing names the nodes that have not been live since the last check. unresponsive names the nodes that were not
+	// live at any time between the last two checks.
 	missing, unresponsive []string
 }
 
@@ -33,6 +33,8 @@ func (c *Controller) RenewLease(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
+		case <-c.LiveNodesChanged:
+			c.forgetReturnedNodes()
 		case <-due:
 			due = nil
 		}
@@ -55,6 +57,16 @@ func (c *Controller) setRenewal(r renewalState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.renewal = r
+}
+
+// forgetReturnedNodes keeps two short outages from counting as one long outage, which would open the API server's ports.
+// An unresponsive node stays so until the next check, which leaves it time to announce and prove its addresses.
+func (c *Controller) forgetReturnedNodes() {
+	if _, r := c.state(); len(r.missing) > 0 {
+		live := c.LiveNodes()
+		r.missing = slices.DeleteFunc(slices.Clone(r.missing), func(name string) bool { return slices.Contains(live, name) })
+		c.setRenewal(r)
+	}
 }
 
 func (c *Controller) check(ctx context.Context, before renewalState) renewalState {

@@ -233,6 +233,7 @@ func (a *agent) wireOptionalComponents(conntrack kernel.Table) {
 		validatedNodes: a.mesh.validatedNodes,
 		apiServerWatch: a.policy.apiServerWatch,
 		liveNodes:      a.mesh.liveNodes,
+		meshChanged:    a.mesh.changed.Subscribe(),
 		flowRecorder:   a.policy.flowRecorder,
 		serviceName:    a.policy.flowOutputs.serviceNames.Lookup,
 		reportChanged:  a.policy.appliedPolicies.Republish,

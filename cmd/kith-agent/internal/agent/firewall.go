@@ -42,6 +42,7 @@ type firewallDeps struct {
 	validatedNodes *engine.Nodes
 	apiServerWatch *policykube.APIServerWatch
 	liveNodes      func() []string
+	meshChanged    <-chan struct{}
 	flowRecorder   *observe.Observer
 	serviceName    func(protocol string, destination netip.AddrPort) string
 	reportChanged  func()
@@ -62,7 +63,7 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 		Objects: fc.watch.List, Forbidden: fc.watch.Forbidden,
 		// The dialer falls back to the endpoints, so a broken ClusterIP alone does not reopen the management ports.
 		CheckAPIServer: func(ctx context.Context) error { return firewallkube.CheckNewConnection(ctx, fc.dialer.DialContext) },
-		Nodes:          fc.nodes, APIServer: fc.apiServerWatch.Endpoints, LiveNodes: fc.liveNodes,
+		Nodes:          fc.nodes, APIServer: fc.apiServerWatch.Endpoints, LiveNodes: fc.liveNodes, LiveNodesChanged: fc.meshChanged,
 		Logging: sync.OnceValue(func() nodefirewall.Logging {
 			return nodefirewall.Logging{Enabled: fc.flowRecorder.Reports()}
 		}),
