@@ -16,6 +16,7 @@ const (
 	LeavesInClear Cause = base.LeavesInClear // for a remote pod or a tunneled node IP, but routed outside the tunnel
 	ComesInClear  Cause = base.ComesInClear  // from or to a pod IP, but received outside the tunnel
 	Untranslated  Cause = base.Untranslated  // about to leave the cluster with a pod's source IP, without SNAT
+	NodeDeleted   Cause = base.NodeDeleted   // for a pod CIDR that no Node has any more
 	// sent by a pod with a forged source address, as a router advertisement or redirect, or to the node's loopback
 	// address
 	Spoofed   Cause = base.Spoofed
@@ -38,7 +39,7 @@ const (
 func Causes() []Cause {
 	return []Cause{
 		LeavesInClear, ComesInClear, Untranslated, Spoofed, LinkLocal, NotOpen, NotHere, MeshPort, ICMPError, CutProbe, NoConnection, Limited,
-		NoGateway, Unsolicited, OtherCause,
+		NoGateway, Unsolicited, NodeDeleted, OtherCause,
 	}
 }
 

@@ -164,6 +164,21 @@ func (r *exceptionRules) addPreviousPluginRules(f ipFamily) {
 	}
 }
 
+// addDeletedNodeRule gives packets for the pod CIDRs of deleted Nodes their own drop cause. The guard would drop them
+// too, but its cause means that a route is wrong, and raises an alert.
+func (r *exceptionRules) addDeletedNodeRule(f ipFamily) {
+	list, ok := r.acquirePrefixList(f, r.writer.current.Vacated)
+	if !ok {
+		return
+	}
+	// A new Node's pod CIDR may overlap a deleted one, so the rule matches only packets that leave outside the mesh.
+	var matches []ruleset.Expr
+	for _, name := range slices.Concat(Devices[:], []string{VethPrefix + "*", "lo"}) {
+		matches = append(matches, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: name})
+	}
+	r.add("postrouting", rule.Drop(base.NodeDeleted, append(matches, rule.InSet(list, f.destination))...))
+}
+
 // icmpErrorSourceRanges returns the address ranges that belong to a single node: each node's pod CIDRs and, with node
 // encryption, each node IP. An ICMP error from the mesh is accepted only if its sender and an endpoint of the
 // connection are in the same range.

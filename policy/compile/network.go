@@ -120,6 +120,7 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 		x.addNodeTrafficRules(f)
 		x.addOwnNodePortRules(f)
 		x.addPreviousPluginRules(f)
+		x.addDeletedNodeRule(f)
 	}
 	for _, f := range ipFamilies() {
 		x.addGuardShortcuts(f)

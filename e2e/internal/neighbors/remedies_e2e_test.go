@@ -69,8 +69,8 @@ func checkFirewalldRemedy(c *fixture.Cluster, nodes []*neighbor.Neighbor) {
 	c.RunKith(0, "test")
 }
 
-// moveCoreDNSOff cordons a node and replaces the CoreDNS pod, as a drain would. The API server could otherwise keep
-// sending to the pod's old IP after the Node's deletion, and kith test would report those packets as dropped.
+// moveCoreDNSOff cordons a node and replaces the CoreDNS pod, as a drain would, so that cluster DNS keeps working
+// while the node is replaced.
 func moveCoreDNSOff(c *fixture.Cluster, node string) {
 	c.MustKubectl("cordon", node)
 	c.KubectlWithTimeout("-n", "kube-system", "delete", "pod", "-l", "k8s-app=kube-dns")

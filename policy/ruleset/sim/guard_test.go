@@ -2,6 +2,7 @@ package sim
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -122,6 +123,14 @@ func TestTrafficToDeletedNodeIsDropped(t *testing.T) {
 			got, err := Hook(r, "postrouting", p)
 			if kept := vacated != nil; err != nil || got.Dropped != kept || (kept && got.Masquerade) {
 				t.Errorf("%s to %s, its CIDR kept %t: %+v, %v", flow.src, flow.dst, kept, got, err)
+			}
+			if got.Dropped && !strings.Contains(got.By, string(compile.NodeDeleted)) {
+				t.Errorf("%s to %s: got a drop by %s, want the cause %s", flow.src, flow.dst, got.By, compile.NodeDeleted)
+			}
+			for _, p.Out = range compile.Devices {
+				if got, err := Hook(r, "postrouting", p); err != nil || got.Dropped {
+					t.Errorf("%s to %s: got %+v, %v; want it to enter %s, because a new Node may have the IP", flow.src, flow.dst, got, err, p.Out)
+				}
 			}
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
+	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -63,7 +64,7 @@ var meshFaults = []struct {
 		}
 		sent := t.startSending() // Use new connections, because masquerading is decided on a connection's first packet.
 		t.waitUntil("packets of new connections are sent", func() bool { return sent.Load() > 200 })
-		return nil
+		return n.do(checkDropsAreForDeletedNode)
 	}, true},
 	{"wireguard-go killed", func(t *tunnelLab, n *tunnelNode) error {
 		if t.mode == wireguard.Kernel {
@@ -71,6 +72,20 @@ var meshFaults = []struct {
 		}
 		return syscall.Kill(n.wireGuardPID, syscall.SIGKILL)
 	}, false},
+}
+
+// checkDropsAreForDeletedNode returns an error if the guard has counted no packet for a deleted Node, or has counted a
+// packet under the cause that raises an alert.
+func checkDropsAreForDeletedNode() error {
+	counted, err := nft.NewTally().Read()
+	drops := map[compile.Cause]uint64{}
+	for _, c := range counted {
+		drops[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
+	}
+	if err == nil && (drops[compile.NodeDeleted] == 0 || drops[compile.LeavesInClear] > 0) {
+		return fmt.Errorf("got the drops %v, want %s and no %s", drops, compile.NodeDeleted, compile.LeavesInClear)
+	}
+	return err
 }
 
 // TestPodTrafficNeverLeavesUnencrypted applies each of meshFaults while a pod sends to a remote pod. The node has a

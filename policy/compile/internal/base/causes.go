@@ -2,6 +2,7 @@ package base
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -11,6 +12,7 @@ const (
 	LeavesInClear = "leaves-in-clear"
 	ComesInClear  = "comes-in-clear"
 	Untranslated  = "untranslated"
+	NodeDeleted   = "node-deleted"
 	Spoofed       = "spoofed"
 	LinkLocal     = "link-local"
 	NotOpen       = "not-open"
@@ -38,6 +40,8 @@ func CauseOf(chain string, sets []string) (cause string, ok bool) {
 	switch {
 	case chain == "postrouting" && (slices.Contains(sets, ruleset.SetOwn4) || slices.Contains(sets, ruleset.SetOwn6)):
 		return Untranslated, true
+	case chain == "postrouting" && slices.ContainsFunc(sets, isPrefixList):
+		return NodeDeleted, true
 	case chain == chainFromPod && slices.Contains(sets, ruleset.SetOpened):
 		return NotOpen, true
 	case chain == chainFromPod && slices.Contains(sets, ruleset.SetLinkLocal):
@@ -45,4 +49,8 @@ func CauseOf(chain string, sets []string) (cause string, ok bool) {
 	}
 	cause, ok = causeOfChain[chain]
 	return cause, ok
+}
+
+func isPrefixList(set string) bool {
+	return strings.HasPrefix(set, ruleset.ListNet4) || strings.HasPrefix(set, ruleset.ListNet6)
 }
