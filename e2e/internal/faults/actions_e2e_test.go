@@ -115,7 +115,7 @@ func allActions() []*action {
 		{name: "zeroed-state", class: instantFault, usesResources: resourceAgent | resourceDisk, disruptsFlow: crossesTunnelOf, stallsAgent: agentDown,
 			inject: damageAction(rebuildableFiles, fillWithZeros, killAction(agentProgram))},
 		{name: "zeroed-state-reboot", class: instantFault, usesResources: rebootResources | resourceDisk, disruptsFlow: involvesNode, stallsAgent: apiServerUnreachable,
-			inject: damageAction(rebuildableFiles, fillWithZeros, reboot)},
+			inject: damageAction(rebuildableFiles, fillWithZeros, rebootAndAwaitKubeProxy)},
 
 		{name: "freeze-agent", class: lastingFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: freezeAgent},
 		{name: "line-outage", class: lastingFault, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: disconnectUplink},
@@ -329,6 +329,19 @@ func reboot(f *runningFault) (func() error, error) {
 	// round.
 	f.afterRepair(f.kubectlStep("get", "--raw", "/readyz"))
 	return func() error { return f.awaitProcess(n, agentProgram, nil) }, f.powerCycle(n)
+}
+
+// rebootAndAwaitKubeProxy is a reboot that counts as repaired once kube-proxy also runs. An agent that has lost the
+// stored API endpoints needs the API server's ClusterIP, and kube-proxy can back off for a minute after an API outage.
+func rebootAndAwaitKubeProxy(f *runningFault) (func() error, error) {
+	awaitAgent, err := reboot(f)
+	return func() error {
+		return runUntilError(awaitAgent, func() error {
+			return f.await("kube-proxy runs", func() error {
+				return f.runOnNode(f.target, "curl --silent --fail --noproxy '*' --max-time 1 http://127.0.0.1:10256/livez")
+			})
+		})
+	}, err
 }
 
 // flushNAT deletes the NAT mappings of the node's site. It cannot confirm the effect beyond conntrack's exit code,
