@@ -59,8 +59,9 @@ func (c *Controller) setRenewal(r renewalState) {
 	c.renewal = r
 }
 
-// forgetReturnedNodes keeps two short outages from counting as one long outage, which would open the API server's ports.
-// An unresponsive node stays so until the next check, which leaves it time to announce and prove its addresses.
+// forgetReturnedNodes removes the live nodes from the missing ones. Two short outages would otherwise count as one long
+// outage, which opens the API server's ports. An unresponsive node stays so until the next check, which leaves it time
+// to announce and prove its addresses.
 func (c *Controller) forgetReturnedNodes() {
 	if _, r := c.state(); len(r.missing) > 0 {
 		live := c.LiveNodes()

@@ -41,6 +41,7 @@ func CauseOf(chain string, sets []string) (cause string, ok bool) {
 	case chain == "postrouting" && (slices.Contains(sets, ruleset.SetOwn4) || slices.Contains(sets, ruleset.SetOwn6)):
 		return Untranslated, true
 	case chain == "postrouting" && slices.ContainsFunc(sets, isPrefixList):
+		// In this chain, only the drop rule for deleted Nodes' pod CIDRs looks up a list of prefixes.
 		return NodeDeleted, true
 	case chain == chainFromPod && slices.Contains(sets, ruleset.SetOpened):
 		return NotOpen, true
