@@ -75,7 +75,7 @@ type Lanes struct {
 	changed          task.Signal
 
 	mu                  sync.Mutex
-	requestedGeneration uint32 // the key generation that an operator requested
+	requestedGeneration uint32 // the key generation that an operator last requested
 	status              LanesStatus
 	laneFaults          map[string][claim.Lanes]string // by node name; see describeLaneFaults
 }
@@ -88,7 +88,7 @@ type LanesStatus struct {
 	Peers               map[string]PeerLanes // by node name
 	// NATEndpoints are the observed public endpoints of nodes in other sites, if this node is a hub.
 	NATEndpoints overlay.NATEndpoints
-	// Requested is the generation that an operator requested, or zero once this node has reached it.
+	// Requested is the generation that an operator requested, or zero unless it is this node's next one.
 	Requested uint32
 	// Lagging is true if more than half of the peers, live or not, advertise a later generation than this node's.
 	Lagging bool
@@ -143,7 +143,7 @@ func (l *Lanes) Status() LanesStatus {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	status := l.status
-	if l.requestedGeneration > status.Generation {
+	if _, current := l.keys.Public(); status.Generation < l.requestedGeneration && l.requestedGeneration <= current+1 {
 		status.Requested = l.requestedGeneration
 	}
 	return status
@@ -281,7 +281,7 @@ func (l *Lanes) rotationInput(seen Observation, peerViews []peerView) rotation.I
 func (l *Lanes) rotationDue(now time.Time, generation uint32) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.requestedGeneration > generation {
+	if l.requestedGeneration == generation+1 {
 		return true
 	}
 	next := l.nextRotationTime(generation)

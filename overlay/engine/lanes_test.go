@@ -79,14 +79,14 @@ func newLaneTestNodes(t *testing.T, presharedEnabled ...bool) []*laneTestNode {
 			Name: name, UID: "uid-" + name, PodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", i+1)), InternalIPs: kithtest.Addrs(fmt.Sprintf("192.0.2.%d", i+1)),
 			SigningKey: claim.SigningKey(public).String(),
 		}
-		keys, err := wireguard.LoadKeys(disk.Folder(t.TempDir()).File(wireguard.KeyFile))
-		if err != nil {
-			t.Fatal(err)
-		}
 		sign := func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(private, m)) }
 		n.sign = sign
 		n.stateDir = disk.Folder(t.TempDir())
 		n.restart = func() {
+			keys, err := wireguard.LoadKeys(n.stateDir.File(wireguard.KeyFile))
+			if err != nil {
+				t.Fatal(err)
+			}
 			n.Lanes = &Lanes{
 				log: slog.New(slog.DiscardHandler), self: name, keys: keys, peers: n, rotation: rotation.New(rekeyHoldTime),
 				stepTimer: time.NewTimer(time.Hour),
@@ -98,7 +98,7 @@ func newLaneTestNodes(t *testing.T, presharedEnabled ...bool) []*laneTestNode {
 		}
 		n.restart()
 		n.claim = claim.Claim{Node: name, UID: n.node.UID, Endpoints: []netip.AddrPort{netip.AddrPortFrom(n.node.InternalIPs[0], 51820)}}
-		n.claim.Keys, n.claim.Generation = keys.Public()
+		n.claim.Keys, n.claim.Generation = n.keys.Public()
 		n.claim.Signing = claim.SigningKey(public)
 		network[name] = n
 		all = append(all, n)

@@ -19,26 +19,22 @@ func (l *Lanes) RequestRotation() (uint32, error) {
 			return 0, fmt.Errorf("store the key rotation request: %w", err)
 		}
 	}
-	return l.requestGeneration(current + 1), nil
+	return l.Rotate(), nil
 }
 
 // Rotate is like [Lanes.RequestRotation], but does not store the request, so a restart can lose it.
 func (l *Lanes) Rotate() uint32 {
-	_, current := l.keys.Public()
-	return l.requestGeneration(current + 1)
-}
-
-func (l *Lanes) requestGeneration(generation uint32) uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.requestedGeneration = max(l.requestedGeneration, generation)
+	_, current := l.keys.Public()
+	l.requestedGeneration = current + 1
 	l.changed.Notify()
 	return l.requestedGeneration
 }
 
-// resumeRotationRequest restores a rotation request that the agent accepted before it restarted, but did not carry out.
-// It ignores a request for any generation other than the next, because such a request was either fulfilled or made for
-// keys that the node has since discarded.
+// resumeRotationRequest restores the last rotation request that the agent accepted before it restarted. A request takes
+// effect only while it is for the next generation. A node that has lost its keys starts again at the first generation,
+// so it catches up with its peers and then carries out the request.
 func (l *Lanes) resumeRotationRequest() {
 	if l.requests == nil {
 		return
@@ -48,7 +44,5 @@ func (l *Lanes) resumeRotationRequest() {
 		l.log.Warn("ignoring the stored key rotation request; run kith mesh rotate again if one was pending", "error", err)
 		return
 	}
-	if _, current := l.keys.Public(); requested == current+1 {
-		l.requestGeneration(requested)
-	}
+	l.requestedGeneration = requested
 }

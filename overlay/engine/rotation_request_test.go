@@ -8,6 +8,7 @@ import (
 
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/rotation"
+	"github.com/kithnet/kith/overlay/wireguard"
 )
 
 // assertGenerationStays runs the nodes for longer than a key rotation takes, and fails the test if any node's key
@@ -50,6 +51,27 @@ func TestRotationRequestFailsIfNotStored(t *testing.T) {
 	assertGenerationStays(t, all, &now, claim.FirstGeneration)
 }
 
+func TestRotationRequestSurvivesLossOfKeys(t *testing.T) {
+	for _, earlierRotations := range []uint32{0, 1, 2, 7} {
+		all, now := newLaneTestNodes(t, true, true, true), time.Now()
+		awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+		for range earlierRotations {
+			awaitRotationComplete(t, all, &now, all[1].Rotate(), PresharedAgreed)
+		}
+		requested, err := all[0].RequestRotation()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Remove(filepath.Join(string(all[0].stateDir), wireguard.KeyFile)); err != nil {
+			t.Fatal(err)
+		}
+		all[0].restart()
+		awaitRotationComplete(t, all, &now, requested, PresharedAgreed)
+		assertGenerationStays(t, all, &now, requested)
+	}
+}
+
+// TestRotationRequestForDiscardedKeysIsIgnored covers a cluster in which every node has lost its keys.
 func TestRotationRequestForDiscardedKeysIsIgnored(t *testing.T) {
 	all, now := newLaneTestNodes(t, true, true), time.Now()
 	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
@@ -58,6 +80,12 @@ func TestRotationRequestForDiscardedKeysIsIgnored(t *testing.T) {
 	}
 	all[0].restart()
 	assertGenerationStays(t, all, &now, claim.FirstGeneration)
+	if got := all[0].Status().Requested; got != 0 {
+		t.Errorf("the status shows a request for generation %d, want none", got)
+	}
+	if got := all[0].Rotate(); got != claim.FirstGeneration+1 {
+		t.Errorf("a new request is for generation %d, want %d", got, claim.FirstGeneration+1)
+	}
 }
 
 func TestNodeLagsOnlyIfMostPeersAreAhead(t *testing.T) {

@@ -105,8 +105,14 @@ func keyRecoveryMutants() []mutant {
 		},
 		{
 			name: "a restart loses a key rotation request", file: "overlay/engine/rotation_request.go",
-			right: "requested == current+1 {", wrong: "requested == current {",
+			right: "l.requestedGeneration = requested", wrong: "_ = requested",
 			pkg: pkg, test: "TestRotationRequestSurvivesRestart",
+		},
+		{
+			name: "a lost key file cancels a key rotation request", file: "overlay/engine/rotation_request.go",
+			right: "l.requestedGeneration = requested",
+			wrong: "if _, current := l.keys.Public(); requested == current+1 { l.requestedGeneration = requested }",
+			pkg:   pkg, test: "TestRotationRequestSurvivesLossOfKeys",
 		},
 		{
 			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",
