@@ -149,6 +149,15 @@ func TestSingleRuleThatDropsTunnelPortIsAnError(t *testing.T) {
 	}
 }
 
+// TestRuleForOtherUDPPortsIsNotReported relies on agents and relayed tunnels never sending from an ephemeral port.
+func TestRuleForOtherUDPPortsIsNotReported(t *testing.T) {
+	onNode(t, func() {
+		shell(t, "ip address add 248.0.0.1 dev kith0")
+		shell(t, `nft 'table inet mine { chain c { type filter hook input priority 0; udp dport { 10000-51819, 51822-65535 } drop; }; }'`)
+		expect(t, clusterOf(2))
+	})
+}
+
 func TestFirewallThatAllowsTheClusterIsNotReported(t *testing.T) {
 	for name, script := range map[string]string{
 		"no rules":           "true",

@@ -75,6 +75,13 @@ func connection(protocol uint8, from, to endpoint, port uint16) netwalk.Sample {
 	return netwalk.Sample{Protocol: protocol, Client: from.ip, In: from.iface, Server: netip.AddrPortFrom(to.ip, port), Out: to.iface}
 }
 
+// betweenListeners returns a UDP exchange in which both nodes send from the port that they listen on.
+func betweenListeners(from, to endpoint, port uint16) netwalk.Sample {
+	s := connection(unix.IPPROTO_UDP, from, to, port)
+	s.ClientPort = port
+	return s
+}
+
 func anyConnection(from, to endpoint) netwalk.Sample {
 	return connection(unix.IPPROTO_TCP, from, to, anyPort)
 }
@@ -207,16 +214,16 @@ func (p *planner) planRelays() {
 	for lane, device := range compile.Devices {
 		peer, port := endpoint{own.ip.Next(), device}, p.Ports.WireGuard+uint16(lane)
 		if p.IsHub {
-			p.add(need{Sample: connection(unix.IPPROTO_UDP, peer, endpoint{peer.ip.Next(), device}, port), traffic: traffic, optional: true})
+			p.add(need{Sample: betweenListeners(peer, endpoint{peer.ip.Next(), device}, port), traffic: traffic, optional: true})
 			continue
 		}
-		p.add(need{Sample: connection(unix.IPPROTO_UDP, peer, own, port), traffic: traffic, optional: true, onePort: true})
-		p.add(need{Sample: connection(unix.IPPROTO_UDP, own, peer, port), traffic: traffic, optional: true, onePort: true})
+		p.add(need{Sample: betweenListeners(peer, own, port), traffic: traffic, optional: true, onePort: true})
+		p.add(need{Sample: betweenListeners(own, peer, port), traffic: traffic, optional: true, onePort: true})
 	}
 }
 
 func (p *planner) addAgentMessage(from, to endpoint, port uint16) {
-	p.add(need{Sample: connection(unix.IPPROTO_UDP, from, to, port), traffic: fmt.Sprintf("Kith's UDP port %d inside the tunnel", port), onePort: true})
+	p.add(need{Sample: betweenListeners(from, to, port), traffic: fmt.Sprintf("Kith's UDP port %d inside the tunnel", port), onePort: true})
 }
 
 // planPeerSources adds one connection from a peer's pod CIDR to each of the hooks forward and input.

@@ -1,6 +1,7 @@
 package netwalk
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -18,6 +19,8 @@ type Sample struct {
 	Protocol uint8
 	Client   netip.Addr
 	Server   netip.AddrPort
+	// ClientPort is the source port. Zero stands for an ephemeral port.
+	ClientPort uint16
 	// In and Out are the interfaces toward the client and the server. An empty name means a socket of this namespace.
 	In, Out string
 	// Dialed is the destination before DNAT, if there is any.
@@ -91,7 +94,7 @@ func (f *Firewalls) simulate(s Sample, options *alternatives) (*Drop, error) {
 
 // startWalk returns a walk for s, which replaces the previous one, and the first packet of each direction.
 func (f *Firewalls) startWalk(s Sample, options *alternatives) (w *walk, request, reply packet) {
-	t := tuple{netip.AddrPortFrom(s.Client, clientPort), s.Server}
+	t := tuple{netip.AddrPortFrom(s.Client, cmp.Or(s.ClientPort, clientPort)), s.Server}
 	w = &f.walk
 	*w = walk{Connection: Connection{Protocol: s.Protocol}, kernel: f.kernel, alternatives: options, originalTuple: t, replyTuple: t.reversed()}
 	if s.Dialed.IsValid() {
