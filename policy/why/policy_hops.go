@@ -17,18 +17,12 @@ func (c *connectionPath) policyHop(kind Kind, h agentResponses) Station {
 	s := c.hopFromDecision(d, f)
 	s.Kind, s.Node = kind, node
 	// If both endpoints are on one node, a single agent response covers both. Show its findings only at the ingress
-	// hop.
+	// hop, except for a drop that the egress policies explain.
 	shared := len(h.requests) == 1 && c.from.node == c.to.node
-	if shared && kind == Egress {
-		if !a.hasNodeChecks() {
-			s.markUnclear("")
-		} else if !d.Allowed && a.Passage.Passes {
-			s.Verdict, s.cause = Unclear, ""
-		}
-		return s
-	}
+	droppedAtEgress := shared && !c.Egress.Allowed && a.Passage != nil && !a.Passage.Passes
 	switch p := a.Passage; {
 	case p == nil, c.hasAPIServerPlaceholder(), f.Source == f.Destination && !f.Hairpin:
+	case shared && droppedAtEgress != (kind == Egress): // the other hop shows the kernel's verdict
 	case !p.Passes && c.awaitsDNS(kind, h):
 		s.Kernel = &Kernel{DroppedBy: p.DroppedBy}
 		s.addNote("the kernel will allow %s once %s has received it in a DNS response", c.to.address, c.from.pod)
@@ -40,6 +34,14 @@ func (c *connectionPath) policyHop(kind Kind, h agentResponses) Station {
 		} else if !p.Passes {
 			s.markStopped(fmt.Sprintf("the kernel of %s drops traffic that the policies allow", node))
 		}
+	}
+	if shared && kind == Egress {
+		if !a.hasNodeChecks() {
+			s.markUnclear("")
+		} else if !d.Allowed && a.Passage.Passes {
+			s.Verdict, s.cause = Unclear, ""
+		}
+		return s
 	}
 	s.applyChecks(a, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack)
 	if node != c.dnatNode {

@@ -320,6 +320,29 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 	}
 }
 
+// TestOnlyTheDenyingHopFails covers pods on one node, where a single kernel verdict applies to both policy hops.
+func TestOnlyTheDenyingHopFails(t *testing.T) {
+	for _, tt := range []struct {
+		from, to string
+		denying  Kind
+	}{
+		{"shy-0", "web-5d9-x:9090", Egress},
+		{"den/thief-0", "api-1:http", Ingress},
+	} {
+		j, err := planTrace(t, shopCluster(), tt.from, tt.to)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := j.Arrive(healthyResponses(j), time.Unix(1000, 0))
+		for _, s := range r.Stations {
+			if denies := s.Kind == tt.denying; denies != (s.Verdict == Stops) || denies != (s.Kernel != nil) {
+				t.Errorf("%s to %s: the %s hop has the verdict %s and the kernel verdict %+v, want both only at %s\n%s",
+					tt.from, tt.to, s.Kind, s.Verdict, s.Kernel, tt.denying, resultText(r))
+			}
+		}
+	}
+}
+
 func TestResultIdentifiesFailingHopAndReason(t *testing.T) {
 	w := shopCluster()
 	w.Pods[1].Unready = "its container c waits: CrashLoopBackOff"
