@@ -77,21 +77,24 @@ func TestCLIWorksWithinRBACLimits(t *testing.T) {
 func TestStatusReportsBlockedPorts(t *testing.T) {
 	fixture.SkipUnlessFull(t, "partitions the cluster twice")
 	node := sharedCluster.Members[len(sharedCluster.Members)-1].Name
+	// Each path has its own probe schedule, so one can still be reported for some seconds after the others have
+	// recovered. Both forms of the command must therefore agree in one attempt, and no path may be unhealthy at the end.
 	await := func(t *testing.T, wantCode int, want string) {
 		t.Helper()
-		for start := time.Now(); ; time.Sleep(time.Second) {
-			out, code := sharedCluster.For(t).TryKith("status")
-			if code == wantCode && strings.Contains(out, want) {
-				if summary, code := sharedCluster.For(t).TryKith("status", "--summary"); code != wantCode || !strings.Contains(summary, want) || !strings.Contains(summary, " degraded paths") {
-					t.Errorf("with --summary: code %d, want %d and %q\n%s", code, wantCode, want, summary)
-				}
-				t.Logf("exit code %d after %s\n%s", code, time.Since(start).Round(time.Second), out)
-				return
-			}
-			if time.Since(start) > 2*time.Minute {
-				t.Fatalf("code %d, want %d and %q\n%s", code, wantCode, want, out)
-			}
+		wantPaths := " degraded paths"
+		if wantCode == 0 {
+			wantPaths = " 0 unhealthy"
 		}
+		fixture.Poller{Timeout: 2 * time.Minute, Interval: time.Second}.Await(t, fmt.Sprintf("kith status exits with %d", wantCode), func() error {
+			if out, code := sharedCluster.For(t).TryKith("status"); code != wantCode || !strings.Contains(out, want) {
+				return fmt.Errorf("code %d, want %d and %q\n%s", code, wantCode, want, out)
+			}
+			out, code := sharedCluster.For(t).TryKith("status", "--summary")
+			if code != wantCode || !strings.Contains(out, want) || !strings.Contains(out, wantPaths) {
+				return fmt.Errorf("with --summary: code %d, want %d, %q and %q\n%s", code, wantCode, want, wantPaths, out)
+			}
+			return nil
+		})
 	}
 	await(t, 0, "")
 	for _, tt := range []struct{ code, ports string }{{"GossipPortBlocked", "7950"}, {"PeersSilent", "51820-51821"}} {

@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"flag"
+	"fmt"
 	"net/netip"
 	"reflect"
 	"regexp"
@@ -249,11 +250,14 @@ func (ff *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration)
 		ff.checkOnlyPodIPsChanged(ctx, cycled, node, slices.DeleteFunc(changes, fastPath.MatchString))
 	}
 	for _, n := range sharedCluster.Members[:2] {
-		now := ff.mustAgentStatus(n.Name)
-		if was, is := before[n.Name].PeerConfigs(), now.PeerConfigs(); !reflect.DeepEqual(was, is) {
-			ff.Errorf("%s: the peers have changed: %+v, now %+v", n.Name, was, is)
-		}
-		for _, path := range now.Ways {
+		// Traffic to the restarted node takes the lane that first has a session, and returns to the usual one later.
+		fixture.Poller{Timeout: maxHealTime, Interval: time.Second}.Await(ff.T, n.Name+" has its previous peers", func() error {
+			if was, is := before[n.Name].PeerConfigs(), ff.mustAgentStatus(n.Name).PeerConfigs(); !reflect.DeepEqual(was, is) {
+				return fmt.Errorf("got %+v, want %+v", is, was)
+			}
+			return nil
+		})
+		for _, path := range ff.mustAgentStatus(n.Name).Ways {
 			if path.Node != cycled && path.PeerRemade.After(start) {
 				ff.Errorf("%s: the peer %s was recreated, want it unchanged", n.Name, path.Node)
 			}
