@@ -19,7 +19,7 @@ type Sample struct {
 	Protocol uint8
 	Client   netip.Addr
 	Server   netip.AddrPort
-	// ClientPort is the source port. Zero stands for an ephemeral port.
+	// ClientPort is the source port. If it is zero, an ephemeral port is used.
 	ClientPort uint16
 	// In and Out are the interfaces toward the client and the server. An empty name means a socket of this namespace.
 	In, Out string
