@@ -1,8 +1,9 @@
 // Package artifacts builds the components of a test cluster: Kubernetes, etcd, containerd, runc, CoreDNS, the reference
 // CNI plugins, upstream's test suites, and their container images.
 //
-// Sources are Go modules at the versions in versions.go, which the go command fetches and verifies, and a few Debian
-// packages. Each artifact is built once, and cached under a key of its version, build flags and toolchain. For the
+// Sources are unmodified Go modules at the versions in versions.go, and a few Debian packages. The module in
+// e2e/upstream pins the dependencies of Kubernetes, etcd and CoreDNS, so that Kith's own dependencies do not change
+// them. Each artifact is built once, and cached under a key of its version, build flags and toolchain. For the
 // demo, QuickDemo prefers upstream's release binaries (see package released) and distributions' packages. No image
 // registry or container engine is needed.
 //

@@ -92,7 +92,7 @@ func TestDemoProgramsHavePinnedChecksums(t *testing.T) {
 // TestGoModMatchesPinnedVersions checks that programs built from source have the same version as their downloaded
 // releases.
 func TestGoModMatchesPinnedVersions(t *testing.T) {
-	content, err := os.ReadFile("../go.mod")
+	content, err := os.ReadFile("../upstream/go.mod")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestGoModMatchesPinnedVersions(t *testing.T) {
 		"k8s.io/kubernetes": KubernetesVersion, "go.etcd.io/etcd/server/v3": etcdVersion, "github.com/coredns/coredns": corednsVersion,
 	} {
 		if !strings.Contains(string(content), module+" "+version+"\n") {
-			t.Errorf("e2e/go.mod does not have %s %s, which versions.go specifies", module, version)
+			t.Errorf("e2e/upstream/go.mod does not have %s %s, which versions.go specifies", module, version)
 		}
 	}
 }

@@ -56,8 +56,9 @@ func (b *Builder) fetchDemoPrograms(ctx context.Context) error {
 	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Say)
 	b.usePackages(ctx, b.packageSources(ctx))
 	if b.findProgram(ctx, "kubelet") == "" {
-		b.Say("using Kubernetes from Go modules; its first build takes several minutes")
-		_, err = runCommand(ctx, b.Module, []string{manyDownloads}, "go", "list", "-deps", "-tags", "upstream,servers", "./upstream/kubernetes", "./upstream/coredns")
+		b.Say("using Kubernetes from Go modules; its first build takes about 10 minutes on two cores")
+		upstream := filepath.Join(b.Module, "upstream")
+		_, err = runCommand(ctx, upstream, []string{manyDownloads}, "go", "list", "-deps", "-tags", "upstream,servers", "./kubernetes", "./coredns")
 	}
 	return err
 }
@@ -81,11 +82,13 @@ func (b *Builder) packageSources(ctx context.Context) []packageSource {
 				return debian.UnpackFrom(ctx, dir, "trixie", "containerd", "etcd-server", "kubectl")
 			})
 		}},
-		// Debian 13's runc needs a newer C library, so runc comes from this machine's release.
-		{"apt", []string{"runc"}, func() (string, error) {
-			return b.unpackOnce("runc", "usr/sbin", func(dir string) error { return debian.Unpack(ctx, "runc", dir) })
-		}},
 	}
+}
+
+// unpackRunc returns the directory of Debian's runc. The package is that of this machine's release, because runc is
+// linked dynamically.
+func (b *Builder) unpackRunc(ctx context.Context) (string, error) {
+	return b.unpackOnce("runc", "usr/sbin", func(dir string) error { return debian.Unpack(ctx, "runc", dir) })
 }
 
 // usePackages fills b.packaged with the programs that b would otherwise compile. It skips a source that fails.

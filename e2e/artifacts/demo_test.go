@@ -32,7 +32,7 @@ func TestDemoUsesFirstPackageThatRuns(t *testing.T) {
 }
 
 func TestDemoProgramsHavePackages(t *testing.T) {
-	provided := []string{"node", "runc-clamp"} // the harness's own
+	provided := []string{"node", "runc-clamp", "runc"} // the harness's own, and the one that every Set takes from Debian
 	for _, source := range new(Builder).packageSources(t.Context()) {
 		provided = append(provided, source.programs...)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 
 	"github.com/kithnet/kith/e2e/image"
 )
@@ -12,11 +11,10 @@ import (
 // Image returns the path of an image archive, building it if it is not cached. The names are:
 //   - pause, coredns, agnhost, busybox and flows, for general use
 //   - conformance, for upstream's ClusterNetworkPolicy suite
-//   - network-specs and invalid-segment, for Kubernetes' [sig-network] specs
+//   - network-specs, for Kubernetes' [sig-network] specs
 //   - kubernetes and etcd, for clusters whose control plane runs in containers
 //   - netpol and kube-router, which package peers compares with Kith
-//   - flannel, for the migration tests and package peers
-//   - flannel-userspace, whose WireGuard backend uses an existing device of wireguard-go
+//   - flannel, for the migration tests
 func (b *Builder) Image(ctx context.Context, name string) (string, error) {
 	if usePrebuilt() {
 		return b.prebuiltPath(prebuiltImages, name+".tar")
@@ -33,8 +31,7 @@ func (b *Builder) imageLocked(ctx context.Context, name string) (string, error) 
 	describe, ok := map[string]func(context.Context) (image.Image, error){
 		"pause": b.pauseImage, "coredns": b.corednsImage, "agnhost": b.agnhostImage,
 		"busybox": b.busyboxImage, "flows": b.flowsImage, "conformance": b.conformanceImage, "kubernetes": b.kubernetesImage, "etcd": b.etcdImage,
-		"netpol": b.netpolImage, "kube-router": b.kubeRouterImage, "flannel": b.flannelImage("flanneld"), "flannel-userspace": b.flannelImage("flanneld-userspace"),
-		"network-specs": b.networkSpecsImage, "invalid-segment": b.invalidSegmentImage,
+		"netpol": b.netpolImage, "kube-router": b.kubeRouterImage, "flannel": b.flannelImage, "network-specs": b.networkSpecsImage,
 	}[name]
 	if !ok {
 		return "", fmt.Errorf("no image is called %q", name)
@@ -47,10 +44,6 @@ func (b *Builder) imageLocked(ctx context.Context, name string) (string, error) 
 }
 
 func (b *Builder) pauseImage(ctx context.Context) (image.Image, error) {
-	if b.packaged != nil { // the demo avoids upstream's pause, which needs gcc and Kubernetes' sources
-		files, err := b.userlandFiles(ctx)
-		return image.Image{Names: []string{PauseImage}, Entrypoint: []string{"/bin/sleep", "9999d"}, User: "65535:65535", Files: files}, err
-	}
 	pause, err := b.programLocked(ctx, "pause")
 	return image.Image{Names: []string{PauseImage}, Entrypoint: []string{"/pause"}, User: "65535:65535",
 		Files: []image.File{{Path: "/pause", Source: pause}}}, err
@@ -110,13 +103,11 @@ func (b *Builder) kubeRouterImage(ctx context.Context) (image.Image, error) {
 	return image.Image{Names: []string{KubeRouterImage}, Entrypoint: []string{"/kube-router"}, Files: programWithUsrMount("/kube-router", router)}, err
 }
 
-// flannelImage describes an image that contains only flanneld. The container must mount the node's /usr to get iptables
-// and the C library.
-func (b *Builder) flannelImage(program string) func(context.Context) (image.Image, error) {
-	return func(ctx context.Context) (image.Image, error) {
-		flanneld, err := b.programLocked(ctx, program)
-		return image.Image{Names: []string{FlannelImage}, Files: programWithUsrMount("/opt/bin/flanneld", flanneld)}, err
-	}
+// flannelImage describes an image that contains only cmd/flanneld. The container must mount the node's /usr to get
+// iptables and the C library.
+func (b *Builder) flannelImage(ctx context.Context) (image.Image, error) {
+	flanneld, err := b.programLocked(ctx, "flanneld")
+	return image.Image{Names: []string{FlannelImage}, Files: programWithUsrMount("/opt/bin/flanneld", flanneld)}, err
 }
 
 // programWithUsrMount returns the image files for one program, a mount point /usr, and the usual symbolic links into
@@ -144,18 +135,17 @@ func (b *Builder) agnhostImage(ctx context.Context) (image.Image, error) {
 	if err != nil {
 		return image.Image{}, err
 	}
-	dir, err := ModuleDir(ctx, "k8s.io/kubernetes@"+KubernetesVersion)
+	certificate, err := b.buildCached("localhost.pem", cacheKey(), writeLocalhostCertificate)
 	if err != nil {
 		return image.Image{}, err
 	}
-	porter := filepath.Join(dir, "test", "images", "agnhost", "porter")
 	files = append(files,
 		image.File{Path: "/agnhost", Source: front},
 		image.File{Path: "/agnhost-upstream", Source: agnhost},
 		image.File{Path: "/agnhost-2", Link: "agnhost"},
 		image.File{Path: "/uploads", Dir: true},
-		image.File{Path: "/localhost.crt", Source: filepath.Join(porter, "localhost.crt")},
-		image.File{Path: "/localhost.key", Source: filepath.Join(porter, "localhost.key")},
+		image.File{Path: "/localhost.crt", Source: certificate},
+		image.File{Path: "/localhost.key", Source: certificate},
 		image.File{Path: "/etc/nsswitch.conf", Text: "hosts: files dns\n"},
 		image.File{Path: "/etc/passwd", Text: "root:x:0:0:root:/root:/bin/sh\nuser-defined-in-image:x:1000:1000::/:/bin/sh\n"},
 		image.File{Path: "/etc/group", Text: "root:x:0:\nuser-defined-in-image:x:1000:\ngroup-defined-in-image:x:50000:user-defined-in-image\n"},

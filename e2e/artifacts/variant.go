@@ -64,7 +64,7 @@ func (b *Builder) variantPrograms(ctx context.Context, v Variant) (paths map[str
 	}
 	paths = map[string]string{}
 	if v.Datastore == Kine {
-		if paths["bin/kine"], err = b.buildVariantProgram(ctx, "kine", kineSpec()); err != nil {
+		if paths["bin/kine"], err = b.buildVariantProgram(ctx, "kine", programSpec{module: kineModule, pkg: "."}); err != nil {
 			return nil, err
 		}
 	}
@@ -93,12 +93,4 @@ func (b *Builder) buildVariantProgram(ctx context.Context, name string, p progra
 	}
 	defer unlock()
 	return b.buildProgram(ctx, name, p)
-}
-
-// kineSpec describes kine with only its SQLite driver. The other drivers have large dependencies.
-func kineSpec() programSpec {
-	return programSpec{
-		module: kineModule, pkg: ".", extraModules: kineDependencies(), patchedFile: "pkg/endpoint/init.go",
-		omitImports: []string{"drivers/memory", "drivers/mysql", "drivers/nats", "drivers/pgsql", "drivers/remote", "drivers/t4"},
-	}
 }

@@ -30,9 +30,9 @@ func main() {
 	}
 }
 
-// harnessPackages returns the packages for nodes, for compiling runc, for guests and for test images.
+// harnessPackages returns the packages for nodes, for the race detector, for guests and for test images.
 func harnessPackages() []string {
-	return append(artifacts.NodePackages(), "gcc", "libc6-dev", "libseccomp-dev", "pkg-config", "wireguard-tools",
+	return append(artifacts.NodePackages(), "gcc", "libc6-dev", "wireguard-tools",
 		"qemu-system-arm", "qemu-system-x86", "xz-utils", "e2fsprogs", "netbase", "ipset", "wget")
 }
 

@@ -11,7 +11,7 @@ import (
 
 // TestHarnessPackagesIncludeEveryInstalledPackage keeps apt from running while another stage has a cluster.
 func TestHarnessPackagesIncludeEveryInstalledPackage(t *testing.T) {
-	list, quoted := regexp.MustCompile(`EnsurePackages\([^)]*|debianPackages: +\[[^}]*`), regexp.MustCompile(`"([^"]+)"`)
+	list, quoted := regexp.MustCompile(`EnsurePackages\([^)]*`), regexp.MustCompile(`"([^"]+)"`)
 	found := 0
 	err := filepath.WalkDir("../..", func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(name) != ".go" {

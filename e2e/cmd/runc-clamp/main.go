@@ -2,8 +2,7 @@
 //
 // It edits the OCI process spec (the bundle's config.json for create and run, the --process file for exec) to remove
 // what this process cannot grant: that capability, rlimits above its own hard limits, and an oom_score_adj below its
-// own. It then execs the runc in its own directory. When the harness builds runc from source, it compiles all files of
-// this package except main.go into runc, which saves one exec per call.
+// own. It then execs the runc in its own directory.
 package main
 
 import (

@@ -96,7 +96,6 @@ func startIsolated(t *testing.T, m mode, name string) *fixture.Cluster {
 	isolate(c)
 	c.Must(c.InstallKith(t.Context(), fmt.Sprint("encryptNodes: ", m == encrypted)))
 	c.LoadImage("network-specs")
-	c.LoadImage("invalid-segment")
 	c.Await("the nodes' routes match encryptNodes", func() error { return checkNodeRoutes(c, m) })
 	return c
 }
