@@ -3,17 +3,15 @@
 package e2e
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"text/template"
+
+	"sigs.k8s.io/network-policy-api/conformance"
+	"sigs.k8s.io/network-policy-api/conformance/tests"
 )
 
 // auditCase is the name and the policies of a test case from an upstream suite.
@@ -74,52 +72,28 @@ func netpolCases() (all []auditCase) {
 // cnpCases returns the policies of the first 20 cases of the ClusterNetworkPolicy conformance suite. Labels and
 // namespaces are renamed, so that the policies do not select the pods of the real suite, which runs concurrently. Cases
 // that share a manifest are merged.
-func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
+func cnpCases(t *testing.T) (all []auditCase) {
 	t.Helper()
-	// Use `go mod download`, because `go list` reports no directory for a module that is not downloaded yet.
-	download := exec.CommandContext(ctx, "go", "mod", "download", "-json", "sigs.k8s.io/network-policy-api")
-	download.Dir, download.Env = "upstream/cnp", append(os.Environ(), "GOWORK=off")
-	out, err := download.Output()
-	var module struct{ Dir string }
-	if err == nil {
-		err = json.Unmarshal(out, &module)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := filepath.Join(module.Dir, "conformance")
-	// Glob sorts by file name, which is also the order of the suite's cases
-	files, err := filepath.Glob(filepath.Join(dir, "tests", "*.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	found, taken := regexp.MustCompile(`(?s)ShortName:\s+"(\w+)".*?Manifests:\s+\[\]string\{"([^"]+)"\}`), map[string]int{}
-	cases := 0
-	for _, file := range files {
-		source, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
+	indexOfManifest := map[string]int{}
+	for _, c := range tests.ConformanceTests[:20] {
+		if len(c.Manifests) != 1 {
+			t.Fatalf("%s: got the manifests %v, want one", c.ShortName, c.Manifests)
 		}
-		for _, m := range found.FindAllStringSubmatch(string(source), -1) {
-			if cases++; cases > 20 {
-				return all
-			}
-			if at, known := taken[m[2]]; known {
-				all[at].name += ", " + m[1]
-				continue
-			}
-			taken[m[2]] = len(all)
-			all = append(all, auditCase{m[1], renderCNPManifest(t, filepath.Join(dir, m[2]))})
+		manifest := c.Manifests[0]
+		if i, known := indexOfManifest[manifest]; known {
+			all[i].name += ", " + c.ShortName
+			continue
 		}
+		indexOfManifest[manifest] = len(all)
+		all = append(all, auditCase{c.ShortName, renderCNPManifest(t, manifest)})
 	}
-	t.Fatalf("the suite has %d cases", cases)
-	return nil
+	return all
 }
 
 // renderCNPManifest renders the manifest template of a conformance case, with renamed labels and namespaces.
 func renderCNPManifest(t *testing.T, file string) string {
 	t.Helper()
-	text, err := template.ParseFiles(file)
+	text, err := template.ParseFS(conformance.Manifests, file)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -90,7 +90,7 @@ func TestAuditModePredictsEnforcement(t *testing.T) {
 	start := time.Now()
 	t.Run("cases", func(t *testing.T) {
 		t.Run("NetworkPolicy", func(t *testing.T) { netpol.withT(t).runCases(ctx, "np", netpolCases()) })
-		t.Run("ClusterNetworkPolicy", func(t *testing.T) { cnp.withT(t).runCases(ctx, "cnp", cnpCases(ctx, t)) })
+		t.Run("ClusterNetworkPolicy", func(t *testing.T) { cnp.withT(t).runCases(ctx, "cnp", cnpCases(t)) })
 	})
 	t.Logf("all cases took %s", time.Since(start).Round(time.Second))
 }
