@@ -25,8 +25,7 @@ type CrossNode struct {
 	Release string
 }
 
-// Run starts a cluster, measures all sides, writes Markdown tables to w and removes the cluster. If flannel cannot run,
-// the output gives the reason.
+// Run starts a cluster, measures all sides, writes Markdown tables to w and removes the cluster.
 func (c CrossNode) Run(ctx context.Context, b *artifacts.Builder, w io.Writer) (err error) {
 	l := &crossNodeLab{Lab: &Lab{builder: b, endpoints: map[string]*window.End{}}}
 	if l.sides, err = l.newSides(c.Release); err != nil {
@@ -113,7 +112,7 @@ func (r *crossNodeResult) measureRound(ctx context.Context, measure func(*side, 
 	if r.failures == nil {
 		r.failures = map[turnKey][]error{}
 	}
-	round, order := map[turnKey]turnResult{}, runningSides(r.sides)
+	round, order := map[turnKey]turnResult{}, slices.Clone(r.sides)
 	for _, load := range r.loads {
 		rand.Shuffle(len(order), func(i, k int) { order[i], order[k] = order[k], order[i] })
 		for _, s := range order {

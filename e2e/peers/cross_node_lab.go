@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -78,17 +77,13 @@ func detectWireGuard() (wireGuardKind, error) {
 	return kernelWireGuard, nil
 }
 
-// forEachSide calls f concurrently for the sides that still run. An error only removes an optional side from the
-// comparison.
+// forEachSide calls f concurrently for all sides.
 func (l *crossNodeLab) forEachSide(ctx context.Context, f func(context.Context, *side) error) error {
-	sides := runningSides(l.sides)
-	errs := make([]error, len(sides))
+	errs := make([]error, len(l.sides))
 	var all sync.WaitGroup
-	for i, s := range sides {
+	for i, s := range l.sides {
 		all.Go(func() {
-			if err := f(ctx, s); err != nil && s.optional {
-				s.skipReason = err
-			} else if err != nil {
+			if err := f(ctx, s); err != nil {
 				errs[i] = fmt.Errorf("%s: %w", s.name, err)
 			}
 		})
@@ -105,7 +100,7 @@ func (l *crossNodeLab) buildImages(ctx context.Context) (err error) {
 		return err
 	}
 	return l.forEachSide(ctx, func(ctx context.Context, s *side) (err error) {
-		s.archives, err = s.build(ctx)
+		s.archive, err = s.image(ctx)
 		return err
 	})
 }
@@ -116,12 +111,11 @@ func (l *crossNodeLab) startCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	sides := runningSides(l.sides)
-	spec := cluster.Spec{Name: crossNodeClusterName, Nodes: 2 * len(sides), CNI: cluster.None, Stack: cluster.IPv4, Owner: cluster.Self()}
+	spec := cluster.Spec{Name: crossNodeClusterName, Nodes: 2 * len(l.sides), CNI: cluster.None, Stack: cluster.IPv4, Owner: cluster.Self()}
 	if l.Cluster, err = cluster.Up(ctx, filepath.Join(l.builder.Cache, "run"), spec, set, l.builder.Progress); err != nil {
 		return err
 	}
-	for i, s := range sides {
+	for i, s := range l.sides {
 		s.nodes = l.Members[2*i : 2*i+2]
 	}
 	manifest, err := kithManifest(filepath.Dir(l.builder.Module), kithSide)
@@ -134,10 +128,8 @@ func (l *crossNodeLab) startCluster(ctx context.Context) error {
 func (l *crossNodeLab) installSides(ctx context.Context) error {
 	return l.forEachSide(ctx, func(ctx context.Context, s *side) error {
 		for _, n := range s.nodes {
-			for _, archive := range s.archives {
-				if err := l.importImage(n.Name, archive); err != nil {
-					return err
-				}
+			if err := l.importImage(n.Name, s.archive); err != nil {
+				return err
 			}
 			if _, err := l.Kubectl(ctx, "label", "node", n.Name, nodeLabel+"="+s.key); err != nil {
 				return err
@@ -165,14 +157,13 @@ func (l *crossNodeLab) importImage(node, archive string) error {
 	return nil
 }
 
-// createSidePods creates the policies and each side's pods. There are only two policies, because the time that
-// kube-network-policies takes for a new connection grows with their number.
+// createSidePods creates the policies and each side's pods.
 func (l *crossNodeLab) createSidePods(ctx context.Context) error {
 	if err := l.submitPolicies(ctx, clientPolicy(), ingressPolicy("server", roleServer, roleClient)); err != nil {
 		return err
 	}
 	var groups []podGroup
-	for _, s := range runningSides(l.sides) {
+	for _, s := range l.sides {
 		groups = append(groups, podGroup{s.nodes[0].Name, s.key, []string{roleClient, rolePlainClient}}, podGroup{s.nodes[1].Name, s.key, []string{roleServer}})
 	}
 	err := l.createEndpoints(ctx, groups)
@@ -200,7 +191,7 @@ func (s *side) checkPolicies(stranger *window.End) error {
 		return err
 	}
 	for _, from := range [][2]*window.End{{stranger, s.server}, {s.server, s.client}} {
-		if _, err := echoTCP(from[0], from[1], 0); (err == nil) != (len(s.agents) == 0) {
+		if _, err := echoTCP(from[0], from[1], 0); (err != nil) != s.runsKith {
 			return fmt.Errorf("connect %s → %s, which only a policy agent forbids: got error %v", from[0].Address, from[1].Address, err)
 		}
 	}
@@ -218,9 +209,12 @@ func (l *crossNodeLab) quietNodes(ctx context.Context) error {
 		}
 	}
 	return errors.Join(append(errs, l.forEachSide(ctx, func(_ context.Context, s *side) error {
-		programs := s.agents
+		var programs []string
+		if s.runsKith {
+			programs = append(programs, "kith-agent")
+		}
 		if l.wireGuard == wireGuardGo {
-			programs = append(slices.Clone(programs), "kith-wireguard")
+			programs = append(programs, "kith-wireguard")
 		}
 		for _, n := range s.nodes {
 			if s.key == bareSide {

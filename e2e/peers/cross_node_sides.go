@@ -18,7 +18,6 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
-	"github.com/kithnet/kith/e2e/internal/flannel"
 	"github.com/kithnet/kith/e2e/window"
 )
 
@@ -26,51 +25,39 @@ const (
 	bareSide = "bare"
 	kithSide = "kith"
 
-	bareDevice    = "wg0"
-	flannelDevice = "flannel-wg"
-	// flannelOverhead is what flannel subtracts from its backend's MTU setting.
-	flannelOverhead = 80
+	bareDevice = "wg0"
 	// controlSocketDir is where wg and wgctrl look for wireguard-go.
 	controlSocketDir = "/var/run/wireguard"
 )
 
 // side is one way to connect pods on two nodes.
 type side struct {
-	key      string   // value of its nodes' label, and part of its pods' names
-	name     string   // column title
-	notes    []string // sentences that describe its setup
-	agents   []string // executables that enforce policies or manage the tunnel
-	optional bool     // the benchmark continues if this side cannot run
-	build    func(context.Context) (archives []string, err error)
+	key      string // value of its nodes' label, and part of its pods' names
+	name     string // column title
+	note     string // sentences that describe its setup
+	runsKith bool   // Kith's agent enforces the policies
+	image    func(context.Context) (archive string, err error)
 	install  func(context.Context, *side) error
 
-	archives       []string
+	archive        string         // path of the image's archive
 	nodes          []cluster.Node // the client's node and the server's
 	client, server *window.End
 	pids           []int // processes of its agents and of wireguard-go
-	skipReason     error // why the side is not measured, or nil
-}
-
-func runningSides(all []*side) []*side {
-	return slices.DeleteFunc(slices.Clone(all), func(s *side) bool { return s.skipReason != nil })
 }
 
 // newSides returns the sides in the order of their columns. release is empty, or the commit of a release.
 func (l *crossNodeLab) newSides(release string) ([]*side, error) {
-	kithImage := func(context.Context) ([]string, error) { return []string{l.kithImage}, nil }
+	kithImage := func(context.Context) (string, error) { return l.kithImage, nil }
 	sides := []*side{
-		{key: bareSide, name: "bare WireGuard", build: kithImage, install: l.installTunnel,
-			notes: []string{"A veth per pod and one tunnel, without netfilter rules, conntrack or policies."}},
-		{key: "proxy", name: "with kube-proxy", build: kithImage, install: l.installTunnel,
-			notes: []string{"The same with the rules of kube-proxy and the kubelet, and therefore with conntrack."}},
-		{key: kithSide, name: "Kith", agents: []string{"kith-agent"}, build: kithImage,
+		{key: bareSide, name: "bare WireGuard", image: kithImage, install: l.installTunnel,
+			note: "A veth per pod and one tunnel, without netfilter rules, conntrack or policies."},
+		{key: "proxy", name: "with kube-proxy", image: kithImage, install: l.installTunnel,
+			note: "The same with the rules of kube-proxy and the kubelet, and therefore with conntrack."},
+		{key: kithSide, name: "Kith", runsKith: true, image: kithImage,
 			install: func(ctx context.Context, _ *side) error {
-				return l.awaitDaemonSets(ctx, "kith-system", "kith", "kith-wireguard")
+				return l.awaitDaemonSets(ctx, "kith", "kith-wireguard")
 			},
-			notes: []string{"The default configuration, with kube-proxy. Policies isolate both pods."}},
-		{key: "flannel", name: "flannel", agents: []string{"flanneld", "netpol"}, optional: true, build: l.buildFlannel, install: l.installFlannel,
-			notes: []string{fmt.Sprintf("Version %s with its WireGuard backend, kube-network-policies %s, kube-proxy and the same policies.",
-				artifacts.FlannelModule[strings.Index(artifacts.FlannelModule, "@v")+2:], artifacts.KubeNetworkPoliciesVersion[1:])}},
+			note: "The default configuration, with kube-proxy. Policies isolate both pods."},
 	}
 	if release == "" {
 		return sides, nil
@@ -87,12 +74,9 @@ func (l *crossNodeLab) newSides(release string) ([]*side, error) {
 
 // releaseSide runs a release's DaemonSets beside the checkout's, as during a rolling upgrade.
 func (l *crossNodeLab) releaseSide(r artifacts.Release) *side {
-	return &side{key: "release", name: "Kith " + r.Version, agents: []string{"kith-agent"},
-		notes: []string{"Release " + r.Commit + " from its own image, set up like Kith."},
-		build: func(ctx context.Context) ([]string, error) {
-			archive, err := l.builder.ReleaseImage(ctx, r)
-			return []string{archive}, err
-		},
+	return &side{key: "release", name: "Kith " + r.Version, runsKith: true,
+		note:  "Release " + r.Commit + " from its own image, set up like Kith.",
+		image: func(ctx context.Context) (string, error) { return l.builder.ReleaseImage(ctx, r) },
 		install: func(ctx context.Context, s *side) error {
 			root, err := os.MkdirTemp("", "kith-release-")
 			if err != nil {
@@ -126,16 +110,16 @@ func kithDaemonSets(root, key string) ([]*appsv1.DaemonSet, error) {
 	return sets, err
 }
 
-// wireGuardGoDaemonSet returns Kith's DaemonSet of wireguard-go, changed to serve one device on a side's nodes. The
+// wireGuardGoDaemonSet returns Kith's DaemonSet of wireguard-go, changed to serve bareDevice on a side's nodes. The
 // process therefore has the same program, memory limit and CPU weight on every side.
-func wireGuardGoDaemonSet(root, key, device string) (*appsv1.DaemonSet, error) {
+func wireGuardGoDaemonSet(root, key string) (*appsv1.DaemonSet, error) {
 	sets, err := kithDaemonSets(root, key)
 	i := slices.IndexFunc(sets, func(set *appsv1.DaemonSet) bool { return set.Name == "kith-wireguard-"+key })
 	if err != nil || i < 0 {
 		return nil, errors.Join(errors.New("read the DaemonSet kith-wireguard"), err)
 	}
 	pod := &sets[i].Spec.Template.Spec
-	pod.Containers[0].Args = append(pod.Containers[0].Args, "--devices="+device)
+	pod.Containers[0].Args = append(pod.Containers[0].Args, "--devices="+bareDevice)
 	for _, v := range pod.Volumes {
 		if v.Name == "wireguard" {
 			v.HostPath.Path = controlSocketDir
@@ -144,8 +128,8 @@ func wireGuardGoDaemonSet(root, key, device string) (*appsv1.DaemonSet, error) {
 	return sets[i], nil
 }
 
-func (l *crossNodeLab) startWireGuardGo(ctx context.Context, s *side, device string) error {
-	set, err := wireGuardGoDaemonSet(filepath.Dir(l.builder.Module), s.key, device)
+func (l *crossNodeLab) startWireGuardGo(ctx context.Context, s *side) error {
+	set, err := wireGuardGoDaemonSet(filepath.Dir(l.builder.Module), s.key)
 	if err != nil {
 		return err
 	}
@@ -160,12 +144,12 @@ func (l *crossNodeLab) runDaemonSets(ctx context.Context, sets ...*appsv1.Daemon
 		}
 		names = append(names, set.Name)
 	}
-	return l.awaitDaemonSets(ctx, "kith-system", names...)
+	return l.awaitDaemonSets(ctx, names...)
 }
 
 // awaitDaemonSets waits until each DaemonSet is ready on both nodes of its side.
-func (l *crossNodeLab) awaitDaemonSets(ctx context.Context, namespace string, names ...string) error {
-	_, err := l.Kubectl(ctx, slices.Concat([]string{"-n", namespace, "wait", "--for=jsonpath={.status.numberReady}=2", "--timeout=180s", "daemonset"}, names)...)
+func (l *crossNodeLab) awaitDaemonSets(ctx context.Context, names ...string) error {
+	_, err := l.Kubectl(ctx, slices.Concat([]string{"-n", "kith-system", "wait", "--for=jsonpath={.status.numberReady}=2", "--timeout=180s", "daemonset"}, names)...)
 	return err
 }
 
@@ -176,7 +160,7 @@ ip link set $0 mtu "$5" up
 ip route add "$4" dev $0`
 	if l.wireGuard == kernelWireGuard {
 		script = "ip link add $0 type wireguard\n" + script
-	} else if err := l.startWireGuardGo(ctx, s, bareDevice); err != nil {
+	} else if err := l.startWireGuardGo(ctx, s); err != nil {
 		return err
 	}
 	var private, public [2]string
@@ -199,86 +183,4 @@ ip route add "$4" dev $0`
 		}
 	}
 	return nil
-}
-
-func (l *crossNodeLab) buildFlannel(ctx context.Context) ([]string, error) {
-	var archives []string
-	name := "flannel"
-	if l.wireGuard == wireGuardGo {
-		name, archives = "flannel-userspace", []string{l.kithImage}
-	}
-	flanneld, errFlanneld := l.builder.Image(ctx, name)
-	netpol, errNetpol := l.builder.Image(ctx, "netpol")
-	_, errBridge := l.builder.Program(ctx, "bridge")
-	return append(archives, flanneld, netpol), errors.Join(errFlanneld, errNetpol, errBridge)
-}
-
-// flannelManifest returns the manifests of flannel with its WireGuard backend and of kube-network-policies.
-func flannelManifest(ctx context.Context, key string) (string, error) {
-	manifest, err := flannel.Manifest(ctx)
-	if err != nil {
-		return "", err
-	}
-	manifest, err = patchDaemonSets(strings.NewReplacer(
-		`"Type": "vxlan"`, fmt.Sprintf(`"Type": "wireguard", "MTU": %d`, podMTU+flannelOverhead),
-		"volumeMounts:\n", "volumeMounts:\n        - {name: wireguard, mountPath: "+controlSocketDir+"}\n",
-		"volumes:\n", "volumes:\n      - {name: wireguard, hostPath: {path: "+controlSocketDir+", type: DirectoryOrCreate}}\n",
-	).Replace(manifest), key, "")
-	policies, errPolicies := networkPoliciesManifest(ctx, key)
-	return manifest + documentSeparator + policies, errors.Join(err, errPolicies)
-}
-
-func (l *crossNodeLab) installFlannel(ctx context.Context, s *side) error {
-	if l.wireGuard == wireGuardGo {
-		s.notes = append(s.notes, "This kernel has no WireGuard, so one call in flanneld is changed: it adopts a device of wireguard-go instead of creating one.")
-		if err := l.startWireGuardGo(ctx, s, flannelDevice); err != nil {
-			return err
-		}
-	}
-	manifest, err := flannelManifest(ctx, s.key)
-	if err != nil {
-		return err
-	}
-	if err := l.Apply(ctx, manifest); err != nil {
-		return err
-	}
-	if err := errors.Join(l.awaitDaemonSets(ctx, "kube-flannel", "kube-flannel-ds"), l.awaitDaemonSets(ctx, "kube-system", "kube-network-policies")); err != nil {
-		return err
-	}
-	queuesWithIPTables := false
-	for _, n := range s.nodes {
-		if err := l.installFlannelPlugins(ctx, n.Name); err != nil {
-			return err
-		}
-		// This check fails if flanneld has chosen another backend or MTU.
-		if _, err := l.ExecRun(n.Name, "grep", "-x", strconv.Itoa(podMTU), "/sys/class/net/"+flannelDevice+"/mtu"); err != nil {
-			return err
-		}
-		if queuesWithIPTables, err = l.addNFQueueRule(n.Name); err != nil {
-			return err
-		}
-	}
-	if queuesWithIPTables {
-		s.notes = append(s.notes, "This kernel has no nftables queue expression, so one iptables rule replaces the table of kube-network-policies.")
-	}
-	return nil
-}
-
-func (l *crossNodeLab) installFlannelPlugins(ctx context.Context, node string) error {
-	bridge, err := l.builder.Program(ctx, "bridge")
-	if err != nil {
-		return err
-	}
-	program, err := os.ReadFile(bridge)
-	if err != nil {
-		return err
-	}
-	if err := os.WriteFile(filepath.Join(l.NodeDir(node), "cni-bin", "bridge"), program, 0o755); err != nil {
-		return err
-	}
-	cidr, err := l.awaitPodCIDR(ctx, node)
-	if err != nil {
-		return err
-	}
-	return l.writeConflist(node, flannel.Conflist(strconv.Itoa(podMTU), cidr))
 }

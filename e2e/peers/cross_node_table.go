@@ -8,10 +8,9 @@ import (
 
 // markdown returns a table of each side's medians, a table of Kith's ratios to the other sides, and the notes.
 func (r *crossNodeResult) markdown(header string) string {
-	sides := runningSides(r.sides)
-	kith := sides[slices.IndexFunc(sides, func(s *side) bool { return s.key == kithSide })]
+	kith := r.sides[slices.IndexFunc(r.sides, func(s *side) bool { return s.key == kithSide })]
 	medians, ratios := [][]string{{""}}, [][]string{{"Kith ÷"}}
-	for _, s := range sides {
+	for _, s := range r.sides {
 		medians[0] = append(medians[0], s.name)
 		if s != kith {
 			ratios[0] = append(ratios[0], s.name)
@@ -26,7 +25,7 @@ func (r *crossNodeResult) markdown(header string) string {
 			{load.unit.cpuName, "CPU", func(t turnResult) float64 { return t.cpu }},
 		} {
 			medianRow, ratioRow := []string{load.name + ": " + figure.unit}, []string{load.name + ": " + figure.ratioUnit}
-			for _, s := range sides {
+			for _, s := range r.sides {
 				values, quotients := r.series(turnKey{load.name, s}, turnKey{load.name, kith}, figure.of)
 				medianRow = append(medianRow, formatMedian(values))
 				if s != kith {
@@ -62,17 +61,13 @@ func (r *crossNodeResult) series(key, numerator turnKey, figure func(turnResult)
 }
 
 func (r *crossNodeResult) writeNotes(b *strings.Builder) {
-	oneLine := func(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 	b.WriteString("\n")
 	for _, s := range r.sides {
-		if s.skipReason != nil {
-			fmt.Fprintf(b, "- %s does not run: %s\n", s.name, oneLine(s.skipReason))
-			continue
-		}
-		fmt.Fprintf(b, "- %s: %s\n", s.name, strings.Join(s.notes, " "))
+		fmt.Fprintf(b, "- %s: %s\n", s.name, s.note)
 		for _, load := range r.loads {
 			if errs := r.failures[turnKey{load.name, s}]; len(errs) > 0 {
-				fmt.Fprintf(b, "  - %s: %d of %d turns failed and are left out: %s\n", load.name, len(errs), len(r.rounds), oneLine(errs[0]))
+				cause := strings.ReplaceAll(errs[0].Error(), "\n", "; ")
+				fmt.Fprintf(b, "  - %s: %d of %d turns failed and are left out: %s\n", load.name, len(errs), len(r.rounds), cause)
 			}
 		}
 	}

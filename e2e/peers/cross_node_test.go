@@ -18,13 +18,10 @@ import (
 // round, so a ratio of medians would be 0.38 instead of 0.50.
 func TestCrossNodeRatiosPairTurnsOfOneRound(t *testing.T) {
 	bare, kith := &side{key: bareSide, name: "bare"}, &side{key: kithSide, name: "Kith"}
-	absent := &side{name: "flannel", skipReason: errors.New("it does not build")}
-	r := &crossNodeResult{sides: []*side{bare, kith, absent}, loads: crossNodeLoads()[:1]}
+	r := &crossNodeResult{sides: []*side{bare, kith}, loads: crossNodeLoads()[:1]}
 	for _, speed := range []float64{2, 4, 20} {
 		r.measureRound(t.Context(), func(s *side, _ crossNodeLoad) (turnResult, error) {
 			switch {
-			case s == absent:
-				t.Error("a side that does not run got a turn")
 			case s == bare:
 				return turnResult{rate: speed, cpu: 1 / speed}, nil
 			case speed == 20:
@@ -36,7 +33,7 @@ func TestCrossNodeRatiosPairTurnsOfOneRound(t *testing.T) {
 	got := regexp.MustCompile(` +`).ReplaceAllString(r.markdown("Host."), " ")
 	for _, want := range []string{
 		"| TCP stream: Gbit/s | 4 | 1.50 |\n", "| TCP stream: rate | 0.50 (0.50–0.50) |\n", "| TCP stream: CPU | 3.00 (3.00–3.00) |\n",
-		"1 of 3 turns failed and are left out: no response", "flannel does not run: it does not build",
+		"1 of 3 turns failed and are left out: no response",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the output lacks %q:\n%s", want, got)
@@ -66,7 +63,7 @@ func TestCrossNodeAcceptsOnlyKnownReleases(t *testing.T) {
 
 // TestWireGuardGoDaemonSetFollowsManifest fails if deploy/kith.yaml renames what the benchmark edits.
 func TestWireGuardGoDaemonSetFollowsManifest(t *testing.T) {
-	set, err := wireGuardGoDaemonSet("../..", bareSide, bareDevice)
+	set, err := wireGuardGoDaemonSet("../..", bareSide)
 	if err != nil {
 		t.Fatal(err)
 	}

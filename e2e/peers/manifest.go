@@ -1,12 +1,10 @@
 package peers
 
 import (
-	"context"
 	_ "embed"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -15,16 +13,19 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
+//go:embed files/kube-network-policies.yaml
+var networkPoliciesManifest string
+
 //go:embed files/kube-router.yaml
 var kubeRouterManifest string
 
 // agentManifest returns the manifest that installs a contender's agent on its node.
-func (l *Lab) agentManifest(ctx context.Context, c *contender) (string, error) {
+func (l *Lab) agentManifest(c *contender) (string, error) {
 	switch c.key {
 	case "kith":
 		return kithManifest(filepath.Dir(l.builder.Module), c.key)
 	case "knp":
-		return networkPoliciesManifest(ctx, c.key)
+		return patchDaemonSets(networkPoliciesManifest, c.key, artifacts.KubeNetworkPoliciesImage)
 	}
 	return patchDaemonSets(kubeRouterManifest, c.key, artifacts.KubeRouterImage)
 }
@@ -38,22 +39,8 @@ func kithManifest(root, label string) (string, error) {
 	return patchDaemonSets(string(text), label, "")
 }
 
-// networkPoliciesManifest returns the manifest of kube-network-policies, for the nodes with the given label.
-func networkPoliciesManifest(ctx context.Context, label string) (string, error) {
-	dir, err := artifacts.ModuleDir(ctx, "sigs.k8s.io/kube-network-policies@"+artifacts.KubeNetworkPoliciesVersion)
-	if err != nil {
-		return "", err
-	}
-	text, err := os.ReadFile(filepath.Join(dir, "install.yaml"))
-	if err != nil {
-		return "", err
-	}
-	return patchDaemonSets(string(text), label, artifacts.KubeNetworkPoliciesImage)
-}
-
 // patchDaemonSets restricts a manifest's DaemonSets to the nodes whose nodeLabel is label, and sets their image unless
-// image is empty. It also removes liveness probes, which a suspended agent would fail, and the flag that logs every
-// packet.
+// image is empty. It also removes liveness probes, which a suspended agent would fail.
 func patchDaemonSets(manifest, label, image string) (string, error) {
 	sets, documents, err := splitDaemonSets(manifest)
 	if err != nil {
@@ -65,7 +52,6 @@ func patchDaemonSets(manifest, label, image string) (string, error) {
 		for k := range pod.Containers {
 			c := &pod.Containers[k]
 			c.LivenessProbe = nil
-			c.Args = slices.DeleteFunc(c.Args, func(arg string) bool { return arg == "--v=2" })
 			if image != "" {
 				c.Image, c.ImagePullPolicy = image, "IfNotPresent"
 			}

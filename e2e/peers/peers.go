@@ -8,7 +8,7 @@
 // use the reference CNI plugin ptp, which like Kith creates one veth per pod and no bridge. The "no agent" baseline is
 // that plugin alone.
 //
-// [CrossNode] measures traffic between two nodes instead, against bare WireGuard and flannel.
+// [CrossNode] measures traffic between two nodes instead, against bare WireGuard.
 package peers
 
 import (
@@ -190,7 +190,7 @@ func (l *Lab) installAgents(ctx context.Context) error {
 		if c.program == "" || c.skipReason != nil {
 			continue
 		}
-		manifest, err := l.agentManifest(ctx, c)
+		manifest, err := l.agentManifest(c)
 		if err != nil {
 			return err
 		}
@@ -225,15 +225,12 @@ func (l *Lab) installPTPConfig(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
-	return l.writeConflist(node, fmt.Appendf(nil, ptpConflist, podMTU, cidr))
-}
-
-func (l *Lab) writeConflist(node string, conflist []byte) error {
 	root, err := l.Root(node)
 	if err != nil {
 		return err
 	}
 	dir := filepath.Join(root, "etc/cni/net.d")
+	conflist := fmt.Appendf(nil, ptpConflist, podMTU, cidr)
 	return errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, "10-plain.conflist"), conflist, 0o644))
 }
 

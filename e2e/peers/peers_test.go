@@ -47,20 +47,23 @@ func TestRatioToBaselineIsComputedPerRun(t *testing.T) {
 }
 
 func TestPatchedManifestHasNodeSelectorAndImage(t *testing.T) {
-	text, err := patchDaemonSets(kubeRouterManifest, "kr", "image:v1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{"kind: ClusterRoleBinding", nodeLabel + ": kr", "image: image:v1", "--run-firewall=true"} {
-		if !strings.Contains(text, want) {
-			t.Errorf("the manifest lacks %q:\n%s", want, text)
+	for name, manifest := range map[string]string{"kube-router": kubeRouterManifest, "kube-network-policies": networkPoliciesManifest} {
+		text, err := patchDaemonSets(manifest, "peer", "image:v1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []string{"kind: ClusterRoleBinding", nodeLabel + ": peer", "image: image:v1", "serviceAccountName: " + name} {
+			if !strings.Contains(text, want) {
+				t.Errorf("the manifest of %s lacks %q:\n%s", name, want, text)
+			}
 		}
 	}
 	kith, err := os.ReadFile("../../deploy/kith.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, err = patchDaemonSets(string(kith), "kith", ""); err != nil {
+	text, err := patchDaemonSets(string(kith), "kith", "")
+	if err != nil {
 		t.Fatal(err)
 	}
 	if strings.Contains(text, "livenessProbe") || !strings.Contains(text, nodeLabel+": kith") || !strings.Contains(text, artifacts.KithImage) {

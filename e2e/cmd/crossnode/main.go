@@ -1,5 +1,4 @@
-// Command crossnode times traffic between pods on two nodes, for Kith, bare WireGuard and flannel, and prints Markdown
-// tables.
+// Command crossnode times traffic between pods on two nodes, for Kith and bare WireGuard, and prints Markdown tables.
 package main
 
 import (
