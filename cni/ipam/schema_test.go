@@ -34,7 +34,7 @@ func writeSampleJournal(t *testing.T, dir string) {
 	}
 }
 
-// TestJournalFormatIsCompatibleWithReleases also covers e1667523, which writes the same bytes as c242c0ec.
+// TestJournalFormatIsCompatibleWithReleases also covers e1667523 and 46d732a5, which write the same bytes as c242c0ec.
 func TestJournalFormatIsCompatibleWithReleases(t *testing.T) {
 	dir := t.TempDir()
 	writeSampleJournal(t, dir)

@@ -29,7 +29,7 @@ func loadRulesetFile(t *testing.T, file string) ruleset.Ruleset {
 // table in place. Replacing the table would briefly remove its filter hooks, and would lose the IPs learned from DNS.
 func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	current := loadRulesetFile(t, "../compile/testdata/domains.nft")
-	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523"} {
+	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5"} {
 		t.Run(release, func(t *testing.T) {
 			ns := kithtest.NewNamespace(t)
 			nfttest.RunNft(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))

@@ -17,7 +17,7 @@ import (
 	"strings"
 )
 
-const latestRelease = "e1667523"
+const latestRelease = "46d732a5"
 
 func main() {
 	revision := latestRelease
