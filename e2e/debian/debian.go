@@ -133,20 +133,51 @@ func findMirror(ctx context.Context) (string, error) {
 	}
 }
 
-// download is downloadAndExtract with the suite's package lists.
+// repository is a source of Debian packages, with the keyrings that sign its lists.
+type repository struct{ url, keyrings string }
+
+const (
+	currentKeyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
+	// archiveURL has the releases that Debian no longer supports, which its mirrors drop.
+	archiveURL      = "http://archive.debian.org/debian"
+	archiveKeyrings = currentKeyring + ",/usr/share/keyrings/debian-archive-removed-keys.gpg"
+)
+
+// download is downloadAndExtract with the suite's package lists. It falls back to Debian's archive, unless
+// KITH_DOWNLOADS=off limits downloads to the sources that this machine has configured.
 func (s Suite) download(ctx context.Context, dir string, args []string) error {
-	release := s.Release
 	mirror, err := findMirror(ctx)
 	if err != nil {
-		return fmt.Errorf("find packages of %s: %w", release, err)
+		return fmt.Errorf("find packages of %s: %w", s.Release, err)
 	}
+	sources := []repository{{mirror, currentKeyring}}
+	if os.Getenv("KITH_DOWNLOADS") != "off" {
+		sources = append(sources, repository{archiveURL, archiveKeyrings})
+	}
+	return s.downloadFromFirst(ctx, sources, dir, args)
+}
+
+func (s Suite) downloadFromFirst(ctx context.Context, sources []repository, dir string, args []string) error {
+	var errs []error
+	for _, from := range sources {
+		err := s.downloadFrom(ctx, from, dir, args)
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+func (s Suite) downloadFrom(ctx context.Context, from repository, dir string, args []string) error {
+	release := s.Release
 	state, err := os.MkdirTemp("", "kith-apt-")
 	if err != nil {
 		return fmt.Errorf("find packages of %s: %w", release, err)
 	}
 	defer os.RemoveAll(state)
 	sources, installed, lists := filepath.Join(state, "sources.list"), filepath.Join(state, "status"), filepath.Join(state, "lists")
-	source := fmt.Appendf(nil, "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n", mirror, release)
+	source := fmt.Appendf(nil, "deb [signed-by=%s] %s %s main\n", from.keyrings, from.url, release)
 	err = errors.Join(os.WriteFile(sources, source, 0o644), os.WriteFile(installed, nil, 0o644), os.MkdirAll(filepath.Join(lists, "partial"), 0o700))
 	if err != nil {
 		return fmt.Errorf("find packages of %s: %w", release, err)
