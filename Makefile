@@ -10,6 +10,7 @@ TOPOLOGY ?= flat
 NAME  ?= lab
 OPEN  ?=
 STAGES ?=
+TESTS :=
 BENCH ?= .
 RUNS ?= 5
 RELEASE ?=
@@ -37,7 +38,7 @@ RESTORE_OWNER := $(if $(SUDO_USER),trap 'chown -Rhf --reference=. build bin' EXI
 
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
-.PHONY: help demo test test-full stages lint bench bench-instructions bench-cross-node bench-peers bench-scale bench-mesh curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help demo test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-peers bench-scale bench-mesh curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' Makefile
@@ -46,8 +47,11 @@ demo: go root ## Start a three-node cluster and demonstrate policies (KEEP=1 kee
 	@echo "Compiling the standard library"; GOGC=400 go build net/http
 	@$(RESTORE_OWNER) echo "Compiling the demo"; GOGC=400 go -C e2e run ./cmd/demo
 
-test: go ## Run the tests that CI runs, or some stages (STAGES="lint unit")
-	@$(RESTORE_OWNER) go -C tools run ./check $(STAGES)
+test: go ## Run the quick tests, or some stages (STAGES="lint unit" TESTS=TestName)
+	@$(RESTORE_OWNER) go -C tools run ./check -tests '$(TESTS)' $(STAGES)
+
+test-extended: go ## Run the stages that CI runs after make test
+	@$(RESTORE_OWNER) go -C tools run ./check -extended
 
 test-full: go ## Run every stage at full length, except those that have passed on this commit
 	@go -C tools run ./check -full $(STAGES)
@@ -68,7 +72,7 @@ bench-instructions: go root ## Count the instructions of traffic between two nod
 	@KITH_GUEST_KERNEL=$(KERNEL) go -C e2e run ./cmd/guest -count -timeout 60m -tool nft -file /etc/protocols=/etc/protocols \
 		-file testdata=../cmd/kith-agent/internal/agent/testdata ../build/agent.test -test.run '^$$' -test.bench CrossNode -test.benchtime 3x
 
-bench-cross-node: go root ## Time traffic between two nodes against bare WireGuard and flannel (RELEASE=e1667523 adds that release)
+bench-cross-node: go root ## Time traffic between two nodes against bare WireGuard (RELEASE=46d732a5 adds that release)
 	@go -C e2e run ./cmd/crossnode -release '$(RELEASE)'
 
 bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and no agent; takes 20 minutes (RUNS=5)
@@ -121,7 +125,7 @@ generate: go ## Regenerate the manifests and the reference pages
 	@go test -count=1 ./internal/problems -update
 
 go:
-	@command -v go >/dev/null || { echo "Kith needs Go 1.26 or newer in the PATH: https://go.dev/dl/ (under sudo, pass GO_DIR=DIRECTORY)" >&2; exit 1; }
+	@command -v go >/dev/null || { echo "Kith needs Go 1.26.8 or newer in the PATH: https://go.dev/dl/ (under sudo, pass GO_DIR=DIRECTORY)" >&2; exit 1; }
 
 root:
 	@test "$$(id -u)" = 0 || { echo "This target creates network namespaces: run it as root." >&2; exit 1; }

@@ -31,6 +31,7 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
+          check-latest: true
           cache: false
       - uses: mamba-org/setup-micromamba@v2
       - uses: sigstore/cosign-installer@v4.0.0

@@ -7,7 +7,7 @@ on:
   workflow_call:
     inputs:
       stage:
-        description: One stage of make test-full to run instead of make test
+        description: One stage of make test-full to run instead of .ci/run
         type: string
         default: ""
 
@@ -37,8 +37,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         if: inputs.stage
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make test
+      - run: .ci/run
         if: ${{ !inputs.stage }}
+      # .ci/run omits this stage, because its result changes with the date.
+      - run: make test STAGES=vuln
+        if: ${{ !inputs.stage && !cancelled() }}
       - run: |
           echo "LOG_SUFFIX=-$(echo "$STAGES" | tr : -)" >>"$GITHUB_ENV"
           make test-full

@@ -32,6 +32,8 @@ func skipPolicyWait() error { return nil }
 
 // TestPodGetsNoIPsUntilPoliciesAreApplied checks that Create assigns no IPs while its callback runs, or after the
 // callback fails.
+//
+//kith:quick
 func TestPodGetsNoIPsUntilPoliciesAreApplied(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
@@ -59,6 +61,7 @@ func mustCreate(t *testing.T, l *Links, a cni.Attachment) {
 	t.Cleanup(func() { _ = l.Delete(context.Background(), a.HostInterface) })
 }
 
+//kith:quick
 func TestPodsReachEachOtherAndTheNode(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")

@@ -186,7 +186,7 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 	dir := filepath.Join(b.Module, p.localDir)
 	if p.module != "" {
 		var err error
-		if dir, err = ModuleDir(ctx, p.module); err != nil {
+		if dir, err = moduleDir(ctx, p.module); err != nil {
 			return err
 		}
 	}
@@ -199,9 +199,9 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 	return err
 }
 
-// ModuleDir downloads module@version and returns its directory in the module cache, where the go command builds it. It
+// moduleDir downloads module@version and returns its directory in the module cache, where the go command builds it. It
 // is not a source of files to copy.
-func ModuleDir(ctx context.Context, module string) (string, error) {
+func moduleDir(ctx context.Context, module string) (string, error) {
 	out, err := runCommand(ctx, os.TempDir(), nil, "go", "mod", "download", "-json", module)
 	if err != nil {
 		return "", fmt.Errorf("download %s: %w", module, err)

@@ -69,6 +69,20 @@ func (r Report) String() string {
 	return b.String()
 }
 
+// CheckEncrypted returns an error if a pod IP appeared in an outer header, if such packets may have been missed, or if
+// no WireGuard packet was seen.
+func (r Report) CheckEncrypted() error {
+	switch {
+	case r.Leaks > 0:
+		return fmt.Errorf("%d packets had a pod IP in the outer header", r.Leaks)
+	case r.MissedAt > 0:
+		return fmt.Errorf("%d packets with a pod IP were not inspected because the capture buffer was full", r.MissedAt)
+	case r.Classes[WireGuardClass] == 0:
+		return errors.New("no WireGuard packet was seen")
+	}
+	return nil
+}
+
 // Capture starts capturing on the underlay.
 func (c *Cluster) Capture() (*Capture, error) {
 	k := &Capture{done: make(chan struct{}), linkNames: map[int]string{}, podCIDRs: c.PodCIDRs(), report: Report{Links: map[string]int{}, Classes: map[string]int{}}}

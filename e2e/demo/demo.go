@@ -24,8 +24,9 @@ type Cluster interface {
 	Apply(ctx context.Context, manifests string) error
 }
 
-// settleTimeout is how long a step waits for its policy changes to take effect on the nodes.
-const settleTimeout = 20 * time.Second
+// settleTimeout is how long a step waits for its policy changes to take effect on the nodes. It allows for a busy
+// machine, on which an allowed request can miss its timeout several times.
+const settleTimeout = time.Minute
 
 // Demo runs the demo's steps against a cluster, and prints the results to Out.
 type Demo struct {
@@ -35,7 +36,7 @@ type Demo struct {
 	targets []target
 }
 
-// Run runs all steps and returns the number of matrix cells that differ from the expected result.
+// Run runs the steps until one has an unexpected result, and returns the number of wrong cells in its matrix.
 func (d *Demo) Run(ctx context.Context) (mismatches int, err error) {
 	d.printLine("\nTwo namespaces: in shop the pods api, coffee and stock; in default the pods hello and curl,\nand the Service hello, whose port 80 is the pod's port my-http (8080).")
 	if err := d.applyManifest(ctx, "workloads"); err != nil {
@@ -52,13 +53,15 @@ func (d *Demo) Run(ctx context.Context) (mismatches int, err error) {
 	d.printTargets()
 	all := steps()
 	for i, s := range all {
-		n, err := d.runStep(ctx, fmt.Sprintf("%d/%d", i+1, len(all)), s)
+		mismatches, err := d.runStep(ctx, fmt.Sprintf("%d/%d", i+1, len(all)), s)
 		if err != nil {
-			return mismatches, fmt.Errorf("step %d, %s: %w", i+1, s.title, err)
+			return 0, fmt.Errorf("step %d, %s: %w", i+1, s.title, err)
 		}
-		mismatches += n
+		if mismatches > 0 {
+			return mismatches, nil
+		}
 	}
-	return mismatches, nil
+	return 0, nil
 }
 
 func (d *Demo) printLine(format string, args ...any) { fmt.Fprintf(d.Out, format+"\n", args...) }

@@ -64,6 +64,8 @@ func TestAnnouncementEncodingRoundTripsAndRejectsMalformedInput(t *testing.T) {
 }
 
 // FuzzParse checks that any packet that parses is encoded back to the same bytes.
+//
+//kith:network
 func FuzzParse(f *testing.F) {
 	f.Add(mustEncode(f, sampleHint()))
 	f.Add(mustEncode(f, identity.Hint{Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}))

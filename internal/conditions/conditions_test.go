@@ -15,6 +15,7 @@ func TestReportKeepsItsReleasedEncoding(t *testing.T) {
 	}
 }
 
+//kith:network
 func FuzzParsedReportSurvivesEncoding(f *testing.F) {
 	for _, seed := range []string{"", "a+b~c", "~+", "a++~~", "direct:n1"} {
 		f.Add(seed)

@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+//kith:network
 func FuzzParseSegment(f *testing.F) {
 	for _, ends := range [][2]string{{"192.0.2.1:80", "10.244.1.5:40000"}, {"[2001:db8::1]:80", "[fd00::5]:40000"}} {
 		s := segment{from: netip.MustParseAddrPort(ends[0]), to: netip.MustParseAddrPort(ends[1]), seq: 1 << 31, ack: 7, flags: flagRST}

@@ -29,7 +29,7 @@ func Seed(t testing.TB, fallback uint64) uint64 {
 	return Override(t, "KITH_SEED", fallback)
 }
 
-// Count returns the number of cases to run, given the number in make test. It rounds up, so no test runs zero cases.
+// Count returns the number of cases to run, given the number in CI. It rounds up, so no test runs zero cases.
 func Count(t testing.TB, short int) int {
 	t.Helper()
 	if Full() {

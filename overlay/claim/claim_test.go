@@ -209,6 +209,8 @@ func TestWireGuardKeysMatchX25519(t *testing.T) {
 }
 
 // FuzzParse checks that the encoding is canonical: any claim that parses encodes to the same bytes.
+//
+//kith:network
 func FuzzParse(f *testing.F) {
 	a := newTestNode("a")
 	single := a.claim(3)

@@ -27,7 +27,7 @@ func simulate(t *testing.T, layout topology, seed uint64, trace io.Writer, scena
 
 var tracedSeed = flag.Int("trace-seed", -1, "run only this `seed` of the mesh simulation, and print its trace")
 
-// forSeeds runs a scenario once for each random seed. short is the number of seeds in make test.
+// forSeeds runs a scenario once for each random seed. short is the number of seeds in CI.
 func forSeeds(t *testing.T, short int, layouts []topology, scenario func(*simulation)) {
 	first, count := testscale.Seed(t, 0), uint64(testscale.Override(t, "KITH_MESH_SEEDS", testscale.Count(t, short)))
 	name, trace := t.Name(), io.Writer(nil)

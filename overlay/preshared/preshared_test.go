@@ -263,6 +263,8 @@ func TestSecretIsRedactedInLogs(t *testing.T) {
 
 // FuzzHear checks that Agreements.Hear, which processes received messages, rejects any message without a valid
 // signature, and that the encoding is canonical.
+//
+//kith:network
 func FuzzHear(f *testing.F) {
 	a, b := newTestNode("a"), newTestNode("b")
 	m, err := a.Ask(a.peerInfoFor(b), 1, testTime)

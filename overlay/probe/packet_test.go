@@ -31,6 +31,8 @@ func TestPacketRoundTripsAndRejectsMalformed(t *testing.T) {
 }
 
 // FuzzParse checks that any packet that parses encodes to the same header.
+//
+//kith:network
 func FuzzParse(f *testing.F) {
 	f.Add(packet{kind: kindRequest, number: 1}.encode(0))
 	f.Add(packet{kind: kindResponse, number: 1 << 63}.encode(100))

@@ -44,6 +44,7 @@ func TestDeviceUsesRequestedMode(t *testing.T) {
 	}
 }
 
+//kith:quick
 //kith:guest
 func TestMeshCarriesIPv4AndIPv6(t *testing.T) {
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
@@ -59,6 +60,7 @@ func TestMeshCarriesIPv4AndIPv6(t *testing.T) {
 	}
 }
 
+//kith:quick
 //kith:guest
 func TestRestartedAgentFindsNothingToChange(t *testing.T) {
 	l := newThreeNodeMesh(t, overlay.IPv4, 1500)

@@ -73,6 +73,8 @@ func TestHubRelaysTrafficOnBothDevices(t *testing.T) {
 
 // TestNodeRoutesFailClosed checks that a deleted routing rule is restored, and that traffic to a node IP is rejected
 // instead of sent unencrypted while the device is down.
+//
+//kith:quick
 func TestNodeRoutesFailClosed(t *testing.T) {
 	l := newSiteNetwork(t)
 	l.reconcile()

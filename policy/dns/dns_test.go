@@ -150,6 +150,8 @@ func TestUDPChecksumMatchesReferenceValues(t *testing.T) {
 }
 
 // FuzzRead checks that no input causes a panic, and that Read returns only canonical names and allowable addresses.
+//
+//kith:network
 func FuzzRead(f *testing.F) {
 	f.Add(mustPack(f, newResponse("www.example.com.", cnameRecord("www.example.com.", "b.example.", 5), addrRecord("b.example.", "203.0.113.7", 30))))
 	f.Add(buildIPPacket("fd00:96::a", "fd00:1::5", protocolTCP, []byte("\x00\x03one")))

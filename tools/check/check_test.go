@@ -10,14 +10,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestSkippedStageFailsCIUnlessExternalServiceIsUnreachable(t *testing.T) {
-	good := stageResult{"lint", time.Second, nil, ""}
-	bad := stageResult{"unit", time.Second, errors.New("broken"), ""}
-	offline := stageResult{"vuln", 0, cannotRunError{"no such host", true}, ""}
-	absent := stageResult{"kernel", 0, cannotRunError{reason: "this needs root"}, ""}
+	good := stageResult{name: "lint"}
+	bad := stageResult{name: "unit", err: errors.New("broken")}
+	offline := stageResult{name: "vuln", err: cannotRunError{"no such host", true}}
+	absent := stageResult{name: "kernel", err: cannotRunError{reason: "this needs root"}}
 	tests := []struct {
 		name    string
 		ci      string
@@ -65,8 +64,9 @@ func TestSummaryRepeatsOnlyFailedTestOutput(t *testing.T) {
 FAIL
     not its own
 `
+	t.Setenv("SUDO_USER", "")
 	root := t.TempDir()
-	r := runner{root: root, out: io.Discard}.runStage(t.Context(), stage{name: "cluster", run: func(_ context.Context, r runner) error {
+	r := runner{root: root, out: io.Discard}.runStage(t.Context(), stage{name: "cluster", tests: []goTest{{}}, run: func(_ context.Context, r runner) error {
 		for _, b := range []byte(printed) {
 			_, _ = r.out.Write([]byte{b})
 		}
@@ -77,8 +77,9 @@ FAIL
 	if log, err := os.ReadFile(filepath.Join(root, logPath("cluster"))); !strings.Contains(string(log), printed) {
 		t.Errorf("the log is incomplete (%v):\n%s", err, log)
 	}
-	const want = "\nWhat failed in cluster (build/logs/cluster.log):\n--- FAIL: TestOne (2s)\n    one_test.go:1: first\n    one_test.go:2: wrong\n    after\n"
-	if err == nil || !strings.HasSuffix(out.String(), want) {
+	const want = "\nWhat failed in cluster (build/logs/cluster.log):\n--- FAIL: TestOne (2s)\n    one_test.go:1: first\n    one_test.go:2: wrong\n    after\n" +
+		"To repeat it: make test STAGES=cluster TESTS=\"TestOne\"\n"
+	if err == nil || !strings.Contains(out.String(), want) {
 		t.Errorf("got %v after\n%s\nwant an error after\n%s", err, &out, want)
 	}
 }
@@ -108,17 +109,33 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-func TestPrefixWriterPrefixesEachLine(t *testing.T) {
+func TestStagePrintsOnlyItsDescriptionAndNotices(t *testing.T) {
 	var out bytes.Buffer
-	m := &prefixWriter{out: &out, prefix: "| "}
-	for _, part := range []string{"one\ntw", "o", "\n\nthree"} {
-		if n, err := m.Write([]byte(part)); n != len(part) || err != nil {
-			t.Fatalf("wrote %d, %v", n, err)
+	s := stage{name: "smoke", description: "a cluster", run: func(_ context.Context, r runner) error {
+		for _, part := range []string{"=== RUN   TestOne\n[  1.0s] NOT", "ICE: this takes long\n    --- SKIP: TestOne/part (0s)\nok\n"} {
+			_, _ = io.WriteString(r.out, part)
 		}
-	}
-	m.flush()
-	if want := "| one\n| two\n| \n| three\n"; out.String() != want {
+		return nil
+	}}
+	result := runner{root: t.TempDir(), out: &out}.runStage(t.Context(), s)
+	if want := "smoke                a cluster\nsmoke                this takes long\n"; out.String() != want {
 		t.Errorf("got %q, want %q", &out, want)
+	}
+	if result.skippedTests != 1 {
+		t.Errorf("got %d skipped tests, want 1", result.skippedTests)
+	}
+}
+
+func TestCauseOfACrashAppearsInSummary(t *testing.T) {
+	for before, cause := range map[string]string{
+		"--- FAIL: TestOne (0s)\n": "panic: index out of range\n",
+		"=== RUN   TestOne\n":      "panic: test timed out after 10m0s\n",
+	} {
+		f := newFailureCollector()
+		_, _ = io.WriteString(f, before+cause+strings.Repeat("goroutine 1 [running]:\n", 1000))
+		if got := f.String(); !strings.Contains(got, cause) || strings.Count(got, "\n") > 50 {
+			t.Errorf("want %q in at most 50 lines:\n%s", cause, got)
+		}
 	}
 }
 

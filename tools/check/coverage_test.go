@@ -61,13 +61,44 @@ func filesWithoutStage(t *testing.T, repository fs.FS) (names []string) {
 			continue
 		}
 		needsFull := f.tag == "e2e" && packageContains(t, repository, path.Dir(f.name), "fixture.SkipUnlessFull(")
-		if !slices.ContainsFunc(plan, func(s stage) bool {
-			return slices.ContainsFunc(s.tests, func(g goTest) bool { return g.runs(f) }) && (!needsFull || slices.Contains(s.env, "KITH_SCALE=full"))
+		if slices.ContainsFunc(f.tests, func(test string) bool {
+			return !slices.ContainsFunc(stagesOf(plan, f, test), func(s stage) bool { return !needsFull || slices.Contains(s.env, "KITH_SCALE=full") })
 		}) {
 			names = append(names, f.name)
 		}
 	}
 	return names
+}
+
+// stagesOf returns the stages of a plan that run a test.
+func stagesOf(plan []stage, f testFile, test string) []stage {
+	return slices.DeleteFunc(slices.Clone(plan), func(s stage) bool {
+		return !slices.ContainsFunc(s.tests, func(g goTest) bool { return g.runs(f, test) })
+	})
+}
+
+func TestCIRunsEveryPartOfItsStagesOnce(t *testing.T) {
+	ci := strings.Fields(quickPlan + " " + extendedPlan)
+	var subjects []string
+	for _, s := range mustSelect(t, strings.Join(ci, " ")) {
+		subjects = append(subjects, s.subject())
+	}
+	want := stageNames(mustSelect(t, strings.Join(subjects, " ")))
+	if slices.Sort(ci); !slices.Equal(ci, slices.Sorted(slices.Values(want))) {
+		t.Errorf("CI runs %q, want %q", ci, want)
+	}
+}
+
+// TestKernelPartsShareNoTest compares names, because go test selects a name in all packages.
+func TestKernelPartsShareNoTest(t *testing.T) {
+	files, parts := mustFindTestFiles(t, os.DirFS("../..")), mustSelect(t, "kernel")
+	quick, _, _ := parts[0].tests[0].partition(files)
+	extended, _, _ := parts[1].tests[0].partition(files)
+	for _, name := range quick {
+		if slices.Contains(extended, name) {
+			t.Errorf("both parts of the kernel stage have a test %s: rename one", name)
+		}
+	}
 }
 
 func packageContains(t *testing.T, repository fs.FS, dir, text string) bool {
@@ -97,11 +128,11 @@ func mustFindTestFiles(t *testing.T, repository fs.FS) []testFile {
 func TestEveryStageHasTestsAndIsInFullPlan(t *testing.T) {
 	files := mustFindTestFiles(t, os.DirFS("../.."))
 	for _, s := range allStages() {
-		if !slices.ContainsFunc(mustSelect(t, fullPlan), func(planned stage) bool { return planned.subject() == s.name }) {
+		if !slices.ContainsFunc(mustSelect(t, fullPlan), func(planned stage) bool { return planned.subject() == s.subject() }) {
 			t.Errorf("make test-full does not run the stage %s", s.name)
 		}
 		for _, g := range s.tests {
-			if !slices.ContainsFunc(files, g.runs) {
+			if selected, _, _ := g.partition(files); len(selected) == 0 {
 				t.Errorf("the stage %s finds no test in %q", s.name, g.packages)
 			}
 		}
@@ -112,12 +143,15 @@ func TestCommandLineSelectsTheTestsOfMatchingFiles(t *testing.T) {
 	files := []testFile{
 		{name: "a/a_test.go", pkg: "./a", tests: []string{"TestUnit", "TestShared"}},
 		{name: "b/slow_test.go", pkg: "./b", tests: []string{"TestSlow", "TestShared"}},
-		{name: "b/b_kernel_test.go", pkg: "./b", tag: "kernel", tests: []string{"TestKernel"}},
+		{name: "b/b_kernel_test.go", pkg: "./b", tag: "kernel", tests: []string{"TestKernel", "TestQuick"},
+			directives: map[string][]string{"TestQuick": {"//kith:quick"}}},
 	}
 	for want, g := range map[string]goTest{
 		"-tags= ./a ./b":                       {},
 		"-tags= -skip ^(TestSlow)$ ./a":        {exceptFiles: "slow*"},
-		"-tags=kernel -run ^(TestKernel)$ ./b": {tag: "kernel", onlyFiles: "*_kernel_test.go"},
+		"-tags=kernel -run ^(TestKernel)$ ./b": {tag: "kernel", onlyFiles: "*_kernel_test.go", exceptDirective: "quick"},
+		"-tags=kernel -run ^(TestQuick)$ ./b":  {tag: "kernel", onlyDirective: "quick"},
+		"-tags= -run ^(TestUnit)$ ./a":         {onlyTests: []string{"TestUnit"}},
 	} {
 		g.packages = []string{"./..."}
 		if got := strings.Join(slices.Concat(g.commandLine(files)), " "); got != "go test -vet=off "+want {

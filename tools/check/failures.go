@@ -16,11 +16,16 @@ const (
 	linesKeptPerEnd    = 15
 	// maxTailLines is how many final lines the summary shows if the output names no failed test.
 	maxTailLines = 100
+	// maxCrashLines is how much of the first crash the summary shows. The stacks of other goroutines follow that part.
+	maxCrashLines = 40
 )
 
 // messageStart matches the first line of a test's log message ("file.go:12: ..."), or a subtest's result line ("---
 // FAIL").
 var messageStart = regexp.MustCompile(`^\s+(\w+\.go:\d+: |--- )`)
+
+// crashStart matches the first line of the runtime's report of a panic, a timeout or a data race.
+var crashStart = regexp.MustCompile(`^(panic: |fatal error: |WARNING: DATA RACE)`)
 
 // failureCollector is an io.Writer that parses `go test` output and keeps the messages of each failed test. In the raw
 // output they are interleaved with those of parallel tests, often thousands of lines before the end.
@@ -32,6 +37,7 @@ type failureCollector struct {
 	// indented lines now belong to the last failed test; without -v, a test's output follows its result line
 	inFailedTest bool
 	tail         []string // last lines of the whole output
+	crash        []string // first lines of the first crash
 }
 
 func newFailureCollector() *failureCollector {
@@ -50,6 +56,10 @@ func (f *failureCollector) Write(p []byte) (int, error) {
 
 func (f *failureCollector) parseLine(line string) {
 	f.tail = append(f.tail[max(0, len(f.tail)-maxTailLines):], line)
+	crashed := len(f.crash) > 0 || crashStart.MatchString(line)
+	if crashed && len(f.crash) < maxCrashLines {
+		f.crash = append(f.crash, line)
+	}
 	words := strings.Fields(line)
 	indented := strings.HasPrefix(line, "    ")
 	f.inFailedTest = f.inFailedTest && indented
@@ -71,14 +81,23 @@ func (f *failureCollector) parseLine(line string) {
 	}
 }
 
-// String returns the output of the failed tests. If there are none, as after a compile error or timeout, it returns the
-// last lines.
+// String returns the output of the failed tests, and the start of any crash. If there is neither, as after a compile
+// error, it returns the last lines.
 func (f *failureCollector) String() string {
 	var report strings.Builder
 	for _, lines := range f.failedOutputs {
 		report.WriteString(lines[0] + abridgeTestOutput(lines[1:]))
 	}
+	report.WriteString(strings.Join(f.crash, ""))
 	return cmp.Or(report.String(), strings.Join(f.tail, ""))
+}
+
+// topLevelTests returns the names of the failed tests, without their subtests.
+func (f *failureCollector) topLevelTests() (names []string) {
+	for _, lines := range f.failedOutputs {
+		names = append(names, strings.Fields(lines[0])[2])
+	}
+	return names
 }
 
 // abridgeTestOutput shortens the output of one test by omitting the middle of long messages and of the message list.

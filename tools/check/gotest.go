@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// goTest describes the tests that a stage runs in one module. It selects packages and files, never test names, so that
-// a new test runs without being listed.
+// goTest describes the tests that a stage runs in one module. It selects packages, files and directives instead of
+// test names, so that a new test runs without being listed.
 type goTest struct {
 	module string // the module's directory; empty for the root module
 	tag    string // build tag, if any
@@ -19,8 +19,12 @@ type goTest struct {
 	packages []string
 	// onlyFiles and exceptFiles are optional patterns for the base names of test files.
 	onlyFiles, exceptFiles string
-	// race enables the race detector for the packages that import context or sync. The detector would needlessly slow
-	// down the other packages' property tests.
+	// onlyDirective and exceptDirective optionally select tests by a comment above them, such as //kith:quick.
+	onlyDirective, exceptDirective string
+	// onlyTests lists the tests that the user has asked for, if any.
+	onlyTests []string
+	// race runs only the packages that import context or sync, with the race detector. The detector would needlessly
+	// slow down the other packages' property tests.
 	race  bool
 	flags []string
 }
@@ -33,36 +37,51 @@ func (g goTest) compiles(f testFile) bool {
 	})
 }
 
-// runs reports whether g runs the tests of f.
-func (g goTest) runs(f testFile) bool {
+// runs reports whether g runs a test of f.
+func (g goTest) runs(f testFile, test string) bool {
 	matches := func(pattern string) bool {
 		ok, err := path.Match(pattern, path.Base(f.name))
 		return ok && err == nil
 	}
-	return g.compiles(f) && (g.onlyFiles == "" || matches(g.onlyFiles)) && !matches(g.exceptFiles)
+	switch {
+	case !g.compiles(f), matches(g.exceptFiles), f.hasDirective(test, g.exceptDirective):
+		return false
+	case g.onlyFiles != "" && !matches(g.onlyFiles):
+		return false
+	case g.onlyDirective != "" && !f.hasDirective(test, g.onlyDirective):
+		return false
+	}
+	return len(g.onlyTests) == 0 || slices.Contains(g.onlyTests, test)
+}
+
+// partition returns the tests that g runs, the other tests in its binaries, and the packages in which it runs a test.
+func (g goTest) partition(files []testFile) (selected, skipped, packages []string) {
+	for _, f := range files {
+		for _, test := range f.tests {
+			if g.runs(f, test) {
+				selected, packages = append(selected, test), append(packages, f.pkg)
+			} else if g.compiles(f) {
+				skipped = append(skipped, test)
+			}
+		}
+	}
+	slices.Sort(packages)
+	return selected, skipped, slices.Compact(packages)
 }
 
 // commandLine returns the go test command without its packages, and the packages in which g selects a test. vet is
 // disabled, because the lint stage already analyzes every dependency.
 func (g goTest) commandLine(files []testFile) (args, packages []string) {
-	var selected, skipped []string
-	for _, f := range files {
-		if g.runs(f) {
-			selected, packages = append(selected, f.tests...), append(packages, f.pkg)
-		} else if g.compiles(f) {
-			skipped = append(skipped, f.tests...)
-		}
-	}
+	selected, skipped, packages := g.partition(files)
 	args = append([]string{"go", "test", "-vet=off", "-tags=" + g.tag}, g.flags...)
-	if g.onlyFiles != "" {
+	if g.onlyFiles != "" || g.onlyDirective != "" || len(g.onlyTests) > 0 {
 		args = append(args, "-run", "^("+strings.Join(selected, "|")+")$")
 	} else if len(skipped) > 0 {
 		// -skip applies to every package, so it must not name a test that another package also declares.
 		skipped = slices.DeleteFunc(skipped, func(name string) bool { return slices.Contains(selected, name) })
 		args = append(args, "-skip", "^("+strings.Join(skipped, "|")+")$")
 	}
-	slices.Sort(packages)
-	return args, slices.Compact(packages)
+	return args, packages
 }
 
 func (r runner) runGoTest(ctx context.Context, g goTest) error {
@@ -81,30 +100,26 @@ func (r runner) runGoTest(ctx context.Context, g goTest) error {
 		if os.Getenv("CI") == "true" {
 			return err
 		}
-		fmt.Fprintf(r.out, "%v: this runs WITHOUT the race detector.\n", err)
+		fmt.Fprintf(r.out, "%s%v: this runs WITHOUT the race detector.\n", noticeMarker, err)
 		return r.run(ctx, command{args: slices.Concat(args, packages)})
 	}
-	concurrent, sequential, err := r.splitByConcurrency(ctx, packages)
-	if err != nil {
-		return err
+	if len(g.onlyTests) == 0 {
+		if packages, err = r.concurrentPackages(ctx, packages); err != nil {
+			return err
+		}
 	}
-	return r.runAll(ctx,
-		command{args: slices.Concat(args, sequential)},
-		command{args: slices.Concat(args, []string{"-race"}, concurrent), env: []string{"CGO_ENABLED=1"}},
-	)
+	return r.run(ctx, command{args: slices.Concat(args, []string{"-race"}, packages), env: []string{"CGO_ENABLED=1"}})
 }
 
-// splitByConcurrency classifies packages of the root module as concurrent if they import context or sync.
-func (r runner) splitByConcurrency(ctx context.Context, packages []string) (concurrent, sequential []string, err error) {
+// concurrentPackages returns those of the root module's packages that import context or sync.
+func (r runner) concurrentPackages(ctx context.Context, packages []string) (concurrent []string, err error) {
 	list := exec.CommandContext(ctx, "go", append([]string{"list", "-f", `{{.ImportPath}} {{join .Imports " "}}`}, packages...)...)
 	list.Dir, list.Stderr = r.root, r.out
 	out, err := list.Output()
 	for line := range strings.Lines(string(out)) {
 		if name, imports, _ := strings.Cut(line, " "); strings.Contains(imports, "context") || strings.Contains(imports, "sync") {
 			concurrent = append(concurrent, name)
-		} else {
-			sequential = append(sequential, name)
 		}
 	}
-	return concurrent, sequential, err
+	return concurrent, err
 }

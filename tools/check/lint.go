@@ -12,15 +12,21 @@ import (
 	"time"
 )
 
-func runLint(ctx context.Context, r runner) error {
+// rootTags make vet and staticcheck see all files of the root module.
+const rootTags = "kernel,browser,e2e"
+
+func runVet(ctx context.Context, r runner) error {
+	return r.run(ctx, command{args: []string{"go", "vet", "-tags", rootTags, "./..."}})
+}
+
+// runLinters checks everything that runVet does not, except the main packages in e2e/upstream, for which it would have
+// to analyze all of Kubernetes.
+func runLinters(ctx context.Context, r runner) error {
 	commands := []command{
-		// These build tags make vet and staticcheck see all files, except those that are compiled as part of a
-		// third-party module (see e2e/artifacts).
-		{args: []string{"go", "vet", "-tags", "kernel,browser,e2e", "./..."}},
 		{dir: "tools", args: []string{"go", "vet", "./..."}},
 		{dir: "deploy/test", args: []string{"go", "vet", "./..."}},
 		{dir: "e2e", args: []string{"go", "vet", "-tags", "e2e", "./..."}},
-		{args: goToolArgs(r, "staticcheck", "-tags", "kernel,browser,e2e", "./...")},
+		{args: goToolArgs(r, "staticcheck", "-tags", rootTags, "./...")},
 		{dir: "e2e", args: goToolArgs(r, "staticcheck", "-tags", "e2e", "./...")},
 		{dir: "tools", args: goToolArgs(r, "staticcheck", "./...")},
 		{dir: "deploy/test", args: goToolArgs(r, "staticcheck", "./...")},

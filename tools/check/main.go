@@ -1,10 +1,11 @@
-// Command check implements make test, make test-full and make lint.
+// Command check implements make test, make test-extended, make test-full and make lint.
 //
-//	go run ./check [-full] [-list] [STAGE[:OPTION]...]
+//	go run ./check [-extended | -full] [-list] [-tests NAMES] [STAGE[:OPTION]...]
 //
-// Without names it runs the stages of make test, and with -full all stages. Every stage runs, also after a failure, and
-// writes its output to build/logs/STAGE.log. The output ends with a table of results and the failed assertions.
-// -list prints the selected stages instead of running them.
+// Without names it runs the stages of make test, with -extended those of make test-extended, and with -full all stages.
+// Every stage runs, also after a failure. It prints one line when it starts, and writes its output to
+// build/logs/STAGE.log. The output ends with a table of results and the failed assertions. -list prints the selected
+// stages instead of running them, and -tests limits the stages to the named tests.
 //
 // Results are recorded per commit. Without names, -full skips the stages that have passed on the commit, so that an
 // interrupted run resumes.
@@ -39,16 +40,22 @@ func main() {
 
 func runStages(ctx context.Context, out io.Writer, args []string) error {
 	flags := flag.NewFlagSet("check", flag.ContinueOnError)
+	extended := flags.Bool("extended", false, "run the stages of make test-extended")
 	full := flags.Bool("full", false, "run the stages of make test-full")
 	list := flags.Bool("list", false, "print the stages instead of running them")
+	tests := flags.String("tests", "", "run only the tests with these `names`, separated by spaces")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	names, resume := flags.Args(), *full && flags.NArg() == 0
-	if resume {
+	names := flags.Args()
+	switch {
+	case len(names) > 0:
+	case *full:
 		names = strings.Fields(fullPlan)
-	} else if len(names) == 0 {
-		names = strings.Fields(standardPlan)
+	case *extended:
+		names = strings.Fields(extendedPlan)
+	default:
+		names = strings.Fields(quickPlan)
 	}
 	plan, err := selectStages(names)
 	if err != nil {
@@ -56,7 +63,7 @@ func runStages(ctx context.Context, out io.Writer, args []string) error {
 	}
 	if *list {
 		for _, s := range plan {
-			fmt.Fprintf(out, "%-18s %s\n", s.name, s.description)
+			printProgress(out, s.name, s.description)
 		}
 		return nil
 	}
@@ -64,20 +71,30 @@ func runStages(ctx context.Context, out io.Writer, args []string) error {
 	if err != nil {
 		return err
 	}
-	store, err := openResultStore(ctx, root, os.Environ())
-	if err != nil && resume {
+	r := runner{root: root, out: out, onlyTests: strings.Fields(*tests), resume: *full && flags.NArg() == 0}
+	if len(r.onlyTests) > 0 {
+		if plan, err = limitToTests(plan, r); err != nil {
+			return err
+		}
+	} else if r.results, err = openResultStore(ctx, root, os.Environ()); err != nil && r.resume {
 		fmt.Fprintf(out, "This run neither uses nor records results: %v.\n", err)
 	}
-	start, r := time.Now(), runner{root: root, out: out, results: store, resume: resume}
+	return r.runAndSummarize(ctx, plan)
+}
+
+func (r runner) runAndSummarize(ctx context.Context, plan []stage) error {
+	start := time.Now()
+	fmt.Fprintf(r.out, "Each stage writes its output to %s.\n\n", logPath("STAGE"))
 	if requireRoot() == nil {
-		warnAboutInotifyLimit(inotifyLimitFile, out)
-		if err := r.installPackages(ctx, plan); err != nil {
-			fmt.Fprintf(out, "%v: each stage now tries to install its own packages.\n", err)
-		}
+		warnAboutInotifyLimit(inotifyLimitFile, r.out)
+	}
+	if len(plan) > 1 {
+		// A failed setup is not a result, because the stages repeat the steps that they need and report the error.
+		r.runStage(ctx, setupStage(plan))
 	}
 	results := r.runPlan(ctx, plan)
-	fmt.Fprintf(out, "\nFinished in %s. The full logs are in %s.\n", time.Since(start).Round(time.Second), logDir)
-	return summarize(out, results)
+	fmt.Fprintf(r.out, "\nFinished in %s.\n", time.Since(start).Round(time.Second))
+	return summarize(r.out, results)
 }
 
 // repositoryRoot returns the nearest ancestor of the working directory that contains tools/go.mod.

@@ -6,17 +6,21 @@ import (
 	"strings"
 )
 
-// standardPlan lists the stages of make test, which must finish within 35 minutes on two cores with warm caches.
+// quickPlan lists the stages of make test, which a newcomer runs. They must need no more than the demo's programs, and
+// must depend neither on the date nor on a release that has ended. CONTRIBUTING.md has the time budgets of the plans.
 //
 // One worker starts at each end of a plan. The stages that mostly compute are therefore at the start, and the cluster
 // tests, which mostly wait, are at the end. Short stages are in the middle, so that both workers finish together.
-const standardPlan = `lint vuln compat unit mesh-simulation chart ui guest kernel
+const quickPlan = "unit:quick lint:quick kernel:quick smoke"
+
+// extendedPlan lists the stages of make test-extended, which CI runs after make test.
+const extendedPlan = `lint:extended compat unit:extended mesh-simulation chart ui guest kernel:extended
 	kind runtime installer sites upgrade node faults netpol features cluster`
 
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
-const fullPlan = `lint vuln compat workflows unit chart ui kernel mutants mesh-simulation:full macos
+const fullPlan = `lint vuln compat workflows unit chart ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
-	neighbors multus versions ipvs kind runtime ipv6 reregister inputs safeguards k3s
+	smoke neighbors multus versions ipvs kind runtime ipv6 reregister inputs safeguards k3s
 	installer:full preflight rollout uninstall upgrade:full node-encryption site-status sites:full egress firewall tenants
 	sig-network conformance netpol:full features cluster:full ` + aloneStages
 
@@ -24,9 +28,10 @@ const fullPlan = `lint vuln compat workflows unit chart ui kernel mutants mesh-s
 // would distort, and release rebuilds the shared binaries with another version.
 const aloneStages = "faults:full migrate release"
 
-// stage is a group of tests that can run on its own. It has either a run function or tests.
+// stage is a group of tests that can run on its own. It has either a run function or tests. A subject that make test and
+// make test-extended share has a stage for each part.
 type stage struct {
-	name        string // the subject, followed by any options: "guest:full"
+	name        string // the subject, followed by any part and options: "unit:quick", "guest:full"
 	description string
 	run         func(context.Context, runner) error
 	tests       []goTest
@@ -42,6 +47,14 @@ func (s stage) subject() string {
 	return subject
 }
 
+// selectableTests returns the groups of tests from which the user can select by name.
+func (s stage) selectableTests() []goTest {
+	if s.subject() == "fuzz" {
+		return []goTest{{packages: []string{"./..."}}}
+	}
+	return s.tests
+}
+
 func allStages() []stage { return slices.Concat(hostStages(), e2eStages()) }
 
 // hostStages returns the stages that need neither a cluster nor a guest.
@@ -53,13 +66,22 @@ func hostStages() []stage {
 	// so a cached result could be outdated. The cache also misses the files that repocheck reads, because its TestMain
 	// changes the directory before Go starts to record them.
 	uncached := []string{"-count=1"}
+	// -p=1 keeps packages from competing for CPU time and the shared conntrack table. -v shows the checks that are
+	// skipped on this kernel, which the guest stage runs instead.
+	kernelTests := goTest{tag: "kernel", packages: all, onlyFiles: "*_kernel_test.go", flags: []string{"-count=1", "-v", "-p=1", "-timeout=30m"}}
+	quickKernelTests, otherKernelTests := kernelTests, kernelTests
+	quickKernelTests.onlyDirective, otherKernelTests.exceptDirective = "quick", "quick"
 	return []stage{
-		{name: "lint", description: "gofmt, vet, staticcheck, ESLint and tsc", needs: npm(), run: runLint},
+		{name: "lint:quick", description: "vet", run: runVet},
+		{name: "lint:extended", description: "gofmt, staticcheck, ESLint, tsc, and vet for the test modules", needs: npm(), run: runLinters},
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
 		{name: "compat", description: "the public interface of the latest release is intact", run: runCompatCheck},
-		{name: "unit", description: "unit tests, with the race detector for concurrent packages", tests: []goTest{
-			{packages: all, exceptFiles: simulationFiles, race: true},
+		{name: "unit:quick", description: "unit tests", tests: []goTest{
+			{packages: all, exceptFiles: simulationFiles},
 			{packages: []string{"./internal/repocheck"}, flags: uncached},
+		}},
+		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", tests: []goTest{
+			{packages: all, exceptFiles: simulationFiles, race: true},
 			{module: "tools", packages: all, flags: uncached}, {module: "e2e", packages: all, flags: uncached},
 		}},
 		{name: "mesh-simulation", description: "a mesh with random faults on a virtual clock", tests: []goTest{
@@ -71,11 +93,11 @@ func hostStages() []stage {
 		{name: "ui", description: "kith ui in Chromium", needs: chromium(), prepare: prepareBrowserTests, tests: []goTest{
 			{tag: "browser", packages: []string{"./cmd/kith/ui"}, flags: []string{"-count=1"}},
 		}},
-		// -p=1 keeps packages from competing for CPU time and the shared conntrack table. -v shows the checks that are
-		// skipped on this kernel, which the guest stage runs instead.
-		{name: "kernel", description: "nftables, wireguard-go and pod interfaces in network namespaces", prepare: prepareKernelTests, tests: []goTest{
-			{tag: "kernel", packages: all, onlyFiles: "*_kernel_test.go", flags: []string{"-count=1", "-v", "-p=1", "-timeout=30m"}},
-		}},
+		{name: "kernel:quick", description: "a selection of tests of nftables, wireguard-go and pod interfaces in network namespaces",
+			prepare: prepareKernelTests, tests: []goTest{quickKernelTests}},
+		{name: "kernel:extended", description: "the other tests of nftables, wireguard-go and pod interfaces in network namespaces",
+			prepare: prepareKernelTestsWithOldNft, tests: []goTest{otherKernelTests}},
+		{name: "fuzz", description: "every fuzz target, for an hour in total", run: runFuzzing},
 		{name: "mutants", description: "the tests catch each known fault when it is injected", run: runMutationTests},
 		{name: "macos", description: "make build for macOS", run: buildForMacOS},
 	}
@@ -83,6 +105,7 @@ func hostStages() []stage {
 
 func e2eStages() []stage {
 	return []stage{
+		e2eStage("smoke", "installation, encryption and NetworkPolicy on a cluster of the demo's programs", "./internal/smoke"),
 		e2eStage("cluster", "pod networking, policies, the mesh and the CLI on a three-node cluster", "."),
 		e2eStage("features", "a migration from flannel, then a short test of each optional feature", "./internal/features"),
 		e2eStage("netpol", "Kubernetes' NetworkPolicy suite", "./internal/netpol"),
@@ -117,7 +140,8 @@ func e2eStages() []stage {
 		e2eStage("ipvs", "kube-proxy in IPVS mode, on Linux 5.10 in QEMU", "./internal/ipvs"),
 		e2eStage("multus", "pods with a macvlan interface on the nodes' network", "./internal/multus"),
 
-		e2eStage("runtime", "the CNI plugin under an older containerd, and the harness's namespaces and seal", "./olderruntime", "./cluster", "./internal/nsenter"),
+		e2eStage("runtime", "the CNI plugin under an older containerd, and the harness's namespaces, seal and packages",
+			"./olderruntime", "./debian", "./cluster", "./internal/nsenter"),
 		e2eStage("guest", "kernel tests on Debian's kernel, in QEMU", "./guest"),
 		e2eStage("guest-kernel", "the kernel tests of every package in a Debian guest; on arm64, a subset", "./internal/guestkernel"),
 		e2eStage("arm64", "the image's arm64 programs in a guest, as the peer of an amd64 node", "./internal/arm64"),

@@ -35,17 +35,21 @@ func (r runner) runStage(ctx context.Context, s stage) stageResult {
 	if err != nil {
 		return stageResult{name: s.name, err: err}
 	}
-	start, failed, prefixed := time.Now(), newFailureCollector(), &prefixWriter{out: r.out, prefix: s.name + " | "}
-	defer prefixed.flush()
-	out := io.MultiWriter(log, failed, prefixed)
-	fmt.Fprintln(out, s.description)
-	if err = s.execute(ctx, runner{root: r.root, out: out, env: s.env}); err != nil {
+	printProgress(r.out, s.name, s.description)
+	start, failed, progress := time.Now(), newFailureCollector(), &progressWriter{out: r.out, stage: s.name}
+	out := io.MultiWriter(log, failed, progress)
+	if err = s.execute(ctx, runner{root: r.root, out: out, env: s.env, onlyTests: r.onlyTests}); err != nil {
 		fmt.Fprintln(out, err)
 	}
-	if errors.As(err, &cannotRunError{}) {
-		failed = newFailureCollector()
+	result := stageResult{name: s.name, elapsed: time.Since(start), err: errors.Join(err, log.Close()), skippedTests: progress.skippedTests}
+	if result.status() == statusFailed {
+		result.failures = failed.String()
+		if len(s.selectableTests()) > 0 {
+			result.repeatTests = failed.topLevelTests()
+		}
+		printProgress(r.out, s.name, statusFailed+", see "+logPath(s.name))
 	}
-	return stageResult{s.name, time.Since(start), errors.Join(err, log.Close()), failed.String()}
+	return result
 }
 
 // execute calls the stage's run function, or prepares and runs its tests.
@@ -72,6 +76,8 @@ type runner struct {
 	root string
 	out  io.Writer
 	env  []string // added to the environment of every command
+	// onlyTests lists the tests that the user has asked for, if any.
+	onlyTests []string
 	// results records the stages' results, unless it is nil. With resume, a stage that has passed does not run again.
 	results *resultStore
 	resume  bool

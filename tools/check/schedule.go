@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"slices"
 	"sync"
@@ -48,7 +47,7 @@ func (r runner) runOrResume(ctx context.Context, s stage) stageResult {
 		return r.runStage(ctx, s)
 	}
 	if result, passed := r.results.passed(s.name); passed && r.resume {
-		fmt.Fprintf(r.out, "%s | already passed on this commit; delete %s to run it again\n", s.name, resultsDir)
+		printProgress(r.out, s.name, "already passed on this commit; delete "+resultsDir+" to run it again")
 		return result
 	}
 	result := r.runStage(ctx, s)
@@ -56,7 +55,7 @@ func (r runner) runOrResume(ctx context.Context, s stage) stageResult {
 		return result
 	}
 	if err := r.results.record(ctx, result); err != nil {
-		fmt.Fprintf(r.out, "%s | the result is not recorded: %v\n", s.name, err)
+		printProgress(r.out, s.name, "the result is not recorded: "+err.Error())
 	}
 	return result
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 )
@@ -27,35 +28,76 @@ func selectStages(names []string) (plan []stage, err error) {
 			targets = strings.Fields(alias)
 		}
 		for _, target := range targets {
-			s, err := findStage(strings.TrimSuffix(target+":"+options, ":"))
+			found, err := findStages(strings.TrimSuffix(target+":"+options, ":"))
 			if err != nil {
 				return nil, err
 			}
-			if !slices.Contains(stageNames(plan), s.name) {
-				plan = append(plan, s)
+			for _, s := range found {
+				if !slices.Contains(stageNames(plan), s.name) {
+					plan = append(plan, s)
+				}
 			}
 		}
 	}
 	return plan, nil
 }
 
-// findStage returns the stage for a name with options.
-func findStage(name string) (stage, error) {
-	parts, all := strings.Split(name, ":"), allStages()
-	i := slices.Index(stageNames(all), parts[0])
-	if i < 0 {
-		return stage{}, fmt.Errorf("there is no stage %q: %s", parts[0], strings.Join(stageNames(all), ", "))
+// findStages returns the stage for a name with options. A subject without a part selects all its parts.
+func findStages(name string) ([]stage, error) {
+	words := strings.Split(name, ":")
+	subject, options := words[0], words[1:]
+	found := slices.DeleteFunc(allStages(), func(s stage) bool { return s.subject() != subject })
+	if len(found) == 0 {
+		return nil, fmt.Errorf("there is no stage %q: %s", subject, strings.Join(stageNames(allStages()), ", "))
 	}
-	s := all[i]
-	s.name, s.alone = name, slices.Contains(strings.Fields(aloneStages), name)
-	for _, option := range parts[1:] {
-		setting, ok := stageOptions()[option]
-		if !ok {
-			return stage{}, fmt.Errorf("%s: there is no option %q: %s", name, option, strings.Join(slices.Sorted(maps.Keys(stageOptions())), ", "))
+	if len(options) > 0 {
+		if i := slices.Index(stageNames(found), subject+":"+options[0]); i >= 0 {
+			found, options = found[i:i+1], options[1:]
 		}
-		s.env = append(s.env, setting)
 	}
-	return s, nil
+	for i := range found {
+		s := &found[i]
+		for _, option := range options {
+			setting, ok := stageOptions()[option]
+			if !ok {
+				return nil, fmt.Errorf("%s: there is no option %q: %s", name, option, strings.Join(slices.Sorted(maps.Keys(stageOptions())), ", "))
+			}
+			s.name += ":" + option
+			s.env = append(s.env, setting)
+		}
+		s.alone = slices.Contains(strings.Fields(aloneStages), s.name)
+	}
+	return found, nil
+}
+
+// limitToTests returns the stages that have one of r.onlyTests, without their other groups of tests. It fails for a name
+// that no stage has, because a run without the test would pass.
+func limitToTests(plan []stage, r runner) (limited []stage, err error) {
+	files, err := findTestFiles(os.DirFS(r.root))
+	if err != nil {
+		return nil, err
+	}
+	var found []string
+	for _, s := range plan {
+		groups := s.selectableTests()
+		s.tests = nil
+		for _, g := range groups {
+			g.onlyTests = r.onlyTests
+			if selected, _, _ := g.partition(files); len(selected) > 0 {
+				s.tests = append(s.tests, g)
+				found = append(found, selected...)
+			}
+		}
+		if len(s.tests) > 0 {
+			limited = append(limited, s)
+		}
+	}
+	for _, name := range r.onlyTests {
+		if !slices.Contains(found, name) {
+			return nil, fmt.Errorf("there is no test %s in %s", name, strings.Join(stageNames(plan), ", "))
+		}
+	}
+	return limited, nil
 }
 
 func stageNames(stages []stage) (names []string) {

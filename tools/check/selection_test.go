@@ -35,8 +35,26 @@ func TestAliasesAndOptionsSelectEachStageOnce(t *testing.T) {
 	}
 }
 
+func TestSubjectSelectsAllItsParts(t *testing.T) {
+	got := stageNames(mustSelect(t, "unit:extended unit kernel:full lint:quick"))
+	if want := []string{"unit:extended", "unit:quick", "kernel:quick:full", "kernel:extended:full", "lint:quick"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestNamedTestSelectsItsStageOrIsRefused(t *testing.T) {
+	plan := mustSelect(t, "lint unit kernel")
+	limited, err := limitToTests(plan, runner{root: "../..", onlyTests: []string{t.Name()}})
+	if got := stageNames(limited); err != nil || !slices.Equal(got, []string{"unit:extended"}) || len(limited[0].tests) != 1 {
+		t.Errorf("got %q and error %v, want one group of unit:extended", got, err)
+	}
+	if _, err := limitToTests(plan, runner{root: "../..", onlyTests: []string{t.Name(), "TestAbsent"}}); !strings.Contains(errorText(err), "TestAbsent") {
+		t.Errorf("got %v, want an error that names TestAbsent", err)
+	}
+}
+
 func TestUnknownStageOrOptionListsValidOnes(t *testing.T) {
-	for name, want := range map[string]string{"untit": `there is no stage "untit": lint, vuln,`, "guest:ful": `there is no option "ful": 5.10, 6.12, arm64, dual, full`} {
+	for name, want := range map[string]string{"untit": `there is no stage "untit": lint:quick,`, "guest:ful": `there is no option "ful": 5.10, 6.12, arm64, dual, full`} {
 		if _, err := selectStages([]string{name}); !strings.Contains(errorText(err), want) {
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}

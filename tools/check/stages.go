@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,14 +11,28 @@ import (
 	"strings"
 )
 
+// setupStage does once what the stages of a plan would otherwise do concurrently. Two go commands that start with an
+// empty cache would each compile the same packages.
+func setupStage(plan []stage) stage {
+	return stage{name: "setup", description: "compiling Kith; the first time takes minutes", run: func(ctx context.Context, r runner) error {
+		// The go command downloads one module per CPU at a time.
+		download := command{env: []string{"GOMAXPROCS=16"}, args: []string{"go", "list", "-deps", "-test", "-f", "{{/* no output */}}", "./..."}}
+		return errors.Join(r.runAll(ctx, download, command{args: []string{"go", "build", "./..."}}), r.installPackages(ctx, plan))
+	}}
+}
+
 // installPackages installs the Debian packages of a plan before a cluster test can run beside another stage. A test
 // node's root is an overlay of the host's, so a package that apt upgrades meanwhile can vanish from the node.
 func (r runner) installPackages(ctx context.Context, plan []stage) error {
 	isE2E := func(s stage) bool { return len(s.tests) > 0 && s.tests[0].tag == "e2e" }
-	if len(plan) < 2 || !slices.ContainsFunc(plan, isE2E) {
+	if requireRoot() != nil || !slices.ContainsFunc(plan, isE2E) {
 		return nil
 	}
-	args := []string{"go", "run", "./cmd/packages", "-harness"}
+	packages := "-nodes"
+	if slices.ContainsFunc(plan, func(s stage) bool { return isE2E(s) && s.subject() != "smoke" }) {
+		packages = "-harness"
+	}
+	args := []string{"go", "run", "./cmd/packages", packages}
 	for _, s := range plan {
 		if _, err := exec.LookPath(s.needs.name); err != nil {
 			args = append(args, s.needs.packages...)
@@ -71,7 +86,7 @@ func prepareChartTests(ctx context.Context, r runner) ([]string, error) {
 	if err != nil && os.Getenv("CI") == "true" {
 		return nil, cannotRunError{reason: "there is no promtool, and downloading Debian's package prometheus failed: " + err.Error()}
 	} else if err != nil {
-		fmt.Fprintf(r.out, "there is no promtool, and %v: this runs WITHOUT the tests of alerts.\n", err)
+		fmt.Fprintf(r.out, "%sthere is no promtool, and %v: this runs WITHOUT the tests of alerts.\n", noticeMarker, err)
 		return nil, nil
 	}
 	return env, os.WriteFile(complete, nil, 0o644)
@@ -98,11 +113,16 @@ func prepareKernelTests(ctx context.Context, r runner) ([]string, error) {
 		}
 	}
 	loader, err := r.findCompatibleNft(ctx)
+	return []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader}, err
+}
+
+func prepareKernelTestsWithOldNft(ctx context.Context, r runner) ([]string, error) {
+	env, err := prepareKernelTests(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	oldest, err := r.unpackNft(ctx, oldestDebianRelease)
-	return []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader, "KITH_OLD_NFT=" + oldest}, err
+	return append(env, "KITH_OLD_NFT="+oldest), err
 }
 
 func requireRoot() error {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,7 +25,9 @@ type stageResult struct {
 	elapsed time.Duration
 	err     error
 	// failures is the abridged output of the stage's failed tests.
-	failures string
+	failures     string
+	repeatTests  []string // the failed tests, if the stage can run them alone
+	skippedTests int
 }
 
 const (
@@ -46,7 +49,8 @@ func (r stageResult) status() string {
 // summarize prints the table of stages and the output of failed tests. It returns an error if the run has failed.
 func summarize(out io.Writer, results []stageResult) error {
 	var failed, notRun []string
-	fmt.Fprintf(out, "\n%-18s %-10s %8s\n", "STAGE", "RESULT", "TIME")
+	count := map[string]int{}
+	fmt.Fprintln(out)
 	for _, r := range results {
 		var cannot cannotRunError
 		switch {
@@ -57,21 +61,16 @@ func summarize(out io.Writer, results []stageResult) error {
 		case r.err != nil:
 			failed = append(failed, r.name)
 		}
-		fmt.Fprintf(out, "%-18s %-10s %8s\n", r.name, r.status(), r.elapsed.Round(100*time.Millisecond))
-		if cannot.reason != "" {
-			fmt.Fprintf(out, "%10s %s\n", "", cannot.reason)
-		}
-		if r.err != nil {
-			for _, name := range failedTests(r.failures) {
-				fmt.Fprintf(out, "%10s %s\n", "", name)
-			}
-		}
+		count[r.status()]++
+		r.printRow(out, cannot.reason)
 	}
 	for _, r := range results {
-		if r.err != nil && r.failures != "" {
-			fmt.Fprintf(out, "\nWhat failed in %s (%s):\n%s", r.name, logPath(r.name), r.failures)
+		if r.status() == statusFailed {
+			fmt.Fprintf(out, "\nWhat failed in %s (%s):\n%s", r.name, logPath(r.name), cmp.Or(r.failures, r.err.Error()+"\n"))
+			fmt.Fprintf(out, "To repeat it: %s\n", r.repeatCommand())
 		}
 	}
+	fmt.Fprintf(out, "\nStages: %d passed, %d failed, %d skipped\n", count[statusPassed], count[statusFailed], count[statusNotRun])
 	switch {
 	case len(failed) > 0:
 		return fmt.Errorf("failed: %s", strings.Join(failed, ", "))
@@ -79,4 +78,31 @@ func summarize(out io.Writer, results []stageResult) error {
 		return fmt.Errorf("could not run here, and CI=true: %s", strings.Join(notRun, ", "))
 	}
 	return nil
+}
+
+// printRow prints the stage's row of the table, followed by the reason why it did not run or by its failed tests.
+func (r stageResult) printRow(out io.Writer, reason string) {
+	row := fmt.Sprintf("%-10s %8s", r.status(), r.elapsed.Round(time.Second))
+	if r.skippedTests > 0 {
+		row += fmt.Sprintf("   skipped tests: %d, with their reasons in the log", r.skippedTests)
+	}
+	printProgress(out, r.name, row)
+	if reason != "" {
+		fmt.Fprintf(out, "%10s %s\n", "", reason)
+	}
+	for _, name := range failedTests(r.failures) {
+		fmt.Fprintf(out, "%10s %s\n", "", name)
+	}
+}
+
+// repeatCommand returns the command that runs the stage's failed tests, or the whole stage if its output names none.
+func (r stageResult) repeatCommand() string {
+	command := "make test STAGES=" + r.name
+	if os.Getenv("SUDO_USER") != "" {
+		command = "sudo " + command
+	}
+	if len(r.repeatTests) == 0 {
+		return command
+	}
+	return fmt.Sprintf("%s TESTS=%q", command, strings.Join(r.repeatTests, " "))
 }

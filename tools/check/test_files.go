@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -14,10 +15,16 @@ type testFile struct {
 	pkg    string // relative to the module, as the go command takes it: "." or "./policy/nft"
 	tag    string // the build constraint, if any
 	tests  []string
+	// directives has the //kith:NAME comments directly above each test.
+	directives map[string][]string
+}
+
+func (f testFile) hasDirective(test, name string) bool {
+	return slices.Contains(f.directives[test], "//kith:"+name)
 }
 
 var (
-	testDeclaration = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\(`)
+	testDeclaration = regexp.MustCompile(`(?m)^((?://kith:\w+\n)*)func ((?:Test|Fuzz|Example)\w*)\(`)
 	buildConstraint = regexp.MustCompile(`(?m)^//go:build (.*)$`)
 )
 
@@ -33,14 +40,15 @@ func findTestFiles(repository fs.FS) (files []testFile, err error) {
 			return nil
 		}
 		source, err := fs.ReadFile(repository, name)
-		f := testFile{name: name}
+		f := testFile{name: name, directives: map[string][]string{}}
 		f.module, f.pkg = locatePackage(repository, path.Dir(name))
 		if m := buildConstraint.FindSubmatch(source); m != nil {
 			f.tag = string(m[1])
 		}
 		for _, m := range testDeclaration.FindAllSubmatch(source, -1) {
-			if test := string(m[1]); test != "TestMain" {
+			if test := string(m[2]); test != "TestMain" {
 				f.tests = append(f.tests, test)
+				f.directives[test] = strings.Fields(string(m[1]))
 			}
 		}
 		if len(f.tests) > 0 {

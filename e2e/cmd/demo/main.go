@@ -108,6 +108,16 @@ func reportMismatches(mismatches int) error {
 	return nil
 }
 
+// checkEncryption stops the capture, and prints and checks its summary.
+func checkEncryption(capture *cluster.Capture) error {
+	seen, err := capture.Stop()
+	if err != nil {
+		return err
+	}
+	fmt.Printf("\nPackets on the underlay since before Kith was installed:\n\n%s", seen)
+	return seen.CheckEncrypted()
+}
+
 func printStatus(ctx context.Context, c *cluster.Cluster, kith string) error {
 	fmt.Println("\nkith status:")
 	cmd := exec.CommandContext(ctx, kith, "status")

@@ -18,9 +18,13 @@ func main() {
 	defer stop()
 	unpack := flag.String("unpack", "", "`folder` in which the packages are laid out")
 	release := flag.String("release", "", "with -unpack: the `name` of the release of Debian that they are of, if it is not this machine's")
+	nodes := flag.Bool("nodes", false, "add the packages that every cluster needs")
 	harness := flag.Bool("harness", false, "add every package that the cluster and guest tests install")
 	flag.Parse()
 	names := flag.Args()
+	if *nodes {
+		names = append(names, artifacts.NodePackages()...)
+	}
 	if *harness {
 		names = append(names, harnessPackages()...)
 	}

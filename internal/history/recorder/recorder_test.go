@@ -307,6 +307,7 @@ func TestProgressOfVersion1StartsTheGap(t *testing.T) {
 	}
 }
 
+//kith:network
 func FuzzReceivedMessagesAreHarmless(f *testing.F) {
 	f.Add([]byte("\x00\x00\x01\x9c\xa8\x6c\x00\x00\x00\x02\x01abcdefgh\xff\xff"))
 	f.Fuzz(func(t *testing.T, body []byte) {

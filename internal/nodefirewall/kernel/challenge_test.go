@@ -2,6 +2,7 @@ package kernel
 
 import "testing"
 
+//kith:network
 func FuzzParseChallenge(f *testing.F) {
 	f.Add([]byte("\x08\x00\x00\x00\x00\x00\x00\x00kith\x02abnode"))
 	f.Add([]byte("\x08\x00\x00\x00\x00\x00\x00\x00kith\xffab"))

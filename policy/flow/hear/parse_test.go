@@ -178,6 +178,8 @@ func FuzzEvent(f *testing.F) {
 }
 
 // FuzzPacket checks that any packet yields either both endpoints or neither.
+//
+//kith:network
 func FuzzPacket(f *testing.F) {
 	f.Add(tcpPacket4())
 	f.Add(icmpUnreachable4())

@@ -24,6 +24,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
+//kith:quick
 func TestPodsCannotSpoofSourceIPOrMAC(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -53,6 +54,7 @@ func TestPodsCannotSpoofSourceIPOrMAC(t *testing.T) {
 	})
 }
 
+//kith:quick
 func TestPodIPsNeverCrossTheUnderlay(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

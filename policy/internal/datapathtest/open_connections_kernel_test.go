@@ -81,6 +81,8 @@ func isDelivered(t testing.TB, from, to int, want bool) bool {
 
 // TestOpenConnectionsFollowEachPolicyChange repeatedly replaces all policies. After each change, every open connection
 // must carry packets in both directions or in neither, as policy.Decide specifies.
+//
+//kith:quick
 func TestOpenConnectionsFollowEachPolicyChange(t *testing.T) {
 	l := newLab(t)
 	l.enforcePolicies()

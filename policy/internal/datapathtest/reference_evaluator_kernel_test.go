@@ -16,6 +16,8 @@ import (
 
 // TestKernelVerdictsMatchReferenceEvaluator checks on random clusters that real packets are delivered or dropped as
 // policy.Decide specifies.
+//
+//kith:quick
 func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 	const flowsEach = 60
 	l := newLab(t)

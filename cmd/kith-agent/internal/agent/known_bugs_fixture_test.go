@@ -23,7 +23,7 @@ import (
 
 // This file has the fixture for known_bugs_test.go. Those tests check that Kith does not have known bugs of other
 // policy engines: each compiles YAML manifests into the nodes' rules and checks the verdicts. The mutants stage of
-// `make test` injects each bug into Kith and checks that its test fails.
+// `make test-full` injects each bug into Kith and checks that its test fails.
 
 // simCluster is a simulated cluster of two nodes. node1 has the pod CIDRs 10.244.1.0/24 and fd00:1::/64; node2 has
 // 10.244.2.0/24 and fd00:2::/64.

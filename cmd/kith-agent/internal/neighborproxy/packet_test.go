@@ -10,6 +10,8 @@ import (
 
 // FuzzReply checks that, whatever frame a pod sends, a reply goes only to the pod's MAC address, and only if the frame
 // contains the next hop's IP.
+//
+//kith:network
 func FuzzReply(f *testing.F) {
 	pods, to := []netip.Addr{netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")}, cni.MAC{2, 0, 0, 0, 0, 9}
 	for _, pod := range pods {
