@@ -78,6 +78,11 @@ func (b *Builder) kubernetesImage(ctx context.Context) (image.Image, error) {
 		return image.Image{}, err
 	}
 	files, err := b.userlandFiles(ctx, "nft", "conntrack")
+	if err != nil {
+		return image.Image{}, err
+	}
+	iptables, err := iptablesFiles(ctx)
+	files = append(files, iptables...)
 	files = append(files, image.File{Path: "/usr/local/bin/kubernetes", Source: binary}, image.File{Path: "/run", Dir: true})
 	var names []string
 	for _, c := range KubernetesCommands()[:4] {
