@@ -3,10 +3,11 @@ package kind
 import (
 	"context"
 	"crypto/sha256"
+	"embed"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,10 +20,15 @@ import (
 )
 
 // nodeLayoutVersion is part of the image's tag. Change it when nodeImage produces a different image from the same
-// artifacts.
-const nodeLayoutVersion = "3"
+// artifacts and files.
+const nodeLayoutVersion = "4"
 
 const imageName = "kith/node"
+
+// nodeFileTemplates holds the files that make Debian a kind node, at their paths in the image.
+//
+//go:embed files
+var nodeFileTemplates embed.FS
 
 // nodeImage returns the name of the node image, and builds it from the artifacts if the engine does not have it.
 func nodeImage(ctx context.Context, b *artifacts.Builder, set artifacts.Set, d dockerDaemon) (string, error) {
@@ -34,14 +40,18 @@ func nodeImage(ctx context.Context, b *artifacts.Builder, set artifacts.Set, d d
 	if err != nil {
 		return "", fmt.Errorf("node image: %w", err)
 	}
-	key := sha256.Sum256([]byte(strings.Join(append(archives, base, set.Dir, nodeLayoutVersion), " ")))
+	files, err := nodeFiles()
+	if err != nil {
+		return "", fmt.Errorf("node image: %w", err)
+	}
+	key := sha256.Sum256([]byte(strings.Join(append(archives, base, set.Dir, fmt.Sprint(files), nodeLayoutVersion), " ")))
 	name := imageName + ":" + hex.EncodeToString(key[:6])
 	if _, err := d.engine().runDocker(ctx, "image", "inspect", name); err == nil {
 		return name, nil
 	}
 	b.Say("building the node image")
 	work := filepath.Join(b.Cache, "kind", "node")
-	err = buildNodeTree(ctx, nodeTree{dir: work, baseDir: base, set: set, archives: archives})
+	err = buildNodeTree(ctx, nodeTree{dir: work, baseDir: base, set: set, files: files, archives: archives})
 	if err == nil {
 		err = importTree(ctx, d.engine(), work, name)
 	}
@@ -84,11 +94,31 @@ func nodeArchives(ctx context.Context, b *artifacts.Builder, set artifacts.Set) 
 	return archives, nil
 }
 
+// nodeFiles returns the contents of nodeFileTemplates by path in the image, with the placeholders filled in.
+func nodeFiles() (map[string]string, error) {
+	placeholders := strings.NewReplacer(
+		"{{KubernetesVersion}}", artifacts.KubernetesVersion,
+		"{{PauseImage}}", artifacts.PauseImage,
+		"{{KubeletSysctls}}", strings.Join(node.KubeletSysctls(), " "),
+	)
+	files := map[string]string{}
+	err := fs.WalkDir(nodeFileTemplates, "files", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		text, err := nodeFileTemplates.ReadFile(path)
+		files[strings.TrimPrefix(path, "files/")] = placeholders.Replace(string(text))
+		return err
+	})
+	return files, err
+}
+
 // nodeTree is the root file system of a node image while it is being built.
 type nodeTree struct {
 	dir      string
 	baseDir  string
 	set      artifacts.Set
+	files    map[string]string
 	archives []string
 }
 
@@ -96,11 +126,11 @@ func buildNodeTree(ctx context.Context, n nodeTree) error {
 	if err := os.RemoveAll(n.dir); err != nil {
 		return err
 	}
-	// Hard links are safe, because files are replaced and never modified in place.
+	// Hard links are safe, because the following steps only add files.
 	if _, err := runCommand(exec.CommandContext(ctx, "cp", "-al", n.baseDir, n.dir)); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{n.installPrograms, n.writeConfig, n.protectHostSysctls, n.preloadImages} {
+	for _, step := range []func(context.Context) error{n.installPrograms, n.writeFiles, n.preloadImages} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -133,83 +163,14 @@ func (n nodeTree) installPrograms(context.Context) error {
 	return nil
 }
 
-func (n nodeTree) writeConfig(ctx context.Context) error {
-	if err := n.replaceFile("kind/version", []byte(artifacts.KubernetesVersion)); err != nil {
-		return err
-	}
-	const file = "etc/containerd/config.toml"
-	config, err := os.ReadFile(filepath.Join(n.dir, file))
-	if err != nil {
-		return err
-	}
-	if err := n.replaceFile(file, []byte(containerdConfig(string(config)))); err != nil {
-		return err
-	}
-	spec, err := runCommand(exec.CommandContext(ctx, n.set.Bin("ctr"), "oci", "spec"))
-	if err != nil {
-		return err
-	}
-	hooked, err := containerSpec([]byte(spec))
-	if err != nil {
-		return err
-	}
-	return n.replaceFile("etc/containerd/cri-base.json", hooked)
-}
-
-// protectHostSysctls keeps the kubelet and systemd-sysctl of a privileged node from changing the host's sysctls.
-func (n nodeTree) protectHostSysctls(context.Context) error {
-	unit := "[Service]\n"
-	for _, path := range node.KubeletSysctls() {
-		unit += fmt.Sprintf("ExecStartPre=/bin/sh -c 'test -e %[2]s || { cat %[1]s >%[2]s && mount --bind %[2]s %[1]s; }'\n",
-			path, "/run/sysctl-"+filepath.Base(path))
-	}
-	return errors.Join(n.replaceFile("etc/systemd/system/kubelet.service.d/20-host-sysctls.conf", []byte(unit)),
-		os.RemoveAll(filepath.Join(n.dir, "usr/lib/sysctl.d")))
-}
-
-// containerdConfig adapts kind's containerd configuration to machines without CAP_SYS_RESOURCE, and selects the
-// preloaded pause image.
-func containerdConfig(config string) string {
-	lines := strings.Split(config, "\n")
-	for i, line := range lines {
-		indent := line[:len(line)-len(strings.TrimLeft(line, " "))]
-		key, _, _ := strings.Cut(strings.TrimSpace(line), " ")
-		switch key {
-		case "sandbox_image":
-			lines[i] = indent + `sandbox_image = "` + artifacts.PauseImage + `"`
-		case "restrict_oom_score_adj":
-			lines[i] = indent + "restrict_oom_score_adj = true"
-		case "SystemdCgroup":
-			lines[i] = line + "\n" + indent + `BinaryName = "/usr/local/sbin/runc-clamp"`
+func (n nodeTree) writeFiles(context.Context) error {
+	for path, text := range n.files {
+		path = filepath.Join(n.dir, path)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644)); err != nil {
+			return err
 		}
 	}
-	return strings.Join(lines, "\n")
-}
-
-// containerSpec changes containerd's default OCI spec as kind's base image does: it adds the mount-product-files hook
-// and removes the rlimits.
-func containerSpec(data []byte) ([]byte, error) {
-	var spec map[string]any
-	if err := json.Unmarshal(data, &spec); err != nil {
-		return nil, fmt.Errorf("read container spec: %w", err)
-	}
-	if process, ok := spec["process"].(map[string]any); ok {
-		delete(process, "rlimits")
-	}
-	spec["hooks"] = map[string]any{
-		"createContainer": []any{map[string]any{"path": "/kind/bin/mount-product-files.sh"}},
-	}
-	return json.Marshal(spec)
-}
-
-// replaceFile replaces a file in the tree. It must not write in place, because the file may be a hard link to a file in
-// baseDir.
-func (n nodeTree) replaceFile(path string, data []byte) error {
-	path = filepath.Join(n.dir, path)
-	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
-		return err
-	}
-	return os.WriteFile(path, data, 0o644)
+	return nil
 }
 
 // preloadImages fills the node's image store, using a temporary containerd.
@@ -257,8 +218,7 @@ func importTree(ctx context.Context, e dockerEngine, tree, name string) error {
 	if err != nil {
 		return err
 	}
-	load := e.command(ctx, e.lookPath("docker"), "import", "--change", "ENV container=docker",
-		"--change", `ENTRYPOINT ["/usr/local/bin/entrypoint", "/sbin/init"]`, "-", name)
+	load := e.command(ctx, e.lookPath("docker"), "import", "--change", `ENTRYPOINT ["/bin/sh", "/kind/entrypoint.sh"]`, "-", name)
 	load.Stdin = stream
 	if err := pack.Start(); err != nil {
 		return err
