@@ -12,8 +12,6 @@ type configOverrides struct {
 	name string
 	// apiServerAddress is the IP on which the API server's port is published. Empty keeps kind's default.
 	apiServerAddress string
-	// proxyMode is the kube-proxy mode. Empty keeps kind's default.
-	proxyMode string
 	// patches are YAML patches for the kubeadm and kubelet configurations. The "kind:" field of each patch selects the
 	// configuration that it applies to.
 	patches []string
@@ -36,9 +34,6 @@ func applyOverrides(file []byte, add configOverrides) ([]byte, error) {
 	}
 	if add.apiServerAddress != "" {
 		networking["apiServerAddress"] = add.apiServerAddress
-	}
-	if add.proxyMode != "" {
-		networking["kubeProxyMode"] = add.proxyMode
 	}
 	if len(add.patches) > 0 {
 		patches, _ := cluster["kubeadmConfigPatches"].([]any)

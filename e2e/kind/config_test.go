@@ -32,18 +32,17 @@ networking:
   podSubnet: 192.168.0.0/16
 kubeadmConfigPatches: ["kind: ClusterConfiguration\n"]
 `},
-		{name: "everything", file: file, add: configOverrides{"n", "192.0.2.1", "nftables", []string{"kind: KubeletConfiguration\nfailCgroupV1: false\n"}}, want: `
+		{name: "everything", file: file, add: configOverrides{"n", "192.0.2.1", []string{"kind: KubeletConfiguration\nfailCgroupV1: false\n"}}, want: `
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
 name: "n"
 networking:
   podSubnet: 192.168.0.0/16
   apiServerAddress: 192.0.2.1
-  kubeProxyMode: nftables
 kubeadmConfigPatches: ["kind: ClusterConfiguration\n", "kind: KubeletConfiguration\nfailCgroupV1: false\n"]
 `},
-		{name: "no networking yet", file: "kind: Cluster\n", add: configOverrides{name: "n", proxyMode: "nftables"},
-			want: "kind: Cluster\nname: 'n'\nnetworking: {kubeProxyMode: nftables}\n"},
+		{name: "no networking yet", file: "kind: Cluster\n", add: configOverrides{name: "n", apiServerAddress: "192.0.2.1"},
+			want: "kind: Cluster\nname: 'n'\nnetworking: {apiServerAddress: 192.0.2.1}\n"},
 		{name: "another kind", file: "kind: Pod\n", wantErr: true},
 		{name: "not YAML", file: "kind: [\n", wantErr: true},
 	}

@@ -26,6 +26,9 @@ const (
 	logFile         = runDir + "/engine.log"
 	// engineCgroup is the parent cgroup of all the engine's containers.
 	engineCgroup = "kith-kind"
+	// engineMTU is the MTU of the engine's default network, from which kind copies that of the nodes. It is the largest
+	// that a veth allows, and Docker Desktop appears to use it.
+	engineMTU = "65535"
 	// uplinkName is the name of both ends of the veth pair between the host and the Docker engine's network namespace.
 	// The pair's IPs are in 198.18.0.0/15, which is reserved for benchmarks and so does not collide with real networks.
 	uplinkName   = "kindup0"
@@ -52,7 +55,6 @@ func (d dockerDaemon) engine() dockerEngine {
 		kindPrefix:       d.nsenterPrefix(),
 		env:              []string{"DOCKER_HOST=unix://" + dockerSocket, "PATH=" + searchPath(tools)},
 		apiServerAddress: engineSideIP,
-		proxyMode:        "nftables",
 	}
 }
 
@@ -120,7 +122,7 @@ func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (
 	if err != nil {
 		return dockerDaemon{}, fmt.Errorf("container engine: %w", err)
 	}
-	if err := errors.Join(d.awaitAndConnect(ctx), d.removeStaleContainers(ctx)); err != nil {
+	if err := errors.Join(d.awaitAndConnect(ctx), d.removeStaleContainers(ctx), d.removeNetworks(ctx)); err != nil {
 		return dockerDaemon{}, errors.Join(fmt.Errorf("container engine: %w (see %s)", err, logFile), d.stop(context.WithoutCancel(ctx)))
 	}
 	return d, nil
@@ -159,6 +161,12 @@ func (d dockerDaemon) removeStaleContainers(ctx context.Context) error {
 		return err
 	}
 	_, err = e.runDocker(ctx, append([]string{"rm", "--force", "--volumes"}, left...)...)
+	return err
+}
+
+// removeNetworks removes the networks in the store, because kind would reuse one whatever its MTU.
+func (d dockerDaemon) removeNetworks(ctx context.Context) error {
+	_, err := d.engine().runDocker(ctx, "network", "prune", "--force")
 	return err
 }
 
@@ -210,7 +218,7 @@ func launchDockerd(tools, data, runtime string) (dockerDaemon, error) {
 	cmd := exec.Command("sh", "-c", namespaceSetupScript, "sh", runDir+"/cgroup", e.lookPath("dockerd"),
 		"--host", "unix://"+dockerSocket, "--data-root", data, "--exec-root", runDir+"/exec", "--pidfile", pidFile,
 		"--exec-opt", "native.cgroupdriver=cgroupfs", "--cgroup-parent", "/"+engineCgroup, "--default-cgroupns-mode", "private",
-		"--add-runtime", "clamp="+runtime, "--default-runtime", "clamp")
+		"--add-runtime", "clamp="+runtime, "--default-runtime", "clamp", "--mtu", engineMTU)
 	cmd.Env = append(os.Environ(), append(e.env, libraryPath(tools)...)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Unshareflags: unix.CLONE_NEWNS | unix.CLONE_NEWNET}

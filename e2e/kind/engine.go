@@ -22,9 +22,8 @@ type dockerEngine struct {
 	// kindPrefix is prepended to kind's command line, to run kind in the network namespace where the engine publishes
 	// container ports.
 	kindPrefix []string
-	// apiServerAddress and proxyMode go into kind's configuration.
+	// apiServerAddress goes into kind's configuration.
 	apiServerAddress string
-	proxyMode        string
 }
 
 // canStartEngine reports whether this process can start a private Docker engine.
@@ -72,8 +71,13 @@ func (e dockerEngine) lookPath(program string) string {
 
 // slowHostPatches returns kubeadm patches that let a cluster start on a busy machine with a slow disk. They disable
 // fsync, because a test cluster need not survive a power loss.
+//
+// kind writes kubeadm's v1beta3 for Kubernetes below 1.36, and v1beta4 from then on. A patch with an apiVersion applies
+// only to that version, and only v1beta4 has timeouts. A patch without one applies to both. It must give extraArgs as a
+// map, which kind converts to the list of v1beta4 (pkg/internal/patch in kind).
 func slowHostPatches() []string {
 	const timeouts = `
+apiVersion: kubeadm.k8s.io/v1beta4
 timeouts:
   controlPlaneComponentHealthCheck: 10m0s
   discovery: 10m0s
@@ -88,16 +92,17 @@ timeouts:
 		// Disable leader election. On a busy machine, a controller that renews its lease too late exits, and no
 		// EndpointSlice is written until it has restarted.
 		`kind: ClusterConfiguration
-etcd: {local: {extraArgs: [{name: unsafe-no-fsync, value: 'true'}]}}
-controllerManager: {extraArgs: [{name: leader-elect, value: 'false'}]}
-scheduler: {extraArgs: [{name: leader-elect, value: 'false'}]}
+etcd: {local: {extraArgs: {unsafe-no-fsync: 'true'}}}
+controllerManager: {extraArgs: {leader-elect: 'false'}}
+scheduler: {extraArgs: {leader-elect: 'false'}}
 `,
 	}
 }
 
 func (e dockerEngine) overrides(ctx context.Context, name string) configOverrides {
-	add := configOverrides{name: name, apiServerAddress: e.apiServerAddress, proxyMode: e.proxyMode, patches: slowHostPatches()}
-	// Ask the engine for the cgroup version, because it may run in a virtual machine.
+	add := configOverrides{name: name, apiServerAddress: e.apiServerAddress, patches: slowHostPatches()}
+	// Ask the engine for the cgroup version, because it may run in a virtual machine. The kubeadm of Kubernetes
+	// 1.30 does not know failCgroupV1, and drops it with a warning.
 	if version, _ := e.runDocker(ctx, "info", "--format", "{{.CgroupVersion}}"); strings.TrimSpace(version) != "2" {
 		add.patches = append(add.patches, "kind: KubeletConfiguration\nfailCgroupV1: false\n")
 	}

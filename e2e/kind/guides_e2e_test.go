@@ -4,6 +4,7 @@ package kind_test
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -35,6 +36,7 @@ func verifyEncryption(t *testing.T, cluster *kind.Cluster, term fixture.Terminal
 		return strings.TrimSpace(out)
 	}
 	page := fixture.ReadPage(t, "docs/operations/verify-encryption.md").Replace(
+		"MTU 1440", "MTU "+strconv.Itoa(podMTU),
 		"10.244.0.0/16", podSubnet, "OTHER_NODE_IP", inspect("control-plane", "{{.NetworkSettings.Networks.kind.IPAddress}}"))
 	enterNode := []string{"nsenter", "--net", "--target", inspect("worker", "{{.State.Pid}}")}
 

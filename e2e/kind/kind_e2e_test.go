@@ -12,39 +12,34 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/kind"
+	"github.com/kithnet/kith/e2e/node"
 )
 
 const (
 	clusterName = "kith-e2e"
 	podSubnet   = "192.168.0.0/16"
+	// podMTU is the nodes' MTU of 65535, less WireGuard's overhead over IPv4.
+	podMTU = 65535 - 60
 )
 
 // TestQuickStartWorksOnKind installs Kith on a dual-stack kind cluster with the README's commands, follows the first
 // guides, and checks basic pod networking.
 func TestQuickStartWorksOnKind(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Fatal("this test makes namespaces and mounts: run it as root")
-	}
 	ctx := t.Context()
-	builder, err := artifacts.New(os.Stderr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	builder := prepare(t)
+	sysctls, err := node.ReadKubeletSysctls()
+	fixture.Must(t, err)
 	image, err := builder.Kith(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	deploy := filepath.Join(filepath.Dir(builder.Module), "deploy")
-	down := func() {
-		if err := kind.Down(context.Background(), builder, clusterName); err != nil {
-			t.Errorf("take the cluster down: %v", err)
-		}
-	}
-	down() // remove any cluster that a killed test left behind
-	t.Cleanup(down)
 	cluster, err := kind.Up(ctx, builder, clusterName, withCustomPodSubnet(t, filepath.Join(deploy, "kind", "dual-stack.yaml")))
 	if err != nil {
 		t.Fatal(err)
@@ -55,8 +50,58 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 		}
 	})
 	checkSealed(t, cluster)
+	checkHostSysctls(t, sysctls)
 	followGuides(t, cluster)
+	t.Run("KubeProxyUsesIPTables", func(t *testing.T) { checkProxyMode(t, cluster) })
+	t.Run("FullSizePacketsPass", func(t *testing.T) { checkFullSizePackets(t, cluster) })
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
+}
+
+// TestKubeadmAcceptsConfigForOlderNodeImage covers node images below Kubernetes 1.36, for which kind writes kubeadm's
+// v1beta3. Its one node claims such a version. Its kubeadm validates the file that kind wrote, and then fails, so that
+// no cluster starts.
+func TestKubeadmAcceptsConfigForOlderNodeImage(t *testing.T) {
+	builder := prepare(t)
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"version": "v1.35.0\n",
+		"kubeadm": `#!/bin/sh
+/usr/bin/kubeadm config validate --config /kind/kubeadm.conf && echo "accepted $(grep -o -m 1 'v1beta.' /kind/kubeadm.conf)"
+exit 1
+`,
+		"config.yaml": fmt.Sprintf(`kind: Cluster
+apiVersion: kind.x-k8s.io/v1alpha4
+nodes:
+- role: control-plane
+  extraMounts:
+  - {hostPath: %[1]s/version, containerPath: /kind/version}
+  - {hostPath: %[1]s/kubeadm, containerPath: /usr/local/bin/kubeadm}
+`, dir),
+	} {
+		fixture.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
+	}
+	const want = "accepted v1beta3"
+	_, err := kind.Up(t.Context(), builder, clusterName, filepath.Join(dir, "config.yaml"))
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("want %q in kind's output, got: %v", want, err)
+	}
+}
+
+// prepare returns a builder. It deletes the test's cluster when the test ends, and any that a killed test left behind.
+func prepare(t *testing.T) *artifacts.Builder {
+	if os.Geteuid() != 0 {
+		t.Fatal("this test makes namespaces and mounts: run it as root")
+	}
+	builder, err := artifacts.New(os.Stderr)
+	fixture.Must(t, err)
+	down := func() {
+		if err := kind.Down(context.Background(), builder, clusterName); err != nil {
+			t.Errorf("take the cluster down: %v", err)
+		}
+	}
+	down()
+	t.Cleanup(down)
+	return builder
 }
 
 // withCustomPodSubnet returns a copy of a kind configuration with pods in podSubnet, as in many kubeadm guides.
@@ -79,6 +124,49 @@ func checkSealed(t *testing.T, cluster *kind.Cluster) {
 	routes, err := cluster.Shell(t.Context(), "", "docker run --rm --network host --entrypoint sh "+artifacts.AgnhostImage+" -ec 'ip -4 route; ip -6 route'")
 	if err != nil || routes == "" || strings.Contains(routes, " via ") {
 		t.Fatalf("want only directly connected routes in the engine's namespace, got (%v):\n%s", err, routes)
+	}
+}
+
+func checkHostSysctls(t *testing.T, before map[string]string) {
+	after, err := node.ReadKubeletSysctls()
+	fixture.Must(t, err)
+	if diff := cmp.Diff(before, after); diff != "" {
+		t.Errorf("the nodes changed the host's sysctls (-want +got):\n%s", diff)
+	}
+}
+
+// checkProxyMode checks that kube-proxy wrote iptables rules for Services, as it does by default in the quick start.
+func checkProxyMode(t *testing.T, cluster *kind.Cluster) {
+	for _, save := range []string{"iptables-save", "ip6tables-save"} {
+		rules, err := cluster.Exec(t.Context(), clusterName+"-worker", save, "-t", "nat")
+		fixture.Must(t, err)
+		if !strings.Contains(rules, "-A KUBE-SERVICES ") {
+			t.Errorf("%s: want rules in the chain KUBE-SERVICES, got:\n%s", save, rules)
+		}
+	}
+}
+
+// checkFullSizePackets sends unfragmented packets of podMTU bytes between pods on two nodes, in both IP families. It
+// runs the node's ping in the pod's network namespace, because busybox's ping cannot forbid fragmentation.
+func checkFullSizePackets(t *testing.T, cluster *kind.Cluster) {
+	ctx := t.Context()
+	kubectl := func(args ...string) string {
+		out, err := cluster.Kubectl(ctx, append([]string{"--namespace=kube-public"}, args...)...)
+		fixture.Must(t, err)
+		return out
+	}
+	for _, name := range []string{"worker", "worker2"} {
+		placement := fmt.Sprintf(`--overrides={"spec": {"nodeName": "%s-%s"}}`, clusterName, name)
+		kubectl("run", name, "--image="+artifacts.BusyboxImage, placement, "--", "sleep", "86400")
+	}
+	kubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
+	ips := kubectl("get", "pod", "worker2", "--output=jsonpath={.status.podIPs[*].ip}")
+	ipv4, ipv6, _ := strings.Cut(ips, " ")
+	for ip, headerBytes := range map[string]int{ipv4: 20 + 8, ipv6: 40 + 8} {
+		ping := fmt.Sprintf(`nsenter --net --target "$(pgrep -fx 'sleep 86400')" ping -M do -c 1 -w 60 -s %d %s`, podMTU-headerBytes, ip)
+		if _, err := cluster.Exec(ctx, clusterName+"-worker", "sh", "-c", ping); err != nil {
+			t.Error(err)
+		}
 	}
 }
 
