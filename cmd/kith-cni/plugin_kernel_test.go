@@ -20,6 +20,8 @@ import (
 	"github.com/containernetworking/cni/libcni"
 	"github.com/containernetworking/cni/pkg/types"
 	"github.com/containernetworking/plugins/pkg/ns"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 func TestAddCheckDelWorkAcrossAgentRestart(t *testing.T) {
@@ -262,5 +264,34 @@ func TestHostPortReachesPod(t *testing.T) {
 	}
 	if left := n.leakedState(t); left != "" {
 		t.Error(left)
+	}
+}
+
+// TestDeletingAHostPortKeepsOtherConnectionsToThatPort guards against portmap v1.10.0, whose DEL removes the conntrack
+// entry of every UDP connection to the port, whatever its IP. An isolated pod then loses the replies that it awaits.
+func TestDeletingAHostPortKeepsOtherConnectionsToThatPort(t *testing.T) {
+	if !reexecInNamespaces(t) {
+		return
+	}
+	n, _ := newNodeWithDelegates(t)
+	conf := newRuntimeConf("aaa", kithtest.Sandbox(t))
+	conf.CapabilityArgs = map[string]any{"portMappings": []map[string]any{{"hostPort": 53, "containerPort": 53, "protocol": "udp"}}}
+	if _, err := n.runtime.AddNetworkList(t.Context(), n.confList, conf); err != nil {
+		t.Fatal(err)
+	}
+	client, server := net.IP{10, 1, 0, 99}, net.IP{10, 96, 0, 10}
+	query := &netlink.ConntrackFlow{
+		FamilyType: netlink.FAMILY_V4, TimeOut: 600,
+		Forward: netlink.IPTuple{Protocol: unix.IPPROTO_UDP, SrcIP: client, SrcPort: 4000, DstIP: server, DstPort: 53},
+		Reverse: netlink.IPTuple{Protocol: unix.IPPROTO_UDP, SrcIP: server, SrcPort: 53, DstIP: client, DstPort: 4000},
+	}
+	if err := netlink.ConntrackCreate(netlink.ConntrackTable, netlink.FAMILY_V4, query); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.runtime.DelNetworkList(t.Context(), n.confList, conf); err != nil {
+		t.Fatal(err)
+	}
+	if err := netlink.ConntrackUpdate(netlink.ConntrackTable, netlink.FAMILY_V4, query); err != nil {
+		t.Errorf("got %v for the other pod's conntrack entry, want it to exist", err)
 	}
 }

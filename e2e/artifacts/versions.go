@@ -6,7 +6,7 @@ const (
 	etcdVersion       = "v3.6.8"
 	containerdVersion = "v2.4.2"
 	runcVersion       = "v1.5.2" // only for the demo's download; see unpackRunc
-	pluginsVersion    = "v1.10.0"
+	pluginsVersion    = "v1.9.1"
 	corednsVersion    = "v1.14.2"
 	crictlVersion     = "v1.36.0"
 	KindVersion       = "v0.33.0"

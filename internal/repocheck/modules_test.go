@@ -9,13 +9,11 @@ import (
 // TestRootAndE2EModulesUseSameVersions keeps builds fast. The root and e2e modules share many dependencies. If a
 // dependency's version differs, it is compiled twice, along with everything that imports it.
 func TestRootAndE2EModulesUseSameVersions(t *testing.T) {
-	// These modules may differ, because few packages import them.
-	mayDiffer := map[string]bool{
-		"github.com/sirupsen/logrus": true, "go.opentelemetry.io/otel": true, "go.opentelemetry.io/otel/trace": true, "sigs.k8s.io/knftables": true,
-	}
+	// flannel needs a newer release of the plugins than Kith can ship. Few packages import them.
+	const mayDiffer = "github.com/containernetworking/plugins"
 	ours, theirs := requiredVersions(t, "go.mod"), requiredVersions(t, "e2e/go.mod")
 	for module, version := range ours {
-		if other, ok := theirs[module]; ok && other != version && !mayDiffer[module] {
+		if other, ok := theirs[module]; ok && other != version && module != mayDiffer {
 			t.Errorf("%s is %s in go.mod and %s in e2e/go.mod: go get %[1]s@VERSION in the module that is behind", module, version, other)
 		}
 	}
