@@ -16,7 +16,10 @@ items:
       serviceAccountName: demo
       terminationGracePeriodSeconds: 0
       topologySpreadConstraints:
-        - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {}}
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchExpressions: [{key: app, operator: Exists}]} # an empty selector would count no pod
       containers:
         - name: server
           image: registry.k8s.io/e2e-test-images/busybox:1.37.0-1
