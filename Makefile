@@ -10,7 +10,7 @@ TOPOLOGY ?= flat
 NAME  ?= lab
 OPEN  ?=
 STAGES ?=
-TESTS :=
+TESTS ?=
 BENCH ?= .
 RUNS ?= 5
 RELEASE ?=
@@ -31,11 +31,14 @@ GOENV := PATH="$(PATH)" go env
 # All targets use the build flags of the image's binaries, so that they share one build cache entry per package.
 # Omitting DWARF saves a fifth of the compile time: the binaries are stripped, and tests need no debugger.
 export CGO_ENABLED := 0
+export GOWORK := off
 export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false)
 
 # Under sudo, give the build directories back to the checkout's owner, so that a later make without root can write to them.
-RESTORE_OWNER := $(if $(SUDO_USER),trap 'chown -Rhf --reference=. build bin' EXIT;)
+# dash runs no EXIT trap if a signal kills it.
+RESTORE_OWNER := $(if $(SUDO_USER),trap 'chown -Rhf --reference=. build bin' EXIT; trap 'exit 130' INT TERM HUP;)
 
+CHECK := $(RESTORE_OWNER) go -C tools run ./check -tests '$(TESTS)'
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
 .PHONY: help demo test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-peers bench-scale bench-mesh curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
@@ -48,19 +51,19 @@ demo: go root ## Start a three-node cluster and demonstrate policies (KEEP=1 kee
 	@$(RESTORE_OWNER) echo "Compiling the demo"; GOGC=400 go -C e2e run ./cmd/demo
 
 test: go ## Run the quick tests, or some stages (STAGES="lint unit" TESTS=TestName)
-	@$(RESTORE_OWNER) go -C tools run ./check -tests '$(TESTS)' $(STAGES)
+	@$(CHECK) $(STAGES)
 
 test-extended: go ## Run the stages that CI runs after make test
-	@$(RESTORE_OWNER) go -C tools run ./check -extended
+	@$(CHECK) -extended $(STAGES)
 
 test-full: go ## Run every stage at full length, except those that have passed on this commit
-	@go -C tools run ./check -full $(STAGES)
+	@$(CHECK) -full $(STAGES)
 
 stages: go ## List the stages of make test-full
 	@go -C tools run ./check -full -list
 
 lint: go ## Run gofmt, vet, staticcheck and govulncheck
-	@go -C tools run ./check lint vuln
+	@$(CHECK) lint vuln
 
 bench: go root ## Run the benchmarks (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -benchmem ./identity/... ./overlay/... ./policy/... ./cni/...
@@ -102,7 +105,7 @@ kind-down: go ## Delete the kind cluster
 
 conformance: go root ## Run the ClusterNetworkPolicy conformance suite and write build/conformance.yaml
 	@mkdir -p build
-	@VERSION=$(VERSION) go -C e2e test -tags e2e -count=1 -v -timeout 40m ./internal/conformance -report=$(CURDIR)/build/conformance.yaml
+	@VERSION=$(VERSION) go -C e2e test -tags e2e -count=1 -v -timeout 40m ./internal/conformance -report='$(CURDIR)/build/conformance.yaml'
 
 image: go ## Build build/kith-image.tar for this machine's architecture, without a container engine
 	@go -C e2e run ./cmd/image
@@ -125,7 +128,7 @@ generate: go ## Regenerate the manifests and the reference pages
 	@go test -count=1 ./internal/problems -update
 
 go:
-	@command -v go >/dev/null || { echo "Kith needs Go 1.26.8 or newer in the PATH: https://go.dev/dl/ (under sudo, pass GO_DIR=DIRECTORY)" >&2; exit 1; }
+	@go list -m >/dev/null || { echo "Kith needs Go 1.26.8 or newer in the PATH: https://go.dev/dl/ (under sudo, pass GO_DIR=DIRECTORY)" >&2; exit 1; }
 
 root:
 	@test "$$(id -u)" = 0 || { echo "This target creates network namespaces: run it as root." >&2; exit 1; }

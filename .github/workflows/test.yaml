@@ -52,4 +52,7 @@ jobs:
         if: failure()
         with:
           name: logs${{ env.LOG_SUFFIX }}
-          path: build/logs
+          # The fuzz stage writes a failing input beside the test.
+          path: |
+            build/logs
+            **/testdata/fuzz

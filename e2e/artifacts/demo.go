@@ -55,7 +55,7 @@ func (b *Builder) fetchDemoPrograms(ctx context.Context) error {
 	}
 	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Say)
 	b.usePackages(ctx, b.packageSources(ctx))
-	if b.findProgram(ctx, "kubelet") == "" {
+	if b.findProgram(ctx, "kubelet") == "" && b.findBuilt("kubernetes-servers") == "" {
 		// make test shows the lines with this marker, and writes the others only to its log.
 		b.Say("NOTICE: compiling Kubernetes, because it cannot be downloaded; that takes about 10 minutes on two cores, once")
 		upstream := filepath.Join(b.Module, "upstream")

@@ -145,16 +145,25 @@ func (b *Builder) findProgram(ctx context.Context, name string) string {
 	if path := b.packaged[name]; path != "" {
 		return path
 	}
-	part := artifactOf(name)
-	if spec, ok := programSpecs()[part]; ok {
-		if key, err := b.programKey(part, spec); err == nil && b.isCached(part, key) {
-			return b.cachePath(part, key)
-		}
+	if path := b.findBuilt(artifactOf(name)); path != "" {
+		return path
 	}
 	if b.released == nil {
 		return ""
 	}
 	return b.released.Program(ctx, name)
+}
+
+// findBuilt returns the path of an artifact of programSpecs, or "" if it is not cached.
+func (b *Builder) findBuilt(artifact string) string {
+	spec, ok := programSpecs()[artifact]
+	if !ok {
+		return ""
+	}
+	if key, err := b.programKey(artifact, spec); err == nil && b.isCached(artifact, key) {
+		return b.cachePath(artifact, key)
+	}
+	return ""
 }
 
 func (b *Builder) programKey(name string, p programSpec) (string, error) {

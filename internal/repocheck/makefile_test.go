@@ -17,7 +17,7 @@ func TestMakeFindsGoUnderSudo(t *testing.T) {
 	}
 	cmd := exec.Command("make", "-f", "Makefile", "-f", "-", "probe", "GO_DIR="+filepath.Dir(program))
 	cmd.Stdin = strings.NewReader("probe: go\n\t@go version\n\t@$(MAKE) -n build\n")
-	cmd.Env = append(os.Environ(), "PATH=/usr/bin:/bin", "SUDO_USER=user", "GOOS=darwin")
+	cmd.Env = append(os.Environ(), "PATH=/usr/bin:/bin", "SUDO_USER=user", "GOOS=darwin", "MAKEFLAGS=")
 	out, err := cmd.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "go version") || !strings.Contains(string(out), " ./cmd/kith\n") {
 		t.Errorf("make: %v\n%s", err, out)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -12,7 +13,7 @@ import (
 	"testing"
 )
 
-func TestSkippedStageFailsCIUnlessExternalServiceIsUnreachable(t *testing.T) {
+func TestStageMayBeLeftOutOnlyWithoutRootOrItsExternalService(t *testing.T) {
 	good := stageResult{name: "lint"}
 	bad := stageResult{name: "unit", err: errors.New("broken")}
 	offline := stageResult{name: "vuln", err: cannotRunError{"no such host", true}}
@@ -20,20 +21,23 @@ func TestSkippedStageFailsCIUnlessExternalServiceIsUnreachable(t *testing.T) {
 	tests := []struct {
 		name    string
 		ci      string
+		uid     int
 		results []stageResult
 		want    string
 	}{
-		{"passed", "true", []stageResult{good}, ""},
-		{"failed", "", []stageResult{good, bad}, "failed: unit"},
-		{"not run", "", []stageResult{good, absent}, ""},
-		{"external service unreachable in CI", "true", []stageResult{good, offline}, ""},
-		{"not run in CI", "true", []stageResult{good, absent}, "could not run here, and CI=true: kernel"},
+		{"passed", "true", 0, []stageResult{good}, ""},
+		{"failed", "", 1000, []stageResult{good, bad}, "failed: unit"},
+		{"not run", "", 1000, []stageResult{good, absent}, ""},
+		{"not run by root", "", 0, []stageResult{good, absent}, "could not run here: kernel"},
+		{"nothing run", "", 1000, []stageResult{absent}, "could not run here: kernel"},
+		{"external service unreachable in CI", "true", 0, []stageResult{good, offline}, ""},
+		{"not run in CI", "true", 1000, []stageResult{good, absent}, "could not run here: kernel"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Setenv("CI", tt.ci)
 			var out bytes.Buffer
-			err := summarize(&out, tt.results)
+			err := summarize(&out, tt.results, tt.uid)
 			if got := errorText(err); got != tt.want {
 				t.Errorf("error %q, want %q", got, tt.want)
 			}
@@ -73,7 +77,7 @@ FAIL
 		return errors.New("exit status 1")
 	}})
 	var out bytes.Buffer
-	err := summarize(&out, []stageResult{r})
+	err := summarize(&out, []stageResult{r}, 0)
 	if log, err := os.ReadFile(filepath.Join(root, logPath("cluster"))); !strings.Contains(string(log), printed) {
 		t.Errorf("the log is incomplete (%v):\n%s", err, log)
 	}
@@ -129,6 +133,7 @@ func TestStagePrintsOnlyItsDescriptionAndNotices(t *testing.T) {
 func TestCauseOfACrashAppearsInSummary(t *testing.T) {
 	for before, cause := range map[string]string{
 		"--- FAIL: TestOne (0s)\n": "panic: index out of range\n",
+		"--- FAIL: TestTwo (0s)\n": "# example.com/other\nother.go:3:2: undefined: x\n",
 		"=== RUN   TestOne\n":      "panic: test timed out after 10m0s\n",
 	} {
 		f := newFailureCollector()
@@ -152,7 +157,7 @@ func TestCompileErrorAppearsInSummary(t *testing.T) {
 func TestSummaryTableListsFailedTests(t *testing.T) {
 	var out strings.Builder
 	const output = "--- FAIL: TestGuest (9s)\n    --- FAIL: TestInside (1s)\n    in the guest:\n        --- FAIL: TestInside (1s)\n"
-	err := summarize(&out, []stageResult{{name: "guest", err: errors.New("exit status 1"), failures: output}})
+	err := summarize(&out, []stageResult{{name: "guest", err: errors.New("exit status 1"), failures: output}}, 0)
 	if want := "0s\n           TestGuest (9s)\n           TestInside (1s)\n"; err == nil || !strings.Contains(out.String(), want) {
 		t.Errorf("%v:\n%s", err, &out)
 	}
@@ -181,5 +186,25 @@ func TestVulnStageMakesNoConnectionsWhenDownloadsAreOff(t *testing.T) {
 			t.Errorf("KITH_DOWNLOADS=%s GOVULNDB=%s: got %q, %d dials and error %v, want %q and %d dials",
 				tt.downloads, tt.database, got, dials, err, tt.want, tt.dials)
 		}
+	}
+}
+
+func TestInterruptReachesTheCommandsChildren(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	reader, writer := io.Pipe()
+	go func() {
+		// The outer shell stands in for go test, which waits for its child and passes no signal on.
+		const script = `trap : INT; sh -c 'trap "echo stopped; exit" INT; echo started; for i in $(seq 600); do sleep 0.1; done'; exit`
+		_ = writer.CloseWithError(runner{out: writer}.run(ctx, command{args: []string{"sh", "-c", script}}))
+	}()
+	last := ""
+	for lines := bufio.NewScanner(reader); lines.Scan(); {
+		if last = lines.Text(); last == "started" {
+			interrupt()
+		}
+	}
+	interrupt()
+	if last != "stopped" {
+		t.Errorf("got the last line %q, want stopped", last)
 	}
 }

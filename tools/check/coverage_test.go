@@ -41,6 +41,8 @@ func TestTestWithoutStageIsFound(t *testing.T) {
 	want := slices.Sorted(maps.Keys(orphans))
 	repository := fstest.MapFS{
 		"e2e/go.mod": {}, "module/go.mod": {},
+		"_old/a_test.go":                file("slow", ""),
+		"new/.#a_test.go":               file("slow", ""),
 		"new/a_test.go":                 file("", ""),
 		"a/b/c/d/e/f/a_kernel_test.go":  file("kernel", ""),
 		"e2e/long_scenario_e2e_test.go": file("e2e", "fixture.SkipUnlessFull(t)"),
@@ -151,7 +153,7 @@ func TestCommandLineSelectsTheTestsOfMatchingFiles(t *testing.T) {
 		"-tags= -skip ^(TestSlow)$ ./a":        {exceptFiles: "slow*"},
 		"-tags=kernel -run ^(TestKernel)$ ./b": {tag: "kernel", onlyFiles: "*_kernel_test.go", exceptDirective: "quick"},
 		"-tags=kernel -run ^(TestQuick)$ ./b":  {tag: "kernel", onlyDirective: "quick"},
-		"-tags= -run ^(TestUnit)$ ./a":         {onlyTests: []string{"TestUnit"}},
+		"-tags= -v -run ^(TestUnit)$ ./a":      {onlyTests: []string{"TestUnit"}},
 	} {
 		g.packages = []string{"./..."}
 		if got := strings.Join(slices.Concat(g.commandLine(files)), " "); got != "go test -vet=off "+want {

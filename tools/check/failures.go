@@ -24,8 +24,8 @@ const (
 // FAIL").
 var messageStart = regexp.MustCompile(`^\s+(\w+\.go:\d+: |--- )`)
 
-// crashStart matches the first line of the runtime's report of a panic, a timeout or a data race.
-var crashStart = regexp.MustCompile(`^(panic: |fatal error: |WARNING: DATA RACE)`)
+// crashStart matches the first line of a compile error, or of the runtime's report of a panic, a timeout or a data race.
+var crashStart = regexp.MustCompile(`^(# \S+/|panic: |fatal error: |WARNING: DATA RACE)`)
 
 // failureCollector is an io.Writer that parses `go test` output and keeps the messages of each failed test. In the raw
 // output they are interleaved with those of parallel tests, often thousands of lines before the end.
@@ -38,6 +38,7 @@ type failureCollector struct {
 	inFailedTest bool
 	tail         []string // last lines of the whole output
 	crash        []string // first lines of the first crash
+	buildFailed  bool
 }
 
 func newFailureCollector() *failureCollector {
@@ -60,6 +61,9 @@ func (f *failureCollector) parseLine(line string) {
 	if crashed && len(f.crash) < maxCrashLines {
 		f.crash = append(f.crash, line)
 	}
+	if strings.HasSuffix(line, " [build failed]\n") {
+		f.buildFailed = true
+	}
 	words := strings.Fields(line)
 	indented := strings.HasPrefix(line, "    ")
 	f.inFailedTest = f.inFailedTest && indented
@@ -81,8 +85,8 @@ func (f *failureCollector) parseLine(line string) {
 	}
 }
 
-// String returns the output of the failed tests, and the start of any crash. If there is neither, as after a compile
-// error, it returns the last lines.
+// String returns the output of the failed tests, and the start of any crash. If there is neither, it returns
+// the last lines.
 func (f *failureCollector) String() string {
 	var report strings.Builder
 	for _, lines := range f.failedOutputs {

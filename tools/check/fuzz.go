@@ -1,10 +1,14 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -60,19 +64,36 @@ func runFuzzing(ctx context.Context, r runner) error {
 	if err != nil {
 		return err
 	}
-	var commands []command
+	var errs []error
 	for _, target := range planFuzzing(files, fuzzBudget) {
-		if len(r.onlyTests) > 0 && !slices.Contains(r.onlyTests, target.name) {
-			continue
+		if len(r.onlyTests) == 0 || slices.Contains(r.onlyTests, target.name) {
+			errs = append(errs, r.fuzz(ctx, target))
 		}
-		commands = append(commands, command{dir: target.file.module, args: []string{
-			"go", "test", "-vet=off", "-tags=" + target.file.tag, "-run=^$", "-fuzz=^" + target.name + "$",
-			// The default would let the minimization of each new input take a minute of the target's time.
-			"-fuzzminimizetime=1s", fmt.Sprint("-fuzztime=", target.duration), target.file.pkg,
-		}})
 	}
-	if len(commands) == 0 {
+	if len(errs) == 0 {
 		return errors.New("found no fuzz target")
 	}
-	return r.runAll(ctx, commands...)
+	return errors.Join(errs...)
+}
+
+// deadlineFailure matches the output of a target that ran for its whole time without a finding. Go 1.26 sometimes
+// reports that as a failure (https://go.dev/issue/75804).
+var deadlineFailure = regexp.MustCompile(`(?m)^--- FAIL: \w+ \S+\n +context deadline exceeded\nFAIL\n`)
+
+func (r runner) fuzz(ctx context.Context, target fuzzTarget) error {
+	var output bytes.Buffer
+	r.out = io.MultiWriter(r.out, &output)
+	err := r.run(ctx, command{dir: target.file.module, args: []string{
+		"go", "test", "-vet=off", "-tags=" + target.file.tag, "-run=^$", "-fuzz=^" + target.name + "$",
+		fmt.Sprint("-fuzztime=", target.duration),
+		// The default would let the minimization of each new input take a minute of the target's time.
+		"-fuzzminimizetime=1s",
+		// Another stage runs at the same time.
+		fmt.Sprint("-parallel=", max(1, runtime.NumCPU()/2)),
+		target.file.pkg,
+	}})
+	if deadlineFailure.Match(output.Bytes()) {
+		return nil
+	}
+	return err
 }

@@ -33,3 +33,15 @@ func TestRepositoryFitsTheFuzzBudget(t *testing.T) {
 		t.Errorf("the fuzz targets take %v, want at most %v: raise fuzzBudget, and its figure in CONTRIBUTING.md", total, fuzzBudget)
 	}
 }
+
+func TestOnlyTheDeadlineIsNoFuzzingFailure(t *testing.T) {
+	for output, want := range map[string]bool{
+		"--- FAIL: FuzzX (33.01s)\n    context deadline exceeded\nFAIL\n":                                                    true,
+		"--- FAIL: FuzzX (1.00s)\n    --- FAIL: FuzzX (0.00s)\n        x_test.go:9: context deadline exceeded\nFAIL\n":       false,
+		"--- FAIL: FuzzX (1.00s)\n    context deadline exceeded\n    Failing input written to testdata/fuzz/FuzzX/1\nFAIL\n": false,
+	} {
+		if got := deadlineFailure.MatchString(output); got != want {
+			t.Errorf("%q: got %t, want %t", output, got, want)
+		}
+	}
+}

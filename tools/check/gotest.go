@@ -74,6 +74,9 @@ func (g goTest) partition(files []testFile) (selected, skipped, packages []strin
 func (g goTest) commandLine(files []testFile) (args, packages []string) {
 	selected, skipped, packages := g.partition(files)
 	args = append([]string{"go", "test", "-vet=off", "-tags=" + g.tag}, g.flags...)
+	if len(g.onlyTests) > 0 {
+		args = append(args, "-v") // shows whether the test has skipped itself
+	}
 	if g.onlyFiles != "" || g.onlyDirective != "" || len(g.onlyTests) > 0 {
 		args = append(args, "-run", "^("+strings.Join(selected, "|")+")$")
 	} else if len(skipped) > 0 {
@@ -96,7 +99,7 @@ func (r runner) runGoTest(ctx context.Context, g goTest) error {
 	if !g.race {
 		return r.run(ctx, command{dir: g.module, args: slices.Concat(args, packages)})
 	}
-	if err := r.ensureProgram(ctx, "gcc", "gcc", "libc6-dev"); err != nil {
+	if err := r.ensureProgram(ctx, gcc().name, gcc().packages...); err != nil {
 		if os.Getenv("CI") == "true" {
 			return err
 		}

@@ -10,8 +10,8 @@
 // Results are recorded per commit. Without names, -full skips the stages that have passed on the commit, so that an
 // interrupted run resumes.
 //
-// A stage that cannot run on this machine reports why. With CI=true that is a failure, unless the stage needs the
-// internet.
+// A stage that cannot run on this machine reports why. That is a failure for root, with CI=true, or if no stage has
+// passed, unless the stage needs the internet.
 package main
 
 import (
@@ -29,7 +29,7 @@ import (
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	err := runStages(ctx, os.Stdout, os.Args[1:])
 	stop()
 	if err != nil {
@@ -88,13 +88,17 @@ func (r runner) runAndSummarize(ctx context.Context, plan []stage) error {
 	if requireRoot() == nil {
 		warnAboutInotifyLimit(inotifyLimitFile, r.out)
 	}
+	defer context.AfterFunc(ctx, func() { fmt.Fprintln(r.out, "Interrupted. Waiting for the tests to clean up.") })()
 	if len(plan) > 1 {
 		// A failed setup is not a result, because the stages repeat the steps that they need and report the error.
 		r.runStage(ctx, setupStage(plan))
 	}
 	results := r.runPlan(ctx, plan)
+	if ctx.Err() != nil {
+		return errors.New("interrupted")
+	}
 	fmt.Fprintf(r.out, "\nFinished in %s.\n", time.Since(start).Round(time.Second))
-	return summarize(r.out, results)
+	return summarize(r.out, results, os.Geteuid())
 }
 
 // repositoryRoot returns the nearest ancestor of the working directory that contains tools/go.mod.

@@ -80,7 +80,7 @@ func hostStages() []stage {
 			{packages: all, exceptFiles: simulationFiles},
 			{packages: []string{"./internal/repocheck"}, flags: uncached},
 		}},
-		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", tests: []goTest{
+		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", needs: gcc(), tests: []goTest{
 			{packages: all, exceptFiles: simulationFiles, race: true},
 			{module: "tools", packages: all, flags: uncached}, {module: "e2e", packages: all, flags: uncached},
 		}},

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -42,9 +43,9 @@ func (r runner) runStage(ctx context.Context, s stage) stageResult {
 		fmt.Fprintln(out, err)
 	}
 	result := stageResult{name: s.name, elapsed: time.Since(start), err: errors.Join(err, log.Close()), skippedTests: progress.skippedTests}
-	if result.status() == statusFailed {
+	if result.status() == statusFailed && ctx.Err() == nil {
 		result.failures = failed.String()
-		if len(s.selectableTests()) > 0 {
+		if len(s.selectableTests()) > 0 && !failed.buildFailed {
 			result.repeatTests = failed.topLevelTests()
 		}
 		printProgress(r.out, s.name, statusFailed+", see "+logPath(s.name))
@@ -98,7 +99,9 @@ func (r runner) run(ctx context.Context, c command) error {
 	cmd.Stderr = r.out
 	// Compilers, linters, tests and kubectl use less CPU time if they collect garbage less often.
 	cmd.Env = slices.Concat([]string{"GOGC=400"}, os.Environ(), r.env, c.env)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	// Interrupt the whole process group, because go test does not pass a signal on to the test binary.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 	// Give interrupted tests time to tear down their clusters.
 	cmd.WaitDelay = 2 * time.Minute
 	if err := cmd.Run(); err != nil {

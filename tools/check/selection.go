@@ -94,7 +94,7 @@ func limitToTests(plan []stage, r runner) (limited []stage, err error) {
 	}
 	for _, name := range r.onlyTests {
 		if !slices.Contains(found, name) {
-			return nil, fmt.Errorf("there is no test %s in %s", name, strings.Join(stageNames(plan), ", "))
+			return nil, fmt.Errorf("there is no test %s in %s: give the whole name of a top-level test, and its stage", name, strings.Join(stageNames(plan), ", "))
 		}
 	}
 	return limited, nil

@@ -47,6 +47,8 @@ type debianProgram struct {
 	packages []string
 }
 
+func gcc() debianProgram { return debianProgram{"gcc", []string{"gcc", "libc6-dev"}} }
+
 func npm() debianProgram { return debianProgram{"npm", []string{"nodejs", "npm"}} }
 
 func chromium() debianProgram {
@@ -127,7 +129,10 @@ func prepareKernelTestsWithOldNft(ctx context.Context, r runner) ([]string, erro
 
 func requireRoot() error {
 	if os.Geteuid() != 0 {
-		return cannotRunError{reason: "this needs root"}
+		return cannotRunError{reason: "this needs root: run make with sudo"}
+	}
+	if exec.Command("unshare", "--net", "true").Run() != nil {
+		return cannotRunError{reason: "unshare --net fails: this needs Linux, and in a container --privileged"}
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// cannotRunError explains why a stage cannot run on this machine. In CI that counts as a failure, unless allowedInCI is
+// cannotRunError explains why a stage cannot run on this machine. That can count as a failure, unless allowedInCI is
 // set, as it is when an external service is unreachable.
 type cannotRunError struct {
 	reason      string
@@ -46,8 +46,9 @@ func (r stageResult) status() string {
 	return statusFailed
 }
 
-// summarize prints the table of stages and the output of failed tests. It returns an error if the run has failed.
-func summarize(out io.Writer, results []stageResult) error {
+// summarize prints the table of stages and the output of failed tests. It returns an error if the run has failed. Only
+// a user other than root, outside CI, may leave out some stages.
+func summarize(out io.Writer, results []stageResult, uid int) error {
 	var failed, notRun []string
 	count := map[string]int{}
 	fmt.Fprintln(out)
@@ -74,8 +75,10 @@ func summarize(out io.Writer, results []stageResult) error {
 	switch {
 	case len(failed) > 0:
 		return fmt.Errorf("failed: %s", strings.Join(failed, ", "))
-	case len(notRun) > 0 && os.Getenv("CI") == "true":
-		return fmt.Errorf("could not run here, and CI=true: %s", strings.Join(notRun, ", "))
+	case len(notRun) == 0:
+		return nil
+	case uid == 0, os.Getenv("CI") == "true", count[statusPassed] == 0:
+		return fmt.Errorf("could not run here: %s", strings.Join(notRun, ", "))
 	}
 	return nil
 }

@@ -34,9 +34,9 @@ func findTestFiles(repository fs.FS) (files []testFile, err error) {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && (name == ".git" || name == "build" || entry.Name() == "testdata"):
+		case entry.IsDir() && (name == "build" || isIgnoredByGo(name)):
 			return fs.SkipDir
-		case !strings.HasSuffix(name, "_test.go"):
+		case !strings.HasSuffix(name, "_test.go") || isIgnoredByGo(name):
 			return nil
 		}
 		source, err := fs.ReadFile(repository, name)
@@ -57,6 +57,12 @@ func findTestFiles(repository fs.FS) (files []testFile, err error) {
 		return err
 	})
 	return files, err
+}
+
+// isIgnoredByGo reports whether the go command skips a file or directory, such as an editor's lock file.
+func isIgnoredByGo(name string) bool {
+	base := path.Base(name)
+	return name != "." && (base[0] == '.' || base[0] == '_' || base == "testdata")
 }
 
 // locatePackage splits a package's directory into the directory of its module and the path within that module.

@@ -1,4 +1,4 @@
-// The newest Kubernetes release that the tests run. It is in a separate module, because ../../go.mod has the default
+// The newest Kubernetes release that the tests run. It is in a separate module, because ../go.mod has the default
 // release. Kubernetes' own go.mod takes the replaced modules from a staging directory, which its module omits.
 module github.com/kithnet/kith/e2e/upstream/newest
 
