@@ -164,7 +164,8 @@ func compileValidations(t *testing.T, name string) func(admission.Attributes) []
 	validator := validating.NewValidator(compiler.CompileCondition(checks, has, environment.StoredExpressions), nil, none, none, p.Spec.FailurePolicy, nil)
 	return func(request admission.Attributes) (denied []string) {
 		result := validator.Validate(t.Context(), request.GetResource(), &admission.VersionedAttributes{
-			Attributes: request, VersionedObject: request.GetObject(), VersionedOldObject: request.GetOldObject(), VersionedKind: request.GetKind(),
+			Attributes: request, VersionedKind: request.GetKind(),
+			VersionedObject: admission.NewLazyObject(request.GetObject()), VersionedOldObject: admission.NewLazyObject(request.GetOldObject()),
 		}, nil, nil, celconfig.RuntimeCELCostBudget, authorizer.AuthorizerFunc(allowAdminToExec))
 		for _, d := range result.Decisions {
 			if d.Action != validating.ActionAdmit {
