@@ -4,8 +4,8 @@
 // Sources are unmodified Go modules at the versions in versions.go, and a few Debian packages. The module in
 // e2e/upstream pins the dependencies of Kubernetes, etcd and CoreDNS, so that Kith's own dependencies do not change
 // them. Each artifact is built once, and cached under a key of its version, build flags and toolchain. For the
-// demo, QuickDemo prefers upstream's release binaries (see package released) and distributions' packages. No image
-// registry or container engine is needed.
+// demo and the smoke test, QuickDemo prefers upstream's release binaries (see package released) and distributions'
+// packages. No image registry or container engine is needed.
 //
 // Package cluster runs the artifacts.
 package artifacts

@@ -17,8 +17,8 @@ import (
 const DownloadsEnv = "KITH_DOWNLOADS"
 
 // QuickDemo returns a Set with the contents of Demo, and Kith's image archive. It compiles a program only if neither
-// upstream, conda-forge nor Debian provides it. The versions therefore depend on the machine, so tests must use Cluster
-// instead. b.Progress must be safe for concurrent use.
+// upstream, conda-forge nor Debian provides it. The versions therefore depend on the machine, so all tests except the
+// smoke test use Cluster instead. b.Progress must be safe for concurrent use.
 //
 // Each program comes from the first source that works: upstream's releases with pinned checksums, conda-forge if
 // micromamba is in the PATH, Debian, and Go modules. The demo reuses the programs that the tests have compiled.
