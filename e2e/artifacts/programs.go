@@ -195,7 +195,7 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 	dir := filepath.Join(b.Module, p.localDir)
 	if p.module != "" {
 		var err error
-		if dir, err = moduleDir(ctx, p.module); err != nil {
+		if dir, err = ModuleDir(ctx, p.module); err != nil {
 			return err
 		}
 	}
@@ -208,9 +208,9 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 	return err
 }
 
-// moduleDir downloads module@version and returns its directory in the module cache, where the go command builds it. It
+// ModuleDir downloads module@version and returns its directory in the module cache, where the go command builds it. It
 // is not a source of files to copy.
-func moduleDir(ctx context.Context, module string) (string, error) {
+func ModuleDir(ctx context.Context, module string) (string, error) {
 	out, err := runCommand(ctx, os.TempDir(), nil, "go", "mod", "download", "-json", module)
 	if err != nil {
 		return "", fmt.Errorf("download %s: %w", module, err)

@@ -18,6 +18,9 @@ const (
 
 	kineModule = "github.com/k3s-io/kine@v0.16.5"
 
+	// FlannelModule is the Go module whose packages cmd/flanneld imports. e2e/go.mod has the same version.
+	FlannelModule = "github.com/flannel-io/flannel@v0.28.11"
+
 	// Versions of the policy engines that package peers compares with Kith.
 	KubeNetworkPoliciesVersion = "v0.8.0"
 	KubeRouterVersion          = "v2.1.0"
