@@ -200,6 +200,7 @@ func (a *agent) wireComponents() {
 	a.mesh.wire(meshDeps{
 		enforcer:        a.policy.enforcer,
 		input:           a.policy.input,
+		watches:         &a.inputs.monitor,
 		onPeerMessage:   a.policy.onPeerMessage,
 		egress:          a.egress.controller,
 		strictFamilies:  a.policy.firewalls.reversePath.families,

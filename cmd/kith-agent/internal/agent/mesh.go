@@ -13,6 +13,7 @@ import (
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/deploy"
 	"github.com/kithnet/kith/identity/announce"
+	"github.com/kithnet/kith/internal/apiwatch"
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/disk"
@@ -61,6 +62,7 @@ type meshComponent struct {
 type meshDeps struct {
 	enforcer        *enforce.Enforcer
 	input           *enforce.Input
+	watches         *apiwatch.Monitor
 	onPeerMessage   func(from announce.Node, message []byte)
 	egress          *egresscontroller.Controller
 	strictFamilies  func() []overlay.Family // the IP families with a strict reverse path check
