@@ -18,51 +18,97 @@ type Hint struct {
 	Until     time.Time
 }
 
-// maxHintsPerNode limits the number of IPs for which hints (pod IP announcements) from one node are stored.
+// maxHintsPerNode limits the number of IPs for which hints (pod IP announcements) from one node are stored. IPs that a
+// known pod has are exempt, so that the limit never preserves an outdated identity.
 const maxHintsPerNode = 1024
 
 // addressHint is the latest hint (pod IP announcement) for one IP.
 type addressHint struct {
-	pod      Pin
+	pod      Pin // zero if the IP was released, or if the hint is settled
 	node     unique.Handle[string]
 	sequence uint64
 	expires  time.Time
+	lastPod  uint64 // hashUID of the last pod that had the IP, as of this hint
+	// settled means that the pods' statuses have caught up with the hint. It then only rejects older hints.
+	settled bool
 }
 
-// Hint applies a node's announcement, which assigns IPs to a pod. The assignment lasts until the pod's status lists
-// IPs, the pod terminates or is deleted, a later hint reassigns the IPs, or the hint expires.
+// overrides reports whether the hint denies that the pod r, which may be nil, has the hint's IP.
+func (w addressHint) overrides(r *podRecord) bool {
+	return r != nil && !w.settled && w.node == r.node && w.pod != r.pin()
+}
+
+// Hint applies a node's announcement. The IPs no longer belong to any other pod of that node, whatever the pod's status
+// lists. That lasts until the statuses have caught up, a later hint replaces the hint, or the hint expires.
 //
-// A hint takes effect only if the API server shows the pod on the announcing node with the same UID. A hint that
-// arrives before its pod is stored for later, up to a limit per node. If two pods have the same IP, the newer pod wins.
+// The named pod gets the IPs only if the API server shows it on the announcing node with the same UID. A hint that
+// arrives before its pod is stored for later, up to a limit per node.
 func (t *Table) Hint(h Hint) {
 	if h.Node == "" || (h.Pod == PodKey{}) != (h.UID == "") {
 		return
 	}
-	w := addressHint{h.Pin, unique.Make(h.Node), h.Sequence, h.Until}
-	if r := t.pods[h.Pod]; r != nil && r.hasStatusIPs && r.uid == h.UID {
-		w.pod = Pin{}
-	}
 	for _, a := range h.Addresses {
-		old, known := t.hintByAddress[a]
-		same := known && old.node == w.node
-		if same && old.sequence >= w.sequence || !same && t.hintCountByNode[w.node] >= maxHintsPerNode {
-			continue
+		w := addressHint{pod: h.Pin, node: unique.Make(h.Node), sequence: h.Sequence, expires: h.Until}
+		if t.acceptsHint(a, w) {
+			t.putHint(a, w)
 		}
-		t.deleteHint(a)
-		t.hintByAddress[a] = w
-		t.hintCountByNode[w.node]++
-		if w.pod != (Pin{}) {
-			t.hintedByPod[w.pod] = append(t.hintedByPod[w.pod], a)
-		}
-		t.applyHints(old.pod)
 	}
-	t.applyHints(w.pod)
 }
 
-// DropHints deletes the hints that have expired by now.
-func (t *Table) DropHints(now time.Time) {
+func (t *Table) acceptsHint(a netip.Addr, w addressHint) bool {
+	if old := t.hintByAddress[a]; old.node == w.node {
+		return w.sequence > old.sequence
+	}
+	return t.hintCountByNode[w.node] < maxHintsPerNode || t.ownerByAddress[a] != nil
+}
+
+func (t *Table) putHint(a netip.Addr, w addressHint) {
+	old, owner := t.hintByAddress[a], t.owner(a)
+	t.deleteHint(a)
+	switch {
+	case w.pod != Pin{}:
+		w.lastPod = hashUID(w.pod.UID)
+		t.hintedByPod[w.pod] = append(t.hintedByPod[w.pod], a)
+	case owner != nil:
+		w.lastPod = hashUID(owner.uid)
+	default:
+		w.lastPod = old.lastPod
+	}
+	t.hintByAddress[a] = w
+	t.hintCountByNode[w.node]++
+	t.changes.Addresses[a] = struct{}{}
+	t.applyHints(old.pod)
+	t.applyHints(w.pod)
+	t.settleIfReported(a)
+}
+
+// owner returns the pod that has an IP according to statuses and hints, or nil.
+func (t *Table) owner(a netip.Addr) *podRecord {
+	w, newest := t.hintByAddress[a], t.ownerByAddress[a]
+	if !w.overrides(newest) {
+		return newest
+	}
+	for _, r := range t.olderPodsByAddress[a] {
+		if r.node == w.node && r.pin() == w.pod {
+			return r
+		}
+	}
+	return nil
+}
+
+// DropHints is ExpireHints for a table whose pods are current.
+func (t *Table) DropHints(now time.Time) { t.ExpireHints(now, now) }
+
+// ExpireHints deletes the hints that have expired by now. podsAsOf is the last time at which the table's pods are known
+// to have been current. A hint that differs from the statuses expires by that time instead, so it outlasts an outage of
+// the API server.
+func (t *Table) ExpireHints(now, podsAsOf time.Time) {
 	for a, w := range t.hintByAddress {
-		if !w.expires.After(now) {
+		asOf := now
+		if w.pod != (Pin{}) || w.overrides(t.ownerByAddress[a]) {
+			asOf = podsAsOf
+		}
+		if !w.expires.After(asOf) {
 			t.deleteHint(a)
 			t.applyHints(w.pod)
 		}
@@ -70,9 +116,15 @@ func (t *Table) DropHints(now time.Time) {
 }
 
 // Stated reports whether the pod's status lists IPs.
-func (t *Table) Stated(p Pin) bool {
+func (t *Table) Stated(p Pin) bool { return len(t.StatusIPs(p)) > 0 }
+
+// StatusIPs returns the IPs that the pod's status lists. The caller must not modify them.
+func (t *Table) StatusIPs(p Pin) []netip.Addr {
 	r := t.pods[p.Pod]
-	return r != nil && r.hasStatusIPs && r.uid == p.UID
+	if r == nil || r.uid != p.UID {
+		return nil
+	}
+	return r.statusIPs()
 }
 
 // deleteHint deletes the stored hint for an IP.
@@ -85,42 +137,69 @@ func (t *Table) deleteHint(a netip.Addr) {
 	if t.hintCountByNode[w.node]--; t.hintCountByNode[w.node] == 0 {
 		delete(t.hintCountByNode, w.node)
 	}
+	t.disableHint(a, w)
+}
+
+// disableHint removes the hint w for an IP from its pod's hints, and records a change of the IP's owner.
+func (t *Table) disableHint(a netip.Addr, w addressHint) {
+	if w.overrides(t.ownerByAddress[a]) {
+		t.changes.Addresses[a] = struct{}{}
+	}
 	t.hintedByPod[w.pod] = slices.DeleteFunc(t.hintedByPod[w.pod], func(x netip.Addr) bool { return x == a })
 	if len(t.hintedByPod[w.pod]) == 0 {
 		delete(t.hintedByPod, w.pod)
 	}
 }
 
-// clearHints detaches all stored hints from the pod p, as if the IPs had been released. The hints are not deleted, so
-// that a delayed hint with a lower sequence number is still rejected.
-func (t *Table) clearHints(p Pin) {
-	for _, a := range t.hintedByPod[p] {
+// settleHints settles the hints that r's status has caught up with. before holds the IPs of the pod's previous status.
+func (t *Table) settleHints(r *podRecord, before []netip.Addr) {
+	for _, a := range r.statusIPs() {
 		w := t.hintByAddress[a]
-		w.pod = Pin{}
-		t.hintByAddress[a] = w
+		released := w.pod == Pin{} && w.overrides(r)
+		if released && w.lastPod != hashUID(r.uid) && !slices.Contains(before, a) {
+			t.settleHint(a) // r is the IP's next pod, and its announcement was lost
+		}
+		t.settleIfReported(a)
 	}
-	delete(t.hintedByPod, p)
 }
 
-// hintedAddresses returns, sorted, the IPs that node has announced for the pod.
-func (t *Table) hintedAddresses(p Pin, node unique.Handle[string]) []netip.Addr {
-	var out []netip.Addr
+// settleIfReported settles the hint for an IP if its pod's status lists the IP, and no other status does.
+func (t *Table) settleIfReported(a netip.Addr) {
+	if slices.Contains(t.StatusIPs(t.hintByAddress[a].pod), a) && len(t.olderPodsByAddress[a]) == 0 {
+		t.settleHint(a)
+	}
+}
+
+func (t *Table) settleHint(a netip.Addr) {
+	w, known := t.hintByAddress[a]
+	if !known {
+		return
+	}
+	t.disableHint(a, w)
+	w.pod, w.settled = Pin{}, true
+	t.hintByAddress[a] = w
+}
+
+// withHintedAddresses returns a copy of statusIPs, followed by the other IPs that node has announced for the pod.
+func (t *Table) withHintedAddresses(statusIPs []netip.Addr, p Pin, node unique.Handle[string]) []netip.Addr {
+	out := slices.Clone(statusIPs)
 	for _, a := range t.hintedByPod[p] {
-		if t.hintByAddress[a].node == node {
+		if t.hintByAddress[a].node == node && !slices.Contains(statusIPs, a) {
 			out = append(out, a)
 		}
 	}
-	slices.SortFunc(out, netip.Addr.Compare)
+	slices.SortFunc(out[len(statusIPs):], netip.Addr.Compare)
 	return out
 }
 
-// applyHints updates a pod's IPs from the stored hints, unless its status lists IPs.
+// applyHints updates a pod's IPs from the stored hints.
 func (t *Table) applyHints(p Pin) {
 	r := t.pods[p.Pod]
-	if r == nil || r.hasStatusIPs || r.uid != p.UID {
+	if r == nil || r.uid != p.UID {
 		return
 	}
-	if addresses := t.hintedAddresses(p, r.node); !slices.Equal(r.addresses, addresses) {
+	addresses := t.withHintedAddresses(r.statusIPs(), p, r.node)
+	if !slices.Equal(r.addresses, addresses) {
 		t.releaseAddresses(r)
 		r.addresses = addresses
 		t.assignAddresses(r)

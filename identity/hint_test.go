@@ -58,8 +58,6 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 		{"pod has another UID", []do{put(other), announce(newHint("n1", "x", 1, 1))}, ""},
 		{"pod arrives later with another UID", []do{announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
 		{"hint without a UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), announce(Hint{Pin: Pin{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{testIP(1)}, Until: hintExpiry})}, ""},
-		{"status later lists another IP", []do{announce(newHint("n1", "x", 1, 1)), put(podOnNodeN1("x", 1)), put(podOnNodeN1("x", 1, 2))}, ""},
-		{"status already lists another IP", []do{put(podOnNodeN1("x", 1, 2)), announce(newHint("n1", "x", 1, 1))}, ""},
 		{"status no longer lists the IP", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(podOnNodeN1("x", 1, 1)), put(podOnNodeN1("x", 1))}, ""},
 		{"pod terminated", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(ended)}, ""},
 		{"pod deleted", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
@@ -74,7 +72,6 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 		{"IP reused, then withdrawn", []do{put(podOnNodeN1("x", 2)), put(podOnNodeN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "", 3, 1))}, ""},
 		{"IP reused, then listed in the status", []do{put(podOnNodeN1("x", 2)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), put(podOnNodeN1("y", 1, 1))}, "y"},
 		{"an older pod's status still lists the IP", []do{put(podOnNodeN1("x", 2)), put(podOnNodeN1("y", 1, 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
-		{"a newer pod's status lists the IP", []do{put(podOnNodeN1("x", 1)), put(podOnNodeN1("y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
 	}
 	for _, tt := range tests {
 		table := NewTable()
@@ -97,7 +94,8 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 }
 
 // TestIPOwnershipIsIndependentOfAnnouncementOrder randomly interleaves hints (pod IP announcements) and API events, and
-// expects the same final table. Only the API events of each pod stay in order.
+// expects the same final table. Only the API events of each pod stay in order. Statuses and hints name different IPs,
+// because the order of arrival decides some conflicts between the two.
 func TestIPOwnershipIsIndependentOfAnnouncementOrder(t *testing.T) {
 	for seed := range testscale.Seeds(t, 300) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -111,7 +109,7 @@ func TestIPOwnershipIsIndependentOfAnnouncementOrder(t *testing.T) {
 			for range r.IntN(3) {
 				p.Node = fmt.Sprint("n", r.IntN(2))
 				if r.IntN(3) == 0 {
-					p.Addresses = []netip.Addr{testIP(r.IntN(4))}
+					p.Addresses = []netip.Addr{testIP(4 + r.IntN(4))}
 				}
 				last := p
 				events = append(events, func(t *Table) { t.PutPod(last) })
@@ -180,5 +178,67 @@ func TestAnnouncementFloodFromOneNodeDoesNotAffectOthers(t *testing.T) {
 	table.Hint(newHint("n2", "", 5*maxHintsPerNode, 0))
 	if w := table.hintByAddress[testIP(0)]; w.pod != (Pin{}) {
 		t.Errorf("%v still has an IP that its node withdrew", w.pod)
+	}
+}
+
+func TestLatestAnnouncementOverridesOutdatedStatus(t *testing.T) {
+	type do = func(*Table)
+	assign := func(pod string, sequence uint64) do {
+		return func(t *Table) { t.Hint(newHint("n1", pod, sequence, 1)) }
+	}
+	withdraw := func(sequence uint64) do { return assign("", sequence) }
+	put := func(p Pod) do { return func(t *Table) { t.PutPod(p) } }
+	list := func(all ...Pod) do { return func(t *Table) { t.ReplacePods(all) } }
+	flood := func(t *Table) {
+		for i := range maxHintsPerNode {
+			t.Hint(newHint("n1", "", 1, 2+i))
+		}
+	}
+	later := hintExpiry.Add(time.Hour)
+	outage := func(t *Table) { t.ExpireHints(later, time.Time{}) }
+	recovery := func(t *Table) { t.ExpireHints(later, later) }
+	// The pod that gets the IP second was created first, so creation times give the wrong owner.
+	old, pending, next := podOnNodeN1("old", 2, 1), podOnNodeN1("next", 1), podOnNodeN1("next", 1, 1)
+	firstSandbox := podOnNodeN1("next", 1, 2)
+	for name, tt := range map[string]struct {
+		steps []do
+		want  string
+	}{
+		"withdrawn":                                {[]do{put(old), withdraw(1), outage}, ""},
+		"withdrawn, then a stale list":             {[]do{put(old), withdraw(1), outage, list(old)}, ""},
+		"withdrawn and deleted, then a stale list": {[]do{put(old), withdraw(1), list(), list(old)}, ""},
+		"withdrawn twice before the status":        {[]do{assign("old", 1), withdraw(2), withdraw(3), put(old)}, ""},
+		"reassigned to an unknown pod":             {[]do{put(old), assign("next", 1), outage}, ""},
+		"reassigned to a known pod":                {[]do{list(old, pending), assign("next", 1), outage}, "next"},
+		"reassigned, and in both statuses":         {[]do{put(old), assign("next", 1), put(next), outage}, "next"},
+		"reassigned before the old status":         {[]do{assign("next", 1), outage, put(old)}, ""},
+		"reassigned and withdrawn":                 {[]do{put(old), assign("next", 1), withdraw(2), outage, list(old)}, ""},
+		"reassigned, then a late hint":             {[]do{put(old), assign("next", 2), outage, assign("old", 1)}, ""},
+		"reassigned at the limit of hints":         {[]do{put(old), flood, assign("next", 2)}, ""},
+		"withdrawn by another node":                {[]do{put(old), func(t *Table) { t.Hint(newHint("n2", "", 1, 1)) }}, "old"},
+		"late withdrawal":                          {[]do{assign("next", 2), put(next), withdraw(1)}, "next"},
+		"next announcement lost":                   {[]do{put(old), withdraw(1), list(next)}, "next"},
+		"withdrawal and next announcement lost":    {[]do{assign("old", 1), put(old), list(next)}, "next"},
+		"new sandbox with the same IP":             {[]do{put(old), withdraw(1), assign("old", 2), outage}, "old"},
+		"the same IP, announcement lost":           {[]do{put(old), withdraw(1), recovery}, "old"},
+		"new sandbox with another IP":              {[]do{put(firstSandbox), assign("next", 1), outage}, "next"},
+		"new sandbox before the first status":      {[]do{assign("next", 1), put(firstSandbox)}, "next"},
+	} {
+		table := NewTable()
+		table.PutNamespace(Namespace{Name: "a"})
+		seen := map[netip.Addr]*Identity{}
+		for _, step := range tt.steps {
+			step(table)
+			expectChangesMatchTable(t, table, seen)
+		}
+		got := ""
+		if p, found := table.At(testIP(1)); found {
+			got = p.Name
+		}
+		if got != tt.want {
+			t.Errorf("%s: got owner %q, want %q", name, got, tt.want)
+		}
+		recovery(table)
+		expectNoLeaks(t, table)
 	}
 }

@@ -4,9 +4,10 @@
 //
 // A Table takes pod and namespace events, and returns the identity of each IP and what has changed. The API server
 // reports a pod's IP a second or more after the pod can send, so until then the Table uses a Hint from the pod's node.
+// A Hint also takes the IP from its previous pod, whose deletion may not have arrived.
 //
 // Invariants:
-//   - The result does not depend on the order of events.
+//   - The result does not depend on the order of events, unless a Hint and a status name the same IP.
 //   - An identity has the same number on all nodes that know the same set of identities (see Numbers).
 //   - An IP belongs to one pod at a time.
 //   - A pod whose namespace is unknown has no identity.
@@ -71,8 +72,8 @@ type Pod struct {
 	Labels          map[string]string
 	Ports           []NamedPort
 	Addresses       []netip.Addr
-	// Node is the name of the pod's node. While Addresses is empty, IPs that this node announces (see Hint) are used
-	// instead. Node is empty if the pod cannot have a pod IP.
+	// Node is the name of the pod's node. IPs that this node announces (see Hint) are used in addition to
+	// Addresses. Node is empty if the pod cannot have a pod IP.
 	Node string
 }
 

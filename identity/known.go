@@ -21,10 +21,11 @@ func (t *Table) Known(k PodKey) (Pod, bool) {
 func (t *Table) At(a netip.Addr) (Pod, bool) {
 	k := t.localAllocations[a].Pod
 	if _, pinned := t.localAllocations[a]; !pinned {
-		if t.ownerByAddress[a] == nil {
+		owner := t.owner(a)
+		if owner == nil {
 			return Pod{}, false
 		}
-		k = t.ownerByAddress[a].key()
+		k = owner.key()
 	}
 	p, known := t.Known(k)
 	p.Addresses = []netip.Addr{a}

@@ -11,7 +11,7 @@ func (t *Table) Lookup(a netip.Addr) *Identity {
 	if p, ok := t.localAllocations[a]; ok {
 		return t.Match(p.Pod, p.UID)
 	}
-	return t.ownerByAddress[a].identity()
+	return t.owner(a).identity()
 }
 
 // Claimed reports whether a pod other than except has the IP a, according to the pod's status or its node's

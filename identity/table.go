@@ -8,7 +8,7 @@ import (
 )
 
 // Table stores pods and namespaces, and maps each pod and IP to its identity. Its state does not depend on the order of
-// events. It is not safe for concurrent use.
+// API events. It is not safe for concurrent use.
 type Table struct {
 	pods               map[PodKey]*podRecord
 	namespaces         map[string]*namespaceState
@@ -21,6 +21,7 @@ type Table struct {
 	hintByAddress    map[netip.Addr]addressHint
 	hintedByPod      map[Pin][]netip.Addr          // IPs whose latest hint (announcement by a node) names the pod
 	hintCountByNode  map[unique.Handle[string]]int // number of entries in hintByAddress per node
+	podsListed       bool                          // ReplacePods was called
 	numbers          *Numbers
 	changes          Changes
 }
@@ -35,17 +36,21 @@ type podRecord struct {
 	node         unique.Handle[string]
 	entry        *identityEntry
 	indexInEntry int32 // position in entry.pods
-	hasStatusIPs bool  // true if addresses is from the pod's status, false if it is from node announcements (hints)
+	statusCount  int32 // how many leading addresses are from the pod's status; its node announced the rest
 }
 
 func (r *podRecord) key() PodKey { return PodKey{r.entry.namespace.name, r.name} }
+
+func (r *podRecord) pin() Pin { return Pin{r.key(), r.uid} }
+
+func (r *podRecord) statusIPs() []netip.Addr { return r.addresses[:r.statusCount] }
 
 func (r *podRecord) newerThan(o *podRecord) bool {
 	return podOrderKey{r.created, r.uid, r.key()}.newerThan(podOrderKey{o.created, o.uid, o.key()})
 }
 
 func (r *podRecord) equal(o *podRecord) bool {
-	return r.uid == o.uid && r.created == o.created && r.node == o.node && r.hasStatusIPs == o.hasStatusIPs && slices.Equal(r.addresses, o.addresses)
+	return r.uid == o.uid && r.created == o.created && r.node == o.node && r.statusCount == o.statusCount && slices.Equal(r.addresses, o.addresses)
 }
 
 // identity returns the pod's identity, or nil if r is nil or its namespace is unknown.
@@ -121,6 +126,7 @@ func (t *Table) PutPod(p Pod) {
 	if old != nil && old.entry == e && old.equal(r) {
 		return
 	}
+	before := t.StatusIPs(Pin{p.Key(), p.UID})
 	t.addToEntry(r, e)
 	if old != nil {
 		t.releaseAddresses(old)
@@ -128,21 +134,17 @@ func (t *Table) PutPod(p Pod) {
 	}
 	t.pods[r.key()] = r
 	t.assignAddresses(r)
+	t.settleHints(r, before)
 	t.markPodChanged(r.key())
 }
 
-// newPodRecord returns the record for p. It takes the IPs from the pod's status if the status has any, and then
-// discards the pod's hints (IPs announced by its node). Otherwise it takes the IPs from those hints.
+// newPodRecord returns the record for p, with the IPs from its status and from its node's announcements.
 func (t *Table) newPodRecord(p Pod) *podRecord {
-	r := &podRecord{name: p.Name, uid: p.UID, created: p.Created.UnixNano(), node: unique.Make(p.Node), hasStatusIPs: len(p.Addresses) > 0}
-	pin := Pin{p.Key(), p.UID}
-	if r.hasStatusIPs {
-		t.clearHints(pin)
-		r.addresses = slices.Clone(p.Addresses)
-	} else {
-		r.addresses = t.hintedAddresses(pin, r.node)
+	node := unique.Make(p.Node)
+	return &podRecord{
+		name: p.Name, uid: p.UID, created: p.Created.UnixNano(), node: node,
+		addresses: t.withHintedAddresses(p.Addresses, Pin{p.Key(), p.UID}, node), statusCount: int32(len(p.Addresses)),
 	}
-	return r
 }
 
 // DeletePod removes a pod.
@@ -159,6 +161,7 @@ func (t *Table) DeletePod(k PodKey) {
 
 // ReplacePods replaces all pods in the table.
 func (t *Table) ReplacePods(pods []Pod) {
+	t.podsListed = true
 	keep := make(map[PodKey]struct{}, len(pods))
 	for _, p := range pods {
 		keep[p.Key()] = struct{}{}

@@ -11,7 +11,7 @@
 //   - Announce and Withdraw never block on the network, and their queue is bounded.
 //
 // There are no acknowledgments. Each hint is sent several times, and a node that misses all copies learns the IP from
-// the API server. Out of scope: applying hints, and checking that the pod runs on the sending node.
+// the API server or through Verify. Out of scope: applying hints, and checking that the pod runs on the sending node.
 package announce
 
 import (
@@ -25,7 +25,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Lifetime is how long a received hint stays valid.
+// Lifetime is how long a received hint stays valid on a node that follows the API server.
 const Lifetime = time.Minute
 
 // maxQueued limits both the send queue and the number of hints that await retransmission.
@@ -36,6 +36,10 @@ func sendSchedule() []time.Duration {
 	return []time.Duration{0, 10 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Second}
 }
 
+// withdrawalSchedule is the sendSchedule of a withdrawal. It is shorter, because no pod waits for a withdrawal, and the
+// hint for the IP's next pod has the same effect.
+func withdrawalSchedule() []time.Duration { return []time.Duration{0, 200 * time.Millisecond} }
+
 // Node is a peer node, with its mesh IPs and pod CIDRs.
 type Node struct {
 	Name      string
@@ -45,11 +49,11 @@ type Node struct {
 
 // Announcer sends and receives hints.
 type Announcer struct {
-	port      uint16
-	devices   []string
-	onHint    func(identity.Hint)
-	queue     chan outgoingHint
-	startTime time.Time
+	port    uint16
+	devices []string
+	onHint  func(identity.Hint)
+	queue   chan outgoingHint
+	queries chan query
 	// Note is called for each note (opaque message) from another node, and must not retain the slice. It must be set
 	// before Follow is called.
 	Note func(sender Node, note []byte)
@@ -63,7 +67,6 @@ type Announcer struct {
 	nodes         []Node
 	nodeByMeshIP  map[netip.Addr]Node
 	deviceIndexes []int // indexes of the interfaces on which packets are accepted
-	announcedAt   map[netip.Addr]time.Time
 	lastSequence  uint64
 }
 
@@ -78,8 +81,8 @@ type outgoingHint struct {
 // devices. onHint is called for each valid hint, possibly from several goroutines.
 func New(port uint16, devices []string, onHint func(identity.Hint)) *Announcer {
 	return &Announcer{
-		port: port, devices: devices, onHint: onHint, queue: make(chan outgoingHint, maxQueued), startTime: time.Now(),
-		nodeByMeshIP: map[netip.Addr]Node{}, announcedAt: map[netip.Addr]time.Time{},
+		port: port, devices: devices, onHint: onHint, queue: make(chan outgoingHint, maxQueued),
+		nodeByMeshIP: map[netip.Addr]Node{}, queries: make(chan query, maxQueuedQueries),
 	}
 }
 
@@ -134,44 +137,30 @@ func (a *Announcer) close() error {
 
 // Announce tells the other nodes that a pod has the given IPs.
 func (a *Announcer) Announce(p identity.Pin, addresses []netip.Addr) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	now := time.Now()
-	for addr, at := range a.announcedAt {
-		if now.Sub(at) > Lifetime {
-			delete(a.announcedAt, addr)
-		}
-	}
-	for _, addr := range addresses {
-		a.announcedAt[addr] = now
-	}
-	return a.enqueue(p, addresses)
+	return a.enqueue(p, addresses, sendSchedule())
 }
 
-// Withdraw tells the other nodes that the IPs are free. It sends nothing if all earlier hints for the IPs have already
-// expired.
+// Withdraw tells the other nodes that the IPs are free.
 func (a *Announcer) Withdraw(addresses []netip.Addr) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	recent := func(addr netip.Addr) bool { return time.Since(a.announcedAt[addr]) < Lifetime }
-	// During the first Lifetime after startup, always send, because hints from the previous agent process may still be
-	// valid.
-	if time.Since(a.startTime) > Lifetime && !slices.ContainsFunc(addresses, recent) {
-		return nil
-	}
-	return a.enqueue(identity.Pin{}, addresses)
+	return a.enqueue(identity.Pin{}, addresses, withdrawalSchedule())
 }
 
-// enqueue queues a hint. Its sequence number is based on the wall clock, so that it also increases across restarts.
-func (a *Announcer) enqueue(p identity.Pin, addresses []netip.Addr) error {
-	now := time.Now()
-	a.lastSequence = max(a.lastSequence+1, uint64(now.UnixNano()))
-	packet, err := encodeHint(identity.Hint{Pin: p, Addresses: addresses, Sequence: a.lastSequence})
+// nextSequence returns a new sequence number. It is based on the wall clock, so that it also increases across restarts.
+// The caller must hold a.mu.
+func (a *Announcer) nextSequence() uint64 {
+	a.lastSequence = max(a.lastSequence+1, uint64(time.Now().UnixNano()))
+	return a.lastSequence
+}
+
+func (a *Announcer) enqueue(p identity.Pin, addresses []netip.Addr, schedule []time.Duration) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	packet, err := encodeHint(identity.Hint{Pin: p, Addresses: addresses, Sequence: a.nextSequence()})
 	if err != nil {
 		return err
 	}
 	select {
-	case a.queue <- outgoingHint{packet, now, sendSchedule()}:
+	case a.queue <- outgoingHint{packet, time.Now(), schedule}:
 		return nil
 	default:
 		return errors.New("the announcement queue is full")

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/kithnet/kith/identity"
@@ -179,31 +180,14 @@ func TestAnnounceFailsInsteadOfBlockingWhenQueueIsFull(t *testing.T) {
 	}
 }
 
-// TestWithdrawalIsSentOnlyForRecentlyAnnouncedIPs checks that nothing is sent when a long-running pod is deleted,
-// except shortly after the agent has started.
-func TestWithdrawalIsSentOnlyForRecentlyAnnouncedIPs(t *testing.T) {
-	a := New(testPort, nil, nil)
-	sendsWithdrawal := func(addr string) bool {
-		t.Helper()
-		before := len(a.queue)
-		if err := a.Withdraw([]netip.Addr{mustParseAddr(addr)}); err != nil {
-			t.Fatal(err)
+func TestIPOfLongRunningPodIsWithdrawn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := New(testPort, nil, nil)
+		time.Sleep(2 * Lifetime)
+		if err := a.Withdraw(sampleHint().Addresses); err != nil || len(a.queue) != 1 {
+			t.Errorf("got %d queued hints and the error %v, want one hint", len(a.queue), err)
 		}
-		return len(a.queue) > before
-	}
-	if !sendsWithdrawal("10.1.0.5") {
-		t.Error("no withdrawal shortly after startup, when the previous agent's hint may be valid")
-	}
-	a.startTime = time.Now().Add(-2 * Lifetime)
-	if sendsWithdrawal("10.1.0.5") {
-		t.Error("withdrew an IP that was never announced")
-	}
-	if err := a.Announce(sampleHint().Pin, sampleHint().Addresses); err != nil {
-		t.Fatal(err)
-	}
-	if !sendsWithdrawal("10.1.0.5") {
-		t.Error("did not withdraw an announced IP")
-	}
+	})
 }
 
 // TestDirectMessageReachesOnlyNodeThatOwnsPodIP checks that Tell delivers a message only to the node that hosts the pod

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/kithnet/kith/identity"
 )
@@ -16,6 +17,10 @@ const (
 	maxStringLength = 255
 	maxAddresses    = 8
 	maxPacketLength = headerLength + 3*(1+maxStringLength) + maxAddresses*(1+16)
+
+	queryMagic             = "khq1"
+	assignmentHeaderLength = 16
+	maxAssignments         = (maxPacketLength - len(queryMagic)) / (1 + assignmentHeaderLength + 16)
 )
 
 var errNotHint = errors.New("not a pod IP announcement")
@@ -85,4 +90,41 @@ func splitFields(b []byte, count int) ([][]byte, error) {
 		return nil, errors.New("announcement is too long")
 	}
 	return parts, nil
+}
+
+// encodeQueries returns the packets that ask a node to verify assignments. Each packet stands alone. After queryMagic,
+// it has for each assignment a length byte, the UID's hash (8 bytes), the sequence number (8 bytes) and the IP.
+func encodeQueries(all []identity.Assignment) (packets [][]byte) {
+	for assignments := range slices.Chunk(all, maxAssignments) {
+		b := append(make([]byte, 0, maxPacketLength), queryMagic...)
+		for _, a := range assignments {
+			ip := a.Address.AsSlice()
+			b = append(b, byte(assignmentHeaderLength+len(ip)))
+			b = binary.BigEndian.AppendUint64(b, a.UIDHash)
+			b = binary.BigEndian.AppendUint64(b, a.Sequence)
+			b = append(b, ip...)
+		}
+		packets = append(packets, b)
+	}
+	return packets
+}
+
+// parseQuery parses the bytes after queryMagic.
+func parseQuery(b []byte) (all []identity.Assignment, err error) {
+	for len(b) > 0 {
+		length := int(b[0])
+		if length < assignmentHeaderLength || len(b) <= length {
+			return nil, errors.New("query is truncated")
+		}
+		field := b[1 : 1+length]
+		b = b[1+length:]
+		ip, ok := netip.AddrFromSlice(field[assignmentHeaderLength:])
+		if !ok {
+			return nil, fmt.Errorf("invalid address in query: %x", field[assignmentHeaderLength:])
+		}
+		all = append(all, identity.Assignment{
+			Address: ip, UIDHash: binary.BigEndian.Uint64(field), Sequence: binary.BigEndian.Uint64(field[8:]),
+		})
+	}
+	return all, nil
 }

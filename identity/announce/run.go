@@ -63,18 +63,33 @@ func (a *Announcer) sendToAllNodes(packets [][]byte) {
 	a.mu.Lock()
 	sockets, nodes := a.sockets, a.nodes
 	a.mu.Unlock()
-	var skipped map[string]bool
-	if len(sockets) > 0 && len(packets) > 0 && a.Skip != nil {
-		skipped = a.Skip()
+	if len(sockets) == 0 || len(packets) == 0 {
+		return
 	}
+	skipped := a.skippedNodes()
 	for _, n := range nodes {
-		s, to, ok := pickSocket(sockets, n)
-		if !ok || skipped[n.Name] {
-			continue
+		if !skipped[n.Name] {
+			a.sendToNode(n, packets)
 		}
-		for _, p := range packets {
-			s.send(p, netip.AddrPortFrom(to, a.port))
-		}
+	}
+}
+
+func (a *Announcer) skippedNodes() map[string]bool {
+	if a.Skip == nil {
+		return nil
+	}
+	return a.Skip()
+}
+
+func (a *Announcer) sendToNode(n Node, packets [][]byte) {
+	a.mu.Lock()
+	s, to, ok := pickSocket(a.sockets, n)
+	a.mu.Unlock()
+	if !ok {
+		return
+	}
+	for _, p := range packets {
+		s.send(p, netip.AddrPortFrom(to, a.port))
 	}
 }
 
@@ -92,7 +107,7 @@ func pickSocket(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 }
 
 // handlePacket passes a packet from a known node to the callback for notes (opaque messages) or for hints (pod IP
-// announcements). It drops a hint that names IPs outside the sender's pod CIDRs.
+// announcements), or queues it for Verify. It drops a hint that names IPs outside the sender's pod CIDRs.
 func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	a.mu.Lock()
 	sender, known := a.nodeByMeshIP[from.Addr()]
@@ -102,6 +117,10 @@ func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	}
 	if note, ok := bytes.CutPrefix(b, []byte(noteMagic)); ok && a.Note != nil {
 		a.Note(sender, note)
+		return
+	}
+	if body, ok := bytes.CutPrefix(b, []byte(queryMagic)); ok {
+		a.queueQuery(sender, body)
 		return
 	}
 	h, err := parseHint(b)

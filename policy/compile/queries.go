@@ -22,11 +22,16 @@ func (c *Compiler) Claimed(a Attachment) bool {
 	return slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return c.identities.Claimed(addr, a.Pod) })
 }
 
-// Unstated returns the attachments whose pods have no IP in their status yet.
+// Assignments returns a view of which pod has each IP. It must not be used concurrently with the Compiler.
+func (c *Compiler) Assignments() identity.Assignments { return c.identities }
+
+// Unstated returns the attachments that have no IP in their pod's status yet. The status may still list the IPs of the
+// pod's previous sandbox.
 func (c *Compiler) Unstated() []Attachment {
 	var out []Attachment
 	for _, a := range c.attachments.byInterface {
-		if !c.identities.Stated(identity.Pin{Pod: a.Pod, UID: a.UID}) {
+		stated := c.identities.StatusIPs(identity.Pin{Pod: a.Pod, UID: a.UID})
+		if !slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return slices.Contains(stated, addr) }) {
 			out = append(out, a.Attachment)
 		}
 	}

@@ -56,16 +56,20 @@ func (h *hintQueue) applyPending(c *compile.Compiler) {
 	}
 }
 
+// ExpireHints is DropHints for a pod watch that was last known to be current at podsAsOf. It keeps the announcements
+// that the watch may not have caught up with.
+func (in *Input) ExpireHints(now, podsAsOf time.Time) { in.hints.dropExpired(now, podsAsOf) }
+
 // dropExpired queues an update that removes expired hints from the compiler. It does nothing if all hints were already
 // removed.
-func (h *hintQueue) dropExpired(now time.Time) {
+func (h *hintQueue) dropExpired(now, podsAsOf time.Time) {
 	h.mu.Lock()
 	none := h.lastExpiry.IsZero()
-	if h.lastExpiry.Before(now) {
+	if h.lastExpiry.Before(podsAsOf) {
 		h.lastExpiry = time.Time{}
 	}
 	h.mu.Unlock()
 	if !none {
-		h.enforcer.Update(func(c *compile.Compiler) { c.DropHints(now) })
+		h.enforcer.Update(func(c *compile.Compiler) { c.ExpireHints(now, podsAsOf) })
 	}
 }

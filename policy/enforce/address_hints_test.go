@@ -32,13 +32,17 @@ func TestPodIPAnnouncementFloodIsBoundedPerNode(t *testing.T) {
 	if !e.compiler.Claimed(own) {
 		t.Error("the hint is not in the compiler")
 	}
-	h.dropExpired(time.Now())
-	h.dropExpired(time.Now().Add(2 * time.Hour))
-	h.dropExpired(time.Now().Add(3 * time.Hour))
+	later := time.Now().Add(2 * time.Hour)
+	h.dropExpired(later, time.Now())
+	h.dropExpired(later, later)
+	h.dropExpired(later, later)
 	if len(e.updates) != 2 {
 		t.Fatalf("%d updates to forget, want 2", len(e.updates))
 	}
 	for range 2 {
+		if !e.compiler.Claimed(own) {
+			t.Error("the hint expired while the pod watch was behind")
+		}
 		u := <-e.updates
 		u.change(e.compiler)
 	}

@@ -69,23 +69,24 @@ func announceAttachmentIPs(log *slog.Logger, to Announcer, a compile.Attachment)
 	}
 }
 
-// AnnounceAgain announces the IPs of local pods whose status does not list IPs yet, in case the previous agent stopped
+// AnnounceAgain announces the IPs of local pods whose status does not list them yet, in case the previous agent stopped
 // before it announced them.
 func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
-	var unreported []compile.Attachment
-	err := e.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
-		unreported = c.Unstated()
+	_ = e.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool { // fails only when ctx is done
+		e.announceUnstated(c, to)
 		return true
 	})
-	if err != nil {
-		return
-	}
-	for _, at := range unreported {
+}
+
+// announceUnstated must run on the enforcer's goroutine, where attachments are also deleted, so that a deleted pod's
+// IPs are never announced again after they were withdrawn.
+func (e *Enforcer) announceUnstated(c *compile.Compiler, to Announcer) {
+	for _, at := range c.Unstated() {
 		announceAttachmentIPs(e.log, to, at)
 	}
 }
 
-// RenewAnnouncements periodically repeats the IP announcements of pods whose status has no IPs yet, until ctx is done.
+// RenewAnnouncements periodically repeats the IP announcements of pods whose status lacks the IPs, until ctx is done.
 // Otherwise the announcements would expire during an API outage, and other nodes would stop recognizing a pod that
 // started just before the outage.
 func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interval time.Duration) {
@@ -97,15 +98,10 @@ func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interva
 			return
 		case <-ticker.C:
 		}
-		// Announce on the enforcer's goroutine, where attachments are also deleted, so that a deleted pod's IPs are
-		// never announced again after they were withdrawn.
 		_ = e.Ask(ctx, func(c *compile.Compiler) { // fails only when ctx is done
 			// Until the initial list of pods has arrived, every pod would seem to lack IPs in its status.
-			if !e.Completed() {
-				return
-			}
-			for _, at := range c.Unstated() {
-				announceAttachmentIPs(e.log, to, at)
+			if e.Completed() {
+				e.announceUnstated(c, to)
 			}
 		})
 	}

@@ -127,7 +127,7 @@ func (in *Input) Applied(ctx context.Context) error {
 func (in *Input) Hint(h identity.Hint) { in.hints.add(h) }
 
 // DropHints removes the announcements of pod IPs that have expired.
-func (in *Input) DropHints(now time.Time) { in.hints.dropExpired(now) }
+func (in *Input) DropHints(now time.Time) { in.hints.dropExpired(now, now) }
 
 // Problems returns Diagnostics as text.
 func (in *Input) Problems() []string { return agentapi.ProblemTexts(in.Diagnostics()) }

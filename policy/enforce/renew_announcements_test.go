@@ -37,6 +37,11 @@ func TestAnnouncementIsRenewedUntilStatusHasIPs(t *testing.T) {
 		e.Complete()
 		expect("without IPs in the status", 30)
 		e.Update(func(c *compile.Compiler) {
+			previous := []netip.Addr{testAttachment.Addresses[0].Next()}
+			c.PutPod(identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Addresses: previous})
+		})
+		expect("with the previous sandbox's IP in the status", 30)
+		e.Update(func(c *compile.Compiler) {
 			c.PutPod(identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Addresses: testAttachment.Addresses})
 		})
 		expect("with IPs in the status", 0)

@@ -7,8 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/task"
 )
 
@@ -25,11 +28,12 @@ const (
 
 // maintainAnnouncer keeps the peer list of the announcer (which sends new pods' IPs to other nodes) up to date. Once
 // after startup it announces the existing pods, because the previous agent may have exited before announcing them. It
-// also renews each announcement until the pod's status in the API has the IPs.
+// also renews each announcement until the pod's status in the API has the IPs, and repairs lost announcements.
 func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
-	var renewing sync.WaitGroup
-	defer renewing.Wait()
-	renewing.Go(func() { mc.enforcer.RenewAnnouncements(ctx, mc.announcer, announcementRenewInterval) })
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { mc.verifyPodIPs(ctx) })
+	background.Go(func() { mc.enforcer.RenewAnnouncements(ctx, mc.announcer, announcementRenewInterval) })
 	changed := mc.changed.Subscribe()
 	needPeerUpdate, announced, lastErrText := true, false, ""
 	for {
@@ -57,9 +61,30 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 			needPeerUpdate = true
 		case <-task.Beat(interval):
 			needPeerUpdate = lastErrText != ""
-			mc.input.DropHints(time.Now())
+			mc.input.ExpireHints(time.Now(), mc.podWatchState().Confirmed)
 		}
 	}
+}
+
+// verifyPodIPs compares the owners of pod IPs with the other nodes, until ctx is done.
+func (mc *meshComponent) verifyPodIPs(ctx context.Context) {
+	read := func(use func(identity.Assignments)) {
+		_ = mc.enforcer.Ask(ctx, func(c *compile.Compiler) { use(c.Assignments()) }) // fails only when ctx is done
+	}
+	mc.announcer.Verify(ctx, read, func() bool {
+		pods := mc.podWatchState()
+		return pods.Err != nil || mc.watches.IsStale(pods)
+	})
+}
+
+// podWatchState returns the state of the watch of all pods, or the zero State before that watch runs.
+func (mc *meshComponent) podWatchState() apiwatch.State {
+	for _, s := range mc.watches.States() {
+		if s.Name == apiwatch.Pods {
+			return s
+		}
+	}
+	return apiwatch.State{}
 }
 
 // nodesWithoutSession returns the nodes that have no WireGuard session, according to the prober. Announcements skip
