@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/nftables"
 
+	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -26,7 +27,7 @@ func (t *Table) write(ctx context.Context, tx ruleset.Transaction) error {
 	for _, s := range tx.AddSets {
 		t.setSpecs[s.Name] = s
 	}
-	w := batchWriter{Table: t}
+	w := batchWriter{Table: t, singleBatch: transition.IsSwitch(tx)}
 	if err := w.writeTransaction(ctx, tx); err != nil {
 		return errors.Join(err, t.resetEncoder())
 	}
@@ -45,7 +46,8 @@ type elementOp struct {
 // batchWriter encodes a transaction into netlink batches that stay below the table's size limit.
 type batchWriter struct {
 	*Table
-	batchBytes int // estimated size of the current batch, in bytes
+	singleBatch bool // the transaction must not be split
+	batchBytes  int  // estimated size of the current batch, in bytes
 	// pendingElements are consecutive additions to, or deletions from, one set. They are sent in one message, so that
 	// the kernel looks the set up only once.
 	pendingElements []nftables.SetElement
@@ -203,7 +205,7 @@ func (w *batchWriter) deleteSetsAndChains(ctx context.Context, tx ruleset.Transa
 // reserveBatchSpace adds size bytes to the current batch's size. If that would exceed the limit, it first sends the
 // batch and starts a new one.
 func (w *batchWriter) reserveBatchSpace(ctx context.Context, size int) error {
-	if w.batchBytes > 0 && w.batchBytes+size > w.maxBatchBytes {
+	if !w.singleBatch && w.batchBytes > 0 && w.batchBytes+size > w.maxBatchBytes {
 		if err := w.flush(ctx); err != nil {
 			return err
 		}

@@ -47,6 +47,7 @@ func inFlightPacketMutants() []mutant {
 		update("an edit does not wait for an identity change", split, "|| !s.visible.isSafeAfter(earlier)", "", "EditAfterLabels"),
 		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestIdentityNumberCollisionIsSafeInFlight"),
 		simulated("an isolated pod's packet without a verdict is accepted", "policy/compile/internal/base/dispatch.go", `rules = append(rules, rule.Drop("no verdict", rule.InSet(set, d.podIPFields[family])))`, "_, _ = family, set", "TestIsolatedPodTrafficIsDroppedIfItsPolicyChainIsMissing"),
+		simulated("the base chains switch in several commits", planner, "return c.Hook == nil", "return true", "TestRestartAfterEveryCommitKeepsVerdicts/DenialMovesToEgress"),
 		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesDoNotWaitForPacketsInFlight"),
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestTableWrittenInSeveralCommitsFailsClosed"),
 		{

@@ -7,12 +7,23 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Step is one transaction of a plan. It may be split over several commits if it is too large for one.
+// Step is one transaction of a plan. It may be split over several commits if it is too large for one, unless
+// IsSwitch reports true.
 type Step struct {
 	// Drain makes the caller wait, before it writes the transaction, until all packets that are currently in a
 	// netfilter hook have left it.
 	Drain bool
 	ruleset.Transaction
+}
+
+// IsSwitch reports whether tx only rewrites base chains. Such a transaction must be one commit, whatever its size.
+// Otherwise a packet could pass the egress rules of one ruleset and the ingress rules of the other, and a crash would
+// leave the table in that state.
+func IsSwitch(tx ruleset.Transaction) bool {
+	if len(tx.SetRules) == 0 || len(tx.AddSets)+len(tx.AddElements)+len(tx.DeleteElements) > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(tx.SetRules, func(c ruleset.Chain) bool { return c.Hook == nil })
 }
 
 // Epoch is the sequence number of an update planned by a Planner.

@@ -125,7 +125,7 @@ func (r *rollout) drain() { r.drainWindows = append(r.drainWindows, []tableGener
 
 // splitIntoBatches splits an oversized transaction, in the order in which package nft writes it.
 func (r *rollout) splitIntoBatches(tx ruleset.Transaction) []ruleset.Transaction {
-	if tx.Size() <= r.maxObjectsPerCommit {
+	if tx.Size() <= r.maxObjectsPerCommit || transition.IsSwitch(tx) {
 		return []ruleset.Transaction{tx}
 	}
 	elements, rules := len(tx.AddElements)/2, len(tx.SetRules)/2
