@@ -38,6 +38,12 @@ func (f Failures) With(o Object, failure Failure) Failures {
 	return Failures(strings.TrimPrefix(string(f)+","+failureKey(o)+string(failure), ","))
 }
 
+// Without returns f without the entries that have the given failure.
+func (f Failures) Without(failure Failure) Failures {
+	differs := func(entry string) bool { return !strings.HasSuffix(entry, "="+string(failure)) }
+	return Failures(strings.Join(filter(strings.Split(string(f), ","), differs), ","))
+}
+
 // Of returns the failure of an object, or "".
 func (f Failures) Of(o Object) Failure {
 	if f == "" {

@@ -27,6 +27,10 @@ const (
 	ProbeSocket Kind = "probe-socket-1 "
 	// AddressProof returns the token that the receiver sent to one of the sender's IPs.
 	AddressProof Kind = "address-proof-1 "
+	// EgressQuery asks an egress gateway for EgressFailures. It has no body.
+	EgressQuery Kind = "egress-query-1 "
+	// EgressFailures has the current value of the sender's annotation kith.network/egress-failures.
+	EgressFailures Kind = "egress-failures-1 "
 )
 
 // Encode returns the message with the given body.
@@ -34,7 +38,7 @@ func (k Kind) Encode(body []byte) []byte { return append([]byte(k), body...) }
 
 // Decode returns the kind and the body of a message.
 func Decode(message []byte) (Kind, []byte) {
-	for _, kind := range []Kind{EnforcementReport, HistoryReport, HistoryReload, ProbeSocket, AddressProof} {
+	for _, kind := range []Kind{EnforcementReport, HistoryReport, HistoryReload, ProbeSocket, AddressProof, EgressQuery, EgressFailures} {
 		if body, ok := bytes.CutPrefix(message, []byte(kind)); ok {
 			return kind, body
 		}

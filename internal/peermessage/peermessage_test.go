@@ -8,6 +8,8 @@ func TestReleasedMessagesKeepTheirKindAndEncoding(t *testing.T) {
 		"history-report-1 \x00\x01": HistoryReport,
 		"history-reload-1 shop":     HistoryReload,
 		"probe-socket-1 {}":         ProbeSocket,
+		"egress-query-1 ":           EgressQuery,
+		"egress-failures-1 0=probe": EgressFailures,
 		`{"protocol":6}`:            DenialNotice,
 		"history-report-2 unknown":  DenialNotice,
 		"":                          DenialNotice,

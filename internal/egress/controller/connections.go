@@ -9,6 +9,7 @@ import (
 
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/task"
 )
 
 // Each check dumps the conntrack table, so it is followed by a pause of checkPauseFactor times its duration, and at
@@ -18,26 +19,44 @@ const (
 	checkPauseFactor = 10
 )
 
+// maxFormerStates limits the states that a failed check leaves to the next one. All checks fail on a kernel without
+// conntrack's netlink interface.
+const maxFormerStates = 64
+
+// pendingCleanup describes the rules and routes that connections may have used since the last successful check.
+type pendingCleanup struct {
+	inherited    map[netip.Addr]bool // see Options.InheritedPods
+	former       []egress.State
+	paths        map[string]egress.Path
+	beforeSwitch map[egress.Connection]bool
+}
+
 // deleteStaleConnections deletes the conntrack entries that a change of the rules or routes has made stale, until ctx
 // is canceled. The next packet of such a connection then takes the current path.
 func (c *Controller) deleteStaleConnections(ctx context.Context) error {
-	changed, inherited, logged := c.connectionsChanged.Subscribe(), c.InheritedPods, ""
+	changed, logged := c.connectionsChanged.Subscribe(), ""
+	pending := pendingCleanup{inherited: c.InheritedPods}
+	backoff := task.Backoff{First: minCheckPause, Last: time.Minute}
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
+		case <-retry:
 		}
 		start := time.Now()
-		switch checked, err := c.checkConnections(inherited); {
+		switch checked, err := c.checkConnections(&pending); {
 		case err != nil:
 			if err.Error() != logged {
-				c.Log.Warn("failed to delete conntrack entries; connections that changed their egress gateway may hang", "error", err)
+				c.Log.Warn("failed to delete the conntrack entries of connections that changed their egress gateway; retrying", "error", err)
 			}
-			logged = err.Error()
-			inherited = nil
+			logged, retry = err.Error(), time.After(backoff.Next())
+			pending.former = pending.former[:min(len(pending.former), maxFormerStates)]
 		case checked:
-			inherited, logged = nil, ""
+			pending = pendingCleanup{}
+			logged, retry = "", nil
+			backoff.Reset()
 		}
 		select {
 		case <-ctx.Done():
@@ -46,34 +65,54 @@ func (c *Controller) deleteStaleConnections(ctx context.Context) error {
 	}
 }
 
-// checkConnections deletes the stale entries. It does nothing until the rules and routes are in the kernel.
-func (c *Controller) checkConnections(inherited map[netip.Addr]bool) (checked bool, err error) {
-	nodes := c.Nodes()
-	var candidates map[string]egress.Candidate
-	var beforeSwitch map[egress.Connection]bool
-	c.mu.Lock()
-	state, installed, former, formerPaths := c.committed, c.installed, c.former, c.checked
-	ready := state != nil && installed != nil
-	if ready {
-		candidates = c.candidates(state.Objects, nodes)
-		c.former, c.checked = nil, gatewaysWithAddresses(installed, candidates)
-		if beforeSwitch = c.beforeSwitch; !c.isSwitching() {
-			c.beforeSwitch = nil
+// takeChanges moves the changes since the last check to pending. The caller holds c.mu.
+func (c *Controller) takeChanges(pending *pendingCleanup, candidates map[string]egress.Candidate) {
+	if pending.paths == nil {
+		pending.paths = map[string]egress.Path{}
+	}
+	for name, last := range c.checked {
+		if last.Gateway != c.Node && last.Gateway != c.installed[name] {
+			// This switch supersedes any whose check failed, because it ends all connections that were open before it.
+			pending.paths[name], pending.beforeSwitch = last, c.beforeSwitch
+		} else if _, ok := pending.paths[name]; !ok {
+			pending.paths[name] = last
 		}
 	}
-	c.mu.Unlock()
-	hasPods := func(s egress.State) bool { return len(s.Selected) > 0 }
-	if !ready || !hasPods(*state) && !slices.ContainsFunc(former, hasPods) && len(inherited) == 0 {
-		return ready, nil
+	pending.former, c.former = append(pending.former, c.former...), nil
+	c.checked = gatewaysWithAddresses(c.installed, candidates)
+	if !c.isSwitching() {
+		c.beforeSwitch = nil
 	}
-	check := egress.ConnectionCheck{State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(nodes), NoMasquerade: c.NoMasquerade, Candidates: candidates, BeforeSwitch: beforeSwitch}
+}
+
+// checkConnections deletes the stale entries. It does nothing until the rules and routes are in the kernel.
+func (c *Controller) checkConnections(pending *pendingCleanup) (checked bool, err error) {
+	nodes := c.Nodes()
+	c.mu.Lock()
+	state, installed := c.committed, c.installed
+	if state == nil || installed == nil {
+		c.mu.Unlock()
+		return false, nil
+	}
+	candidates := c.candidates(state.Objects, nodes)
+	c.takeChanges(pending, candidates)
+	c.mu.Unlock()
+	former, formerPaths := pending.former, pending.paths
+	hasPods := func(s egress.State) bool { return len(s.Selected) > 0 }
+	if !hasPods(*state) && !slices.ContainsFunc(former, hasPods) && len(pending.inherited) == 0 {
+		return true, nil
+	}
+	check := egress.ConnectionCheck{
+		State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(nodes), NoMasquerade: c.NoMasquerade,
+		Candidates: candidates, BeforeSwitch: pending.beforeSwitch,
+	}
 	atLastCheck := append(former, *state)[0]
 	check.FormerPath = func(pod, destination netip.Addr) (string, netip.Addr) {
 		o, _ := atLastCheck.ObjectFor(pod, destination)
 		return formerPaths[o.Name].Gateway, o.SourceLike(destination, formerPaths[o.Name].Sources)
 	}
 	check.WasSelected = func(pod, destination netip.Addr) bool {
-		return inherited[pod] || slices.ContainsFunc(former, func(s egress.State) bool { _, selected := s.ObjectFor(pod, destination); return selected })
+		return pending.inherited[pod] || slices.ContainsFunc(former, func(s egress.State) bool { _, selected := s.ObjectFor(pod, destination); return selected })
 	}
 	for _, s := range append(former, *state) {
 		check.FormerAddresses = append(check.FormerAddresses, s.Local...)

@@ -49,6 +49,8 @@ type Options struct {
 	Committed func(ctx context.Context, known uint64) (state egress.State, version uint64, ok bool)
 	// Connect opens and closes a TCP connection from a local IP.
 	Connect func(ctx context.Context, from netip.Addr, to netip.AddrPort) error
+	// QueryFailures asks a gateway's agent for its Failures through the tunnel. Any answer goes to ReceiveFailures.
+	QueryFailures func(gateway string)
 	// Misrouted returns the value of Rules.Misrouted for one address, given the node's pod CIDRs.
 	Misrouted func(source netip.Addr, podCIDRs []netip.Prefix) ([]netip.Prefix, error)
 	// DeleteConnections deletes the conntrack entries that match, and resets the local pods' TCP connections among them.
@@ -93,11 +95,18 @@ type Controller struct {
 
 	probes    map[string]*egress.ProbeState // by the name of a served object
 	misrouted map[netip.Addr][]netip.Prefix // the results of Options.Misrouted since the routes last changed
+
+	round     int                       // counts the rounds of pings
+	heldSince map[string]int            // the round in which a group's switch was first postponed
+	answers   map[string]failuresAnswer // by gateway
 }
 
 // New returns a Controller. Its Tasks must run for it to work.
 func New(o Options) *Controller {
-	return &Controller{Options: o, started: time.Now(), liveness: map[string]*egress.Liveness{}, selectedAt: map[string]time.Time{}, switches: map[string]uint64{}}
+	return &Controller{
+		Options: o, started: time.Now(), liveness: map[string]*egress.Liveness{},
+		selectedAt: map[string]time.Time{}, switches: map[string]uint64{}, answers: map[string]failuresAnswer{},
+	}
 }
 
 // Tasks returns the controller's long-lived tasks, by name.
@@ -201,7 +210,7 @@ func (c *Controller) selectRoutes(nodes []overlay.Node, current map[string][]net
 	}
 	settled := maps.Clone(c.selected)
 	maps.DeleteFunc(settled, func(name, _ string) bool { return time.Since(c.selectedAt[name]) < settlingTime })
-	c.recordSelection(egress.Select(objects, c.candidates(objects, nodes), settled))
+	c.recordSelection(c.selectWithHoldDown(objects, c.candidates(objects, nodes), settled))
 	return egress.Routes(objects, c.selected, internal)
 }
 
@@ -242,6 +251,9 @@ func (c *Controller) candidates(objects []egress.Object, nodes []overlay.Node) m
 			candidate = egress.Candidate{Health: egress.Up, Addresses: c.localAddresses(objects), Failures: c.failures()}
 		} else if l := c.liveness[n.Name]; l != nil {
 			candidate.Health = l.Health
+		}
+		if answer, ok := c.answers[n.Name]; ok {
+			candidate.Failures = answer.failures
 		}
 		candidate.Cordoned = n.Unschedulable
 		all[n.Name] = candidate

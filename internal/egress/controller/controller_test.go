@@ -38,6 +38,31 @@ type fakeNode struct {
 	pings      int
 	probes     []path.Path
 	controller *Controller
+
+	answers     map[string]egress.Failures // of the gateways whose agents answer a query
+	selected    map[netip.Addr][]int
+	connections []egress.Connection
+	deleteErr   error
+}
+
+func (n *fakeNode) deleteConnections(match func(egress.Connection) bool) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	kept := slices.DeleteFunc(slices.Clone(n.connections), match)
+	if len(kept) < len(n.connections) && n.deleteErr != nil {
+		return n.deleteErr
+	}
+	n.connections = kept
+	return nil
+}
+
+func (n *fakeNode) queryFailures(gateway string) {
+	n.mu.Lock()
+	failures, answers := n.answers[gateway]
+	n.mu.Unlock()
+	if answers {
+		n.controller.ReceiveFailures(gateway, failures)
+	}
 }
 
 func newFakeNode() *fakeNode {
@@ -68,7 +93,7 @@ func (n *fakeNode) start(t *testing.T) {
 		Objects:       func() ([]egress.Object, bool) { n.mu.Lock(); defer n.mu.Unlock(); return n.objects, n.synced },
 		ClusterRanges: func() []netip.Prefix { return nil },
 		Probes:        func() []path.Path { return locked(n, func() []path.Path { return n.probes }) },
-		Interfaces:    func() ([]netip.Addr, error) { return n.interfaces, nil },
+		Interfaces:    func() ([]netip.Addr, error) { n.mu.Lock(); defer n.mu.Unlock(); return n.interfaces, nil },
 		Connect:       func(context.Context, netip.Addr, netip.AddrPort) error { return errors.New("timeout") },
 		Ping: func(_ context.Context, to netip.Addr) error {
 			if locked(n, func() bool { n.pings++; return n.dead[to] }) {
@@ -79,8 +104,9 @@ func (n *fakeNode) start(t *testing.T) {
 		Committed: func(context.Context, uint64) (egress.State, uint64, bool) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			return egress.State{Rules: n.rules, Selected: map[netip.Addr][]int{}}, n.version, n.synced
+			return egress.State{Rules: n.rules, Selected: n.selected}, n.version, n.synced
 		},
+		DeleteConnections: n.deleteConnections, QueryFailures: n.queryFailures,
 	})
 	n.controller = c
 	tasks := c.Tasks()

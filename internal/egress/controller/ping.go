@@ -24,6 +24,7 @@ func (c *Controller) pingGateways(ctx context.Context) error {
 			c.recordPings(nil)
 			next, wake = nil, changed
 		} else if targets := c.pingTargets(objects); ctx.Err() == nil {
+			c.queryGateways(objects)
 			c.recordPings(c.pingAll(ctx, targets))
 		}
 		select {
@@ -85,6 +86,7 @@ func (c *Controller) pingAll(ctx context.Context, targets map[string]netip.Addr)
 func (c *Controller) recordPings(all map[string]egress.Observation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.advanceRound()
 	maps.DeleteFunc(c.liveness, func(node string, _ *egress.Liveness) bool { _, pinged := all[node]; return !pinged })
 	changed := false
 	for node, o := range all {

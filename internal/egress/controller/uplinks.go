@@ -90,10 +90,20 @@ func (c *Controller) recordProbes(objects []egress.Object, results map[string]er
 			if s.Observe(err); s.Failed && !before {
 				c.Log.Warn("this egress gateway reaches no probe target", "object", o.Name, "error", err)
 			}
+		} else if c.lacksProbeSource(o) {
+			s = &egress.ProbeState{} // no probe could ever clear a failure
 		}
 		states[o.Name] = s
 	}
 	c.probes = states
+}
+
+// lacksProbeSource reports whether this node is known to have no address from which to probe an object's targets, like
+// the standby of a floating IP. The caller holds c.mu.
+func (c *Controller) lacksProbeSource(o egress.Object) bool {
+	return c.committed != nil && !slices.ContainsFunc(o.ProbeTargets, func(target netip.AddrPort) bool {
+		return o.SourceLike(target.Addr(), c.committed.Local).IsValid()
+	})
 }
 
 // notifyIfFailuresDiffer publishes this node's failures and selects the gateways again, unless the failures are still

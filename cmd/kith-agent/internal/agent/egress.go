@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"net"
 	"net/netip"
@@ -21,6 +20,7 @@ import (
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/internal/tcpprobe"
 	"github.com/kithnet/kith/overlay"
@@ -57,6 +57,7 @@ type egressDeps struct {
 	attachments    func() []cni.Attachment
 	propagateNodes func()
 	reportChanged  func()
+	sendToNode     func(node string, message []byte)
 }
 
 // newEgressComponent prepares the watch and the controller. It must run before the nftables table is written.
@@ -81,6 +82,7 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 		Probes:    func() []path.Path { return ec.probes() },
 		Committed: ec.committedState, DeleteConnections: ec.deleteConnections,
 		Connect: connectFrom, Misrouted: misroutedFrom,
+		QueryFailures: func(gateway string) { ec.sendToNode(gateway, peermessage.EgressQuery.Encode(nil)) },
 	})
 	return ec, nil
 }
@@ -143,7 +145,20 @@ func (ec *egressComponent) deleteConnections(match func(egress.Connection) bool)
 			}
 		}
 	}
-	return errors.Join(err, resets.Wait())
+	// A failed reset must not cause a retry, which would find only the connections that have replaced the deleted ones.
+	if err := resets.Wait(); err != nil {
+		ec.log.Warn("failed to reset connections that changed their egress gateway; they may hang", "error", err)
+	}
+	return err
+}
+
+// onPeerMessage handles the messages EgressQuery and EgressFailures.
+func (ec *egressComponent) onPeerMessage(from string, kind peermessage.Kind, body []byte) {
+	if kind == peermessage.EgressFailures {
+		ec.controller.ReceiveFailures(from, egress.Failures(body))
+	} else if _, known := ec.controller.Addresses(); known {
+		ec.sendToNode(from, peermessage.EgressFailures.Encode([]byte(ec.controller.Failures())))
+	}
 }
 
 func connectFrom(ctx context.Context, from netip.Addr, to netip.AddrPort) error {
