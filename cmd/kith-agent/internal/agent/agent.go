@@ -194,6 +194,7 @@ func (a *agent) wireComponents() {
 		propagateNodes:  a.propagateNodes,
 		egress:          a.egress.controller,
 		egressWatch:     a.egress.watch,
+		onEgressMessage: a.egress.onPeerMessage,
 		addressProofs:   &a.firewall.controller.Proofs,
 		traceFlows:      func(flows []policy.Flow) ([]agentapi.Passage, error) { return a.flowTracer().Pass(flows) },
 	})
@@ -225,6 +226,7 @@ func (a *agent) wireOptionalComponents(conntrack kernel.Table) {
 		validatedNodes: a.mesh.validatedNodes,
 		clusterRanges:  a.serviceAndAPIServerRanges,
 		probes:         a.mesh.probePaths,
+		sendToNode:     a.mesh.sendToNode,
 		attachments:    a.pods.ipam.List,
 		propagateNodes: a.propagateNodes,
 		reportChanged:  a.policy.appliedPolicies.Republish,

@@ -83,6 +83,7 @@ type policyDeps struct {
 	liveNodes       func() []string
 	sendToNode      func(node string, message []byte)
 	sendToNodeOfPod func(pod netip.Addr, message []byte)
+	onEgressMessage func(from string, kind peermessage.Kind, body []byte)
 	addressProofs   *firewallcontroller.AddressProofs
 	sendToAllNodes  func(message []byte)
 	propagateNodes  func()
@@ -206,6 +207,8 @@ func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 		pc.probeSockets.Receive(from.Name, body)
 	case peermessage.AddressProof:
 		pc.addressProofs.Receive(from.Name, body)
+	case peermessage.EgressQuery, peermessage.EgressFailures:
+		pc.onEgressMessage(from.Name, kind, body)
 	case peermessage.EnforcementReport:
 		pc.digestExchange.Receive(from.Name, body)
 	case peermessage.HistoryReport, peermessage.HistoryReload:
