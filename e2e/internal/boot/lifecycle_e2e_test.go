@@ -37,6 +37,15 @@ func TestSavedRulesOutliveTheAgentButNotTheInstallation(t *testing.T) {
 	expectRules("the first half of an update", nil)
 	selectNodes("null")
 
+	bindTo := func(account string) {
+		c.MustKubectl("patch", "clusterrolebinding/kith", "--type=json", "-p", `[{"op": "replace", "path": "/subjects/0/name", "value": "`+account+`"}]`)
+	}
+	bindTo("nobody")
+	selectNodes(`"yes"`)
+	expectRules("an update with denied requests", nil)
+	bindTo("kith")
+	selectNodes("null")
+
 	configure("{}")
 	selectNodes(`"yes"`)
 	expectRules("a rollback", fs.ErrNotExist)
@@ -46,6 +55,8 @@ func TestSavedRulesOutliveTheAgentButNotTheInstallation(t *testing.T) {
 
 	c.checkNotReadyWithoutFirewall(node)
 
+	// The agent loses its access before it stops, which is the worst order of an uninstallation.
+	c.MustKubectl("-n", "kith-system", "delete", "serviceaccount/kith", "rolebinding/kith", "clusterrolebinding/kith")
 	c.MustKubectl("delete", "--ignore-not-found", "-f", c.DeployFile("uninstall.yaml"))
 	expectRules("an uninstallation", fs.ErrNotExist)
 }

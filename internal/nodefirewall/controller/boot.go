@@ -25,5 +25,6 @@ func (c *Controller) inUse(s state) bool {
 func (c *Controller) BootScript() (script string, inUse, known bool) {
 	s, _ := c.state()
 	inUse = c.inUse(s)
-	return s.bootScript, inUse, s.known || !inUse && c.Forbidden() != nil
+	unreadableButUnused := !inUse && c.Forbidden() != nil
+	return s.bootScript, inUse, s.known || unreadableButUnused
 }

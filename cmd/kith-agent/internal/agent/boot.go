@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"os"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -46,9 +45,8 @@ func (a *agent) bootTasks(keeper *bootrules.Keeper) map[string]task.Func {
 		"follow the mesh for the next boot":     follow(a.mesh.changed.Subscribe()),
 		"follow the firewall for the next boot": follow(a.firewall.controller.StatusChanged.Subscribe()),
 		"save rules for the next boot": func(ctx context.Context) error {
-			err := keeper.Run(ctx)
 			pod := types.NamespacedName{Namespace: agentNamespace(), Name: os.Getenv("POD_NAME")}
-			return errors.Join(err, keeper.RemoveIfAbandoned(ctx, a.client, pod))
+			return keeper.RunInPod(ctx, a.client, pod)
 		},
 	}
 }

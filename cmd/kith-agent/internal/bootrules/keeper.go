@@ -6,6 +6,7 @@
 // Invariants:
 //   - The file is replaced atomically. Its path does not depend on the configuration, so one unit fits all clusters.
 //   - Each part of the file keeps its saved rules until the agent knows the current ones.
+//   - A failed or denied API request alone never removes the file.
 //   - The boot guard is deleted only after the agent's own guard is in the kernel.
 //
 // Out of scope: compiling and adopting the firewall's table (internal/nodefirewall).
@@ -185,8 +186,11 @@ func (k *Keeper) recordFirewallUse() error {
 
 // FirewallWasInUse reports whether a NodeFirewall selected the node when an agent last knew the objects.
 func (k *Keeper) FirewallWasInUse() bool {
-	_, err := os.Lstat(filepath.Join(k.Dir, inUseFile))
-	return err == nil
+	if _, err := os.Lstat(filepath.Join(k.Dir, inUseFile)); err == nil {
+		return true
+	}
+	_, savedFirewall, _ := strings.Cut(readFile(filepath.Join(k.Dir, rulesFile)), firewallHeading)
+	return savedFirewall != ""
 }
 
 // Coverage returns whether saved rules protected the current boot.

@@ -2,55 +2,153 @@ package bootrules
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/task"
 )
 
 const (
 	// installationName names the agents' DaemonSet and ConfigMap.
 	installationName = "kith"
-	// successorTimeout limits the API requests of RemoveIfAbandoned. It fits in the pod's grace period of five seconds.
+	// successorTimeout limits the duration of removeIfAbandoned. It fits in the pod's grace period of five seconds.
 	successorTimeout = 3 * time.Second
 )
 
-// RemoveIfAbandoned removes the rules if no later agent will maintain them, as after an uninstallation or a rollback
-// with any tool. The agent calls it when it stops. The rules stay if the API server does not respond.
-func (k *Keeper) RemoveIfAbandoned(ctx context.Context, client kubernetes.Interface, pod types.NamespacedName) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), successorTimeout)
+// RunInPod is like Run. Before it returns, it removes the rules if the API server has shown that no later agent will
+// maintain them, as after an uninstallation or a rollback with any tool.
+func (k *Keeper) RunInPod(ctx context.Context, client kubernetes.Interface, pod types.NamespacedName) error {
+	if !k.Enabled || pod.Name == "" {
+		return k.Run(ctx)
+	}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	untilReturn, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	if !k.Enabled || pod.Name == "" || !isAbandoned(ctx, client, pod) {
+	i := &installation{client: client, pod: pod}
+	watching.Go(func() { i.watchDaemonSet(untilReturn) })
+	err := k.Run(ctx)
+	return errors.Join(err, k.removeIfAbandoned(untilReturn, i))
+}
+
+func (k *Keeper) removeIfAbandoned(ctx context.Context, i *installation) error {
+	ctx, cancel := context.WithTimeout(ctx, successorTimeout)
+	defer cancel()
+	path := filepath.Join(k.Dir, rulesFile)
+	abandoned, err := i.isAbandoned(ctx)
+	if apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err) {
+		// This may be an uninstallation whose event is late, but also a rotation of the token's signing key.
+		i.awaitDeletion(ctx)
+	}
+	switch {
+	case err == nil && !abandoned:
+		return nil
+	case err != nil && !i.deleted.Load():
+		k.Log.Warn("keeping the rules for the next boot; if Kith was uninstalled, run kith uninstall --cleanup", "file", path, "error", err)
 		return nil
 	}
 	k.Log.Info("removing the rules for the next boot, because Kith is being uninstalled or bootProtection is now off")
-	return updateFile(filepath.Join(k.Dir, rulesFile), "")
+	return updateFile(path, "")
 }
 
-func isAbandoned(ctx context.Context, client kubernetes.Interface, pod types.NamespacedName) bool {
-	// The rules stay unless the pod is being deleted, because a shutdown of the node also stops the agent. The request
-	// is a list, because the agent's role does not allow it to get a pod.
-	pods, err := client.CoreV1().Pods(pod.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + pod.Name})
-	if err != nil || len(pods.Items) > 0 && pods.Items[0].DeletionTimestamp == nil {
-		return meansUninstalled(err)
+// installation finds out whether the agent in a pod will have a successor.
+type installation struct {
+	client  kubernetes.Interface
+	pod     types.NamespacedName
+	deleted atomic.Bool // the last event showed that the DaemonSet is deleted or terminating
+	changed task.Signal
+}
+
+// watchDaemonSet keeps i.deleted current until ctx is canceled. Helm and kubectl delete the agents' ServiceAccount and
+// roles together with the DaemonSet, so a stopping agent's requests are denied. An open watch still delivers the
+// deletion, because the API server authorizes a watch only when it starts.
+func (i *installation) watchDaemonSet(ctx context.Context) {
+	backoff := task.Backoff{First: time.Second, Last: time.Minute}
+	options := metav1.ListOptions{FieldSelector: "metadata.name=" + installationName}
+	for ctx.Err() == nil {
+		started := time.Now()
+		earliest := time.After(backoff.Next()) // a watch that has lasted is replaced at once
+		if events, err := i.client.AppsV1().DaemonSets(i.pod.Namespace).Watch(ctx, options); err == nil {
+			i.follow(ctx, events)
+		}
+		if time.Since(started) > backoff.Last {
+			backoff.Reset()
+		}
+		select {
+		case <-ctx.Done():
+		case <-earliest:
+		}
 	}
-	daemonSet, err := client.AppsV1().DaemonSets(pod.Namespace).Get(ctx, installationName, metav1.GetOptions{})
-	if err != nil || daemonSet.DeletionTimestamp != nil {
-		return err == nil || meansUninstalled(err)
+}
+
+func (i *installation) follow(ctx context.Context, events watch.Interface) {
+	defer events.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case event := <-events.ResultChan():
+			daemonSet, ok := event.Object.(*appsv1.DaemonSet)
+			if !ok {
+				return // the watch has ended or failed
+			}
+			i.deleted.Store(event.Type == watch.Deleted || daemonSet.DeletionTimestamp != nil)
+			i.changed.Notify()
+		}
 	}
-	configMap, err := client.CoreV1().ConfigMaps(pod.Namespace).Get(ctx, installationName, metav1.GetOptions{})
+}
+
+// awaitDeletion blocks until i.deleted is true, or ctx is canceled.
+func (i *installation) awaitDeletion(ctx context.Context) {
+	changed := i.changed.Subscribe()
+	for !i.deleted.Load() && ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+	}
+}
+
+// isAbandoned asks the API server whether the pod is being deleted without a successor that has bootProtection.
+func (i *installation) isAbandoned(ctx context.Context) (bool, error) {
+	namespace := i.pod.Namespace
+	// The request is a list, because the agent's role does not allow it to get a pod.
+	pods, err := i.client.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + i.pod.Name})
+	if err != nil {
+		return false, err
+	}
+	if len(pods.Items) > 0 && pods.Items[0].DeletionTimestamp == nil {
+		return false, nil // a shutdown of the node also stops the agent
+	}
+	daemonSet, err := i.client.AppsV1().DaemonSets(namespace).Get(ctx, installationName, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err) && !apierrors.IsUnexpectedServerError(err): // a proxy's 404 proves nothing
+		return true, nil
+	case err != nil:
+		return false, err
+	case daemonSet.DeletionTimestamp != nil:
+		return true, nil
+	}
+	configMap, err := i.client.CoreV1().ConfigMaps(namespace).Get(ctx, installationName, metav1.GetOptions{})
+	if err != nil {
+		return false, err
+	}
 	// A missing key bootProtection also reveals a rollback, because an older agent rejects that key. Only this key is
 	// parsed, because config.Parse would reject the keys of a later release.
 	var next struct{ BootProtection bool }
-	return err == nil && yaml.Unmarshal([]byte(configMap.Data["kith.yaml"]), &next) == nil && !next.BootProtection
-}
-
-// meansUninstalled reports whether an API error shows that Kith has been uninstalled. A denied request counts, because
-// Helm and kubectl delete the agents' ServiceAccount together with the DaemonSet.
-func meansUninstalled(err error) bool {
-	return apierrors.IsNotFound(err) || apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err)
+	if err := yaml.Unmarshal([]byte(configMap.Data["kith.yaml"]), &next); err != nil {
+		return false, err
+	}
+	return !next.BootProtection, nil
 }

@@ -107,7 +107,7 @@ rules:
     # With bootProtection, a stopping agent removes its saved rules if Kith is being uninstalled or rolled back.
     resources: [daemonsets]
     resourceNames: [kith]
-    verbs: [get]
+    verbs: [get, watch]
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [kith]
