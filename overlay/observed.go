@@ -46,6 +46,8 @@ type ClusterAddresses struct {
 	Services    []netip.Prefix // ServiceCIDRs (Kubernetes 1.33 and newer), and kubeadm's serviceSubnet
 	Servers     []netip.Addr   // the endpoints of the Service default/kubernetes
 	ServerPorts []uint16
+	// Incomplete is set if RBAC denied a request, so that a missing address may still be in use.
+	Incomplete bool
 }
 
 // DialFailure is the time span of consecutive failed connection attempts to a gossip port, from the start of the first

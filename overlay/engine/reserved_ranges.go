@@ -86,11 +86,29 @@ func (b *Bounds) refreshLocalReserved() {
 func (b *Bounds) SetCluster(c overlay.ClusterAddresses) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if c.Incomplete {
+		c = withKnownRanges(c, b.cluster)
+	}
 	if reflect.DeepEqual(b.cluster, c) {
 		return false
 	}
 	b.cluster = c
 	return true
+}
+
+// withKnownRanges completes c with the earlier ranges. A denied request must not let a node claim those ranges, or end
+// the exemption of the API server's port from node encryption.
+func withKnownRanges(c, known overlay.ClusterAddresses) overlay.ClusterAddresses {
+	if len(c.Pods) > 0 {
+		known.Pods = c.Pods
+	}
+	if len(c.Servers) > 0 {
+		known.Servers, known.ServerPorts = c.Servers, c.ServerPorts
+	}
+	services := slices.Concat(known.Services, c.Services)
+	slices.SortFunc(services, netip.Prefix.Compare)
+	known.Services = slices.Compact(services)
+	return known
 }
 
 // clusterRangesInterval is how often the cluster's ranges, which rarely change, are read from the API server.
