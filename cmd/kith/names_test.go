@@ -177,7 +177,7 @@ func TestWhySuggestsSimilarNames(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		items := map[string]string{"/api/v1/namespaces/shop/pods": pod, "/api/v1/namespaces": `{"metadata": {"name": "shop"}}`}[r.URL.Path]
 		switch {
-		case r.URL.Path == "/api/v1/namespaces/shpo", strings.HasSuffix(r.URL.Path, "/endpointslices/kubernetes"):
+		case r.URL.Path == "/api/v1/namespaces/shpo", strings.HasSuffix(r.URL.Path, "/kubernetes"):
 			http.NotFound(w, r)
 		case strings.Contains(r.Header.Get("Accept"), "PartialObjectMetadataList"):
 			fmt.Fprintf(w, `{"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadataList", "items": [%s]}`, items)

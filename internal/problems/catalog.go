@@ -477,7 +477,7 @@ var policyProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeAPIServerEndpointsUnknown, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
-		Meaning: "The agent cannot get or watch the EndpointSlice default/kubernetes, or has never seen an endpoint in it. This is an error after 3 minutes.",
+		Meaning: "The agent cannot get or watch the EndpointSlice default/kubernetes (or the Endpoints object, if there is no such slice), or has never seen an endpoint in it. This is an error after 3 minutes.",
 		Effect:  "The policy peer kith.network/peer=api-server matches the last known endpoints, if any.",
 		Remedy:  "Apply the manifest or chart of this version, whose Role in namespace default allows both, and check that the slice has endpoints.",
 	},

@@ -40,7 +40,7 @@ var packageRules = map[string]packageRule{
 	"overlay/engine":                  {controller: true, imports: []string{"agentapi", "internal/problems", "overlay", "overlay/claim", "overlay/internal/pace", "overlay/path", "overlay/preshared", "overlay/rotation", "task"}},
 	"overlay/internal/pace":           {controller: true, shared: true},
 	"overlay/gossip":                  {imports: []string{"overlay", "overlay/claim", "task"}},
-	"overlay/kube":                    {imports: []string{"internal/apiwatch", "internal/paging", "overlay", "overlay/claim", "overlay/internal/pace", "task"}},
+	"overlay/kube":                    {imports: []string{"internal/apiendpoints", "internal/apiwatch", "internal/paging", "overlay", "overlay/claim", "overlay/internal/pace", "task"}},
 	"overlay/path":                    {pure: true},
 	"overlay/preshared":               {pure: true, imports: []string{"overlay", "overlay/claim"}},
 	"overlay/rotation":                {pure: true, imports: []string{"overlay/claim"}},
@@ -97,13 +97,13 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/connectivity/echo":      {},
 	"cmd/kith-echo":                   {imports: []string{"cmd/kith/connectivity/echo"}},
 	"cmd/kith/ui":                     {imports: []string{"agentapi", "policy/flow", "policy/why"}},
-	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/kinds", "deploy", "identity", "identity/kube", "internal/configvalues", "internal/egress", "internal/names", "internal/nodefirewall", "internal/peerkeys", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/matrix"}},
+	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/kinds", "deploy", "identity", "identity/kube", "internal/apiendpoints", "internal/configvalues", "internal/egress", "internal/names", "internal/nodefirewall", "internal/peerkeys", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith-agent":                  {imports: []string{"cmd/kith-agent/internal/agent", "internal/flowlog/flowexport", "cmd/kith-agent/internal/host", "cmd/kith-agent/internal/installrecord", "cni/conflist", "config", "internal/nodetask"}},
 	"config":                          {imports: []string{"internal/configvalues"}},
 	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "task"}},
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
 	"cmd/kith-wireguard":              {imports: []string{"overlay/wireguard", "overlay/wireguard/userspace", "config"}},
-	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "identity", "internal/apiwatch", "internal/configvalues", "internal/history", "internal/nodefirewall", "policy/flow", "policy/flow/stream"}},
+	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/configvalues", "internal/history", "internal/nodefirewall", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/conntest":      {imports: []string{"agentapi", "cmd/kith/connectivity", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/nodepaths", "cmd/kith/internal/output", "cmd/kith/internal/trace", "internal/egress", "internal/nodefirewall", "policy/why"}},
 	"cmd/kith/internal/flows":         {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "internal/names", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/nodefirewall", "policy", "policy/diff", "policy/flow", "policy/kube", "policy/matrix"}},
@@ -123,6 +123,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/inspect": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "internal/nldump", "policy", "policy/compile", "policy/flow", "policy/ruleset", "policy/ruleset/sim"}},
 	"cmd/kith-agent/internal/netwalk": {imports: []string{"agentapi", "internal/nfnetlink", "internal/nldump", "overlay"}},
 	"overlay/internal/fakeclaims":     {imports: []string{"overlay", "overlay/claim"}},
+	"internal/apiendpoints":           {shared: true},
 	"internal/atomicfile":             {shared: true},
 	"internal/linkwatch":              {shared: true},
 	"internal/supernet":               {pure: true},
@@ -188,7 +189,7 @@ var packageRules = map[string]packageRule{
 	// The simulator is a program, so it wires packages together as cmd does.
 	"internal/history/simulate": {imports: []string{"identity", "internal/history", "internal/peermessage", "policy", "policy/flow"}, exceptions: []string{"internal/history/...", "policy/observe"}},
 	// The released name GatewayWatch forwards to the egress gateway's edge.
-	"policy/kube": {imports: []string{"agentapi", "identity", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/paging", "internal/peerkeys", "internal/problems", "policy", "task"}, exceptions: []string{"internal/egress/kube"}},
+	"policy/kube": {imports: []string{"agentapi", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/paging", "internal/peerkeys", "internal/problems", "policy", "task"}, exceptions: []string{"internal/egress/kube"}},
 }
 
 // impureImports lists the imports that a pure package must not have. An entry that ends in / includes its subpackages.

@@ -14,20 +14,28 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/yaml"
 
+	"github.com/kithnet/kith/internal/apiendpoints"
 	"github.com/kithnet/kith/overlay"
 )
 
-// The ConfigMap and EndpointSlice that ReadCluster reads. The Helm chart's RBAC roles grant access to them by name.
+// The ConfigMap that ReadCluster reads. The Helm chart's RBAC roles grant access to it by name.
 const (
-	kubeadmNamespace   = "kube-system"
-	kubeadmConfigMap   = "kubeadm-config"
-	apiServerSliceName = "kubernetes"
+	kubeadmNamespace = "kube-system"
+	kubeadmConfigMap = "kubeadm-config"
 )
 
 // ReadCluster returns the cluster's pod ranges, Service ranges and API server endpoints. It skips objects that do not
 // exist or that the agent may not read, and returns any other API error.
 func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.ClusterAddresses, error) {
 	var c overlay.ClusterAddresses
+	ignoreMissingOrForbidden := func(err error) error {
+		if apierrors.IsForbidden(err) {
+			c.Incomplete = true
+		} else if !apierrors.IsNotFound(err) {
+			return err
+		}
+		return nil
+	}
 	ranges, err := client.NetworkingV1().ServiceCIDRs().List(ctx, metav1.ListOptions{})
 	if err := ignoreMissingOrForbidden(err); err != nil {
 		return c, fmt.Errorf("list ServiceCIDRs: %w", err)
@@ -43,9 +51,9 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 	c.Pods, c.Services = pods, append(c.Services, services...)
 	slices.SortFunc(c.Services, netip.Prefix.Compare)
 	c.Services = slices.Compact(c.Services)
-	slice, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, apiServerSliceName, metav1.GetOptions{})
+	slice, err := apiendpoints.Get(ctx, client)
 	if err := ignoreMissingOrForbidden(err); err != nil {
-		return c, fmt.Errorf("read EndpointSlice %s/%s: %w", metav1.NamespaceDefault, apiServerSliceName, err)
+		return c, err
 	}
 	for _, e := range slice.Endpoints {
 		for _, address := range e.Addresses {
@@ -61,14 +69,6 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 		}
 	}
 	return c, nil
-}
-
-// ignoreMissingOrForbidden returns nil for a NotFound or Forbidden error, and err otherwise.
-func ignoreMissingOrForbidden(err error) error {
-	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
-		return nil
-	}
-	return err
 }
 
 // kubeadmRanges returns the pod and Service subnets in kubeadm's ClusterConfiguration (any version of kubeadm.k8s.io).

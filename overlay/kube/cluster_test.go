@@ -15,6 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/kubernetes/fake"
 	ktesting "k8s.io/client-go/testing"
+	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/internal/apiendpoints"
 )
 
 const clusterConfiguration = `apiVersion: kubeadm.k8s.io/v1beta4
@@ -71,9 +74,27 @@ func TestReadClusterSkipsMissingObjects(t *testing.T) {
 		if err != nil || len(got.Pods)+len(got.Services)+len(got.Servers) > 0 {
 			t.Errorf("API error %v: got %v, %v, want no ranges and no error", apiErr, got, err)
 		}
+		if want := apierrors.IsForbidden(apiErr); got.Incomplete != want {
+			t.Errorf("API error %v: got incomplete %t, want %t", apiErr, got.Incomplete, want)
+		}
 	}
 	apiErr = errors.New("away")
 	if _, err := ReadCluster(t.Context(), client); !errors.Is(err, apiErr) {
 		t.Errorf("got error %v, want the API server's", err)
+	}
+}
+
+func TestReadClusterUsesEndpointsObjectWithoutSlice(t *testing.T) {
+	var endpoints apiendpoints.Endpoints
+	if err := yaml.Unmarshal([]byte(`
+metadata: {namespace: default, name: kubernetes}
+subsets:
+- {addresses: [{ip: 192.0.2.1}], ports: [{port: 7443, protocol: TCP}, {port: 53, protocol: UDP}]}
+- {addresses: [{ip: 10.244.0.9, targetRef: {kind: Pod}}], ports: [{port: 80}]}`), &endpoints); err != nil {
+		t.Fatal(err)
+	}
+	got, err := ReadCluster(t.Context(), fake.NewClientset(&endpoints))
+	if err != nil || !slices.Equal(got.Servers, []netip.Addr{netip.MustParseAddr("192.0.2.1")}) || !slices.Equal(got.ServerPorts, []uint16{7443}) {
+		t.Errorf("got the servers %v, the ports %v and the error %v, want 192.0.2.1 and 7443", got.Servers, got.ServerPorts, err)
 	}
 }

@@ -17,12 +17,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/kithnet/kith/internal/apiendpoints"
 	"github.com/kithnet/kith/task"
 )
 
-// apiServerSliceName is the name of the EndpointSlice in namespace default that the API servers maintain. Other slices
-// of the Service are ignored, because any controller or user that may create a slice in that namespace can add one.
-const apiServerSliceName = "kubernetes"
+const apiServerSliceName = apiendpoints.Name
 
 // endpointDrainTime is how long an endpoint remains after it has left the slice. An API server that shuts down removes
 // itself first, and then finishes its requests. If policies dropped those connections, a client would notice only by a
@@ -54,12 +53,21 @@ type EndpointSliceClient interface {
 	Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error)
 }
 
+// EndpointsClient reads the Endpoints objects of namespace default.
+type EndpointsClient interface {
+	Get(ctx context.Context, name string, o metav1.GetOptions) (*apiendpoints.Endpoints, error)
+	Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error)
+}
+
 // APIServerWatch tracks the endpoints of the API server. It keeps the last ones while the EndpointSlice is empty,
 // deleted or unreadable.
 //
 // It uses get and watch instead of package apiwatch, which needs list. If the agent's Role allows only get, as in earlier
 // charts, each retry of the watch therefore still reads the current endpoints.
 type APIServerWatch struct {
+	// Fallback, if set before Run, reads the Endpoints object default/kubernetes while the slice does not exist.
+	Fallback EndpointsClient
+
 	slices   EndpointSliceClient
 	onChange func()
 	draining task.Signal // signaled when an endpoint has left the slice
@@ -67,6 +75,7 @@ type APIServerWatch struct {
 	mu        sync.Mutex
 	current   []netip.AddrPort
 	removedAt map[netip.AddrPort]time.Time // endpoints that left the slice less than endpointDrainTime ago
+	direct    []netip.AddrPort             // the endpoints, current or removed, that the slice has listed
 	synced    bool
 	failure   error
 }
@@ -76,7 +85,7 @@ type APIServerWatch struct {
 func NewAPIServerWatch(client EndpointSliceClient, stored []netip.AddrPort, changed func()) *APIServerWatch {
 	return &APIServerWatch{
 		slices: client, onChange: changed,
-		current: stored, removedAt: map[netip.AddrPort]time.Time{}, synced: len(stored) > 0,
+		current: stored, direct: slices.Clone(stored), removedAt: map[netip.AddrPort]time.Time{}, synced: len(stored) > 0,
 	}
 }
 
@@ -89,8 +98,16 @@ func (w *APIServerWatch) Endpoints() []netip.AddrPort {
 	return all
 }
 
-// HasSynced reports whether stored endpoints exist or the API server has responded, even with an error. A missing
-// permission therefore never keeps policies from being enforced.
+// DirectEndpoints is like Endpoints, but omits those that only Fallback has listed. Such an endpoint is usually a load
+// balancer, which also forwards the connections of other clients.
+func (w *APIServerWatch) DirectEndpoints() []netip.AddrPort {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.SortedFunc(slices.Values(w.direct), netip.AddrPort.Compare)
+}
+
+// HasSynced reports whether endpoints are known, or the API server has responded that there are none or that the agent
+// may not read them. A missing permission therefore never keeps policies from being enforced.
 func (w *APIServerWatch) HasSynced() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -133,13 +150,20 @@ func (w *APIServerWatch) getAndWatch(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute+rand.N(time.Minute))
 	defer cancel()
 	slice, err := w.slices.Get(ctx, apiServerSliceName, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		slice, err = &discoveryv1.EndpointSlice{}, nil
-	}
-	if err != nil {
+	var fallback <-chan watch.Event
+	switch {
+	case err == nil:
+		w.replaceFromSlice(slice)
+	case !apierrors.IsNotFound(err):
 		return fmt.Errorf("get EndpointSlice default/%s: %w", apiServerSliceName, err)
+	case w.Fallback != nil:
+		events, err := w.getAndWatchFallback(ctx)
+		if err != nil {
+			return err
+		}
+		defer events.Stop()
+		fallback = events.ResultChan()
 	}
-	w.replace(APIServerEndpoints(slice))
 	// Without a resource version, the watch starts with the current object, so no change since the get is missed.
 	events, err := w.slices.Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + apiServerSliceName})
 	if err != nil {
@@ -148,19 +172,43 @@ func (w *APIServerWatch) getAndWatch(ctx context.Context) error {
 	defer events.Stop()
 	for {
 		w.recordError(nil)
+		var event watch.Event
 		select {
 		case <-ctx.Done():
-			return nil
-		case event, open := <-events.ResultChan():
-			slice, isSlice := event.Object.(*discoveryv1.EndpointSlice)
-			if !open || !isSlice {
-				return nil
+		case event = <-events.ResultChan():
+		case event = <-fallback:
+		}
+		switch object := event.Object.(type) {
+		case *discoveryv1.EndpointSlice:
+			if event.Type != watch.Deleted {
+				fallback = nil
+				w.replaceFromSlice(object)
+			} else if w.Fallback != nil {
+				return nil // the next attempt reads the Endpoints object
 			}
-			if event.Type == watch.Added || event.Type == watch.Modified {
-				w.replace(APIServerEndpoints(slice))
+		case *apiendpoints.Endpoints:
+			if event.Type != watch.Deleted {
+				w.replace(APIServerEndpoints(apiendpoints.AsSlice(object)), nil)
 			}
+		default:
+			return nil // a watch has ended or failed
 		}
 	}
+}
+
+// getAndWatchFallback reads the Endpoints object, and starts a watch of it.
+func (w *APIServerWatch) getAndWatchFallback(ctx context.Context) (watch.Interface, error) {
+	object, err := w.Fallback.Get(ctx, apiendpoints.Name, metav1.GetOptions{})
+	if err == nil {
+		w.replace(APIServerEndpoints(apiendpoints.AsSlice(object)), nil)
+	} else if !apierrors.IsNotFound(err) {
+		return nil, fmt.Errorf("get Endpoints default/%s, which replaces the missing EndpointSlice: %w", apiendpoints.Name, err)
+	}
+	events, err := w.Fallback.Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + apiendpoints.Name})
+	if err != nil {
+		return nil, fmt.Errorf("watch Endpoints default/%s: %w", apiendpoints.Name, err)
+	}
+	return events, nil
 }
 
 // recordError updates HasSynced and Failure with the result of a request. err is nil after a success.
@@ -171,8 +219,11 @@ func (w *APIServerWatch) recordError(err error) {
 	switch {
 	case err != nil && !errors.As(err, &status):
 		return // the API server did not respond
-	case apierrors.IsForbidden(err), err != nil && len(w.current) == 0:
+	case apierrors.IsForbidden(err):
 		w.failure = err
+	case err != nil && len(w.current) == 0:
+		w.failure = err
+		return // the error may be temporary, and a rule that denies the API server would match nothing
 	case len(w.current) == 0:
 		w.failure = fmt.Errorf("EndpointSlice default/%s is missing or has no TCP endpoint", apiServerSliceName)
 	case err == nil:
@@ -181,10 +232,21 @@ func (w *APIServerWatch) recordError(err error) {
 	w.synced = true
 }
 
-// replace makes endpoints the current ones, unless there are none.
-func (w *APIServerWatch) replace(endpoints []netip.AddrPort) {
+func (w *APIServerWatch) replaceFromSlice(slice *discoveryv1.EndpointSlice) {
+	endpoints := APIServerEndpoints(slice)
+	w.replace(endpoints, endpoints)
+}
+
+// replace makes endpoints the current ones, unless there are none. direct are those that come from the slice.
+func (w *APIServerWatch) replace(endpoints, direct []netip.AddrPort) {
 	w.mu.Lock()
-	if len(endpoints) == 0 || slices.Equal(endpoints, w.current) {
+	unchanged := slices.Equal(endpoints, w.current)
+	for _, e := range direct {
+		if !slices.Contains(w.direct, e) {
+			w.direct, unchanged = append(w.direct, e), false
+		}
+	}
+	if len(endpoints) == 0 || unchanged {
 		w.mu.Unlock()
 		return
 	}
@@ -213,6 +275,9 @@ func (w *APIServerWatch) expireRemovedEndpoints(ctx context.Context, draining <-
 		w.mu.Lock()
 		before := len(w.removedAt)
 		maps.DeleteFunc(w.removedAt, func(_ netip.AddrPort, at time.Time) bool { return time.Since(at) >= endpointDrainTime })
+		w.direct = slices.DeleteFunc(w.direct, func(e netip.AddrPort) bool {
+			return w.removedAt[e].IsZero() && !slices.Contains(w.current, e)
+		})
 		remaining := slices.SortedFunc(maps.Values(w.removedAt), time.Time.Compare)
 		w.mu.Unlock()
 		if nextExpiry = nil; len(remaining) > 0 {

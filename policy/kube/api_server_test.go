@@ -16,6 +16,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/kithnet/kith/internal/apiendpoints"
 )
 
 func apiServerSlice(addresses ...string) *discoveryv1.EndpointSlice {
@@ -30,6 +32,8 @@ func apiServerSlice(addresses ...string) *discoveryv1.EndpointSlice {
 type sliceResponses struct {
 	slice            *discoveryv1.EndpointSlice
 	getErr, watchErr error
+	endpoints        *apiendpoints.Endpoints
+	endpointsErr     error
 }
 
 type stubSliceClient struct {
@@ -57,6 +61,9 @@ func startAPIServerWatch(t *testing.T, r sliceResponses, stored ...netip.AddrPor
 	w.responses.Store(&r)
 	w.announced.Store(fmt.Sprint(stored))
 	w.APIServerWatch = NewAPIServerWatch(w.stubSliceClient, stored, func() { w.announced.Store(fmt.Sprint(w.Endpoints())) })
+	if r.endpoints != nil || r.endpointsErr != nil {
+		w.Fallback = stubEndpointsClient{w.stubSliceClient, make(chan watch.Event, 4)}
+	}
 	go func() { _ = w.Run(t.Context()) }()
 	return w
 }

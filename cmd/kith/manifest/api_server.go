@@ -7,21 +7,32 @@ import (
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/kithnet/kith/internal/apiendpoints"
 	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy"
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// readEndpointSlice reads the EndpointSlice default/kubernetes, and ignores all others.
-func (r *reader) readEndpointSlice(at objectLocation) {
-	name := kindAndName(at.node, "EndpointSlice")
-	if name != "EndpointSlice default/kubernetes" && (name != "EndpointSlice kubernetes" || r.decoder.defaultNamespace != "default") {
-		r.notes.ignoredKinds["EndpointSlice"]++
-		return
+// readEndpoints reads the EndpointSlice or the Endpoints object default/kubernetes, and ignores all others. The slice
+// takes precedence.
+func (r *reader) readEndpoints(at objectLocation, kind string) {
+	name := strings.TrimPrefix(kindAndName(at.node, kind), kind+" ")
+	if !strings.Contains(name, "/") {
+		name = r.decoder.defaultNamespace + "/" + name
 	}
-	var o discoveryv1.EndpointSlice
-	if r.decoder.decodeObject(&at, "EndpointSlice", &o) {
-		r.objects.cluster.APIServer = policykube.APIServerEndpoints(&o)
+	switch cluster := &r.objects.cluster; {
+	case name != "default/"+apiendpoints.Name:
+		r.notes.ignoredKinds[kind]++
+	case kind == "EndpointSlice":
+		var o discoveryv1.EndpointSlice
+		if r.decoder.decodeObject(&at, kind, &o) {
+			cluster.APIServer = policykube.APIServerEndpoints(&o)
+		}
+	case len(cluster.APIServer) == 0:
+		var o apiendpoints.Endpoints
+		if r.decoder.decodeObject(&at, kind, &o) {
+			cluster.APIServer = policykube.APIServerEndpoints(apiendpoints.AsSlice(&o))
+		}
 	}
 }
 

@@ -212,8 +212,8 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 		r.decoder.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
 	case t.APIVersion == "v1" && t.Kind == "Service":
 		r.readService(at)
-	case t.APIVersion == "discovery.k8s.io/v1" && t.Kind == "EndpointSlice":
-		r.readEndpointSlice(at)
+	case t.APIVersion == "discovery.k8s.io/v1" && t.Kind == "EndpointSlice", t.APIVersion == "v1" && t.Kind == "Endpoints":
+		r.readEndpoints(at, t.Kind)
 	case group == "autoscaling" && t.Kind == "HorizontalPodAutoscaler":
 		r.readAutoscaler(at)
 	case isWorkload(t):

@@ -63,7 +63,9 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 		Objects: fc.watch.List, Forbidden: fc.watch.Forbidden,
 		// The dialer falls back to the endpoints, so a broken ClusterIP alone does not reopen the management ports.
 		CheckAPIServer: func(ctx context.Context) error { return firewallkube.CheckNewConnection(ctx, fc.dialer.DialContext) },
-		Nodes:          fc.nodes, APIServer: fc.apiServerWatch.Endpoints, LiveNodes: fc.liveNodes, LiveNodesChanged: fc.meshChanged,
+		Nodes:          fc.nodes, LiveNodes: fc.liveNodes, LiveNodesChanged: fc.meshChanged,
+		// The firewall admits these endpoints on all ports. A load balancer would pass that access on to its clients.
+		APIServer: fc.apiServerWatch.DirectEndpoints,
 		Logging: sync.OnceValue(func() nodefirewall.Logging {
 			return nodefirewall.Logging{Enabled: fc.flowRecorder.Reports()}
 		}),

@@ -28,12 +28,13 @@ func (pc *policyComponent) prepareAPIServerWatch(api apiClients) {
 		}
 		saving.Lock()
 		defer saving.Unlock()
-		endpoints := pc.apiServerWatch.Endpoints()
-		pc.log.Info("the API server's endpoints have changed", "endpoints", endpoints)
-		if err := stateDir.SaveAPIServer(endpoints); err != nil {
+		pc.log.Info("the API server's endpoints have changed", "endpoints", pc.apiServerWatch.Endpoints())
+		// The next agent's node firewall admits the stored endpoints, so they must not include a load balancer.
+		if err := stateDir.SaveAPIServer(pc.apiServerWatch.DirectEndpoints()); err != nil {
 			pc.log.Warn("failed to store the API server's endpoints", "error", err)
 		}
 	})
+	pc.apiServerWatch.Fallback = api.typed.CoreV1().Endpoints(metav1.NamespaceDefault)
 }
 
 // apiServerDiagnostics reports that the API server's endpoints cannot be followed.

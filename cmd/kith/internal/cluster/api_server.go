@@ -2,20 +2,19 @@ package cluster
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"net/netip"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"github.com/kithnet/kith/internal/apiendpoints"
 )
 
-// APIServerAddresses returns the endpoints of the EndpointSlice default/kubernetes.
+// APIServerAddresses returns the endpoints of the Service default/kubernetes.
 func (c *Client) APIServerAddresses(ctx context.Context) (all []netip.AddrPort, err error) {
-	slice, err := c.API.DiscoveryV1().EndpointSlices("default").Get(ctx, "kubernetes", metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
+	slice, err := apiendpoints.Get(ctx, c.API)
+	if errors.Is(err, apiendpoints.ErrNoSlice) {
 		return nil, nil // the API server does not create it with --endpoint-reconciler-type=none
 	} else if err != nil {
-		return nil, fmt.Errorf("get EndpointSlice default/kubernetes: %w", err)
+		return nil, err
 	}
 	for _, endpoint := range slice.Endpoints {
 		for _, address := range endpoint.Addresses {

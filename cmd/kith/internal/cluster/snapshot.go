@@ -11,6 +11,8 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/internal/apiendpoints"
 )
 
 // Snapshot contains the cluster's objects, each resource as a JSON list. A list that was not read is nil.
@@ -18,8 +20,7 @@ type Snapshot struct {
 	Namespaces, Nodes, Pods                 []byte
 	NetworkPolicies, ClusterNetworkPolicies []byte
 	Services, EndpointSlices, ServiceCIDRs  []byte
-	// APIServerSlice is the EndpointSlice default/kubernetes. It is nil if it does not exist or the user may not read
-	// it.
+	// APIServerSlice is the result of Client.APIServerSlice.
 	APIServerSlice []byte
 	// Unchecked describes each resource that the user may not read, with the missing permission.
 	Unchecked []string
@@ -132,11 +133,16 @@ func (c *Client) getNamespaces(ctx context.Context, r Resource, names []string) 
 	return list.bytes(), nil
 }
 
-// APIServerSlice returns a list with the EndpointSlice default/kubernetes. It returns nil if the slice does not exist
-// or the user may not read it, because package manifest then assumes placeholder endpoints and reports that.
+// APIServerSlice returns a list with the EndpointSlice default/kubernetes, or else with the Endpoints object of that
+// name. It returns nil if neither exists or the user may not read it, because package manifest then assumes placeholder
+// endpoints and reports that.
 func (c *Client) APIServerSlice(ctx context.Context) ([]byte, error) {
 	r := EndpointSlices.In(metav1.NamespaceDefault)
-	u, err := c.Dynamic(r).Get(ctx, "kubernetes", metav1.GetOptions{})
+	u, err := c.Dynamic(r).Get(ctx, apiendpoints.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		r = NewResource("", "endpoints").In(metav1.NamespaceDefault)
+		u, err = c.Dynamic(r).Get(ctx, apiendpoints.Name, metav1.GetOptions{})
+	}
 	switch {
 	case apierrors.IsForbidden(err), apierrors.IsNotFound(err):
 		return nil, nil

@@ -133,6 +133,11 @@ rules:
     resources: [endpointslices]
     resourceNames: [kubernetes]
     verbs: [get, watch]
+  - apiGroups: [""]
+    # Read only if that slice does not exist, as on k0s behind a load balancer.
+    resources: [endpoints]
+    resourceNames: [kubernetes]
+    verbs: [get, watch]
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -167,6 +172,10 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [get, list, watch]
+  - apiGroups: [""]
+    resources: [endpoints]
+    resourceNames: [kubernetes]
+    verbs: [get]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies, servicecidrs]
     verbs: [get, list, watch]
