@@ -9,8 +9,8 @@ const (
 	CodePolicyTableModified Code = "PolicyTableModified"
 	// CodePodIPUntrusted means that a pod's status lists an IP outside its node's pod CIDRs.
 	CodePodIPUntrusted Code = "PodIPUntrusted"
-	// CodePolicyOrderUnconfirmed means that label changes were applied before the agent could confirm that it had all
-	// earlier policies.
+	// CodePolicyOrderUnconfirmed means that label changes are waiting, because the agent cannot confirm that it has all
+	// earlier policies. Agents up to v0.4.0 have applied the changes without that confirmation.
 	CodePolicyOrderUnconfirmed Code = "PolicyOrderUnconfirmed"
 	// CodeDirectDigestsRecommended means that a large cluster reports policy digests in Node annotations.
 	CodeDirectDigestsRecommended Code = "DirectDigestsRecommended"

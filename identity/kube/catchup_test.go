@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes/fake"
 	kubetesting "k8s.io/client-go/testing"
 
@@ -19,50 +20,34 @@ import (
 // TestCatchUpWaitsForPodAndNamespaceVersions checks that CatchUp returns only when both watches have reached the API
 // server's resource versions, in any order.
 func TestCatchUpWaitsForPodAndNamespaceVersions(t *testing.T) {
-	pod := parsePod(t, `{metadata: {namespace: a, name: b, resourceVersion: "17"}}`)
-	namespace := corev1.Namespace{}
-	namespace.Name, namespace.ResourceVersion = "a", "9"
-	for name, steps := range map[string][]func(*Watch) error{
-		"pod first":       {stepThatUpdatesObject(pod, "pods"), stepThatUpdatesObject(&namespace, "namespaces")},
-		"namespace first": {stepThatUpdatesObject(&namespace, "namespaces"), stepThatUpdatesObject(pod, "pods")},
-		"versions reached through relists": {
-			func(w *Watch) error { return w.pods.Replace(nil, "18") }, func(w *Watch) error { return w.namespaces.Replace(nil, "10") },
-		},
-		"versions reached through deletions": {
-			func(w *Watch) error { return w.namespaces.Delete(withVersion(&namespace, "100")) }, func(w *Watch) error { return w.pods.Delete(withVersion(pod, "100")) },
-		},
-		"later versions": {stepThatUpdatesObject(withVersion(&namespace, "10"), "namespaces"), stepThatUpdatesObject(withVersion(pod, "18"), "pods")},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := New(fakeAPIServer(pod, &namespace, nil), Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}})
-				done := make(chan error, 1)
-				go func() { done <- w.CatchUp(t.Context(), identity.PodKey{Namespace: "a", Name: "b"}) }()
-				for _, step := range append([]func(*Watch) error{stepThatUpdatesObject(withVersion(pod, "16"), "pods"), stepThatUpdatesObject(withVersion(&namespace, "8"), "namespaces")}, steps...) {
-					synctest.Wait()
-					select {
-					case err := <-done:
-						t.Fatalf("returned early: %v", err)
-					default:
-					}
-					if err := step(w); err != nil {
-						t.Fatal(err)
-					}
+	for _, order := range [][]string{{"pods", "namespaces"}, {"namespaces", "pods"}} {
+		synctest.Test(t, func(t *testing.T) {
+			pod, namespace := parsePod(t, `{metadata: {namespace: a, name: b, resourceVersion: "7"}}`), &corev1.Namespace{}
+			namespace.Name, namespace.ResourceVersion = "a", "8"
+			client, events := fakeAPIServer(pod, namespace, nil), map[string]*watch.FakeWatcher{}
+			for _, resource := range order {
+				events[resource] = watch.NewFake()
+				client.PrependWatchReactor(resource, kubetesting.DefaultWatchReactor(events[resource], nil))
+			}
+			w := New(client, Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}})
+			go func() { _ = w.Run(t.Context()) }()
+			synctest.Wait()
+			pod.ResourceVersion, namespace.ResourceVersion = "17", "18"
+			done := make(chan error, 1)
+			go func() { done <- w.CatchUp(t.Context(), identity.PodKey{Namespace: "a", Name: "b"}) }()
+			events["pods"].Modify(withVersion(pod, "15"))
+			events["namespaces"].Modify(withVersion(namespace, "16"))
+			for _, resource := range order {
+				synctest.Wait()
+				if len(done) > 0 {
+					t.Fatalf("returned before the %s arrived: %v", resource, <-done)
 				}
-				if err := <-done; err != nil {
-					t.Error(err)
-				}
-			})
+				events[resource].Modify(map[string]runtime.Object{"pods": pod, "namespaces": namespace}[resource])
+			}
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
 		})
-	}
-}
-
-func stepThatUpdatesObject(o runtime.Object, kind string) func(*Watch) error {
-	return func(w *Watch) error {
-		if kind == "pods" {
-			return w.pods.Update(o)
-		}
-		return w.namespaces.Update(o)
 	}
 }
 

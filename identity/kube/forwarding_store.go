@@ -15,13 +15,12 @@ type forwardingStore[T any, K any] struct {
 	convert    func(any) (T, error)
 	key        func(T) K
 	emit       func(identity.Change[T, K])
-	delivered  *deliveredVersion
 	syncedOnce sync.Once
 	synced     chan struct{}
 }
 
 func newForwardingStore[T any, K any](convert func(any) (T, error), key func(T) K, emit func(identity.Change[T, K])) *forwardingStore[T, K] {
-	return &forwardingStore[T, K]{convert: convert, key: key, emit: emit, delivered: newDeliveredVersion(), synced: make(chan struct{})}
+	return &forwardingStore[T, K]{convert: convert, key: key, emit: emit, synced: make(chan struct{})}
 }
 
 func (f *forwardingStore[T, K]) hasSynced() bool {
@@ -40,7 +39,7 @@ func (f *forwardingStore[T, K]) Update(obj any) error {
 		return err
 	}
 	f.emit(identity.Change[T, K]{Put: []T{t}})
-	return f.markDelivered(obj)
+	return nil
 }
 
 // Delete forwards the deletion of an object.
@@ -50,22 +49,11 @@ func (f *forwardingStore[T, K]) Delete(obj any) error {
 		return err
 	}
 	f.emit(identity.Change[T, K]{Delete: []K{f.key(t)}})
-	return f.markDelivered(obj)
-}
-
-// markDelivered records obj's resource version as delivered. The caller must call emit first, so that a goroutine that
-// waits for the version sees the change.
-func (f *forwardingStore[T, K]) markDelivered(obj any) error {
-	object, err := meta.Accessor(obj)
-	if err != nil {
-		return fmt.Errorf("take version: %w", err)
-	}
-	f.delivered.set(object.GetResourceVersion())
 	return nil
 }
 
 // Replace forwards the complete list of objects.
-func (f *forwardingStore[T, K]) Replace(objs []any, version string) error {
+func (f *forwardingStore[T, K]) Replace(objs []any, _ string) error {
 	c := identity.Change[T, K]{All: true, Put: make([]T, 0, len(objs))}
 	for _, o := range objs {
 		t, err := f.convertOrUnwrap(o)
@@ -75,7 +63,6 @@ func (f *forwardingStore[T, K]) Replace(objs []any, version string) error {
 		c.Put = append(c.Put, t)
 	}
 	f.emit(c)
-	f.delivered.set(version)
 	f.syncedOnce.Do(func() { close(f.synced) })
 	return nil
 }

@@ -11,20 +11,17 @@ package kube
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"golang.org/x/sync/errgroup"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/apiwatch"
 )
 
-// Sink receives pod and namespace changes. Each function is called from a single goroutine, but Pods and Namespaces may
-// run concurrently with each other.
+// Sink receives pod and namespace changes. Each function is called from one goroutine at a time, but Pods and
+// Namespaces may run concurrently with each other.
 type Sink struct {
 	Pods       func(identity.PodChange)
 	Namespaces func(identity.NamespaceChange)
@@ -76,7 +73,7 @@ func (w *Watch) Synced(ctx context.Context) <-chan struct{} {
 }
 
 // CatchUp blocks until the sink has received at least the API server's current versions of the pod and its namespace.
-// It does not wait for an object that does not exist.
+// It does not wait for the creation of an object that does not exist.
 func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return w.CatchUpPod(ctx, k) })
@@ -84,48 +81,19 @@ func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	return g.Wait()
 }
 
-// CatchUpPod blocks until the sink has received at least the API server's current version of a pod, if it exists.
+// CatchUpPod blocks until the sink has received at least the API server's current state of a pod.
 func (w *Watch) CatchUpPod(ctx context.Context, k identity.PodKey) error {
-	options := listByName(k.Name)
-	// skip a finished pod: the watch excludes it, so waiting for it would block forever
-	options.FieldSelector += "," + apiwatch.UnfinishedPods
-	list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, options)
-	if err != nil {
-		return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
-	}
-	for i := range list.Items {
-		err = errors.Join(err, w.pods.delivered.wait(ctx, list.Items[i].ResourceVersion, w.podSource.RetryNow))
-	}
-	return err
+	return apiwatch.CatchUp(ctx, w.podSource, w.client.CoreV1().Pods(k.Namespace), apiwatch.Scope{Namespace: k.Namespace, Name: k.Name})
 }
 
-// CatchUpNamespace blocks until the sink has received at least the API server's current version of a namespace.
+// CatchUpNamespace blocks until the sink has received at least the API server's current state of a namespace.
 func (w *Watch) CatchUpNamespace(ctx context.Context, name string) error {
-	if err := w.catchUpNamespaces(ctx, listByName(name)); err != nil {
-		return fmt.Errorf("namespace %s: %w", name, err)
-	}
-	return nil
+	return apiwatch.CatchUp(ctx, w.namespaceSource, w.client.CoreV1().Namespaces(), apiwatch.Scope{Name: name})
 }
 
-// CatchUpNamespaces blocks until the sink has received at least the API server's current versions of all namespaces.
+// CatchUpNamespaces blocks until the sink has received at least the API server's current state of all namespaces.
 func (w *Watch) CatchUpNamespaces(ctx context.Context) error {
-	return w.catchUpNamespaces(ctx, metav1.ListOptions{})
-}
-
-func (w *Watch) catchUpNamespaces(ctx context.Context, options metav1.ListOptions) error {
-	list, err := w.client.CoreV1().Namespaces().List(ctx, options)
-	if err != nil {
-		return fmt.Errorf("list namespaces: %w", err)
-	}
-	for i := range list.Items {
-		err = errors.Join(err, w.namespaces.delivered.wait(ctx, list.Items[i].ResourceVersion, w.namespaceSource.RetryNow))
-	}
-	return err
-}
-
-// listByName returns options that list one object by name. The agent's RBAC role allows list, but not get.
-func listByName(name string) metav1.ListOptions {
-	return metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()}
+	return apiwatch.CatchUp(ctx, w.namespaceSource, w.client.CoreV1().Namespaces(), apiwatch.Scope{})
 }
 
 // Run watches until ctx is canceled.

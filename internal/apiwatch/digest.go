@@ -12,25 +12,55 @@ import (
 // Agents and CLIs of different releases compare digests, so the computation must not change. The zero value is the
 // empty set.
 type Digest struct {
-	hashes map[uint64]uint64 // by the hash of the object's namespace and name, which takes less memory than the name
-	sum    uint64
+	hashes         map[uint64]uint64 // by the hash of the object's namespace and name, which takes less memory than the name
+	sum            uint64
+	sumByNamespace map[string]uint64
+}
+
+// fingerprint is what a Digest needs of an object.
+type fingerprint struct {
+	namespace  string
+	key, value uint64
+}
+
+func fingerprintOf(o metav1.Object) fingerprint {
+	return fingerprint{o.GetNamespace(), hash(o.GetNamespace(), o.GetName()), hash(string(o.GetUID()), o.GetResourceVersion())}
 }
 
 // Put adds an object, or replaces its earlier version.
-func (d *Digest) Put(o metav1.Object) {
-	if d.hashes == nil {
-		d.hashes = map[uint64]uint64{}
-	}
-	key, value := hash(o.GetNamespace(), o.GetName()), hash(string(o.GetUID()), o.GetResourceVersion())
-	d.sum += value - d.hashes[key]
-	d.hashes[key] = value
-}
+func (d *Digest) Put(o metav1.Object) { d.add(fingerprintOf(o)) }
 
 // Delete removes an object.
-func (d *Digest) Delete(o metav1.Object) {
-	key := hash(o.GetNamespace(), o.GetName())
-	d.sum -= d.hashes[key]
-	delete(d.hashes, key)
+func (d *Digest) Delete(o metav1.Object) { d.remove(fingerprintOf(o)) }
+
+func (d *Digest) add(f fingerprint) {
+	if d.hashes == nil {
+		d.hashes, d.sumByNamespace = map[uint64]uint64{}, map[string]uint64{}
+	}
+	difference := f.value - d.hashes[f.key]
+	d.sum += difference
+	d.sumByNamespace[f.namespace] += difference
+	d.hashes[f.key] = f.value
+}
+
+func (d *Digest) remove(f fingerprint) {
+	f.value = 0
+	d.add(f)
+	delete(d.hashes, f.key)
+	if d.sumByNamespace[f.namespace] == 0 {
+		delete(d.sumByNamespace, f.namespace)
+	}
+}
+
+// sumOf returns the sum of the fingerprints' values in a part of the set.
+func (d *Digest) sumOf(scope Scope) uint64 {
+	switch {
+	case scope.Name != "":
+		return d.hashes[hash(scope.Namespace, scope.Name)]
+	case scope.Namespace != "":
+		return d.sumByNamespace[scope.Namespace]
+	}
+	return d.sum
 }
 
 // Len returns the number of objects.

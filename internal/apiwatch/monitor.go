@@ -43,9 +43,17 @@ type State struct {
 	ListsWithoutWatch int
 }
 
-func (s *State) confirm(at time.Time) { s.Confirmed, s.Checked = at, at }
+// confirm records that the store was current at some time. Answers may arrive in any order.
+func (s *State) confirm(at time.Time) {
+	s.Confirmed, s.Checked = later(s.Confirmed, at), later(s.Checked, at)
+}
 
-func (s *State) watchWorks() { s.Err, s.ListsWithoutWatch = nil, 0 }
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
 
 // Monitor collects the Sources of a process.
 type Monitor struct {

@@ -8,6 +8,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
+// RequestTimeout is how long a request waits for its response. It exceeds the API server's own default limit of one
+// minute, so a response that takes longer is lost and not late.
+const RequestTimeout = 70 * time.Second
+
 const (
 	// A watch lasts for minPeriod in a cluster of up to 100 nodes. In a larger one, the period grows, so that the rate of
 	// requests from all nodes stays constant.
@@ -15,12 +19,12 @@ const (
 	periodPerNode = 300 * time.Millisecond
 	maxPeriod     = 5 * time.Minute
 
-	// confirmationLead is how long before the end of a watch the server's version is requested. The server sends a
+	// confirmationLead is how long before the end of a watch the server's version should be known. The server sends a
 	// bookmark two seconds before the end. Before Kubernetes 1.31, its cache advances only with etcd's progress
 	// notifications, which kubeadm sets to five seconds.
 	confirmationLead = 8 * time.Second
-	// watchGracePeriod is how long a watch may outlast its timeout before it counts as silent.
-	watchGracePeriod = 5 * time.Second
+	// lagTolerance is how far a watch may lag behind the server's other responses without a sign of progress.
+	lagTolerance = 5 * time.Second
 	// staleMargin is added to the period to get the age at which a collection is stale. It leaves time for one list
 	// after a silent watch.
 	staleMargin = 20 * time.Second
@@ -31,9 +35,6 @@ const (
 	// relistPeriodDivisor limits the delay of a list without which the watch cannot resume to a fifth of the period,
 	// because the node misses all changes meanwhile.
 	relistPeriodDivisor = 5
-	// pageTimeout limits the request for one page of a list. It exceeds the API server's own default limit of one
-	// minute.
-	pageTimeout = 70 * time.Second
 
 	firstRetryDelay = 500 * time.Millisecond
 	maxRetryDelay   = 8 * time.Second
@@ -60,20 +61,20 @@ func (p pace) listSpread(objects int) time.Duration {
 	return time.Duration(p.nodes) * time.Duration(objects) * listTimePerObject
 }
 
-// relistDelay returns how long to wait before a list, after a request has failed with err. A restart of the API server
-// or a restore of etcd ends the watches of all nodes at once, and none of them can resume.
-func (p pace) relistDelay(objects int, err error) time.Duration {
-	if !cannotResume(err) {
-		return 0
+// nextBackoff doubles the delay between attempts after a failure. If the server responded, the limits of the delay grow
+// with the cluster, because the server may be overloaded. A failed connection puts no load on it.
+func (p pace) nextBackoff(previous time.Duration, err error) time.Duration {
+	scale := time.Duration(1)
+	if isResponse(err) {
+		scale = p.period(State{}) / minPeriod
 	}
-	return rand.N(min(p.listSpread(objects), p.period(State{})/relistPeriodDivisor) + 1)
+	return min(max(2*previous, scale*firstRetryDelay), scale*maxRetryDelay)
 }
 
-// retryDelay adds jitter to a backoff. If the server responded, the delay grows with the cluster, because the server
-// may be overloaded. A failed connection puts no load on it.
-func (p pace) retryDelay(backoff time.Duration, err error) time.Duration {
-	if status := apierrors.APIStatus(nil); errors.As(err, &status) {
-		backoff *= p.period(State{}) / minPeriod
-	}
-	return backoff/2 + rand.N(backoff/2)
+// isResponse reports whether the API server has sent an error.
+func isResponse(err error) bool {
+	var status apierrors.APIStatus
+	return errors.As(err, &status)
 }
+
+func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2) }

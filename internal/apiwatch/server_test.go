@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
@@ -31,6 +32,7 @@ type modelServer struct {
 	log       []watch.Event // index+1 is the resource version; an empty event is a write to another resource
 	uids      int
 	restarts  int
+	oldest    int // the oldest resource version from which a watch may start
 	downUntil time.Time
 	fullLists int
 }
@@ -99,6 +101,9 @@ func (s *modelServer) Watch(ctx context.Context, o metav1.ListOptions) (watch.In
 		return nil, s.faults.watchErr
 	}
 	position, _ := strconv.Atoi(o.ResourceVersion)
+	if position < s.oldest {
+		return nil, apierrors.NewResourceExpired("too old")
+	}
 	events, restarts, remaining := make(chan watch.Event, 5000), s.restarts, int64(3600)
 	if o.TimeoutSeconds != nil {
 		remaining = *o.TimeoutSeconds

@@ -1,15 +1,18 @@
 // Package apiwatch keeps a store equal to a collection of API objects, and knows when it last was.
 //
 // An open watch proves nothing: the API server accepts a watch from a resource version that it has not reached, as
-// after an etcd restore, and then stays silent. A Source therefore asks for the server's resource version during each
-// watch. An event or a bookmark of at least that version confirms that the store was current at the time of the
-// question. Without a confirmation, whatever the cause, the Source lists again. client-go's reflector has no such
-// check, and waits up to a minute between lists.
+// after an etcd restore, and then stays silent. client-go's reflector does not notice that, and stops watching while it
+// lists. A Source has three activities, none of which waits for another's requests:
+//
+//	watch.go    follows the changes, and requests each watch before the previous one has ended
+//	confirm.go  asks for the server's resource version during each watch, and waits for the store to reach it
+//	list.go     lists the collection at the start, and when the other two have reason to doubt the store
 //
 // Input: a client for one resource. Output: calls of a Store, and a State for the Monitor of the context.
 //
 // Invariants:
 //   - A failure never changes the store. Only an event or a complete list does.
+//   - The store never returns to an earlier state, unless the server does.
 //   - State.Digest changes only after the store has accepted the change.
 //   - A watch that was interrupted is followed by a list, because the server's history may have been replaced meanwhile.
 //
@@ -17,23 +20,22 @@
 package apiwatch
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/kithnet/kith/internal/paging"
 	"github.com/kithnet/kith/task"
 )
 
-// Store receives the changes of a collection, from one goroutine. Update also receives new objects.
+// Store receives the changes of a collection, from one goroutine at a time. Update also receives new objects.
 type Store interface {
 	Update(object any) error
 	Delete(object any) error
@@ -46,7 +48,8 @@ type Options struct {
 	Name                         string
 	FieldSelector, LabelSelector string
 	// Transform, if set, replaces each object before the store receives it. It is applied to each page of a list as the
-	// page arrives, so that only one page of full objects is in memory.
+	// page arrives, so that only one page of full objects is in memory. It never runs concurrently with itself or with
+	// the store.
 	Transform func(any) (any, error)
 	// Auxiliary marks a collection that the nftables rules are not compiled from. It is confirmed less often.
 	Auxiliary bool
@@ -56,15 +59,30 @@ type Options struct {
 
 // Source lists and watches one collection.
 type Source struct {
-	options Options
-	client  paging.Resource[paging.List]
-	store   Store
-	retry   chan struct{}
-	digest  Digest  // used only by Run
-	phase   float64 // random, from 0 to 1
+	options  Options
+	client   paging.Resource[paging.List]
+	store    Store
+	monitor  *Monitor // set by Run
+	running  sync.WaitGroup
+	queries  sharedQueries
+	progress atomic.Uint64 // counts the events and bookmarks that have advanced a watch
 
-	mu    sync.Mutex
-	state State
+	changed      task.Signal // notified after each call of modify
+	listsChanged task.Signal // notified after a change of lists
+	retryWatch   chan struct{}
+
+	// storeMu serializes the calls of the store and of the functions in options. It is locked before mu.
+	storeMu sync.Mutex
+	// duringList has the last event of each object since the running list began. It is nil if no list is running.
+	duringList map[uint64]change
+
+	mu                            sync.Mutex
+	state                         State
+	digest                        Digest
+	lists                         listSchedule
+	stopWatching                  context.CancelFunc // nil while the watch cannot resume without a list
+	roundTrip                     time.Duration      // of the last request for the server's version
+	listErr, watchErr, versionErr error
 }
 
 // New returns a Source, which is idle until Run is called.
@@ -73,8 +91,9 @@ func New[L paging.List](client paging.Resource[L], store Store, o Options) *Sour
 		o.Transform = func(object any) (any, error) { return object, nil }
 	}
 	return &Source{
-		options: o, client: selectingClient[L]{client, o}, store: store, retry: make(chan struct{}, 1), phase: rand.Float64(),
+		options: o, client: selectingClient[L]{client, o}, store: store, retryWatch: make(chan struct{}),
 		state: State{Name: o.Name, Auxiliary: o.Auxiliary},
+		lists: listSchedule{due: time.Now(), origin: time.Now(), phase: rand.Float64()},
 	}
 }
 
@@ -86,7 +105,7 @@ type selectingClient[L paging.List] struct {
 
 // List implements paging.Resource.
 func (c selectingClient[L]) List(ctx context.Context, o metav1.ListOptions) (paging.List, error) {
-	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	o.FieldSelector, o.LabelSelector = c.options.FieldSelector, c.options.LabelSelector
 	return c.next.List(ctx, o)
@@ -98,6 +117,15 @@ func (c selectingClient[L]) Watch(ctx context.Context, o metav1.ListOptions) (wa
 	return c.next.Watch(ctx, o)
 }
 
+// Run follows the collection until ctx is canceled.
+func (s *Source) Run(ctx context.Context) {
+	s.modify(func() { s.state.confirm(time.Now()) })
+	s.monitor = monitorOf(ctx)
+	s.monitor.add(s)
+	s.keepListing(ctx)
+	s.running.Wait()
+}
+
 // State returns the current state.
 func (s *Source) State() State {
 	s.mu.Lock()
@@ -105,128 +133,40 @@ func (s *Source) State() State {
 	return s.state
 }
 
-func (s *Source) modify(do func(*State)) {
+// modify calls change with mu held, and wakes the goroutines that wait for a change.
+func (s *Source) modify(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	do(&s.state)
-}
-
-// RetryNow ends the delay after a failed request, if there is one. Call it when something waits for the collection, and
-// the server is known to respond.
-func (s *Source) RetryNow() {
-	if s.State().Err == nil {
-		return
+	lists, worked := s.lists, s.state.Err == nil
+	change()
+	err := cmp.Or(s.listErr, s.watchErr, s.versionErr)
+	if worked && err != nil && !apierrors.IsNotFound(err) {
+		s.monitor.Log.Warn("failed to follow the API server; keeping the known objects and retrying", "resource", s.options.Name, "error", err)
 	}
-	select {
-	case s.retry <- struct{}{}:
-	default:
+	s.state.Err = err
+	s.changed.Notify()
+	if s.lists != lists {
+		s.listsChanged.Notify()
 	}
 }
 
-// Run follows the collection until ctx is canceled.
-func (s *Source) Run(ctx context.Context) {
-	s.modify(func(state *State) { state.confirm(time.Now()) })
-	m := monitorOf(ctx)
-	m.add(s)
-	backoff := task.Backoff{First: firstRetryDelay, Last: maxRetryDelay}
-	listDue := time.Now() // zero if no list is needed
-	for ctx.Err() == nil {
-		pace := m.pace()
-		var err error
-		switch {
-		case listDue.IsZero():
-		case !time.Now().Before(listDue):
-			if err = s.list(ctx); err == nil {
-				listDue = time.Time{}
-			}
-		case s.State().Err != nil:
-			err = s.askVersion(ctx).err
+// await returns nil once holds, which is called with mu held, returns true.
+func (s *Source) await(ctx context.Context, timeout time.Duration, holds func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	changed := s.changed.Subscribe()
+	defer s.changed.Unsubscribe(changed)
+	for {
+		s.mu.Lock()
+		done := holds()
+		s.mu.Unlock()
+		if done {
+			return nil
 		}
-		if err == nil {
-			started := time.Now()
-			if err = s.watch(ctx, pace.watchDuration(s.State())); time.Since(started) > maxRetryDelay {
-				backoff.Reset()
-			}
-		}
-		if ctx.Err() != nil {
-			return
-		}
-		if due, needed := s.nextList(err, pace); needed && (listDue.IsZero() || !due.After(time.Now())) {
-			listDue = due
-		}
-		if err == nil || errors.Is(err, errUnconfirmed) {
-			continue
-		}
-		if s.State().Err == nil && !apierrors.IsNotFound(err) {
-			m.Log.Warn("failed to follow the API server; keeping the known objects and retrying", "resource", s.options.Name, "error", err)
-		}
-		s.modify(func(state *State) { state.Err = err })
 		select {
+		case <-changed:
 		case <-ctx.Done():
-		case <-s.retry:
-		case <-time.After(pace.retryDelay(backoff.Next(), err) + pace.relistDelay(s.digest.Len(), err)):
+			return context.Cause(ctx)
 		}
 	}
-}
-
-// nextList returns when to list again after a watch or a list has ended with err. If the watch cannot be resumed, the
-// list is due as soon as Run's delay ends. Otherwise the nodes spread their lists over time, and keep watching
-// meanwhile.
-func (s *Source) nextList(err error, p pace) (due time.Time, needed bool) {
-	spread := p.listSpread(s.digest.Len())
-	switch {
-	case err == nil:
-		return time.Time{}, false
-	case errors.Is(err, errUnconfirmed):
-		// All nodes lose their confirmations together, so each one lists at its own phase of the spread.
-		phase := time.Duration(s.phase * float64(spread))
-		return time.Now(), s.State().Confirmed.Add(phase).Truncate(spread).Before(time.Now().Add(phase).Truncate(spread))
-	case cannotResume(err), apierrors.IsNotFound(err):
-		return time.Now(), true
-	}
-	return time.Now().Add(rand.N(spread + 1)), true
-}
-
-// cannotResume reports whether the server no longer has the changes since the store's version.
-func cannotResume(err error) bool {
-	return errors.Is(err, errAhead) || apierrors.IsResourceExpired(err) || apierrors.IsGone(err) ||
-		apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge)
-}
-
-// list replaces the content of the store with the server's current objects.
-func (s *Source) list(ctx context.Context) error {
-	var objects []any
-	var digest Digest
-	started := time.Now()
-	version, err := paging.Each(ctx, s.client, metav1.ListOptions{Limit: paging.PageSize}, func(full runtime.Object) error {
-		metadata, err := meta.Accessor(full)
-		if err != nil {
-			return err
-		}
-		digest.Put(metadata)
-		object, err := s.options.Transform(full)
-		objects = append(objects, object)
-		return err
-	})
-	if err == nil {
-		err = s.store.Replace(objects, version)
-	}
-	if err != nil {
-		if s.options.ListFailed != nil {
-			s.options.ListFailed(err)
-		}
-		if apierrors.IsNotFound(err) && s.digest.Len() == 0 { // the server lacks the CRD, so the empty store is current
-			s.modify(func(state *State) { state.confirm(started) })
-		}
-		return err
-	}
-	s.digest = digest
-	s.modify(func(state *State) {
-		state.confirm(started)
-		state.Version, state.Digest = version, digest.String()
-		if state.ListsWithoutWatch++; state.ListsWithoutWatch == 1 || apierrors.IsNotFound(state.Err) {
-			state.Err = nil
-		}
-	})
-	return nil
 }

@@ -116,13 +116,17 @@ func TestNodesDoNotListAtOnce(t *testing.T) {
 		objects int
 		spread  time.Duration
 	}{
-		"expired version": {serverFaults{watchErr: apierrors.NewResourceExpired("too old")}, 50, maxPeriod / relistPeriodDivisor},
-		"no bookmarks":    {serverFaults{noBookmarks: true}, 600, 1500 * time.Second},
+		"expired version":   {serverFaults{watchErr: apierrors.NewResourceExpired("too old")}, 50, maxPeriod / relistPeriodDivisor},
+		"interrupted watch": {serverFaults{}, 100, 250 * time.Second},
+		"no bookmarks":      {serverFaults{noBookmarks: true}, 600, 1500 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var servers []*modelServer
 			for range 50 {
 				server, _ := startLargeInformer(t, tt.objects, tt.faults)
+				if tt.faults == (serverFaults{}) {
+					server.do(func() { server.restarts++ })
+				}
 				servers = append(servers, server)
 			}
 			for fifth := 0; len(servers) > 0; fifth++ {
@@ -152,16 +156,37 @@ func startLargeInformer(t *testing.T, objects int, faults serverFaults) (*modelS
 	return server, informer
 }
 
-func TestRetryNowEndsDelayOfList(t *testing.T) {
+// The 410 of a restarted API server is not a sign of overload, so only the spread of the lists delays a node.
+func TestWatchResumesSoonAfterRestartOfLargeCluster(t *testing.T) {
+	for range 20 {
+		synctest.Test(t, func(t *testing.T) {
+			server, informer, m := startInformer(t, 1000)
+			server.do(func() {
+				server.faults = serverFaults{listErr: syscall.ECONNREFUSED, watchErr: syscall.ECONNREFUSED}
+				server.restart()
+			})
+			time.Sleep(30 * time.Second)
+			server.write(watch.Deleted, "1")
+			server.do(func() { server.faults, server.oldest = serverFaults{}, len(server.log) })
+			limit := maxRetryDelay + m.pace().listSpread(100)
+			time.Sleep(limit)
+			if informer.State().Digest != server.digest() {
+				t.Fatalf("got outdated objects %v after the restart, want the current ones", limit)
+			}
+		})
+	}
+}
+
+func TestThrottledWatchCausesNoList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server, informer := startLargeInformer(t, 200, serverFaults{watchErr: apierrors.NewResourceExpired("too old")})
-		server.do(func() { server.faults = serverFaults{} })
-		server.write(watch.Deleted, "1")
-		informer.RetryNow()
-		synctest.Wait()
-		if got, want := informer.State().Digest, server.digest(); got != want {
-			t.Errorf("got the digest %s, want the current one %s", got, want)
-		}
+		server, _, _ := startInformer(t, 3)
+		server.do(func() { server.faults.watchErr = apierrors.NewTooManyRequests("busy", 1) })
+		time.Sleep(minPeriod + 10*time.Second)
+		server.do(func() {
+			if server.fullLists != 1 {
+				t.Errorf("got %d lists, want only the first", server.fullLists)
+			}
+		})
 	})
 }
 
@@ -186,22 +211,6 @@ func TestSourceKeepsObjectsDuringOutageAndResumesSoon(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestCatchUpWaitsForListAfterRestore(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		server, informer, _ := startInformer(t, 3)
-		delivered := NewDeliveredVersions()
-		delivered.Source = informer.Source
-		server.do(func() { server.log = server.log[:10] })
-		err := delivered.CatchUp(t.Context(), func(ctx context.Context) (Listing, error) {
-			list, err := server.List(ctx, metav1.ListOptions{Limit: 1})
-			return Listing{Version: list.ResourceVersion}, err
-		})
-		if got := len(informer.List()); err != nil || got != 10 {
-			t.Errorf("got %v with %d objects, want nil with the 10 restored ones", err, got)
-		}
-	})
 }
 
 func TestHistoryContainsOnlyStatesSinceItsList(t *testing.T) {
@@ -265,16 +274,18 @@ func TestListTransformsEachPageBeforeFetchingNext(t *testing.T) {
 		server.steps = append(server.steps, "transform")
 		return paging.NewCompact(object.(*corev1.Pod), 0), nil
 	}}, func(_, _ any) {})
-	err := informer.list(t.Context())
-	if want := slices.Repeat([]string{"list x=y", "transform"}, 3); err != nil || !slices.Equal(server.steps, want) || len(informer.List()) != 3 {
-		t.Errorf("got %v, the steps %v and %d objects, want %v and 3", err, server.steps, len(informer.List()), want)
+	listed, err := informer.fetch(t.Context())
+	if want := slices.Repeat([]string{"list x=y", "transform"}, 3); err != nil || !slices.Equal(server.steps, want) || len(listed.objects) != 3 {
+		t.Errorf("got %v, the steps %v and %d objects, want %v and 3", err, server.steps, len(listed.objects), want)
 	}
 }
 
 // With a partial list of policies, the node would allow traffic that the missing policies deny.
 func TestPartialListIsNotStored(t *testing.T) {
 	informer := NewInformer(&threePageServer{expiredToken: "2"}, Options{}, func(_, _ any) {})
-	if err := informer.list(t.Context()); !apierrors.IsResourceExpired(err) || informer.HasSynced() || len(informer.List()) > 0 {
+	informer.monitor = monitorOf(t.Context())
+	informer.list(t.Context())
+	if err := informer.State().Err; !apierrors.IsResourceExpired(err) || informer.HasSynced() || len(informer.List()) > 0 {
 		t.Errorf("got %v and %d objects, want an expired resource version and none", err, len(informer.List()))
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -18,83 +19,128 @@ var (
 	errAhead       = errors.New("the API server's resource version went back, as after an etcd restore")
 	errInterrupted = errors.New("the watch was interrupted")
 	errSilent      = errors.New("the watch is silent")
-	// errUnconfirmed means that a watch ended on time, but did not confirm the store. That is not a failure, because a
-	// server need not send bookmarks.
-	errUnconfirmed = errors.New("the watch ended without reaching the API server's resource version")
 )
 
-// serverVersion is the answer to a request for the server's resource version.
-type serverVersion struct {
-	version string
-	asked   time.Time
-	err     error
+// stream is one watch request.
+type stream struct {
+	requested time.Time
+	duration  time.Duration // after which the server is asked to end the watch
+	position  string        // the resource version that the watch has reached
+	ended     atomic.Bool   // the server has ended the watch as asked
 }
 
-// askVersion requests the server's current resource version. Since Kubernetes 1.31, the request also advances the
-// server's watch cache to that version, so that the next bookmark has it.
-func (s *Source) askVersion(ctx context.Context) serverVersion {
-	reached, asked := s.State().Version, time.Now()
-	list, err := s.client.List(ctx, metav1.ListOptions{Limit: 1})
-	switch {
-	case err != nil:
-		return serverVersion{err: err}
-	case isNewerVersion(reached, list.GetResourceVersion()):
-		return serverVersion{err: errAhead}
+// keepWatching requests one watch after another until ctx is canceled. It requests the next watch when the previous one
+// is due to end, because waiting for a slow server to report the end would double the delay of a change.
+func (s *Source) keepWatching(ctx context.Context) {
+	var backoff time.Duration
+	for ctx.Err() == nil {
+		pace, state := s.monitor.pace(), s.State()
+		w := &stream{requested: time.Now(), duration: pace.watchDuration(state), position: state.Version}
+		failed := make(chan error, 1)
+		watchCtx, cancel := context.WithCancel(ctx)
+		s.running.Go(func() {
+			var checks sync.WaitGroup
+			defer cancel()
+			defer checks.Wait() // a late answer may confirm the store after the watch has ended
+			if err := s.watch(watchCtx, w, &checks); err != nil {
+				cancel()
+				s.watchFailed(ctx, w, err)
+				failed <- err
+			}
+		})
+		select {
+		case <-ctx.Done():
+		case <-time.After(w.duration):
+			backoff = 0
+		case err := <-failed:
+			if time.Since(w.requested) > maxRetryDelay {
+				backoff = 0
+			}
+			backoff = pace.nextBackoff(backoff, err)
+			select {
+			case <-ctx.Done():
+			case <-s.retryWatch:
+			case <-time.After(jitter(backoff)):
+			}
+		}
 	}
-	return serverVersion{version: list.GetResourceVersion(), asked: asked}
 }
 
-// watch passes events to the store until the server ends the watch, which it is asked to do after duration. It returns
-// nil if the watch ended on time and confirmed the store.
-func (s *Source) watch(ctx context.Context, duration time.Duration) error {
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	end := time.Now().Add(duration)
-	ctx, cancel := context.WithDeadline(ctx, end.Add(watchGracePeriod))
+// watch passes events to the store, and returns nil once the server has ended the watch as asked.
+func (s *Source) watch(ctx context.Context, w *stream, checks *sync.WaitGroup) error {
+	requestCtx, cancel := context.WithTimeout(ctx, w.duration+RequestTimeout)
 	defer cancel()
-	events, err := s.client.Watch(ctx, metav1.ListOptions{
-		ResourceVersion: s.State().Version, AllowWatchBookmarks: true, TimeoutSeconds: new(int64(duration / time.Second)),
+	events, err := s.client.Watch(requestCtx, metav1.ListOptions{
+		ResourceVersion: w.position, AllowWatchBookmarks: true, TimeoutSeconds: new(int64(w.duration / time.Second)),
 	})
 	if err != nil {
 		return err
 	}
 	defer events.Stop()
-	var target serverVersion
-	result := errUnconfirmed
-	ask, answer := time.After(time.Until(end)-confirmationLead), make(chan serverVersion, 1)
+	if s.State().Err != nil {
+		checks.Go(func() { s.askVersion(ctx) }) // notices at once if etcd was restored during the failure
+	}
+	checks.Go(func() { s.confirm(ctx, w) })
 	for {
+		var event watch.Event
+		var open bool
 		select {
-		case <-ctx.Done():
+		case <-requestCtx.Done():
+		case event, open = <-events.ResultChan():
+		}
+		switch {
+		case requestCtx.Err() != nil:
 			return errSilent
-		case <-ask:
-			asking.Go(func() { answer <- s.askVersion(ctx) })
-		case target = <-answer:
-			err = target.err
-		case event, open := <-events.ResultChan():
-			switch {
-			case open:
-				err = s.apply(event)
-			case time.Since(end) >= watchGracePeriod, time.Until(end) <= time.Second && target.asked.IsZero():
-				return errSilent
-			case time.Until(end) > time.Second:
-				return errInterrupted
-			default:
-				s.modify(func(state *State) { state.watchWorks(); state.Checked = target.asked })
-				return result
+		case open:
+			if err := s.apply(ctx, w, event); err != nil {
+				return err
 			}
-		}
-		if err != nil {
-			return err
-		}
-		if result != nil && !isOlderVersion(s.State().Version, target.version) {
-			result = nil
-			s.modify(func(state *State) { state.confirm(target.asked) })
+		case time.Since(w.requested) < w.duration-time.Second:
+			return errInterrupted
+		default:
+			w.ended.Store(true)
+			s.modify(s.watchWorks)
+			return nil
 		}
 	}
 }
 
-// apply passes one event to the store.
-func (s *Source) apply(event watch.Event) error {
+// watchWorks must be called with mu held.
+func (s *Source) watchWorks() { s.watchErr, s.state.ListsWithoutWatch = nil, 0 }
+
+// watchFailed records the failure of a watch, and schedules a list if one is needed.
+func (s *Source) watchFailed(ctx context.Context, w *stream, err error) {
+	pace, stale := s.monitor.pace(), s.monitor.IsStale(s.State())
+	s.modify(func() {
+		switch {
+		case ctx.Err() != nil:
+		case cannotResume(err) && w.position != s.state.Version: // a list or another watch has closed the gap
+		case cannotResume(err):
+			s.suspendWatch(pace, err)
+		case apierrors.IsTooManyRequests(err) && !stale: // a list would only add to the server's load
+			s.watchErr = err
+		default:
+			s.watchErr = err
+			s.scheduleList(pace)
+		}
+	})
+}
+
+// cannotResume reports whether the server no longer has the changes since a watch's resource version.
+func cannotResume(err error) bool {
+	return apierrors.IsResourceExpired(err) || apierrors.IsGone(err) || apierrors.IsNotFound(err) ||
+		apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge)
+}
+
+// suspendWatch ends all watches until a list has succeeded. It must be called with mu held.
+func (s *Source) suspendWatch(p pace, cause error) {
+	s.stopWatching()
+	s.stopWatching, s.watchErr = nil, cause
+	s.scheduleList(p)
+}
+
+// apply passes one event to the store, unless a list or an overlapping watch has already delivered the change.
+func (s *Source) apply(ctx context.Context, w *stream, event watch.Event) error {
 	if event.Type == watch.Error {
 		return apierrors.FromObject(event.Object)
 	}
@@ -102,25 +148,61 @@ func (s *Source) apply(event watch.Event) error {
 	if err != nil {
 		return fmt.Errorf("read a watch event: %w", err)
 	}
+	s.storeMu.Lock()
+	defer s.storeMu.Unlock()
+	stored := s.State().Version
+	c := change{fingerprint: fingerprintOf(metadata), version: metadata.GetResourceVersion(), deleted: event.Type == watch.Deleted}
+	isNew := w.position == stored || isNewerVersion(c.version, stored)
+	if w.position != c.version {
+		s.progress.Add(1)
+	}
+	w.position = c.version
+	if !isNew || ctx.Err() != nil {
+		return nil
+	}
 	if event.Type != watch.Bookmark {
-		store, record := s.store.Update, s.digest.Put
-		if event.Type == watch.Deleted {
-			store, record = s.store.Delete, s.digest.Delete
-		}
-		object, err := s.options.Transform(event.Object)
-		if err == nil {
-			err = store(object)
-		}
-		if err != nil {
+		if err := s.storeChange(c, event.Object); err != nil {
 			return fmt.Errorf("store %s: %w", metadata.GetName(), err)
 		}
-		record(metadata)
 	}
-	s.modify(func(state *State) {
-		state.Version, state.Digest = metadata.GetResourceVersion(), s.digest.String()
-		state.watchWorks()
+	s.modify(func() {
+		if event.Type != watch.Bookmark {
+			c.applyTo(&s.digest)
+		}
+		s.state.Version, s.state.Digest = c.version, s.digest.String()
+		s.watchWorks()
 	})
 	return nil
+}
+
+// change is an event of one object.
+type change struct {
+	fingerprint
+	version string
+	deleted bool
+	object  any // the result of Options.Transform
+}
+
+func (c change) applyTo(d *Digest) {
+	if c.deleted {
+		d.remove(c.fingerprint)
+	} else {
+		d.add(c.fingerprint)
+	}
+}
+
+// storeChange must be called with storeMu held.
+func (s *Source) storeChange(c change, full any) (err error) {
+	if c.object, err = s.options.Transform(full); err != nil {
+		return err
+	}
+	if s.duringList != nil {
+		s.duringList[c.key] = c
+	}
+	if c.deleted {
+		return s.store.Delete(c.object)
+	}
+	return s.store.Update(c.object)
 }
 
 // isOlderVersion reports whether have precedes want. It is true if either is not a resource version.

@@ -12,7 +12,6 @@
 package crdwatch
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -20,15 +19,12 @@ import (
 	"sync"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/metadata"
 
 	"github.com/kithnet/kith/internal/apiwatch"
-	"github.com/kithnet/kith/internal/paging"
 )
 
 // Kind describes a custom resource whose objects are parsed to T.
@@ -37,19 +33,18 @@ type Kind[T any] struct {
 	// Versions lists the supported API versions, newest first. They must have the same schema.
 	Versions []string
 	Parse    func(*unstructured.Unstructured) T
-	// Changed receives the new and updated objects, least recently written first, and the names of the deleted ones. Both
-	// are empty if only the result of HasSynced or Forbidden may have changed. It is called from one goroutine.
+	// Changed receives the new and updated objects, and the names of the deleted ones. Both are empty if only the result
+	// of HasSynced or Forbidden may have changed. It is called from one goroutine at a time.
 	Changed func(put []T, deleted []string)
-	// Metadata, if set, lets CatchUp list the objects without their specs.
+	// Metadata, if set, lets CatchUp list the objects without their specs. It requires a single version.
 	Metadata metadata.Interface
 }
 
 // Watch caches the parsed objects of one Kind.
 type Watch[T any] struct {
-	kind      Kind[T]
-	client    *versionedClient
-	source    *apiwatch.Source
-	delivered *apiwatch.DeliveredVersions
+	kind   Kind[T]
+	client *versionedClient
+	source *apiwatch.Source
 
 	mu        sync.Mutex
 	byName    map[string]entry[T]
@@ -59,16 +54,15 @@ type Watch[T any] struct {
 }
 
 type entry[T any] struct {
-	name, version string
-	parsed        T
-	status        map[string]any
+	name   string
+	parsed T
+	status map[string]any
 }
 
 // New returns a Watch, which is idle until Run is called.
 func New[T any](client dynamic.Interface, kind Kind[T]) *Watch[T] {
-	w := &Watch[T]{kind: kind, client: newVersionedClient(client, kind.Resource, kind.Versions), delivered: apiwatch.NewDeliveredVersions()}
+	w := &Watch[T]{kind: kind, client: newVersionedClient(client, kind.Resource, kind.Versions)}
 	w.source = apiwatch.New(w.client, store[T]{w}, apiwatch.Options{Name: kind.Resource.Resource, Transform: w.parse, ListFailed: w.listFailed})
-	w.delivered.Source = w.source
 	return w
 }
 
@@ -105,25 +99,16 @@ func (w *Watch[T]) Forbidden() error {
 
 // CatchUp blocks until Kind.Changed has returned for the current version of every object.
 func (w *Watch[T]) CatchUp(ctx context.Context) error {
-	return w.delivered.CatchUp(ctx, func(ctx context.Context) (listing apiwatch.Listing, err error) {
-		listing = apiwatch.Listing{AllNamespaces: true}
-		add := func(object runtime.Object) error { listing.Add(object.(metav1.Object)); return nil }
-		err = w.client.withAnyVersion(func(resource schema.GroupVersionResource) (err error) {
-			if w.kind.Metadata != nil {
-				listing.Version, err = paging.Each(ctx, w.kind.Metadata.Resource(resource), metav1.ListOptions{}, add)
-			} else {
-				listing.Version, err = paging.Each(ctx, w.client.api.Resource(resource), metav1.ListOptions{}, add)
-			}
-			return err
-		})
-		switch {
-		case apierrors.IsNotFound(err):
-			return apiwatch.Listing{}, nil
-		case err != nil:
-			return apiwatch.Listing{}, fmt.Errorf("list %s: %w", w.kind.Resource, err)
-		}
-		return listing, nil
-	})
+	var err error
+	if w.kind.Metadata == nil {
+		err = apiwatch.CatchUp(ctx, w.source, w.client, apiwatch.Scope{})
+	} else {
+		err = apiwatch.CatchUp(ctx, w.source, w.kind.Metadata.Resource(w.client.resources[0]), apiwatch.Scope{})
+	}
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	return err
 }
 
 func (w *Watch[T]) parse(object any) (any, error) {
@@ -132,7 +117,7 @@ func (w *Watch[T]) parse(object any) (any, error) {
 		return nil, fmt.Errorf("watch %s: got a %T", w.kind.Resource, object)
 	}
 	status, _ := u.Object["status"].(map[string]any) // a malformed status is overwritten
-	return entry[T]{u.GetName(), u.GetResourceVersion(), w.kind.Parse(u), status}, nil
+	return entry[T]{u.GetName(), w.kind.Parse(u), status}, nil
 }
 
 func (w *Watch[T]) listFailed(err error) {
@@ -167,12 +152,6 @@ func (w *Watch[T]) apply(put []entry[T], deleted []string) {
 	w.mu.Lock()
 	w.synced = true
 	w.mu.Unlock()
-	for _, e := range put {
-		w.delivered.Put("", e.name, e.version)
-	}
-	for _, name := range deleted {
-		w.delivered.Delete("", name)
-	}
 }
 
 // store is the apiwatch.Store of a Watch. Its objects are the results of Watch.parse.
@@ -201,9 +180,6 @@ func (s store[T]) Replace(objects []any, _ string) error {
 		put = append(put, e)
 		delete(missing, e.name)
 	}
-	slices.SortFunc(put, func(a, b entry[T]) int {
-		return cmp.Or(len(a.version)-len(b.version), cmp.Compare(a.version, b.version))
-	})
 	s.watch.apply(put, slices.Sorted(maps.Keys(missing)))
 	return nil
 }

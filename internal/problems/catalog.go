@@ -447,10 +447,11 @@ var policyProblems = []Entry{
 		Remedy:  "Use audit or enforce, or remove the annotation.",
 	},
 	{
-		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning,
-		Meaning: "Label changes were applied without [checking for earlier policies](network-policy.md#ordering-of-label-and-policy-changes).",
-		Effect:  "A relabeled pod may briefly be allowed traffic that a new policy denies.",
-		Remedy:  "Check the API server's health and this node's connection to it.",
+		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning, SeverityVaries: true,
+		Meaning: "Label changes have waited five seconds for the [check for earlier policies](network-policy.md#ordering-of-label-and-policy-changes). " +
+			"It is an error after 50 seconds.",
+		Effect: "On this node, relabeled pods keep their previous access, and new pods are not yet allowed as peers.",
+		Remedy: "Check the API server's health and this node's connection to it.",
 	},
 	{
 		Code: agentapi.CodeDirectDigestsRecommended, Severity: agentapi.SeverityWarning,

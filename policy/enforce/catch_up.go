@@ -2,16 +2,13 @@ package enforce
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/task"
 )
@@ -44,11 +41,6 @@ type Sources struct {
 }
 
 const (
-	// maxLabelDelay limits how long a label change waits for the policy watches to catch up. A healthy API server
-	// responds well within this time. Once it has passed, the change is applied under the policies known so far.
-	maxLabelDelay = 5 * time.Second
-	// startupCatchUpTimeout is the timeout for each attempt, at startup, to wait until the watches have caught up.
-	startupCatchUpTimeout = 30 * time.Second
 	// maxPerNamespaceQueries is the most namespaces that are queried individually. For more namespaces, one
 	// cluster-wide query is used instead, unless it would list more than policiesPerQuery policies for each of them.
 	maxPerNamespaceQueries = 8
@@ -63,39 +55,47 @@ const (
 	// queriesPerRound queries and competes with all nodes.
 	burstRounds     = 5
 	queriesPerRound = 3
-	queryRetryDelay = 200 * time.Millisecond
+	// delayPerWaitingRound spreads the rounds over the round trip of a slow API server, once more than burstRounds are
+	// waiting. At maxWaitingRounds, further changes stay queued, where each object has only its latest one.
+	delayPerWaitingRound = 250 * time.Millisecond
+	maxWaitingRounds     = 20
+
+	firstQueryRetryDelay = 200 * time.Millisecond
+	maxQueryRetryDelay   = 2 * time.Second
 )
 
 // run processes the deferred label changes until ctx is done. Each round queries the API server to confirm that the
-// watches have caught up. A token bucket limits the rate of rounds, and changes that are deferred while it is empty are
-// handled together in the next round.
+// watches have caught up. A token bucket limits the rate of queries, including retries. Changes that are deferred while
+// it is empty are handled together in the next round.
 func (b *labelBarrier) run(ctx context.Context) error {
-	var running errgroup.Group
+	var running sync.WaitGroup
+	defer running.Wait()
 	var refilled time.Time // when the bucket is full again
 	deferred := b.changeDeferred.Subscribe()
 	for {
 		select {
 		case <-ctx.Done():
-			return running.Wait()
+			return nil
 		case <-deferred:
 		}
-		changes := b.takeQueued()
-		round := b.planRound(changes)
-		if len(round.groups) == 0 {
+		changes := b.startRound()
+		queries, rounds := b.takeDueQueries()
+		if len(queries) == 0 {
 			continue
 		}
-		for _, g := range round.groups {
-			running.Go(func() error { b.awaitAndRelease(ctx, g); return nil })
+		for name, q := range queries {
+			running.Go(func() { b.runQuery(ctx, name, q, rounds) })
 		}
 		nodes := b.nodeCount()
 		if time.Now().Before(refilled) { // a single round after a quiet period does not need its share
 			b.share.estimate(changes, nodes)
 		}
-		cost := roundCost(len(round.queries), b.share.takeCompetingNodes(changes, nodes))
+		cost := roundCost(len(queries), b.share.takeCompetingNodes(changes, nodes))
 		refilled = time.Now().Add(max(time.Until(refilled), 0) + cost)
+		pause := time.Until(refilled) - (burstRounds-1)*roundCost(queriesPerRound, nodes)
 		select {
 		case <-ctx.Done():
-		case <-time.After(time.Until(refilled) - (burstRounds-1)*roundCost(queriesPerRound, nodes)):
+		case <-time.After(max(pause, time.Duration(len(rounds)-burstRounds)*delayPerWaitingRound)):
 		}
 	}
 }
@@ -105,177 +105,142 @@ func roundCost(queries, competingNodes int) time.Duration {
 	return max(time.Duration(queries)*delayPerQuery, time.Duration(competingNodes)*delayPerNode)
 }
 
-// queryRound is one round of queries that confirm that the watches have caught up with the API server. Each query runs
-// once, however many changes wait for it.
+// queryRound holds changes that are applied together, once the round's queries have succeeded and all earlier rounds
+// have been applied. A relabeled server could otherwise admit a client whose own, earlier change is still waiting.
 type queryRound struct {
-	groups  map[string]*changeGroup
-	queries map[string]*catchUpQuery
+	started time.Time
+	changes map[objectKey]deferredChange
+	queries querySet // those that have not succeeded yet
+	err     error    // of the last failed query
 }
 
-// changeGroup lists the objects whose deferred changes wait for the same queries.
-type changeGroup struct {
-	keys    []objectKey
-	queries []*catchUpQuery
-}
+// querySet holds queries by a name that is equal for equivalent ones.
+type querySet map[string]*catchUpQuery
 
 type catchUpQuery struct {
 	catchUp func(context.Context) error
-	once    sync.Once
-	err     error
+	running bool // an attempt, or the delay after a failed one, has not ended
+	backoff task.Backoff
 }
 
-// planRound determines the queries that the deferred changes must wait for. If they involve many namespaces, it uses
+func (s querySet) add(name string, catchUp func(context.Context) error) {
+	s[name] = &catchUpQuery{catchUp: catchUp, backoff: task.Backoff{First: firstQueryRetryDelay, Last: maxQueryRetryDelay}}
+}
+
+// planQueries determines the queries that the deferred changes must wait for. If they involve many namespaces, it uses
 // one cluster-wide query, which is cheaper than one query per namespace.
-func (b *labelBarrier) planRound(changes map[objectKey]deferredChange) *queryRound {
-	r := &queryRound{groups: map[string]*changeGroup{}, queries: map[string]*catchUpQuery{}}
+func (b *labelBarrier) planQueries(changes map[objectKey]deferredChange) querySet {
+	s, queries := b.sources, querySet{}
+	queries.add("cluster network policies", s.ClusterPolicies.CatchUpAll)
 	policies, namespaces := map[string]bool{}, map[string]bool{}
 	for k, c := range changes {
-		namespaces[k.Namespace] = true
+		if c.namespace == nil {
+			namespaces[k.Namespace] = true
+		}
 		for _, n := range c.mustSync.Namespaces {
 			policies[n] = true
 		}
-	}
-	for k, c := range changes {
-		needs := []string{r.addQuery("cluster network policies", b.sources.ClusterPolicies.CatchUpAll)}
-		if c.namespace == nil {
-			needs = append(needs, b.addNamespaceQuery(r, k.Namespace, namespaces))
-		}
 		if c.mustSync.EgressGateways && b.egressGateways != nil {
-			needs = append(needs, r.addQuery("egress gateways", b.egressGateways.CatchUpAll))
-		}
-		for _, n := range c.mustSync.Namespaces {
-			needs = append(needs, b.addPolicyQuery(r, n, policies))
-		}
-		r.addChange(k, needs)
-	}
-	return r
-}
-
-func (b *labelBarrier) addNamespaceQuery(r *queryRound, name string, allNamespaces map[string]bool) string {
-	if len(allNamespaces) > maxPerNamespaceQueries {
-		return r.addQuery("namespaces", b.sources.Namespaces.CatchUpNamespaces)
-	}
-	return r.addQuery("namespace "+name, func(ctx context.Context) error { return b.sources.Namespaces.CatchUpNamespace(ctx, name) })
-}
-
-func (b *labelBarrier) addPolicyQuery(r *queryRound, namespace string, allNamespaces map[string]bool) string {
-	if len(allNamespaces) > max(maxPerNamespaceQueries, b.enforcer.Enforcement().Counts.Policies/policiesPerQuery) {
-		return r.addQuery("network policies", b.sources.Policies.CatchUpAll)
-	}
-	return r.addQuery("network policies of "+namespace, func(ctx context.Context) error { return b.sources.Policies.CatchUpIn(ctx, namespace) })
-}
-
-// addQuery adds a query unless the round already has one of that name, and returns the name.
-func (r *queryRound) addQuery(name string, ask func(context.Context) error) string {
-	if r.queries[name] == nil {
-		r.queries[name] = &catchUpQuery{catchUp: ask}
-	}
-	return name
-}
-
-// addChange puts an object into the group that waits for the named queries.
-func (r *queryRound) addChange(k objectKey, needs []string) {
-	slices.Sort(needs)
-	needs = slices.Compact(needs)
-	key := strings.Join(needs, "\n")
-	if r.groups[key] == nil {
-		r.groups[key] = &changeGroup{}
-		for _, name := range needs {
-			r.groups[key].queries = append(r.groups[key].queries, r.queries[name])
+			queries.add("egress gateways", b.egressGateways.CatchUpAll)
 		}
 	}
-	r.groups[key].keys = append(r.groups[key].keys, k)
+	if len(namespaces) > maxPerNamespaceQueries {
+		queries.add("namespaces", s.Namespaces.CatchUpNamespaces)
+		clear(namespaces)
+	}
+	for n := range namespaces {
+		queries.add("namespace "+n, func(ctx context.Context) error { return s.Namespaces.CatchUpNamespace(ctx, n) })
+	}
+	if len(policies) > maxPerNamespaceQueries && len(policies) > b.enforcer.Enforcement().Counts.Policies/policiesPerQuery {
+		queries.add("network policies", s.Policies.CatchUpAll)
+		clear(policies)
+	}
+	for n := range policies {
+		queries.add("network policies of "+n, func(ctx context.Context) error { return s.Policies.CatchUpIn(ctx, n) })
+	}
+	return queries
 }
 
-// awaitAndRelease applies a group's deferred changes once all of the group's queries have succeeded. After
-// maxLabelDelay it applies them anyway, so that an agent without an API server still enforces the labels that it knows.
-// Groups are independent of each other.
-func (b *labelBarrier) awaitAndRelease(ctx context.Context, g *changeGroup) {
-	queryCtx, cancel := context.WithTimeout(ctx, maxLabelDelay)
-	defer cancel()
-	var answers errgroup.Group
-	for _, q := range g.queries {
-		answers.Go(func() error { return q.wait(queryCtx) })
+// takeDueQueries returns the queries to start, and the rounds that their results will count for. If several rounds need
+// the same query, it returns the newest round's.
+func (b *labelBarrier) takeDueQueries() (querySet, []*queryRound) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	newest := querySet{}
+	for _, round := range b.rounds {
+		maps.Copy(newest, round.queries)
 	}
-	err := answers.Wait()
-	if ctx.Err() != nil {
+	maps.DeleteFunc(newest, func(_ string, q *catchUpQuery) bool { return q.running })
+	for _, q := range newest {
+		q.running = true
+	}
+	return newest, slices.Clone(b.rounds)
+}
+
+// runQuery makes one attempt at a query. It has no timeout, because a late answer is as good as a prompt one.
+func (b *labelBarrier) runQuery(ctx context.Context, name string, q *catchUpQuery, rounds []*queryRound) {
+	err := q.catchUp(ctx)
+	if last := b.recordResult(name, rounds, err); last != nil {
+		b.enforcer.Update(func(r *compile.Compiler) { b.applyRounds(last, r) })
+	}
+	if err == nil {
 		return
 	}
-	b.recordQueryResult(len(g.keys), err)
-	b.enforcer.Update(func(r *compile.Compiler) { b.applyDeferred(g.keys, r) })
-}
-
-// wait retries the query until it succeeds or ctx is done. All groups that need the query share the first caller's
-// result.
-func (q *catchUpQuery) wait(ctx context.Context) error {
-	q.once.Do(func() {
-		for {
-			q.err = q.catchUp(ctx)
-			if q.err == nil {
-				return
-			}
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(queryRetryDelay):
-			}
-		}
-	})
-	return q.err
-}
-
-// recordQueryResult stores the error of a group's queries for Problems, and logs when failures start and stop.
-func (b *labelBarrier) recordQueryResult(changes int, err error) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(q.backoff.Next()):
+	}
 	b.mu.Lock()
-	before := b.lastQueryError
-	b.lastQueryError = ""
-	if err != nil {
-		b.lastQueryError = err.Error()
-	}
-	b.mu.Unlock()
-	switch {
-	case err != nil && before == "":
-		b.log.Warn("applying label changes without confirmation that earlier policies have arrived", "changes", changes, "after", maxLabelDelay, "error", err)
-	case err == nil && before != "":
-		b.log.Info("label changes are ordered after earlier policies again")
-	}
+	defer b.mu.Unlock()
+	q.running = false
+	b.changeDeferred.Notify()
 }
+
+// recordResult stores the result of a query in rounds. It returns the last round that can be applied now, or nil.
+func (b *labelBarrier) recordResult(name string, rounds []*queryRound, err error) (last *queryRound) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, round := range rounds {
+		if err == nil {
+			delete(round.queries, name)
+		} else if round.queries[name] != nil {
+			round.err = err
+		}
+	}
+	for _, round := range b.rounds {
+		if round.isWaiting() {
+			break
+		}
+		last = round
+	}
+	return last
+}
+
+func (r *queryRound) isWaiting() bool { return len(r.queries) > 0 && len(r.changes) > 0 }
 
 // completeStartup lets the enforcer start writing once all watches have caught up with the API server. Until then, the
 // table found at startup stays in place. The wait is needed because the watches take their initial lists at different
-// moments, so one list may lack objects that were created before another list. If the API server responds but a watch
-// still lags after startupCatchUpTimeout, startup proceeds anyway.
+// moments, so a starting agent could combine current pods with older policies.
 func (b *labelBarrier) completeStartup(ctx context.Context) error {
 	b.enforcer.Update(func(*compile.Compiler) { b.enable() })
-	_, err := task.Retry(ctx, b.log, "all policies", func() (struct{}, error) {
-		err := b.catchUpAll(ctx)
-		if errors.Is(err, policy.ErrBehind) && ctx.Err() == nil {
-			b.log.Warn("applying policies without confirmation that the watches are up to date", "after", startupCatchUpTimeout, "error", err)
-			err = nil
-		}
-		return struct{}{}, err
-	})
+	queries := map[string]func(context.Context) error{
+		"network policies":         b.sources.Policies.CatchUpAll,
+		"cluster network policies": b.sources.ClusterPolicies.CatchUpAll,
+		"namespaces":               b.sources.Namespaces.CatchUpNamespaces,
+	}
+	if b.egressGateways != nil {
+		queries["egress gateways"] = b.egressGateways.CatchUpAll
+	}
+	var running errgroup.Group
+	for name, catchUp := range queries {
+		running.Go(func() error {
+			_, err := task.Retry(ctx, b.log, name, func() (struct{}, error) { return struct{}{}, catchUp(ctx) })
+			return err
+		})
+	}
+	err := running.Wait()
 	if err == nil {
 		b.enforcer.Complete()
 	}
 	return task.IgnoreCanceled(ctx, err)
-}
-
-// catchUpAll returns once the enforcer has received all policies, namespaces and EgressGateways that the API server
-// has, so that a starting agent does not combine current pods with older policies.
-func (b *labelBarrier) catchUpAll(ctx context.Context) error {
-	s := b.sources
-	ctx, cancel := context.WithTimeout(ctx, startupCatchUpTimeout)
-	defer cancel()
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return s.Policies.CatchUpAll(ctx) })
-	g.Go(func() error { return s.ClusterPolicies.CatchUpAll(ctx) })
-	g.Go(func() error { return s.Namespaces.CatchUpNamespaces(ctx) })
-	if b.egressGateways != nil {
-		g.Go(func() error { return b.egressGateways.CatchUpAll(ctx) })
-	}
-	if err := g.Wait(); err != nil {
-		return fmt.Errorf("catch up with the API server: %w", err)
-	}
-	return nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy"
@@ -123,16 +124,17 @@ func TestLabelsAddedDuringRoundWaitAgainOnlyIfTheyMayWidenAccess(t *testing.T) {
 		putPeerGroups(c, 1, 1)
 		admins := policy.Peer{OwnNamespace: true, Pods: labels.Set{"admin": "a"}.AsSelector()}
 		c.PutPolicy(policy.Policy{Namespace: "shop", Name: "admins", Subject: labels.Everything(), Ingress: &policy.Rules{{Peers: []policy.Peer{admins}, AllPorts: true}}})
-		b := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), Sources{}, func() int { return 1 })
+		b := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), upToDateSources(), func() int { return 1 })
 		b.enable()
 		p := identity.Pod{Namespace: "shop", Name: "new", UID: "u", Labels: map[string]string{"peer": "0"}}
 		b.applyPods(identity.PodChange{Put: []identity.Pod{p}}, c)
-		if len(b.takeQueued()) != 1 {
+		if len(b.startRound()) != 1 {
 			t.Fatal("the new pod was not deferred")
 		}
 		p.Labels = map[string]string{"peer": "0", key: "a"}
 		b.applyPods(identity.PodChange{Put: []identity.Pod{p}}, c)
-		b.applyDeferred([]objectKey{p.Key()}, c)
+		b.startRound()
+		b.applyOldestRound(c)
 		if b.hasDeferred(p.Key()) != wantDeferred || c.SameLabels(p) == wantDeferred {
 			t.Errorf("label %s: got deferred %t and applied %t, want deferred %t", key, b.hasDeferred(p.Key()), c.SameLabels(p), wantDeferred)
 		}
@@ -221,42 +223,42 @@ func TestPodWithConstantLabelChangesIsNotDeferredForever(t *testing.T) {
 	})
 }
 
-// TestStuckAPIQueryDelaysOnlyDependentLabelChanges checks that an API query without a response delays only the label
-// changes that depend on it. After maxLabelDelay those changes are applied too, and a problem is reported.
-func TestStuckAPIQueryDelaysOnlyDependentLabelChanges(t *testing.T) {
+func TestLabelChangesWaitInOrderForLateAnswerAndAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
-		o, _ := startBarrier(t, Sources{countingSource{&asked, neverRespond}, countingSource{&asked, respondAtOnce}, countingSource{&asked, respondAtOnce}}, 1)
-		o.deferPodChange("slow", "other")
-		o.deferPodChange("fast")
-		slow, fast := identity.PodKey{Namespace: "shop", Name: "slow"}, identity.PodKey{Namespace: "shop", Name: "fast"}
-		time.Sleep(time.Second) // the two changes may be queried in separate rounds
-		synctest.Wait()
-		if !o.hasDeferred(slow) || o.hasDeferred(fast) {
-			t.Errorf("got deferred: slow %t, fast %t; want true, false", o.hasDeferred(slow), o.hasDeferred(fast))
-		}
-		o.deferPodChange("fast") // a later change does not wait for the stuck query either
-		time.Sleep(maxLabelDelay - 2*time.Second)
-		synctest.Wait()
-		if !o.hasDeferred(slow) || o.hasDeferred(fast) || len(o.Problems()) > 0 {
-			t.Errorf("before the limit: got deferred: slow %t, fast %t, problems %v; want true, false, none", o.hasDeferred(slow), o.hasDeferred(fast), o.Problems())
-		}
-		time.Sleep(2 * time.Second)
-		synctest.Wait()
-		if o.hasDeferred(slow) || len(o.Problems()) != 1 {
-			t.Errorf("after the limit: got deferred %t, problems %v; want false and one problem", o.hasDeferred(slow), o.Problems())
+		late := countingSource{&asked, func(context.Context) error { time.Sleep(time.Minute); return nil }}
+		b, _ := startBarrier(t, Sources{late, upToDateSource{}, upToDateSource{}}, 1)
+		start := time.Now()
+		b.deferPodChange("first", "other")
+		time.Sleep(time.Second)
+		b.deferPodChange("second") // its own queries succeed at once
+		for _, want := range []struct {
+			at       time.Duration
+			deferred bool
+			severity agentapi.Severity
+		}{
+			{at: labelDelayWarning - time.Second, deferred: true},
+			{at: labelDelayWarning, deferred: true, severity: agentapi.SeverityWarning},
+			{at: labelDelayError, deferred: true, severity: agentapi.SeverityError},
+			{at: time.Minute},
+		} {
+			time.Sleep(want.at - time.Since(start))
+			synctest.Wait()
+			got := want
+			got.deferred, got.severity = b.hasDeferred(identity.PodKey{Namespace: "shop", Name: "second"}), ""
+			for _, p := range b.Problems() {
+				got.severity = p.Severity
+			}
+			if got != want {
+				t.Errorf("got %+v, want %+v", got, want)
+			}
 		}
 	})
 }
 
 // TestStartupWaitsForPolicyWatches checks that the enforcer does not write until the policies are at least as recent as
-// the pods. It waits indefinitely if the API server is unreachable, but only until startupCatchUpTimeout if a watch
-// merely lags.
+// the pods.
 func TestStartupWaitsForPolicyWatches(t *testing.T) {
-	lagging := func(ctx context.Context) error {
-		<-ctx.Done()
-		return fmt.Errorf("%w: %w", policy.ErrBehind, ctx.Err())
-	}
 	for name, c := range map[string]struct {
 		respond      func(context.Context) error
 		wantComplete bool
@@ -265,8 +267,7 @@ func TestStartupWaitsForPolicyWatches(t *testing.T) {
 		"watch is up to date":            {respondAtOnce, true, time.Second},
 		"API server does not respond":    {neverRespond, false, time.Hour},
 		"API server refuses connections": {func(context.Context) error { return errors.New("connection refused") }, false, time.Hour},
-		"watch lags past the timeout":    {lagging, true, startupCatchUpTimeout + time.Second},
-		"watch lags before the timeout":  {lagging, false, startupCatchUpTimeout - time.Second},
+		"watch lags":                     {func(context.Context) error { return policy.ErrBehind }, false, time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

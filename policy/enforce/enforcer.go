@@ -9,7 +9,7 @@
 //   - Until all watches have synced, the enforcer only preserves the table found at startup, or installs a deny-all
 //     table if there is none.
 //   - Await returns only after the change has been committed to the kernel.
-//   - A label change that could widen access waits, for at most five seconds, for earlier policy changes. A new pod
+//   - A label change that could widen access waits for earlier policy changes, however long that takes. A new pod
 //     without an IP, whose labels have no effect yet, may instead wait until it is bound to another node or starts.
 //   - A pod's IPs are trusted only if they lie in its node's pod CIDRs.
 //   - An object that changes rapidly uses no memory per change, and delays no other source.
@@ -130,7 +130,17 @@ func (e *Enforcer) Update(change func(*compile.Compiler)) { e.updates <- queuedU
 
 // Put queues a change of an API object, and replaces any queued change of the same object. It never blocks.
 func (e *Enforcer) Put(object any, change func(*compile.Compiler)) {
-	e.pendingChanges.put(object, change)
+	e.pendingChanges.put(objectChange{object, change})
+	e.wakeup.Notify()
+}
+
+// PutAll is like calling Put for each object in any order, but the changes reach the kernel in one write.
+func (e *Enforcer) PutAll(changes map[any]func(*compile.Compiler)) {
+	all := make([]objectChange, 0, len(changes))
+	for object, change := range changes {
+		all = append(all, objectChange{object, change})
+	}
+	e.pendingChanges.put(all...)
 	e.wakeup.Notify()
 }
 

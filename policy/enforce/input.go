@@ -132,8 +132,7 @@ func (in *Input) DropHints(now time.Time) { in.hints.dropExpired(now, now) }
 // Problems returns Diagnostics as text.
 func (in *Input) Problems() []string { return agentapi.ProblemTexts(in.Diagnostics()) }
 
-// Diagnostics reports untrusted pod IPs, label changes that were applied before policies were confirmed to be in sync,
-// and invalid policy modes.
+// Diagnostics reports untrusted pod IPs, label changes that wait long for the API server, and invalid policy modes.
 func (in *Input) Diagnostics() []agentapi.Problem {
 	return slices.Concat(in.ipFilter.Problems(), in.barrier.Problems(), in.invalidModes.Problems())
 }

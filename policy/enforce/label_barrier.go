@@ -2,9 +2,11 @@ package enforce
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
@@ -29,15 +31,14 @@ type labelBarrier struct {
 	egressGateways ClusterPolicySource // may be nil
 	nodeCount      func() int          // number of nodes in the cluster, for rate limiting
 	share          *rateShare
-	changeDeferred task.Signal // signaled when a change is deferred
+	changeDeferred task.Signal // signaled when a change is deferred, or a query is due again
 
-	mu             sync.Mutex
-	enabled        bool
-	node           string                       // this node's name; empty until the first Network update
-	queued         map[objectKey]deferredChange // deferred changes for which no API query has started yet
-	inFlight       map[objectKey]deferredChange // deferred changes that are waiting for a running API query
-	deferrals      uint64                       // counts the calls of deferChange
-	lastQueryError string
+	mu        sync.Mutex
+	enabled   bool
+	node      string                       // this node's name; empty until the first Network update
+	queued    map[objectKey]deferredChange // deferred changes for which no API query has started yet
+	rounds    []*queryRound                // deferred changes that are waiting for API queries, oldest first
+	deferrals uint64                       // counts the calls of deferChange
 }
 
 // objectKey identifies a pod or, if its name is empty, a namespace.
@@ -62,7 +63,7 @@ func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sour
 	return &labelBarrier{
 		log: log, enforcer: e, ipFilter: s, sources: sources, nodeCount: nodes,
 		share:  &rateShare{enforcer: e, estimates: map[string]stakeEstimate{}},
-		queued: map[objectKey]deferredChange{}, inFlight: map[objectKey]deferredChange{},
+		queued: map[objectKey]deferredChange{},
 	}
 }
 
@@ -82,9 +83,33 @@ func (b *labelBarrier) hasDeferred(pod identity.PodKey) bool {
 }
 
 func (b *labelBarrier) defers(k objectKey) bool {
-	_, queued := b.queued[k]
-	_, inFlight := b.inFlight[k]
-	return queued || inFlight
+	_, deferred := b.newestChange(k)
+	return deferred
+}
+
+// allDeferred returns the queued changes, and those of each round.
+func (b *labelBarrier) allDeferred() []map[objectKey]deferredChange {
+	all := []map[objectKey]deferredChange{b.queued}
+	for _, round := range b.rounds {
+		all = append(all, round.changes)
+	}
+	return all
+}
+
+func (b *labelBarrier) newestChange(k objectKey) (deferredChange, bool) {
+	if c, queued := b.queued[k]; queued {
+		return c, true
+	}
+	return b.newestInRounds(k)
+}
+
+func (b *labelBarrier) newestInRounds(k objectKey) (deferredChange, bool) {
+	for _, round := range slices.Backward(b.rounds) {
+		if c, found := round.changes[k]; found {
+			return c, true
+		}
+	}
+	return deferredChange{}, false
 }
 
 // applyPolicy applies a changed policy. If the change would stop the policy's enforcement only because its Namespace is
@@ -204,7 +229,7 @@ func (b *labelBarrier) checkpoint() (passed func() bool) {
 	return func() bool {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		for _, all := range []map[objectKey]deferredChange{b.queued, b.inFlight} {
+		for _, all := range b.allDeferred() {
 			for _, c := range all {
 				if c.sequence <= last && !c.leftToADD {
 					return false
@@ -218,12 +243,13 @@ func (b *labelBarrier) checkpoint() (passed func() bool) {
 // discard drops an object's deferred changes. It is called when the object is deleted, or when its latest state can be
 // applied immediately.
 func (b *labelBarrier) discard(k objectKey) {
-	delete(b.queued, k)
-	delete(b.inFlight, k)
+	for _, all := range b.allDeferred() {
+		delete(all, k)
+	}
 }
 
 func (b *labelBarrier) discardExcept(keep func(objectKey) bool) {
-	for _, all := range []map[objectKey]deferredChange{b.queued, b.inFlight} {
+	for _, all := range b.allDeferred() {
 		for k := range all {
 			if !keep(k) {
 				delete(all, k)
@@ -232,43 +258,49 @@ func (b *labelBarrier) discardExcept(keep func(objectKey) bool) {
 	}
 }
 
-// takeQueued moves the queued changes to inFlight and returns them. If an object already has a change in flight, its
-// newer change stays queued for the next round. Replacing the change in flight would defer a constantly changing object
-// forever.
-func (b *labelBarrier) takeQueued() map[objectKey]deferredChange {
+// startRound moves the queued changes to a new round, and returns them.
+func (b *labelBarrier) startRound() map[objectKey]deferredChange {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if len(b.rounds) == maxWaitingRounds {
+		return nil
+	}
 	taken := map[objectKey]deferredChange{}
 	for k, c := range b.queued {
-		if _, waits := b.inFlight[k]; !waits && !c.leftToADD {
-			taken[k], b.inFlight[k] = c, c
+		// An update of a new pod, or of fields that are not deferred, rarely needs a round after the earlier one.
+		earlier, waits := b.newestInRounds(k)
+		followsEarlier := waits && (c.isNewPod || c.defersSameFields(earlier))
+		if !followsEarlier && !c.leftToADD {
+			taken[k] = c
 			delete(b.queued, k)
 		}
+	}
+	if len(taken) > 0 {
+		b.rounds = append(b.rounds, &queryRound{started: time.Now(), changes: maps.Clone(taken), queries: b.planQueries(taken)})
 	}
 	return taken
 }
 
-// applyDeferred applies the in-flight changes of the given objects, unless an object has been deleted or replaced
-// meanwhile.
-func (b *labelBarrier) applyDeferred(keys []objectKey, r *compile.Compiler) {
+// applyRounds applies the changes of all rounds up to last, unless that has happened already.
+func (b *labelBarrier) applyRounds(last *queryRound, r *compile.Compiler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, k := range keys {
-		c, still := b.inFlight[k]
-		if !still {
-			continue
-		}
-		delete(b.inFlight, k)
-		if k.Name == policyModeKeyName {
-			r.SettleNamespace(k.Namespace)
-		} else if c.namespace != nil {
-			n := *c.namespace
-			if newer, waits := b.queued[k]; waits && !policy.Audits(newer.namespace.Mode) {
-				n.Mode = newer.namespace.Mode
+	for range slices.Index(b.rounds, last) + 1 {
+		changes := b.rounds[0].changes
+		b.rounds = slices.Delete(b.rounds, 0, 1)
+		for k, c := range changes {
+			switch {
+			case c.pod != nil:
+				b.applyDeferredPod(*c.pod, r)
+			case c.namespace != nil:
+				n := *c.namespace
+				if newer, waits := b.newestChange(k); waits && !policy.Audits(newer.namespace.Mode) {
+					n.Mode = newer.namespace.Mode
+				}
+				r.PutNamespace(n)
+			default:
+				r.SettleNamespace(k.Namespace)
 			}
-			r.PutNamespace(n)
-		} else {
-			b.applyDeferredPod(*c.pod, r)
 		}
 	}
 	if len(b.queued) > 0 {
@@ -280,7 +312,8 @@ func (b *labelBarrier) applyDeferred(keys []objectKey, r *compile.Compiler) {
 // then treats that version as if it had just arrived, so labels that cannot widen access need no second round. The API
 // server adds such labels when it binds a pod to a node in a zone.
 func (b *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
-	if c, newer := b.queued[p.Key()]; newer {
+	c, newer := b.newestChange(p.Key())
+	if newer {
 		if c.pod.UID != p.UID {
 			return
 		}
@@ -289,24 +322,35 @@ func (b *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
 		p.Labels, p.Ports = labels, ports
 	}
 	b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{p}}, r)
-	if c, newer := b.queued[p.Key()]; newer {
+	if newer {
 		if _, mustWait := r.PodStake(*c.pod); !mustWait {
-			delete(b.queued, p.Key())
+			b.discard(p.Key())
 			b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{*c.pod}}, r)
 		}
 	}
 }
 
-// Problems reports a problem if the most recent label changes were applied without confirmation that the watches had
-// caught up.
+// The times for which a label change must have waited to be reported as a warning, and as an error.
+const (
+	labelDelayWarning = 5 * time.Second
+	labelDelayError   = 50 * time.Second
+)
+
+// Problems reports a problem while label changes have waited unusually long for their queries.
 func (b *labelBarrier) Problems() []agentapi.Problem {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.lastQueryError == "" {
+	i := slices.IndexFunc(b.rounds, (*queryRound).isWaiting)
+	if i < 0 || time.Since(b.rounds[i].started) < labelDelayWarning {
 		return nil
 	}
-	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
-		Code:   agentapi.CodePolicyOrderUnconfirmed,
-		Detail: fmt.Sprintf("label changes were applied after %v without confirmation that earlier policies had arrived: %s", maxLabelDelay, b.lastQueryError),
-	})}
+	oldest := b.rounds[i]
+	p := agentapi.Problem{Code: agentapi.CodePolicyOrderUnconfirmed, Detail: "label changes and new pods are waiting for the API server to confirm the policies"}
+	if oldest.err != nil {
+		p.Detail += ": " + oldest.err.Error()
+	}
+	if time.Since(oldest.started) >= labelDelayError {
+		p.Severity = agentapi.SeverityError
+	}
+	return []agentapi.Problem{problems.WithDefaults(p)}
 }

@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -54,6 +54,15 @@ func (upToDateSource) CatchUpAll(context.Context) error               { return n
 func (upToDateSource) CatchUpIn(context.Context, string) error        { return nil }
 func (upToDateSource) CatchUpNamespaces(context.Context) error        { return nil }
 func (upToDateSource) CatchUpNamespace(context.Context, string) error { return nil }
+
+func upToDateSources() Sources { return Sources{upToDateSource{}, upToDateSource{}, upToDateSource{}} }
+
+// applyOldestRound acts as if the queries of the oldest round, if there is one, had succeeded.
+func (b *labelBarrier) applyOldestRound(c *compile.Compiler) {
+	if len(b.rounds) > 0 {
+		b.applyRounds(b.rounds[0], c)
+	}
+}
 
 // laggingPolicyWatch is an Input with a running enforcer whose NetworkPolicy watch delivers only the events that the
 // test injects.
@@ -199,20 +208,18 @@ func TestPodLabelChangeWaitsForEarlierPolicy(t *testing.T) {
 }
 
 func TestDeferredLabelChangeDoesNotCountAsApplied(t *testing.T) {
-	pod, old := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}, parseNetworkPolicy(t, oldIsolationPolicy)
-	l := startLaggingPolicyWatch(t, old, func(ruleset.Ruleset) {}, func(c *compile.Compiler) { c.PutPod(pod); c.PutAttachment(Attachment(testAttachment)) })
-	late := parseNetworkPolicy(t, `{metadata: {namespace: shop, name: new, resourceVersion: "8"}, spec: {podSelector: {}}}`)
-	l.setAPIPolicies("8", old, late)
-	pod.Labels = map[string]string{"x": "1"}
-	l.updatePod(pod)
-	go func() {
-		<-l.listRequests
-		<-l.listRequests // the second query shows that the change has waited
-		l.watch.Add(&late)
-	}()
-	if err := l.Applied(t.Context()); err != nil || l.barrier.hasDeferred(pod.Key()) {
-		t.Errorf("got %v with the change deferred: %t, want nil once it is applied", err, l.barrier.hasDeferred(pod.Key()))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		pod, old := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}, parseNetworkPolicy(t, oldIsolationPolicy)
+		l := startLaggingPolicyWatch(t, old, func(ruleset.Ruleset) {}, func(c *compile.Compiler) { c.PutPod(pod); c.PutAttachment(Attachment(testAttachment)) })
+		late := parseNetworkPolicy(t, `{metadata: {namespace: shop, name: new, resourceVersion: "8"}, spec: {podSelector: {}}}`)
+		l.setAPIPolicies("8", old, late)
+		pod.Labels = map[string]string{"x": "1"}
+		l.updatePod(pod)
+		time.AfterFunc(time.Second, func() { l.watch.Add(&late) })
+		if err := l.Applied(t.Context()); err != nil || l.barrier.hasDeferred(pod.Key()) {
+			t.Errorf("got %v with the change deferred: %t, want nil once it is applied", err, l.barrier.hasDeferred(pod.Key()))
+		}
+	})
 }
 
 // TestPeerLabelChangeWaitsForEarlierPolicyEdit edits a policy to stop allowing peers with z=1, and then relabels or
@@ -265,9 +272,10 @@ func TestADDWaitsForDeferredLabels(t *testing.T) {
 			opened <- gate{enforcer: e, barrier: o}.Prepare(t.Context(), testAttachment.Pod)(testAttachment)
 		}()
 		assertStillBlocked(t, opened, "while its labels are queued")
-		keys := slices.Collect(maps.Keys(o.takeQueued()))
+		o.sources = upToDateSources()
+		o.startRound()
 		assertStillBlocked(t, opened, "while its labels are in flight")
-		e.Update(func(c *compile.Compiler) { o.applyDeferred(keys, c) })
+		e.Update(o.applyOldestRound)
 		if err := <-opened; err != nil {
 			t.Error(err)
 		}
@@ -283,32 +291,31 @@ func TestDeferredLabelChangesConvergeToAPIState(t *testing.T) {
 		c := random.Cluster(r)
 		in := sim.Input(c, c.Nodes[0].Name)
 		compiler := compile.CompilerOf(in)
-		o := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), Sources{}, func() int { return 1 })
+		o := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), upToDateSources(), func() int { return 1 })
 		o.ipFilter.setNodes(in.Network.Nodes, compiler)
 		for i := range in.Pods {
 			in.Pods[i].Node = nodeOfPod(in, in.Pods[i])
 		}
 		o.applyPods(identity.PodChange{All: true, Put: in.Pods}, compiler)
 		o.enable()
-		var asked []objectKey
 		for range 60 {
 			held += len(o.queued)
 			switch r.IntN(4) {
 			case 0:
-				asked = append(asked, slices.Collect(maps.Keys(o.takeQueued()))...)
+				o.startRound()
 			case 1:
-				o.applyDeferred(asked, compiler)
-				asked = nil
+				o.applyOldestRound(compiler)
 			default:
 				applyRandomChange(r, &in, o, compiler)
 			}
 		}
-		for range 3 {
-			o.applyDeferred(append(asked, slices.Collect(maps.Keys(o.takeQueued()))...), compiler)
+		for range maxWaitingRounds {
+			o.startRound()
+			o.applyOldestRound(compiler)
 		}
 		want := compile.CompilerOf(in).Ruleset()
-		if d := cmp.Diff(want.String(), compiler.Ruleset().String()); d != "" || len(o.queued)+len(o.inFlight) > 0 {
-			t.Fatalf("seed %d: %d held, %d asked, ruleset (-want +got)\n%s", seed, len(o.queued), len(o.inFlight), d)
+		if d := cmp.Diff(want.String(), compiler.Ruleset().String()); d != "" || len(o.queued)+len(o.rounds) > 0 {
+			t.Fatalf("seed %d: %d held, %d asked, ruleset (-want +got)\n%s", seed, len(o.queued), len(o.rounds), d)
 		}
 	}
 	if held < 400 {

@@ -2,8 +2,6 @@ package enforce
 
 import (
 	"log/slog"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 
@@ -47,12 +45,11 @@ func TestAuditModeIsDeferredButEnforceModeIsNot(t *testing.T) {
 	// Labels are deferred only if they change a selector's result.
 	rule := policy.Rule{Peers: []policy.Peer{{Namespaces: labels.SelectorFromSet(labels.Set{"team": "c"}), Pods: labels.Everything()}}, AllPorts: true}
 	c.ReplacePolicies([]policy.Policy{{Namespace: "shop", Name: "teams", Subject: labels.Everything(), Ingress: &policy.Rules{rule}}})
-	o := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), Sources{}, func() int { return 1 })
+	o := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), upToDateSources(), func() int { return 1 })
 	o.enable()
 	put := func(n identity.Namespace) {
 		o.applyNamespaces(identity.NamespaceChange{Put: []identity.Namespace{n}}, c)
 	}
-	answer := func(keys []objectKey) { o.applyDeferred(keys, c) }
 	expectAudited := func(when string, audited int) {
 		t.Helper()
 		if got := c.Counts().Audited; got != audited {
@@ -61,16 +58,18 @@ func TestAuditModeIsDeferredButEnforceModeIsNot(t *testing.T) {
 	}
 	put(namespace("audit", "a"))
 	expectAudited("before the policies have caught up", 0)
-	answer(slices.Collect(maps.Keys(o.takeQueued())))
+	o.startRound()
+	o.applyOldestRound(c)
 	expectAudited("after", 1)
 	put(namespace("", "b"))
 	expectAudited("enforced, with other labels that wait", 0)
 
 	put(namespace("audit", "b"))
-	asked := slices.Collect(maps.Keys(o.takeQueued()))
+	o.startRound()
 	put(namespace("enforce", "c"))
-	answer(asked)
+	o.applyOldestRound(c)
 	expectAudited("enforced while the query was in flight", 0)
-	answer(slices.Collect(maps.Keys(o.takeQueued())))
+	o.startRound()
+	o.applyOldestRound(c)
 	expectAudited("at the end", 0)
 }

@@ -23,21 +23,23 @@ type objectChange struct {
 	change func(*compile.Compiler)
 }
 
-// put queues a change, and discards any queued change of the same object.
-func (q *coalescingQueue) put(object any, change func(*compile.Compiler)) {
+// put queues changes in one step. Each discards any queued change of the same object.
+func (q *coalescingQueue) put(changes ...objectChange) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.latestIndex == nil {
 		q.latestIndex = map[any]int{}
 	}
-	if i, waits := q.latestIndex[object]; waits {
-		q.changes[i] = objectChange{}
+	for _, c := range changes {
+		if i, waits := q.latestIndex[c.object]; waits {
+			q.changes[i] = objectChange{}
+		}
+		q.latestIndex[c.object] = len(q.changes)
+		q.changes = append(q.changes, c)
 	}
 	if len(q.changes) > 2*len(q.latestIndex)+maxUpdatesPerWrite {
 		q.compact()
 	}
-	q.latestIndex[object] = len(q.changes)
-	q.changes = append(q.changes, objectChange{object, change})
 }
 
 // compact removes the entries of replaced changes.

@@ -54,7 +54,7 @@ func TestRapidObjectChangesDoNotBlockWatches(t *testing.T) {
 func TestQueueCompactsReplacedChanges(t *testing.T) {
 	var b coalescingQueue
 	for range 100 * maxUpdatesPerWrite {
-		b.put("object", func(*compile.Compiler) {})
+		b.put(objectChange{"object", func(*compile.Compiler) {}})
 	}
 	if n := len(b.changes); n > 2*maxUpdatesPerWrite {
 		t.Errorf("got %d entries for one object, want them compacted", n)
@@ -82,7 +82,7 @@ func TestFullPodListAndSingleChangesAreAppliedInOrder(t *testing.T) {
 func TestUpdateSeesEarlierPendingChanges(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	var seen atomic.Bool
-	e.pendingChanges.put("object", func(*compile.Compiler) { seen.Store(true) })
+	e.pendingChanges.put(objectChange{"object", func(*compile.Compiler) { seen.Store(true) }})
 	e.applyUpdates(queuedUpdate{change: func(*compile.Compiler) {
 		if !seen.Load() {
 			t.Error("the update ran before an earlier pending change")

@@ -24,7 +24,7 @@ func (b *labelBarrier) catchUpFor(ctx context.Context, pod identity.PodKey) erro
 	}
 	maps.Copy(changes, deferred)
 	queries, queryCtx := errgroup.WithContext(ctx)
-	for _, q := range b.planRound(changes).queries {
+	for _, q := range b.planQueries(changes) {
 		queries.Go(func() error { return q.catchUp(queryCtx) })
 	}
 	if err := queries.Wait(); err != nil {
@@ -77,10 +77,13 @@ func (b *labelBarrier) queuedChangesOf(pod identity.PodKey) map[objectKey]deferr
 	return changes
 }
 
-// defersSameFields reports whether two changes of one pod or namespace agree in all fields that the barrier defers.
+// defersSameFields reports whether two changes with the same key agree in all fields that the barrier defers.
 func (c deferredChange) defersSameFields(o deferredChange) bool {
 	if c.namespace != nil {
 		return c.namespace.Mode == o.namespace.Mode && maps.Equal(c.namespace.Labels, o.namespace.Labels)
+	}
+	if c.pod == nil {
+		return true
 	}
 	return c.pod.UID == o.pod.UID && maps.Equal(c.pod.Labels, o.pod.Labels) && slices.Equal(c.pod.Ports, o.pod.Ports)
 }

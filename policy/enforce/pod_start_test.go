@@ -130,6 +130,7 @@ func TestFailedADDLeavesLabelsToBarrier(t *testing.T) {
 		if !g.barrier.hasDeferred(pod.Key()) {
 			t.Error("the labels were applied without confirmation")
 		}
+		log.failWith(nil)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if g.barrier.hasDeferred(pod.Key()) {

@@ -62,7 +62,7 @@ func TestPolicyStaysEnforcedWhileNamespaceWatchLags(t *testing.T) {
 			withoutMode := p
 			withoutMode.Mode = policy.Unsaid
 			e.Update(func(r *compile.Compiler) { in.Policy(withoutMode, r) })
-			time.Sleep(maxLabelDelay / 2)
+			time.Sleep(time.Minute)
 			if !enforced() {
 				t.Errorf("new mode %q: the Namespace's outdated audit mode stopped the policy's enforcement", newMode)
 			}

@@ -22,7 +22,7 @@ import (
 // reports no policies and starts watching once the CRD appears.
 type ClusterWatch struct {
 	watch *crdwatch.Watch[*unstructured.Unstructured]
-	sink  func(Change)
+	sink  func([]Change)
 	// last fully decoded version of each policy, by name; used only by handleChanges
 	lastDecoded map[string]decodedPolicy
 }
@@ -34,36 +34,44 @@ type decodedPolicy struct {
 	policy policy.Policy
 }
 
-// NewCluster returns a ClusterWatch that calls sink, from a single goroutine, for each change. Run starts it.
+// NewCluster is like NewClusterBatched, but calls sink for each change.
 func NewCluster(client dynamic.Interface, _ *slog.Logger, sink func(Change)) (*ClusterWatch, error) {
+	return NewClusterBatched(client, oneByOne(sink)), nil
+}
+
+// NewClusterBatched returns a ClusterWatch that calls sink from one goroutine at a time. The changes of one call must
+// take effect together. Run starts the watch.
+func NewClusterBatched(client dynamic.Interface, sink func([]Change)) *ClusterWatch {
 	w := &ClusterWatch{sink: sink, lastDecoded: map[string]decodedPolicy{}}
 	w.watch = crdwatch.New(client, crdwatch.Kind[*unstructured.Unstructured]{
 		Resource: schema.GroupResource{Group: ClusterGroup, Resource: apiwatch.ClusterNetworkPolicies}, Versions: ClusterVersions(),
 		Parse:   func(u *unstructured.Unstructured) *unstructured.Unstructured { u.SetManagedFields(nil); return u },
 		Changed: w.handleChanges,
 	})
-	return w, nil
+	return w
 }
 
-// handleChanges passes deletions to the sink last, so that a policy that was replaced by another leaves no gap.
 func (w *ClusterWatch) handleChanges(put []*unstructured.Unstructured, deleted []string) {
+	var changes []Change
 	for _, u := range put {
-		w.handleUpsert(u)
+		changes = append(changes, w.translate(u))
 	}
 	for _, name := range deleted {
 		delete(w.lastDecoded, name)
-		w.sink(Change{Name: policy.Name{Name: name}})
+		changes = append(changes, Change{Name: policy.Name{Name: name}})
+	}
+	if len(changes) > 0 {
+		w.sink(changes)
 	}
 }
 
-// handleUpsert translates an added or updated object and passes the result to the sink, together with any validation
-// problems.
+// translate returns the change for an added or updated object, with any validation problems.
 //
 // If part of the object does not match the supported schema, the previous version of the policy stays in effect, so
 // that a CRD upgrade cannot cut off a running cluster. If there is no previous version, as after an agent restart, the
 // policy fails closed (see translateUnstructured). Waiting until all objects can be decoded would also be safe, but one
 // bad object would then block all other policies and all new pods on the node.
-func (w *ClusterWatch) handleUpsert(u *unstructured.Unstructured) {
+func (w *ClusterWatch) translate(u *unstructured.Unstructured) Change {
 	p, decodeProblems, problems := translateUnstructured(u)
 	before, known := w.lastDecoded[u.GetName()]
 	switch {
@@ -78,10 +86,10 @@ func (w *ClusterWatch) handleUpsert(u *unstructured.Unstructured) {
 			problems[i].Message += ": the previous version of the policy remains in effect"
 		}
 	}
-	w.sink(Change{Name: p.Key(), UID: string(u.GetUID()), Put: &p, Problems: problems, Object: &Object{
+	return Change{Name: p.Key(), UID: string(u.GetUID()), Put: &p, Problems: problems, Object: &Object{
 		Name: u.GetName(), UID: string(u.GetUID()), Version: u.GetResourceVersion(), Generation: u.GetGeneration(),
 		Problems: problems, Conditions: readConditions(u), Audited: p.InAudit(""), Term: p.Term,
-	}})
+	}}
 }
 
 // Run watches until ctx is canceled.

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -32,92 +31,131 @@ type deferredDeletes struct {
 	client kubernetes.Interface
 	// reports whether the namespace watch shows the namespace as present and not terminating
 	namespaceActive func(namespace string) bool
-	onDelete        func(policy.Name) // applies a deletion; called with mu held
-	// called for a deleted policy that stays in effect until its terminating namespace is gone; called with mu held
-	onRetain      func(policy.Name)
-	checkRequests chan string   // namespaces whose state must be checked
-	stopped       chan struct{} // closed when run returns
+	sink            func([]Change) // called with mu held
+	changed         task.Signal    // notified after each change of pending
 
 	mu              sync.Mutex
-	orderedDeletion bool                // the cluster deletes a namespace's pods before its policies
-	pending         map[string][]string // names of policies with a deferred deletion, by namespace
-	terminating     map[string]bool     // namespaces that are known to be terminating
+	orderedDeletion bool                         // the cluster deletes a namespace's pods before its policies
+	count           uint64                       // of all deferred deletions so far
+	pending         map[string]*pendingDeletions // by namespace
 }
 
-func newDeferredDeletes(client kubernetes.Interface, namespaceActive func(string) bool, onDelete, onRetain func(policy.Name)) *deferredDeletes {
-	return &deferredDeletes{
-		client: client, namespaceActive: namespaceActive, onDelete: onDelete, onRetain: onRetain, terminating: map[string]bool{}, checkRequests: make(chan string), stopped: make(chan struct{}), pending: map[string][]string{},
-	}
+// pendingDeletions holds the deferred deletions of one namespace.
+type pendingDeletions struct {
+	countByName map[string]uint64 // the value of deferredDeletes.count at each policy's deletion
+	checking    bool              // a goroutine is checking the namespace
+	terminating bool
 }
 
-// enqueue handles the deletion of policy n. The deletion is applied at once if the namespace is known to be safe, and
-// is otherwise deferred until the namespace has been checked.
-func (d *deferredDeletes) enqueue(n policy.Name) {
-	d.mu.Lock()
-	if d.orderedDeletion && d.namespaceActive(n.Namespace) {
-		d.onDelete(n)
-		d.mu.Unlock()
-		return
-	}
-	names := d.pending[n.Namespace]
-	d.pending[n.Namespace] = append(names, n.Name)
-	if d.terminating[n.Namespace] {
-		d.onRetain(n)
-	}
-	d.mu.Unlock()
-	if len(names) > 0 {
-		return
-	}
-	select {
-	case d.checkRequests <- n.Namespace:
-	case <-d.stopped:
-	}
+func newDeferredDeletes(client kubernetes.Interface, namespaceActive func(string) bool, sink func([]Change)) *deferredDeletes {
+	return &deferredDeletes{client: client, namespaceActive: namespaceActive, sink: sink, pending: map[string]*pendingDeletions{}}
 }
 
-// cancelAndRun is called when policy n is added or updated. It cancels any deferred deletion of n, and then calls do
-// with mu held.
-func (d *deferredDeletes) cancelAndRun(n policy.Name, do func()) {
+// forward passes changes to the sink in one call, except for the deletions whose namespace must be checked first. A
+// change of a policy replaces its deferred deletion.
+func (d *deferredDeletes) forward(changes []Change) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if names := d.pending[n.Namespace]; slices.Contains(names, n.Name) {
-		// Keep the map entry even if the list becomes empty: the entry shows that a goroutine is checking this
-		// namespace.
-		d.pending[n.Namespace] = slices.DeleteFunc(names, func(s string) bool { return s == n.Name })
+	immediate := changes[:0]
+	for _, c := range changes {
+		n := c.Name
+		if p := d.pending[n.Namespace]; p != nil {
+			delete(p.countByName, n.Name)
+		}
+		isSafe := d.orderedDeletion && d.namespaceActive(n.Namespace)
+		if c.Put != nil || isSafe {
+			immediate = append(immediate, c)
+			continue
+		}
+		if d.pending[n.Namespace] == nil {
+			d.pending[n.Namespace] = &pendingDeletions{countByName: map[string]uint64{}}
+		}
+		d.count++
+		d.pending[n.Namespace].countByName[n.Name] = d.count
 	}
-	do()
+	d.sink(immediate)
+	if len(d.pending) > 0 {
+		d.changed.Notify()
+	}
+}
+
+// await returns once the deletions that are now deferred in namespace, which may be metav1.NamespaceAll, have been
+// applied. It does not wait for a terminating namespace, which may stay in that state forever.
+func (d *deferredDeletes) await(ctx context.Context, namespace string) error {
+	changed := d.changed.Subscribe()
+	defer d.changed.Unsubscribe(changed)
+	for count := d.currentCount(); d.isChecking(namespace, count); {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("%w: a deleted policy stays in effect until its namespace has been checked: %w", policy.ErrBehind, context.Cause(ctx))
+		}
+	}
+	return nil
+}
+
+func (d *deferredDeletes) currentCount() uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.count
+}
+
+// isChecking reports whether one of the first count deletions waits for a response about namespace.
+func (d *deferredDeletes) isChecking(namespace string, count uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for name, p := range d.pending {
+		matches := namespace == metav1.NamespaceAll || namespace == name
+		if matches && !p.terminating && len(p.namesUpTo(count)) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (p *pendingDeletions) namesUpTo(count uint64) (names []string) {
+	for name, n := range p.countByName {
+		if n <= count {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func (d *deferredDeletes) run(ctx context.Context) {
-	defer close(d.stopped)
-	var workers errgroup.Group
-	workers.Go(func() error {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	workers.Go(func() {
 		ordered := detectOrderedDeletion(ctx, d.client.Discovery())
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.orderedDeletion = ordered
-		return nil
 	})
-	for {
+	for changed := d.changed.Subscribe(); ; {
 		select {
 		case <-ctx.Done():
-			_ = workers.Wait() // the goroutines never return an error
 			return
-		case namespace := <-d.checkRequests:
-			workers.Go(func() error { d.applyWhenNamespaceSafe(ctx, namespace); return nil })
+		case <-changed:
 		}
+		d.mu.Lock()
+		for namespace, p := range d.pending {
+			if !p.checking {
+				p.checking = true
+				workers.Go(func() { d.applyWhenNamespaceSafe(ctx, namespace) })
+			}
+		}
+		d.mu.Unlock()
 	}
 }
 
 // applyWhenNamespaceSafe applies a namespace's deferred deletions once the namespace is known to be active or deleted.
 // It retries failed requests with backoff.
 func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace string) {
-	var backoff task.Backoff
-	for d.hasPendingOrCleanUp(namespace) && ctx.Err() == nil {
-		names := d.pendingNames(namespace)
+	for backoff := (task.Backoff{}); ctx.Err() == nil; {
+		count := d.currentCount()
 		if err := d.awaitActiveOrGone(ctx, namespace); err == nil {
-			d.applyDeletions(namespace, names)
-			backoff.Reset()
-			continue
+			d.applyDeletions(namespace, count)
+			return
 		}
 		select {
 		case <-ctx.Done():
@@ -126,47 +164,29 @@ func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace 
 	}
 }
 
-// markTerminating records that a namespace is terminating. Its deleted policies stay in effect, so they are passed to
-// onRetain, which keeps Watch.CatchUp from waiting for their deletion.
 func (d *deferredDeletes) markTerminating(namespace string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.terminating[namespace] = true
-	for _, name := range d.pending[namespace] {
-		d.onRetain(policy.Name{Namespace: namespace, Name: name})
+	d.pending[namespace].terminating = true
+	d.changed.Notify()
+}
+
+// applyDeletions applies those of the first count deletions that are in namespace. Later ones get another check.
+func (d *deferredDeletes) applyDeletions(namespace string, count uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	p := d.pending[namespace]
+	var changes []Change
+	for _, name := range p.namesUpTo(count) {
+		changes = append(changes, Change{Name: policy.Name{Namespace: namespace, Name: name}})
+		delete(p.countByName, name)
 	}
-}
-
-func (d *deferredDeletes) pendingNames(namespace string) []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Clone(d.pending[namespace])
-}
-
-// hasPendingOrCleanUp reports whether namespace has deferred deletions. If it has none, the namespace's state is
-// removed.
-func (d *deferredDeletes) hasPendingOrCleanUp(namespace string) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if len(d.pending[namespace]) == 0 {
+	d.sink(changes)
+	p.checking, p.terminating = false, false
+	if len(p.countByName) == 0 {
 		delete(d.pending, namespace)
-		delete(d.terminating, namespace)
-		return false
 	}
-	return true
-}
-
-// applyDeletions applies the deletions among names that are still deferred.
-func (d *deferredDeletes) applyDeletions(namespace string, names []string) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.pending[namespace] = slices.DeleteFunc(d.pending[namespace], func(name string) bool {
-		if !slices.Contains(names, name) {
-			return false
-		}
-		d.onDelete(policy.Name{Namespace: namespace, Name: name})
-		return true
-	})
+	d.changed.Notify()
 }
 
 // awaitActiveOrGone returns nil once the API server shows that the namespace is not terminating or no longer exists.

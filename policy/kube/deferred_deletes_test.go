@@ -142,8 +142,7 @@ func TestCatchUpDoesNotWaitForDeletionsInTerminatingNamespace(t *testing.T) {
 	done := make(chan struct{})
 	go func() { w.store.deletions.run(ctx); close(done) }()
 	for _, name := range []string{"b", "c"} {
-		w.store.delivered.Put("a", name, "7")
-		w.store.deletions.enqueue(policy.Name{Namespace: "a", Name: name})
+		w.store.deletions.forward([]Change{{Name: policy.Name{Namespace: "a", Name: name}}})
 		if err := w.CatchUpIn(ctx, "a"); err != nil {
 			t.Errorf("CatchUpIn with the deletion of %s deferred: %v", name, err)
 		}
@@ -167,7 +166,7 @@ func TestNamespaceCheckIsSkippedIfClusterDeletesPodsFirst(t *testing.T) {
 			client := fake.NewClientset(newNamespace(c.terminating))
 			client.Discovery().(*fakediscovery.FakeDiscovery).FakedServerVersion = &version.Info{GitVersion: c.server}
 			gone := make(chan policy.Name, 1)
-			d := newDeferredDeletes(client, func(string) bool { return !c.terminating }, func(n policy.Name) { gone <- n }, func(policy.Name) {})
+			d := newDeferredDeletes(client, func(string) bool { return !c.terminating }, oneByOne(func(c Change) { gone <- c.Name }))
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan struct{})
 			go func() { d.run(ctx); close(done) }()
@@ -176,7 +175,7 @@ func TestNamespaceCheckIsSkippedIfClusterDeletesPodsFirst(t *testing.T) {
 				defer d.mu.Unlock()
 				return d.orderedDeletion || !deletesPodsFirst(c.server) && len(client.Actions()) > 0
 			})
-			d.enqueue(policy.Name{Namespace: "a", Name: "b"})
+			d.forward([]Change{{Name: policy.Name{Namespace: "a", Name: "b"}}})
 			if c.terminating {
 				watching := func(a clienttesting.Action) bool { return a.Matches("watch", "namespaces") }
 				kithtest.Eventually(t, "the deletion is deferred", func() bool { return len(gone) > 0 || slices.ContainsFunc(client.Actions(), watching) })

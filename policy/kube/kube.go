@@ -21,13 +21,11 @@ import (
 	"golang.org/x/sync/errgroup"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/apiwatch"
-	"github.com/kithnet/kith/internal/paging"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -52,21 +50,31 @@ type Watch struct {
 	Stays func(namespace string) bool
 }
 
-// New returns a Watch that calls sink for each change, from one goroutine at a time. Run starts the watch. The
-// parameter names is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every
-// pod start could exhaust memory.
+// New is like NewBatched, but calls sink for each change.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
-	s := &forwardingStore{sink: sink, delivered: apiwatch.NewDeliveredVersions()}
+	return NewBatched(client, names, oneByOne(sink)), nil
+}
+
+func oneByOne(sink func(Change)) func([]Change) {
+	return func(changes []Change) {
+		for _, c := range changes {
+			sink(c)
+		}
+	}
+}
+
+// NewBatched returns a Watch that calls sink from one goroutine at a time. The changes of one call must take effect
+// together, because a part of a list is a state that the API server never had. Run starts the watch. The parameter names
+// is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every pod start could
+// exhaust memory.
+func NewBatched(client kubernetes.Interface, names metadata.Interface, sink func([]Change)) *Watch {
+	s := &forwardingStore{known: map[policy.Name]struct{}{}}
 	w := &Watch{metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), store: s}
 	w.source = apiwatch.New(client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), s, apiwatch.Options{
 		Name: apiwatch.NetworkPolicies, Transform: func(obj any) (any, error) { return s.translate(obj) },
 	})
-	s.delivered.Source = w.source
-	s.deletions = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, func(n policy.Name) {
-		sink(Change{Name: n})
-		s.forget(n)
-	}, s.forget)
-	return w, nil
+	s.deletions = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, sink)
+	return w
 }
 
 // Run watches until ctx is canceled.
@@ -87,9 +95,16 @@ func (w *Watch) CatchUp(ctx context.Context, pod identity.PodKey) error {
 
 // CatchUpIn blocks until the sink has received the current version of every policy in namespace.
 func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
-	return markBehind(w.store.delivered.CatchUp(ctx, func(ctx context.Context) (apiwatch.Listing, error) {
-		return w.listVersions(ctx, namespace)
-	}))
+	if err := apiwatch.CatchUp(ctx, w.source, w.metadataClient.Namespace(namespace), apiwatch.Scope{Namespace: namespace}); err != nil {
+		return markBehind(err)
+	}
+	return w.store.deletions.await(ctx, namespace)
+}
+
+// AwaitDeletions blocks until the sink has received the deletions that the watch has seen so far, except those in
+// terminating namespaces.
+func (w *Watch) AwaitDeletions(ctx context.Context) error {
+	return w.store.deletions.await(ctx, metav1.NamespaceAll)
 }
 
 // CatchUpAll blocks until the sink has received the current version of every NetworkPolicy.
@@ -101,23 +116,6 @@ func markBehind(err error) error {
 		return fmt.Errorf("%w: %w", policy.ErrBehind, err)
 	}
 	return err
-}
-
-// metadataPageSize is the page size for listing policy metadata. It is large to keep the number of requests low,
-// because pod starts wait for the list, and metadata objects are small.
-const metadataPageSize = 5000
-
-// listVersions lists the names and resource versions of the policies in namespace, which may be metav1.NamespaceAll.
-func (w *Watch) listVersions(ctx context.Context, namespace string) (listed apiwatch.Listing, err error) {
-	listed = apiwatch.Listing{ByNamespace: map[string]map[string]string{namespace: nil}, AllNamespaces: namespace == metav1.NamespaceAll}
-	listed.Version, err = paging.Each(ctx, w.metadataClient.Namespace(namespace), metav1.ListOptions{Limit: metadataPageSize}, func(obj runtime.Object) error {
-		listed.Add(obj.(*metav1.PartialObjectMetadata))
-		return nil
-	})
-	if err != nil {
-		return apiwatch.Listing{}, fmt.Errorf("list NetworkPolicies in namespace %q: %w", namespace, err)
-	}
-	return listed, nil
 }
 
 // stripUnusedFields returns a copy of a policy with only the fields that Translate reads. It truncates rule lists that

@@ -6,19 +6,16 @@ import (
 	"unique"
 
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/client-go/tools/cache"
 
-	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/internal/paging"
 	"github.com/kithnet/kith/policy"
 )
 
-// forwardingStore is the store of the NetworkPolicy watch. It passes each change to the sink and keeps only resource
-// versions, because the sink has its own copy of every policy.
+// forwardingStore is the store of the NetworkPolicy watch. It passes each change to the sink and keeps only the
+// names, because the sink has its own copy of every policy.
 type forwardingStore struct {
-	sink      func(Change)
-	delivered *apiwatch.DeliveredVersions
-	deletions *deferredDeletes
+	known     map[policy.Name]struct{}
+	deletions *deferredDeletes // the way to the sink
 	selectors selectorCache
 	synced    atomic.Bool
 }
@@ -50,8 +47,8 @@ func (s *forwardingStore) Update(obj any) error {
 	if err != nil {
 		return err
 	}
-	s.deletions.cancelAndRun(t.Value.Name, func() { s.sink(t.Value) })
-	s.delivered.Put(t.Namespace, t.Name, t.ResourceVersion)
+	s.known[t.Value.Name] = struct{}{}
+	s.deletions.forward([]Change{t.Value})
 	return nil
 }
 
@@ -61,30 +58,29 @@ func (s *forwardingStore) Delete(obj any) error {
 	if err != nil {
 		return err
 	}
-	s.deletions.enqueue(t.Value.Name)
+	delete(s.known, t.Value.Name)
+	s.deletions.forward([]Change{{Name: t.Value.Name}})
 	return nil
 }
 
-// Replace forwards a complete list, and then the deletion of each policy that is missing from it. In that order, a
-// pod whose policy was replaced by another stays isolated.
+// Replace forwards a complete list, together with the deletion of each policy that is missing from it.
 func (s *forwardingStore) Replace(objects []any, _ string) error {
-	missing := s.delivered.Names()
+	changes, listed := make([]Change, 0, len(objects)), make(map[policy.Name]struct{}, len(objects))
 	for _, obj := range objects {
 		t, err := s.translate(obj)
 		if err != nil {
 			return err
 		}
-		delete(missing, cache.NewObjectName(t.Namespace, t.Name))
-		if err := s.Update(t); err != nil {
-			return err
+		changes = append(changes, t.Value)
+		listed[t.Value.Name] = struct{}{}
+	}
+	for name := range s.known {
+		if _, exists := listed[name]; !exists {
+			changes = append(changes, Change{Name: name})
 		}
 	}
-	for name := range missing {
-		s.deletions.enqueue(policy.Name{Namespace: name.Namespace, Name: name.Name})
-	}
+	s.known = listed
+	s.deletions.forward(changes)
 	s.synced.Store(true)
 	return nil
 }
-
-// forget records that the sink no longer needs to receive a policy's deletion.
-func (s *forwardingStore) forget(n policy.Name) { s.delivered.Delete(n.Namespace, n.Name) }

@@ -4,8 +4,8 @@ package main
 func apiOutageMutants() []mutant {
 	return []mutant{
 		{
-			name: "watches back off for a minute", file: "internal/apiwatch/source.go",
-			right: "Last: maxRetryDelay}", wrong: "Last: time.Minute}",
+			name: "watches back off for a minute", file: "internal/apiwatch/pace.go",
+			right: "scale*maxRetryDelay", wrong: "time.Minute",
 			pkg: "./internal/apiwatch", test: "TestSourceKeepsObjectsDuringOutageAndResumesSoon",
 		},
 		{

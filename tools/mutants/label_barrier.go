@@ -16,7 +16,7 @@ func labelBarrierMutants() []mutant {
 		},
 		{
 			name: "a starting agent writes rules before its policy watches catch up", file: "policy/enforce/catch_up.go",
-			right: "err := b.catchUpAll(ctx)", wrong: "var err error",
+			right: "err := running.Wait()", wrong: "var err error",
 			pkg: pkg, test: "TestStartupWaitsForPolicyWatches",
 		},
 		{
@@ -36,7 +36,7 @@ func labelBarrierMutants() []mutant {
 		},
 		{
 			name: "a constantly changing pod is deferred forever", file: "policy/enforce/label_barrier.go",
-			right: "b.queued[k] = c", wrong: "b.queued[k] = c\n\tdelete(b.inFlight, k)",
+			right: "b.queued[k] = c", wrong: "b.discard(k)\n\tb.queued[k] = c",
 			pkg: pkg, test: "TestPodWithConstantLabelChangesIsNotDeferredForever",
 		},
 	}

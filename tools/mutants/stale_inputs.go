@@ -4,22 +4,22 @@ package main
 func staleInputMutants() []mutant {
 	return []mutant{
 		{
-			name: "a silent watch causes no list", file: "internal/apiwatch/source.go",
-			right: "case err == nil:", wrong: "case err == nil, errors.Is(err, errSilent):",
-			pkg: "./internal/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", says: "hanging watch",
+			name: "an unconfirmed watch causes no list", file: "internal/apiwatch/confirm.go",
+			right: "s.scheduleList(pace)", wrong: "",
+			pkg: "./internal/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch",
 		},
 		{
-			name: "an unconfirmed watch causes no list", file: "internal/apiwatch/source.go",
-			right: "return time.Now(), s.State()", wrong: "return time.Now(), false && s.State()",
-			pkg: "./internal/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", says: "dropped events",
-		},
-		{
-			name: "a refused watch causes no list", file: "internal/apiwatch/source.go",
-			right: "case err == nil:", wrong: "case err == nil, apierrors.IsForbidden(err):",
+			name: "a refused watch causes no list", file: "internal/apiwatch/watch.go",
+			right: "case apierrors.IsTooManyRequests(err)", wrong: "case apierrors.IsForbidden(err), apierrors.IsTooManyRequests(err)",
 			pkg: "./internal/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", says: "refused watch",
 		},
 		{
-			name: "a watch that is ahead of the server counts as current", file: "internal/apiwatch/watch.go",
+			name: "a slow list undoes newer events", file: "internal/apiwatch/list.go",
+			right: "err == nil && !wentBack", wrong: "false",
+			pkg: "./cmd/kith-agent/internal/agent", test: "TestSlowListDoesNotUndoNewerEvents",
+		},
+		{
+			name: "a watch that is ahead of the server counts as current", file: "internal/apiwatch/confirm.go",
 			right: "case isNewerVersion(reached,", wrong: "case false && isNewerVersion(reached,",
 			pkg: "./internal/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", says: "restore without a restart",
 		},

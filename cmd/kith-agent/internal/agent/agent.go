@@ -137,7 +137,7 @@ func newAgent(o Options) (*agent, error) {
 	a.boot = a.wireBootRules()
 	a.inputs = inputTracker{
 		monitor:   apiwatch.Monitor{Log: a.log, Nodes: a.mesh.nodeWatch.Count},
-		isWriting: a.policy.enforcer.Completed, awaitWritten: a.policy.input.Applied,
+		isWriting: a.policy.enforcer.Completed, awaitWritten: a.policy.awaitApplied,
 	}
 	return a, nil
 }

@@ -19,7 +19,7 @@ const (
 	// inputReportDelay limits how long a report waits for the received objects to reach the kernel. The wait continues in
 	// the background for up to inputWriteTimeout, so that a later report has its result despite further changes.
 	inputReportDelay  = time.Second
-	inputWriteTimeout = 15 * time.Second
+	inputWriteTimeout = apiwatch.RequestTimeout
 	// maxListsWithoutWatch is the number of lists in a row after which a failing watch is reported. A restart of the
 	// API server causes fewer lists, so it is not reported.
 	maxListsWithoutWatch = 4
@@ -99,7 +99,8 @@ func inputProblems(states []apiwatch.State, isStale func(apiwatch.State) bool) (
 		var names []string
 		var cause string
 		for _, s := range inputs {
-			if names = append(names, s.Name); cause == "" && s.Err != nil {
+			names = append(names, s.Name)
+			if cause == "" && s.Err != nil {
 				cause = ": " + s.Err.Error()
 			}
 		}

@@ -26,7 +26,7 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	}
 	one := policykube.Object{Name: "one", UID: "1", Generation: 1}
 	a.policy.enforcer.Update(putIsolatedPod)
-	a.policy.onPolicyChange(policykube.Change{Name: policy.Name{Namespace: "shop", Name: "one"}, Put: &policy.Policy{Namespace: "shop", Name: "one"}})
+	a.policy.onPolicyChanges([]policykube.Change{{Name: policy.Name{Namespace: "shop", Name: "one"}, Put: &policy.Policy{Namespace: "shop", Name: "one"}}})
 	if got := a.policy.appliedPolicies.Digest(); got != "" {
 		t.Errorf("before the initial sync: got digest %s, want none", got)
 	}
@@ -38,7 +38,7 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	}
 	table.setApplyError(errors.New("no memory"))
 	p := policy.Policy{Name: "one", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}}}
-	a.policy.onPolicyChange(policykube.Change{Name: p.Key(), Put: &p, Object: &one})
+	a.policy.onPolicyChanges([]policykube.Change{{Name: p.Key(), Put: &p, Object: &one}})
 	for a.policy.enforcer.Enforcement().Apply.Error == "" {
 		time.Sleep(time.Millisecond)
 	}
@@ -50,7 +50,7 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	if got := a.policy.appliedPolicies.Digest(); got != policykube.Digest([]policykube.Object{one}) {
 		t.Errorf("after a successful write: got digest %s, want that of the new policy", got)
 	}
-	a.policy.onPolicyChange(policykube.Change{Name: p.Key()})
+	a.policy.onPolicyChanges([]policykube.Change{{Name: p.Key()}})
 	await(func(*compile.Compiler) {})
 	if got := a.policy.appliedPolicies.Digest(); got != none {
 		t.Errorf("after the deletion: got digest %s, want that of an empty list", got)

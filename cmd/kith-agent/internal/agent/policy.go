@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"net/netip"
 	"slices"
 
@@ -118,14 +119,10 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 			pc.input.Namespaces(c)
 		},
 	}))
-	if pc.policyWatch, err = policykube.New(api.typed, api.metadata, pc.onPolicyChange); err != nil {
-		return err
-	}
+	pc.policyWatch = policykube.NewBatched(api.typed, api.metadata, pc.onPolicyChanges)
 	pc.prepareAPIServerWatch(api)
 	pc.policyWatch.Stays = pc.identityWatch.Stays
-	if pc.clusterPolicyWatch, err = policykube.NewCluster(api.dynamic, pc.log, pc.onPolicyChange); err != nil {
-		return err
-	}
+	pc.clusterPolicyWatch = policykube.NewClusterBatched(api.dynamic, pc.onPolicyChanges)
 	pc.prepareFlowOutputs(api.typed)
 	pc.dnsServerWatch, err = policykube.NewNameServers(api.typed, pc.onDNSServersChanged)
 	return err
@@ -218,28 +215,41 @@ func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 	}
 }
 
-func (pc *policyComponent) onPolicyChange(c policykube.Change) {
-	c = pc.tenantAudit.filterPolicy(pc.cfg.Policy, c)
-	c = c.Bounded(pc.cfg.Policy.MaxElements)
-	for _, limited := range pc.domainLimiter.Apply(c) {
-		pc.applyPolicyChange(limited)
+// onPolicyChanges applies the limits to changes, and queues the results for one write.
+func (pc *policyComponent) onPolicyChanges(changes []policykube.Change) {
+	updates := make(map[any]func(*compile.Compiler), len(changes))
+	for _, c := range changes {
+		c = pc.tenantAudit.filterPolicy(pc.cfg.Policy, c)
+		c = c.Bounded(pc.cfg.Policy.MaxElements)
+		for _, limited := range pc.domainLimiter.Apply(c) {
+			updates[limited.Name] = pc.preparePolicyChange(limited)
+		}
 	}
+	pc.enforcer.PutAll(updates)
 }
 
-// applyPolicyChange reports the problems of a change to which all limits have been applied, and queues it.
-func (pc *policyComponent) applyPolicyChange(c policykube.Change) {
+// preparePolicyChange reports the problems of a change, and returns the function that applies it.
+func (pc *policyComponent) preparePolicyChange(c policykube.Change) func(*compile.Compiler) {
 	for _, p := range pc.problems.Replace(c) {
 		pc.log.Warn("invalid policy: its pods stay isolated, and the invalid part allows no traffic", "error", p)
 	}
 	pc.provideNodeLabels(c.Put)
-	pc.enforcer.Put(c.Name, func(r *compile.Compiler) {
+	return func(r *compile.Compiler) {
 		pc.appliedPolicies.Take(c)
 		if c.Put == nil {
 			r.DeletePolicy(c.Name)
 			return
 		}
 		pc.input.Policy(*c.Put, r)
-	})
+	}
+}
+
+// awaitApplied returns once every change that the watches have delivered is in the kernel.
+func (pc *policyComponent) awaitApplied(ctx context.Context) error {
+	if err := pc.policyWatch.AwaitDeletions(ctx); err != nil {
+		return err
+	}
+	return pc.input.Applied(ctx)
 }
 
 // onRulesWritten is called after each attempt to write the nftables table.

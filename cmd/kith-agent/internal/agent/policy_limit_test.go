@@ -27,7 +27,7 @@ func TestOversizedPolicyRuleFailsClosed(t *testing.T) {
 		ports = append(ports, policy.Port{Protocol: identity.TCP, First: uint16(2*n + 1), Last: uint16(2*n + 1)})
 	}
 	p := policy.Policy{Namespace: "shop", Name: "large", Subject: labels.Everything(), Ingress: &policy.Rules{{AllPeers: true, Ports: ports}}}
-	a.policy.onPolicyChange(policykube.Change{Name: p.Key(), Put: &p})
+	a.policy.onPolicyChanges([]policykube.Change{{Name: p.Key(), Put: &p}})
 	problems := a.policy.problems.List()
 	if len(problems) != 1 || !strings.Contains(problems[0], "shop/large: spec.ingress[0]") {
 		t.Errorf("got problems %v, want one about shop/large", problems)

@@ -32,7 +32,7 @@ func TestAddingPolicyProvidesItsNodeLabels(t *testing.T) {
 		Tier: policy.Admin, Name: "deny", Namespaces: labels.Everything(), Subject: labels.Everything(),
 		Egress: &policy.Rules{{Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{{Nodes: labels.SelectorFromSet(labels.Set{"role": "db"})}}}},
 	}
-	a.policy.onPolicyChange(policykube.Change{Name: deny.Key(), Put: &deny})
+	a.policy.onPolicyChanges([]policykube.Change{{Name: deny.Key(), Put: &deny}})
 	if table := a.rulesetText(); strings.Count(table, "192.0.2.2") <= before {
 		t.Errorf("the policy does not match the labeled node:\n%s", table)
 	}
