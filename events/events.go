@@ -29,6 +29,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/task"
 )
 
@@ -37,7 +38,6 @@ const (
 	repeatInterval  = time.Hour
 	writeBurst      = 10
 	writesPerSecond = 1.0 / 60
-	writeTimeout    = 10 * time.Second
 	maxNoteBytes    = 1024 // the API server's limit
 )
 
@@ -104,7 +104,7 @@ func (w Writer) poll(ctx context.Context, m *eventHistory, now time.Time, allow 
 }
 
 func (w Writer) createEvent(ctx context.Context, e Event, now time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, apiwatch.RequestTimeout)
 	defer cancel()
 	namespace := e.Object.Namespace
 	if namespace == "" {

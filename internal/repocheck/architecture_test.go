@@ -76,7 +76,7 @@ var packageRules = map[string]packageRule{
 	"policy/conntrack":                {pure: true},
 	"policy/conntrack/limiter":        {controller: true, imports: []string{"agentapi", "cni", "internal/problems", "policy/compile", "policy/conntrack", "task"}},
 	"policy/conntrack/kernel":         {imports: []string{"internal/nfnetlink", "internal/nldump", "policy/conntrack"}},
-	"events":                          {imports: []string{"agentapi", "task"}},
+	"events":                          {imports: []string{"agentapi", "internal/apiwatch", "task"}},
 	"inventory":                       {imports: []string{"agentapi", "internal/nldump"}},
 	"kithtest":                        {shared: true, imports: []string{"internal/nldump"}}, // only tests may import it
 	"task":                            {},
@@ -146,7 +146,7 @@ var packageRules = map[string]packageRule{
 
 	"cmd/kith-agent/internal/agent":         {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "internal/nodefirewall", "internal/problems", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
 	"internal/apiwatch":                     {shared: true, imports: []string{"internal/paging", "task"}},
-	"internal/crdwatch":                     {shared: true, imports: []string{"internal/apiwatch", "internal/paging"}},
+	"internal/crdwatch":                     {shared: true, imports: []string{"internal/apiwatch"}},
 	"internal/conditions":                   {pure: true},
 	"internal/conditions/writer":            {controller: true, shared: true, imports: []string{"internal/conditions", "task"}},
 	"internal/conditions/exchange":          {imports: []string{"agentapi", "internal/conditions", "internal/peermessage", "internal/problems", "task"}},
@@ -156,7 +156,7 @@ var packageRules = map[string]packageRule{
 	"internal/configvalues":                 {pure: true},
 	"cmd/kith-agent/internal/firewallcheck": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "policy", "policy/compile"}},
 	"cmd/kith-agent/internal/installrecord": {imports: []string{"config", "internal/atomicfile", "internal/configvalues"}},
-	"internal/flowlog/denialevents":         {imports: []string{"cni", "policy/flow", "task"}},
+	"internal/flowlog/denialevents":         {imports: []string{"cni", "internal/apiwatch", "policy/flow", "task"}},
 	"internal/egress/controller":            {controller: true, imports: []string{"agentapi", "internal/conditions", "internal/conditions/writer", "internal/egress", "internal/problems", "overlay", "overlay/path", "task"}},
 	"internal/nodefirewall/firewalltest":    {imports: []string{"internal/nodefirewall", "kithtest"}},
 	"internal/nodefirewall/controller":      {controller: true, imports: []string{"agentapi", "internal/nodefirewall", "identity", "internal/conditions", "internal/conditions/writer", "internal/problems", "overlay", "policy/flow", "policy/ruleset", "task"}},
@@ -183,7 +183,7 @@ var packageRules = map[string]packageRule{
 	// The firewall's table uses the nftables and NFLOG clients of the policy table.
 	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "internal/tcpprobe", "policy/flow", "policy/ruleset", "task"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},
 	// The recorder implements observe.Sink, and uses its types.
-	"internal/history/recorder": {imports: []string{"agentapi", "identity", "internal/history", "internal/peermessage", "internal/problems", "policy", "policy/flow", "task"}, exceptions: []string{"policy/observe"}},
+	"internal/history/recorder": {imports: []string{"agentapi", "identity", "internal/apiwatch", "internal/history", "internal/peermessage", "internal/problems", "policy", "policy/flow", "task"}, exceptions: []string{"policy/observe"}},
 	// The store implements an interface of the recorder, and uses its types.
 	"internal/history/kube": {imports: []string{"internal/history"}, exceptions: []string{"internal/history/recorder"}},
 	// The simulator is a program, so it wires packages together as cmd does.

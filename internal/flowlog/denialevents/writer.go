@@ -33,6 +33,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/task"
 )
@@ -43,8 +44,7 @@ const (
 	minDelay     = 100 * time.Millisecond
 	delayPerNode = 20 * time.Millisecond
 	// retryDelay is the delay after a request that did not reach the API server.
-	retryDelay     = 15 * time.Second
-	requestTimeout = 10 * time.Second
+	retryDelay = 15 * time.Second
 	// maxInstanceBytes is the API server's limit for reportingInstance, which a node's name may exceed.
 	maxInstanceBytes = 128
 )
@@ -241,7 +241,7 @@ func (w *Writer) createWithRetry(ctx context.Context, d denial, name string) err
 }
 
 func (w *Writer) create(ctx context.Context, d denial, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, apiwatch.RequestTimeout)
 	defer cancel()
 	_, err := w.Client.EventsV1().Events(d.pod.Namespace).Create(ctx, &eventsv1.Event{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: d.pod.Namespace}, EventTime: metav1.NewMicroTime(d.at),

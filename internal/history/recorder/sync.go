@@ -9,11 +9,11 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/internal/history"
 )
 
 const (
-	requestTimeout = 15 * time.Second
 	// maxBackdating limits how long before its creation an object claims to start. The object may replace a deleted
 	// one, whose older entries are lost.
 	maxBackdating = 2 * time.Minute
@@ -105,7 +105,7 @@ func (r *Recorder) sync(ctx context.Context, name string) {
 // update reads a namespace's object, and writes the result of change if that reports a change. It returns a number
 // that identifies the object until it is deleted or replaced.
 func (r *Recorder) update(ctx context.Context, namespace string, change func(Object) (history.History, bool)) (uint32, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*apiwatch.RequestTimeout) // a read and a write
 	defer cancel()
 	o, err := r.Store.Get(ctx, namespace)
 	wasRead, changed := err == nil, false

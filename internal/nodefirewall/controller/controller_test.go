@@ -34,6 +34,7 @@ type testNode struct {
 	table            ruleset.Ruleset
 	lease            time.Time
 	apiErr, writeErr error
+	apiDelay         time.Duration
 	calls            int
 }
 
@@ -68,6 +69,18 @@ func (n *testNode) Accepts(c nodefirewall.Connection) (bool, error) {
 	return nodefirewall.Simulate(sim.Whole(n.table), c, time.Now())
 }
 
+func (n *testNode) checkAPIServer(ctx context.Context) error {
+	unlock := n.lock()
+	delay, err := n.apiDelay, n.apiErr
+	unlock()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(delay):
+		return err
+	}
+}
+
 func restrictingObjects(t *testing.T) []nodefirewall.Object {
 	return []nodefirewall.Object{firewalltest.Confirmed(firewalltest.Object(t, "a", "management: {from: [10.0.0.0/8]}"))}
 }
@@ -80,7 +93,7 @@ func startTestNode(t *testing.T, inherited, objects []nodefirewall.Object) *test
 		Logging:        func() nodefirewall.Logging { return nodefirewall.Logging{} },
 		Objects:        func() ([]nodefirewall.Object, bool) { defer n.lock()(); return n.objects, n.objects != nil },
 		Nodes:          func([]string) []overlay.Node { defer n.lock()(); return n.nodes },
-		CheckAPIServer: func(context.Context) error { defer n.lock()(); return n.apiErr },
+		CheckAPIServer: n.checkAPIServer,
 		Forbidden:      func() error { return nil }, APIServer: func() []netip.AddrPort { return []netip.AddrPort{apiServer} },
 		LiveNodes: func() []string { defer n.lock()(); return append([]string{"n1"}, n.livePeers...) }, LiveNodesChanged: n.gossip.Subscribe(),
 	}}
@@ -128,6 +141,14 @@ func TestManagementPortsReopenWithoutAPIServerAndCloseWithADelay(t *testing.T) {
 		n.change(&n.InputChanged, func() { n.apiErr = nil })
 		n.expectAfter(2*time.Minute, agentapi.ManagementReopened, agentapi.CodeManagementReopened)
 		n.expectAfter(time.Minute, agentapi.ManagementRestricted)
+	})
+}
+
+func TestManagementPortsStayRestrictedBehindSlowAPIServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startTestNode(t, nil, restrictingObjects(t))
+		n.change(&n.InputChanged, func() { n.apiDelay = 80 * time.Second }) // 40 s each for the handshake and the list
+		n.expectAfter(time.Hour, agentapi.ManagementRestricted)
 	})
 }
 

@@ -10,7 +10,7 @@ const (
 	// renewalsPerLease is the number of renewals within one LeaseDuration. With four, a lease survives an outage of
 	// three quarters of its duration.
 	renewalsPerLease = 4
-	checkTimeout     = 10 * time.Second
+	minCheckTimeout  = 10 * time.Second
 	checkRetryDelay  = 5 * time.Second
 )
 
@@ -71,7 +71,8 @@ func (c *Controller) forgetReturnedNodes() {
 }
 
 func (c *Controller) check(ctx context.Context, before renewalState) renewalState {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	// A slow API server can still deliver a correction, so a late answer must renew the lease.
+	ctx, cancel := context.WithTimeout(ctx, max(minCheckTimeout, c.LeaseDuration/renewalsPerLease))
 	defer cancel()
 	if err := c.CheckAPIServer(ctx); err != nil {
 		if before.err == nil {

@@ -2,15 +2,19 @@ package agent
 
 import (
 	"fmt"
+	"net/http"
 	"net/netip"
 	"os"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/runtime"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
+
+	"github.com/kithnet/kith/internal/apiwatch"
 )
 
 // apiClients are the agent's clients of the API server. They share one transport.
@@ -31,6 +35,7 @@ func newAPIClients(version string, reachability *apiReachability, endpoints func
 	// Every CNI ADD fetches its pod, namespace and policies, and a node may start all its pods at once.
 	rc.QPS, rc.Burst = 100, 400
 	rc.UserAgent = "kith-agent/" + version
+	rc.Wrap(allowSlowHandshakes)
 	rc.Wrap(reachability.observe)
 	api := apiClients{dialer: newAPIDialer(strings.TrimPrefix(rc.Host, "https://"), endpoints)}
 	rc.Dial = api.dialer.DialContext
@@ -53,6 +58,18 @@ func newAPIClients(version string, reachability *apiReachability, endpoints func
 		return apiClients{}, fmt.Errorf("create API metadata client: %w", err)
 	}
 	return api, nil
+}
+
+// allowSlowHandshakes replaces client-go's fixed limit of ten seconds for a TLS handshake, within which an agent could
+// never connect to a slower API server.
+func allowSlowHandshakes(rt http.RoundTripper) http.RoundTripper {
+	switch t := rt.(type) {
+	case *http.Transport:
+		t.TLSHandshakeTimeout = apiwatch.RequestTimeout
+	case utilnet.RoundTripperWrapper:
+		allowSlowHandshakes(t.WrappedRoundTripper())
+	}
+	return rt
 }
 
 // agentNamespace returns the Kubernetes namespace in which the agent runs.

@@ -46,7 +46,6 @@ const (
 	checkIntervalPerNode = 200 * time.Millisecond
 
 	minWriteInterval = time.Second
-	writeTimeout     = 10 * time.Second
 )
 
 // Publisher maintains the Lease of one agent pod.
@@ -153,7 +152,7 @@ func (p Publisher) write(ctx context.Context, current *coordinationv1.Lease, rep
 		},
 		Spec: coordinationv1.LeaseSpec{HolderIdentity: &report.Node},
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, apiwatch.RequestTimeout)
 	defer cancel()
 	leases := p.Client.CoordinationV1().Leases(p.Pod.Namespace)
 	if current == nil {
