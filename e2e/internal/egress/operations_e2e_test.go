@@ -89,6 +89,7 @@ func (c *operatedCluster) resetIdleReaders() {
 func (c *operatedCluster) failUplink() {
 	servers := c.OutsideAddresses()
 	c.patch("billing", `{"probeTargets": `+yamlList(netip.AddrPortFrom(servers[0], freePort), netip.AddrPortFrom(servers[1], freePort))+`}`)
+	c.loseProbeTargets()
 	cut := func(node int, family string, server netip.Addr) {
 		c.RunOnNode(node, fmt.Sprintf("nft 'table inet uplink { chain out { type filter hook postrouting priority 0; %s daddr %s meta l4proto tcp drop; }; }'", family, server))
 	}
@@ -101,6 +102,39 @@ func (c *operatedCluster) failUplink() {
 	c.RunOnNode(2, "nft delete table inet uplink")
 	c.patch("billing", `{"probeTargets": null}`)
 	c.AwaitKith("status", 0)
+}
+
+// withheldReport keeps a gateway's failures out of the API, like a write that is very late. Its argument is the node.
+const withheldReport = `
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: withheld}
+spec:
+  matchConstraints: {resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [nodes], resourceNames: [%s]}]}
+  validations: [{expression: "object.metadata.annotations[?'kith.network/egress-failures'].orValue('') == ''"}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: withheld}
+spec: {policyName: withheld, validationActions: [Deny]}
+`
+
+// loseProbeTargets requires that connections to other servers survive an outage of the probe targets, although the
+// standby's Node does not show its failure.
+func (c *operatedCluster) loseProbeTargets() {
+	open := c.pod.connect("tcp", guardedPort, c.addresses[1])
+	c.MustApply(fmt.Sprintf(withheldReport, c.NodeName(2)))
+	for _, node := range []int{2, 1} {
+		c.RunOnNode(node, fmt.Sprintf("nft 'table inet target { chain out { type filter hook output priority 0; tcp dport %d drop; }; }'", freePort))
+	}
+	c.AwaitKith("status", 1, "reaches none of spec.probeTargets", "'withheld'")
+	time.Sleep(15 * time.Second) // longer than a node postpones a switch
+	for _, node := range []int{1, 2} {
+		c.RunOnNode(node, "nft delete table inet target")
+	}
+	c.MustKubectl("delete", "validatingadmissionpolicybinding,validatingadmissionpolicy", "withheld")
+	c.AwaitKith("status", 0)
+	c.requireOpen(open, c.addresses[1])
 }
 
 // routeBySource gives the first gateway a VPN for an egress address. The external host must not see that address,
