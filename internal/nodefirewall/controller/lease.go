@@ -38,12 +38,12 @@ func (c *Controller) RenewLease(ctx context.Context) error {
 		case <-due:
 			due = nil
 		}
-		switch s, r := c.state(); {
+		switch s, _ := c.state(); {
 		case !s.needsLease(time.Now()):
 			due = nil
 			c.setRenewal(renewalState{})
 		case due == nil:
-			r = c.check(ctx, r)
+			r := c.check(ctx)
 			if due = time.After(c.LeaseDuration / renewalsPerLease); r.err != nil {
 				due = time.After(checkRetryDelay)
 			}
@@ -70,11 +70,27 @@ func (c *Controller) forgetReturnedNodes() {
 	}
 }
 
-func (c *Controller) check(ctx context.Context, before renewalState) renewalState {
-	// A slow API server can still deliver a correction, so a late answer must renew the lease.
+// askAPIServer returns the result of CheckAPIServer, and follows the live nodes meanwhile. A slow API server can still
+// deliver a correction, so a late answer counts.
+func (c *Controller) askAPIServer(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, max(minCheckTimeout, c.LeaseDuration/renewalsPerLease))
 	defer cancel()
-	if err := c.CheckAPIServer(ctx); err != nil {
+	answer := make(chan error)
+	go func() { answer <- c.CheckAPIServer(ctx) }()
+	for {
+		select {
+		case err := <-answer:
+			return err
+		case <-c.LiveNodesChanged:
+			c.forgetReturnedNodes()
+		}
+	}
+}
+
+func (c *Controller) check(ctx context.Context) renewalState {
+	err := c.askAPIServer(ctx)
+	_, before := c.state()
+	if err != nil {
 		if before.err == nil {
 			c.Log.Warn("failed to reach the API server over a new connection; the management ports open unless it recovers", "error", err)
 		}
