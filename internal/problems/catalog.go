@@ -451,7 +451,7 @@ var policyProblems = []Entry{
 		Meaning: "Label changes have waited five seconds for the [check for earlier policies](network-policy.md#ordering-of-label-and-policy-changes). " +
 			"It is an error after 50 seconds.",
 		Effect: "On this node, relabeled pods keep their previous access, and new pods are not yet allowed as peers.",
-		Remedy: "Check the API server's health and this node's connection to it.",
+		Remedy: "Check the API server's health, this node's connection to it, and the agent's permissions.",
 	},
 	{
 		Code: agentapi.CodeDirectDigestsRecommended, Severity: agentapi.SeverityWarning,

@@ -78,6 +78,7 @@ func (b *labelBarrier) run(ctx context.Context) error {
 			return nil
 		case <-deferred:
 		}
+		b.releaseRounds()
 		changes := b.startRound()
 		queries, rounds := b.takeDueQueries()
 		if len(queries) == 0 {
@@ -180,9 +181,8 @@ func (b *labelBarrier) takeDueQueries() (querySet, []*queryRound) {
 // runQuery makes one attempt at a query. It has no timeout, because a late answer is as good as a prompt one.
 func (b *labelBarrier) runQuery(ctx context.Context, name string, q *catchUpQuery, rounds []*queryRound) {
 	err := q.catchUp(ctx)
-	if last := b.recordResult(name, rounds, err); last != nil {
-		b.enforcer.Update(func(r *compile.Compiler) { b.applyRounds(last, r) })
-	}
+	b.recordResult(name, rounds, err)
+	b.releaseRounds()
 	if err == nil {
 		return
 	}
@@ -196,8 +196,8 @@ func (b *labelBarrier) runQuery(ctx context.Context, name string, q *catchUpQuer
 	b.changeDeferred.Notify()
 }
 
-// recordResult stores the result of a query in rounds. It returns the last round that can be applied now, or nil.
-func (b *labelBarrier) recordResult(name string, rounds []*queryRound, err error) (last *queryRound) {
+// recordResult stores the result of a query in rounds.
+func (b *labelBarrier) recordResult(name string, rounds []*queryRound, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, round := range rounds {
@@ -207,13 +207,23 @@ func (b *labelBarrier) recordResult(name string, rounds []*queryRound, err error
 			round.err = err
 		}
 	}
+}
+
+// releaseRounds lets the enforcer apply the rounds that no longer wait. It chooses them now, because the policies of a
+// round that is confirmed later may be queued behind this update.
+func (b *labelBarrier) releaseRounds() {
+	var last *queryRound
+	b.mu.Lock()
 	for _, round := range b.rounds {
 		if round.isWaiting() {
 			break
 		}
 		last = round
 	}
-	return last
+	b.mu.Unlock()
+	if last != nil {
+		b.enforcer.Update(func(r *compile.Compiler) { b.applyRounds(last, r) })
+	}
 }
 
 func (r *queryRound) isWaiting() bool { return len(r.queries) > 0 && len(r.changes) > 0 }

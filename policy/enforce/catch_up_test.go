@@ -256,6 +256,23 @@ func TestLabelChangesWaitInOrderForLateAnswerAndAreReported(t *testing.T) {
 	})
 }
 
+func TestLostQueryOfDeletedPodDelaysNoOtherChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, e := startBarrier(t, Sources{countingSource{new(atomic.Int64), neverRespond}, upToDateSource{}, upToDateSource{}}, 1)
+		b.deferPodChange("deleted", "other")
+		time.Sleep(time.Second)
+		b.deferPodChange("confirmed")
+		time.Sleep(time.Second)
+		e.Update(func(c *compile.Compiler) {
+			b.applyPods(identity.PodChange{Delete: []identity.PodKey{{Namespace: "shop", Name: "deleted"}}}, c)
+		})
+		synctest.Wait()
+		if b.hasDeferred(identity.PodKey{Namespace: "shop", Name: "confirmed"}) {
+			t.Error("got a deferred change, want it applied")
+		}
+	})
+}
+
 // TestStartupWaitsForPolicyWatches checks that the enforcer does not write until the policies are at least as recent as
 // the pods.
 func TestStartupWaitsForPolicyWatches(t *testing.T) {

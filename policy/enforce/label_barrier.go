@@ -31,7 +31,7 @@ type labelBarrier struct {
 	egressGateways ClusterPolicySource // may be nil
 	nodeCount      func() int          // number of nodes in the cluster, for rate limiting
 	share          *rateShare
-	changeDeferred task.Signal // signaled when a change is deferred, or a query is due again
+	changeDeferred task.Signal // signaled when run has work: a deferred change, a retry or an empty round
 
 	mu        sync.Mutex
 	enabled   bool
@@ -243,8 +243,12 @@ func (b *labelBarrier) checkpoint() (passed func() bool) {
 // discard drops an object's deferred changes. It is called when the object is deleted, or when its latest state can be
 // applied immediately.
 func (b *labelBarrier) discard(k objectKey) {
-	for _, all := range b.allDeferred() {
-		delete(all, k)
+	delete(b.queued, k)
+	for _, round := range b.rounds {
+		delete(round.changes, k)
+	}
+	if len(b.rounds) > 0 && !b.rounds[0].isWaiting() {
+		b.changeDeferred.Notify()
 	}
 }
 
@@ -252,7 +256,7 @@ func (b *labelBarrier) discardExcept(keep func(objectKey) bool) {
 	for _, all := range b.allDeferred() {
 		for k := range all {
 			if !keep(k) {
-				delete(all, k)
+				b.discard(k)
 			}
 		}
 	}
@@ -267,9 +271,9 @@ func (b *labelBarrier) startRound() map[objectKey]deferredChange {
 	}
 	taken := map[objectKey]deferredChange{}
 	for k, c := range b.queued {
-		// An update of a new pod, or of fields that are not deferred, rarely needs a round after the earlier one.
+		// An update of fields that are not deferred, such as the status, is applied with the earlier change.
 		earlier, waits := b.newestInRounds(k)
-		followsEarlier := waits && (c.isNewPod || c.defersSameFields(earlier))
+		followsEarlier := waits && c.defersSameFields(earlier)
 		if !followsEarlier && !c.leftToADD {
 			taken[k] = c
 			delete(b.queued, k)
