@@ -28,64 +28,102 @@ type Scope struct{ Namespace, Name string }
 type listing struct {
 	sum     uint64 // as in Digest.sumOf
 	version string
-	// wentBack is set if the store was ahead of the server before the query, as after an etcd restore.
-	wentBack bool
+}
+
+var errDiverged = errors.New("the API server's objects differ from those that its watch delivered, as after an etcd restore")
+
+// waiter is a call of CatchUp. Its query may be answered after the store has moved on, so it records the states that
+// the store has had since the call.
+type waiter struct {
+	scope  Scope
+	called time.Time
+	sums   map[uint64]bool
+	// listStarted and listVersion describe the last list that the store has received since the call.
+	listStarted time.Time
+	listVersion string
 }
 
 // CatchUp blocks until the store of s has received every change in scope that the server had at the time of the call.
 // client must be limited to the scope's namespace, and may return only the objects' metadata. Concurrent calls with the
 // same scope share their queries.
 func CatchUp[L paging.List](ctx context.Context, s *Source, client paging.Resource[L], scope Scope) error {
-	called, selectors := time.Now(), s.options
+	w := &waiter{scope: scope, called: time.Now(), sums: map[uint64]bool{}}
+	s.mu.Lock()
+	s.waiters[w], w.sums[s.digest.sumOf(scope)] = struct{}{}, true
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.waiters, w)
+	}()
+	selectors := s.options
 	if scope.Name != "" { // the agent's RBAC role allows list, but not get
 		byName := fields.OneTermEqualSelector(metav1.ObjectNameField, scope.Name).String()
 		selectors.FieldSelector = strings.TrimSuffix(byName+","+selectors.FieldSelector, ",")
 	}
 	listed, err := s.queries.do(ctx, scope, func(ctx context.Context) (listing, error) {
-		return s.query(ctx, selectingClient[L]{client, selectors})
+		return query(ctx, selectingClient[L]{client, selectors})
 	})
 	if err != nil {
 		return fmt.Errorf("list %s: %w", s.options.Name, err)
 	}
+	if err := s.awaitListing(ctx, w, listed); err != nil {
+		return fmt.Errorf("%w of the %s: %w", ErrBehind, s.options.Name, err)
+	}
+	return nil
+}
+
+// awaitListing waits until the store has, or has had, the listed objects. Reaching their resource version is not enough,
+// because a restored etcd uses the same versions for other changes.
+func (s *Source) awaitListing(ctx context.Context, w *waiter, listed listing) error {
+	reached := func() bool { return !isOlderVersion(s.state.Version, listed.version) }
 	caughtUp := func() bool {
-		isEqual := s.digest.sumOf(scope) == listed.sum
-		isPast := !listed.wentBack && isNewerVersion(s.state.Version, listed.version)
-		isConfirmed := s.state.Digest != "" && s.state.Confirmed.After(called)
-		return isEqual || isPast || isConfirmed
+		isEqual := s.digest.sumOf(w.scope) == listed.sum
+		wasEqual := reached() && w.sums[listed.sum]
+		hasNewerList := w.listStarted.After(w.called) || !isOlderVersion(w.listVersion, listed.version)
+		return isEqual || wasEqual || hasNewerList
 	}
 	if s.await(ctx, 0, caughtUp) == nil {
 		return nil
 	}
 	s.modify(func() { s.lists.awaited++; s.retryNow() })
 	defer s.modify(func() { s.lists.awaited-- })
-	if err := s.await(ctx, maxPeriod, caughtUp); err != nil {
-		return fmt.Errorf("%w of the %s: %w", ErrBehind, s.options.Name, err)
+	var done bool
+	err := s.await(ctx, maxPeriod, func() bool { done = caughtUp(); return done || reached() })
+	if done || err != nil {
+		return err
 	}
-	return nil
+	pace := s.monitor.pace()
+	s.modify(func() {
+		if s.stopWatching != nil && !caughtUp() {
+			s.suspendWatch(pace, errDiverged)
+		}
+	})
+	return s.await(ctx, maxPeriod, caughtUp)
 }
 
-func (s *Source) query(ctx context.Context, client paging.Resource[paging.List]) (listed listing, err error) {
-	reached := s.State().Version
+func query(ctx context.Context, client paging.Resource[paging.List]) (listed listing, err error) {
 	listed.version, err = paging.Each(ctx, client, metav1.ListOptions{Limit: queryPageSize}, func(o runtime.Object) error {
 		listed.sum += fingerprintOf(o.(metav1.Object)).value
 		return nil
 	})
-	listed.wentBack = isNewerVersion(reached, listed.version)
 	return listed, err
 }
 
-// retryNow ends the backoff after a failure that a successful query has disproved: the server was unreachable, lacked
-// the CRD, or denied lists. It must be called with mu held.
+// retryNow shortens the backoffs, because a query has just succeeded. An overloaded server may still fail a full list,
+// and one that throttles the agent is left alone. retryNow must be called with mu held.
 func (s *Source) retryNow() {
-	if isUnreachable(s.listErr) || apierrors.IsNotFound(s.listErr) || apierrors.IsForbidden(s.listErr) {
+	switch err := s.listErr; {
+	case err == nil, apierrors.IsTooManyRequests(err):
+	case !isResponse(err), apierrors.IsNotFound(err), apierrors.IsForbidden(err), apierrors.IsUnauthorized(err):
 		s.lists.notBefore = time.Time{}
+	case time.Until(s.lists.notBefore) > maxRetryDelay:
+		s.lists.notBefore = time.Now().Add(maxRetryDelay)
 	}
-	if isUnreachable(s.watchErr) {
+	if !apierrors.IsTooManyRequests(s.watchErr) {
 		select {
 		case s.retryWatch <- struct{}{}:
 		default:
 		}
 	}
 }
-
-func isUnreachable(err error) bool { return err != nil && !isResponse(err) }

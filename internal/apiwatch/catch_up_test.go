@@ -60,6 +60,31 @@ func TestCatchUpWaitsForListAfterRestore(t *testing.T) {
 	})
 }
 
+func TestCatchUpNoticesRestoreThatHasOvertakenTheStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, informer := startLargeInformer(t, 1000, serverFaults{})
+		server.do(func() { server.log = append(server.log[:10], make([]watch.Event, 2000)...); server.restart() })
+		time.AfterFunc(10*time.Second, func() { server.write(watch.Modified, "1") })
+		err := CatchUp(t.Context(), informer.Source, server, Scope{})
+		if got := len(informer.List()); err != nil || got != 10 {
+			t.Errorf("got %v with %d objects, want nil with the 10 restored ones", err, got)
+		}
+	})
+}
+
+func TestCatchUpEndsBackoffOfRejectedWatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, informer := startLargeInformer(t, 1000, serverFaults{watchErr: apierrors.NewUnauthorized("expired")})
+		time.Sleep(5 * time.Minute)
+		server.do(func() { server.faults = serverFaults{} })
+		server.write(watch.Added, "new")
+		start := time.Now()
+		if err := CatchUp(t.Context(), informer.Source, server, Scope{}); err != nil || time.Since(start) > time.Second {
+			t.Errorf("got %v after %v, want nil within a second", err, time.Since(start))
+		}
+	})
+}
+
 func TestCatchUpEndsIfItsTargetIsLostInRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, informer, _ := startInformer(t, 3)

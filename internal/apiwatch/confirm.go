@@ -11,7 +11,6 @@ import (
 // last bookmark. Once the store reaches that version, it has everything that the server had at the time of the question.
 // If the store does not reach it, confirm schedules a list.
 func (s *Source) confirm(ctx context.Context, w *stream) {
-	bookmarkDue := time.Now().Add(w.duration)
 	s.mu.Lock()
 	lead := confirmationLead + max(s.roundTrip, time.Since(w.requested))
 	s.mu.Unlock()
@@ -21,43 +20,62 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 	case <-time.After(w.duration - lead):
 	}
 	asked := time.Now()
-	target, ok := s.askVersion(ctx)
+	target, ok := s.awaitVersion(ctx, w)
 	if !ok {
 		return
 	}
-	pace, progress := s.monitor.pace(), s.progress.Load()
-	period := pace.period(s.State())
-	if time.Until(bookmarkDue) < confirmationLead-time.Second {
-		bookmarkDue = time.Now().Add(period + confirmationLead) // a late answer needs a later watch's bookmark
-	}
-	confirmedWithin := func(timeout time.Duration) bool {
-		err := s.await(ctx, timeout, func() bool { return !isOlderVersion(s.state.Version, target) })
-		if err == nil && ctx.Err() == nil {
-			s.modify(func() { s.state.confirm(asked) })
-		}
-		return err == nil
-	}
-	if confirmedWithin(time.Until(bookmarkDue)) {
-		return
-	}
-	// The server may have slowed down since its answer. Another round trip gives the bookmark that much more time.
-	_, responds := s.askVersion(ctx)
-	if confirmedWithin(lagTolerance) || !responds {
-		return
-	}
-	lags := s.progress.Load() != progress
-	if lags && confirmedWithin(period+RequestTimeout) {
-		return
-	}
+	pace := s.monitor.pace()
+	reached := func() bool { return !isOlderVersion(s.state.Version, target) }
+	// While a list that the store needs keeps failing, resource versions prove nothing.
+	isValid := func() bool { return ctx.Err() == nil && s.listErr == nil }
+	period, progress := pace.period(s.State()), s.progress.Load()
+	answeredLate := time.Until(w.due) < confirmationLead-time.Second
+
+	s.awaitLastBookmark(ctx, w, reached)
 	s.modify(func() {
-		if ctx.Err() != nil {
-			return
-		}
-		if w.ended.Load() && !lags { // a server need not send bookmarks
+		if isValid() && w.ended { // a server need not send bookmarks
 			s.state.Checked = later(s.state.Checked, asked)
 		}
-		s.scheduleList(pace)
 	})
+	if answeredLate || s.progress.Load() != progress { // the bookmark of a later watch may still reach the target
+		_ = s.await(ctx, period+confirmationLead, reached)
+	}
+	s.modify(func() {
+		switch {
+		case !isValid():
+		case reached():
+			s.state.confirm(asked)
+		default:
+			s.scheduleList(pace)
+		}
+	})
+}
+
+// awaitLastBookmark returns once reached is true, the watch has ended, or its end is overdue.
+func (s *Source) awaitLastBookmark(ctx context.Context, w *stream, reached func() bool) {
+	var lag time.Duration
+	done := func() bool { lag = s.watchLag; return reached() || w.ended }
+	if s.await(ctx, time.Until(w.due)+time.Second, done) == nil {
+		return
+	}
+	// The server may have slowed down since its answer. Another round trip gives the watch that much more time.
+	s.askVersion(ctx)
+	_ = s.await(ctx, lag+lagTolerance-time.Second, done)
+}
+
+// awaitVersion calls askVersion until it succeeds, or the watch is due to end.
+func (s *Source) awaitVersion(ctx context.Context, w *stream) (version string, ok bool) {
+	for backoff := firstRetryDelay; ; backoff *= 2 {
+		version, ok = s.askVersion(ctx)
+		if ok || time.Until(w.due) < backoff {
+			return version, ok
+		}
+		select {
+		case <-ctx.Done():
+			return "", false
+		case <-time.After(jitter(backoff)):
+		}
+	}
 }
 
 // askVersion requests the server's current resource version, and suspends the watch if the store is ahead of it. Since

@@ -39,7 +39,7 @@ func (l *listSchedule) slotAfter(t time.Time, spread time.Duration) time.Time {
 func (s *Source) scheduleList(p pace) {
 	spread := p.listSpread(s.digest.Len())
 	if s.stopWatching == nil {
-		spread = min(spread, p.period(State{})/relistPeriodDivisor)
+		spread = p.shortListSpread(s.digest.Len())
 	} else {
 		s.lists.doubted = true
 	}
@@ -117,6 +117,10 @@ func (s *Source) list(ctx context.Context) {
 			s.digest = listed.digest
 			s.state.Version, s.state.Digest = listed.version, listed.digest.String()
 			s.state.confirm(started)
+			for w := range s.waiters {
+				w.listStarted, w.listVersion = started, listed.version
+				w.sums[s.digest.sumOf(w.scope)] = true
+			}
 			s.listSucceeded(ctx, pace)
 		}
 	})
@@ -186,14 +190,15 @@ func (s *Source) listFailed(p pace, started time.Time, err error) {
 	if apierrors.IsNotFound(err) && s.digest.Len() == 0 { // the server lacks the CRD, so the empty store is current
 		s.state.confirm(started)
 	}
+	retry := time.Now()
 	watchWorks := s.stopWatching != nil && s.watchErr == nil && !s.lists.doubted
-	if watchWorks { // the list is only a precaution, so it can wait much longer
-		s.lists.backoff = min(2*s.lists.backoff, maxPeriod)
-		s.lists.due = s.lists.slotAfter(time.Now().Add(jitter(s.lists.backoff)), p.listSpread(s.digest.Len()))
-		return
+	if watchWorks { // the list is only a precaution, so it can wait longer
+		s.lists.backoff = min(2*s.lists.backoff, p.period(State{}))
+		retry = retry.Add(jitter(s.lists.backoff))
+	} else {
+		s.backOff(p, err)
 	}
-	s.backOff(p, err)
-	s.scheduleList(p)
+	s.lists.due = s.lists.slotAfter(retry, p.shortListSpread(s.digest.Len()))
 }
 
 func (s *Source) backOff(p pace, err error) {

@@ -23,8 +23,8 @@ const (
 	// bookmark two seconds before the end. Before Kubernetes 1.31, its cache advances only with etcd's progress
 	// notifications, which kubeadm sets to five seconds.
 	confirmationLead = 8 * time.Second
-	// lagTolerance is how far a watch may lag behind the server's other responses without a sign of progress.
-	lagTolerance = 5 * time.Second
+	// lagTolerance is how much later than the previous one a watch may end without counting as dead.
+	lagTolerance = 10 * time.Second
 	// staleMargin is added to the period to get the age at which a collection is stale. It leaves time for one list
 	// after a silent watch.
 	staleMargin = 20 * time.Second
@@ -59,6 +59,11 @@ func (p pace) watchDuration(s State) time.Duration {
 // listSpread returns the period over which the nodes spread their lists of a collection with this many objects.
 func (p pace) listSpread(objects int) time.Duration {
 	return time.Duration(p.nodes) * time.Duration(objects) * listTimePerObject
+}
+
+// shortListSpread is the spread of a list that cannot wait for listSpread.
+func (p pace) shortListSpread(objects int) time.Duration {
+	return min(p.listSpread(objects), p.period(State{})/relistPeriodDivisor)
 }
 
 // nextBackoff doubles the delay between attempts after a failure. If the server responded, the limits of the delay grow

@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/kithnet/kith/internal/paging"
 )
 
 // serverFaults are the ways in which a modelServer can misbehave.
@@ -22,6 +24,8 @@ type serverFaults struct {
 	dropsEvents       bool // watches end on time, but deliver nothing
 	hangs             bool // watches deliver nothing and never end
 	noBookmarks       bool
+	fullListErr       error
+	failingChecks     int // the number of requests for the version that fail
 }
 
 // modelServer is a paging.Resource with the resource versions, bookmarks and timeouts of an API server. Like a real
@@ -82,6 +86,13 @@ func (s *modelServer) digest() string {
 func (s *modelServer) List(_ context.Context, o metav1.ListOptions) (*corev1.PodList, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if o.Limit == 1 && s.faults.failingChecks > 0 {
+		s.faults.failingChecks--
+		return nil, apierrors.NewServiceUnavailable("starting")
+	}
+	if o.Limit == paging.PageSize && s.faults.fullListErr != nil {
+		return nil, s.faults.fullListErr
+	}
 	var items []corev1.Pod
 	if o.Limit != 1 {
 		items = s.objects()

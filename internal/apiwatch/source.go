@@ -80,8 +80,10 @@ type Source struct {
 	state                         State
 	digest                        Digest
 	lists                         listSchedule
+	waiters                       map[*waiter]struct{}
 	stopWatching                  context.CancelFunc // nil while the watch cannot resume without a list
 	roundTrip                     time.Duration      // of the last request for the server's version
+	watchLag                      time.Duration      // how late the last watch ended
 	listErr, watchErr, versionErr error
 }
 
@@ -92,7 +94,7 @@ func New[L paging.List](client paging.Resource[L], store Store, o Options) *Sour
 	}
 	return &Source{
 		options: o, client: selectingClient[L]{client, o}, store: store, retryWatch: make(chan struct{}),
-		state: State{Name: o.Name, Auxiliary: o.Auxiliary},
+		state: State{Name: o.Name, Auxiliary: o.Auxiliary}, waiters: map[*waiter]struct{}{},
 		lists: listSchedule{due: time.Now(), origin: time.Now(), phase: rand.Float64()},
 	}
 }

@@ -177,6 +177,39 @@ func TestWatchResumesSoonAfterRestartOfLargeCluster(t *testing.T) {
 	}
 }
 
+func TestRestoreIsNoticedDespiteFailedVersionCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, informer := startLargeInformer(t, 1000, serverFaults{failingChecks: 1})
+		server.do(func() { server.log = server.log[:10]; server.restart() })
+		time.Sleep(10 * time.Second)
+		server.do(func() { server.log = append(server.log, make([]watch.Event, 2000)...) })
+		time.Sleep(maxPeriod / relistPeriodDivisor)
+		if informer.State().Digest != server.digest() {
+			t.Error("got outdated objects, want the restored ones")
+		}
+	})
+}
+
+func TestStoreIsStaleWhileListAfterInterruptionFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, informer, m := startInformer(t, 3)
+		server.do(func() {
+			server.faults.fullListErr = apierrors.NewServiceUnavailable("busy")
+			server.log = append(server.log[:10], make([]watch.Event, 500)...)
+			server.restart()
+		})
+		time.Sleep(10 * time.Minute)
+		if !m.IsStale(informer.State()) {
+			t.Error("got a confirmed store, want a stale one")
+		}
+		server.do(func() { server.faults = serverFaults{} })
+		time.Sleep(minPeriod + time.Second)
+		if informer.State().Digest != server.digest() {
+			t.Error("got outdated objects a period after lists work again, want the restored ones")
+		}
+	})
+}
+
 func TestThrottledWatchCausesNoList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, _, _ := startInformer(t, 3)

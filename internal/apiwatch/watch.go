@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -26,7 +25,8 @@ type stream struct {
 	requested time.Time
 	duration  time.Duration // after which the server is asked to end the watch
 	position  string        // the resource version that the watch has reached
-	ended     atomic.Bool   // the server has ended the watch as asked
+	due       time.Time     // when the end of the open watch should arrive
+	ended     bool          // the server has ended the watch as asked; guarded by Source.mu
 }
 
 // keepWatching requests one watch after another until ctx is canceled. It requests the next watch when the previous one
@@ -77,8 +77,9 @@ func (s *Source) watch(ctx context.Context, w *stream, checks *sync.WaitGroup) e
 		return err
 	}
 	defer events.Stop()
+	w.due = time.Now().Add(w.duration)
 	if s.State().Err != nil {
-		checks.Go(func() { s.askVersion(ctx) }) // notices at once if etcd was restored during the failure
+		checks.Go(func() { s.awaitVersion(ctx, w) }) // notices at once if etcd was restored during the failure
 	}
 	checks.Go(func() { s.confirm(ctx, w) })
 	for {
@@ -98,8 +99,10 @@ func (s *Source) watch(ctx context.Context, w *stream, checks *sync.WaitGroup) e
 		case time.Since(w.requested) < w.duration-time.Second:
 			return errInterrupted
 		default:
-			w.ended.Store(true)
-			s.modify(s.watchWorks)
+			s.modify(func() {
+				w.ended, s.watchLag = true, max(time.Since(w.due), 0)
+				s.watchWorks()
+			})
 			return nil
 		}
 	}
@@ -171,6 +174,9 @@ func (s *Source) apply(ctx context.Context, w *stream, event watch.Event) error 
 		}
 		s.state.Version, s.state.Digest = c.version, s.digest.String()
 		s.watchWorks()
+		for waiting := range s.waiters {
+			waiting.sums[s.digest.sumOf(waiting.scope)] = true
+		}
 	})
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/watch"
+
 	"github.com/kithnet/kith/internal/testscale"
 )
 
@@ -171,7 +173,7 @@ func TestWatchResumesWhileListsAreRefused(t *testing.T) {
 			s.allow("p", i%2, 0)
 			s.awaitCurrent(time.Second)
 		}
-		s.limitRequests(map[requestKind]int{fullList: 4 * 20})
+		s.limitRequests(map[requestKind]int{fullList: 4 * 35}) // for each resource, about one per period
 	})
 }
 
@@ -193,7 +195,7 @@ func TestPodStartsShareQueriesAndKeepTheirTarget(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		starting.Wait()
-		s.limitRequests(map[requestKind]int{smallQuery: pods + 60}) // each ADD also reads its own pod
+		s.limitRequests(map[requestKind]int{fullList: 0, smallQuery: pods + 60}) // each ADD also reads its own pod
 	})
 }
 
@@ -205,6 +207,37 @@ func TestLabelChangeWaitsForPolicyWatchHoweverLongItLags(t *testing.T) {
 		s.allow("p", 2, 0)
 		s.putClient(0, 1)
 		s.awaitCurrent(31 * time.Second)
+	})
+}
+
+func TestLaggingWatchCausesAtMostOneList(t *testing.T) {
+	for lag, lists := range map[time.Duration]int{10 * time.Second: 0, 15 * time.Second: 1, 30 * time.Second: 1} {
+		simulateAPI(t, lag.String(), func(s *apiSimulation) {
+			s.watchLag = map[string]time.Duration{"pods": lag}
+			s.startAgent(time.Second)
+			s.takeRequests()
+			time.Sleep(10 * time.Minute)
+			s.limitRequests(map[requestKind]int{fullList: lists})
+		})
+	}
+}
+
+func TestRelabelOfNewPodKeepsItsPlaceInTheOrder(t *testing.T) {
+	simulateAPI(t, "10s", func(s *apiSimulation) {
+		s.change(watch.Deleted, "pods", `{metadata: {namespace: shop, name: client0}}`)
+		s.putServer(1, 3)
+		s.allow("first-role", 1, 0)
+		s.allow("second-role", 2, 0)
+		s.allow("closed", 9, 3)
+		s.allow("open-to-first-role", 1, 4)
+		s.startAgent(time.Second)
+		s.answer(only(outcome{delayed: 10 * time.Second}, smallQuery))
+		for _, role := range []int{1, 2} {
+			s.putClient(0, role)
+			time.Sleep(time.Second)
+		}
+		s.putServer(1, 4)
+		s.awaitCurrent(11 * time.Second)
 	})
 }
 
