@@ -35,11 +35,16 @@ type addressHint struct {
 
 // overrides reports whether the hint denies that the pod r, which may be nil, has the hint's IP.
 func (w addressHint) overrides(r *podRecord) bool {
-	return r != nil && !w.settled && w.node == r.node && w.pod != r.pin()
+	if r == nil || w.settled || w.pod == r.pin() {
+		return false
+	}
+	// An assignment also overrides another node's pod, because a deleted Node's pod CIDR passes to a new node.
+	return w.node == r.node || w.pod != Pin{}
 }
 
 // Hint applies a node's announcement. The IPs no longer belong to any other pod of that node, whatever the pod's status
-// lists. That lasts until the statuses have caught up, a later hint replaces the hint, or the hint expires.
+// lists. That lasts until the statuses have caught up, a later hint replaces the hint, or the hint expires. An
+// assignment also takes the IPs from other nodes' pods, so the caller must check them against the node's pod CIDRs.
 //
 // The named pod gets the IPs only if the API server shows it on the announcing node with the same UID. A hint that
 // arrives before its pod is stored for later, up to a limit per node.

@@ -216,6 +216,7 @@ func TestLatestAnnouncementOverridesOutdatedStatus(t *testing.T) {
 		"reassigned, then a late hint":             {[]do{put(old), assign("next", 2), outage, assign("old", 1)}, ""},
 		"reassigned at the limit of hints":         {[]do{put(old), flood, assign("next", 2)}, ""},
 		"withdrawn by another node":                {[]do{put(old), func(t *Table) { t.Hint(newHint("n2", "", 1, 1)) }}, "old"},
+		"reassigned by the CIDR's next node":       {[]do{put(old), withdraw(1), func(t *Table) { t.Hint(newHint("n2", "next", 1, 1)) }, outage}, ""},
 		"late withdrawal":                          {[]do{assign("next", 2), put(next), withdraw(1)}, "next"},
 		"next announcement lost":                   {[]do{put(old), withdraw(1), list(next)}, "next"},
 		"withdrawal and next announcement lost":    {[]do{assign("old", 1), put(old), list(next)}, "next"},
