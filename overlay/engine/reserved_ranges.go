@@ -86,9 +86,6 @@ func (b *Bounds) refreshLocalReserved() {
 func (b *Bounds) SetCluster(c overlay.ClusterAddresses) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if c.Incomplete {
-		c = withKnownRanges(c, b.cluster)
-	}
 	if reflect.DeepEqual(b.cluster, c) {
 		return false
 	}
@@ -98,7 +95,10 @@ func (b *Bounds) SetCluster(c overlay.ClusterAddresses) bool {
 
 // withKnownRanges completes c with the earlier ranges. A denied request must not let a node claim those ranges, or end
 // the exemption of the API server's port from node encryption.
-func withKnownRanges(c, known overlay.ClusterAddresses) overlay.ClusterAddresses {
+func (b *Bounds) withKnownRanges(c overlay.ClusterAddresses) overlay.ClusterAddresses {
+	b.mu.Lock()
+	known := b.cluster
+	b.mu.Unlock()
 	if len(c.Pods) > 0 {
 		known.Pods = c.Pods
 	}
@@ -127,6 +127,9 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 			return task.IgnoreCanceled(ctx, err)
 		}
 		b.refreshLocalReserved()
+		if cluster.Incomplete {
+			cluster = b.withKnownRanges(cluster)
+		}
 		if b.SetCluster(dropUnusedPodRange(cluster, b.node, nodes.List())) {
 			nodes.Touch()
 		}

@@ -1,24 +1,43 @@
 package engine
 
 import (
+	"context"
+	"log/slog"
 	"reflect"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 )
 
-func TestDeniedReadKeepsTheKnownClusterRanges(t *testing.T) {
+func TestDeniedReadKeepsTheClusterRangesThatAreInUse(t *testing.T) {
 	known := overlay.ClusterAddresses{
 		Pods: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/16"),
 		Servers: kithtest.Addrs("192.0.2.1"), ServerPorts: []uint16{7443},
 	}
-	var b Bounds
-	b.SetCluster(known)
-	if b.SetCluster(overlay.ClusterAddresses{Incomplete: true}) || !reflect.DeepEqual(b.cluster, known) {
-		t.Errorf("after a denied read: got %v, want %v and no change", b.cluster, known)
-	}
-	if !b.SetCluster(overlay.ClusterAddresses{}) {
-		t.Error("after a complete read without ranges: got no change, want one")
+	withoutPods := known
+	withoutPods.Pods = nil
+	denied := overlay.ClusterAddresses{Incomplete: true}
+	for name, tt := range map[string]struct {
+		podCIDR    string
+		read, want overlay.ClusterAddresses
+	}{
+		"denied":                      {"10.244.1.0/24", denied, known},
+		"denied, and an unused range": {"10.50.1.0/24", denied, withoutPods},
+		"complete, and empty":         {podCIDR: "10.244.1.0/24"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil })
+			b.SetCluster(known)
+			nodes := &countingWatch{nodes: []overlay.Node{{Name: "n1", Requested: kithtest.Prefixes(tt.podCIDR)}}}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			err := b.Run(ctx, nodes, func(context.Context) (overlay.ClusterAddresses, error) { return tt.read, nil })
+			if err != nil || !reflect.DeepEqual(b.cluster, tt.want) {
+				t.Errorf("%s: got %v and the error %v, want %v", name, b.cluster, err, tt.want)
+			}
+		})
 	}
 }
