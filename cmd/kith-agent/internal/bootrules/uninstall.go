@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,7 +67,7 @@ func (k *Keeper) removeIfAbandoned(ctx context.Context, i *installation) error {
 type installation struct {
 	client  kubernetes.Interface
 	pod     types.NamespacedName
-	deleted atomic.Bool // the last event showed that the DaemonSet is deleted or terminating
+	deleted atomic.Bool // the last event showed that the DaemonSet is being deleted with its pods
 	changed task.Signal
 }
 
@@ -94,6 +95,7 @@ func (i *installation) watchDaemonSet(ctx context.Context) {
 
 func (i *installation) follow(ctx context.Context, events watch.Interface) {
 	defer events.Stop()
+	orphaned := false // kubectl delete --cascade=orphan keeps the agents, usually for a new DaemonSet
 	for {
 		select {
 		case <-ctx.Done():
@@ -103,7 +105,13 @@ func (i *installation) follow(ctx context.Context, events watch.Interface) {
 			if !ok {
 				return // the watch has ended or failed
 			}
-			i.deleted.Store(event.Type == watch.Deleted || daemonSet.DeletionTimestamp != nil)
+			deleted := event.Type == watch.Deleted || daemonSet.DeletionTimestamp != nil
+			if !deleted {
+				orphaned = false
+			} else if slices.Contains(daemonSet.Finalizers, metav1.FinalizerOrphanDependents) {
+				orphaned = true
+			}
+			i.deleted.Store(deleted && !orphaned)
 			i.changed.Notify()
 		}
 	}

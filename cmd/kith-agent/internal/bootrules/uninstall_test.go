@@ -26,6 +26,8 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 	pod, daemonSet := &corev1.Pod{ObjectMeta: meta}, &appsv1.DaemonSet{ObjectMeta: meta}
 	terminating := daemonSet.DeepCopy()
 	terminating.DeletionTimestamp = new(metav1.Now())
+	orphaning := terminating.DeepCopy()
+	orphaning.Finalizers = []string{metav1.FinalizerOrphanDependents}
 	config := func(text string) runtime.Object {
 		return &corev1.ConfigMap{ObjectMeta: meta, Data: map[string]string{"kith.yaml": text}}
 	}
@@ -46,6 +48,7 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 		"expired watch":        {err: unauthorized, events: []watch.Event{{Type: watch.Error, Object: &metav1.Status{}}}},
 		"recreated DaemonSet":  {err: unauthorized, events: []watch.Event{deleted, added}},
 		"orphaned pod":         {objects: []runtime.Object{pod}, events: []watch.Event{deleted}},
+		"orphaned, no API":     {err: context.DeadlineExceeded, events: []watch.Event{{Type: watch.Modified, Object: orphaning}, deleted}},
 		"rollback":             {objects: []runtime.Object{daemonSet, config("{}")}, wantRemoved: true},
 		"missing DaemonSet":    {wantRemoved: true},
 		"foreground deletion":  {objects: []runtime.Object{terminating}, wantRemoved: true},
