@@ -66,12 +66,12 @@ func (t *Table) DisputedNodes(limit int) (nodes []string) {
 }
 
 // Correct reports whether another node's Assignment of one of this node's IPs is known to be wrong. If so, owner is the
-// pod that has the IP, or zero if the IP is free.
+// pod that has the IP, or zero if the IP is free. The table must have all pods and allocations.
 func (t *Table) Correct(a Assignment) (owner Pin, wrong bool) {
 	owner, allocated := t.localAllocations[a.Address]
 	if !allocated {
 		// During a migration, the previous CNI plugin's pods run without an allocation.
-		free := t.podsListed && t.ownerByAddress[a.Address] == nil
+		free := t.ownerByAddress[a.Address] == nil
 		return Pin{}, free && a.UIDHash != hashUID("")
 	}
 	if r := t.pods[owner.Pod]; r != nil && owner.UID == "" { // some runtimes do not pass the UID to CNI plugins

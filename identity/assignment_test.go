@@ -14,7 +14,6 @@ import (
 func TestNodeDoesNotContradictPodThatMayBeRunning(t *testing.T) {
 	p := podOnNodeN1("x", 1, 1)
 	for name, prepare := range map[string]func(*Table){
-		"before the first list":      func(*Table) {},
 		"pod of another CNI plugin":  func(t *Table) { t.ReplacePods([]Pod{p}) },
 		"no UID from the runtime":    func(t *Table) { t.ReplacePods([]Pod{p}); t.Pin(testIP(1), Pin{Pod: p.Key()}) },
 		"no UID, and an unknown pod": func(t *Table) { t.ReplacePods(nil); t.Pin(testIP(1), Pin{Pod: p.Key()}) },

@@ -21,7 +21,6 @@ type Table struct {
 	hintByAddress    map[netip.Addr]addressHint
 	hintedByPod      map[Pin][]netip.Addr          // IPs whose latest hint (announcement by a node) names the pod
 	hintCountByNode  map[unique.Handle[string]]int // number of entries in hintByAddress per node
-	podsListed       bool                          // ReplacePods was called
 	numbers          *Numbers
 	changes          Changes
 }
@@ -161,7 +160,6 @@ func (t *Table) DeletePod(k PodKey) {
 
 // ReplacePods replaces all pods in the table.
 func (t *Table) ReplacePods(pods []Pod) {
-	t.podsListed = true
 	keep := make(map[PodKey]struct{}, len(pods))
 	for _, p := range pods {
 		keep[p.Key()] = struct{}{}

@@ -68,13 +68,18 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 
 // verifyPodIPs compares the owners of pod IPs with the other nodes, until ctx is done.
 func (mc *meshComponent) verifyPodIPs(ctx context.Context) {
-	read := func(use func(identity.Assignments)) {
-		_ = mc.enforcer.Ask(ctx, func(c *compile.Compiler) { use(c.Assignments()) }) // fails only when ctx is done
-	}
+	read := func(use func(identity.Assignments)) { mc.readAssignments(ctx, use) }
 	mc.announcer.Verify(ctx, read, func() bool {
 		pods := mc.podWatchState()
 		return pods.Err != nil || mc.watches.IsStale(pods)
 	})
+}
+
+// readAssignments calls use only once the watches have synced. Until then, the IP of a running pod may seem to be free.
+func (mc *meshComponent) readAssignments(ctx context.Context, use func(identity.Assignments)) {
+	if mc.enforcer.Completed() {
+		_ = mc.enforcer.Ask(ctx, func(c *compile.Compiler) { use(c.Assignments()) }) // fails only when ctx is done
+	}
 }
 
 // podWatchState returns the state of the watch of all pods, or the zero State before that watch runs.

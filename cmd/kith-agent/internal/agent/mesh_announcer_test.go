@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
 	"github.com/kithnet/kith/overlay"
 )
@@ -24,5 +25,19 @@ func TestAnnouncerPeersUseAllowedIPs(t *testing.T) {
 	}
 	if d := cmp.Diff(want, announcerPeers(mesh), equal); d != "" {
 		t.Errorf("(-want +got)\n%s", d)
+	}
+}
+
+func TestPodIPsAreVerifiedOnlyAfterWatchesHaveSynced(t *testing.T) {
+	a := newTestAgent()
+	a.startEnforcer(t, &fakeTable{})
+	a.mesh.enforcer = a.policy.enforcer
+	a.mesh.readAssignments(t.Context(), func(identity.Assignments) { t.Error("got the assignments before the sync") })
+	a.policy.enforcer.Complete()
+	a.withCompiler(putIsolatedPod)
+	read := false
+	a.mesh.readAssignments(t.Context(), func(identity.Assignments) { read = true })
+	if !read {
+		t.Error("got no assignments after the sync")
 	}
 }
