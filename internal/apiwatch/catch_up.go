@@ -37,6 +37,7 @@ var errDiverged = errors.New("the API server's objects differ from those that it
 type waiter struct {
 	scope  Scope
 	called time.Time
+	behind time.Time // when the query showed that the store is behind, or zero
 	sums   map[uint64]bool
 	// listStarted and listVersion describe the last list that the store has received since the call.
 	listStarted time.Time
@@ -86,7 +87,11 @@ func (s *Source) awaitListing(ctx context.Context, w *waiter, listed listing) er
 	if s.await(ctx, 0, caughtUp) == nil {
 		return nil
 	}
-	s.modify(func() { s.lists.awaited++; s.retryNow() })
+	s.modify(func() {
+		w.behind = time.Now()
+		s.lists.awaited++
+		s.retryNow()
+	})
 	defer s.modify(func() { s.lists.awaited-- })
 	var done bool
 	err := s.await(ctx, maxPeriod, func() bool { done = caughtUp(); return done || reached() })
@@ -100,6 +105,16 @@ func (s *Source) awaitListing(ctx context.Context, w *waiter, listed listing) er
 		}
 	})
 	return s.await(ctx, maxPeriod, caughtUp)
+}
+
+// isAwaitedSince reports whether a CatchUp has been waiting for the store since before t. It must be called with mu held.
+func (s *Source) isAwaitedSince(t time.Time) bool {
+	for w := range s.waiters {
+		if !w.behind.IsZero() && w.behind.Before(t) {
+			return true
+		}
+	}
+	return false
 }
 
 func query(ctx context.Context, client paging.Resource[paging.List]) (listed listing, err error) {

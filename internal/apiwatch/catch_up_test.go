@@ -85,6 +85,17 @@ func TestCatchUpEndsBackoffOfRejectedWatch(t *testing.T) {
 	})
 }
 
+func TestCatchUpHastensListOfFrozenWatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, informer := startLargeInformer(t, 3000, serverFaults{dropsEvents: true})
+		server.write(watch.Added, "new")
+		time.Sleep(maxPeriod / 2)
+		if err := CatchUp(t.Context(), informer.Source, server, Scope{}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestCatchUpEndsIfItsTargetIsLostInRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, informer, _ := startInformer(t, 3)

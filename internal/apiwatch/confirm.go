@@ -20,7 +20,7 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 	case <-time.After(w.duration - lead):
 	}
 	asked := time.Now()
-	target, ok := s.awaitVersion(ctx, w)
+	target, ok := s.awaitVersion(ctx)
 	if !ok {
 		return
 	}
@@ -45,6 +45,8 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 		case !isValid():
 		case reached():
 			s.state.confirm(asked)
+		case s.isAwaitedSince(asked): // a query has shown that the watch withholds a change
+			s.lists.due = s.lists.slotAfter(time.Now(), pace.shortListSpread(s.digest.Len()))
 		default:
 			s.scheduleList(pace)
 		}
@@ -63,11 +65,11 @@ func (s *Source) awaitLastBookmark(ctx context.Context, w *stream, reached func(
 	_ = s.await(ctx, lag+lagTolerance-time.Second, done)
 }
 
-// awaitVersion calls askVersion until it succeeds, or the watch is due to end.
-func (s *Source) awaitVersion(ctx context.Context, w *stream) (version string, ok bool) {
+// awaitVersion calls askVersion until it succeeds, or its backoff has reached the limit.
+func (s *Source) awaitVersion(ctx context.Context) (version string, ok bool) {
 	for backoff := firstRetryDelay; ; backoff *= 2 {
 		version, ok = s.askVersion(ctx)
-		if ok || time.Until(w.due) < backoff {
+		if ok || backoff > maxRetryDelay {
 			return version, ok
 		}
 		select {

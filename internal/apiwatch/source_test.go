@@ -210,6 +210,19 @@ func TestStoreIsStaleWhileListAfterInterruptionFails(t *testing.T) {
 	})
 }
 
+func TestInterruptedWatchIsConfirmedSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, informer := startLargeInformer(t, 1000, serverFaults{})
+		time.Sleep(maxPeriod / 2)
+		interrupted := time.Now()
+		server.do(func() { server.restarts++ })
+		time.Sleep(staleMargin)
+		if got := informer.State().Confirmed; got.Before(interrupted) {
+			t.Errorf("got a confirmation at %v, want one after %v", got, interrupted)
+		}
+	})
+}
+
 func TestThrottledWatchCausesNoList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, _, _ := startInformer(t, 3)

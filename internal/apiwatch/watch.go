@@ -36,6 +36,9 @@ func (s *Source) keepWatching(ctx context.Context) {
 	for ctx.Err() == nil {
 		pace, state := s.monitor.pace(), s.State()
 		w := &stream{requested: time.Now(), duration: pace.watchDuration(state), position: state.Version}
+		if backoff > 0 {
+			w.duration = confirmationLead // checks at once whether etcd was restored, and gets an early bookmark
+		}
 		failed := make(chan error, 1)
 		watchCtx, cancel := context.WithCancel(ctx)
 		s.running.Go(func() {
@@ -78,9 +81,6 @@ func (s *Source) watch(ctx context.Context, w *stream, checks *sync.WaitGroup) e
 	}
 	defer events.Stop()
 	w.due = time.Now().Add(w.duration)
-	if s.State().Err != nil {
-		checks.Go(func() { s.awaitVersion(ctx, w) }) // notices at once if etcd was restored during the failure
-	}
 	checks.Go(func() { s.confirm(ctx, w) })
 	for {
 		var event watch.Event
