@@ -152,14 +152,15 @@ func (d *deferredDeletes) run(ctx context.Context) {
 // It retries failed requests with backoff.
 func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace string) {
 	for backoff := (task.Backoff{}); ctx.Err() == nil; {
-		count := d.currentCount()
+		// A watch that has lasted is replaced at once, because the namespace may be created again at any time.
+		count, nextAttempt := d.currentCount(), time.After(backoff.Next())
 		if err := d.awaitActiveOrGone(ctx, namespace); err == nil {
 			d.applyDeletions(namespace, count)
 			return
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(backoff.Next()):
+		case <-nextAttempt:
 		}
 	}
 }

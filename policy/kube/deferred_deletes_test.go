@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -85,6 +86,23 @@ func TestPolicyStaysUntilTerminatingNamespaceIsGone(t *testing.T) {
 	}
 	if c := nextChange(t, changes); c.Put != nil || c.Name.String() != "a/b" {
 		t.Errorf("unexpected change %+v", c)
+	}
+}
+
+func TestPolicyEndsPromptlyAfterLongTermination(t *testing.T) {
+	for wait := 10 * time.Minute; wait < 12*time.Minute; wait += 4 * time.Second {
+		synctest.Test(t, func(t *testing.T) {
+			client, deleted := fake.NewClientset(newNamespace(true)), make(chan Change, 1)
+			d := newDeferredDeletes(client, func(string) bool { return false }, oneByOne(func(c Change) { deleted <- c }))
+			go d.run(t.Context())
+			d.forward([]Change{{Name: policy.Name{Namespace: "a", Name: "b"}}})
+			time.Sleep(wait + time.Second)
+			err := client.CoreV1().Namespaces().Delete(t.Context(), "a", metav1.DeleteOptions{})
+			synctest.Wait()
+			if err != nil || len(deleted) != 1 {
+				t.Fatalf("after %v: got %v and %d deletions, want nil and 1", wait, err, len(deleted))
+			}
+		})
 	}
 }
 
