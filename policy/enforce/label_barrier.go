@@ -38,6 +38,7 @@ type labelBarrier struct {
 	node      string                       // this node's name; empty until the first Network update
 	queued    map[objectKey]deferredChange // deferred changes for which no API query has started yet
 	rounds    []*queryRound                // deferred changes that are waiting for API queries, oldest first
+	localPods map[objectKey]struct{}       // the attached pods that may have a deferred change
 	deferrals uint64                       // counts the calls of deferChange
 }
 
@@ -63,7 +64,7 @@ func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sour
 	return &labelBarrier{
 		log: log, enforcer: e, ipFilter: s, sources: sources, nodeCount: nodes,
 		share:  &rateShare{enforcer: e, estimates: map[string]stakeEstimate{}},
-		queued: map[objectKey]deferredChange{},
+		queued: map[objectKey]deferredChange{}, localPods: map[objectKey]struct{}{},
 	}
 }
 
@@ -151,7 +152,7 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 		if isNew && !b.defers(p.Key()) {
 			b.share.newPods.Add(1)
 		}
-		stake, mustWait := r.PodStake(p)
+		stake, mustWait := b.podStake(p, r)
 		if !mustWait {
 			b.discard(p.Key())
 			immediate.Put = append(immediate.Put, p)
@@ -159,6 +160,9 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 		}
 		latest := p
 		b.deferChange(p.Key(), deferredChange{pod: &latest, mustSync: stake, isNewPod: isNew, leftToADD: b.canWaitForADD(p, stake, r)})
+		if r.Attached(p.Key()) {
+			b.localPods[p.Key()] = struct{}{}
+		}
 		if !isNew {
 			p.Labels, p.Ports = before.Labels, before.Ports
 			immediate.Put = append(immediate.Put, p)
@@ -167,6 +171,24 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 		}
 	}
 	b.ipFilter.applyPods(immediate, r)
+}
+
+// podStake is like Compiler.PodStake, which knows only the policies that apply to local pods now. While a local pod's
+// change is deferred, other policies are about to apply, so every other label change waits too.
+func (b *labelBarrier) podStake(p identity.Pod, r *compile.Compiler) (compile.Stake, bool) {
+	stake, mustWait := r.PodStake(p)
+	maps.DeleteFunc(b.localPods, func(k objectKey, _ struct{}) bool { return !b.defers(k) })
+	if len(b.localPods) == 0 || r.SameLabels(p) {
+		return stake, mustWait
+	}
+	for k := range b.localPods {
+		if k != p.Key() {
+			stake.Namespaces, mustWait = append(stake.Namespaces, k.Namespace), true
+		}
+	}
+	slices.Sort(stake.Namespaces)
+	stake.Namespaces = slices.Compact(stake.Namespaces)
+	return stake, mustWait
 }
 
 // applyNamespaces applies a change of namespaces, and defers the changes that could widen access.
@@ -302,7 +324,7 @@ func (b *labelBarrier) applyRounds(last *queryRound, r *compile.Compiler) {
 					n.Mode = newer.namespace.Mode
 				}
 				r.PutNamespace(n)
-			default:
+			case !b.defers(k): // a later change of a policy needs a later confirmation of the mode
 				r.SettleNamespace(k.Namespace)
 			}
 		}
@@ -327,7 +349,7 @@ func (b *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
 	}
 	b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{p}}, r)
 	if newer {
-		if _, mustWait := r.PodStake(*c.pod); !mustWait {
+		if _, mustWait := b.podStake(*c.pod, r); !mustWait {
 			b.discard(p.Key())
 			b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{*c.pod}}, r)
 		}

@@ -75,3 +75,23 @@ func TestPolicyStaysEnforcedWhileNamespaceWatchLags(t *testing.T) {
 		})
 	}
 }
+
+func TestEarlierRoundDoesNotConfirmAuditModeOfLaterPolicy(t *testing.T) {
+	c := compile.NewCompiler()
+	c.PutNamespace(identity.Namespace{Name: "shop", Mode: "audit"})
+	b := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), upToDateSources(), func() int { return 1 })
+	b.enable()
+	for _, name := range []string{"earlier", "later"} {
+		for _, mode := range []policy.Mode{policy.Enforce, policy.Unsaid} {
+			b.applyPolicy(policy.Policy{Namespace: "shop", Name: name, Subject: labels.Everything(), Ingress: &policy.Rules{}, Mode: mode}, c)
+		}
+		b.startRound()
+	}
+	for round, want := range []int{0, 2} {
+		b.applyOldestRound(c)
+		if got := c.Counts().Audited; got != want {
+			t.Errorf("after round %d: got %d audited policies, want %d", round, got, want)
+		}
+		b.startRound()
+	}
+}

@@ -241,6 +241,22 @@ func TestRelabelOfNewPodKeepsItsPlaceInTheOrder(t *testing.T) {
 	})
 }
 
+func TestRelabelOfClientWaitsBehindThoseOfLocalServer(t *testing.T) {
+	simulateAPI(t, "10s", func(s *apiSimulation) {
+		s.allow("before", 9, 0)
+		s.allow("between", 1, 3)
+		s.allow("after", 9, 4)
+		s.startAgent(time.Second)
+		s.answer(only(outcome{delayed: 10 * time.Second}, smallQuery))
+		for _, role := range []int{3, 4} {
+			s.putServer(1, role)
+			time.Sleep(time.Second)
+		}
+		s.putClient(0, 1)
+		s.awaitCurrent(11 * time.Second)
+	})
+}
+
 func TestRetriesOfLabelChecksObeyTheRateLimit(t *testing.T) {
 	simulateAPI(t, "500", func(s *apiSimulation) {
 		s.allow("p", 1, 0)
