@@ -150,6 +150,9 @@ func (c *Cluster) apiAddress() netip.Addr {
 	return c.Members[0].Addresses[0]
 }
 
+// APIClusterIP returns the ClusterIP of the Service default/kubernetes.
+func (c *Cluster) APIClusterIP() netip.Addr { return c.serviceCIDRs()[0].Addr().Next() }
+
 func certTemplate(s certSubject) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
 	if err != nil {

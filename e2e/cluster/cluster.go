@@ -65,6 +65,8 @@ type Spec struct {
 	GuestProxy Proxy
 	// SmallStateDisks gives each node a small file system for /var/lib/kith, so that FillStateDisk can fill it.
 	SmallStateDisks bool
+	// AuditAgentLists makes the API server log the agents' list requests, for AgentLists.
+	AuditAgentLists bool
 	// Open lets packets for any destination reach this machine, which is the nodes' default gateway and may forward
 	// them. By default, only packets for MachineAddresses reach it.
 	Open bool

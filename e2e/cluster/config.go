@@ -68,7 +68,7 @@ func (c *Cluster) writeNode(n Node) (string, error) {
 	if err := os.MkdirAll(etc, 0o755); err != nil {
 		return "", err
 	}
-	names := []string{"containerd.toml", "kubelet.yaml", "kube-proxy.yaml"}
+	names := []string{"containerd.toml", "kubelet.yaml", "kube-proxy.yaml", auditPolicyFile}
 	if c.Profile == K3s {
 		names = append(names, k3sScript)
 	}
@@ -188,7 +188,7 @@ func (c *Cluster) controlPlane() []node.Service {
 	datastore, compactionInterval := c.datastore()
 	return []node.Service{
 		datastore,
-		{Name: "kube-apiserver", Args: []string{"kube-apiserver", services, "--etcd-compaction-interval=" + compactionInterval,
+		{Name: "kube-apiserver", Args: append([]string{"kube-apiserver", services, "--etcd-compaction-interval=" + compactionInterval,
 			"--advertise-address=" + c.apiAddress().String(), fmt.Sprintf("--secure-port=%d", apiPort), "--etcd-servers=http://127.0.0.1:2379",
 			"--client-ca-file=" + pki("ca.crt"), "--tls-cert-file=" + pki("apiserver.crt"), "--tls-private-key-file=" + pki("apiserver.key"),
 			"--kubelet-client-certificate=" + pki("apiserver-kubelet-client.crt"), "--kubelet-client-key=" + pki("apiserver-kubelet-client.key"),
@@ -199,7 +199,7 @@ func (c *Cluster) controlPlane() []node.Service {
 			"--proxy-client-key-file=" + pki("front-proxy-client.key"), "--requestheader-allowed-names=front-proxy-client",
 			"--requestheader-extra-headers-prefix=X-Remote-Extra-", "--requestheader-group-headers=X-Remote-Group",
 			"--requestheader-username-headers=X-Remote-User",
-			"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction", "--allow-privileged=true"}},
+			"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction", "--allow-privileged=true"}, c.auditFlags()...)},
 		{Name: "kube-controller-manager", Args: append([]string{"kube-controller-manager", services,
 			"--allocate-node-cidrs=true", "--cluster-cidr=" + joinWithCommas(c.PodCIDRs()), nodeMask, "--use-service-account-credentials=true",
 			"--root-ca-file=" + pki("ca.crt"), "--service-account-private-key-file=" + pki("sa.key"),

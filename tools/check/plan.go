@@ -114,7 +114,7 @@ func e2eStages() []stage {
 		e2eStage("faults", "seeded random faults", "./internal/faults"),
 		e2eStage("ipv6", "an IPv6-only cluster", "./internal/ipv6"),
 		e2eStage("reregister", "a Node that registers again with another pod CIDR", "./internal/reregister"),
-		e2eStage("inputs", "kith status under churn, with stale agents, without a CRD and without the API server's ClusterIP", "./internal/inputs"),
+		e2eStage("inputs", "kith status under churn, with stale agents, without a CRD and without the API server's ClusterIP; a slow API server", "./internal/inputs"),
 		e2eStage("safeguards", "tenants' audit annotations, widened objects, a refused rollback and a deleted namespace", "./internal/safeguards"),
 
 		e2eStage("node-encryption", "encrypted node traffic on a dual-stack cluster", "./internal/nodeencryption"),

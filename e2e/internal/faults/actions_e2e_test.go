@@ -34,7 +34,8 @@ type action struct {
 	blocksPodStarts bool
 	// healsItself means that the agents must restore the disrupted flows without waiting for the repair.
 	healsItself bool
-	// runsAlone gives the action a round of its own, because it would undo the changes of other actions.
+	// runsAlone gives the action a round of its own, because it would undo the changes of other actions, or they
+	// would undo its setup.
 	runsAlone bool
 	// hostFirewall, if set, is a program that the test configures on the node before it installs Kith.
 	hostFirewall neighbor.Program
@@ -81,6 +82,7 @@ const (
 	// CLI
 	apiServerUnreachable
 	watchesSilent  // the agent receives no events until it reconnects
+	responsesLate  // each step of the agent waits for a slow API server
 	watchesRefused // no agent of any node can start, or start a pod
 )
 
@@ -121,6 +123,8 @@ func allActions() []*action {
 		{name: "line-outage", class: lastingFault, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: disconnectUplink},
 		{name: "refused-watch", class: lastingFault, usesResources: resourceAgent | resourceEveryNodePolicy, stallsAgent: watchesRefused, inject: watchAction(refuseWatches)},
 		{name: "silent-watch", class: lastingFault, usesResources: resourceAgent | resourceEveryNodePolicy, stallsAgent: watchesSilent, inject: watchAction(silenceWatches)},
+		{name: "slow-api-server", class: lastingFault, usesResources: resourceAgent | resourceEveryNodePolicy, stallsAgent: responsesLate, inject: watchAction(delayAPIResponses)},
+		{name: "reuse-ip-without-api", class: lastingFault, runsOnKinds: publicNode | behindNAT, runsAlone: true, inject: reuseIPWithoutAPIServer},
 		{name: "stalled-lane", class: lastingFault, usesResources: resourceFirewall | resourceRoutes | resourceLanes, disruptsFlow: crossesTunnelOf, healsItself: true, inject: stallLane},
 		{name: "link-down", class: lastingFault, usesResources: resourceLink | resourceRoutes, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: shellAction(
 			"ip link set eth0 down", "! ip route get $GATEWAY | grep eth0", "ip link set eth0 up; ip route add default via $GATEWAY")},

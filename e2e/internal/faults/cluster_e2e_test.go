@@ -310,20 +310,29 @@ func (c *testCluster) awaitSandbox(n *node, p pod) (namespace string, err error)
 // attachPodSockets waits for an endpoint's pod to start, and opens the endpoint's test sockets in the pod's network
 // namespace.
 func (c *testCluster) attachPodSockets(e *endpoint) error {
-	namespace, err := c.awaitSandbox(e.node, e.pod)
+	namespace, ip, err := c.awaitPodNetwork(e.node, e.pod)
 	if err != nil {
 		return err
 	}
+	return c.traffic.attach(e, namespace, ip)
+}
+
+// awaitPodNetwork waits for a pod to start, and returns its network namespace and its IP.
+func (c *testCluster) awaitPodNetwork(n *node, p pod) (string, netip.Addr, error) {
+	namespace, err := c.awaitSandbox(n, p)
+	if err != nil {
+		return "", netip.Addr{}, err
+	}
 	var addresses []net.Addr
 	if err := nsenter.Path(namespace, func() (err error) { addresses, err = net.InterfaceAddrs(); return err }); err != nil {
-		return err
+		return "", netip.Addr{}, err
 	}
 	for _, address := range addresses {
 		if ip := netip.MustParsePrefix(address.String()).Addr(); c.cluster.PodCIDRs()[0].Contains(ip) {
-			return c.traffic.attach(e, namespace, ip)
+			return namespace, ip, nil
 		}
 	}
-	return fmt.Errorf("pod %s: got the addresses %s, want one of the pod range", e.pod.name, addresses)
+	return "", netip.Addr{}, fmt.Errorf("pod %s: got the addresses %s, want one of the pod range", p.name, addresses)
 }
 
 // prepareHost opens the host network test sockets on a node that has just booted, adds its egress address, and enables

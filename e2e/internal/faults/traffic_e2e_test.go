@@ -327,14 +327,14 @@ func (t *trafficGenerator) run(ctx context.Context) {
 			case f.protocol == tcp && turn%(2*slots) == 0:
 				go t.exchangeTCP(f)
 			case f.protocol == udp && (turn%slots == 0 || f.verdict == denied && (f.from.node == f.to.node || f.isInbound())):
-				t.sendUDP(f)
+				t.sendUDP(f, t.socketsOf(f.from), t.socketsOf(f.to))
 			}
 		}
 	}
 }
 
-func (t *trafficGenerator) sendUDP(f *flow) {
-	from, to := t.socketsOf(f.from), t.socketsOf(f.to)
+// sendUDP sends one probe, unless one of the flow's ends has no sockets.
+func (t *trafficGenerator) sendUDP(f *flow, from, to *endpointSockets) {
 	if from == nil || to == nil {
 		return
 	}

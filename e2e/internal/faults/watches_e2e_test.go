@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // watchAction builds an action that breaks the target agent's watches, and then tightens a policy on every node. As
@@ -43,13 +45,7 @@ func watchAction(breakWatches func(*runningFault) (func() error, error)) func(*r
 
 // agentAPIPorts returns the local ports of the target agent's connections to the API server.
 func (f *runningFault) agentAPIPorts() (ports []string, err error) {
-	sockets, err := f.outputOnNode(f.target, "ss -Htnp state established '( dport = :443 or dport = :6443 )'")
-	for line := range strings.Lines(sockets) {
-		if strings.Contains(line, `"`+agentProgram+`"`) {
-			local := strings.Fields(line)[2]
-			ports = append(ports, local[strings.LastIndexByte(local, ':')+1:])
-		}
-	}
+	err = f.whileNoReboot(func() error { ports, err = f.cluster.AgentAPIPorts(f.target.name); return err })
 	return ports, err
 }
 
@@ -77,6 +73,18 @@ func (f *runningFault) removeAPIConnectionFilter() error {
 func silenceWatches(f *runningFault) (func() error, error) {
 	_, err := f.filterAPIConnections("type filter hook input priority 0; tcp sport { 443, 6443 } tcp dport { %s } drop;")
 	return f.removeAPIConnectionFilter, err
+}
+
+// delayAPIResponses makes everything that the API server sends to the agent ten seconds late.
+func delayAPIResponses(f *runningFault) (func() error, error) {
+	var proxy *fixture.APIProxy
+	err := f.whileNoReboot(func() (err error) { proxy, err = f.cluster.StartAPIProxy(f.ctx, f.target.name); return err })
+	if err != nil {
+		return nil, err
+	}
+	proxy.SetDelay(10 * time.Second)
+	repair := func() error { return f.whileNoReboot(proxy.Close) }
+	return repair, f.await("the agent uses the proxy", func() error { return f.whileNoReboot(proxy.CaptureAgent) })
 }
 
 // refuseWatches revokes the agents' permissions for NetworkPolicies. It then resets the target agent's connections,
