@@ -39,32 +39,35 @@ func (s *Source) keepWatching(ctx context.Context) {
 		if backoff > 0 {
 			w.duration = confirmationLead // checks at once whether etcd was restored, and gets an early bookmark
 		}
-		failed := make(chan error, 1)
+		result := make(chan error, 1)
 		watchCtx, cancel := context.WithCancel(ctx)
 		s.running.Go(func() {
 			var checks sync.WaitGroup
 			defer cancel()
 			defer checks.Wait() // a late answer may confirm the store after the watch has ended
-			if err := s.watch(watchCtx, w, &checks); err != nil {
+			err := s.watch(watchCtx, w, &checks)
+			if err != nil {
 				cancel()
 				s.watchFailed(ctx, w, err)
-				failed <- err
 			}
+			result <- err
 		})
+		var err error
+		select {
+		case <-time.After(w.duration):
+		case err = <-result:
+		}
+		if err == nil || time.Since(w.requested) > maxRetryDelay {
+			backoff = 0
+		}
+		if err == nil {
+			continue
+		}
+		backoff = pace.nextBackoff(backoff, err)
 		select {
 		case <-ctx.Done():
-		case <-time.After(w.duration):
-			backoff = 0
-		case err := <-failed:
-			if time.Since(w.requested) > maxRetryDelay {
-				backoff = 0
-			}
-			backoff = pace.nextBackoff(backoff, err)
-			select {
-			case <-ctx.Done():
-			case <-s.retryWatch:
-			case <-time.After(jitter(backoff)):
-			}
+		case <-s.retryWatch:
+		case <-time.After(jitter(backoff)):
 		}
 	}
 }
