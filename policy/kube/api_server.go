@@ -23,6 +23,10 @@ import (
 
 const apiServerSliceName = apiendpoints.Name
 
+// rbacStartupTime is how long requests must be denied before the agent believes it. A starting API server denies all
+// requests until it has loaded the roles.
+const rbacStartupTime = 5 * time.Second
+
 // endpointDrainTime is how long an endpoint remains after it has left the slice. An API server that shuts down removes
 // itself first, and then finishes its requests. If policies dropped those connections, a client would notice only by a
 // timeout, and a controller would lose its leader election lease meanwhile.
@@ -78,6 +82,7 @@ type APIServerWatch struct {
 	direct    []netip.AddrPort             // the endpoints, current or removed, that the slice has listed
 	synced    bool
 	failure   error
+	deniedAt  time.Time // the first of the denied requests in a row, or zero
 }
 
 // NewAPIServerWatch returns a watch that starts with the endpoints in stored, which may be empty. It calls changed
@@ -216,9 +221,17 @@ func (w *APIServerWatch) recordError(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var status apierrors.APIStatus
+	if !apierrors.IsForbidden(err) {
+		w.deniedAt = time.Time{}
+	} else if w.deniedAt.IsZero() {
+		w.deniedAt = time.Now()
+	}
 	switch {
 	case err != nil && !errors.As(err, &status):
 		return // the API server did not respond
+	case time.Since(w.deniedAt) < rbacStartupTime:
+		w.synced = w.synced || len(w.current) > 0
+		return
 	case apierrors.IsForbidden(err):
 		w.failure = err
 	case err != nil && len(w.current) == 0:

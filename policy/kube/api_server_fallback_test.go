@@ -80,9 +80,10 @@ func TestAPIServerWatchNeedsNoAccessToEndpointsObjectWhileSliceExists(t *testing
 		resource := corev1.Resource("x")
 		forbidden := apierrors.NewForbidden(resource, "x", errors.New("an older role"))
 		w := startAPIServerWatch(t, sliceResponses{getErr: apierrors.NewNotFound(resource, "x"), endpointsErr: forbidden})
+		time.Sleep(16 * time.Second)
 		w.expect(t, "[]", "get Endpoints default/kubernetes")
 		w.responses.Store(&sliceResponses{slice: apiServerSlice("192.0.2.1"), endpointsErr: forbidden})
-		time.Sleep(time.Second)
+		time.Sleep(16 * time.Second)
 		w.expect(t, "[192.0.2.1:6443]", "")
 	})
 }

@@ -100,6 +100,11 @@ func TestAPIServerWatchSyncsAndReportsWithoutPermission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		forbidden := apierrors.NewForbidden(discoveryv1.Resource("endpointslices"), apiServerSliceName, errors.New("no role"))
 		w := startAPIServerWatch(t, sliceResponses{getErr: forbidden})
+		time.Sleep(rbacStartupTime - time.Second)
+		if w.HasSynced() || w.Failure() != nil {
+			t.Errorf("got synced %t and %v while the API server may be starting, want neither", w.HasSynced(), w.Failure())
+		}
+		time.Sleep(16 * time.Second)
 		w.expect(t, "[]", "get EndpointSlice default/kubernetes")
 		w.responses.Store(&sliceResponses{slice: apiServerSlice("172.18.0.2"), watchErr: forbidden})
 		time.Sleep(16 * time.Second)
