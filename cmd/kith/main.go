@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/url"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -94,6 +95,9 @@ func (c console) reportError(cmd *cobra.Command, args []string, err error) int {
 		fmt.Fprintln(c.err, errorText(err, args))
 	default:
 		fmt.Fprintf(c.err, "%s: %s\n", cmd.CommandPath(), errorText(err, args))
+	}
+	if request, ok := errors.AsType[*url.Error](err); ok && request.Timeout() {
+		fmt.Fprintln(c.err, "If the API server is slow, raise --request-timeout.")
 	}
 	return code
 }
