@@ -272,8 +272,9 @@ func TestADDWaitsForDeferredLabels(t *testing.T) {
 			opened <- gate{enforcer: e, barrier: o}.Prepare(t.Context(), testAttachment.Pod)(testAttachment)
 		}()
 		assertStillBlocked(t, opened, "while its labels are queued")
-		o.sources = upToDateSources()
-		o.startRound()
+		o.mu.Lock()
+		o.rounds, o.queued = []*queryRound{{changes: o.queued}}, map[objectKey]deferredChange{}
+		o.mu.Unlock()
 		assertStillBlocked(t, opened, "while its labels are in flight")
 		e.Update(o.applyOldestRound)
 		if err := <-opened; err != nil {
