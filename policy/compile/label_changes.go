@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"iter"
 	"maps"
 	"slices"
 
@@ -32,13 +33,16 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 	c.recomputeChains()
 	oldID := c.identities.Match(p.Key(), p.UID)
 	affected := c.peers.chainsThatMayWiden(oldID, newID)
+	namespaces := map[string]struct{}{}
+	if oldID != nil {
+		c.addLocalNamespacesForClusterChains(maps.Keys(affected), namespaces)
+	}
 	if len(newID.NamedPorts()) > 0 {
 		maps.Copy(affected, c.sets.namedPortChains)
 	}
 	if oldID == nil {
 		maps.Copy(affected, c.chains.chainsDenyingUnknownPods())
 	}
-	namespaces := map[string]struct{}{}
 	for ch := range affected {
 		ch.addPolicyNamespaces(namespaces)
 	}
@@ -76,6 +80,9 @@ func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
 	if ownPolicies {
 		namespaces[n.Name] = struct{}{}
 	}
+	if known {
+		c.addLocalNamespacesForClusterChains(slices.Values(affected), namespaces)
+	}
 	for _, ch := range affected {
 		ch.addPolicyNamespaces(namespaces)
 	}
@@ -105,6 +112,20 @@ func (c *Compiler) KnownNamespace(name string) (identity.Namespace, bool) {
 func (c *Compiler) recomputeChains() {
 	if len(c.policies.oldVersions) > 0 || c.attachments.hasChanges() {
 		c.recompute()
+	}
+}
+
+// addLocalNamespacesForClusterChains adds the namespaces of all local pods if a ClusterNetworkPolicy's chain may allow
+// more. A NetworkPolicy that has not arrived yet may have taken over from that chain.
+func (c *Compiler) addLocalNamespacesForClusterChains(widened iter.Seq[*policyChain], namespaces map[string]struct{}) {
+	for ch := range widened {
+		if ch.tier == policy.NetworkPolicy {
+			continue
+		}
+		for _, a := range c.attachments.byInterface {
+			namespaces[a.Pod.Namespace] = struct{}{}
+		}
+		return
 	}
 }
 

@@ -162,7 +162,7 @@ func TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges(t *testing.T) {
 		{"unused label without pods", "empty", "revision", "release", false, nil},
 		{"leaves an Accept rule", "remote", "allowed", "revision", false, nil},
 		{"joins a Deny rule", "remote", "revision", "denied", false, nil},
-		{"leaves a Deny rule", "remote", "denied", "revision", true, nil},
+		{"leaves a Deny rule", "remote", "denied", "revision", true, []string{"data", "shop"}},
 		{"leaves a subject", "data", "locked", "revision", true, []string{"data"}},
 		{"leaves a subject without local pods", "remote", "locked", "revision", false, nil},
 	} {

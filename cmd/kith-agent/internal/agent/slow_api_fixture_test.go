@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -182,6 +183,7 @@ func (s *apiSimulation) change(kind watch.EventType, resource, manifest string) 
 	s.verdictsMu.Lock()
 	defer s.verdictsMu.Unlock()
 	s.write(kind, resource, o)
+	s.Log(time.Now().Format(time.TimeOnly), kind, strings.Join(strings.Fields(manifest), " "))
 	c := &s.reference.cluster
 	c.Nodes = s.network.Nodes
 	c.Pods = slices.DeleteFunc(c.Pods, func(p identity.Pod) bool { return p.Name == o.GetName() })
@@ -222,6 +224,7 @@ func (s *apiSimulation) checkCommit(rules ruleset.Ruleset) {
 		}
 		return passes
 	})
+	s.Log(time.Now().Format(time.TimeOnly), "committed", s.committed)
 	for _, flow := range s.committed {
 		if !slices.ContainsFunc(s.apiStates, func(state []string) bool { return slices.Contains(state, flow) }) {
 			s.Errorf("a ruleset allows %s, which no state of the API allowed", flow)

@@ -210,6 +210,17 @@ func TestLabelChangeWaitsForPolicyWatchHoweverLongItLags(t *testing.T) {
 	})
 }
 
+func TestPodThatLeavesClusterDenialWaitsForNetworkPolicies(t *testing.T) {
+	simulateAPI(t, "4s", func(s *apiSimulation) {
+		s.deny("old", 0, 0)
+		s.watchLag = map[string]time.Duration{"networkpolicies": 4 * time.Second}
+		s.startAgent(time.Second)
+		s.allow("new", 2, 0)
+		s.putClient(0, 1)
+		s.awaitCurrent(5 * time.Second)
+	})
+}
+
 func TestLaggingWatchCausesAtMostOneList(t *testing.T) {
 	for lag, lists := range map[time.Duration]int{10 * time.Second: 0, 15 * time.Second: 1, 30 * time.Second: 1} {
 		simulateAPI(t, lag.String(), func(s *apiSimulation) {
