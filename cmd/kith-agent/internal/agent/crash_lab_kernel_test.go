@@ -126,7 +126,7 @@ func (a crashAgent) syncWatches(portOfVictim uint16) {
 	kithtest.Eventually(a.t, "the agent enforces the policies", func() bool { return a.enforcer.Enforcement().Enforcing })
 }
 
-// quietCluster stands for watches that are always current, and for other nodes that ignore announcements.
+// quietCluster fakes watches that are always current, and other nodes that ignore announcements.
 type quietCluster struct{}
 
 func (quietCluster) CatchUpIn(context.Context, string) error        { return nil }
