@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"os"
 	"slices"
 	"time"
@@ -22,6 +23,17 @@ import (
 // A journal that was corrupt or had lost an attachment is kept, with the suffix ".damaged".
 func OpenAndRecover(dir string, findLost func(recorded []cni.Attachment) ([]cni.Attachment, error)) (*Store, error) {
 	return open(dir, func(f *journalFile) ([]byte, error) { return f.readAndRecover(findLost) })
+}
+
+// ReuseLast records IPs that the store has never allocated as freed, so that it allocates all unused IPs before them.
+func (s *Store) ReuseLast(addresses []netip.Addr) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	unknown := slices.DeleteFunc(slices.Clone(addresses), s.state.wasAllocated)
+	if len(unknown) == 0 {
+		return nil
+	}
+	return s.appendEntry(journalEntry{Op: opQueueFreed, Addresses: unknown})
 }
 
 // readAndRecover returns the content that the journal should have.

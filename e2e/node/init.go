@@ -119,7 +119,7 @@ func rootMounts(c Config, root, upper string) []mountSpec {
 	for i, dir := range c.Images {
 		mounts = append(mounts, mountSpec{dir, in(fmt.Sprintf("%s/%d", ImageDir, i)), "", unix.MS_BIND, ""})
 	}
-	for _, state := range []string{"containerd", "etcd", "kith", "kith-install", "kubelet"} {
+	for _, state := range []string{"cni", "containerd", "etcd", "kith", "kith-install", "kubelet"} {
 		mounts = append(mounts, mountSpec{filepath.Join(c.Dir, "var", state), in("/var/lib/" + state), "", unix.MS_BIND, ""})
 	}
 	return mounts

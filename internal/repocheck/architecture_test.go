@@ -151,7 +151,7 @@ var packageRules = map[string]packageRule{
 	"internal/conditions/writer":            {controller: true, shared: true, imports: []string{"internal/conditions", "task"}},
 	"internal/conditions/exchange":          {imports: []string{"agentapi", "internal/conditions", "internal/peermessage", "internal/problems", "task"}},
 	"cmd/kith-agent/internal/bootrules":     {imports: []string{"agentapi", "internal/atomicfile", "internal/problems", "policy/compile", "policy/nft", "policy/ruleset", "task"}},
-	"cmd/kith-agent/internal/staterecovery": {imports: []string{"agentapi", "cni", "cni/veth", "internal/atomicfile", "internal/problems", "overlay/disk", "overlay/wireguard"}},
+	"cmd/kith-agent/internal/staterecovery": {imports: []string{"agentapi", "cni", "cni/ipam", "cni/veth", "internal/atomicfile", "internal/problems", "overlay/disk", "overlay/wireguard"}},
 	"cmd/kith-agent/internal/widening":      {pure: true, imports: []string{"internal/nodefirewall", "internal/egress"}},
 	"internal/configvalues":                 {pure: true},
 	"cmd/kith-agent/internal/firewallcheck": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "policy", "policy/compile"}},

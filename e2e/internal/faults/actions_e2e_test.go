@@ -338,7 +338,7 @@ func reboot(f *runningFault) (func() error, error) {
 // rebootAndAwaitKubeProxy is a reboot that counts as repaired once kube-proxy also runs. An agent that has lost the
 // stored API endpoints needs the API server's ClusterIP, and kube-proxy can back off for a minute after an API outage.
 func rebootAndAwaitKubeProxy(f *runningFault) (func() error, error) {
-	awaitAgent, err := reboot(f)
+	awaitAgent, err := rebootWithoutIPReuse(f)
 	return func() error {
 		return runUntilError(awaitAgent, func() error {
 			return f.await("kube-proxy runs", func() error {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strconv"
 	"time"
 
@@ -41,6 +42,25 @@ func reuseIPWithoutAPIServer(f *runningFault) (func() error, error) {
 	// As a control, the new pod must reach a pod without policies on the target.
 	before := f.nodes[(f.target.index+len(f.nodes)-1)%len(f.nodes)]
 	return reconnect, f.awaitEcho(sockets.netnsPath, f.traffic.findUDPFlow(before.hostNetwork, f.target.untrustedPod, publicPort))
+}
+
+// rebootWithoutIPReuse is a reboot after which the node's pods must have new IPs. A node that was cut off meanwhile
+// would give a pod the access of its IP's previous pod.
+func rebootWithoutIPReuse(f *runningFault) (func() error, error) {
+	podIPs := func() []netip.Addr {
+		return []netip.Addr{f.traffic.address(f.target.trustedPod), f.traffic.address(f.target.untrustedPod)}
+	}
+	before := podIPs()
+	repair, err := reboot(f)
+	f.afterRepair(func() error {
+		for _, ip := range podIPs() {
+			if slices.Contains(before, ip) {
+				return fmt.Errorf("got the pod IP %s after the reboot, want none of %s", ip, before)
+			}
+		}
+		return nil
+	})
+	return repair, err
 }
 
 const noAPIServerRules = `table inet no_api {

@@ -59,7 +59,7 @@ type podDeps struct {
 func newPodComponent(env *environment, procSys string) (*podComponent, error) {
 	links := veth.New(procSys)
 	recovery := &staterecovery.Attachments{Log: env.log, Links: links, CacheDir: staterecovery.RuntimeCacheDir}
-	store, err := ipam.OpenAndRecover(filepath.Join(env.cfg.StateDir, "ipam"), recovery.FindLost)
+	store, err := recovery.OpenStore(filepath.Join(env.cfg.StateDir, "ipam"))
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/cni/veth"
 )
 
@@ -24,9 +25,26 @@ type Attachments struct {
 	unidentified map[string][]netip.Addr
 }
 
-// FindLost returns the attachments of the veths that have no complete record. It is the argument of
-// ipam.OpenAndRecover, and must return before ReservedIPs is called.
-func (r *Attachments) FindLost(recorded []cni.Attachment) (lost []cni.Attachment, err error) {
+// OpenStore opens the IPAM journal in dir, and rebuilds it if necessary. It must return before ReservedIPs is called.
+func (r *Attachments) OpenStore(dir string) (*ipam.Store, error) {
+	store, err := ipam.OpenAndRecover(dir, r.findLost)
+	if err != nil || len(store.List()) > 0 {
+		return store, err
+	}
+	// A power loss can destroy both the journal and the veths. The restarting pods would then get each other's IPs, and
+	// with them each other's access on a node that is cut off.
+	var previous []netip.Addr
+	for _, a := range readRuntimeCache(r.CacheDir) {
+		previous = append(previous, a.Addresses...)
+	}
+	if err := store.ReuseLast(previous); err != nil {
+		r.Log.Warn("failed to record the IPs of the pods before the reboot; they may be reused at once", "error", err)
+	}
+	return store, nil
+}
+
+// findLost returns the attachments of the veths that have no complete record.
+func (r *Attachments) findLost(recorded []cni.Attachment) (lost []cni.Attachment, err error) {
 	sides, err := r.readHostSides()
 	if err != nil {
 		return nil, err
@@ -59,7 +77,7 @@ func (r *Attachments) FindLost(recorded []cni.Attachment) (lost []cni.Attachment
 	return lost, nil
 }
 
-// ReservedIPs returns the IPs of the veths that FindLost could not recover, for as long as those veths exist.
+// ReservedIPs returns the IPs of the veths that OpenStore could not recover, for as long as those veths exist.
 func (r *Attachments) ReservedIPs() (all []netip.Addr) {
 	if len(r.unidentified) == 0 {
 		return nil

@@ -53,7 +53,7 @@ func (n *testNode) restartAgent() {
 		must(n.t, n.store.Close())
 	}
 	recovery := &Attachments{Log: slog.New(slog.DiscardHandler), Links: n.links, CacheDir: n.cacheDir}
-	store, err := ipam.OpenAndRecover(n.ipamDir, recovery.FindLost)
+	store, err := recovery.OpenStore(n.ipamDir)
 	must(n.t, err)
 	store.Skip(func(cni.Pod) []netip.Addr { return recovery.ReservedIPs() })
 	must(n.t, store.SetCIDRs(kithtest.Prefixes("10.1.0.0/30", "10.1.1.0/30", "fd00::/64")))
@@ -121,6 +121,22 @@ func TestRunningPodsAreRecoveredFromDamagedJournal(t *testing.T) {
 		link, err := netlink.LinkByName(want[0].HostInterface)
 		must(t, err)
 		check("missing, with a veth down", errors.Join(netlink.LinkSetDown(link), os.Remove(n.journalPath())))
+	})
+}
+
+func TestIPsFromBeforeRebootAreReusedLastDespiteLostJournal(t *testing.T) {
+	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+		n := &testNode{t: t, ipamDir: t.TempDir(), cacheDir: t.TempDir(), links: veth.New("/proc/sys")}
+		n.restartAgent()
+		defer func() { _ = n.store.Close() }()
+		before := n.addPod("a")
+		must(t, errors.Join(n.links.Delete(t.Context(), before.HostInterface), os.Remove(n.journalPath())))
+		n.restartAgent()
+		n.restartAgent()
+		first, last := n.addPod("b").Addresses[0], n.addPod("c").Addresses[0]
+		if want := before.Addresses[0]; last != want {
+			t.Errorf("got the IPs %s and %s, want %s last", first, last, want)
+		}
 	})
 }
 
