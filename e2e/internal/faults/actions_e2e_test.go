@@ -120,6 +120,7 @@ func allActions() []*action {
 			inject: damageAction(rebuildableFiles, fillWithZeros, rebootAndAwaitKubeProxy)},
 
 		{name: "freeze-agent", class: lastingFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: freezeAgent},
+		{name: "starve-agent", class: lastingFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: starveAgent},
 		{name: "line-outage", class: lastingFault, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: disconnectUplink},
 		{name: "refused-watch", class: lastingFault, usesResources: resourceAgent | resourceEveryNodePolicy, stallsAgent: watchesRefused, inject: watchAction(refuseWatches)},
 		{name: "silent-watch", class: lastingFault, usesResources: resourceAgent | resourceEveryNodePolicy, stallsAgent: watchesSilent, inject: watchAction(silenceWatches)},
@@ -317,6 +318,21 @@ func freezeAgent(f *runningFault) (func() error, error) {
 	}
 	repair := func() error { _, err := f.signal(f.target, agentProgram, unix.SIGCONT); return err }
 	return repair, f.await("the agent stops", func() error { return requireStopped(stopped[0]) })
+}
+
+// starveAgent lets the agent run for only half a second in every four and a half, as on an overloaded node. Its
+// messages are then late, but not lost.
+func starveAgent(f *runningFault) (func() error, error) {
+	return f.repeatInBackground(func() error {
+		resume, err := freezeAgent(f)
+		if resume == nil {
+			return err
+		}
+		time.Sleep(4 * time.Second)
+		err = errors.Join(err, resume())
+		time.Sleep(500*time.Millisecond - pollInterval)
+		return err
+	}), nil
 }
 
 // reboot power-cycles the node. The fault counts as repaired once the agent's process runs, because the time until then
