@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"k8s.io/klog/v2"
 )
 
 // querySpacing limits the queries of one Scope while the server is slow. Two queries may run at once. With n running
@@ -55,6 +57,8 @@ func (s *sharedQueries) join(ctx context.Context, scope Scope, query func(contex
 		all[n-1].callers++
 		return all[n-1]
 	}
+	// client-go logs an error for a request that is canceled during its response, which is routine for these queries.
+	ctx = klog.NewContext(ctx, klog.Logger{})
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	q := &sharedQuery{callers: 1, cancel: cancel, done: make(chan struct{})}
 	q.timer = time.AfterFunc(time.Duration(len(all)-1)*querySpacing, func() {
