@@ -256,6 +256,22 @@ func TestLabelChangesWaitInOrderForLateAnswerAndAreReported(t *testing.T) {
 	})
 }
 
+func TestBindingOfWaitingPodSharesOnlyALaterRound(t *testing.T) {
+	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
+	b := newLabelBarrier(e.log, e, newPodIPFilter(), Sources{upToDateSource{}, upToDateSource{}, upToDateSource{}}, nil)
+	b.deferPodChange("new")
+	b.startRound()
+	bound := identity.Pod{Namespace: "shop", Name: "new", UID: "u", Node: "n2", Labels: map[string]string{"topology.kubernetes.io/zone": "a"}}
+	b.deferChange(bound.Key(), deferredChange{pod: &bound, isNewPod: true})
+	if got := len(b.startRound()); got != 0 {
+		t.Fatalf("after the binding: got a round of %d changes, want none", got)
+	}
+	b.deferPodChange("later")
+	if got := len(b.startRound()); got != 2 {
+		t.Errorf("after a later change: got a round of %d changes, want both", got)
+	}
+}
+
 func TestLostQueryOfDeletedPodDelaysNoOtherChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, e := startBarrier(t, Sources{countingSource{new(atomic.Int64), neverRespond}, upToDateSource{}, upToDateSource{}}, 1)

@@ -292,18 +292,27 @@ func (b *labelBarrier) startRound() map[objectKey]deferredChange {
 		return nil
 	}
 	taken := map[objectKey]deferredChange{}
+	needsRound := false
 	for k, c := range b.queued {
 		// An update of fields that are not deferred, such as the status, is applied with the earlier change.
 		earlier, waits := b.newestInRounds(k)
 		followsEarlier := waits && c.defersSameFields(earlier)
-		if !followsEarlier && !c.leftToADD {
-			taken[k] = c
-			delete(b.queued, k)
+		if followsEarlier || c.leftToADD {
+			continue
 		}
+		taken[k] = c
+		// The zone labels of a binding rarely need a round (see applyDeferredPod). They join the round of a later
+		// change, so that it cannot overtake them.
+		isBinding := waits && c.isNewPod && earlier.pod.Node == "" && c.pod.Node != ""
+		needsRound = needsRound || !isBinding
 	}
-	if len(taken) > 0 {
-		b.rounds = append(b.rounds, &queryRound{started: time.Now(), changes: maps.Clone(taken), queries: b.planQueries(taken)})
+	if !needsRound {
+		return nil
 	}
+	for k := range taken {
+		delete(b.queued, k)
+	}
+	b.rounds = append(b.rounds, &queryRound{started: time.Now(), changes: maps.Clone(taken), queries: b.planQueries(taken)})
 	return taken
 }
 
