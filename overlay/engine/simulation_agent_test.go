@@ -35,6 +35,9 @@ type simNode struct {
 	// stopped, stall its Node watch, or block publishing its annotations.
 	powerFaults, agentFaults, watchFaults, publishFaults int
 
+	packetDelay, agentDelay simDelay
+	reconcilePeriod         time.Duration // the minimum time between two reconciliations
+
 	stalls []*simStall
 	// oldAgent makes the agent behave like one that predates lane checks.
 	oldAgent bool
@@ -110,6 +113,7 @@ type simAgent struct {
 	tickTimer, reconcileTimer, trackTimer, gossipTimer simTimer
 
 	lastTracked      time.Duration
+	lastReconciled   time.Duration
 	syncedAPIVersion int // version of the API objects in the cache
 	// by node index: when this agent, or any member it gossips with, last heard from that node
 	lastAckByNode []time.Duration
@@ -267,6 +271,11 @@ func (a *simAgent) reconcile() {
 	if a.sim.syncClock(); len(a.disk.nodes) == 0 {
 		return
 	}
+	if wait := a.lastReconciled + a.reconcilePeriod - a.sim.now; wait > 0 {
+		a.reconcileTimer.set(wait)
+		return
+	}
+	a.lastReconciled = a.sim.now
 	if err := a.engine.reconcile(context.Background()); err != nil && errors.Is(err, a.disk.writeErr) {
 		a.reconcileTimer.set(time.Second) // as Engine.Run retries
 	} else if err != nil {
@@ -316,8 +325,28 @@ func (a *simAgent) roundTrip(to *simNode, done func(remote *simAgent)) {
 	})
 }
 
+// connect calls done if a TCP handshake with a node's gossip port completes. The kernels do that without the agents.
+func (a *simAgent) connect(to *simNode, done func()) {
+	accepted := func(n *simNode, _ simPacket) {
+		if n.agent == a {
+			done()
+		}
+	}
+	syn := a.gossipPacket(to, func(n *simNode, p simPacket) {
+		if n.agent != nil {
+			n.output(simPacket{src: p.dst, dst: p.src, bypassesAgent: true, receive: accepted})
+		}
+	})
+	syn.bypassesAgent = true
+	a.output(syn)
+}
+
 func (a *simAgent) sendGossip(to *simNode, receive func(*simNode, simPacket)) {
-	a.output(simPacket{src: netip.AddrPortFrom(a.address, simGossipPort+1), dst: netip.AddrPortFrom(to.address, simGossipPort), receive: receive})
+	a.output(a.gossipPacket(to, receive))
+}
+
+func (a *simAgent) gossipPacket(to *simNode, receive func(*simNode, simPacket)) simPacket {
+	return simPacket{src: netip.AddrPortFrom(a.address, simGossipPort+1), dst: netip.AddrPortFrom(to.address, simGossipPort), receive: receive}
 }
 
 // gossip contacts the live members, and less often the dead ones. In each exchange, the two nodes share their liveness
@@ -371,7 +400,7 @@ func (a *simAgent) Send(to string, message []byte) {
 	for _, delay := range []time.Duration{0, time.Second, 3 * time.Second} {
 		a.sim.after(delay, func() {
 			if !delivered && a.simNode.agent == a {
-				a.roundTrip(receiver, func(*simAgent) { a.sendGossip(receiver, deliver) })
+				a.connect(receiver, func() { a.sendGossip(receiver, deliver) })
 			}
 		})
 	}

@@ -56,7 +56,6 @@ type simulation struct {
 // simFlow is the pod traffic from one node to another.
 type simFlow struct {
 	from, to *simNode
-	arrived  bool          // whether the last packet was delivered
 	lastLoss time.Duration // when the last lost packet was sent
 	// lastPresharedSession is the last WireGuard session with a preshared key that carried the flow.
 	// lastPresharedSessionSince is when the flow's first packet in that session was sent.
@@ -137,16 +136,16 @@ func (s *simulation) fail(format string, args ...any) {
 }
 
 func (s *simulation) sendPodPacket(f *simFlow) {
-	sent := s.now
-	f.arrived = false
-	s.after(simPacketInterval, func() {
-		if !f.arrived {
-			f.lastLoss = sent
+	sent, arrived := s.now, false
+	s.after(simPacketInterval+f.to.packetDelay.high, func() {
+		if !arrived {
+			f.lastLoss = max(f.lastLoss, sent)
 		}
-		s.sendPodPacket(f)
 	})
-	f.from.output(simPacket{dst: netip.AddrPortFrom(overlay.MeshAddress(f.to.podCIDR).Next(), 0), receive: func(_ *simNode, p simPacket) {
-		f.arrived = f.arrived || s.now-sent < simPacketInterval
+	s.after(simPacketInterval, func() { s.sendPodPacket(f) })
+	pod := netip.AddrPortFrom(overlay.MeshAddress(f.to.podCIDR).Next(), 0)
+	f.from.output(simPacket{dst: pod, bypassesAgent: true, receive: func(_ *simNode, p simPacket) {
+		arrived = true
 		s.checkProtection(f, p.session, sent)
 	}})
 }

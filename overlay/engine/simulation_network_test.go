@@ -129,6 +129,8 @@ type simPacket struct {
 	// instead, which is called on the destination node.
 	wireGuard *wgMessage
 	receive   func(*simNode, simPacket)
+	// bypassesAgent marks a packet that the kernel or a pod receives, so that a slow agent does not delay it.
+	bypassesAgent bool
 	// session is the WireGuard session that last decrypted the packet.
 	session *wgSession
 }
@@ -217,8 +219,10 @@ func (n *simNode) input(p simPacket) {
 	case !n.powered:
 	case overlay.IsRelayAddress(p.dst.Addr()) && !n.hasAddress(p.dst.Addr()):
 		n.output(p)
-	case p.wireGuard == nil:
+	case p.bypassesAgent:
 		p.receive(n, p)
+	case p.wireGuard == nil:
+		n.agentDelay.pass(&n.sim.simClock, func() { p.receive(n, p) })
 	default:
 		if lane := int(p.dst.Port()) - simWireGuardPort; lane >= 0 && lane < len(n.lanes) {
 			n.lanes[lane].receive(p.src, p.wireGuard)
@@ -241,7 +245,7 @@ func (s *simulation) transmit(from *simNode, p simPacket) {
 	if from.site != to.site {
 		latency = s.latency
 	}
-	s.after(latency, func() { to.input(p) })
+	to.packetDelay.pass(&s.simClock, func() { s.after(latency, func() { to.input(p) }) })
 }
 
 // resolveReceiver applies NAT to a packet and returns the node that receives it, or nil if there is none.
