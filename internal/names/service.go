@@ -16,6 +16,8 @@ type ServiceSpec struct {
 	// Endpoints are the backends of a Service without a selector.
 	Endpoints    []netip.AddrPort
 	ExternalName string
+	// Headless is true if the name resolves to the backends, so that no proxy translates the ports.
+	Headless bool
 }
 
 // ServicePort is a port of a Service. Target is the number or name of the backends' port.

@@ -30,6 +30,7 @@ func (o *objectSet) catalog() (c names.Catalog) {
 	}
 	for _, s := range o.services {
 		spec := names.ServiceSpec{Namespace: s.Metadata.Namespace, Name: s.Metadata.Name, Selector: s.Spec.Selector, ExternalName: s.Spec.ExternalName}
+		spec.Headless = s.Spec.ClusterIP == "None"
 		for _, p := range s.Spec.Ports {
 			spec.Ports = append(spec.Ports, names.ServicePort{
 				Protocol: cmp.Or(p.Protocol, "TCP"), Number: p.Port, Target: cmp.Or(p.TargetPort, strconv.Itoa(int(p.Port))),

@@ -58,6 +58,7 @@ func (r Resolver) ServicesByIP(ctx context.Context) (map[netip.Addr]names.Servic
 
 func serviceSpec(o *corev1.Service) names.ServiceSpec {
 	s := names.ServiceSpec{Namespace: o.Namespace, Name: o.Name, Selector: o.Spec.Selector, ExternalName: o.Spec.ExternalName}
+	s.Headless = o.Spec.ClusterIP == corev1.ClusterIPNone
 	ips := slices.Concat([]string{o.Spec.ClusterIP}, o.Spec.ClusterIPs, o.Spec.ExternalIPs)
 	for _, ingress := range o.Status.LoadBalancer.Ingress {
 		ips = append(ips, ingress.IP)
