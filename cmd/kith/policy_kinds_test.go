@@ -62,7 +62,7 @@ func TestEachCommandEvaluatesOrReportsEachKind(t *testing.T) {
 		{"matrix $pods $new", line, line},
 		{"matrix $new", line, line},
 		{"matrix $pods $new --expect $expected", line, line},
-		{"matrix $pods $new -o list", comment, comment},
+		{"matrix $pods $new -o list", kindOutcome{stderr: line.stdout}, kindOutcome{stderr: line.stdout}},
 		{"matrix $pods $new -o json", field, field},
 		{"check $pods $new --from shop/db-0 --to 203.0.113.7 --port 80", line, line},
 		{"check $pods $new --from shop/db-0 --to 203.0.113.7 --port 80 -o json", field, field},
@@ -104,7 +104,7 @@ func TestEachCommandEvaluatesOrReportsEachKind(t *testing.T) {
 func TestMatrixWithOmittedKindIsValidExpectation(t *testing.T) {
 	pods, _ := writeNamedPods(t, namedPods(), kindManifest(kinds.EgressGateway))
 	for _, format := range []string{"list", "json"} {
-		expected := checkOutput(t, "policy matrix "+pods+" -o "+format, exitReady)
+		expected := checkOutput(t, "policy matrix "+pods+" -o "+format, exitReady, "!#")
 		checkOutput(t, "policy matrix "+pods+" --expect "+writeShopPolicies(t, expected), exitReady, " 0 differ")
 	}
 }

@@ -68,10 +68,8 @@ func (c console) runPolicyMatrix(ctx context.Context, f *matrixFlags) error {
 	}
 	found.Catalog.Services = append(found.Catalog.Services, services...)
 	printer := reach.Printer{Out: c.out, Notes: c.err, Format: f.output.Format}
-	if err := printer.RejectServiceIPs(ctx, r, found, f.To...); err != nil {
-		return err
-	}
-	different, err := printer.Matrix(found, f.Query)
+	f.Resolver = r
+	different, err := printer.Matrix(ctx, found, f.Query)
 	if err == nil && different {
 		return exitError{code: exitDifferent}
 	}

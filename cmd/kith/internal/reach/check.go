@@ -32,8 +32,8 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 	if err != nil {
 		return fmt.Errorf("--to %w", err)
 	}
-	if err := p.RejectServiceIPs(ctx, f.Resolver, found, f.To); err != nil {
-		return err
+	if err := p.rejectServiceIPs(ctx, f.Resolver, found, f.To); err != nil {
+		return fmt.Errorf("--to %w", err)
 	}
 	switch pairs := len(from) * len(to); {
 	case from[0].IsDomain():
@@ -45,6 +45,9 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 	}
 	p.noteNamedPeers(found.Cluster, []matrix.End{from[0].End, to[0].End})
 	p.noteNodePorts(found.Cluster, []matrix.End{to[0].End})
+	if s := to[0].service; s != nil && s.Headless {
+		fmt.Fprintf(p.Notes, "note: %s is headless, so clients connect to the pods' own ports and no targetPort applies\n", s.Object())
+	}
 	cells, err := f.distinctCells(found.Cluster, from, to)
 	if err != nil {
 		return err
@@ -58,7 +61,7 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 				return err
 			}
 		}
-		return printOmittedKinds(w, p.Format, found.OmittedKinds)
+		return p.printOmittedKinds(w, found.OmittedKinds)
 	})
 }
 

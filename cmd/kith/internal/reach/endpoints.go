@@ -172,7 +172,7 @@ func (e namedEnd) targetPort(p matrix.Port, c policy.Cluster) (matrix.Port, erro
 	if e.IsAPIServer() && p == (matrix.Port{Protocol: identity.TCP, Number: policy.APIServicePort}) {
 		return matrix.Port{Protocol: p.Protocol, Number: apiServerPort(c.APIServer)}, nil
 	}
-	if e.service == nil {
+	if e.service == nil || e.service.Headless {
 		return p, nil
 	}
 	var declared []string
@@ -187,7 +187,7 @@ func (e namedEnd) targetPort(p matrix.Port, c policy.Cluster) (matrix.Port, erro
 		return e.namedPort(port.Target, p, c)
 	}
 	if len(declared) == 0 {
-		return p, nil // a headless Service needs no ports
+		return p, nil // the manifest omits the ports
 	}
 	return p, fmt.Errorf("%s has no port %s: use %s", e.service.Object(), p, strings.Join(declared, " or "))
 }

@@ -20,16 +20,16 @@ import (
 type expectation struct {
 	file  string
 	lines []expectedLine
-	// maps from, to, port and family to the index of the last such line, for lines without wildcards
-	exactLines   map[[4]string]int
-	patternLines []int  // indexes of the lines that contain a wildcard or specify an IP family
-	ports        Ports  // all ports that appear in the file
-	lineUsed     []bool // whether each line has matched a cell
+	// maps from, to, port and family to the indexes of such lines, for lines without wildcards
+	exactLines   map[[4]string][]int
+	patternLines []int // indexes of the lines that contain a wildcard or specify an IP family
+	ports        Ports // all ports that appear in the file
 }
 
 type expectedLine struct {
 	number   int
-	text     string
+	fields   [4]string // from, to, port and family
+	isUsed   bool      // whether the line has matched a cell
 	verdict  string
 	matchers [4]func(string) bool // matchers for from, to, port and family
 }
@@ -43,7 +43,7 @@ func readExpectation(file string) (*expectation, error) {
 }
 
 func parseExpectation(file string, data []byte) (*expectation, error) {
-	e := &expectation{file: file, exactLines: map[[4]string]int{}}
+	e := &expectation{file: file, exactLines: map[[4]string][]int{}}
 	parse := e.parseLines
 	if begin := bytes.TrimSpace(data); len(begin) > 0 && (begin[0] == '[' || begin[0] == '{') {
 		parse = e.parseJSON
@@ -52,7 +52,6 @@ func parseExpectation(file string, data []byte) (*expectation, error) {
 		return nil, err
 	}
 	slices.SortFunc(e.ports, matrix.Port.Compare)
-	e.lineUsed = make([]bool, len(e.lines))
 	return e, nil
 }
 
@@ -129,7 +128,7 @@ func describeCellError(err error) string {
 }
 
 func (e *expectation) add(number int, where [4]string, verdict string) error {
-	l := expectedLine{number: number, text: strings.TrimSuffix(strings.Join(where[:], " "), " *"), verdict: verdict}
+	l := expectedLine{number: number, fields: where, verdict: verdict}
 	if len(strings.Fields(strings.Join(where[:3], " "))) != 3 {
 		return fmt.Errorf("%s: from, to and port are required and cannot contain spaces", e.position(l))
 	}
@@ -147,7 +146,7 @@ func (e *expectation) add(number int, where [4]string, verdict string) error {
 		}
 	}
 	if where[3] == "*" && !strings.Contains(where[0]+where[1]+where[2], "*") {
-		e.exactLines[where] = len(e.lines)
+		e.exactLines[where] = append(e.exactLines[where], len(e.lines))
 	} else {
 		e.patternLines = append(e.patternLines, len(e.lines))
 		for i := range where {
@@ -161,29 +160,25 @@ func (e *expectation) add(number int, where [4]string, verdict string) error {
 // position returns the location of l in the file, for messages.
 func (e *expectation) position(l expectedLine) string {
 	if l.number == 0 {
-		return fmt.Sprintf("%s: cell %s", e.file, l.text)
+		return fmt.Sprintf("%s: cell %s", e.file, strings.TrimSuffix(strings.Join(l.fields[:], " "), " *"))
 	}
 	return fmt.Sprintf("%s:%d", e.file, l.number)
 }
 
-// lineFor returns the last line that matches c, or nil if none does. As a side effect, it marks every matching line in
-// e.lineUsed.
-func (e *expectation) lineFor(c matrix.Cell) *expectedLine {
-	p := matrix.Port{Protocol: c.Flow.Protocol, Number: c.Flow.Port}
-	where := [4]string{c.From.Name, c.To.Name, p.String(), c.Family}
-	found := -1
-	if i, ok := e.exactLines[[4]string{where[0], where[1], where[2], "*"}]; ok {
-		e.lineUsed[i], found = true, i
-	}
+// matchingLines returns the indexes of the lines that match a cell's from, to, port and family, in ascending order.
+func (e *expectation) matchingLines(where [4]string) []int {
+	found := slices.Clone(e.exactLines[[4]string{where[fromField], where[toField], where[portField], "*"}])
 	for _, i := range e.patternLines {
 		if e.lines[i].match(where) {
-			e.lineUsed[i], found = true, max(found, i)
+			found = append(found, i)
 		}
 	}
-	if found < 0 {
-		return nil
-	}
-	return &e.lines[found]
+	slices.Sort(found)
+	return found
+}
+
+func (l expectedLine) holdsFor(c matrix.Cell) bool {
+	return l.verdict == output.Verdict(c.Allowed).String()
 }
 
 func (l expectedLine) match(where [4]string) bool {
@@ -197,13 +192,12 @@ func (l expectedLine) match(where [4]string) bool {
 
 // printExpectationDiff prints the cells whose verdict differs from the expectation, and reports whether there are any.
 // A line of the file that matches no cell also counts as a difference, unless flags selected only part of the matrix.
-func (p Printer) printExpectationDiff(f Query, q resolvedQuery, e *expectation) (different bool, err error) {
+func (p Printer) printExpectationDiff(f Query, q resolvedQuery, e *expectation, x extension) (different bool, err error) {
 	all, differ := 0, 0
 	differences := func(yield func(jsonCell, string) bool) {
-		for each := range q.cells() {
+		for each, l := range e.cells(q, x) {
 			all++
-			l := e.lineFor(each)
-			if l != nil && l.verdict == output.Verdict(each.Allowed).String() {
+			if l != nil && l.holdsFor(each) {
 				continue
 			}
 			out, where := newCell(each, q.omittedKinds), e.file+" has no line for it"
@@ -215,13 +209,12 @@ func (p Printer) printExpectationDiff(f Query, q resolvedQuery, e *expectation) 
 				return
 			}
 		}
-		if len(f.From)+len(f.To)+len(f.Ports) > 0 {
+		unused := slices.DeleteFunc(slices.Clone(e.lines), func(l expectedLine) bool { return l.isUsed })
+		if len(unused) > 0 && len(f.From)+len(f.To)+len(f.Ports) > 0 {
+			fmt.Fprintf(p.Notes, "note: lines of %s that were not compared, because they match no selected cell: %d\n", e.file, len(unused))
 			return
 		}
-		for i, l := range e.lines {
-			if e.lineUsed[i] {
-				continue
-			}
+		for _, l := range unused {
 			if differ++; !yield(l.expectedCell(), e.position(l)) {
 				return
 			}
@@ -262,9 +255,8 @@ func (p Printer) printDifferences(all iter.Seq2[jsonCell, string]) error {
 
 // expectedCell returns the cell that the line expects.
 func (l expectedLine) expectedCell() jsonCell {
-	fields := strings.Fields(l.text)
-	out := jsonCell{From: fields[0], To: fields[1], Expected: l.verdict}
-	if p, err := matrix.ParsePort(fields[2]); err == nil {
+	out := jsonCell{From: l.fields[fromField], To: l.fields[toField], Expected: l.verdict}
+	if p, err := matrix.ParsePort(l.fields[portField]); err == nil {
 		out.Port, out.Protocol = p.Number, p.Protocol.String()
 	}
 	return out

@@ -2,13 +2,16 @@
 package reach
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
+	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/identity"
@@ -24,7 +27,8 @@ type Query struct {
 	// selects all namespaces.
 	Namespace string
 	// Expect is a file of expected verdicts.
-	Expect string
+	Expect   string
+	Resolver lookup.Resolver
 }
 
 // Printer evaluates queries and prints their results.
@@ -46,7 +50,10 @@ func (q resolvedQuery) cells() iter.Seq[matrix.Cell] { return q.matrix.Cells(q.f
 
 // Matrix prints the connectivity matrix. If f.Expect is set, it prints only the cells that differ from that file, and
 // reports whether there are any.
-func (p Printer) Matrix(found manifest.Manifests, f Query) (different bool, err error) {
+func (p Printer) Matrix(ctx context.Context, found manifest.Manifests, f Query) (different bool, err error) {
+	if err := p.rejectServiceIPs(ctx, f.Resolver, found, f.To...); err != nil {
+		return false, fmt.Errorf("--to %w", err)
+	}
 	var expected *expectation
 	if f.Expect != "" {
 		if expected, err = readExpectation(f.Expect); err != nil {
@@ -54,7 +61,7 @@ func (p Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 		}
 	}
 	q, err := p.resolveQuery(found, &f, expected)
-	switch alone := onlyPoliciesError(0); {
+	switch alone := (onlyPoliciesError{}); {
 	case errors.As(err, &alone):
 		fmt.Fprintln(p.Notes, "note:", alone)
 		err = p.printEmpty()
@@ -62,25 +69,38 @@ func (p Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 	case expected == nil:
 		err = p.printMatrix(q)
 	default:
-		different, err = p.printExpectationDiff(f, q, expected)
+		different, err = p.compareWithExpectation(ctx, found, f, q, expected)
 	}
 	if err != nil {
 		return false, err
 	}
-	return different, printOmittedKinds(p.Out, p.Format, found.OmittedKinds)
+	return different, p.printOmittedKinds(p.Out, found.OmittedKinds)
 }
 
-// printOmittedKinds ends a text result with the kinds that were not evaluated. In a list, the line is a comment, so
-// that --expect can read the output.
-func printOmittedKinds(w io.Writer, format output.Format, names []string) error {
-	if format.Structured() || len(names) == 0 {
+// compareWithExpectation compares e with the matrix q, and with the further ends and ports that e covers.
+func (p Printer) compareWithExpectation(ctx context.Context, found manifest.Manifests, f Query, q resolvedQuery, e *expectation) (different bool, err error) {
+	x, err := e.extend(q, f, found)
+	if err != nil {
+		return false, err
+	}
+	if err := p.rejectServiceIPs(ctx, f.Resolver, found, slices.Sorted(maps.Keys(endNames(x.to)))...); err != nil {
+		return false, fmt.Errorf("%s: %w", e.file, err)
+	}
+	p.noteNamedPeers(found.Cluster, slices.Concat(x.from, x.to))
+	p.noteNodePorts(found.Cluster, x.to)
+	return p.printExpectationDiff(f, q, e, x)
+}
+
+// printOmittedKinds ends a text result with the kinds that were not evaluated. For a list, it prints them with the
+// notes, because scripts read every line of a list as a cell.
+func (p Printer) printOmittedKinds(w io.Writer, names []string) error {
+	if p.Format.Structured() || len(names) == 0 {
 		return nil
 	}
-	prefix := ""
-	if format == "list" {
-		prefix = "# "
+	if p.Format == "list" {
+		w = p.Notes
 	}
-	_, err := io.WriteString(w, kinds.OmittedLine(prefix, names))
+	_, err := io.WriteString(w, kinds.OmittedLine("", names))
 	return err
 }
 
@@ -89,17 +109,24 @@ func printOmittedKinds(w io.Writer, format output.Format, names []string) error 
 // want to validate the policies.
 func (q *Query) noPodsError(found manifest.Manifests, expected *expectation) error {
 	policies := len(found.Cluster.Policies) + len(found.Cluster.Audited)
-	if policies == 0 || expected != nil || len(q.From)+len(q.To) > 0 {
-		return errors.New("the manifests contain no pods or workloads to evaluate")
+	cause := "the input contains no pods or workloads"
+	if len(found.Hosts) > 0 {
+		cause = "all pods use the host network, where no policy applies"
 	}
-	return onlyPoliciesError(policies)
+	if policies == 0 || expected != nil || len(q.From)+len(q.To) > 0 {
+		return fmt.Errorf("%s, so there is nothing to evaluate", cause)
+	}
+	return onlyPoliciesError{cause: cause, policies: policies}
 }
 
-// onlyPoliciesError reports that the input has valid policies but no pods. Its value is the number of policies.
-type onlyPoliciesError int
+// onlyPoliciesError reports that the input has valid policies, but no pods to which they could apply.
+type onlyPoliciesError struct {
+	cause    string
+	policies int
+}
 
 func (e onlyPoliciesError) Error() string {
-	return fmt.Sprintf("the input contains no pods or workloads, so the matrix is empty; valid policies: %d", int(e))
+	return fmt.Sprintf("%s, so the matrix is empty; valid policies: %d", e.cause, e.policies)
 }
 
 // resolveQuery resolves the selectors and ports of a query.
@@ -142,7 +169,8 @@ func (q *Query) applyNamespace(found manifest.Manifests) error {
 }
 
 // defaultPorts returns the ports to evaluate if --ports is not set: those in the --expect file, or else those in the
-// policies and that of the API server if it is in to, or else TCP port 80. Unless they come from the file, it prints a note that lists them.
+// policies and that of the API server if it is in to, or else TCP port 80. Without a file, it prints a note that
+// lists them.
 func (p Printer) defaultPorts(cluster policy.Cluster, expected *expectation, to []matrix.End) Ports {
 	if expected != nil && len(expected.ports) > 0 {
 		return expected.ports
@@ -154,7 +182,9 @@ func (p Printer) defaultPorts(cluster policy.Cluster, expected *expectation, to 
 	if len(ports) == 0 {
 		ports = Ports{{Protocol: identity.TCP, Number: 80}}
 	}
-	fmt.Fprintf(p.Notes, "note: ports %s; use --ports to select others\n", &ports)
+	if expected == nil {
+		fmt.Fprintf(p.Notes, "note: ports %s; use --ports to select others\n", &ports)
+	}
 	return ports
 }
 

@@ -12,10 +12,10 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// RejectServiceIPs returns an error if a destination is the IP of one of the cluster's Services, because policies see
+// rejectServiceIPs returns an error if a destination is the IP of one of the cluster's Services, because policies see
 // only the backends' IPs. It queries the API server, because a snapshot has no Services. For those in manifests, see
 // endpointForIP.
-func (p Printer) RejectServiceIPs(ctx context.Context, r lookup.Resolver, found manifest.Manifests, destinations ...string) error {
+func (p Printer) rejectServiceIPs(ctx context.Context, r lookup.Resolver, found manifest.Manifests, destinations ...string) error {
 	var unknown []netip.Addr
 	for _, text := range destinations {
 		ip, err := netip.ParseAddr(text)
@@ -33,7 +33,7 @@ func (p Printer) RejectServiceIPs(ctx context.Context, r lookup.Resolver, found 
 	}
 	for _, ip := range unknown {
 		if s, isService := services[ip]; isService {
-			return fmt.Errorf("--to %s: belongs to Service %s/%s; policies apply to its backend pods and target ports: use %[2]s/svc/%[3]s", ip, s.Namespace, s.Name)
+			return fmt.Errorf("%s: belongs to Service %s/%s; policies apply to its backend pods and target ports: use %[2]s/svc/%[3]s", ip, s.Namespace, s.Name)
 		}
 	}
 	return nil
