@@ -111,6 +111,8 @@ type Check struct {
 	Kind   CheckKind   `json:"kind"`
 	Result CheckResult `json:"result"`
 	Detail string      `json:"detail"`
+	// Proxy is true if the result is CheckDiverted because a rule redirects the flow to a local proxy.
+	Proxy bool `json:"proxy,omitempty"`
 }
 
 // CheckKind is the part of the node that a Check is about.

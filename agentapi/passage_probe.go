@@ -18,7 +18,8 @@ type Probe struct {
 // ProbeOutcome classifies a Probe.
 type ProbeOutcome string
 
-// The outcomes of a probe. It is inconclusive if it could not be sent, or if a UDP datagram got no response.
+// The outcomes of a probe. It is inconclusive if it could not be sent, if a UDP datagram got no response, or if a proxy
+// responded instead of the destination.
 const (
 	ProbeConnected    ProbeOutcome = "connected"
 	ProbeFailed       ProbeOutcome = "failed"

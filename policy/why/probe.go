@@ -68,6 +68,9 @@ func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
 	r.Probe = p
 	unresolved := slices.ContainsFunc(r.Stations, func(s Station) bool { return s.Kernel != nil && !s.Kernel.Passes }) && j.path.allowedOnlyByDomain()
 	switch {
+	case p.Outcome == agentapi.ProbeConnected && slices.ContainsFunc(r.Stations, Station.redirectsToProxy):
+		p.Outcome = agentapi.ProbeInconclusive
+		p.Detail += ", but from a proxy, which accepts a connection before it reaches the server"
 	case p.Outcome == agentapi.ProbeConnected && r.Verdict == Stops && len(j.alternatives) > 0 && j.path.dnatNode != "":
 		p.Outcome = agentapi.ProbeInconclusive
 		p.Detail += ", but possibly from another endpoint of the Service"
@@ -87,4 +90,8 @@ func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
 		r.Cause = "a real connection failed: " + p.Detail
 	}
 	return r
+}
+
+func (s Station) redirectsToProxy() bool {
+	return slices.ContainsFunc(s.Checks, func(c agentapi.Check) bool { return c.Proxy })
 }

@@ -164,3 +164,27 @@ func TestConclusiveProbeOverridesPrediction(t *testing.T) {
 		}
 	}
 }
+
+func TestProbeThatProxyAcceptsIsInconclusive(t *testing.T) {
+	for _, tt := range []struct {
+		from   string
+		answer int
+		check  agentapi.Check
+		want   Verdict
+	}{
+		{"den/thief-0", 0, agentapi.Check{Kind: agentapi.CheckSource, Proxy: true}, Unclear},
+		{"den/thief-0", 0, agentapi.Check{Kind: agentapi.CheckNAT, Proxy: true}, Unclear},
+		{"deploy/web", 0, agentapi.Check{Kind: agentapi.CheckSource, Proxy: true}, Unclear},
+		{"deploy/web", 1, agentapi.Check{Kind: agentapi.CheckDestination, Proxy: true}, Unclear},
+		{"den/thief-0", 0, agentapi.Check{Kind: agentapi.CheckSource, Detail: "a secondary interface"}, Passes},
+	} {
+		j := mustPlan(t, shopCluster(), tt.from, "api-0:8080")
+		answers := healthyResponses(j)
+		tt.check.Result = agentapi.CheckDiverted
+		answers[tt.answer].Passage.Checks = append(answers[tt.answer].Passage.Checks, tt.check)
+		r := j.Probed(j.Arrive(answers, time.Time{}), agentapi.Probe{Outcome: agentapi.ProbeConnected})
+		if r.Verdict != tt.want {
+			t.Errorf("from %s with %+v: got %s, want %s", tt.from, tt.check, r.Verdict, tt.want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 
@@ -55,7 +56,9 @@ func (n Node) checkPod(ctx context.Context, kind agentapi.CheckKind, pod cni.Att
 		return newCheck(kind, agentapi.CheckUnknown, "cannot enter the pod's network namespace: %v", err)
 	}
 	if found, ok := firstNotPassed(checks); ok {
-		return newCheck(kind, found.Result, "inside pod %s/%s, %s", pod.Pod.Namespace, pod.Pod.Name, found.Detail)
+		found.Kind = kind
+		found.Detail = fmt.Sprintf("inside pod %s/%s, %s", pod.Pod.Namespace, pod.Pod.Name, found.Detail)
+		return found
 	}
 	if err := n.CheckLink(ctx, pod); err != nil {
 		return newCheck(kind, agentapi.CheckUnknown, "the pod's interface was modified: %v", err)

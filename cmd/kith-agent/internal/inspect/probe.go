@@ -109,8 +109,12 @@ func (d *probeDialer) attemptConnection(ctx context.Context, protocol uint8, to 
 	switch errno, _ := errors.AsType[unix.Errno](err); {
 	case err == nil:
 		detail := fmt.Sprint("response after ", (time.Since(start) - d.delay).Round(10*time.Microsecond))
-		if d.from.location == localPod && d.source.IsValid() && !slices.Contains(d.from.pod.Addresses, d.source) {
-			detail += fmt.Sprintf(", but with the source %s", d.source)
+		hasPodSocket := d.from.location == localPod && d.source.IsValid()
+		if hasPodSocket && isRedirected(protocol, d.source, to) {
+			return inconclusiveProbe("%s, but from a proxy to which the pod redirects the connection", detail)
+		}
+		if hasPodSocket && !slices.Contains(d.from.pod.Addresses, d.source.Addr()) {
+			detail += fmt.Sprintf(", but with the source %s", d.source.Addr())
 		}
 		return agentapi.Probe{Outcome: agentapi.ProbeConnected, Detail: detail}
 	case os.IsTimeout(err) && protocol == unix.IPPROTO_UDP:

@@ -146,8 +146,8 @@ type probeDialer struct {
 	from    endpoint
 	// delay is the total time for which registration has delayed connections.
 	delay time.Duration
-	// source is the local IP of the last connection.
-	source netip.Addr
+	// source is the local IP and port of the last connection.
+	source netip.AddrPort
 }
 
 // dial registers a socket after binding it, so that a port which the pod is using is never registered.
@@ -166,8 +166,7 @@ func (d *probeDialer) dial(ctx context.Context, network string, to netip.AddrPor
 	// For a literal IP, Go creates the socket on this thread, and so in its network namespace.
 	conn, err := dialer.DialContext(ctx, network, to.String())
 	if err == nil {
-		local, _ := netip.ParseAddrPort(conn.LocalAddr().String())
-		d.source = local.Addr()
+		d.source, _ = netip.ParseAddrPort(conn.LocalAddr().String())
 	}
 	return conn, err
 }

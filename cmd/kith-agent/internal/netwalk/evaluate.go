@@ -175,7 +175,8 @@ func (e *ruleEval) reportUnsupported(what string) {
 
 func (e *ruleEval) reportRedirect() {
 	if e.statementApplies() {
-		e.err = newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s redirects the connection to a local proxy", e.verdict.rule)
+		detail := e.verdict.rule.String() + " redirects the connection to a local proxy"
+		e.err = findingError{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Detail: detail, Proxy: true}
 	}
 }
 
