@@ -28,6 +28,7 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 	if d.Allowed || e.subject == nil {
 		return Miss{}, false
 	}
+	nearestRelevance := otherKindOfPeer
 	for _, t := range []Tier{Admin, NetworkPolicy, Baseline} {
 		if t.String() != d.Tier {
 			continue
@@ -41,20 +42,44 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 					continue
 				}
 				m := Miss{p.Key(), n, r.Name, c.ruleMismatches(p, r, e, f)}
-				// On a tie, prefer a domain name rule if the peer is not a pod: an external peer was more likely meant
-				// to match by domain name. A flow to the API server prefers a rule that names it.
-				meant := e.peer == nil && r.NamesDomains()
-				if slices.ContainsFunc(c.APIServer, func(a netip.AddrPort) bool { return a.Addr() == e.peerAddr }) {
-					meant = r.NamesAPIServer()
-				}
-				winsTie := len(m.Differs) == len(nearest.Differs) && meant
+				relevance := c.ruleRelevance(r, e)
+				winsTie := len(m.Differs) == len(nearest.Differs) && relevance > nearestRelevance
 				if !found || len(m.Differs) < len(nearest.Differs) || winsTie {
 					nearest, found = m, true
+					nearestRelevance = relevance
 				}
 			}
 		}
 	}
 	return nearest, found
+}
+
+// How likely it is that a rule was written for a flow's peer, in ascending order.
+const (
+	otherKindOfPeer = iota
+	sameKindOfPeer
+	samePeer
+)
+
+// ruleRelevance ranks rules that have equally many mismatches.
+func (c Cluster) ruleRelevance(r Rule, e flowSide) int {
+	isAPIServer := slices.ContainsFunc(c.APIServer, func(a netip.AddrPort) bool { return a.Addr() == e.peerAddr })
+	switch {
+	case isAPIServer && r.NamesAPIServer():
+		return samePeer
+	case isAPIServer, e.peer != nil, !r.NamesDomains():
+		return otherKindOfPeer
+	case c.subjectResolvedPeer(e, r.allDomains()):
+		return samePeer
+	}
+	return sameKindOfPeer
+}
+
+func (r Rule) allDomains() (all []Domain) {
+	for _, peer := range r.Peers {
+		all = append(all, peer.Domains...)
+	}
+	return all
 }
 
 // Isolating returns the policies of tier t that apply to f in direction d, in evaluation order.
@@ -96,13 +121,53 @@ func (c Cluster) ruleMismatches(p Policy, r Rule, e flowSide, f Flow) []string {
 	if len(r.Peers) == 0 {
 		return append(out, "the rule has no peers")
 	}
+	if r.NamesDomains() && !c.peerIsInCluster(e) {
+		return append(out, c.domainMismatch(r.allDomains(), e))
+	}
 	var nearest []string
 	for _, peer := range r.Peers {
+		if peer.Block != nil && peer.Block.Contains(e.peerAddr) { // the rule names a mesh IP
+			return append(out, c.blockMismatch(*peer.Block, r.Action, e.peerAddr))
+		}
 		if d := c.peerMismatches(p, r.Action, peer, e); nearest == nil || len(d) < len(nearest) {
 			nearest = d
 		}
 	}
 	return append(out, nearest...)
+}
+
+// maxDomainsShown limits the number of a rule's domains that a mismatch lists.
+const maxDomainsShown = 4
+
+// domainMismatch describes why the flow's peer matches none of the domains.
+func (c Cluster) domainMismatch(domains []Domain, e flowSide) string {
+	var shown []string
+	for _, d := range domains[:min(maxDomainsShown, len(domains))] {
+		shown = append(shown, string(d))
+	}
+	if len(domains) > maxDomainsShown {
+		shown = append(shown, fmt.Sprintf("%d more", len(domains)-maxDomainsShown))
+	}
+	allowed := strings.Join(shown, " or ")
+	for _, a := range c.Answers {
+		if a.Pod == e.subject.Key() && a.Address == e.peerAddr {
+			return fmt.Sprintf("the domain is %s, but the rule allows %s", a.Name, allowed)
+		}
+	}
+	return fmt.Sprintf("%s has not resolved %s to %s", e.subject.Key(), allowed, e.peerAddr)
+}
+
+// blockMismatch describes why a rule with the given action does not match the IP peer by b.
+func (c Cluster) blockMismatch(b Block, action Action, peer netip.Addr) string {
+	a := c.addrForCIDRMatch(peer, action)
+	text := fmt.Sprintf("%s is not in %s", a, b.CIDR)
+	if b.CIDR.Contains(a.Unmap()) {
+		text = fmt.Sprintf("the rule excepts %s from %s", a, b.CIDR)
+	}
+	if a != peer {
+		text += fmt.Sprintf(": a CIDR matches a node by that IP, not by its mesh IP %s", peer)
+	}
+	return text
 }
 
 // maxPortsShown limits the number of a rule's ports that a mismatch lists.
@@ -155,13 +220,9 @@ func (c Cluster) peerMismatches(p Policy, action Action, peer Peer, e flowSide) 
 	case len(peer.Domains) > 0 && p.Tier == NetworkPolicy && c.peerIsInCluster(e):
 		return []string{fmt.Sprintf("%s is in the cluster, and the rule's domain names match only external IPs", e.peerAddr)}
 	case len(peer.Domains) > 0:
-		return []string{fmt.Sprintf("%s has not resolved %s to %s", e.subject.Key(), peer.Domains[0], e.peerAddr)}
+		return []string{c.domainMismatch(peer.Domains, e)}
 	case peer.Block != nil:
-		a := c.addrForCIDRMatch(e.peerAddr, action)
-		if peer.Block.CIDR.Contains(a.Unmap()) {
-			return []string{fmt.Sprintf("the rule excepts %s from %s", a, peer.Block.CIDR)}
-		}
-		return []string{fmt.Sprintf("%s is not in %s", a, peer.Block.CIDR)}
+		return []string{c.blockMismatch(*peer.Block, action, e.peerAddr)}
 	case peer.Nodes != nil:
 		return []string{fmt.Sprintf("%s does not belong to a node that the rule selects", e.peerAddr)}
 	case e.peer == nil && c.peerIsUnknownPod(e):
@@ -181,6 +242,9 @@ func (c Cluster) peerMismatches(p Policy, action Action, peer Peer, e flowSide) 
 // describeAddr formats a, with the node's name if it is a node IP.
 func (c Cluster) describeAddr(a netip.Addr) string {
 	for _, n := range c.Nodes {
+		if nodeIP := n.Behind(a, Accept); slices.Contains(n.Mesh, a) && nodeIP != a {
+			return fmt.Sprintf("node %s (%s, mesh IP %s)", n.Name, nodeIP, a)
+		}
 		if slices.Contains(n.All(), a) {
 			return fmt.Sprintf("node %s (%s)", n.Name, a)
 		}

@@ -68,6 +68,7 @@ func (c *connectionPath) hopFromDecision(d policy.Decision, f policy.Flow) Stati
 		s.Verdict, s.Policy.Nearest = Stops, nil
 	case !d.Allowed:
 		s.Verdict = Stops
+		c.noteServicePort(&s, d.Direction, f)
 		if n := s.Policy.Nearest; n != nil && len(n.Differs) == 1 {
 			s.cause = s.Says + ": " + n.Differs[0]
 		}
@@ -109,6 +110,10 @@ func (c *connectionPath) describeDecision(d policy.Decision, f policy.Flow, at p
 		for _, p := range policy.Isolating(c.cluster, f, at, policy.NetworkPolicy) {
 			out.Isolating = append(out.Isolating, p.Key().String())
 		}
+	}
+	out.Nearest = c.ruleForServiceIP(d, f)
+	if out.Nearest != nil {
+		return out
 	}
 	if m, found := policy.Nearest(c.cluster, f, d); found {
 		out.Nearest = &Nearest{m.Policy.String(), m.Rule, m.Name, m.Differs}

@@ -59,6 +59,11 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 		if end.Direction == policy.Egress {
 			other = end.Destination
 		}
+		for _, n := range c.cluster.Nodes {
+			if slices.Contains(n.Mesh, other) {
+				other = n.Behind(other, policy.Accept) // an ipBlock does not match a mesh IP
+			}
+		}
 		s.Block = netip.PrefixFrom(other, other.BitLen())
 		// Select the peer by label only if the policy sees the peer's own IP. After SNAT it sees a node's IP instead.
 		if end.peer != nil && !end.peer.HostNetwork && slices.Contains(end.peer.Addresses, other) && len(identity.WorkloadLabels(end.peer.Labels)) > 0 {
