@@ -391,7 +391,7 @@ var gossipProblems = []Entry{
 	},
 	{
 		Code: CodeKeyRotationWaiting, Severity: agentapi.SeverityWarning,
-		Meaning: "A rotation is waiting for a node.",
+		Meaning: "A node keeps a rotation from starting, or has not followed one for a minute.",
 		Effect:  "The current keys stay in use.",
 		Remedy:  "If this persists, check its agent and its gossip port.",
 	},

@@ -11,4 +11,11 @@ var meshRecoveryProblems = []Entry{
 			"into a kernel with the fix for CVE-2026-52945.",
 		Advice: "See [stalled lanes](../concepts/encryption.md#stalled-lanes).",
 	},
+	{
+		Code: agentapi.CodePresharedKeyMissing, Severity: agentapi.SeverityWarning, ProtectionOnly: true,
+		Meaning: "Traffic to a node has had no preshared key for 30 seconds, because the negotiation has not finished.",
+		Effect:  "The traffic is encrypted, but has no post-quantum protection.",
+		Remedy:  "Check that both agents run, can write to their disks, and reach each other's gossip port.",
+		Advice:  "See [preshared keys](../concepts/encryption.md#post-quantum-preshared-keys).",
+	},
 }

@@ -25,6 +25,7 @@
 package rotation
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -34,6 +35,9 @@ import (
 // RejectAfterTime is WireGuard's Reject-After-Time. A lane whose last handshake is at least this old has no usable
 // session.
 const RejectAfterTime = 180 * time.Second
+
+// overdueAfter is how long peers may take to follow a rotation before they are reported.
+const overdueAfter = time.Minute
 
 // Peer is the rotation state of another node.
 //
@@ -75,6 +79,7 @@ const (
 //
 // Settled is the settled generation to advertise, computed before Action is applied. Lanes maps each peer's name to the
 // lane to send on. HeldBy lists the live peers that block a pending rotation, starting with those that lag behind.
+// If no rotation is pending, it lists the live peers that have not followed the last rotation for a minute.
 type Decision struct {
 	Action     Action
 	Generation uint32 // new generation number if Action is Relabel
@@ -91,11 +96,14 @@ type Rotation struct {
 	lastDecision time.Time // time of the previous call to Decide
 	settledSince time.Time
 	livePeers    []string
+	// restartedByPause is set once a pause between two decisions has restarted the current hold.
+	restartedByPause bool
+	// unfinishedSince is since when some peer has not followed this node's last rotation; zero if all have.
+	unfinishedSince time.Time
 }
 
 // New returns a Rotation that rekeys only after all live nodes have been settled for the duration hold. The delay
-// leaves time to receive the key advertisement of a node that has just started. During a rotation, calls to Decide must
-// be at most hold apart.
+// leaves time to receive the key advertisement of a node that has just started.
 func New(hold time.Duration) *Rotation { return &Rotation{holdTime: hold} }
 
 // Decide returns the next action on the local keys, and the sending lane for each peer.
@@ -113,10 +121,10 @@ func (r *Rotation) Decide(in Input) Decision {
 	}
 	d.Action, d.Generation = in.skipAheadIfFarBehind()
 	wanted := in.Due || in.peersAhead()
-	if !wanted || in.Now.Sub(r.lastDecision) > r.holdTime {
+	if !wanted {
 		r.settledSince = time.Time{}
 	}
-	r.lastDecision = in.Now
+	d.HeldBy = r.overduePeers(in)
 	d.Moving = wanted || d.Settled < in.Generation || d.Action != Stay
 	if d.Action == Stay && wanted {
 		d.HeldBy = in.blockingPeers()
@@ -124,7 +132,30 @@ func (r *Rotation) Decide(in Input) Decision {
 			d.Action = Renew
 		}
 	}
+	r.lastDecision = in.Now
 	return d
+}
+
+// overduePeers returns the live peers that lack this node's generation or its preshared key, once there have been such
+// peers for overdueAfter.
+func (r *Rotation) overduePeers(in Input) []string {
+	var names []string
+	for _, p := range in.Peers {
+		followed := p.Generation >= in.Generation && p.Agreed[in.Generation%claim.Lanes]
+		if p.Alive && !followed && in.Generation > claim.FirstGeneration {
+			names = append(names, p.Name)
+		}
+	}
+	if len(names) == 0 {
+		r.unfinishedSince = time.Time{}
+		return nil
+	}
+	r.unfinishedSince = cmp.Or(r.unfinishedSince, in.Now)
+	if in.Now.Sub(r.unfinishedSince) < overdueAfter {
+		return nil
+	}
+	slices.Sort(names)
+	return names
 }
 
 // Lane returns the lane that Decide would select for a peer.
@@ -246,6 +277,11 @@ func (r *Rotation) holdElapsed(in Input, blockingPeers []string) bool {
 	slices.Sort(alive)
 	if len(blockingPeers) > 0 || r.settledSince.IsZero() || !slices.Equal(alive, r.livePeers) {
 		r.settledSince, r.livePeers = in.Now, alive
+		r.restartedByPause = false
+	} else if in.Now.Sub(r.lastDecision) > r.holdTime && !r.restartedByPause {
+		// An agent that was paused may not have read the newest claims yet. Only one pause restarts the hold, because
+		// a slow agent pauses before every decision.
+		r.settledSince, r.restartedByPause = in.Now, true
 	}
 	if len(blockingPeers) > 0 || in.Now.Sub(r.settledSince) < r.holdTime {
 		return false

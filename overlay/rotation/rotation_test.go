@@ -429,3 +429,13 @@ func TestLivePeersStillOnOldKeysBlockRotation(t *testing.T) {
 		t.Errorf("got unexpected decision %+v", d)
 	}
 }
+
+func TestOnlyOnePauseRestartsTheHold(t *testing.T) {
+	in, r := Input{Now: testStartTime, Generation: 5, Due: true}, New(3*time.Second)
+	for i, want := range []Action{Stay, Stay, Renew, Stay, Stay, Renew} {
+		if got := r.Decide(in).Action; got != want {
+			t.Errorf("decision %d: got action %d, want %d", i, got, want)
+		}
+		in.Now = in.Now.Add(10 * time.Second)
+	}
+}
