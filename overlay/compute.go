@@ -193,10 +193,15 @@ func (b *meshBuilder) keepaliveFor(node string, lane int) time.Duration {
 	if own, other := b.isHub(b.local.Name), b.isHub(node); own != other && b.sites.Separates(node) {
 		initiates = other
 	}
-	if path := b.paths[node]; lane != path.Lane && !initiates && !path.Initiate[lane] {
-		return 0
+	switch path := b.paths[node]; {
+	case lane == path.Lane || initiates:
+		return b.local.Keepalive
+	case path.Initiate[lane]:
+		// Initiations that cross cancel each other, and the keepalive timer has no jitter. With equal intervals, they
+		// would cross again at every attempt.
+		return b.local.Keepalive * 3 / 2
 	}
-	return b.local.Keepalive
+	return 0
 }
 
 // isHub reports whether the named node is a hub: a node with a public IP that relays traffic between sites.

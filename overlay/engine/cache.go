@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/kithnet/kith/overlay"
@@ -44,9 +45,13 @@ type Cache struct {
 	ServerPorts func() []uint16
 
 	changed task.Signal
+
+	mu          sync.Mutex
+	saved       overlay.Cache
+	loggedError string
 }
 
-// minSaveInterval is the minimum time between two writes of the cache file.
+// minSaveInterval is the minimum time between two writes of the cache file by Run.
 const minSaveInterval = time.Second
 
 // Touch notifies Run that the state to save may have changed.
@@ -54,8 +59,6 @@ func (c *Cache) Touch() { c.changed.Notify() }
 
 // Run saves the cache whenever its contents change, until ctx is canceled.
 func (c *Cache) Run(ctx context.Context) error {
-	var last overlay.Cache
-	logged := ""
 	changed, rekeyed := c.changed.Subscribe(), c.GossipKeys.Changed()
 	for {
 		select {
@@ -64,21 +67,34 @@ func (c *Cache) Run(ctx context.Context) error {
 		case <-changed:
 		case <-rekeyed:
 		}
-		current, ok := c.snapshot()
-		if !ok || reflect.DeepEqual(last, current) {
+		if !c.saveIfChanged() {
 			continue
-		}
-		if err := c.Store.SaveCache(current); err == nil {
-			last, logged = current, ""
-		} else if err.Error() != logged {
-			logged = err.Error()
-			c.Log.Error("failed to write the mesh cache", "error", err)
 		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(minSaveInterval):
 		}
 	}
+}
+
+// Flush saves the cache now if its contents have changed. It logs a failure.
+func (c *Cache) Flush() { c.saveIfChanged() }
+
+// saveIfChanged reports whether it attempted a write.
+func (c *Cache) saveIfChanged() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	current, ok := c.snapshot()
+	if !ok || reflect.DeepEqual(c.saved, current) {
+		return false
+	}
+	if err := c.Store.SaveCache(current); err == nil {
+		c.saved, c.loggedError = current, ""
+	} else if err.Error() != c.loggedError {
+		c.loggedError = err.Error()
+		c.Log.Error("failed to write the mesh cache", "error", err)
+	}
+	return true
 }
 
 // snapshot returns the state to save, and false if the gossip keys or the Nodes are not known yet.

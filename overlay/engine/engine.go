@@ -158,6 +158,7 @@ func (e *Engine) reconcile(ctx context.Context) error {
 	claims := e.Claims.SetNodes(nodes)
 	e.syncGossipSeeds(nodes, members)
 	o := Observation{now: time.Now(), nodes: nodes, members: members, claims: claims, sites: overlay.NewSites(e.Local.Name, nodes)}
+	o.previousFailed = e.State().Error != ""
 	paths, lanesErr, err := e.observe(ctx, &o)
 	if e.Routing != nil {
 		e.Local.Routing = new(e.Routing())

@@ -20,6 +20,8 @@ const (
 	// handshakeCompletionWait is how long to wait, in addition to two round trips, for a received handshake initiation
 	// to result in a session.
 	handshakeCompletionWait = time.Second
+	// handshakeRetryInterval is WireGuard's Rekey-Timeout. A later handshake belongs to another initiation.
+	handshakeRetryInterval = 5 * time.Second
 	// keyTrialDuration is how long a trial removes the preshared key. It leaves time for the remote node to recreate
 	// its own WireGuard peer and initiate again, in case the first initiation is lost or both nodes initiate at once.
 	keyTrialDuration = 3 * time.Second
@@ -79,14 +81,32 @@ func (l *Lanes) recoverFromPeerKeyLoss(o peerView, seen Observation) {
 	}
 }
 
+// handshakeRoundTrip estimates how long a handshake with the peer takes. Probes cannot measure that before a session
+// lasts, so it also considers the handshakes that followed recent resets. Without them, two nodes on a slow path would
+// interrupt each other's handshakes forever.
+func (v peerView) handshakeRoundTrip(now time.Time) time.Duration {
+	roundTrip := v.probe.RoundTrip
+	for lane, h := range v.history.lanes {
+		took := v.lastHandshake[lane].Sub(h.resetAt)
+		if took < handshakeRetryInterval && now.Sub(h.resetAt) < pathDeadAfter {
+			roundTrip = max(roundTrip, took)
+		}
+	}
+	return roundTrip
+}
+
 // restartHandshakes recreates the WireGuard peer on each lane where the remote node's handshake initiations lead to no
 // session, and starts a trial if the remote node is unresponsive. Recreating the peer sends an initiation immediately,
 // which prompts the remote node to run its own trial.
 func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 	lanes, trialLane := &o.history.lanes, l.trialLane(o)
-	// Simultaneous initiations cancel each other, so the two nodes wait for different times.
-	wait := time.Duration(1+trialLane)*handshakeCompletionWait + 2*o.probe.RoundTrip
+	wait := handshakeCompletionWait + 2*o.handshakeRoundTrip(now)
 	unresponsive := o.probe.Responsive.IsZero()
+	if !unresponsive { // the other lane works, so a slow handshake gets all the time that WireGuard allows
+		wait = max(wait, handshakeRetryInterval)
+	}
+	// Simultaneous initiations cancel each other, so the two nodes wait for different times.
+	wait *= time.Duration(1 + trialLane)
 	var failing [claim.Lanes]bool
 	for lane, h := range lanes {
 		failing[lane] = !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) >= wait && (unresponsive || !o.hasSession[lane])

@@ -54,6 +54,8 @@ type LanesOptions struct {
 	Probes func() []path.Path
 	// Detour carries a negotiation with another site if gossip cannot, because its lane has stalled. It may be nil.
 	Detour LaneMessenger
+	// SaveClaims writes the peers' current claims to the mesh cache before it returns. It may be nil.
+	SaveClaims func()
 }
 
 // Lanes manages the two WireGuard devices (lanes). It selects the lane that carries each peer's traffic, rotates this
@@ -73,11 +75,16 @@ type Lanes struct {
 	rotationInterval time.Duration
 	stepTimer        *time.Timer
 	changed          task.Signal
+	saveClaims       func() // may be nil
+	// selectedSettled is the settled generation of the routes that the last Step selected. appliedSettled is the one
+	// that the kernel's routes are known to have reached. Both are zero after a restart.
+	selectedSettled, appliedSettled uint32
 
 	mu                  sync.Mutex
 	requestedGeneration uint32 // the key generation that an operator last requested
 	status              LanesStatus
 	laneFaults          map[string][claim.Lanes]string // by node name; see describeLaneFaults
+	keyless             keylessPeers
 }
 
 // LanesStatus is a snapshot of the key rotation state and of each peer's lanes.
@@ -110,6 +117,7 @@ type Observation struct {
 	sites          overlay.Sites
 	peerStatuses   []overlay.PeerStatus
 	lastHandshakes map[claim.Key]time.Time
+	previousFailed bool // the kernel may lack the routes that the previous Step selected
 }
 
 const (
@@ -129,9 +137,10 @@ func NewLanes(o LanesOptions) *Lanes {
 	l := &Lanes{
 		log: o.Log, self: o.Self.Name, keys: o.Keys, updateClaim: o.Claim.Update, peers: o.Peers, rotationInterval: o.Every,
 		rotation: rotation.New(rekeyHoldTime), stepTimer: time.NewTimer(activeStepInterval), sites: sitePaths{port: o.Port, probes: o.Probes},
-		inbox:     newInbox(o.Self.Name, o.Self.UID, o.Messages),
-		preshared: newPresharedKeys(o.Log, o.Self, o.Secrets, o.Messages),
-		requests:  o.Requests,
+		inbox:      newInbox(o.Self.Name, o.Self.UID, o.Messages),
+		preshared:  newPresharedKeys(o.Log, o.Self, o.Secrets, o.Messages),
+		requests:   o.Requests,
+		saveClaims: o.SaveClaims,
 	}
 	l.preshared.detour = o.Detour
 	l.resumeRotationRequest()
@@ -214,6 +223,7 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 		}
 	}
 	peerViews := l.buildPeerViews(seen)
+	l.saveNewPeerKeys(peerViews)
 	l.histories = observeSessions(l.histories, seen, peerViews)
 	for _, o := range peerViews {
 		l.observeStalls(o, seen.now)
@@ -224,7 +234,8 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	in := l.rotationInput(seen, peerViews)
 	interSite := l.sites.step(l.self, seen, peerViews, in)
 	d := l.rotation.Decide(l.restrictRouteMoves(markStalledLanesDown(markAvoidedLanesDown(in, interSite), peerViews), peerViews))
-	keysErr := l.applyKeyAction(in, d)
+	d = l.awaitRoutes(d, seen)
+	keysErr := l.applyKeyAction(in, &d)
 	if keysErr != nil {
 		d.Lanes = keepCurrentLanes(d.Lanes, peerViews)
 	}
@@ -235,6 +246,33 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	}
 	inProgress := d.Moving || l.preshared.hasPendingWork(peerViews) || !l.inbox.isEmpty() || sessionTimersPending(peerViews, seen.now)
 	return paths, inProgress, errors.Join(presharedErr, keysErr)
+}
+
+// saveNewPeerKeys saves the claims if a peer has new WireGuard keys, before those keys reach the device. An agent that
+// restarted from an older cache would remove the new WireGuard peer and its preshared key, although both may be in use.
+func (l *Lanes) saveNewPeerKeys(peerViews []peerView) {
+	hasNewKeys := func(o peerView) bool {
+		h := l.histories[o.Name]
+		return h == nil || o.claim.Keys != [claim.Lanes]claim.Key{h.lanes[0].keyPair.Other, h.lanes[1].keyPair.Other}
+	}
+	if l.saveClaims != nil && slices.ContainsFunc(peerViews, hasNewKeys) {
+		l.saveClaims()
+	}
+}
+
+// awaitRoutes updates appliedSettled, and postpones a rekey while the kernel may still route over the lane.
+func (l *Lanes) awaitRoutes(d rotation.Decision, seen Observation) rotation.Decision {
+	if !seen.previousFailed {
+		l.appliedSettled = l.selectedSettled
+	}
+	l.selectedSettled, l.appliedSettled = d.Settled, min(l.appliedSettled, d.Settled)
+	if l.appliedSettled < d.Settled {
+		d.Moving = true
+		if d.Action == rotation.Renew {
+			d.Action = rotation.Stay
+		}
+	}
+	return d
 }
 
 // buildPath combines the lane, preshared keys, endpoints and handshake decisions for one peer.
@@ -303,7 +341,10 @@ func (l *Lanes) nextRotationTime(generation uint32) time.Time {
 
 // applyKeyAction carries out the rotation's decision: it updates the keys on disk, and then advertises them in this
 // node's claim. The Engine installs the keys in the device later in the same reconciliation.
-func (l *Lanes) applyKeyAction(in rotation.Input, d rotation.Decision) error {
+//
+// It lowers d.Settled to the advertised value. That value falls before the routes move and rises only afterwards,
+// because it permits the peers to rekey the other lane.
+func (l *Lanes) applyKeyAction(in rotation.Input, d *rotation.Decision) error {
 	switch d.Action {
 	case rotation.Relabel:
 		l.log.Info("advancing the key generation to match other nodes", "from", in.Generation, "to", d.Generation)
@@ -320,6 +361,7 @@ func (l *Lanes) applyKeyAction(in rotation.Input, d rotation.Decision) error {
 	return l.updateClaim(func(c *claim.Claim) {
 		c.Keys = keys
 		c.Generation = generation
+		d.Settled = min(d.Settled, max(c.Settled, l.appliedSettled))
 		c.Settled = d.Settled
 	})
 }
@@ -344,6 +386,7 @@ func (l *Lanes) updateStatus(in rotation.Input, d rotation.Decision, peerViews [
 		l.log.Info("key rotation is waiting for nodes", "generation", in.Generation+1, "nodes", d.HeldBy)
 	}
 	l.status, l.laneFaults = state, faults
+	l.keyless.observe(in.Now, peerViews, state.Peers)
 }
 
 func mostPeersAhead(peers []rotation.Peer, generation uint32) bool {

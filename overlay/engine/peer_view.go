@@ -20,6 +20,7 @@ type peerView struct {
 	localGeneration uint32 // this node's key generation
 	alive           bool
 	remoteSite      bool // the peer is in another site
+	inOtherSite     bool // like remoteSite, but true even before both agents advertise support for sites
 	routeLane       int  // the lane (WireGuard device) that the routes to the peer use, or -1 if there are no routes
 	installedPSK    [claim.Lanes]overlay.Preshared
 	lastHandshake   [claim.Lanes]time.Time // last handshake with the lane's current WireGuard and preshared keys
@@ -102,6 +103,7 @@ func (l *Lanes) buildPeerViews(seen Observation) []peerView {
 		// support for sites. In that period a preshared key request can arrive although the response cannot be
 		// delivered.
 		if seen.sites.InOtherSite(n.Name) {
+			o.inOtherSite = true
 			o.presharedPeer.InUse = l.preshared.lanesNeededForGossip(o)
 		}
 		o.alive = o.alive || o.hasSession[0] || o.hasSession[1]

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -63,8 +64,8 @@ const (
 	keyFailureTimeout    = 30 * time.Second
 )
 
-// requestLifetime is how long a peer's key request counts as pending. It exceeds the interval at which requests are
-// repeated.
+// requestLifetime is how long a peer's key request counts as pending. It exceeds the interval at which refused
+// requests are renewed.
 const requestLifetime = 5 * time.Second
 
 func newPresharedKeys(log *slog.Logger, self preshared.Self, store SecretStore, messenger Messenger) *presharedKeys {
@@ -105,11 +106,26 @@ func (k *presharedKeys) step(now time.Time, peerViews []peerView, messages [][]b
 			return err
 		}
 	}
-	k.handleMessages(messages, parties, now)
+	replies := k.handleMessages(messages, parties, now)
+	requestsLeft := maxRequestsPerStep
+	if len(messages) == maxMessagesPerStep { // this node is behind, and the awaited responses may be in its inbox
+		requestsLeft = 0
+	}
+	if err := errors.Join(k.requestKeys(now, peerViews, requestsLeft), k.saveIfChanged()); err != nil {
+		return err
+	}
+	// Reply only after saving, so that a crash cannot leave the peer with a key that this node lacks.
+	for _, r := range replies {
+		k.send(r)
+	}
+	return nil
+}
+
+// requestKeys sends up to requestsLeft requests for the keys that are missing or complete no handshake.
+func (k *presharedKeys) requestKeys(now time.Time, peerViews []peerView, requestsLeft int) error {
 	wasMissing, wasFailing, confirmed, used := k.missingSince, k.failingSince, k.handshakeConfirmed, k.usedByPeer
 	k.missingSince, k.failingSince = map[preshared.Pair]time.Time{}, map[preshared.Pair]time.Time{}
 	k.handshakeConfirmed, k.usedByPeer = make(map[preshared.Pair]bool, len(confirmed)), make(map[preshared.Pair]bool, len(used))
-	requestsLeft := maxRequestsPerStep
 	for _, o := range peerViews {
 		// The decisions for one lane depend on the other, so record both lanes' handshakes first.
 		for lane := range claim.Lanes {
@@ -136,7 +152,7 @@ func (k *presharedKeys) step(now time.Time, peerViews []peerView, messages [][]b
 			}
 		}
 	}
-	return k.saveIfChanged()
+	return nil
 }
 
 // yieldsToPeerRequest reports whether this node must postpone its own key request for lane, the idle lane. That is the
@@ -148,11 +164,14 @@ func (k *presharedKeys) yieldsToPeerRequest(o peerView, lane int, now time.Time)
 }
 
 // mayDiscard reports whether a key that completes no handshake may be discarded without evidence that the peer has lost
-// it. A key that may have protected traffic is discarded only as a last resort after a long outage, in case the two
-// nodes have different keys and cannot negotiate.
+// it. A key that may have protected traffic is discarded only between sites, as a last resort after a long outage, in
+// case the two nodes have different keys and cannot negotiate. Within a site, gossip can replace the key.
 func (k *presharedKeys) mayDiscard(o peerView, lane int, now time.Time) bool {
 	if !k.enabled || !k.isLaneProtected(o, lane) {
 		return true
+	}
+	if !o.inOtherSite {
+		return false
 	}
 	for lane, h := range o.history.lanes {
 		if k.isLaneProtected(o, lane) && now.Sub(h.lastHandshake) < rotation.RejectAfterTime+keyFailureTimeout {
@@ -192,7 +211,7 @@ func trackDuration(before, next map[preshared.Pair]time.Time, pair preshared.Pai
 	return now.Sub(start)
 }
 
-func (k *presharedKeys) handleMessages(messages [][]byte, parties map[string]*peerView, now time.Time) {
+func (k *presharedKeys) handleMessages(messages [][]byte, parties map[string]*peerView, now time.Time) (replies []outgoingMessage) {
 	for _, text := range messages {
 		from, err := preshared.Sender(text)
 		if err == nil && parties[from] == nil {
@@ -200,14 +219,16 @@ func (k *presharedKeys) handleMessages(messages [][]byte, parties map[string]*pe
 		}
 		if err == nil {
 			var reply []byte
-			if reply, err = k.agreements.Hear(text, parties[from].presharedPeer, now); reply != nil {
-				k.send(*parties[from], reply)
+			reply, err = k.agreements.Answer(text, parties[from].presharedPeer, now)
+			if reply != nil {
+				replies = append(replies, k.address(*parties[from], reply))
 			}
 		}
 		if err != nil {
 			k.log.Debug("rejected a preshared key message", "from", from, "reason", err)
 		}
 	}
+	return replies
 }
 
 // isStuckOnBrokenLane reports whether the routes cannot leave a broken lane, because the other lane has no key yet. The
@@ -262,18 +283,33 @@ func (k *presharedKeys) lanesNeededForGossip(o peerView) (needed [claim.Lanes]bo
 func (k *presharedKeys) sendRequest(o peerView, lane int, now time.Time) error {
 	message, err := k.agreements.Ask(o.presharedPeer, lane, now)
 	if err == nil && message != nil {
-		k.send(o, message)
+		k.send(k.address(o, message))
 	}
 	return err
 }
 
-// send sends a negotiation message through gossip. Gossip between sites follows the routes, which cannot leave a
-// stalled lane until the other lane has a preshared key. A stall may not be known yet, so until then send always sends
-// a copy on the other lane. The message needs no preshared key, because it is signed and contains no secret.
-func (k *presharedKeys) send(o peerView, message []byte) {
-	k.messenger.Send(o.Name, message)
+// outgoingMessage is a negotiation message that is sent through gossip, and also on detourLane unless that is negative.
+type outgoingMessage struct {
+	to         string
+	text       []byte
+	detourLane int
+}
+
+// address selects the paths of a message. Gossip between sites follows the routes, which cannot leave a stalled lane
+// until the other lane has a preshared key. A stall may not be known yet, so until then a copy always travels on the
+// other lane. The message needs no preshared key, because it is signed and contains no secret.
+func (k *presharedKeys) address(o peerView, text []byte) outgoingMessage {
+	m := outgoingMessage{to: o.Name, text: text, detourLane: -1}
 	if k.detour != nil && o.remoteSite && o.routeLane >= 0 && k.isOnlyProtectedLane(o, o.routeLane) && o.hasSession[1-o.routeLane] {
-		k.detour.SendOnLane(o.Name, 1-o.routeLane, message)
+		m.detourLane = 1 - o.routeLane
+	}
+	return m
+}
+
+func (k *presharedKeys) send(m outgoingMessage) {
+	k.messenger.Send(m.to, m.text)
+	if m.detourLane >= 0 {
+		k.detour.SendOnLane(m.to, m.detourLane, m.text)
 	}
 }
 
@@ -307,7 +343,7 @@ func (k *presharedKeys) savedKeys(o peerView) (out [claim.Lanes]overlay.Preshare
 // lastValidHandshake returns the lane's last handshake, or zero if that no longer shows that the lane works.
 func (k *presharedKeys) lastValidHandshake(o peerView, lane int, now time.Time) time.Time {
 	// A key that is being negotiated or is not installed yet invalidates the handshake made with the previous key.
-	if o.installedPSK[lane] != k.savedKey(o, lane) || k.agreements.Asked(o.presharedPeer, lane, now) {
+	if o.installedPSK[lane] != k.savedKey(o, lane) || k.agreements.Negotiating(o.presharedPeer, lane, now) {
 		return time.Time{}
 	}
 	// A key request from the peer also invalidates the handshake. It means that the peer has lost its key, because its

@@ -37,6 +37,7 @@ type simNode struct {
 
 	packetDelay, agentDelay simDelay
 	reconcilePeriod         time.Duration // the minimum time between two reconciliations
+	clockOffset             time.Duration
 
 	stalls []*simStall
 	// oldAgent makes the agent behave like one that predates lane checks.
@@ -51,17 +52,24 @@ type simDisk struct {
 	generation uint32
 	secrets    []preshared.Secret
 	writeErr   error // returned by every write, as on a full disk
-	// nodes and claims are the mesh cache. claims holds each node's key advertisement by node index. An entry with an
-	// empty Node name means that the node's claim is unknown.
+	ownClaim   claim.Claim
+	cache      simCache
+}
+
+// simCache is an agent's knowledge of the cluster. claims holds each node's key advertisement by node index. An entry
+// with an empty Node name means that the node's claim is unknown.
+type simCache struct {
 	nodes  []overlay.Node
 	claims []claim.Claim
 }
+
+func (c simCache) clone() simCache { return simCache{c.nodes, slices.Clone(c.claims)} }
 
 func (n *simNode) formatDisk() {
 	seed := n.newKey()
 	n.disk = simDisk{
 		node: n, signingKey: ed25519.NewKeyFromSeed(seed[:]), keys: [claim.Lanes]claim.Key{n.newKey(), n.newKey()},
-		generation: claim.FirstGeneration, claims: make([]claim.Claim, len(n.sim.nodes)),
+		generation: claim.FirstGeneration, cache: simCache{claims: make([]claim.Claim, len(n.sim.nodes))},
 	}
 }
 
@@ -82,6 +90,7 @@ func (d *simDisk) LoadSecrets() ([]preshared.Secret, error) { return d.secrets, 
 func (d *simDisk) write(change func()) error {
 	if d.writeErr == nil {
 		change()
+		d.node.crashPoint("a disk write")
 	}
 	return d.writeErr
 }
@@ -91,12 +100,18 @@ func (d *simDisk) Label(generation uint32) error {
 }
 
 func (d *simDisk) SaveSecrets(all []preshared.Secret) error {
-	return d.write(func() { d.secrets = all })
+	return d.write(func() {
+		d.secrets = all
+		for _, s := range all {
+			d.node.sim.savedKeys[s.Key] = true
+		}
+	})
 }
 
 func (d *simDisk) Renew() error {
 	return d.write(func() {
 		d.generation++
+		d.node.exemptAbsentPeers(d.keys[d.generation%claim.Lanes])
 		d.keys[d.generation%claim.Lanes] = d.node.newKey()
 	})
 }
@@ -109,8 +124,10 @@ type simAgent struct {
 	laneSelector *Lanes
 	tracker      *PathTracker
 	prober       simProber
+	known        simCache
+	reconciling  bool
 
-	tickTimer, reconcileTimer, trackTimer, gossipTimer simTimer
+	tickTimer, reconcileTimer, trackTimer, gossipTimer, cacheTimer simTimer
 
 	lastTracked      time.Duration
 	lastReconciled   time.Duration
@@ -132,18 +149,21 @@ func (n *simNode) startAgent() {
 	clock, log := &n.sim.simClock, n.sim.logger(n.name)
 	a := &simAgent{simNode: n, syncedAPIVersion: -1, lastAckByNode: make([]time.Duration, len(n.sim.nodes)), aliveByNode: make([]bool, len(n.sim.nodes))}
 	n.agent = a
+	a.known = n.disk.cache.clone()
+	a.known.claims[n.index] = n.disk.ownClaim
+	a.cacheTimer = simTimer{clock: clock, onExpire: a.saveCache}
 	a.prober = simProber{agent: a, table: path.New(path.Defaults())}
 	a.prober.timer = simTimer{clock: clock, onExpire: a.prober.sendDueProbes}
 	a.tickTimer, a.reconcileTimer = simTimer{clock: clock, onExpire: a.tick}, simTimer{clock: clock, onExpire: a.reconcile}
 	a.trackTimer, a.gossipTimer = simTimer{clock: clock, onExpire: a.runTracker}, simTimer{clock: clock, onExpire: a.gossip}
 	sign := func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(n.disk.signingKey, m)) }
 	a.laneSelector = NewLanes(LanesOptions{
-		Log: log, Self: preshared.Self{Name: n.name, UID: n.name, Sign: sign, Willing: true}, Keys: &n.disk, Peers: simDevice{n},
-		Messages: a, Secrets: &n.disk, Port: simWireGuardPort, Probes: a.prober.Paths, Detour: a,
+		Log: log, Self: preshared.Self{Name: n.name, UID: n.name, Sign: sign, Willing: true}, Keys: &n.disk, Peers: nodeClock{a},
+		Messages: a, Secrets: &n.disk, Port: simWireGuardPort, Probes: nodeClock{a}.paths, Detour: a, SaveClaims: a.saveCache,
 	})
 	a.laneSelector.updateClaim = a.updateClaim
 	a.engine = &Engine{
-		Log: log, GossipPort: simGossipPort, Nodes: a, Members: a, Claims: a, Device: simDevice{n}, Paths: &a.prober, Lanes: a.laneSelector,
+		Log: log, GossipPort: simGossipPort, Nodes: a, Members: a, Claims: a, Device: simDevice{n}, Paths: &a.prober, Lanes: nodeClock{a},
 		Local: overlay.Local{
 			Name: n.name, Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: simWireGuardPort, UnderlayMTU: 1500, Keepalive: 10 * time.Second,
 		},
@@ -169,7 +189,7 @@ func (n *simNode) startAgent() {
 
 func (n *simNode) stopAgent() {
 	if a := n.agent; a != nil {
-		for _, t := range []*simTimer{&a.tickTimer, &a.reconcileTimer, &a.trackTimer, &a.gossipTimer, &a.prober.timer} {
+		for _, t := range []*simTimer{&a.tickTimer, &a.reconcileTimer, &a.trackTimer, &a.gossipTimer, &a.cacheTimer, &a.prober.timer} {
 			t.stop()
 		}
 	}
@@ -215,7 +235,7 @@ func (a *simAgent) publishToAPI() {
 		return
 	}
 	api, node := &a.sim.api, &a.sim.api.nodes[a.index]
-	if own := a.disk.claims[a.index]; own.Epoch != api.claims[a.index].Epoch {
+	if own := a.known.claims[a.index]; own.Epoch != api.claims[a.index].Epoch {
 		api.claims[a.index] = own
 		node.SigningKey = own.Signing.String()
 		node.Reached = []netip.Addr{a.address}
@@ -233,7 +253,7 @@ func (a *simAgent) publishToAPI() {
 
 func (a *simAgent) syncFromAPI() {
 	if api := &a.sim.api; a.watchFaults == 0 && a.syncedAPIVersion != api.version {
-		a.syncedAPIVersion, a.disk.nodes = api.version, slices.Clone(api.nodes)
+		a.syncedAPIVersion, a.known.nodes = api.version, slices.Clone(api.nodes)
 		a.mergeClaims(api.claims)
 		a.reconcileSoon()
 	}
@@ -241,22 +261,22 @@ func (a *simAgent) syncFromAPI() {
 
 func (a *simAgent) mergeClaims(claims []claim.Claim) {
 	for i, c := range claims {
-		if i != a.index && c.Epoch > a.disk.claims[i].Epoch {
-			a.disk.claims[i] = c
+		if i != a.index && c.Epoch > a.known.claims[i].Epoch {
+			a.known.claims[i] = c
 			a.reconcileSoon()
 		}
 	}
 }
 
 func (a *simAgent) updateClaim(change func(*claim.Claim)) error {
-	next := a.disk.claims[a.index]
-	if change(&next); claimsEqual(next, a.disk.claims[a.index]) {
+	next := a.known.claims[a.index]
+	if change(&next); claimsEqual(next, a.known.claims[a.index]) {
 		return nil
 	}
 	return a.disk.write(func() {
 		a.sim.epochCounter++
 		next.Epoch = a.sim.epochCounter
-		a.disk.claims[a.index] = next
+		a.known.claims[a.index], a.disk.ownClaim = next, next
 		a.sim.logf("%s claims generation %d, settled %d", a.name, next.Generation, next.Settled)
 	})
 }
@@ -268,19 +288,25 @@ func (a *simAgent) reconcileSoon() {
 }
 
 func (a *simAgent) reconcile() {
-	if a.sim.syncClock(); len(a.disk.nodes) == 0 {
+	if a.sim.syncClock(); len(a.known.nodes) == 0 {
 		return
 	}
 	if wait := a.lastReconciled + a.reconcilePeriod - a.sim.now; wait > 0 {
 		a.reconcileTimer.set(wait)
 		return
 	}
-	a.lastReconciled = a.sim.now
+	a.lastReconciled, a.reconciling = a.sim.now, true
+	defer a.finishReconciliation()
+	a.cacheTimer.setEarlier(minSaveInterval)
 	if err := a.engine.reconcile(context.Background()); err != nil && errors.Is(err, a.disk.writeErr) {
 		a.reconcileTimer.set(time.Second) // as Engine.Run retries
 	} else if err != nil {
 		a.sim.fail("%s: reconcile: %v", a.name, err)
 	}
+}
+
+func (a *simAgent) saveCache() {
+	_ = a.disk.write(func() { a.disk.cache = a.known.clone() })
 }
 
 func (a *simAgent) runTracker() {
@@ -293,7 +319,7 @@ func (a *simAgent) runTracker() {
 }
 
 func (a *simAgent) Changed() <-chan struct{}             { return nil }
-func (a *simAgent) List() []overlay.Node                 { return a.disk.nodes }
+func (a *simAgent) List() []overlay.Node                 { return a.known.nodes }
 func (a *simAgent) SetSeeds(map[string][]netip.AddrPort) {}
 func (a *simAgent) Forget(string)                        {}
 func (a *simAgent) Received() <-chan []byte              { return nil }
@@ -301,7 +327,7 @@ func (a *simAgent) BadMessage()                          {}
 func (a *simAgent) InboxFull()                           {}
 
 func (a *simAgent) SetNodes([]overlay.Node) []claim.Claim {
-	return slices.DeleteFunc(slices.Clone(a.disk.claims), func(c claim.Claim) bool { return c.Node == "" })
+	return slices.DeleteFunc(slices.Clone(a.known.claims), func(c claim.Claim) bool { return c.Node == "" })
 }
 
 func (a *simAgent) Members() []overlay.Member {
@@ -364,7 +390,7 @@ func (a *simAgent) gossip() {
 			a.reconcileSoon()
 		}
 		rejoins := a.sim.now%simRejoinInterval < simGossipInterval || a.lastAckByNode[i] == 0
-		if i != a.index && len(a.disk.nodes) > 0 && (a.aliveByNode[i] && (i > a.index || a.sim.now-a.lastAckByNode[i] > simGossipInterval) || !a.aliveByNode[i] && rejoins) {
+		if i != a.index && len(a.known.nodes) > 0 && (a.aliveByNode[i] && (i > a.index || a.sim.now-a.lastAckByNode[i] > simGossipInterval) || !a.aliveByNode[i] && rejoins) {
 			a.roundTrip(n, func(remote *simAgent) {
 				if remote.simNode.agent == remote {
 					a.mergeGossipState(remote)
@@ -377,7 +403,7 @@ func (a *simAgent) gossip() {
 
 func (a *simAgent) mergeGossipState(remote *simAgent) {
 	remote.lastAckByNode[remote.index] = a.sim.now
-	a.mergeClaims(remote.disk.claims)
+	a.mergeClaims(remote.known.claims)
 	for i, at := range remote.lastAckByNode {
 		if a.lastAckByNode[i] = max(a.lastAckByNode[i], at); i != a.index && !a.aliveByNode[i] && at != 0 && a.sim.now-at < simSuspicionTimeout {
 			a.aliveByNode[i] = true
@@ -397,6 +423,19 @@ func (a *simAgent) Send(to string, message []byte) {
 		delivered = true
 	}
 	receiver := a.sim.nodeNamed(to)
+	if a.sim.script != nil { // the script alone decides the message's fate, even if the sender crashes
+		switch a.sim.script.decide(lateMessage, lostMessage) {
+		case lostMessage:
+		case lateMessage:
+			a.sim.inject(0, lateMessageDelay, simFault{"a message to " + to + " is late", func() func() {
+				return func() { deliver(receiver, simPacket{}) }
+			}})
+		default:
+			a.sendGossip(receiver, deliver)
+		}
+		a.crashPoint("a message")
+		return
+	}
 	for _, delay := range []time.Duration{0, time.Second, 3 * time.Second} {
 		a.sim.after(delay, func() {
 			if !delivered && a.simNode.agent == a {

@@ -47,6 +47,9 @@ type simulation struct {
 	advertiseFrom            time.Duration // agents are not ready to publish their annotations before this time
 	keyCounter, epochCounter uint64        // counters that generate unique keys and claim sequence numbers
 
+	script    *simScript                 // nil outside an enumerated case
+	savedKeys map[overlay.Preshared]bool // every preshared key that a node has saved
+
 	lastFaultEnd time.Duration // when the last fault ends
 	keysLost     bool          // a node in a multi-site cluster lost its preshared keys; see keyRecoveryDelay
 	faultLog     []string
@@ -55,8 +58,9 @@ type simulation struct {
 
 // simFlow is the pod traffic from one node to another.
 type simFlow struct {
-	from, to *simNode
-	lastLoss time.Duration // when the last lost packet was sent
+	from, to    *simNode
+	lastLoss    time.Duration // when the last lost packet was sent
+	lastKeyless time.Duration // when the last packet that arrived without a preshared key was sent
 	// lastPresharedSession is the last WireGuard session with a preshared key that carried the flow.
 	// lastPresharedSessionSince is when the flow's first packet in that session was sent.
 	lastPresharedSession      *wgSession
@@ -67,6 +71,7 @@ func newSimulation(layout topology, seed uint64, trace io.Writer) *simulation {
 	s := &simulation{simClock: simClock{start: time.Now(), random: rand.New(rand.NewPCG(seed, 0)), trace: trace}}
 	s.start = s.start.Add(s.randomDuration(0, punchBackoffPeriods*punchPeriod))
 	s.latency = s.randomDuration(time.Millisecond, 60*time.Millisecond)
+	s.savedKeys = map[overlay.Preshared]bool{}
 	sites := strings.Fields(string(layout))
 	for i, letters := range sites {
 		site := &simSite{nat: map[byte]natKind{'p': portPreservingNAT, 's': symmetricNAT}[letters[0]]}
@@ -150,8 +155,8 @@ func (s *simulation) sendPodPacket(f *simFlow) {
 	}})
 }
 
-// checkProtection fails the simulation if a flow that had a preshared key is sent without one, although neither node
-// has changed the WireGuard keys that the preshared key was negotiated for.
+// checkProtection fails the simulation if a flow that had a preshared key is sent without one. It exempts only the
+// cases that docs/concepts/encryption.md lists.
 func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.Duration) {
 	if !session.preshared.IsZero() {
 		if f.lastPresharedSession != session && f.from.hasStoredKey(session.preshared) && f.to.hasStoredKey(session.preshared) {
@@ -159,10 +164,39 @@ func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.D
 		}
 		return
 	}
-	current := func(key claim.Key) bool { return slices.Contains(s.nodes[key[0]].disk.keys[:], key) }
-	// After three and a half minutes without a handshake, the agent may discard the key as a last resort.
-	if f.lastPresharedSession != nil && sent > f.lastPresharedSessionSince && s.now-f.lastPresharedSession.created < wgRejectAfter+keyFailureTimeout-time.Second && current(f.lastPresharedSession.initiator) && current(f.lastPresharedSession.responder) {
+	f.lastKeyless = max(f.lastKeyless, sent)
+	if f.lastPresharedSession == nil || sent <= f.lastPresharedSessionSince {
+		return
+	}
+	longOutage := s.now-f.lastPresharedSession.created >= wgRejectAfter+keyFailureTimeout-time.Second
+	if f.from.site == f.to.site || !longOutage {
 		s.fail("downgrade: %s sent pod traffic to %s without a preshared key", f.from.name, f.to.name)
+	}
+}
+
+// exemptAfterKeyLoss permits traffic without a preshared key to and from the node, until the next agreement.
+func (n *simNode) exemptAfterKeyLoss() {
+	for _, f := range n.sim.flows {
+		if n.isSenderOrReceiver(f.from, f.to) {
+			f.lastPresharedSession = nil
+		}
+	}
+}
+
+// exemptAbsentPeers does the same for the pairs that last used a WireGuard key that the node replaces while it
+// considers the peer down.
+func (n *simNode) exemptAbsentPeers(replaced claim.Key) {
+	for _, f := range n.sim.flows {
+		last, peer := f.lastPresharedSession, f.to
+		if peer == n {
+			peer = f.from
+		}
+		if last == nil || n.agent.aliveByNode[peer.index] {
+			continue
+		}
+		if last.initiator == replaced || last.responder == replaced {
+			f.lastPresharedSession = nil
+		}
 	}
 }
 
@@ -174,7 +208,7 @@ func (s *simulation) describeUnconvergedPair() string {
 		oldest, newest = min(oldest, n.disk.generation), max(newest, n.disk.generation)
 	}
 	for _, f := range s.flows {
-		own, remote := f.from.disk.claims[f.from.index], f.to.disk.claims[f.to.index]
+		own, remote := f.from.disk.ownClaim, f.to.disk.ownClaim
 		// If a node has rotated twice on its own, its peers do not catch up with it. They then share a preshared key
 		// with that node only on the WireGuard device in use.
 		common := min(own.Generation, remote.Generation)
@@ -301,6 +335,7 @@ func (n *simNode) diskLoss() simFault {
 	return simFault{n.name + " reboots with an empty disk", func() func() {
 		repair := n.reboot().start()
 		n.formatDisk()
+		n.exemptAfterKeyLoss()
 		return repair
 	}}
 }
@@ -318,11 +353,7 @@ func (n *simNode) presharedKeyLoss() simFault {
 		return func() {
 			n.stopAgent()
 			n.disk.secrets, n.sim.keysLost = nil, n.site.name != ""
-			for _, f := range n.sim.flows {
-				if n.isSenderOrReceiver(f.from, f.to) {
-					f.lastPresharedSession = nil
-				}
-			}
+			n.exemptAfterKeyLoss()
 			restart()
 		}
 	}}

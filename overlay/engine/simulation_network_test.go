@@ -189,7 +189,8 @@ type linkFault struct {
 	matches func(from, to *simNode) bool
 	loss    float64
 	// messageFilter, if set, limits the fault to the WireGuard messages for which it returns true.
-	messageFilter func(*wgMessage) bool
+	messageFilter   func(*wgMessage) bool
+	sparesWireGuard bool
 }
 
 // output routes a packet as the node's kernel does: into a WireGuard device if a mesh route matches, otherwise onto the
@@ -237,6 +238,9 @@ func (s *simulation) transmit(from *simNode, p simPacket) {
 		return
 	}
 	for _, f := range s.linkFaults {
+		if f.sparesWireGuard && p.wireGuard != nil {
+			continue
+		}
 		if (f.messageFilter == nil || p.wireGuard != nil && f.messageFilter(p.wireGuard)) && f.matches(from, to) && s.random.Float64() < f.loss {
 			return
 		}

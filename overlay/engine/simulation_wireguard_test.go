@@ -34,6 +34,7 @@ const (
 type wgMessage struct {
 	kind       wgMessageType
 	from, to   claim.Key
+	timestamp  time.Time  // in an initiation: the sender's clock
 	initiation *wgMessage // in a response: the initiation that it replies to
 	session    *wgSession
 	payload    *simPacket // nil in a keepalive
@@ -67,6 +68,7 @@ type wgPeer struct {
 	stagedPackets           []*simPacket
 	handshakeAttempts       int
 	receivedBytes           int64
+	newestTimestamp         time.Time // of the accepted initiations; an older one counts as a replay
 
 	// when a handshake message was last sent, an initiation was last accepted, and a handshake last completed; zero if
 	// never
@@ -192,6 +194,7 @@ func (p *wgPeer) initiate() {
 		return
 	}
 	p.lastHandshakeMessageSent, p.initiation = p.now(), &wgMessage{kind: wgInitiation}
+	p.initiation.timestamp = p.device.node.sim.start.Add(p.now() + p.device.node.clockOffset)
 	p.send(p.initiation)
 	p.retransmitTimer.set(wgRekeyTimeout + p.jitter())
 }
@@ -259,6 +262,10 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 		if p.lastInitiationAccepted != 0 && p.now()-p.lastInitiationAccepted <= wgMinInitiationInterval {
 			return
 		}
+		if m.timestamp.Before(p.newestTimestamp) {
+			return
+		}
+		p.newestTimestamp = m.timestamp
 		p.onAuthenticated(from, 148)
 		p.lastInitiationAccepted = p.now()
 		p.lastHandshakeMessageSent = p.now()
@@ -343,6 +350,7 @@ func (d simDevice) Peers(context.Context) ([]overlay.PeerStatus, error) {
 }
 
 func (d simDevice) Apply(_ context.Context, plan overlay.Plan) error {
+	defer d.kernel.Sort()
 	for _, step := range plan.Steps {
 		switch s := step.(type) {
 		case overlay.SetKey:
@@ -360,8 +368,8 @@ func (d simDevice) Apply(_ context.Context, plan overlay.Plan) error {
 				return err
 			}
 		}
+		d.crashPoint(step)
 	}
-	d.kernel.Sort()
 	return nil
 }
 

@@ -116,10 +116,11 @@ func (v peerView) describeLaneFaults(now time.Time) (out [claim.Lanes]string) {
 	return out
 }
 
-// Diagnostics returns a problem for each stalled lane.
-func (l *Lanes) Diagnostics() (out []agentapi.Problem) {
+// Diagnostics returns a problem for each stalled lane, and for each peer whose traffic lacks a preshared key.
+func (l *Lanes) Diagnostics() []agentapi.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	out := l.keyless.diagnostics()
 	for _, node := range slices.Sorted(maps.Keys(l.laneFaults)) {
 		for lane, fault := range l.laneFaults[node] {
 			if fault == "" {

@@ -10,7 +10,7 @@
 //
 // Invariants:
 //   - A preshared key belongs to one pair of WireGuard keys, and is invalid once either changes.
-//   - A request is answered at most once. Replayed, reflected and forged requests, and requests for other keys, are
+//   - A request yields at most one key. Replayed, reflected and forged requests, and requests for other keys, are
 //     rejected.
 //   - The key of a lane in use is never replaced. A request for it shows that the peer had no key when it sent the
 //     request. That invalidates earlier handshakes but not later ones, however late or often the request arrives.
@@ -76,9 +76,11 @@ var (
 type Agreements struct {
 	self             Self
 	secrets          map[Pair]Secret
-	pendingRequests  map[Pair]pendingRequest
+	pendingRequests  map[Pair]*pendingRequest
 	declined         map[Pair]bool // the peer has preshared keys disabled
 	deferredRequests map[Pair]deferredRequest
+	responses        map[Pair]sentResponse
+	refused          map[Pair]uint64 // the highest sequence number that this node has refused
 }
 
 // deferredRequest is a peer's latest key request that was rejected because its lane (WireGuard device) was carrying
@@ -88,21 +90,17 @@ type deferredRequest struct {
 	sentAt   time.Time
 }
 
-// pendingRequest is a request that this node has sent and that awaits a response.
-type pendingRequest struct {
-	message          *message
-	decapsulationKey *mlkem.DecapsulationKey768
-	sentAt           time.Time
+// sentResponse is the response from which a lane's current key was derived.
+type sentResponse struct {
+	requestHash [sha256.Size]byte
+	sealed      []byte
 }
-
-// responseTimeout is how long a request waits for a response before it may be repeated.
-const responseTimeout = 3 * time.Second
 
 // New returns an Agreements that starts with the previously negotiated secrets.
 func New(self Self, secrets []Secret) *Agreements {
 	a := &Agreements{
-		self: self, secrets: make(map[Pair]Secret), pendingRequests: make(map[Pair]pendingRequest), declined: make(map[Pair]bool),
-		deferredRequests: make(map[Pair]deferredRequest),
+		self: self, secrets: make(map[Pair]Secret), pendingRequests: make(map[Pair]*pendingRequest), declined: make(map[Pair]bool),
+		deferredRequests: make(map[Pair]deferredRequest), responses: make(map[Pair]sentResponse), refused: make(map[Pair]uint64),
 	}
 	for _, s := range secrets {
 		a.secrets[s.Pair] = s
@@ -148,6 +146,8 @@ func (a *Agreements) Retain(others []Other) {
 	deleteExcept(a.secrets, keep)
 	deleteExcept(a.pendingRequests, keep)
 	deleteExcept(a.declined, keep)
+	deleteExcept(a.responses, keep)
+	deleteExcept(a.refused, keep)
 	deleteExcept(a.deferredRequests, keep)
 }
 
@@ -169,24 +169,42 @@ func (a *Agreements) Wanted(o Other, lane int) time.Time {
 // Asked reports whether this node's request for a lane's key is pending and has not timed out.
 func (a *Agreements) Asked(o Other, lane int, now time.Time) bool {
 	q, ok := a.pendingRequests[o.keyPair(lane)]
-	return ok && now.Sub(q.sentAt) < responseTimeout
+	return ok && now.Before(q.retryAt())
 }
 
-// Ask returns a new signed request for a lane's key, or nil if one is already pending.
+// Negotiating reports whether a request from this node may still change a lane's key. Traffic must not move to the lane
+// meanwhile, because the peer installs the new key first.
+func (a *Agreements) Negotiating(o Other, lane int, now time.Time) bool {
+	q, ok := a.pendingRequests[o.keyPair(lane)]
+	return ok && (q.isOpen(now) || now.Before(q.retryAt()))
+}
+
+// Ask returns a signed request for a lane's key, or nil if one is pending and has not timed out. It repeats a request
+// until that request expires or the peer refuses it.
 func (a *Agreements) Ask(o Other, lane int, now time.Time) ([]byte, error) {
 	pair := o.keyPair(lane)
 	if a.Asked(o, lane, now) {
 		return nil, nil
+	}
+	previous := a.pendingRequests[pair]
+	if previous != nil && previous.isOpen(now) {
+		previous.lastSent = now
+		return previous.sealed, nil
 	}
 	key, err := mlkem.GenerateKey768()
 	if err != nil {
 		return nil, fmt.Errorf("request a preshared key from %s: %w", o.Name, err)
 	}
 	number := max(uint64(now.UnixNano()), a.secrets[pair].Number+1)
-	m := a.newMessage(kindRequest, o, lane, number, key.EncapsulationKey().Bytes())
-	sealed := m.encodeAndSign(a.self, o)
-	a.pendingRequests[pair] = pendingRequest{message: m, decapsulationKey: key, sentAt: now}
-	return sealed, nil
+	q := &pendingRequest{decapsulationKey: key, firstSent: now, lastSent: now, timeout: responseTimeout, lateFrom: number}
+	if previous != nil {
+		number = max(number, previous.nextSequence(now))
+		q.timeout, q.lateFrom = previous.timeout, previous.lateFrom
+	}
+	q.message = a.newMessage(kindRequest, o, lane, number, key.EncapsulationKey().Bytes())
+	q.sealed = q.message.encodeAndSign(a.self, o)
+	a.pendingRequests[pair] = q
+	return q.sealed, nil
 }
 
 func (a *Agreements) newMessage(kind byte, o Other, lane int, number uint64, payload []byte) *message {
@@ -241,7 +259,7 @@ func (a *Agreements) Hear(b []byte, o Other, now time.Time) ([]byte, error) {
 	if m.kind == kindRequest {
 		return a.handleRequest(m, o, now)
 	}
-	return nil, a.handleResponse(m, o)
+	return nil, a.handleResponse(m, o, now)
 }
 
 func (a *Agreements) handleRequest(m *message, o Other, now time.Time) ([]byte, error) {
@@ -254,6 +272,8 @@ func (a *Agreements) handleRequest(m *message, o Other, now time.Time) ([]byte, 
 	case o.InUse[m.lane]:
 		a.recordDeferredRequest(pair, m.sequence, now)
 		return nil, ErrBusy
+	case m.sequence <= a.refused[pair]: // the peer relies on the refusal, and may have begun to use the lane
+		return nil, ErrReplay
 	}
 	// If both nodes send a request at the same time, the request from the node with the lower name wins.
 	if a.Asked(o, int(m.lane), now) && a.self.Name < o.Name {
@@ -266,7 +286,11 @@ func (a *Agreements) handleRequest(m *message, o Other, now time.Time) ([]byte, 
 	shared, ciphertext := key.Encapsulate()
 	reply := a.newMessage(kindResponse, o, int(m.lane), m.sequence, append(requestHash[:], ciphertext...))
 	sealed := reply.encodeAndSign(a.self, o)
-	return sealed, a.deriveKey(pair, shared, m, reply)
+	if err := a.deriveKey(pair, shared, m, reply); err != nil {
+		return nil, err
+	}
+	a.responses[pair] = sentResponse{requestHash: requestHash, sealed: sealed}
+	return sealed, nil
 }
 
 // recordDeferredRequest records a request for a lane in use, unless the request is a replay. It derives the sending
@@ -277,10 +301,21 @@ func (a *Agreements) recordDeferredRequest(pair Pair, number uint64, now time.Ti
 	}
 }
 
-func (a *Agreements) handleResponse(m *message, o Other) error {
+func (a *Agreements) handleResponse(m *message, o Other, now time.Time) error {
 	pair := o.keyPair(int(m.lane))
 	q, ok := a.pendingRequests[pair]
-	if !ok || q.message.sequence != m.sequence || q.message.hash() != [sha256.Size]byte(m.payload[:sha256.Size]) {
+	if !ok {
+		return ErrUnasked
+	}
+	if q.message.hash() != [sha256.Size]byte(m.payload[:sha256.Size]) {
+		q.observeLateResponse(m)
+		return ErrUnasked
+	}
+	if m.kind == kindDecline && m.sequence > q.message.sequence {
+		q.refusedAt, q.peerSequence = now, m.sequence
+		return nil
+	}
+	if m.sequence != q.message.sequence {
 		return ErrUnasked
 	}
 	if m.kind == kindDecline {
@@ -311,6 +346,7 @@ func (a *Agreements) deriveKey(pair Pair, shared []byte, request, response *mess
 		delete(a.pendingRequests, pair)
 	}
 	delete(a.declined, pair)
+	delete(a.responses, pair)
 	delete(a.deferredRequests, pair)
 	a.secrets[pair] = Secret{Pair: pair, Key: overlay.Preshared(key), Number: request.sequence}
 	return nil
@@ -319,6 +355,7 @@ func (a *Agreements) deriveKey(pair Pair, shared []byte, request, response *mess
 // Drop discards a lane's key, for example because it completes no handshake. It keeps the sequence number, to reject
 // replays.
 func (a *Agreements) Drop(o Other, lane int) {
+	delete(a.responses, o.keyPair(lane))
 	if s, ok := a.secrets[o.keyPair(lane)]; ok {
 		s.Key = overlay.Preshared{}
 		a.secrets[o.keyPair(lane)] = s

@@ -56,8 +56,8 @@ func (n *testNode) mustRequest(t *testing.T, o *testNode, lane int, at time.Time
 
 func (n *testNode) mustReceive(t *testing.T, o *testNode, m []byte) []byte {
 	t.Helper()
-	reply, err := n.Hear(m, n.peerInfoFor(o), testTime)
-	if err != nil {
+	reply, err := n.Answer(m, n.peerInfoFor(o), testTime)
+	if err != nil && reply == nil {
 		t.Fatal(err)
 	}
 	return reply
@@ -118,7 +118,7 @@ func TestLowerNamedNodeWinsSimultaneousRequests(t *testing.T) {
 func TestReorderedOlderRequestIsRejected(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	first := a.mustRequest(t, b, 0, testTime)
-	second := a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
+	second := a.mustRequest(t, b, 0, testTime.Add(time.Minute))
 	reply := b.mustReceive(t, a, second)
 	if _, err := b.Hear(first, b.peerInfoFor(a), testTime); !errors.Is(err, ErrReplay) {
 		t.Errorf("the older request: got %v, want ErrReplay", err)

@@ -204,7 +204,7 @@ func presharedKeyMutants() []mutant {
 		},
 		{
 			name: "an unsolicited preshared key response is not rejected", file: file,
-			right: "if !ok || q.message.sequence", wrong: "if ok && q.message.sequence",
+			right: "q.observeLateResponse(m)\n\t\treturn ErrUnasked", wrong: "return nil",
 			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{

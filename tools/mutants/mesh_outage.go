@@ -37,7 +37,7 @@ func meshOutageMutants() []mutant {
 		},
 		{
 			name: "a rebooted node leaves the idle lane without a session", file: "overlay/compute.go",
-			right: " && !path.Initiate[lane] {", wrong: " {",
+			right: "case path.Initiate[lane]:", wrong: "case false:",
 			pkg: pkg, test: "TestRebootedNodeRestoresSessionsOnBothDevices",
 		},
 		{

@@ -117,7 +117,7 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 	m.lanes = engine.NewLanes(engine.LanesOptions{
 		Log: mc.log, Self: preshared.Self{Name: mc.node, UID: self.UID, Sign: mc.claimSigner.Sign, Willing: mc.cfg.WireGuard.PresharedKeys},
 		Keys: mc.keys, Claim: mc.self.Claim, Peers: mc.device, Messages: members, Secrets: mc.stateDir, Every: mc.cfg.WireGuard.Rotation,
-		Port: mc.cfg.WireGuard.Port, Probes: m.prober.Paths, Detour: m.prober, Requests: mc.stateDir,
+		Port: mc.cfg.WireGuard.Port, Probes: m.prober.Paths, Detour: m.prober, Requests: mc.stateDir, SaveClaims: mc.diskCache.Flush,
 	})
 	m.engine = &engine.Engine{
 		Log: mc.log, Local: local, GossipPort: mc.cfg.Gossip.Port, Nodes: mc.validatedNodes, Members: members, Claims: mc.claims, Device: mc.device,

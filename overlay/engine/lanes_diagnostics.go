@@ -1,0 +1,43 @@
+package engine
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
+)
+
+// keylessReportDelay is how long traffic may lack a preshared key before it is reported. It leaves time for the first
+// negotiation with a new node.
+const keylessReportDelay = 30 * time.Second
+
+// keylessPeers tracks the peers to which this node sends in a session without a preshared key.
+type keylessPeers struct {
+	since      map[string]time.Time // by node name
+	observedAt time.Time
+}
+
+func (k *keylessPeers) observe(now time.Time, peerViews []peerView, lanes map[string]PeerLanes) {
+	since := map[string]time.Time{}
+	for _, o := range peerViews {
+		p := lanes[o.Name]
+		if p.Preshared[p.Lane] == PresharedPending && o.hasSession[p.Lane] {
+			since[o.Name] = cmp.Or(k.since[o.Name], now)
+		}
+	}
+	k.since, k.observedAt = since, now
+}
+
+func (k *keylessPeers) diagnostics() (out []agentapi.Problem) {
+	for _, node := range slices.Sorted(maps.Keys(k.since)) {
+		if k.observedAt.Sub(k.since[node]) >= keylessReportDelay {
+			out = append(out, problems.WithDefaults(agentapi.Problem{
+				Code: agentapi.CodePresharedKeyMissing, Object: "node " + node, Detail: "traffic to it has no preshared key",
+			}))
+		}
+	}
+	return out
+}

@@ -1,0 +1,89 @@
+package preshared
+
+import (
+	"crypto/mlkem"
+	"errors"
+	"time"
+)
+
+// An unanswered request is repeated unchanged, and the peer repeats its response. A retry therefore derives no key, and
+// the response to any copy counts. Only a new request invalidates the previous one. It is sent in two cases:
+//   - The peer has refused the request.
+//   - The request has expired. Older agents neither refuse a request nor repeat a lost response.
+
+const (
+	// responseTimeout is how long a request waits before it is first repeated. Later copies wait twice as long.
+	responseTimeout = 3 * time.Second
+	// maxResponseTimeout limits the timeout, which doubles whenever a response arrives for an expired request.
+	maxResponseTimeout = 48 * time.Second
+	// timeoutsPerRequest is the lifetime of a request, as a multiple of its timeout.
+	timeoutsPerRequest = 5
+)
+
+// pendingRequest is a request that this node has sent and that awaits a response.
+type pendingRequest struct {
+	message          *message
+	sealed           []byte
+	decapsulationKey *mlkem.DecapsulationKey768
+
+	firstSent, lastSent time.Time
+	timeout             time.Duration
+	// lateFrom is the lowest sequence number whose response can still show that the timeout is too short.
+	lateFrom uint64
+
+	refusedAt    time.Time // zero unless the peer has refused the request
+	peerSequence uint64    // the sequence number that the peer asked for at refusedAt
+}
+
+func (q *pendingRequest) retryAt() time.Time {
+	if q.lastSent.Equal(q.firstSent) || !q.refusedAt.IsZero() {
+		return q.lastSent.Add(q.timeout)
+	}
+	return q.lastSent.Add(2 * q.timeout)
+}
+
+// isOpen reports whether the request has neither expired nor been refused.
+func (q *pendingRequest) isOpen(now time.Time) bool {
+	return q.refusedAt.IsZero() && now.Sub(q.firstSent) < timeoutsPerRequest*q.timeout
+}
+
+// nextSequence returns the lowest sequence number for the request that replaces q. After a refusal, that number follows
+// the peer's clock.
+func (q *pendingRequest) nextSequence(now time.Time) uint64 {
+	if q.refusedAt.IsZero() {
+		return q.message.sequence + 1
+	}
+	return q.peerSequence + uint64(max(0, now.Sub(q.refusedAt)))
+}
+
+// observeLateResponse doubles the timeout if m answers a request that q has replaced. Silence does not do that, because
+// a long timeout would delay the recovery from an outage.
+func (q *pendingRequest) observeLateResponse(m *message) {
+	if q.lateFrom <= m.sequence && m.sequence < q.message.sequence {
+		q.timeout = min(2*q.timeout, maxResponseTimeout)
+		q.lateFrom = m.sequence + 1
+	}
+}
+
+// Answer is like [Agreements.Hear], but also returns a reply for a valid request that it rejects. The reply is the
+// earlier response if the request is a copy, and otherwise a refusal.
+//
+// A refusal carries a sequence number that this node accepts as new, so that the peer's clock need not be correct. It
+// is encoded as a decline whose sequence number differs from the request's, which older agents ignore.
+func (a *Agreements) Answer(b []byte, o Other, now time.Time) ([]byte, error) {
+	reply, rejection := a.Hear(b, o, now)
+	if !errors.Is(rejection, ErrReplay) && !errors.Is(rejection, ErrBusy) {
+		return reply, rejection
+	}
+	m, err := parse(b)
+	if err != nil {
+		return nil, err
+	}
+	pair, requestHash := o.keyPair(int(m.lane)), m.hash()
+	if sent := a.responses[pair]; sent.requestHash == requestHash {
+		return sent.sealed, rejection
+	}
+	a.refused[pair] = max(a.refused[pair], m.sequence)
+	next := max(uint64(now.UnixNano()), a.secrets[pair].Number, a.refused[pair]) + 1
+	return a.newMessage(kindDecline, o, int(m.lane), next, requestHash[:]).encodeAndSign(a.self, o), rejection
+}
