@@ -86,7 +86,7 @@ func TestPolicyCommandsHandleRealisticInputs(t *testing.T) {
 		{"diff deny team -f apps", 1, "all pods in namespace lab\n  + from all pods in namespaces {team=ops}: all ports\n", ""},
 		{"diff deny team -o markdown", 1, "| from all pods in namespaces {team=ops} |", ""},
 		{"diff one two -f apps", 1, "+ from pods {run=batch} in namespace lab: all ports\n", "front"},
-		{"diff deny one -f apps", 1, "+ from lab/front", "by selector"},
+		{"diff deny one -f apps", 1, "+ from lab/front", ""},
 		{"diff empty egress -f no-egress", 1, "pods {run=batch} in namespace lab\n  + to all pods in all namespaces: the port named sql (TCP)\n", ""},
 		{"diff empty domain -f no-egress", 1, "+ to *.example.org: all ports\n", ""},
 		{"diff empty labelled -f team", 1, "+ from all pods in namespace tools: all ports\n", ""},

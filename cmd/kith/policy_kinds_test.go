@@ -52,7 +52,7 @@ func TestEachCommandEvaluatesOrReportsEachKind(t *testing.T) {
 		"cilium":     writeShopPolicies(t, "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: c}, spec: {endpointSelector: {}, ingress: [{}]}}"),
 	}
 	line, comment, field := kindOutcome{stdout: "Not evaluated: KIND"}, kindOutcome{stdout: "# Not evaluated: KIND"}, kindOutcome{stdout: `"omittedKinds": [ "KIND" ]`}
-	notCompared := kindOutcome{stdout: "No changes found, but some input was not compared. Not compared: PLURAL"}
+	notCompared := kindOutcome{stdout: "No changes found, but some input was not compared. Not compared: a change to KIND"}
 	compared, refused := kindOutcome{code: exitDifferent, stdout: "every outside host"}, kindOutcome{code: exitUsage, stderr: "KIND sample cannot be evaluated"}
 	untested := manifestCommands(console{name: "kith"}.rootCommand())
 	for _, tt := range []struct {
@@ -68,7 +68,7 @@ func TestEachCommandEvaluatesOrReportsEachKind(t *testing.T) {
 		{"check $pods $new --from shop/db-0 --to 203.0.113.7 --port 80 -o json", field, field},
 		{"diff $old $new", notCompared, compared},
 		{"diff $new $old -o markdown", notCompared, compared},
-		{"diff $old $new -o json", kindOutcome{stdout: `"omitted": [ "PLURAL`}, compared},
+		{"diff $old $new -o json", kindOutcome{stdout: `"omitted": [ "a change to KIND`}, compared},
 		{"dry-run $new --kubeconfig $kubeconfig", line, refused},
 		{"dry-run $new --kubeconfig $kubeconfig --details", line, refused},
 		{"dry-run $new --kubeconfig $kubeconfig -o json", field, refused},
@@ -84,6 +84,9 @@ func TestEachCommandEvaluatesOrReportsEachKind(t *testing.T) {
 			want := tt.others
 			if kind.Name == kinds.NodeFirewall {
 				want = tt.firewall
+			}
+			if kind.Name == kinds.EgressGateway && strings.HasPrefix(tt.args, "diff ") {
+				want = kindOutcome{code: exitDifferent, stdout: "KIND sample sends it through n1"}
 			}
 			files["new"] = writeShopPolicies(t, kindManifest(kind.Name), allowAll)
 			code, stdout, stderr := runKith(t, strings.Fields(os.Expand("policy "+tt.args, func(name string) string { return files[name] }))...)

@@ -78,10 +78,11 @@ type connectionSpace struct {
 	// neither version sets a key on a namespace, the analysis assumes that the label may have any value, because the
 	// namespace may also get labels from outside the compared manifests.
 	declaredLabels map[string]map[string][numVersions]labels.Set
+	fixed          *fixedEnd // nil if both ends may be any pod
 }
 
-func newConnectionSpace(clusters [numVersions]policy.Cluster) *connectionSpace {
-	s := &connectionSpace{decisionDiagram: newDiagram(), labelKeys: newStringTable(identity.NameLabel), labelValues: newStringTable("\x00"), declaredLabels: map[string]map[string][numVersions]labels.Set{}}
+func newConnectionSpace(clusters [numVersions]policy.Cluster, options diagramOptions) *connectionSpace {
+	s := &connectionSpace{decisionDiagram: newDiagram(options), labelKeys: newStringTable(identity.NameLabel), labelValues: newStringTable("\x00"), declaredLabels: map[string]map[string][numVersions]labels.Set{}}
 	d := newDiffer(policy.Cluster{Policies: clusters[0].Policies}, policy.Cluster{Policies: clusters[1].Policies})
 	d.collectNetworks()
 	s.networks = slices.Clone(d.endpoints)
@@ -126,6 +127,12 @@ func (s *connectionSpace) selectorRegion(group diagramVar, selector labels.Selec
 	if selector == nil {
 		return emptyRegion
 	}
+	if pod := s.fixedPod(group, version); pod != nil {
+		if selector.Matches(labels.Set(pod.Labels)) {
+			return fullRegion
+		}
+		return emptyRegion
+	}
 	requirements, selectable := selector.Requirements()
 	if !selectable {
 		return emptyRegion
@@ -166,6 +173,22 @@ func (s *connectionSpace) subjectRegion(p policy.Policy, version int) region {
 		namespaces = s.whereValueIn(varSubjectNamespace, p.Namespace)
 	}
 	return s.and(namespaces, s.selectorRegion(varSubjectLabels, p.Subject, version))
+}
+
+// matchRegions returns the connections that a rule of p matches, divided into parts that one line can describe.
+func (s *connectionSpace) matchRegions(p policy.Policy, r policy.Rule, d policy.Direction, version int) (out []region) {
+	subjects := s.subjectRegion(p, version)
+	if d == policy.Egress && r.NamesAPIServer() {
+		out = append(out, s.and(subjects, s.apiServerEgressRegion(r, version)))
+	}
+	r.Ports = s.resolveNamedPorts(r.Ports, d, version)
+	ports := s.portRegions(r, d)
+	for _, peer := range s.peerRegions(p, r, d, version) {
+		for _, port := range ports {
+			out = append(out, s.and(subjects, s.and(peer, port)))
+		}
+	}
+	return out
 }
 
 // peerRegions returns the connections that match the peers of rule r: one region for each selector, one region for all

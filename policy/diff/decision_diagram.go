@@ -18,7 +18,7 @@ const (
 )
 
 // diagramVar identifies one property of a connection, such as the value of a label. The diagram tests variables with
-// lower numbers first.
+// lower numbers first, except for diagramOptions.lastGroup.
 type diagramVar uint32
 
 // span is the half-open interval [first, end) of a variable's values.
@@ -67,6 +67,7 @@ const (
 	opIntersection setOperator = 0b1000
 	opUnion        setOperator = 0b1110
 	opDifference   setOperator = 0b0100
+	opExclusiveOr  setOperator = 0b0110
 )
 
 type operationCacheKey struct {
@@ -78,21 +79,35 @@ type operationCacheKey struct {
 // limit is needed because comparing selectors is as hard as Boolean satisfiability.
 const maxSteps = 8_000_000
 
-// decisionDiagram stores regions and caches set operations on them. Once the step count exceeds maxSteps, the
+type diagramOptions struct {
+	stepLimit int
+	lastGroup diagramVar // if not 0, a group of variables that is tested after all others
+}
+
+// rank returns the position of v in the order in which variables are tested.
+func (o diagramOptions) rank(v diagramVar) diagramVar {
+	if o.lastGroup != 0 && v.group() == o.lastGroup {
+		return v | 1<<31
+	}
+	return v
+}
+
+// decisionDiagram stores regions and caches set operations on them. Once the step count exceeds its limit, the
 // operations return meaningless results, so callers must check overStepLimit.
 type decisionDiagram struct {
+	diagramOptions
 	nodes          []diagramNode
 	regionByKey    map[string]region
 	operationCache map[operationCacheKey]region
 	steps          int
 }
 
-func newDiagram() *decisionDiagram {
+func newDiagram(options diagramOptions) *decisionDiagram {
 	leaf := diagramNode{variable: math.MaxUint32}
-	return &decisionDiagram{nodes: []diagramNode{leaf, leaf}, regionByKey: map[string]region{}, operationCache: map[operationCacheKey]region{}}
+	return &decisionDiagram{diagramOptions: options, nodes: []diagramNode{leaf, leaf}, regionByKey: map[string]region{}, operationCache: map[operationCacheKey]region{}}
 }
 
-func (d *decisionDiagram) overStepLimit() bool { return d.steps > maxSteps }
+func (d *decisionDiagram) overStepLimit() bool { return d.steps > d.stepLimit }
 
 // where returns the region in which variable v has a value in one of spans.
 func (d *decisionDiagram) where(v diagramVar, spans ...span) region {
@@ -135,6 +150,14 @@ func (d *decisionDiagram) intern(v diagramVar, edges []diagramEdge) region {
 func (d *decisionDiagram) and(a, b region) region   { return d.apply(opIntersection, a, b) }
 func (d *decisionDiagram) or(a, b region) region    { return d.apply(opUnion, a, b) }
 func (d *decisionDiagram) minus(a, b region) region { return d.apply(opDifference, a, b) }
+func (d *decisionDiagram) xor(a, b region) region   { return d.apply(opExclusiveOr, a, b) }
+
+func (d *decisionDiagram) union(all []region) (out region) {
+	for _, r := range all {
+		out = d.or(out, r)
+	}
+	return out
+}
 
 // trivialResult returns the result of applying o to a and b, and true, if it can be computed without recursion.
 func (o setOperator) trivialResult(a, b region) (region, bool) {
@@ -166,7 +189,10 @@ func (d *decisionDiagram) apply(o setOperator, a, b region) region {
 	if r, known := d.operationCache[key]; known || d.overStepLimit() {
 		return r
 	}
-	v := min(d.nodes[a].variable, d.nodes[b].variable)
+	v := d.nodes[a].variable
+	if other := d.nodes[b].variable; d.rank(other) < d.rank(v) {
+		v = other
+	}
 	left, right := d.edgesFor(a, v), d.edgesFor(b, v)
 	d.steps += len(left) + len(right)
 	edges := make([]diagramEdge, 0, 8)

@@ -129,10 +129,25 @@ func Compare(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
 	d.addNewWorkloads(d.collectPods())
 	r := d.run()
-	lines, complete := diffSelectors([numVersions]policy.Cluster{before, after})
+	lines, complete := d.diffSelectors(span{0, numPeerTypes})
 	r.Selectors = slices.DeleteFunc(lines, func(s SelectorLine) bool { return slices.ContainsFunc(r.Lines, s.duplicates) })
 	r.TooComplex = !complete
 	return r
+}
+
+// CompareExternal returns, by selector, all changes for connections between pods and hosts outside the cluster.
+// complete is false if the selectors are too complex.
+func CompareExternal(before, after policy.Cluster) (lines []SelectorLine, complete bool) {
+	d := newDiffer(before, after)
+	d.collectPods()
+	slices.SortFunc(d.endpoints, func(a, b *End) int { return strings.Compare(a.Name, b.Name) })
+	lines, complete = d.diffSelectors(singleValueSpan(peerExternal))
+	for _, l := range lines {
+		for i, peer := range l.Peers {
+			l.Peers[i] = strings.TrimSuffix(peer, exceptPods)
+		}
+	}
+	return lines, complete
 }
 
 func newDiffer(before, after policy.Cluster) *differ {

@@ -20,18 +20,27 @@ type SelectorLine struct {
 
 	subjectFilter, peerFilter podFilter
 	externalPeers             []*End // the CIDR or domain name endpoints among the peers
+	allNamespaces             bool   // the peers include the pods of any namespace, which a CIDR in a Line does not
 	onlyAPIServer             bool   // the API server is the only peer
 	byPortName                bool   // the line depends on named ports, whose numbers differ between pods
 }
 
+const exceptPods = " (except pods)"
+
 // podFilter selects the pods of one namespace that have the given label values. A selector that is too complex for this
 // form is represented by an empty namespace, which matches no pod.
 type podFilter struct {
-	namespace string
-	labels    map[string]string
+	namespace     string
+	labels        map[string]string
+	isOneWorkload bool // the filter describes a workload of the input instead of a selector
 }
 
-func (f podFilter) matches(e *End) bool {
+// isRepresentedBy reports whether a line about e makes a line about f redundant. No pod represents a whole namespace,
+// because the namespace may have other workloads than those in the input.
+func (f podFilter) isRepresentedBy(e *End) bool {
+	if len(f.labels) == 0 && !f.isOneWorkload {
+		return false
+	}
 	for key, value := range f.labels {
 		if has, ok := e.Labels[key]; !ok || has != value {
 			return false
@@ -42,13 +51,16 @@ func (f podFilter) matches(e *End) bool {
 
 // duplicates reports whether the change s is already shown by l, a diff line about existing pods.
 func (s SelectorLine) duplicates(l Line) bool {
+	if s.allNamespaces {
+		return false
+	}
 	same := func(a, b Cause) bool {
 		return a == b || b.IsolatedBy != "" && slices.Contains(strings.Split(a.IsolatedBy, ", "), b.IsolatedBy)
 	}
 	has := func(groups []Group, matches func(*End) bool) bool {
 		return slices.ContainsFunc(groups, func(g Group) bool { return slices.ContainsFunc(g, matches) })
 	}
-	if t := l.Turns[0]; t.Direction != s.Direction || !same(t.Old, s.Old) || !same(t.New, s.New) || !has(l.Subjects, s.subjectFilter.matches) {
+	if t := l.Turns[0]; t.Direction != s.Direction || !same(t.Old, s.Old) || !same(t.New, s.New) || !has(l.Subjects, s.subjectFilter.isRepresentedBy) {
 		return false
 	}
 	if !s.byPortName && !slices.Equal(l.Ports, s.Ports) {
@@ -58,7 +70,7 @@ func (s SelectorLine) duplicates(l Line) bool {
 		return has(l.Others, (*End).isAPIServer)
 	}
 	if s.externalPeers == nil {
-		return has(l.Others, s.peerFilter.matches)
+		return has(l.Others, s.peerFilter.isRepresentedBy)
 	}
 	return !slices.ContainsFunc(s.externalPeers, func(x *End) bool {
 		return !x.unreferenced && !has(l.Others, func(e *End) bool { return e.Name == x.Name })
@@ -98,6 +110,9 @@ func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
 			l.PortNames = append(l.PortNames, d.labelKeys.texts[v-varPortNames])
 		}
 	}
+	if d.fixedPod(varPeerLabels, 1) != nil {
+		d.includeVar(varPeerNetwork) // the peer's name implies its IP
+	}
 	l.Partial = d.covered != r
 	return l
 }
@@ -135,11 +150,14 @@ func (d *regionDescriber) addPeers(l *SelectorLine) {
 		}
 	case types.contains(peerExternal):
 		l.externalPeers = endpointsInSpans(d.networks, d.includeVar(varPeerNetwork))
-		if l.Peers = formatCIDRs(l.externalPeers); len(l.externalPeers) == len(d.networks) {
+		hasWholeFamily := slices.ContainsFunc(l.externalPeers, func(e *End) bool { return e.prefix.Bits() == 0 })
+		l.allNamespaces = hasWholeFamily && types.contains(peerOtherPod)
+		l.Peers = formatCIDRs(l.externalPeers)
+		if len(l.externalPeers) == len(d.networks) {
 			l.Peers, l.externalPeers = []string{"anywhere"}, l.externalPeers[:1]
 		}
 		if !types.contains(peerOtherPod) {
-			l.Peers[len(l.Peers)-1] += " (except pods)"
+			l.Peers[len(l.Peers)-1] += exceptPods
 		}
 	default:
 		if types.contains(peerOtherPod) {

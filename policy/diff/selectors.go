@@ -2,55 +2,48 @@ package diff
 
 import (
 	"cmp"
-	"maps"
-	"reflect"
 	"slices"
 
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
 
-// diffSelectors compares the ingress and egress decisions of both clusters symbolically, for all pods that could exist.
-// complete is false if the comparison exceeded maxSteps.
-func diffSelectors(clusters [numVersions]policy.Cluster) (lines []SelectorLine, complete bool) {
-	s := newConnectionSpace(clusters)
-	scope := s.and(s.affectedSubjects(clusters), s.allConnections())
+// diffSelectors compares the ingress and egress decisions of both clusters symbolically, for all pods that could exist
+// and the given values of varPeerType. complete is false if the comparison exceeded maxSteps.
+func (d *differ) diffSelectors(peerTypes span) (lines []SelectorLine, complete bool) {
+	clusters := [numVersions]policy.Cluster{d.snapshots[0].cluster, d.snapshots[1].cluster}
+	pods := d.changedPods()
+	// A diagram grows exponentially with the independent labels that it tests before the peer and the port. Opt-in
+	// labels are independent, and may be on either end, so each order gets a short attempt first.
+	const shortAttempt = maxSteps / 16
+	for _, options := range []diagramOptions{{stepLimit: shortAttempt}, {stepLimit: shortAttempt, lastGroup: varSubjectLabels}, {stepLimit: maxSteps}} {
+		s := newConnectionSpace(clusters, options)
+		scope := s.and(s.allConnections(), s.where(varPeerType, peerTypes))
+		lines = s.compareDecisions(clusters, scope)
+		for _, p := range pods {
+			if !s.overStepLimit() {
+				lines = append(lines, s.changedPodLines(clusters, p, scope)...)
+			}
+		}
+		if !s.overStepLimit() {
+			slices.SortStableFunc(lines, func(a, b SelectorLine) int { return cmp.Compare(a.Subject, b.Subject) })
+			return lines, true
+		}
+	}
+	return nil, false
+}
+
+// compareDecisions returns the changes among the connections in scope.
+func (s *connectionSpace) compareDecisions(clusters [numVersions]policy.Cluster, scope region) (lines []SelectorLine) {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+		affected := s.and(scope, s.changeScope(clusters, d))
 		var outcomes [numVersions][]causeRegion
 		for v, c := range clusters {
-			e := symbolicEvaluation{connectionSpace: s, version: v, direction: d, undecided: scope}
+			e := symbolicEvaluation{connectionSpace: s, version: v, direction: d, undecided: affected}
 			outcomes[v] = e.run(c.Policies)
 		}
 		lines = append(lines, s.changeLines(d, s.flippedOutcomes(outcomes[0], outcomes[1]), s.flippedOutcomes(outcomes[1], outcomes[0]))...)
 	}
-	if s.overStepLimit() {
-		return nil, false
-	}
-	slices.SortStableFunc(lines, func(a, b SelectorLine) int { return cmp.Compare(a.Subject, b.Subject) })
-	return lines, true
-}
-
-// affectedSubjects returns the connections whose decision could differ between the versions: the connections of pods
-// that an added, removed or modified policy selects. If namespace labels differ, it returns all connections.
-func (s *connectionSpace) affectedSubjects(clusters [numVersions]policy.Cluster) region {
-	if !slices.EqualFunc(clusters[0].Namespaces, clusters[1].Namespaces, func(a, b identity.Namespace) bool {
-		return a.Name == b.Name && maps.Equal(a.Labels, b.Labels)
-	}) {
-		return fullRegion
-	}
-	out := emptyRegion
-	for v, c := range clusters {
-		others := map[policy.Name]policy.Policy{}
-		for _, p := range clusters[1-v].Policies {
-			others[p.Key()] = p
-		}
-		for _, p := range c.Policies {
-			if !reflect.DeepEqual(p, others[p.Key()]) {
-				out = s.or(out, s.subjectRegion(p, v))
-			}
-		}
-	}
-	return out
+	return lines
 }
 
 // causeRegion is a set of connections that are all allowed or denied for the same reason, such as one rule.
@@ -104,20 +97,13 @@ func (e *symbolicEvaluation) run(all []policy.Policy) []causeRegion {
 func (e *symbolicEvaluation) evaluateTier(tier []policy.Policy) {
 	passed := emptyRegion
 	for _, p := range tier {
-		subjects := e.subjectRegion(p, e.version)
 		for n, rule := range *p.In(e.direction) {
 			cause := Cause{Allowed: rule.Action == policy.Accept, Tier: p.Tier.String(), Policy: p.Key(), Rule: n}
-			ports := e.portRegions(rule, e.direction)
-			if e.direction == policy.Egress && rule.NamesAPIServer() {
-				e.recordDecision(e.and(subjects, e.apiServerEgressRegion(rule, e.version)), cause, p.Namespace)
-			}
-			for _, peer := range e.peerRegions(p, rule, e.direction, e.version) {
-				for _, port := range ports {
-					if matched := e.and(subjects, e.and(peer, port)); rule.Action == policy.Pass {
-						passed = e.or(passed, e.takeUndecided(matched))
-					} else {
-						e.recordDecision(matched, cause, p.Namespace)
-					}
+			for _, matched := range e.matchRegions(p, rule, e.direction, e.version) {
+				if rule.Action == policy.Pass {
+					passed = e.or(passed, e.takeUndecided(matched))
+				} else {
+					e.recordDecision(matched, cause, p.Namespace)
 				}
 			}
 		}

@@ -110,6 +110,36 @@ func relevantFiles(path string) (names []string) {
 	return names
 }
 
+// addUnreadFiles records the files below u.root that may describe objects, except those that were read.
+func (u *unevaluatedInput) addUnreadFiles(listed []inputFile) {
+	wasRead := map[string]bool{}
+	for _, f := range listed {
+		wasRead[f.name] = !f.skipped
+	}
+	_ = filepath.WalkDir(u.root+string(filepath.Separator), func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil: // the root is a file, or listFiles has reported the path
+		case entry.IsDir() && slices.Contains([]string{".git", ".github"}, entry.Name()):
+			return filepath.SkipDir
+		case entry.Type().IsRegular() && input.MayDescribeObjects(entry.Name()) && !wasRead[name]:
+			data, err := input.ReadFile(name, input.MaxManifests)
+			if err != nil {
+				data = []byte(name) // the path differs between the versions, so the file counts as changed
+			}
+			u.addFile(name, data)
+		}
+		return nil
+	})
+}
+
+// relativeName returns the path of a file below root, or name itself if the file is elsewhere.
+func relativeName(root, name string) string {
+	if relative, err := filepath.Rel(root, name); err == nil && filepath.IsLocal(relative) {
+		return relative
+	}
+	return name
+}
+
 func isDirectory(name string) bool {
 	info, err := os.Stat(name)
 	return err == nil && info.IsDir()

@@ -19,7 +19,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *objectSet) Manifests {
 	if r.decoder.defaultNamespace == "default" && r.objects.usesOtherNamespaces("default") {
 		notes.addCount("objects without metadata.namespace, assigned to namespace default (change with -n)", r.notes.defaultedCount)
 	}
-	notes = append(notes, r.objects.addPlaceholderPods(r.decoder.isOwnerInInput)...)
+	notes = append(notes, r.objects.addPlaceholderPods(r.decoder.isOwnerInInput, r.unevaluated.addTemplate)...)
 	r.objects.sortObjects()
 	notes.addList("namespaces without a manifest, assumed to have only their name label", r.objects.addMissingNamespaces())
 	notes.addList("audit mode and enforcement periods that are ignored, because policy.tenantAudit is false", r.objects.ignoredAuditAnnotations())
@@ -39,6 +39,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *objectSet) Manifests {
 	notes.addCount("skipped pods that have no IP yet", r.objects.dropPodsWithoutIP())
 	notes.addList("invalid objects stored in the cluster", r.notes.toleratedErrors)
 	found := Manifests{Sources: r.objects.sources, Refused: r.objects.refused, Omissions: r.notes.omissions(), OmittedKinds: r.notes.omittedKinds()}
+	found.EgressGateways = r.objects.gateways
 	found.MaxElements = r.maxElements()
 	found.NodeFirewalls = slices.SortedFunc(slices.Values(r.objects.firewalls), func(a, b NodeFirewall) int { return strings.Compare(a.Name, b.Name) })
 	finished, superseded := r.objects.buildEndpoints(&found)

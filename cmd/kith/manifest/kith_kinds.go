@@ -22,7 +22,7 @@ func mayBeKithKind(t metav1.TypeMeta) bool {
 
 // readKithKind reads an object for which mayBeKithKind is true. The object is returned to the caller, reported as an
 // error, or listed as an omission.
-func (r *reader) readKithKind(at objectLocation, t metav1.TypeMeta) {
+func (r *reader) readKithKind(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
 	isKnown := t.APIVersion == kinds.APIVersion && slices.Contains(kinds.Names(), t.Kind)
 	switch {
 	case !isKnown && r.evaluatesFirewalls:
@@ -34,17 +34,32 @@ func (r *reader) readKithKind(at objectLocation, t metav1.TypeMeta) {
 		// Remove line breaks, because commands print the type in a YAML comment.
 		r.notes.omit(strings.Join(strings.Fields(t.APIVersion+" "+t.Kind), " "), at.describe(t.Kind))
 	case t.Kind == kinds.NodeFirewall && r.evaluatesFirewalls:
-		r.readNodeFirewall(at, t)
+		if firewall, decoded := r.decoder.decodeNodeFirewall(at, t); decoded {
+			r.objects.firewalls = append(r.objects.firewalls, firewall)
+		}
+		return true
+	case t.Kind == kinds.NodeFirewall && !isTemplate(at.node):
+		since := len(r.decoder.validationErrors)
+		r.decoder.decodeNodeFirewall(at, t)
+		if valueAt(at.node, "metadata", "uid") != nil && valueAt(at.node, "metadata", "resourceVersion") != nil {
+			r.decoder.downgradeToNotes(since)
+		}
+		r.notes.omit(t.Kind, at.describe(t.Kind))
+	case t.Kind == kinds.EgressGateway:
+		gateway, valid := r.decoder.decodeEgressGateway(at)
+		if valid && r.unevaluated != nil {
+			r.objects.gateways = append(r.objects.gateways, gateway)
+			return true
+		}
+		r.notes.omit(t.Kind, at.describe(t.Kind))
 	default:
 		r.notes.omit(t.Kind, at.describe(t.Kind))
-		if t.Kind == kinds.EgressGateway {
-			r.decoder.checkEgressGateway(at)
-		}
 	}
+	return false
 }
 
-// checkEgressGateway validates an EgressGateway as the API server and the agents would.
-func (d *objectDecoder) checkEgressGateway(at objectLocation) {
+// decodeEgressGateway validates an EgressGateway as the API server and the agents would.
+func (d *objectDecoder) decodeEgressGateway(at objectLocation) (parsed egress.Object, valid bool) {
 	var o struct {
 		metav1.TypeMeta   `json:",inline"`
 		metav1.ObjectMeta `json:"metadata"`
@@ -54,7 +69,7 @@ func (d *objectDecoder) checkEgressGateway(at objectLocation) {
 		Status            egress.Status `json:"status"`
 	}
 	if isTemplate(at.node) || d.rejectExplicitInSpec(at, kinds.EgressGateway) || !d.decodeObject(&at, kinds.EgressGateway, &o, "status") {
-		return
+		return parsed, false
 	}
 	before := len(d.validationErrors)
 	d.rejectNullSelectorFields(at, before)
@@ -73,10 +88,13 @@ func (d *objectDecoder) checkEgressGateway(at objectLocation) {
 	} else {
 		d.addFieldError(at, "spec.subject", "must have either namespaces or pods")
 	}
-	if parsed := egress.Parse(o.Spec); !parsed.Accepted() && len(d.validationErrors) == before {
+	parsed = egress.Parse(o.Spec)
+	parsed.Name, parsed.Created = o.Name, o.CreationTimestamp.Time
+	if !parsed.Accepted() && len(d.validationErrors) == before {
 		d.addErrorAtLine(at, lineOf(at.node, "spec"), "", parsed.Message)
 		if isFromAPIServer(&o) {
 			d.downgradeToNotes(before)
 		}
 	}
+	return parsed, parsed.Accepted()
 }

@@ -8,6 +8,8 @@
 //   - No error in anything that affects verdicts (policies, names, labels, addresses) is silently ignored, and neither
 //     is a violation of the ClusterNetworkPolicy CRD's schema.
 //   - Every object of Kith's API group is returned, reported as an error, or listed in Manifests.Omissions.
+//   - Every document that differs between two versions is evaluated, has a type that cannot affect connections, or is
+//     listed in Manifests.UnevaluatedChanges.
 //   - Every validation error ([Mistake]) names its file, line and field.
 //   - The order of files and objects does not affect the result.
 //
@@ -22,13 +24,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
+	"maps"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/kithnet/kith/cmd/kith/internal/input"
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
@@ -53,7 +58,7 @@ type Source struct {
 	PodCIDRs []netip.Prefix
 	// Keep makes Read return each policy's manifest in Manifests.Sources.
 	Keep bool
-	// NodeFirewalls makes Read validate and return the NodeFirewalls. Otherwise they are listed as omissions.
+	// NodeFirewalls makes Read return the NodeFirewalls. Otherwise they are validated, and listed as omissions.
 	NodeFirewalls bool
 	// MaxElements, if not 0, is the agents' policy.maxElements. Their ConfigMap among the manifests takes precedence.
 	MaxElements int
@@ -77,6 +82,11 @@ type Manifests struct {
 	Sources map[policy.Name][]byte
 	// NodeFirewalls is sorted by name, and set only with Source.NodeFirewalls.
 	NodeFirewalls []NodeFirewall
+	// EgressGateways is set only by ReadVersions. Read lists them as omissions.
+	EgressGateways []egress.Object
+	// UnevaluatedChanges names the documents and files that differ from the other version, and whose effect the other
+	// fields do not show. ReadVersions sets it. The first version lists only what the second does not.
+	UnevaluatedChanges []string
 	// Refused maps each policy that the agents would not enforce as written to its first error.
 	Refused map[policy.Name]string
 	// MaxElements is the limit on a policy's size that was applied.
@@ -99,8 +109,8 @@ func Read(s Source) (Manifests, error) {
 	if !slices.ContainsFunc(files, func(f inputFile) bool { return !f.skipped }) {
 		return Manifests{}, fmt.Errorf("read manifests: no .yaml, .yml or .json file in %s", strings.Join(s.Paths, ", "))
 	}
-	r, err := loadFiles(s, files, pipeCache{})
-	if err != nil {
+	r := newReader(s)
+	if err := r.loadFiles(s, files, pipeCache{}); err != nil {
 		return Manifests{}, err
 	}
 	out := r.finish(s.PodCIDRs, &objectSet{})
@@ -109,29 +119,39 @@ func Read(s Source) (Manifests, error) {
 
 // ReadVersions reads two versions of a cluster, for comparison. Each version consists of the shared source plus one of
 // paths, which may be an empty directory. Pipes are read only once, and a pod without status.podIP gets the same
-// placeholder IP in both versions.
+// placeholder IP in both versions. A workload that has no replicas in either version counts as one pod.
 func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) {
 	var readers [2]*reader
-	once := pipeCache{}
+	once, seed := pipeCache{}, maphash.MakeSeed()
+	defer func() { adviseRenderingBothVersions(err) }()
 	for v, path := range paths {
 		files, err := listFiles(append(slices.Clone(shared.Paths), path))
 		if err != nil {
 			return out, err
 		}
-		if readers[v], err = loadFiles(shared, files, once); err != nil {
+		r := newReader(shared)
+		r.unevaluated = &unevaluatedInput{seed: seed, root: path, scalars: map[string]bool{}}
+		if err := r.loadFiles(shared, files, once); err != nil {
 			return out, err
 		}
+		r.unevaluated.addUnreadFiles(files)
+		readers[v] = r
 	}
+	scaleUpIdleWorkloads(readers[0].objects, readers[1].objects)
 	for v, r := range readers {
 		if out[v] = r.finish(shared.PodCIDRs, readers[1-v].objects); len(r.decoder.validationErrors) > 0 {
 			return out, errors.Join(r.decoder.validationErrors...)
 		}
 	}
+	removed := readers[0].unevaluated.differencesFrom(readers[1].unevaluated)
+	added := readers[1].unevaluated.differencesFrom(readers[0].unevaluated)
+	maps.DeleteFunc(removed, func(name, _ string) bool { return added[name] != "" })
+	out[0].UnevaluatedChanges = slices.Sorted(maps.Values(removed))
+	out[1].UnevaluatedChanges = slices.Sorted(maps.Values(added))
 	return out, nil
 }
 
-func loadFiles(s Source, files []inputFile, once pipeCache) (*reader, error) {
-	r := newReader(s)
+func (r *reader) loadFiles(s Source, files []inputFile, once pipeCache) error {
 	r.readLiveObjects(s.Listed)
 	for _, f := range files {
 		if f.skipped {
@@ -141,7 +161,7 @@ func loadFiles(s Source, files []inputFile, once pipeCache) (*reader, error) {
 		data, err := once.read(f.name, s)
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("read manifests: %w", err)
+			return fmt.Errorf("read manifests: %w", err)
 		case f.name == "-" && s.Live:
 			r.readLiveObjects(data)
 		case f.name == "-":
@@ -150,7 +170,7 @@ func loadFiles(s Source, files []inputFile, once pipeCache) (*reader, error) {
 			r.readFile(f, data)
 		}
 	}
-	return r, nil
+	return nil
 }
 
 func (s Source) stdinName() string { return cmp.Or(s.StdinName, "standard input") }

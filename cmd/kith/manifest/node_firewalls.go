@@ -16,7 +16,8 @@ type NodeFirewall struct {
 	Manifest unstructured.Unstructured
 }
 
-func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
+// decodeNodeFirewall validates a NodeFirewall as the API server and the agents would.
+func (d *objectDecoder) decodeNodeFirewall(at objectLocation, t metav1.TypeMeta) (f NodeFirewall, decoded bool) {
 	var o struct {
 		metav1.TypeMeta   `json:",inline"`
 		metav1.ObjectMeta `json:"metadata"`
@@ -25,8 +26,8 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 		Spec              json.RawMessage `json:"spec"`
 		Status            json.RawMessage `json:"status"`
 	}
-	if r.decoder.rejectExplicitInSpec(at, t.Kind) || !r.decoder.decodeObject(&at, nodefirewall.Kind, &o) {
-		return
+	if d.rejectExplicitInSpec(at, t.Kind) || !d.decodeObject(&at, nodefirewall.Kind, &o) {
+		return f, false
 	}
 	var spec any
 	_ = utiljson.Unmarshal(o.Spec, &spec) // fails only without a spec, which Parse reports
@@ -42,13 +43,13 @@ func (r *reader) readNodeFirewall(at objectLocation, t metav1.TypeMeta) {
 	u.SetLabels(o.Labels)
 	delete(o.Annotations, nodefirewall.LastAppliedAnnotation)
 	u.SetAnnotations(o.Annotations)
-	f := NodeFirewall{nodefirewall.Parse(&u), u}
+	f = NodeFirewall{nodefirewall.Parse(&u), u}
 	const maxErrors = 20
 	for _, e := range f.Errors[:min(len(f.Errors), maxErrors)] {
-		r.decoder.addFieldError(at, e.Field, e.Message)
+		d.addFieldError(at, e.Field, e.Message)
 	}
 	if len(f.Errors) == 0 {
-		explicitRules{r.decoder, at, o.Explicit, o.MatchAll}.checkFirewall(f)
+		explicitRules{d, at, o.Explicit, o.MatchAll}.checkFirewall(f)
 	}
-	r.objects.firewalls = append(r.objects.firewalls, f)
+	return f, true
 }

@@ -20,6 +20,7 @@ type inputNotes struct {
 	emptyFiles     []string
 	nonManifests   []string          // FILE:LINE of documents in directories that are not Kubernetes objects
 	ignoredKinds   map[string]int    // number of ignored objects, by kind
+	unknownKinds   map[string]int    // the same for the kinds that are not known to be irrelevant
 	unknownFields  map[string]string // FILE:LINE of the first occurrence of each ignored field, by "KIND FIELD"
 	duplicateCount int               // number of objects that are identical to an earlier object
 	defaultedCount int               // number of objects that specify no namespace
@@ -32,7 +33,7 @@ type inputNotes struct {
 }
 
 func newInputNotes() *inputNotes {
-	return &inputNotes{omittedByKind: map[string][]string{}, ignoredKinds: map[string]int{}, unknownFields: map[string]string{}}
+	return &inputNotes{omittedByKind: map[string][]string{}, ignoredKinds: map[string]int{}, unknownKinds: map[string]int{}, unknownFields: map[string]string{}}
 }
 
 // omit records that an object of Kith's API group is not evaluated.
@@ -60,15 +61,10 @@ func (n *inputNotes) omissions() (out noteList) {
 	return out
 }
 
-// ignored lists the kinds and fields that were skipped because they affect no connection.
+// ignored lists the kinds and fields that were skipped.
 func (n *inputNotes) ignored() (notes noteList) {
-	var counts []string
-	for _, kind := range slices.Sorted(maps.Keys(n.ignoredKinds)) {
-		counts = append(counts, fmt.Sprintf("%s %d", kind, n.ignoredKinds[kind]))
-	}
-	if len(counts) > 0 {
-		notes.add("ignored kinds that do not affect network policy: %s", strings.Join(counts, ", "))
-	}
+	notes.addCounts("ignored kinds that do not affect network policy", n.ignoredKinds)
+	notes.addCounts("ignored kinds whose controllers may create pods or policies", n.unknownKinds)
 	for _, field := range slices.Sorted(maps.Keys(n.unknownFields)) {
 		notes.add("%s: ignored unknown field %s", n.unknownFields[field], field)
 	}
@@ -84,6 +80,16 @@ func (n *noteList) add(format string, args ...any) {
 func (n *noteList) addCount(what string, number int) {
 	if number > 0 {
 		n.add("%s: %d", what, number)
+	}
+}
+
+func (n *noteList) addCounts(what string, byName map[string]int) {
+	var counts []string
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		counts = append(counts, fmt.Sprintf("%s %d", name, byName[name]))
+	}
+	if len(counts) > 0 {
+		n.add("%s: %s", what, strings.Join(counts, ", "))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 )
@@ -19,6 +20,7 @@ type objectSet struct {
 	workloads  []workload
 	services   []serviceManifest
 	firewalls  []NodeFirewall
+	gateways   []egress.Object
 	autoscaled map[string]bool // set of the workloads, by objectKey, that an autoscaler may scale above one pod
 
 	sources                map[policy.Name][]byte         // see Manifests.Sources

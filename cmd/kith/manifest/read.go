@@ -34,6 +34,8 @@ type reader struct {
 	decoder *objectDecoder
 	objects *objectSet
 	notes   *inputNotes
+	// unevaluated is nil unless two versions are read for a comparison.
+	unevaluated *unevaluatedInput
 
 	intercept          func(Object) bool // see Source.Intercept
 	keepSources        bool              // see Source.Keep
@@ -60,6 +62,7 @@ func (r *reader) readFile(f inputFile, data []byte) {
 	if f.inDirectory && len(r.decoder.validationErrors) > mistakes && len(r.decoder.seenObjects) == objects && !mayAffectPolicy(data) {
 		r.decoder.validationErrors = r.decoder.validationErrors[:mistakes]
 		r.notes.unreadFiles = append(r.notes.unreadFiles, f.name)
+		r.unevaluated.addFile(f.name, data)
 	}
 }
 
@@ -119,6 +122,7 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	}
 	if at.node.Kind != yaml.MappingNode {
 		r.decoder.rejectNonManifest(at, "", "is "+describeValue(at.node)+", want an object")
+		r.unevaluated.addDocument(at, metav1.TypeMeta{})
 		return
 	}
 	t := metav1.TypeMeta{APIVersion: stringField(at.node, "apiVersion"), Kind: stringField(at.node, "kind")}
@@ -144,11 +148,16 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	case items != nil:
 		inside, _ := listItemType(t)
 		r.readList(at, items, inside)
+		return
 	case t == (metav1.TypeMeta{APIVersion: "v1", Kind: "List"}) || isPolicyKind(strings.TrimSuffix(t.Kind, "List")) && strings.HasSuffix(t.Kind, "List"):
 		r.decoder.addFieldError(at, "items", "is missing")
 	default:
-		r.readByKind(at, t)
+		if evaluated := r.readByKind(at, t); evaluated {
+			r.unevaluated.addRemainder(at, t)
+			return
+		}
 	}
+	r.unevaluated.addDocument(at, t)
 }
 
 // kindAndName returns an object's kind and name, for messages.
@@ -178,12 +187,13 @@ func stringField(node *yaml.Node, field string) string {
 	return ""
 }
 
-// readByKind reads an object if its kind affects policy verdicts, and counts it as ignored otherwise.
-func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
+// readByKind reads an object if its kind affects policy verdicts, and counts it as ignored otherwise. It reports
+// whether the result accounts for the object, as a part of the model or as an error.
+func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
 	group, version, _ := strings.Cut(t.APIVersion, "/")
 	if !at.fromAPIServer && affectsVerdicts(t, group) && isTemplate(at.node) {
 		r.decoder.addFieldError(at, "", templateProblem)
-		return
+		return true
 	}
 	switch {
 	case strings.HasPrefix(t.Kind, "ENC["):
@@ -201,10 +211,12 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 		r.readClusterNetworkPolicy(at)
 	case t.APIVersion == "v1" && t.Kind == "ConfigMap" && agentConfig(at) != "":
 		r.readAgentConfig(at)
+		return false // the model has only two of the settings
 	case mayBeKithKind(t):
-		r.readKithKind(at, t)
+		return r.readKithKind(at, t)
 	case isForeignPolicy(group, t.Kind):
 		r.notes.foreignPolicies = append(r.notes.foreignPolicies, at.describe(t.APIVersion+" "+t.Kind))
+		return false
 	case group == "kustomize.config.k8s.io":
 		r.decoder.validationErrors = append(r.decoder.validationErrors, kustomizationError(at.file))
 	case isPolicyKind(t.Kind) || group == "policy.networking.k8s.io" || group == "networking.k8s.io" && !slices.Contains(nonPolicyNetworkingKinds(), t.Kind):
@@ -219,8 +231,9 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 	case isWorkload(t):
 		r.readWorkload(at, t.Kind)
 	default:
-		r.readOtherKind(at, t.Kind)
+		return r.readOtherKind(at, t)
 	}
+	return true
 }
 
 // nonPolicyNetworkingKinds returns the kinds of networking.k8s.io that are unrelated to policies. Any other unknown

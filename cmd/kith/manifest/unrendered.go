@@ -31,14 +31,35 @@ func isChart(dir string) bool {
 }
 
 func kustomizationError(file string) *Mistake {
-	return &Mistake{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s | kith policy … -f -", input.Quote(filepath.Dir(file)))}
+	return &Mistake{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s%s", input.Quote(filepath.Dir(file)), pipeAdvice)}
 }
 
 func helmChartError(dir string) *Mistake {
-	return &Mistake{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s | kith policy … -f -", input.Quote(dir))}
+	return &Mistake{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s%s", input.Quote(dir), pipeAdvice)}
 }
 
-const templateProblem = "is a template: render it first, with helm template CHART | kith policy … -f -"
+const templateProblem = "is a template: render it first, with helm template CHART" + pipeAdvice
+
+// pipeAdvice ends each message about input that must be rendered.
+const pipeAdvice = " | kith policy … -f -"
+
+// renderCommand matches the command that such a message suggests.
+var renderCommand = regexp.MustCompile(`(kubectl kustomize|helm template) .*` + regexp.QuoteMeta(pipeAdvice) + `$`)
+
+// adviseRenderingBothVersions replaces the suggested commands in the errors that err joins. They do not work for a
+// comparison, because -f adds to both versions, and the renderers cannot read a git revision.
+func adviseRenderingBothVersions(err error) {
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return
+	}
+	const advice = "$1 in a checkout of each version; then compare the two outputs (see docs/policy/pull-requests.md)"
+	for _, each := range joined.Unwrap() {
+		if m, ok := each.(*Mistake); ok {
+			m.Problem = renderCommand.ReplaceAllString(m.Problem, advice)
+		}
+	}
+}
 
 // helmDirective matches expressions that occur in Helm templates, but not in the templates of other programs.
 var helmDirective = regexp.MustCompile(`\{\{[^}]*(\.Values|\.Release|\.Chart|\.Capabilities|\binclude\s+"|\btemplate\s+"|\bdefine\s+")`)

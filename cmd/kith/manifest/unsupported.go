@@ -44,22 +44,32 @@ func (l objectLocation) describe(kind string) string {
 // readOtherKind handles an object of an unknown kind. If it has a pod template at spec.template, like a Deployment, it
 // is read as a workload. If it seems to create pods in another way, or embeds a policy, it is listed in a note.
 // Otherwise it is ignored.
-func (r *reader) readOtherKind(at objectLocation, kind string) {
-	switch since := len(r.decoder.validationErrors); {
-	case valueAt(at.node, "spec", "template", "spec", "containers") != nil:
-		// it cannot be decoded like a Deployment, so discard the errors and add a note instead
-		if r.readWorkload(at, kind); len(r.decoder.validationErrors) > since {
-			r.decoder.validationErrors = r.decoder.validationErrors[:since]
-			r.notes.unreadWorkloads = append(r.notes.unreadWorkloads, at.describe(kind))
+func (r *reader) readOtherKind(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
+	hasTemplate := valueAt(at.node, "spec", "template", "spec", "containers") != nil
+	if hasTemplate && validKind.MatchString(t.Kind) {
+		since := len(r.decoder.validationErrors)
+		r.readWorkload(at, t.Kind)
+		if len(r.decoder.validationErrors) == since {
+			return true
 		}
-	case valueAt(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
-		r.notes.unreadWorkloads = append(r.notes.unreadWorkloads, at.describe(kind))
-	case embedsPolicy(at.node):
-		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, at.describe(kind))
-	default:
-		r.notes.ignoredKinds[kind]++
+		// The object cannot be decoded like a Deployment, so it gets a note instead of the errors.
+		r.decoder.validationErrors = r.decoder.validationErrors[:since]
 	}
+	switch {
+	case hasTemplate || valueAt(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
+		r.notes.unreadWorkloads = append(r.notes.unreadWorkloads, at.describe(t.Kind))
+	case embedsPolicy(at.node):
+		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, at.describe(t.Kind))
+	case isIrrelevant(t) || isDataObject(t):
+		r.notes.ignoredKinds[t.Kind]++
+	default:
+		r.notes.unknownKinds[t.Kind]++
+	}
+	return false
 }
+
+// validKind matches the kinds that a CRD may declare. A workload's kind can become part of a pod's name.
+var validKind = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]*$`)
 
 // embeddedKind matches the line of a manifest that declares a policy or one of Kith's kinds.
 var embeddedKind = regexp.MustCompile(`(?m)^[ -]*kind: *["']?(\w*NetworkPolicy|` + strings.Join(kinds.Names(), "|") + `)\b`)

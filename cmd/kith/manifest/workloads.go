@@ -106,8 +106,29 @@ func replicasOrDefault(n *int32) int32 {
 	return *n
 }
 
-// addPlaceholderPods adds a representative pod for each workload that has none of its pods in the input.
-func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool) noteList {
+// scaleUpIdleWorkloads gives one replica to each workload that has none in either version, because an autoscaler or a
+// user can start it without a further change to the manifests.
+func scaleUpIdleWorkloads(versions ...*objectSet) {
+	running := map[string]bool{}
+	for _, o := range versions {
+		for _, w := range o.workloads {
+			running[w.key()] = running[w.key()] || w.replicas > 0
+		}
+	}
+	for _, o := range versions {
+		for i, w := range o.workloads {
+			if !running[w.key()] {
+				o.workloads[i].replicas = 1
+			}
+		}
+	}
+}
+
+func (w workload) key() string { return objectKey(w.kind, w.template.Namespace, w.template.Name) }
+
+// addPlaceholderPods adds a representative pod for each workload that has none of its pods in the input. It calls
+// onRepresented for each workload that its owner or its pods represent instead.
+func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool, onRepresented func(workload)) noteList {
 	slices.SortFunc(o.workloads, func(a, b workload) int { return strings.Compare(a.sortKey(), b.sortKey()) })
 	names := map[identity.PodKey]bool{}
 	inNamespace := map[string][]parsedPod{}
@@ -117,12 +138,14 @@ func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool) noteL
 	}
 	var alone, several, withPods, skipped int
 	for _, w := range o.workloads {
-		scaled := o.autoscaled[objectKey(w.kind, w.template.Namespace, w.template.Name)]
+		scaled := o.autoscaled[w.key()]
 		w.template.replicated = !w.template.hostNetwork && (w.replicas > 1 || scaled)
 		switch {
 		case isOwnerInInput(w):
+			onRepresented(w)
 			continue
 		case slices.ContainsFunc(inNamespace[w.template.Namespace], w.ownsPod):
+			onRepresented(w)
 			withPods++
 			continue
 		case w.replicas == 0 || w.finished:

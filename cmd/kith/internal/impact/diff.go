@@ -31,14 +31,22 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	oldFirewalls, oldNotes := firewallsToCompare(before, after)
 	newFirewalls, newNotes := firewallsToCompare(after, before)
 	printNotes(w, []string{o.Old, o.New}, [2][]string{append(before.Notes, oldNotes...), append(after.Notes, newNotes...)})
-	if isEmpty(before) && isEmpty(after) {
-		return DiffReport{}, fmt.Errorf("neither %s nor %s contains a supported policy, a workload or a pod", o.Old, o.New)
-	}
 	r := DiffReport{result: diff.Compare(before.Cluster, after.Cluster), hostNetworkChanges: hostNetworkChanges(before, after)}
-	r.omissions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(before.Omissions, after.Omissions))))
-	if r.result.TooComplex {
-		r.omissions = append(r.omissions, "pods that are not in the input, because the selectors are too complex; compare fewer policies at a time")
+	for _, name := range slices.Concat(after.UnevaluatedChanges, before.UnevaluatedChanges) {
+		r.omissions = append(r.omissions, "a change to "+name)
 	}
+	if isEmpty(before) && isEmpty(after) {
+		problem := fmt.Errorf("neither %s nor %s contains a supported policy, a workload or a pod", o.Old, o.New)
+		if len(r.omissions) == 0 {
+			return DiffReport{}, problem
+		}
+		r.giveUp("any connection, because " + problem.Error())
+	}
+	r.omissions = append(r.omissions, slices.Compact(slices.Sorted(slices.Values(slices.Concat(before.Omissions, after.Omissions))))...)
+	if r.result.TooComplex {
+		r.giveUp("pods that are not in the input, because the selectors are too complex; compare fewer policies at a time")
+	}
+	r.compareGateways(before, after)
 	r.compareFirewalls(oldFirewalls, newFirewalls, after.Cluster.APIServer)
 	if o.Flows == "" {
 		return r, nil
@@ -62,12 +70,13 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 }
 
 func isEmpty(m manifest.Manifests) bool {
-	return len(m.Ends)+len(m.Hosts)+len(m.Cluster.Policies)+len(m.Cluster.Audited)+len(m.NodeFirewalls) == 0
+	return len(m.Ends)+len(m.Hosts)+len(m.Cluster.Policies)+len(m.Cluster.Audited)+len(m.NodeFirewalls)+len(m.EgressGateways) == 0
 }
 
 func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Manifests, err error) {
 	var at [2]revision
-	for v, name := range []string{o.Old, o.New} {
+	names := []string{o.Old, o.New}
+	for v, name := range names {
 		if at[v] = (revision{name: name, path: name}); !isRevision(name) {
 			continue
 		}
@@ -75,6 +84,9 @@ func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Man
 			return versions, err
 		}
 		defer at[v].remove()
+		if err := at[v].checkRootRelativePath(ctx, names[1-v]); err != nil {
+			return versions, err
+		}
 	}
 	if at[0].absent && at[1].absent {
 		return versions, fmt.Errorf("neither %s nor %s exists", o.Old, o.New)
@@ -83,7 +95,7 @@ func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Man
 		return versions, revisionError{revisionError{err, at[0]}, at[1]}
 	}
 	for v, m := range versions {
-		for _, texts := range [][]string{m.Notes, m.Omissions} {
+		for _, texts := range [][]string{m.Notes, m.Omissions, m.UnevaluatedChanges} {
 			for i := range texts {
 				texts[i] = at[v].restorePaths(texts[i])
 			}
@@ -94,6 +106,7 @@ func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Man
 		}
 		if at[v].absent {
 			versions[v].Notes = append(m.Notes, "the path does not exist in this revision and is treated as empty")
+			versions[v].Omissions = append(m.Omissions, at[v].name+", which does not exist and counts as empty")
 		}
 	}
 	return versions, nil

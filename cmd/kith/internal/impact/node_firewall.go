@@ -23,8 +23,8 @@ func (r *DiffReport) compareFirewalls(before, after []nodefirewall.Object, apiSe
 		network.APIServerPorts = append(network.APIServerPorts, endpoint.Port())
 	}
 	changes, complete := nodefirewall.Compare(before, after, network, time.Now())
-	if r.firewallsTooComplex = !complete; !complete {
-		r.omissions = append(r.omissions, "some combinations of Node labels, because the NodeFirewalls' selectors or destinations are too complex; compare fewer at a time")
+	if !complete {
+		r.giveUp("some combinations of Node labels, because the NodeFirewalls' selectors or destinations are too complex; compare fewer at a time")
 	}
 	for _, c := range changes {
 		r.firewallChanges = append(r.firewallChanges, newFirewallChange(c))

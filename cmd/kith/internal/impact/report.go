@@ -1,10 +1,10 @@
 package impact
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,13 +16,14 @@ import (
 
 // DiffReport describes the difference between two versions of the policies.
 type DiffReport struct {
-	result              diff.Result
-	hostNetworkChanges  []Change
-	firewallChanges     []Change
-	firewallsTooComplex bool
-	omissions           []string   // input that was not compared
-	flowGaps            []string   // reasons why the counts in lineUsage may be too low
-	lineUsage           []diff.Use // recorded traffic for each of result.Lines; nil without flow records
+	result             diff.Result
+	hostNetworkChanges []Change
+	firewallChanges    []Change
+	gatewayChanges     []Change
+	inconclusive       bool
+	omissions          []string   // input that was not compared
+	flowGaps           []string   // reasons why the counts in lineUsage may be too low
+	lineUsage          []diff.Use // recorded traffic for each of result.Lines; nil without flow records
 }
 
 // Change is one entry of a report: a set of connections whose verdict changes.
@@ -53,6 +54,8 @@ type Change struct {
 	CIDRs        []netip.Prefix `json:"cidrs,omitempty"`
 	// Destinations limits a change of a NodeFirewall to some of the addresses that clients connect to.
 	Destinations []netip.Prefix `json:"destinations,omitempty"`
+	// EgressGateway is true if the traffic takes another route out of the cluster. Now is deny if the traffic is dropped.
+	EgressGateway bool `json:"egressGateway,omitempty"`
 }
 
 // portRange is a range of ports of one protocol. The protocol "others" represents all protocols that have no ports.
@@ -72,12 +75,17 @@ func (c changeCause) String() string { return c.Direction + ": " + c.Now + "; be
 
 // Changed reports whether any connection is affected.
 func (r DiffReport) Changed() bool {
-	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges)+len(r.firewallChanges) > 0
+	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges)+len(r.firewallChanges)+len(r.gatewayChanges) > 0
 }
 
-// Inconclusive reports whether the policies' selectors were too complex to compare, so that changes for pods outside
-// the input may have been missed.
-func (r DiffReport) Inconclusive() bool { return r.result.TooComplex || r.firewallsTooComplex }
+// Inconclusive reports whether the input was too complex to compare, or had nothing that can be compared.
+func (r DiffReport) Inconclusive() bool { return r.inconclusive }
+
+// giveUp records what could not be compared, and makes the report inconclusive.
+func (r *DiffReport) giveUp(omission string) {
+	r.inconclusive = true
+	r.omissions = append(r.omissions, omission)
+}
 
 func (r DiffReport) changes() []Change {
 	names := r.result.Names()
@@ -104,7 +112,7 @@ func (r DiffReport) changes() []Change {
 		}
 		out = append(out, c)
 	}
-	return append(out, r.firewallChanges...)
+	return append(out, slices.Concat(r.firewallChanges, r.gatewayChanges)...)
 }
 
 func newChange(l diff.Line, subjects, others []string) Change {
@@ -192,21 +200,25 @@ func (r DiffReport) Print(w io.Writer, format output.Format) error {
 	default:
 		printChanges(w, all)
 		fmt.Fprintln(w, r.summary(all))
-	}
-	if len(r.result.Selectors) > 0 {
-		fmt.Fprintln(w, "\nChanges listed by selector also apply to pods that are not in the input. The peer's own policies may still deny the traffic.")
-	}
-	literal := func(text string) string { return text }
-	if format == "markdown" {
-		literal = escapeMarkdown
-	}
-	for _, text := range r.notCompared() {
-		fmt.Fprintln(w, "\nNot compared: "+literal(text))
-	}
-	if len(r.flowGaps) > 0 {
-		fmt.Fprintln(w, "\nFlow records are incomplete: "+literal(output.Abbreviate(r.flowGaps)))
+		for _, text := range r.remarks() {
+			fmt.Fprintln(w, "\n"+text)
+		}
 	}
 	return nil
+}
+
+// remarks returns the paragraphs that follow the changes.
+func (r DiffReport) remarks() (out []string) {
+	if len(r.result.Selectors) > 0 {
+		out = append(out, "Changes listed by selector also apply to pods that are not in the input. The peer's own policies may still deny the traffic.")
+	}
+	for _, text := range r.notCompared() {
+		out = append(out, "Not compared: "+text)
+	}
+	if len(r.flowGaps) > 0 {
+		out = append(out, "Flow records are incomplete: "+output.Abbreviate(r.flowGaps))
+	}
+	return out
 }
 
 func (r DiffReport) notCompared() (out []string) {
@@ -262,35 +274,5 @@ func printChanges(w io.Writer, all []Change) {
 	}
 	if len(all) > 0 {
 		fmt.Fprintln(w)
-	}
-}
-
-// escapeMarkdown keeps text from a user's file from becoming a link, an image, HTML or other markup.
-func escapeMarkdown(text string) string {
-	return strings.NewReplacer(`\`, `\\`, "`", "\\`", "*", `\*`, "[", `\[`, "<", `\<`).Replace(text)
-}
-
-// printMarkdown prints a table for a pull request.
-func (r DiffReport) printMarkdown(w io.Writer, all []Change) {
-	fmt.Fprintf(w, "**Network policy changes.** %s\n", r.summary(all))
-	if len(all) == 0 {
-		return
-	}
-	used := all[0].Count != nil
-	head, line := "| | pods | connections | ports | now | before |", "| --- | --- | --- | --- | --- | --- |"
-	if used {
-		head, line = head+" used |", line+" --- |"
-	}
-	fmt.Fprintf(w, "\n%s\n%s\n", head, line)
-	for _, c := range all {
-		var now, before []string
-		for _, cause := range c.Causes {
-			now, before = append(now, cause.Now), append(before, cause.Before)
-		}
-		cells := []string{"`" + c.Sign() + "`", strings.Join(c.Subjects, ", "), c.Peer(), c.portText(), strings.Join(now, "; "), strings.Join(before, "; ")}
-		if used {
-			cells = append(cells, cmp.Or(c.Usage(), "usage unknown"))
-		}
-		fmt.Fprintf(w, "| %s |\n", strings.ReplaceAll(strings.Join(cells, " | "), "*", `\*`))
 	}
 }

@@ -36,6 +36,9 @@ func isRevision(text string) bool {
 // checkOut extracts the file or directory that name (REV:PATH) refers to into a new temporary directory.
 func checkOut(ctx context.Context, name string) (r revision, err error) {
 	name = strings.TrimSuffix(name, "/")
+	if strings.HasSuffix(name, ":.") || strings.HasSuffix(name, ":..") {
+		name += "/" // git takes a path as relative only if it starts with ./ or ../
+	}
 	r.name = name
 	if strings.HasPrefix(name, "-") {
 		return r, fmt.Errorf("read %s: a revision cannot begin with a hyphen", name)
@@ -82,6 +85,28 @@ func revisionLacksPath(ctx context.Context, name string) bool {
 	return err == nil && len(entries) == 0
 }
 
+// checkRootRelativePath returns an error if the revision's path was probably meant to start in the working directory.
+// Git resolves it from the repository's root, so the comparison would use the wrong files. other names the other version.
+func (r revision) checkRootRelativePath(ctx context.Context, other string) error {
+	rev, file, _ := strings.Cut(r.name, ":")
+	if strings.HasPrefix(file, "./") || strings.HasPrefix(file, "../") {
+		return nil
+	}
+	prefix, err := runGit(ctx, nil, "rev-parse", "--show-prefix")
+	if err != nil {
+		return err
+	}
+	relative := rev + ":./" + file
+	_, err = runGit(ctx, nil, "cat-file", "-t", relative)
+	existsOnlyHere := r.absent && err == nil
+	inSubdirectory := len(bytes.TrimSpace(prefix)) > 0
+	namesOtherFiles := !r.absent && inSubdirectory && path.Clean(file) == path.Clean(filepath.ToSlash(other))
+	if existsOnlyHere || namesOtherFiles {
+		return fmt.Errorf("git resolves %s from the repository's root: use %s for the path in the working directory", r.name, relative)
+	}
+	return nil
+}
+
 func readBlob(ctx context.Context, name string) ([]byte, error) {
 	text, err := runGit(ctx, nil, "cat-file", "-s", name)
 	if err != nil {
@@ -114,7 +139,7 @@ func (r *revision) extractTree(ctx context.Context) error {
 			r.links = append(r.links, name)
 			continue
 		}
-		if len(fields) != 4 || !input.HasManifestExtension(path.Base(name)) {
+		if len(fields) != 4 || !input.MayDescribeObjects(path.Base(name)) {
 			continue
 		}
 		size, err := strconv.ParseInt(fields[3], 10, 64)
@@ -186,7 +211,7 @@ func (r revision) restorePaths(text string) string {
 	if r.dir == "" {
 		return text
 	}
-	return strings.ReplaceAll(text, r.path, r.name)
+	return strings.ReplaceAll(text, r.path, strings.TrimSuffix(r.name, "/"))
 }
 
 // revisionError wraps an error so that its message shows REV:PATH instead of the temporary path.

@@ -1,6 +1,7 @@
 package input
 
 import (
+	"path"
 	"slices"
 	"strings"
 )
@@ -11,4 +12,11 @@ func HasManifestExtension(base string) bool {
 	return slices.ContainsFunc(strings.Split(strings.ToLower(base), ".")[1:], func(ext string) bool {
 		return ext == "yaml" || ext == "yml" || ext == "json"
 	})
+}
+
+// MayDescribeObjects reports whether a file's base name is that of a manifest, or of the input of a tool that generates
+// manifests.
+func MayDescribeObjects(base string) bool {
+	sources := []string{".jsonnet", ".libsonnet", ".cue", ".k", ".pkl", ".nix", ".tf", ".tpl", ".tmpl", ".gotmpl", ".j2", ".env", ".tgz"}
+	return HasManifestExtension(base) || base == "Kustomization" || slices.Contains(sources, path.Ext(base))
 }

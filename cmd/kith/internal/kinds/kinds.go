@@ -40,7 +40,7 @@ func All() []Kind {
 	return []Kind{
 		{
 			Name: EgressGateway, Plural: "EgressGateways", Enforced: true,
-			Limitation: "which kith policy neither evaluates nor applies", Affects: "a destination outside the cluster",
+			Limitation: "which only kith policy diff evaluates", Affects: "a destination outside the cluster",
 		},
 		{
 			Name: NodeFirewall, Plural: "NodeFirewalls", Enforced: true,

@@ -1,0 +1,77 @@
+package impact
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+)
+
+// markdownBudget limits the bytes of rows and remarks. GitHub allows 65,536 characters in a comment, and the rest is
+// for the headings and the counts of omitted lines.
+const markdownBudget = 64_000
+
+// escapeMarkdown keeps text from a user's file from becoming a link, an image, HTML, a table cell or other markup.
+func escapeMarkdown(text string) string {
+	return strings.NewReplacer(`\`, `\\`, "`", "\\`", "*", `\*`, "[", `\[`, "<", `\<`, "|", `\|`).Replace(output.OneLine(text))
+}
+
+// printMarkdown prints a comment for a pull request. If the rows do not all fit, those that allow traffic have priority.
+func (r DiffReport) printMarkdown(w io.Writer, all []Change) {
+	var remarks strings.Builder
+	var omittedRemarks, omittedRows int
+	for _, text := range r.remarks() {
+		paragraph := "\n" + escapeMarkdown(text) + "\n"
+		if remarks.Len()+len(paragraph) > markdownBudget/2 {
+			omittedRemarks++
+			continue
+		}
+		remarks.WriteString(paragraph)
+	}
+	rows, space := make([]string, len(all)), markdownBudget-remarks.Len()
+	for _, sign := range []string{"+", "-"} {
+		for i, c := range all {
+			if c.Sign() != sign {
+				continue
+			}
+			if row := r.markdownRow(c); len(row) <= space {
+				rows[i] = row
+				space -= len(row)
+			} else {
+				omittedRows++
+			}
+		}
+	}
+	fmt.Fprintf(w, "**Network policy changes.** %s\n", r.summary(all))
+	if len(all) > 0 {
+		head, line := "| | pods | connections | ports | now | before |", "| --- | --- | --- | --- | --- | --- |"
+		if len(r.lineUsage) > 0 {
+			head, line = head+" used |", line+" --- |"
+		}
+		fmt.Fprintf(w, "\n%s\n%s\n%s", head, line, strings.Join(rows, ""))
+	}
+	if omittedRows > 0 {
+		fmt.Fprintf(w, "\n**Rows omitted for length: %d.** `-o text` prints all of them.\n", omittedRows)
+	}
+	fmt.Fprint(w, remarks.String())
+	if omittedRemarks > 0 {
+		fmt.Fprintf(w, "\n**Not compared, and omitted for length: %d more.** `-o text` prints all of them.\n", omittedRemarks)
+	}
+}
+
+func (r DiffReport) markdownRow(c Change) string {
+	var now, before []string
+	for _, cause := range c.Causes {
+		now, before = append(now, cause.Now), append(before, cause.Before)
+	}
+	cells := []string{strings.Join(c.Subjects, ", "), c.Peer(), c.portText(), strings.Join(now, "; "), strings.Join(before, "; ")}
+	if len(r.lineUsage) > 0 {
+		cells = append(cells, cmp.Or(c.Usage(), "usage unknown"))
+	}
+	for i, cell := range cells {
+		cells[i] = escapeMarkdown(cell)
+	}
+	return fmt.Sprintf("| `%s` | %s |\n", c.Sign(), strings.Join(cells, " | "))
+}

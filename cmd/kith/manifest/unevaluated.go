@@ -1,0 +1,176 @@
+package manifest
+
+import (
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// unevaluatedInput records the input of one version that the model of the cluster does not represent, so that a
+// comparison can name what changed in it. A document is recorded unless the reader evaluates it, or isIrrelevant lists
+// its type. The methods that add to it do nothing on a nil receiver.
+type unevaluatedInput struct {
+	seed    maphash.Seed // shared by both versions
+	root    string       // the version's own path
+	entries []unevaluatedEntry
+	// scalars holds the values in the recorded documents. They include the names of the ConfigMaps and Secrets from
+	// which a controller takes Helm values or variables.
+	scalars map[string]bool
+}
+
+// unevaluatedEntry is a file, a document, or a part of an object.
+type unevaluatedEntry struct {
+	name        string // the same in both versions
+	description string
+	hash        uint64
+	isPart      bool   // the rest of the object is evaluated, and so is its addition or removal
+	dataName    string // the name of a ConfigMap or Secret that matters only if another document refers to it
+}
+
+// isIrrelevant reports whether objects of a type can neither decide a connection, nor create or modify an object that
+// does. The API groups of Kubernetes are not irrelevant as a whole: a mutating webhook, for example, can relabel pods.
+func isIrrelevant(t metav1.TypeMeta) bool {
+	oneOf := func(kinds ...string) bool { return slices.Contains(kinds, t.Kind) }
+	switch group, _, _ := strings.Cut(t.APIVersion, "/"); group {
+	case "v1":
+		return oneOf("ServiceAccount", "PersistentVolume", "PersistentVolumeClaim", "LimitRange", "ResourceQuota", "Event")
+	case "rbac.authorization.k8s.io", "storage.k8s.io", "snapshot.storage.k8s.io", "scheduling.k8s.io", "coordination.k8s.io",
+		"apiextensions.k8s.io", "apiregistration.k8s.io", "flowcontrol.apiserver.k8s.io", "events.k8s.io", "policy":
+		return true
+	case "networking.k8s.io":
+		return oneOf(nonPolicyNetworkingKinds()...)
+	case "gateway.networking.k8s.io":
+		return strings.HasSuffix(t.Kind, "Route")
+	case "monitoring.coreos.com":
+		return oneOf("ServiceMonitor", "PodMonitor", "PrometheusRule")
+	case "cert-manager.io":
+		return oneOf("Certificate")
+	}
+	return false
+}
+
+func isDataObject(t metav1.TypeMeta) bool {
+	return t.APIVersion == "v1" && slices.Contains([]string{"ConfigMap", "Secret"}, t.Kind)
+}
+
+// addDocument records a document that was not evaluated.
+func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
+	if u == nil || isIrrelevant(t) {
+		return
+	}
+	hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
+	e := unevaluatedEntry{name: kindAndName(at.node, t.Kind), description: at.describe(t.Kind), hash: hasher.hash(at.node)}
+	name := valueAt(at.node, "metadata", "name")
+	switch {
+	case t.Kind == "" || name == nil:
+		e.name, e.description = relativeName(u.root, at.file), at.file
+	case isDataObject(t) && !mayConfigurePolicies(at):
+		e.dataName = resolveAlias(name).Value
+	default:
+		for node := range hasher.known {
+			u.scalars[node.Value] = true
+		}
+	}
+	u.entries = append(u.entries, e)
+}
+
+// mayConfigurePolicies reports whether a ConfigMap or Secret has a policy, the agents' settings or Helm values.
+func mayConfigurePolicies(at objectLocation) bool {
+	hasValues := valueAt(at.node, "data", "values.yaml") != nil || valueAt(at.node, "stringData", "values.yaml") != nil
+	return hasValues || agentConfig(at) != "" || embedsPolicy(at.node)
+}
+
+// addRemainder records the parts of an evaluated object that the comparison does not cover.
+func (u *unevaluatedInput) addRemainder(at objectLocation, t metav1.TypeMeta) {
+	if u == nil {
+		return
+	}
+	hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
+	add := func(part string, e unevaluatedEntry) {
+		e.name, e.description = part+kindAndName(at.node, t.Kind), part+at.describe(t.Kind)
+		u.entries = append(u.entries, e)
+	}
+	hasAnnotation := func(key string) bool { return valueAt(at.node, "metadata", "annotations", key) != nil }
+	switch template := valueAt(at.node, "spec", "template"); {
+	case hasAnnotation(policy.FromKey) || hasAnnotation(policy.UntilKey):
+		add("the later effect of ", unevaluatedEntry{hash: hasher.hash(at.node)})
+	case t.Kind == "Node":
+		add("the labels of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "metadata", "labels")), isPart: true})
+		add("the addresses of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "status", "addresses")), isPart: true})
+	case template != nil && !isWorkload(t):
+		hasher.known[template] = 0
+		add("the fields beside the pod template of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "spec")), isPart: true})
+	}
+}
+
+// addTemplate records the pod template of a workload that is represented by its running pods or by its owner.
+func (u *unevaluatedInput) addTemplate(w workload) {
+	if u == nil {
+		return
+	}
+	name := "the future pods of " + w.key()
+	hash := maphash.String(u.seed, fmt.Sprint(w.template.Labels, w.template.Ports, w.template.hostNetwork))
+	u.entries = append(u.entries, unevaluatedEntry{name: name, description: name, hash: hash, isPart: true})
+}
+
+// addFile records a file that was not parsed.
+func (u *unevaluatedInput) addFile(name string, data []byte) {
+	if u != nil {
+		u.entries = append(u.entries, unevaluatedEntry{name: relativeName(u.root, name), description: name, hash: maphash.Bytes(u.seed, data)})
+	}
+}
+
+// differencesFrom describes the entries that other lacks or has with other content. The result is keyed by their names.
+func (u *unevaluatedInput) differencesFrom(other *unevaluatedInput) map[string]string {
+	unmatched := map[string][]uint64{}
+	for _, e := range other.entries {
+		unmatched[e.name] = append(unmatched[e.name], e.hash)
+	}
+	differences := map[string]string{}
+	for _, e := range u.entries {
+		hashes, inBoth := unmatched[e.name]
+		switch i := slices.Index(hashes, e.hash); {
+		case i >= 0:
+			unmatched[e.name] = slices.Delete(hashes, i, i+1)
+		case e.isPart && !inBoth:
+		case e.dataName == "" || u.scalars[e.dataName]:
+			differences[e.name] = escapeNewlines(e.description)
+		}
+	}
+	return differences
+}
+
+// nodeHasher hashes YAML independently of its key order and formatting. It follows aliases, but visits each node only
+// once, because aliases can expand a small text enormously.
+type nodeHasher struct {
+	seed  maphash.Seed
+	known map[*yaml.Node]uint64
+}
+
+func (h nodeHasher) hash(node *yaml.Node) uint64 {
+	if node == nil {
+		return 0
+	}
+	node = resolveAlias(node)
+	if sum, visited := h.known[node]; visited {
+		return sum
+	}
+	h.known[node] = 0 // an alias may refer to a node that contains it
+	sum := maphash.Comparable(h.seed, [2]string{yaml11Tag(node), node.Value})
+	for i, child := range node.Content {
+		switch {
+		case node.Kind != yaml.MappingNode:
+			sum = maphash.Comparable(h.seed, [2]uint64{sum, h.hash(child)})
+		case i%2 == 1:
+			sum += maphash.Comparable(h.seed, [2]uint64{h.hash(node.Content[i-1]), h.hash(child)})
+		}
+	}
+	h.known[node] = sum
+	return sum
+}
