@@ -60,7 +60,7 @@ func TestPolicyCommandsEvaluateReservedSelectorKeys(t *testing.T) {
 		{"matrix -f apps api --from lab/front --to api-server,a.example.org -o list", 0, "lab/front api-server 443/TCP allow\nlab/front a.example.org 443/TCP deny", ""},
 		{"matrix -f apps names --from lab/front --to example.org,a.example.org -o list", 0, "example.org 443/TCP deny\nlab/front a.example.org 443/TCP allow", ""},
 		{"matrix -f apps --from example.org", 2, "cannot match a source by its domain", ""},
-		{"diff no-egress api -f apps", 1, "+ to the API server: 6443/TCP", "by selector"},
+		{"diff no-egress api -f apps", 1, "lab/*\n  + to the API server: 6443/TCP", "0.0.0.0"},
 		{"diff no-egress api -f apps", 1, note, ""},
 		{"diff no-egress api -f slice", 1, "+ to the API server: 8443/TCP", note},
 		{"diff deny webhook", 1, "+ from the API server: 9443/TCP", ""},

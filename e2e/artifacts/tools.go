@@ -15,7 +15,7 @@ import (
 func (b *Builder) Tool(ctx context.Context, name string) (string, error) {
 	spec, ok := map[string]string{
 		"actionlint": "actionlint=1.7.12", "crane": "crane=0.21.6", "goreleaser": "goreleaser=2.11.2",
-		"helm": "kubernetes-helm=3.19.0", "syft": "syft=1.44.0",
+		"helm": "kubernetes-helm=3.19.0", "kubectl": "kubernetes-client=1.34", "syft": "syft=1.44.0",
 	}[name]
 	if !ok {
 		return "", fmt.Errorf("no tool is called %q", name)

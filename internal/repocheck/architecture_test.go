@@ -31,6 +31,7 @@ type packageRule struct {
 
 // packageRules has a rule for every product package.
 var packageRules = map[string]packageRule{
+	"examples/render-gitops":          {},
 	"identity":                        {pure: true, imports: []string{"internal/peerkeys"}},
 	"identity/announce":               {imports: []string{"identity"}},
 	"identity/kube":                   {imports: []string{"identity", "internal/apiwatch", "internal/paging"}},
@@ -106,7 +107,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/configvalues", "internal/history", "internal/nodefirewall", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/conntest":      {imports: []string{"agentapi", "cmd/kith/connectivity", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/nodepaths", "cmd/kith/internal/output", "cmd/kith/internal/trace", "internal/egress", "internal/nodefirewall", "policy/why"}},
 	"cmd/kith/internal/flows":         {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "internal/names", "policy/flow", "policy/flow/stream"}},
-	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/nodefirewall", "policy", "policy/diff", "policy/flow", "policy/kube", "policy/matrix"}},
+	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/egress", "internal/nodefirewall", "policy", "policy/diff", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith/internal/input":         {imports: []string{"policy/flow"}},
 	"cmd/kith/internal/keys":          {imports: []string{"agentapi", "cmd/kith/internal/cluster"}},
 	"cmd/kith/internal/lookup":        {imports: []string{"cmd/kith/internal/cluster", "internal/names", "internal/peerkeys", "policy/flow"}},

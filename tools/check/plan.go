@@ -133,7 +133,7 @@ func e2eStages() []stage {
 		e2eStage("migrate", "live migration from flannel: under load, with volumes, and with a dead node", "./internal/migrate"),
 		e2eStage("k3s", "preflight, install, cleanup and reinstall on nodes that imitate k3s", "./internal/k3s"),
 		e2eStage("release", "the release artifacts, a registry and go install", "./internal/release"),
-		e2eStage("workflows", "actionlint on the GitHub workflows", "./internal/workflows"),
+		e2eStage("workflows", "actionlint on the GitHub workflows, and the manual's recipes for pull requests", "./internal/workflows"),
 
 		e2eStage("neighbors", "real firewalld, ufw, systemd-networkd, NetworkManager and dockerd", "./internal/neighbors"),
 		e2eStage("versions", "Kubernetes 1.30, 1.32, 1.34 and 1.37, and kine as the datastore", "./internal/versions"),

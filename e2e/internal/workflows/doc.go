@@ -1,2 +1,3 @@
-// Package workflows checks the GitHub workflows with actionlint, which comes from conda-forge.
+// Package workflows checks the GitHub workflows with actionlint, and runs the manual's recipes for pull requests. The
+// tools come from conda-forge.
 package workflows

@@ -1,0 +1,82 @@
+//go:build e2e
+
+package workflows
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
+)
+
+// gitOpsRepository returns a repository in which each supported tool deploys a policy with port 8080.
+func gitOpsRepository() fstest.MapFS {
+	const policy = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: web}\nspec:\n  ingress:\n  - ports:\n    - port: "
+	object := func(apiVersion, kind, name, spec string) string {
+		return "---\n{apiVersion: " + apiVersion + ", kind: " + kind + ", metadata: {namespace: " + name + ", name: " + name + "}, spec: {" + spec + "}}\n"
+	}
+	const flux, argo = "kustomize.toolkit.fluxcd.io/v1", "argoproj.io/v1alpha1"
+	const patch = `{target: {kind: NetworkPolicy}, patch: '[{"op": "replace", "path": "/spec/ingress/0/ports/0/port", "value": 8080}]'}`
+	files := fstest.MapFS{}
+	for name, text := range map[string]string{
+		"deploy/policy.yaml":                     policy + "8080",
+		"base/policy.yaml":                       policy + "${PORT}",
+		"base/kustomization.yaml":                "resources: [policy.yaml]",
+		"component/kustomization.yaml":           "kind: Component\npatches: [" + patch + "]",
+		"overlays/production/kustomization.yaml": "namespace: shop\nresources: [../../base]\ncomponents: [../../component]",
+		"chart/Chart.yaml":                       "{apiVersion: v2, name: shop, version: 1.0.0}",
+		"chart/templates/policy.yaml":            policy + "{{ .Values.port }}",
+		"production.yaml":                        "port: 8080",
+		"clusters/production/all.yaml": object(flux, "Kustomization", "a", "path: base, targetNamespace: patch, patches: ["+patch+"]") +
+			object(flux, "Kustomization", "b", "path: base, targetNamespace: component, components: [../component]") +
+			object(flux, "Kustomization", "c", "path: base, targetNamespace: variable, postBuild: {substitute: {PORT: '8080'}}") +
+			object("helm.toolkit.fluxcd.io/v2", "HelmRelease", "release", "chart: {spec: {chart: chart, sourceRef: {kind: GitRepository}}}, values: {port: 8080}") +
+			object(argo, "Application", "a", "source: {path: chart, helm: {valueFiles: [../production.yaml]}}, destination: {namespace: argo}") +
+			object(argo, "Application", "b", "source: {path: overlays/production}"),
+	} {
+		files[name] = &fstest.MapFile{Data: []byte(text)}
+	}
+	return files
+}
+
+func TestPullRequestGuideReportsAnOpenedPort(t *testing.T) {
+	bin := t.TempDir()
+	fixture.RunCommand(t, fixture.RepoPath(t), nil, "go", "build", "-o", bin, "./cmd/kith", "./examples/render-gitops")
+	path := []string{bin, filepath.Dir(fixture.ToolPath(t, "helm")), filepath.Dir(fixture.ToolPath(t, "kubectl")), os.Getenv("PATH")}
+	env := []string{"PATH=" + strings.Join(path, ":"), "GITHUB_BASE_REF=main", "TMPDIR=" + t.TempDir()}
+
+	page := fixture.ReadPage(t, "docs/policy/pull-requests.md")
+	steps := func(renderer int) string {
+		return page.Section("1.").Blocks("sh")[0] + page.Section("2.").Blocks("sh")[renderer] + page.Section("3.").Blocks("sh")[0]
+	}
+	workflow, workflowFile := page.Blocks("yaml")[0], filepath.Join(bin, "workflow.yaml")
+	fixture.MustDo(t, "write the workflow", os.WriteFile(workflowFile, []byte(workflow), 0o600))
+	fixture.RunCommand(t, bin, nil, fixture.ToolPath(t, "actionlint"), workflowFile)
+	_, compareStep, _ := strings.Cut(workflow, "name: Compare\n        run: |\n")
+	compareStep, _, _ = strings.Cut(compareStep, "- run:")
+
+	const prepare = `git init -q && git add . && git -c user.name=t -c user.email=t@example.com -c commit.gpgsign=false commit -qm base
+git update-ref refs/remotes/origin/main HEAD
+git ls-files | xargs sed -i s/8080/5432/
+`
+	const gitOpsNamespaces = "patch component variable release argo shop"
+	for _, tt := range []struct{ script, namespaces string }{
+		{steps(0), "shop"},
+		{steps(1), "default"},
+		{steps(2), gitOpsNamespaces},
+		{compareStep + "cat diff.md", gitOpsNamespaces},
+		{page.Section("Comment").Blocks("sh")[0] + "cat diff.md", "default"},
+	} {
+		dir := t.TempDir()
+		fixture.MustDo(t, "write the repository", os.CopyFS(dir, gitOpsRepository()))
+		got := fixture.RunCommand(t, dir, env, "bash", "-ec", prepare+tt.script)
+		for namespace := range strings.FieldsSeq(tt.namespaces) {
+			if want := "| `+` | all pods in namespace " + namespace + " | from anywhere | 5432/TCP |"; !strings.Contains(got, want) {
+				t.Errorf("%s\ngot %s\nwant %s", tt.script, got, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// source holds the settings with which a path is rendered.
+type source struct {
+	release, namespace string
+	values             []string // Helm values as YAML, in ascending precedence
+	helmFlags          []string
+	// includes, if set, selects files by their relative path. Subdirectories are then read as plain manifests.
+	includes func(file string) bool
+}
+
+// inCheckout returns the location of a path that starts at the repository's root, and cannot climb above it.
+func (r *renderer) inCheckout(path string) string {
+	return filepath.Join(r.checkout, filepath.Clean("/"+path))
+}
+
+func hasFile(dir string, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
+	})
+}
+
+// render returns the objects of the kustomizations, charts and plain manifests at or below a path.
+func (r *renderer) render(path string, s source) (out []object) {
+	root := r.inCheckout(path)
+	_ = filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
+		var data []byte
+		isRoot := name == root
+		switch {
+		case err != nil:
+		case !isRoot && strings.HasPrefix(entry.Name(), "."):
+		case !isRoot && s.includes != nil && entry.IsDir():
+			return nil
+		case hasFile(name, "kustomization.yaml", "kustomization.yml", "Kustomization"):
+			data, err = kustomize(name)
+		case hasFile(name, "Chart.yaml"):
+			data, err = r.renderChart(name, s)
+		case entry.IsDir():
+			return nil
+		case s.includes != nil && !s.includes(strings.TrimPrefix(name, root+"/")):
+		case filepath.Ext(name) == ".jsonnet":
+			err = fmt.Errorf("%s needs Jsonnet", entry.Name())
+		case slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name)), entry.Type() == fs.ModeSymlink:
+			data, err = os.ReadFile(name)
+		}
+		out = append(out, r.parseOrSkip(strings.TrimPrefix(name, r.checkout+"/"), data, err)...)
+		if entry != nil && entry.IsDir() {
+			return filepath.SkipDir
+		}
+		return nil
+	})
+	return out
+}
+
+// parseOrSkip returns the objects in data. err is the error of the step that produced data.
+func (r *renderer) parseOrSkip(name string, data []byte, err error) (objects []object) {
+	if err == nil {
+		objects, err = parseObjects(data)
+	}
+	if err != nil {
+		r.skip(name, err)
+	}
+	return objects
+}
+
+func runTool(name string, args ...string) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd := exec.Command(name, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s %s: %w: %s", name, args[0], err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return out, nil
+}
+
+// kustomize allows files outside the directory, as Flux does.
+func kustomize(dir string) ([]byte, error) {
+	return runTool("kubectl", "kustomize", "--load-restrictor=LoadRestrictionsNone", "--enable-helm", dir)
+}
+
+func (r *renderer) renderChart(dir string, s source) ([]byte, error) {
+	args := append([]string{"template", "--skip-tests", "--dependency-update", "--namespace=" + cmp.Or(s.namespace, "default")}, s.helmFlags...)
+	for i, values := range s.values {
+		file := filepath.Join(r.tempDir, fmt.Sprint("values-", i))
+		if err := os.WriteFile(file, []byte(values), 0o600); err != nil {
+			return nil, err
+		}
+		args = append(args, "--values="+file)
+	}
+	return runTool("helm", append(args, "--", cmp.Or(s.release, filepath.Base(dir)), dir)...)
+}
+
+// readValues returns the content of a file with Helm values. A missing file is optional, or in another repository.
+func (r *renderer) readValues(path string) string {
+	data, _ := os.ReadFile(r.inCheckout(path))
+	return string(data)
+}
+
+// overlay applies those settings to the objects of a path that are fields of a kustomization.
+func (r *renderer) overlay(path string, objects []object, settings object) []object {
+	k := object{}
+	for _, field := range []string{"namespace", "namePrefix", "nameSuffix", "commonLabels", "labels", "patches"} {
+		if settings[field] != nil {
+			k[field] = settings[field]
+		}
+	}
+	var components []string
+	for _, component := range listOf[string](settings["components"]) {
+		relative, _ := filepath.Rel(r.tempDir, r.inCheckout(filepath.Join(path, component))) // both paths are absolute
+		components = append(components, relative)
+	}
+	if len(k)+len(components) == 0 || len(objects)+len(components) == 0 {
+		return objects
+	}
+	k["resources"], k["components"] = []string{"objects.yaml"}, components
+	var text bytes.Buffer
+	for _, o := range objects {
+		fmt.Fprint(&text, "---\n", o)
+	}
+	err := cmp.Or(
+		os.WriteFile(filepath.Join(r.tempDir, "objects.yaml"), text.Bytes(), 0o600),
+		os.WriteFile(filepath.Join(r.tempDir, "kustomization.yaml"), []byte(k.String()), 0o600),
+	)
+	var data []byte
+	if err == nil {
+		data, err = kustomize(r.tempDir)
+	}
+	return r.parseOrSkip(path, data, err)
+}

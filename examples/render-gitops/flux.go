@@ -1,0 +1,128 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+func (r *renderer) renderFluxKustomization(o object) []object {
+	path := r.sourcePath(o)
+	if r.inCheckout(path) == r.checkout && o.text("spec.sourceRef.name") != "flux-system" {
+		r.skip(o.key(), errors.New("its source is probably another repository"))
+		return nil
+	}
+	settings := object{"namespace": o.get("spec.targetNamespace")}
+	maps.Copy(settings, o.child("spec"))
+	if labels := o.child("spec.commonMetadata.labels"); labels != nil {
+		settings["labels"] = []object{{"pairs": labels}}
+	}
+	objects := r.overlay(path, r.render(path, source{}), settings)
+	variables, _ := r.variablesOf(o)
+	return r.substitute(objects, variables)
+}
+
+// sourcePath returns the path of a Flux Kustomization in the checkout. It reverses the copying of an ArtifactGenerator.
+func (r *renderer) sourcePath(o object) string {
+	path := o.text("spec.path")
+	if o.text("spec.sourceRef.kind") != "ExternalArtifact" {
+		return path
+	}
+	for _, key := range slices.Sorted(maps.Keys(r.objects)) {
+		for _, artifact := range r.objects[key].children("spec.artifacts") {
+			for _, step := range artifact.children("copy") {
+				rest, inside := strings.CutPrefix(filepath.Join("@artifact", path)+"/", filepath.Clean(step.text("to"))+"/")
+				if inside && artifact.text("name") == o.text("spec.sourceRef.name") {
+					_, from, _ := strings.Cut(strings.TrimSuffix(step.text("from"), "**"), "/")
+					return filepath.Join(from, rest)
+				}
+			}
+		}
+	}
+	return path
+}
+
+// configMapData returns the data of the ConfigMap to which o refers, or nil.
+func (r *renderer) configMapData(o, reference object) object {
+	if reference.text("kind") != "ConfigMap" {
+		return nil
+	}
+	return r.objects["v1/ConfigMap "+o.text("metadata.namespace")+"/"+reference.text("name")].child("data")
+}
+
+// variablesOf returns the variables of a Flux Kustomization, and whether all of its ConfigMaps have been rendered.
+func (r *renderer) variablesOf(o object) (variables map[string]string, complete bool) {
+	values := object{}
+	complete = true
+	for _, reference := range o.children("spec.postBuild.substituteFrom") {
+		data := r.configMapData(o, reference)
+		if data == nil && reference.text("kind") == "ConfigMap" {
+			complete = false
+		}
+		maps.Copy(values, data)
+	}
+	maps.Copy(values, o.child("spec.postBuild.substitute"))
+	variables = maps.Clone(r.variables)
+	for name, value := range values {
+		variables[name] = fmt.Sprint(value)
+	}
+	return variables, complete
+}
+
+// variablePattern matches ${name} and ${name:=default}, and their escaped form with $$.
+var variablePattern = regexp.MustCompile(`\$?\$\{(\w+)(:?[=-]([^{}]*))?\}`)
+
+// substitute replaces variables. It keeps an unknown one, so that Kith reports it if it matters.
+func (r *renderer) substitute(objects []object, variables map[string]string) (out []object) {
+	const optOut = "kustomize.toolkit.fluxcd.io/substitute"
+	for _, o := range objects {
+		if o.child("metadata.annotations")[optOut] == "disabled" || o.child("metadata.labels")[optOut] == "disabled" {
+			out = append(out, o)
+			continue
+		}
+		text := variablePattern.ReplaceAllStringFunc(o.String(), func(reference string) string {
+			parts := variablePattern.FindStringSubmatch(reference)
+			switch value, known := variables[parts[1]]; {
+			case strings.HasPrefix(reference, "$$"):
+				return reference[1:]
+			case known || parts[2] != "":
+				return cmp.Or(value, parts[3])
+			}
+			return reference
+		})
+		out = append(out, r.parseOrSkip(o.key(), []byte(text), nil)...)
+	}
+	return out
+}
+
+// renderHelmRelease renders a chart that is in the checkout. Kith lists the changes to other releases.
+func (r *renderer) renderHelmRelease(o object) []object {
+	chart := o.child("spec.chart.spec")
+	path := chart.text("chart")
+	if chart.text("sourceRef.kind") != "GitRepository" || !hasFile(r.inCheckout(path), "Chart.yaml") {
+		return nil
+	}
+	target := o.text("spec.targetNamespace")
+	s := source{
+		release:   cmp.Or(o.text("spec.releaseName"), strings.TrimPrefix(target+"-"+o.text("metadata.name"), "-")),
+		namespace: cmp.Or(target, o.text("metadata.namespace")),
+	}
+	for _, file := range listOf[string](chart["valuesFiles"]) {
+		s.values = append(s.values, r.readValues(file))
+	}
+	for _, reference := range o.children("spec.valuesFrom") {
+		values, _ := r.configMapData(o, reference)[cmp.Or(reference.text("valuesKey"), "values.yaml")].(string)
+		s.values = append(s.values, values)
+	}
+	s.values = append(s.values, o.child("spec.values").String())
+	objects := r.render(path, s)
+	for _, step := range o.children("spec.postRenderers") {
+		objects = r.overlay(path, objects, step.child("kustomize"))
+	}
+	return withDefaultNamespace(objects, s.namespace)
+}

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+// TestRunFollowsDeployedPaths uses plain manifests. The workflows stage tests the layouts that need kubectl and helm.
+func TestRunFollowsDeployedPaths(t *testing.T) {
+	const (
+		flux = "---\napiVersion: kustomize.toolkit.fluxcd.io/v1\nkind: Kustomization\nmetadata: {namespace: flux, name: a}\nspec: "
+		app  = "apiVersion: argoproj.io/v1alpha1\nkind: Application\nmetadata: {name: a}\nspec: "
+		set  = "apiVersion: argoproj.io/v1alpha1\nkind: ApplicationSet\nmetadata: {name: a}\nspec: "
+	)
+	settings := strings.Replace(flux, "name: a", "name: b", 1) + "{path: settings}"
+	for _, tt := range []struct{ root, want, unwanted string }{
+		{flux + "{path: ./apps, postBuild: {substituteFrom: [{kind: ConfigMap, name: vars}]}}\n" + settings, "value: stored given default", "Unrendered"},
+		{flux + "{path: root.yaml}", "kind: Kustomization", "Overridden"},
+		{flux + "{path: apps}\n" + flux + "{path: settings}", "kind: OverriddenDefinition", "Unrendered"},
+		{flux + "{path: ./b, sourceRef: {kind: ExternalArtifact, name: c}}\n---\n{kind: ArtifactGenerator, metadata: {name: a}, " +
+			"spec: {artifacts: [{name: c, copy: [{from: '@git/apps/shop/**', to: '@artifact/b/'}]}]}}", "kind: Pod", "Unrendered"},
+		{flux + "{path: missing}", "kind: UnrenderedSource", "kind: Pod"},
+		{app + "{source: {path: apps}}", "kind: Application", "kind: Pod"},
+		{app + "{source: {path: ., directory: {recurse: true, include: '{apps,b}/*'}}, destination: {namespace: lab}}", "namespace: lab\nvalue", "ConfigMap"},
+		{app + "{sources: [{chart: remote, helm: {valueFiles: [$values/a.yaml]}}, {ref: values}]}", "kind: HelmValues", "Unrendered"},
+		{set + "{generators: [{git: {directories: [{path: apps/*}]}}], template: {metadata: {name: a}, " +
+			"spec: {source: {path: '{{path}}'}, destination: {namespace: '{{ .path.basename }}'}}}}", "namespace: shop\nvalue", "Unrendered"},
+		{set + "{generators: [{clusters: {}}]}", "kind: UnrenderedSource", "kind: Pod"},
+	} {
+		dir := t.TempDir()
+		err := os.CopyFS(dir, fstest.MapFS{
+			"root.yaml":          {Data: []byte(tt.root)},
+			"apps/shop/pod.yaml": {Data: []byte("{apiVersion: v1, kind: Pod, metadata: {name: a}, value: '${A} ${B} ${C:=default}'}")},
+			"settings/vars.yaml": {Data: []byte("{apiVersion: v1, kind: ConfigMap, metadata: {namespace: flux, name: vars}, data: {A: stored}}")},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		err = run([]string{dir, "root.yaml", "B=given"}, &out)
+		if got := out.String(); err != nil || !strings.Contains(got, tt.want) || strings.Contains(got, tt.unwanted) {
+			t.Errorf("%s: got error %v and\n%s\nwant %q without %q", tt.root, err, got, tt.want, tt.unwanted)
+		}
+	}
+}
