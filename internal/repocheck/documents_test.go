@@ -273,6 +273,7 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 		"docs/reference/node-firewall.md":  {"6443", "9345", "50000"},
 		"docs/reference/cli.md":            {"30080"},
 		"docs/policy/api-server.md":        {"6443", "9443"},
+		"docs/policy/service-meshes.md":    {"15008"},
 		// an alternative WireGuard port, because Talos's KubeSpan uses 51820
 		"docs/install/talos.md":           {"51830"},
 		"docs/reference/configuration.md": {"7951"}, // the example for metrics.address
