@@ -3359,7 +3359,8 @@ spec:
   validationActions: [Warn]
 ---
 # Applying a manifest or other Helm values replaces the whole configuration. Omitting a key is also a documented way to
-# restore its default, so the update is not refused.
+# restore its default, so the update is not refused. YAML has many spellings of a boolean, so every value counts as a
+# protection unless it is recognizable as the default.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -3381,20 +3382,24 @@ spec:
         resourceNames: [kith]
   validations:
     - expression: >-
-        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*bootProtection"?: *true')
-        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*bootProtection"?:')
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*bootProtection')
+        || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*bootProtection[^#[:alnum:]]*(?i:false)')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*bootProtection')
       message: "the new configuration omits bootProtection: true, so each node loses that protection when its agent restarts"
     - expression: >-
-        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes"?: *true')
-        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes"?:')
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes')
+        || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*encryptNodes[^#[:alnum:]]*(?i:false)')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes')
       message: "the new configuration omits encryptNodes: true, so each node loses that protection when its agent restarts"
     - expression: >-
-        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*honorForwardRules"?: *true')
-        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*honorForwardRules"?:')
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*honorForwardRules')
+        || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*honorForwardRules[^#[:alnum:]]*(?i:false)')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*honorForwardRules')
       message: "the new configuration omits honorForwardRules: true, so each node loses that protection when its agent restarts"
     - expression: >-
-        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*tenantAudit"?: *false')
-        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*tenantAudit"?:')
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*tenantAudit')
+        || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*tenantAudit[^#[:alnum:]]*(?i:true)')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*tenantAudit')
       message: "the new configuration omits tenantAudit: false, so each node loses that protection when its agent restarts"
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -4647,8 +4652,10 @@ spec:
           # Ready means: this node enforces every policy it knows and can start pods.
           readinessProbe:
             httpGet: {host: 127.0.0.1, port: 7949, path: /readyz}
+            # A failed probe causes a Warning Event. The agent opens its port during the delay, and then responds once it is ready.
+            initialDelaySeconds: 2
             periodSeconds: 5
-            timeoutSeconds: 5
+            timeoutSeconds: 10
           # Checks only that the agent responds. Kernel rules and routes keep working while it restarts.
           livenessProbe:
             httpGet: {host: 127.0.0.1, port: 7949, path: /livez}

@@ -93,6 +93,15 @@ func TestChartLabelIsValidWithRevisionSuffix(t *testing.T) {
 	}
 }
 
+func TestIdleWireGuardContainerRequestsLittleCPU(t *testing.T) {
+	const kernel = "config: {wireguard: {implementation: kernel}}\n"
+	for values, want := range map[string]bool{"": false, kernel: true, kernel + "resources: {wireguard: {requests: {cpu: 20m}}}": false} {
+		if got := strings.Contains(renderManifest(t, parseValues(t, values)), "cpu: 1m\n"); got != want {
+			t.Errorf("%q: got a request of 1m: %t, want %t", values, got, want)
+		}
+	}
+}
+
 func TestStandbyDaemonSetCanBeDisabled(t *testing.T) {
 	for values, want := range map[string]bool{
 		"": true, "userspaceWireGuard: {standby: false}": false, "config: {wireguard: {implementation: kernel}}": false,

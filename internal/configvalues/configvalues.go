@@ -17,7 +17,7 @@ import (
 // Values maps the dotted keys of the agent's configuration, such as wireguard.port, to their values.
 //
 // The agent parses the text of each scalar and ignores its YAML type: to it, 07000 is decimal and 1.10 is not 1.1.
-// Values therefore keeps the text too.
+// Values therefore keeps the text too, except that booleans are in lowercase.
 type Values map[string]Value
 
 // Value is a string or a []Value.
@@ -46,6 +46,8 @@ func (v Values) addSection(prefix string, section *yaml.Node) error {
 		case node.Kind == yaml.MappingNode:
 			err = v.addSection(key+".", node)
 		case isNull(node): // a section whose keys are all commented out
+		case node.Kind == yaml.ScalarNode:
+			v[key] = Normalize(key, node.Value)
 		default:
 			v[key], err = Decode(node)
 		}
@@ -54,6 +56,15 @@ func (v Values) addSection(prefix string, section *yaml.Node) error {
 		}
 	}
 	return nil
+}
+
+// Normalize returns the text of a key's value, in lowercase if the agent reads it as a boolean.
+func Normalize(key, text string) string {
+	acceptsAnyWord := key == "underlay.interface"
+	if !acceptsAnyWord && slices.Contains([]string{"True", "TRUE", "False", "FALSE"}, text) {
+		return strings.ToLower(text)
+	}
+	return text
 }
 
 func isNull(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.Tag == "!!null" }
@@ -135,10 +146,7 @@ func IsProtected(key string) bool {
 }
 
 // IgnoresTenantAudit reports whether policy.tenantAudit is false.
-func (v Values) IgnoresTenantAudit() bool {
-	text, _ := v["policy.tenantAudit"].(string)
-	return strings.EqualFold(text, "false")
-}
+func (v Values) IgnoresTenantAudit() bool { return v["policy.tenantAudit"] == "false" }
 
 // The range of policy.maxElements. The minimum ensures that small policies are always enforced. The maximum keeps a
 // large policy from overloading an agent.

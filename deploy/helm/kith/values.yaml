@@ -67,7 +67,8 @@ resources:
   agent:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 2Gi}
-  # Resources of wireguard-go, which is idle if the kernel has WireGuard.
+  # Resources of wireguard-go, which is idle if the kernel has WireGuard. If `config.wireguard.implementation` is `kernel`, the
+  # default CPU request becomes 1m.
   wireguard:
     requests: {cpu: 50m, memory: 32Mi}
     limits: {memory: 512Mi}

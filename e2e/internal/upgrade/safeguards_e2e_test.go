@@ -115,6 +115,16 @@ func (s guardedServer) testDroppedSettings(t *testing.T) {
 	s.awaitOutcome(t, warned("omits encryptNodes"), patch+" --dry-run=server", `data: {kith.yaml: "# encryptNodes: false"}`)
 	s.expect(t, warned("omits tenantAudit"), patch+" --dry-run=server", `data: {kith.yaml: "encryptNodes: true"}`)
 	s.expect(t, accepted, patch, `data: {kith.yaml: "{encryptNodes: false, policy: {tenantAudit: true}}"}`)
+	omitted := warned("omits encryptNodes")
+	for config, want := range map[string]outcome{
+		`encryptNodes: "True"`:                 omitted,
+		"'encryptNodes' : TRUE":                omitted,
+		"encryptNodes: # false\n  !!bool true": omitted,
+		`{"encryptNodes": "False"}`:            accepted,
+	} {
+		s.expect(t, accepted, patch, fmt.Sprintf("data: {kith.yaml: %q}", config))
+		s.expect(t, want, patch+" --dry-run=server", `data: {kith.yaml: ""}`)
+	}
 }
 
 // testExplicit sends merge patches, as Helm does.

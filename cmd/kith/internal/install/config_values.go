@@ -87,7 +87,7 @@ func (v Values) Set(key, text string) error {
 	}
 	_, isList := standard.([]Value)
 	if !isList {
-		v[key] = text
+		v[key] = configvalues.Normalize(key, text)
 		return nil
 	}
 	if !strings.HasPrefix(text, "[") {

@@ -137,3 +137,22 @@ func TestChangedStateDirIsRefusedOnlyWithAgents(t *testing.T) {
 		}
 	}
 }
+
+func TestBooleansHaveOneSpelling(t *testing.T) {
+	const want = "encryptNodes: true\npolicy:\n  tenantAudit: false\nunderlay:\n  interface: \"True\"\n"
+	got, err := CheckConfig("kith.yaml", []byte("{encryptNodes: True, policy: {tenantAudit: 'FALSE'}, underlay: {interface: True}}"))
+	if err != nil || got != want {
+		t.Errorf("got %q and error %v, want %q", got, err, want)
+	}
+	values := Values{}
+	if err := values.Set("bootProtection", "TRUE"); err != nil || values["bootProtection"] != "true" {
+		t.Errorf("got %q and error %v from Set, want true", values["bootProtection"], err)
+	}
+	if changes := Changes("encryptNodes: True\nbootProtection: False", "encryptNodes: true"); len(changes) > 0 {
+		t.Errorf("got the changes %v, want none", changes)
+	}
+	records := []string{"encryptNodes: False", "encryptNodes: False", "encryptNodes: true"}
+	if got := mergeRecords(records); got != "encryptNodes: true\n" {
+		t.Errorf("got %q from the records %q, want the protective value", got, records)
+	}
+}

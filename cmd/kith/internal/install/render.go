@@ -17,6 +17,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -143,11 +144,22 @@ func renderDaemonSet(u *unstructured.Unstructured, s Settings, cfg config.Config
 			containers[i].Image = s.Image.Name
 			renderContainer(&containers[i], cfg, dirs)
 			keepManualEdits(&containers[i], s.Containers[set.Name+"/"+containers[i].Name])
+			if containers[i].Name == "wireguard" && cfg.WireGuard.Implementation == config.ImplementationKernel {
+				lowerIdleRequest(containers[i].Resources.Requests)
+			}
 		}
 	}
 	u.Object, err = runtime.DefaultUnstructuredConverter.ToUnstructured(&set)
 	unstructured.RemoveNestedField(u.Object, "status")
 	return err
+}
+
+// lowerIdleRequest replaces the default CPU request of a container that never runs wireguard-go. It keeps any other
+// request, which a LimitRange may require.
+func lowerIdleRequest(requests corev1.ResourceList) {
+	if requests.Cpu().Equal(resource.MustParse("50m")) {
+		requests[corev1.ResourceCPU] = resource.MustParse("1m")
+	}
 }
 
 func renderContainer(c *corev1.Container, cfg config.Config, dirs map[string]string) {

@@ -77,6 +77,26 @@ func TestRaisedResourcesAndPrivilegedWireGuardAreKept(t *testing.T) {
 	}
 }
 
+func TestWireGuardCPURequestFollowsTheImplementation(t *testing.T) {
+	for _, tt := range []struct {
+		implementation, installed string
+		wantLowered               bool
+	}{{"kernel", "50m", true}, {"kernel", "1m", true}, {"kernel", "100m", false}, {"auto", "1m", false}} {
+		requests := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(tt.installed)}
+		objects, err := Render(Settings{
+			Config:     Values{"wireguard.implementation": tt.implementation}.String(),
+			Containers: Containers{"kith/wireguard": {Resources: corev1.ResourceRequirements{Requests: requests}}},
+		})
+		var text strings.Builder
+		if err == nil {
+			err = Print(&text, objects)
+		}
+		if got := strings.Contains(text.String(), "cpu: 1m\n"); err != nil || got != tt.wantLowered {
+			t.Errorf("%+v: got lowered=%t and error %v", tt, got, err)
+		}
+	}
+}
+
 func TestOtherFieldManagersAreNamed(t *testing.T) {
 	for manager, want := range map[string]string{
 		"kustomize-controller": "will undo", "argocd-controller": "will undo", clientSideApplyManager: "Patches to it are reset", fieldManager: "[]",

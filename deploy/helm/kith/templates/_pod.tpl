@@ -70,7 +70,12 @@ securityContext:
       add: [NET_ADMIN]
     {{- end }}
   resources:
-    {{- toYaml .Values.resources.wireguard | nindent 4 }}
+    {{- $resources := deepCopy (.Values.resources.wireguard | default dict) }}
+    {{- $isIdle := eq (toString (.Values.config.wireguard).implementation) "kernel" }}
+    {{- if and $isIdle (eq (toString ($resources.requests).cpu) "50m") }}
+    {{- $_ := set $resources.requests "cpu" "1m" }}
+    {{- end }}
+    {{- toYaml $resources | nindent 4 }}
   volumeMounts:
     - {name: config, mountPath: /etc/kith, readOnly: true}
     - {name: wireguard, mountPath: /var/run/wireguard}

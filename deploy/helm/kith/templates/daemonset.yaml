@@ -78,8 +78,10 @@ spec:
           # Ready means: this node enforces every policy it knows and can start pods.
           readinessProbe:
             httpGet: {host: 127.0.0.1, port: {{ $healthPort }}, path: /readyz}
+            # A failed probe causes a Warning Event. The agent opens its port during the delay, and then responds once it is ready.
+            initialDelaySeconds: 2
             periodSeconds: 5
-            timeoutSeconds: 5
+            timeoutSeconds: 10
           # Checks only that the agent responds. Kernel rules and routes keep working while it restarts.
           livenessProbe:
             httpGet: {host: 127.0.0.1, port: {{ $healthPort }}, path: /livez}

@@ -206,7 +206,8 @@ spec:
 {{ include "kith.guardBinding" (list . "kith-policy-labels" "Warn") }}
 ---
 # Applying a manifest or other Helm values replaces the whole configuration. Omitting a key is also a documented way to
-# restore its default, so the update is not refused.
+# restore its default, so the update is not refused. YAML has many spellings of a boolean, so every value counts as a
+# protection unless it is recognizable as the default.
 {{ include "kith.guardPolicy" (list . "kith-dropped-settings") }}
 spec:
   failurePolicy: Ignore
@@ -219,9 +220,11 @@ spec:
         resourceNames: [kith]
   validations:
     {{- range $key, $value := dict "encryptNodes" "true" "bootProtection" "true" "honorForwardRules" "true" "tenantAudit" "false" }}
+    {{- $default := eq $value "true" | ternary "false" "true" }}
     - expression: >-
-        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*{{ $key }}"?: *{{ $value }}')
-        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*{{ $key }}"?:')
+        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*{{ $key }}')
+        || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*{{ $key }}[^#[:alnum:]]*(?i:{{ $default }})')
+        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*{{ $key }}')
       message: "the new configuration omits {{ $key }}: {{ $value }}, so each node loses that protection when its agent restarts"
     {{- end }}
 ---
