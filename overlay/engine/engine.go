@@ -294,7 +294,11 @@ func (e *Engine) setState(next State, err error) {
 		logged[p] = true
 	}
 	for _, p := range next.Problems {
-		if !logged[p] {
+		switch {
+		case logged[p]:
+		case p.Kind == overlay.ClaimMissing || p.Kind == overlay.NoPodCIDR: // every new node passes through these states
+			e.Log.Info("waiting for a node to join", "kind", p.Kind, "node", p.Node, "state", p.Detail)
+		default:
 			e.Log.Warn("mesh problem", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 		}
 		if p.Kind == overlay.OwnNodeMissing {
