@@ -32,7 +32,7 @@ func (m *Metrics) ServeLocal(ctx context.Context, port uint16, notReady func() [
 		return task.IgnoreCanceled(ctx, err)
 	}
 	srv := &http.Server{
-		Handler:           m.localHandler(probeHandler(notReady)),
+		Handler:           m.localHandler(m.holdDuringStartup(probeHandler(notReady))),
 		ReadHeaderTimeout: 5 * time.Second,
 		ErrorLog:          slog.NewLogLogger(m.options.Log.Handler(), slog.LevelWarn),
 	}
@@ -41,6 +41,23 @@ func (m *Metrics) ServeLocal(ctx context.Context, port uint16, notReady func() [
 		return fmt.Errorf("serve %s: %w", at, err)
 	}
 	return nil
+}
+
+// maxProbeHold is shorter than the timeout of the manifest's readiness probe.
+const maxProbeHold = 8 * time.Second
+
+// holdDuringStartup delays the kubelet's readiness probes while the agent starts, because the kubelet creates a Warning
+// Event for each probe that fails.
+func (m *Metrics) holdDuringStartup(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		isReadinessProbe := r.URL.Path == "/readyz" && strings.HasPrefix(r.UserAgent(), "kube-probe/")
+		if isReadinessProbe && m.options.AwaitStartup != nil {
+			ctx, cancel := context.WithTimeout(r.Context(), maxProbeHold)
+			defer cancel()
+			m.options.AwaitStartup(ctx)
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // probeHandler serves /readyz and /livez. /readyz succeeds if the node enforces every known policy and can start pods,

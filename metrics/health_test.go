@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/kithnet/kith/kithtest"
@@ -32,6 +33,27 @@ func TestOnlyReadinessProbeFailsWhileNotReady(t *testing.T) {
 		if w.Code != tt.wantCode || w.Body.String() != tt.wantBody {
 			t.Errorf("%s with reasons %q: got %d %q, want %d %q", tt.path, tt.notReadyReasons, w.Code, w.Body, tt.wantCode, tt.wantBody)
 		}
+	}
+}
+
+func TestReadinessProbeWaitsForAStartingAgent(t *testing.T) {
+	for startup, want := range map[time.Duration]int{3 * time.Second: http.StatusOK, time.Minute: http.StatusServiceUnavailable} {
+		synctest.Test(t, func(t *testing.T) {
+			reasons := []string{"mesh is not up"}
+			m := &Metrics{options: Options{AwaitStartup: func(ctx context.Context) {
+				select {
+				case <-ctx.Done():
+				case <-time.After(startup):
+					reasons = nil
+				}
+			}}}
+			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/readyz", nil)
+			r.Header.Set("User-Agent", "kube-probe/1.34")
+			m.holdDuringStartup(probeHandler(func() []string { return reasons })).ServeHTTP(w, r)
+			if w.Code != want {
+				t.Errorf("startup of %s: got %d, want %d", startup, w.Code, want)
+			}
+		})
 	}
 }
 

@@ -36,6 +36,8 @@ type Options struct {
 	Pprof bool
 	// Report returns the agent's status, as shown by kith status.
 	Report func(context.Context) agentapi.Report
+	// AwaitStartup, if set, returns once the agent is no longer starting, or its argument is done.
+	AwaitStartup func(context.Context)
 	// Addresses returns the numbers of used and free pod IPs.
 	Addresses func() []cni.Usage
 	// Connections returns the number of conntrack entries and the capacity of the conntrack table.

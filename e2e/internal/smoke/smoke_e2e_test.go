@@ -3,9 +3,13 @@
 package smoke
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/demo"
@@ -21,6 +25,7 @@ func TestKithInstallsEncryptsAndEnforcesPolicies(t *testing.T) {
 	if !c.Step("installation", install) {
 		return
 	}
+	c.Step("no warnings", checkNoWarnings)
 	c.Step("ingress and egress policies", runDemo)
 	c.Step("encryption", func(c *fixture.Cluster) {
 		seen, err := capture.Stop()
@@ -32,9 +37,48 @@ func TestKithInstallsEncryptsAndEnforcesPolicies(t *testing.T) {
 }
 
 func install(c *fixture.Cluster) {
-	c.RunKith(0, "install", "--image", c.Image)
+	if out := c.RunKith(0, "install", "--image", c.Image); strings.Contains(out, "reads cni.confDir") {
+		c.T.Errorf("got advice on cni.confDir, want none:\n%s", out)
+	}
 	c.KubectlWithTimeout("wait", "node", "--all", "--for=condition=Ready")
 	c.AwaitKith("status", 0)
+}
+
+// checkNoWarnings fails for a warning about an expected step of the installation. It considers only the time before
+// each agent's first timeouts, because a later warning may rightly say that this machine is slow.
+func checkNoWarnings(c *fixture.Cluster) {
+	const (
+		shortestTimeout = 5 * time.Second
+		probeDelay      = 2 * time.Second
+	)
+	var pods corev1.PodList
+	var events corev1.EventList
+	c.Must(json.Unmarshal([]byte(c.MustKubectl("-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "-o", "json")), &pods))
+	c.Must(json.Unmarshal([]byte(c.MustKubectl("-n", "kith-system", "get", "events", "--field-selector=reason=Unhealthy", "-o", "json")), &events))
+	if len(pods.Items) != len(c.Members) {
+		c.T.Fatalf("got %d agent pods, want %d", len(pods.Items), len(c.Members))
+	}
+	for _, pod := range pods.Items {
+		started := pod.Status.ContainerStatuses[0].State.Running.StartedAt.Time // sorted by name, so the agent is first
+		for line := range strings.Lines(c.MustKubectl("-n", pod.Namespace, "logs", pod.Name, "-c", "agent", "--timestamps")) {
+			stamp, text, _ := strings.Cut(line, " ")
+			logged, err := time.Parse(time.RFC3339Nano, stamp)
+			c.Must(err)
+			isWarning := strings.Contains(text, "level=WARN") || strings.Contains(text, "level=ERROR")
+			if isWarning && logged.Sub(started) < shortestTimeout {
+				c.T.Errorf("%s: got %swant no warning", pod.Name, text)
+			}
+		}
+		for _, e := range events.Items {
+			earliest := probeDelay
+			if strings.Contains(e.Message, "statuscode") { // the agent responded
+				earliest += shortestTimeout
+			}
+			if e.InvolvedObject.UID == pod.UID && e.FirstTimestamp.Sub(started) < earliest {
+				c.T.Errorf("%s: got the Event %q, want none within %s of the start", pod.Name, e.Message, earliest)
+			}
+		}
+	}
 }
 
 func runDemo(c *fixture.Cluster) {

@@ -176,7 +176,7 @@ func (a *agent) prepareWatches(api apiClients) (err error) {
 func (a *agent) wireComponents() {
 	conntrack := kernel.New("/proc/sys")
 	a.metrics = metrics.New(metrics.Options{
-		Log: a.log, Pprof: a.cfg.Metrics.Pprof, Report: a.report,
+		Log: a.log, Pprof: a.cfg.Metrics.Pprof, Report: a.report, AwaitStartup: a.awaitStartup,
 		Addresses: a.pods.ipam.Usage, Connections: conntrack.Fill, Drops: nft.NewTally().Read, FlowOutputs: a.policy.flowOutputs.counts,
 	})
 	a.policy.wire(policyDeps{

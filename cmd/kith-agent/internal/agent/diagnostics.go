@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/events"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -46,7 +47,8 @@ func (a *agent) bypassedGateways() (all []agentapi.Problem) {
 // leader.
 func (a *agent) currentEvents() []events.Event {
 	isLeader := a.mesh.isLeader()
-	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
+	current := withoutJoiningNodes(a.diagnostics(), a.started, a.mesh.validatedNodes.Get)
+	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(current, func(p agentapi.Problem) bool {
 		// Omit rejected policies, ignored audit annotations and self-check mismatches, which get one Event each. Omit
 		// cluster-wide problems unless this agent is the leader, and those that may not be problems at all.
 		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeAuditIgnored || p.Code == agentapi.CodeKernelDisagrees ||
@@ -65,6 +67,21 @@ func (a *agent) currentEvents() []events.Event {
 		})
 	}
 	return all
+}
+
+// joinGracePeriod is how long a node may take to pull Kith's image and start its agent.
+const joinGracePeriod = 5 * time.Minute
+
+// withoutJoiningNodes removes the missing claims of Nodes that are new. It removes all of them if the agent is new,
+// because Kith may have just been installed.
+func withoutJoiningNodes(all []agentapi.Problem, agentStart time.Time, lookup func(string) (overlay.Node, bool)) []agentapi.Problem {
+	return slices.DeleteFunc(all, func(p agentapi.Problem) bool {
+		if p.Code != agentapi.CodeClaimMissing {
+			return false
+		}
+		node, _ := lookup(strings.TrimPrefix(p.Object, "node "))
+		return min(time.Since(node.Created), time.Since(agentStart)) < joinGracePeriod
+	})
 }
 
 // isClusterWide reports whether every agent observes a problem. An error about another node does not count, because it

@@ -54,7 +54,7 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	if err := mc.validatedNodes.Wait(ctx); err != nil {
 		return nil
 	}
-	keys, err := task.Retry(ctx, mc.log, "gossip key", mc.gossipKeys.Keys)
+	keys, err := mc.awaitGossipKeys(ctx)
 	if err != nil {
 		return task.IgnoreCanceled(ctx, err)
 	}
@@ -99,6 +99,24 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 		g.Go(func() error { return run(ctx) })
 	}
 	return g.Wait()
+}
+
+// awaitGossipKeys returns the gossip keys once they are known. Every new node waits for them, so it logs no warning. The
+// watch of the Secret logs its own failures.
+func (mc *meshComponent) awaitGossipKeys(ctx context.Context) ([][]byte, error) {
+	changed := mc.gossipKeys.Changed()
+	for {
+		keys, err := mc.gossipKeys.Keys()
+		if err == nil {
+			return keys, nil
+		}
+		mc.log.Info("waiting for the gossip Secret")
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-changed:
+		}
+	}
 }
 
 func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Gossip) *joinedMesh {

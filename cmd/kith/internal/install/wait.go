@@ -52,6 +52,9 @@ func (i Installer) await(ctx context.Context, poll func() (waitState, error)) er
 		if time.Since(progressed) > timeout {
 			var text strings.Builder
 			fmt.Fprintf(&text, "timed out after %s without progress:\n  %s\n", timeout, strings.Join(lines, "\n  "))
+			if j := slices.IndexFunc(state.gaps, func(g status.Gap) bool { return g.Advice != "" }); j >= 0 {
+				fmt.Fprintln(&text, state.gaps[j].Advice)
+			}
 			status.PrintProblems(&text, state.problems)
 			return cluster.Permanent(errors.New(strings.TrimSpace(text.String())))
 		}

@@ -31,6 +31,8 @@ type Gap struct {
 	// Peer is the other end of a tunnel or of gossip. It is empty if a summary does not name that node.
 	Peer   string
 	Detail string
+	// Advice is for a gap that has outlasted a wait. A healthy installation has the same gaps for a moment.
+	Advice string
 }
 
 // Gaps returns what is missing until the nodes are ready, and each has a confirmed tunnel and gossip with all of peers.
@@ -43,7 +45,10 @@ func Gaps(nodes []cluster.NodeStatus, peers []string) (gaps []Gap) {
 			gaps = append(gaps, Gap{Kind: AgentGap, Node: n.Node, Detail: "the agent is not ready: " + strings.Join(n.Report.Reasons, "; ")})
 		default:
 			if n.NetworkError != "" {
-				gaps = append(gaps, Gap{Kind: NodeGap, Node: n.Node, Detail: "the Node is NotReady; check that the container runtime reads cni.confDir: " + n.NetworkError})
+				gaps = append(gaps, Gap{
+					Kind: NodeGap, Node: n.Node, Detail: "the Node is NotReady: " + n.NetworkError,
+					Advice: "Check that the container runtime reads cni.confDir.",
+				})
 			}
 			gaps = append(gaps, meshGaps(*n.Report, peers)...)
 		}

@@ -151,6 +151,7 @@ func kubeletProblems(n cluster.NodeStatus, joined map[string]bool) []agentapi.Pr
 		p.Code, p.Detail = problems.CodeNodeNetworkNotReady, "the kubelet reports: "+n.NetworkError
 		if !joined[n.Node] {
 			p.Severity, p.Detail = agentapi.SeverityUnknown, "the agent has just started, and the kubelet still reports: "+n.NetworkError
+			p.Remedy = "Run kith status --wait."
 		}
 	case n.SandboxFailure != nil:
 		e := n.SandboxFailure

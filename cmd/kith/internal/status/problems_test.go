@@ -98,6 +98,19 @@ func TestNodeThatCannotStartPodsIsNeverHealthy(t *testing.T) {
 	}
 }
 
+func TestCNIDirectoriesAreNotSuspectedRightAfterAStart(t *testing.T) {
+	for agentAge, want := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
+		r := healthyReport("n1")
+		r.Audit.Clock = time.Now()
+		r.Started = r.Audit.Clock.Add(-agentAge)
+		nodes := []cluster.NodeStatus{{Node: "n1", Report: &r, NetworkError: "NetworkReady=false"}}
+		text := Gaps(nodes, nil)[0].Detail + "\n" + New(nodes, r.Audit.Clock).Problems[0].Remedy
+		if strings.Contains(text, "cni.confDir") != want {
+			t.Errorf("after %s: got %q, want advice on cni.confDir: %t", agentAge, text, want)
+		}
+	}
+}
+
 func TestLastPublicationIsNeverHealthyAndItsTextCannotForgeLines(t *testing.T) {
 	r := healthyReport("n1")
 	r.Diagnostics = []agentapi.Problem{{Code: "A", Severity: agentapi.SeverityWarning, Detail: "x\nforged", Remedy: "y\nforged"}}
