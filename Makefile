@@ -41,7 +41,7 @@ RESTORE_OWNER := $(if $(SUDO_USER),trap 'chown -Rhf --reference=. build bin' EXI
 CHECK := $(RESTORE_OWNER) go -C tools run ./check -tests '$(TESTS)'
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
-.PHONY: help demo test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-peers bench-scale bench-mesh curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help demo test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' Makefile
@@ -77,6 +77,9 @@ bench-instructions: go root ## Count the instructions of traffic between two nod
 
 bench-cross-node: go root ## Time traffic between two nodes against bare WireGuard (RELEASE=46d732a5 adds that release)
 	@go -C e2e run ./cmd/crossnode -release '$(RELEASE)'
+
+bench-idle: go root ## Compare an idle agent's CPU time and wake-ups with a release's, on three nodes (RELEASE=46d732a5)
+	@go -C e2e run ./cmd/crossnode -idle -for 2m -release '$(or $(RELEASE),46d732a5)'
 
 bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and no agent; takes 20 minutes (RUNS=5)
 	@go -C e2e run ./cmd/peers -runs $(RUNS)

@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,18 +106,26 @@ func (l *crossNodeLab) buildImages(ctx context.Context) (err error) {
 	})
 }
 
-// startCluster starts the nodes, and applies Kith's manifest, whose namespace and permissions other sides use too.
 func (l *crossNodeLab) startCluster(ctx context.Context) error {
-	set, err := l.builder.Cluster(ctx, artifacts.Tests)
-	if err != nil {
-		return err
-	}
-	spec := cluster.Spec{Name: crossNodeClusterName, Nodes: 2 * len(l.sides), CNI: cluster.None, Stack: cluster.IPv4, Owner: cluster.Self()}
-	if l.Cluster, err = cluster.Up(ctx, filepath.Join(l.builder.Cache, "run"), spec, set, l.builder.Progress); err != nil {
+	if err := l.startNodes(ctx, 2*len(l.sides)); err != nil {
 		return err
 	}
 	for i, s := range l.sides {
 		s.nodes = l.Members[2*i : 2*i+2]
+	}
+	return nil
+}
+
+// startNodes starts the nodes, and applies Kith's manifest, whose namespace and permissions other sides use too.
+func (l *crossNodeLab) startNodes(ctx context.Context, count int) error {
+	set, err := l.builder.Cluster(ctx, artifacts.Tests)
+	if err != nil {
+		return err
+	}
+	name := cmp.Or(os.Getenv("KITH_E2E_NAME"), crossNodeClusterName)
+	spec := cluster.Spec{Name: name, Nodes: count, CNI: cluster.None, Stack: cluster.IPv4, Owner: cluster.Self()}
+	if l.Cluster, err = cluster.Up(ctx, filepath.Join(l.builder.Cache, "run"), spec, set, l.builder.Progress); err != nil {
+		return err
 	}
 	manifest, err := kithManifest(filepath.Dir(l.builder.Module), kithSide)
 	if err != nil {
@@ -126,17 +135,19 @@ func (l *crossNodeLab) startCluster(ctx context.Context) error {
 }
 
 func (l *crossNodeLab) installSides(ctx context.Context) error {
-	return l.forEachSide(ctx, func(ctx context.Context, s *side) error {
-		for _, n := range s.nodes {
-			if err := l.importImage(n.Name, s.archive); err != nil {
-				return err
-			}
-			if _, err := l.Kubectl(ctx, "label", "node", n.Name, nodeLabel+"="+s.key); err != nil {
-				return err
-			}
+	return l.forEachSide(ctx, l.installSide)
+}
+
+func (l *crossNodeLab) installSide(ctx context.Context, s *side) error {
+	for _, n := range s.nodes {
+		if err := l.importImage(n.Name, s.archive); err != nil {
+			return err
 		}
-		return s.install(ctx, s)
-	})
+		if _, err := l.Kubectl(ctx, "label", "--overwrite", "node", n.Name, nodeLabel+"="+s.key); err != nil {
+			return err
+		}
+	}
+	return s.install(ctx, s)
 }
 
 // importImage imports an image archive into one node.

@@ -54,8 +54,8 @@ func (l *crossNodeLab) newSides(release string) ([]*side, error) {
 		{key: "proxy", name: "with kube-proxy", image: kithImage, install: l.installTunnel,
 			note: "The same with the rules of kube-proxy and the kubelet, and therefore with conntrack."},
 		{key: kithSide, name: "Kith", runsKith: true, image: kithImage,
-			install: func(ctx context.Context, _ *side) error {
-				return l.awaitDaemonSets(ctx, "kith", "kith-wireguard")
+			install: func(ctx context.Context, s *side) error {
+				return l.awaitDaemonSets(ctx, s, "kith", "kith-wireguard")
 			},
 			note: "The default configuration, with kube-proxy. Policies isolate both pods."},
 	}
@@ -90,7 +90,7 @@ func (l *crossNodeLab) releaseSide(r artifacts.Release) *side {
 			if err != nil {
 				return err
 			}
-			return l.runDaemonSets(ctx, sets...)
+			return l.runDaemonSets(ctx, s, sets...)
 		},
 	}
 }
@@ -133,10 +133,10 @@ func (l *crossNodeLab) startWireGuardGo(ctx context.Context, s *side) error {
 	if err != nil {
 		return err
 	}
-	return l.runDaemonSets(ctx, set)
+	return l.runDaemonSets(ctx, s, set)
 }
 
-func (l *crossNodeLab) runDaemonSets(ctx context.Context, sets ...*appsv1.DaemonSet) error {
+func (l *crossNodeLab) runDaemonSets(ctx context.Context, s *side, sets ...*appsv1.DaemonSet) error {
 	var names []string
 	for _, set := range sets {
 		if _, err := l.client.AppsV1().DaemonSets(set.Namespace).Create(ctx, set, metav1.CreateOptions{}); err != nil {
@@ -144,12 +144,13 @@ func (l *crossNodeLab) runDaemonSets(ctx context.Context, sets ...*appsv1.Daemon
 		}
 		names = append(names, set.Name)
 	}
-	return l.awaitDaemonSets(ctx, names...)
+	return l.awaitDaemonSets(ctx, s, names...)
 }
 
-// awaitDaemonSets waits until each DaemonSet is ready on both nodes of its side.
-func (l *crossNodeLab) awaitDaemonSets(ctx context.Context, names ...string) error {
-	_, err := l.Kubectl(ctx, slices.Concat([]string{"-n", "kith-system", "wait", "--for=jsonpath={.status.numberReady}=2", "--timeout=180s", "daemonset"}, names)...)
+// awaitDaemonSets waits until each DaemonSet is ready on all nodes of a side.
+func (l *crossNodeLab) awaitDaemonSets(ctx context.Context, s *side, names ...string) error {
+	condition := fmt.Sprintf("--for=jsonpath={.status.numberReady}=%d", len(s.nodes))
+	_, err := l.Kubectl(ctx, slices.Concat([]string{"-n", "kith-system", "wait", condition, "--timeout=180s", "daemonset"}, names)...)
 	return err
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"runtime"
@@ -20,14 +21,19 @@ func main() {
 	var benchmark peers.CrossNode
 	flag.DurationVar(&benchmark.Duration, "for", 150*time.Second, "how long to measure, after the cluster is ready")
 	flag.StringVar(&benchmark.Release, "release", "", "also measure the release with this `commit`, such as e1667523")
+	idle := flag.Bool("idle", false, "send no traffic, and compare the agent's CPU time and wake-ups with those of -release")
 	flag.Parse()
-	if err := run(benchmark); err != nil {
+	measure := benchmark.Run
+	if *idle {
+		measure = benchmark.RunIdle
+	}
+	if err := run(measure); err != nil {
 		fmt.Fprintln(os.Stderr, "crossnode:", err)
 		os.Exit(1)
 	}
 }
 
-func run(benchmark peers.CrossNode) error {
+func run(measure func(context.Context, *artifacts.Builder, io.Writer) error) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if os.Geteuid() != 0 {
@@ -40,5 +46,5 @@ func run(benchmark peers.CrossNode) error {
 	if err != nil {
 		return err
 	}
-	return benchmark.Run(ctx, builder, os.Stdout)
+	return measure(ctx, builder, os.Stdout)
 }
