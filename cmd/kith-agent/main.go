@@ -1,3 +1,6 @@
+// The Go runtime would otherwise read the container's CPU limit again every second.
+//go:debug updatemaxprocs=0
+
 // Command kith-agent is Kith's node agent. It connects the node to the WireGuard mesh, enforces network policies with
 // nftables, and sets up pod networking for the CNI plugin.
 //

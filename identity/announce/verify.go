@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -32,8 +33,7 @@ type readFunc = func(func(identity.Assignments))
 // node's IPs, and answers such queries with a hint for each wrong one. read must call its argument while the table does
 // not change. isBehind reports whether the table is known to miss changes from the API server.
 func (a *Announcer) Verify(ctx context.Context, read func(func(identity.Assignments)), isBehind func() bool) {
-	ticker := time.NewTicker(verifyInterval)
-	defer ticker.Stop()
+	due := time.After(verifyInterval)
 	next := rand.IntN(1 << 16) // so that all nodes do not query the same ones at once
 	for {
 		select {
@@ -41,7 +41,8 @@ func (a *Announcer) Verify(ctx context.Context, read func(func(identity.Assignme
 			return
 		case q := <-a.queries:
 			a.answer(read, q)
-		case <-ticker.C:
+		case <-due:
+			due = a.nextRound()
 			count := nodesPerRound
 			if isBehind() {
 				count = nodesPerRoundBehind
@@ -50,6 +51,17 @@ func (a *Announcer) Verify(ctx context.Context, read func(func(identity.Assignme
 			next += count
 		}
 	}
+}
+
+// nextRound returns the timer of the next round. In a small cluster, all nodes send their queries when they wake up
+// anyway. In a large one, so many simultaneous queries could overflow a node's queue.
+func (a *Announcer) nextRound() <-chan time.Time {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.nodes) <= nodesPerRound {
+		return task.Beat(verifyInterval)
+	}
+	return time.After(verifyInterval)
 }
 
 // queryNodes queries count nodes from the position first. It adds up to count nodes whose hints contradict a pod's

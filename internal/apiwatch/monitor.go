@@ -63,6 +63,8 @@ type Monitor struct {
 
 	mu      sync.Mutex
 	sources []*Source
+	// watchEnds is when the newest watch of each class ends, by State.Auxiliary.
+	watchEnds map[bool]time.Time
 }
 
 type monitorKey struct{}
@@ -87,6 +89,21 @@ func (m *Monitor) add(s *Source) {
 }
 
 func (m *Monitor) pace() pace { return pace{nodes: m.Nodes()} }
+
+// watchEnd returns when a watch that starts now should end. Watches end together where possible, because one burst of
+// requests costs the process much less CPU time than waking up for each.
+func (m *Monitor) watchEnd(p pace, s State) time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.watchEnds == nil {
+		m.watchEnds = map[bool]time.Time{}
+	}
+	left := time.Until(m.watchEnds[s.Auxiliary])
+	if left < p.period(s)/3 || left > p.period(s) {
+		m.watchEnds[s.Auxiliary] = time.Now().Add(p.watchDuration(s))
+	}
+	return m.watchEnds[s.Auxiliary]
+}
 
 // States returns the state of each Source, sorted by name.
 func (m *Monitor) States() (all []State) {

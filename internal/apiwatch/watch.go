@@ -35,10 +35,12 @@ func (s *Source) keepWatching(ctx context.Context) {
 	var backoff time.Duration
 	for ctx.Err() == nil {
 		pace, state := s.monitor.pace(), s.State()
-		w := &stream{requested: time.Now(), duration: pace.watchDuration(state), position: state.Version}
-		if backoff > 0 {
-			w.duration = confirmationLead // checks at once whether etcd was restored, and gets an early bookmark
+		end := time.Now().Add(confirmationLead) // checks at once whether etcd was restored, and gets an early bookmark
+		if backoff == 0 {
+			end = s.monitor.watchEnd(pace, state)
 		}
+		wholeSeconds := (time.Until(end) + time.Second - 1).Truncate(time.Second) // rounded up
+		w := &stream{requested: time.Now(), duration: wholeSeconds, position: state.Version}
 		result := make(chan error, 1)
 		watchCtx, cancel := context.WithCancel(ctx)
 		s.running.Go(func() {
@@ -54,7 +56,7 @@ func (s *Source) keepWatching(ctx context.Context) {
 		})
 		var err error
 		select {
-		case <-time.After(w.duration):
+		case <-time.After(time.Until(end)):
 		case err = <-result:
 		}
 		if err == nil || time.Since(w.requested) > maxRetryDelay {

@@ -33,7 +33,7 @@ type packageRule struct {
 var packageRules = map[string]packageRule{
 	"examples/render-gitops":          {},
 	"identity":                        {pure: true, imports: []string{"internal/peerkeys"}},
-	"identity/announce":               {imports: []string{"identity"}},
+	"identity/announce":               {imports: []string{"identity", "task"}},
 	"identity/kube":                   {imports: []string{"identity", "internal/apiwatch", "internal/paging"}},
 	"overlay":                         {pure: true, imports: []string{"internal/supernet", "overlay/claim"}},
 	"overlay/claim":                   {pure: true},

@@ -189,7 +189,7 @@ func (c *statusCluster) checkUserWithoutExec(t *testing.T) {
 	}
 	fixture.Poller{Timeout: fixture.WaitTimeout}.Await(t, "each agent has one Lease, and does not write it", func() error {
 		before := versions()
-		time.Sleep(20 * time.Second) // longer than two of the agents' checks for changes
+		time.Sleep(20 * time.Second) // longer than two of the checks that follow a write
 		if after := versions(); after != before || len(strings.Fields(after)) != len(c.Members) {
 			return fmt.Errorf("got the resource versions %s, and then %s", before, after)
 		}

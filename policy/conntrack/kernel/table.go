@@ -39,7 +39,7 @@ func (t Table) Fill() (count, capacity int, err error) {
 		name string
 		to   *int
 	}{{"nf_conntrack_count", &count}, {"nf_conntrack_max", &capacity}} {
-		text, err := os.ReadFile(filepath.Join(t.procSys, "net/netfilter", f.name))
+		text, err := readSysctl(filepath.Join(t.procSys, "net/netfilter", f.name))
 		if errors.Is(err, os.ErrNotExist) {
 			return 0, 0, conntrack.ErrAbsent
 		}
@@ -51,6 +51,18 @@ func (t Table) Fill() (count, capacity int, err error) {
 		}
 	}
 	return count, capacity, nil
+}
+
+// readSysctl reads a short value with three system calls. os.ReadFile needs ten, and Fill is called every second.
+func readSysctl(path string) ([]byte, error) {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, &os.PathError{Op: "open", Path: path, Err: err}
+	}
+	defer unix.Close(fd)
+	text := make([]byte, 32)
+	n, err := unix.Read(fd, text)
+	return text[:max(n, 0)], err
 }
 
 // Each calls do for every conntrack entry. The second argument of do builds the entry's key, and is valid only during

@@ -84,6 +84,9 @@ type agent struct {
 
 // Run runs the agent of the Node named by $NODE_NAME, until ctx is canceled or one of its tasks fails.
 func Run(ctx context.Context, o Options) error {
+	if err := relaxTimers(); err != nil {
+		o.Log.Debug("failed to set the timer slack", "error", err)
+	}
 	// Keep a separate copy for comparisons, because the components share the slices of o.Config.
 	initial, err := config.Load(o.ConfigFile)
 	if err != nil {

@@ -24,6 +24,8 @@ const (
 	// firewallCheckInterval is the time between checks while no event arrives. The kernel sends no event for
 	// iptables-legacy or for a new listening socket.
 	firewallCheckInterval = 10 * time.Second
+	// cleanFirewallCheckInterval applies instead after a check that found no problem.
+	cleanFirewallCheckInterval = 30 * time.Second
 	// firewallSettleTime is the minimum time between checks. A problem must last that long to be reported, because a
 	// firewall passes through incomplete states while it reloads.
 	firewallSettleTime = time.Second
@@ -117,12 +119,16 @@ func (pc *policyComponent) checkFirewalls(ctx context.Context) error {
 		if unconfirmed {
 			continue
 		}
+		interval := firewallCheckInterval
+		if wasClean {
+			interval = cleanFirewallCheckInterval
+		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-rulesChanged:
 		case <-networkChanged:
-		case <-time.After(firewallCheckInterval):
+		case <-task.Beat(interval):
 		}
 	}
 }

@@ -44,6 +44,8 @@ const (
 	// interval grows with the cluster, because every agent's report changes when one node fails.
 	minCheckInterval     = 5 * time.Second
 	checkIntervalPerNode = 200 * time.Millisecond
+	// idleCheckInterval is the least interval after a check that found no change. A client's request does not wait for it.
+	idleCheckInterval = 30 * time.Second
 
 	minWriteInterval = time.Second
 )
@@ -64,7 +66,7 @@ func (p Publisher) Run(ctx context.Context) error {
 		Name: "leases/status", FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, p.Pod.Name).String(), Auxiliary: true,
 	}
 	leases := apiwatch.NewInformer(p.Client.CoordinationV1().Leases(p.Pod.Namespace), options, func(_, object any) {
-		if lease, ok := object.(*coordinationv1.Lease); ok && isRequested(lease) {
+		if lease, ok := object.(*coordinationv1.Lease); !ok || isRequested(lease) { // deleted or requested
 			wanted.Notify()
 		}
 	})
@@ -95,7 +97,9 @@ func (p Publisher) publishLoop(ctx context.Context, requested <-chan struct{}, c
 		// conflict, and gets a newer report.
 		lease := cached()
 		report := p.Report(ctx).Summarize()
-		if health := healthKey(report); lease == nil || lease.UID != publishedUID || isRequested(lease) || health != publishedHealth {
+		health := healthKey(report)
+		outdated := lease == nil || lease.UID != publishedUID || isRequested(lease) || health != publishedHealth
+		if outdated {
 			switch written, err := p.write(ctx, lease, report); {
 			case err == nil:
 				publishedHealth, lastFailure = health, ""
@@ -105,7 +109,11 @@ func (p Publisher) publishLoop(ctx context.Context, requested <-chan struct{}, c
 				p.Log.Warn("failed to publish the status; retrying", "lease", p.Pod.Name, "error", err)
 			}
 		}
-		due := time.After(checkInterval(report.Summary.Members))
+		interval := checkInterval(report.Summary.Members)
+		if !outdated {
+			interval = max(interval, idleCheckInterval)
+		}
+		due := time.After(interval)
 		select {
 		case <-ctx.Done():
 		case <-time.After(minWriteInterval):
