@@ -35,6 +35,7 @@ func run(ctx context.Context) error {
 	flag.DurationVar(&o.Limit, "timeout", 15*time.Minute, "time limit for each size")
 	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")
 	flag.StringVar(&o.Output, "output", "", "`directory` for logs and for profiles of the first agent; profiling adds CPU time")
+	flag.StringVar(&o.Phases, "phases", "", "regular expression that selects what follows the cold start: join, idle, rotation, partition")
 	flag.Parse()
 	for size := range strings.SplitSeq(*sizes, ",") {
 		n, err := strconv.Atoi(size)

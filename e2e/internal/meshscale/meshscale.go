@@ -18,6 +18,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"time"
 
@@ -31,12 +32,14 @@ type Options struct {
 	Limit  time.Duration // timeout for each size
 	Agent  string        // path of kith-agent; empty: build it
 	Output string        // directory for logs and profiles; empty: discard logs, and do not profile
+	Phases string        // regular expression that selects the phases after the cold start; empty: all
 }
 
 // job is the input of the child process.
 type job struct {
 	Cluster scale.ClusterOptions
 	Profile bool
+	Phases  *regexp.Regexp
 }
 
 // The nodes share one /24, and each side of the partition needs two nodes.
@@ -47,12 +50,16 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 	if len(o.Sizes) == 0 || slices.Min(o.Sizes) < minNodes || slices.Max(o.Sizes) > maxNodes {
 		return fmt.Errorf("want %d to %d nodes", minNodes, maxNodes)
 	}
+	phases, err := regexp.Compile(o.Phases)
+	if err != nil {
+		return fmt.Errorf("parse -phases: %w", err)
+	}
 	builder, err := artifacts.New(os.Stderr)
 	if err != nil {
 		return err
 	}
 	root := filepath.Dir(builder.Module)
-	j := job{Profile: o.Output != "", Cluster: scale.ClusterOptions{
+	j := job{Phases: phases, Profile: o.Output != "", Cluster: scale.ClusterOptions{
 		Agent: o.Agent, Bin: filepath.Join(root, "build", "meshscale"), Manifest: filepath.Join(root, "deploy", "kith.yaml"),
 	}}
 	if j.Cluster.Set, err = builder.Cluster(ctx, artifacts.Tests); err != nil {

@@ -32,7 +32,7 @@ func (m *mesh) newNode(ctx context.Context, index int) (*node, error) {
 	commands := []string{"link set eth0 address " + macAddress(index)}
 	for other := range m.Cluster.Nodes {
 		if other != index {
-			commands = append(commands, fmt.Sprintf("neighbor add %s lladdr %s dev eth0 nud permanent", m.cluster.NodeIP(other), macAddress(other)))
+			commands = append(commands, fmt.Sprintf("neighbor replace %s lladdr %s dev eth0 nud permanent", m.cluster.NodeIP(other), macAddress(other)))
 		}
 	}
 	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", n.Socket) }

@@ -55,22 +55,50 @@ func (m *mesh) run(ctx context.Context) (err error) {
 	if m.cluster, err = scale.StartCluster(ctx, m.Cluster); err != nil {
 		return err
 	}
-	last := m.Cluster.Nodes - 1
-	for _, e := range []event{
-		{name: "Cold start", prepare: m.addNodesUpTo(last), trigger: m.startAgentsFrom(0), startsAgents: true},
-		{name: "Join", prepare: m.addLastNode, trigger: m.startAgentsFrom(last), startsAgents: true},
-		{name: "Key rotation", prepare: m.measureIdle, trigger: m.rotate, keepsTraffic: true},
-		{name: "Healed partition", prepare: m.partition, trigger: m.moveHalfTo(scale.Bridge)},
+	initial := m.Cluster.Nodes
+	if m.Phases.MatchString("join") {
+		initial--
+	}
+	coldStart := event{name: "Cold start", prepare: m.addNodesUpTo(initial), trigger: m.startAgentsFrom(0), startsAgents: true}
+	if err := m.phaseOf(coldStart)(ctx); err != nil {
+		return err
+	}
+	for _, phase := range []struct {
+		name string
+		run  func(context.Context) error
+	}{
+		{"join", m.phaseOf(event{name: "Join", prepare: m.addNodesUpTo(m.Cluster.Nodes), trigger: m.startAgentsFrom(initial), startsAgents: true})},
+		{"idle", m.measureIdle},
+		{"rotation", m.phaseOf(event{name: "Key rotation", trigger: m.rotate, keepsTraffic: true})},
+		{"partition", m.phaseOf(event{name: "Healed partition", prepare: m.partition, trigger: m.moveHalfTo(scale.Bridge)})},
 	} {
-		if err := e.prepare(ctx); err != nil {
-			return fmt.Errorf("prepare %q: %w", e.name, err)
+		if !m.Phases.MatchString(phase.name) {
+			continue
+		}
+		if err := sleep(ctx, quietTime); err != nil {
+			return err
+		}
+		if err := phase.run(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// phaseOf returns a function that prepares and measures e.
+func (m *mesh) phaseOf(e event) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if e.prepare != nil {
+			if err := e.prepare(ctx); err != nil {
+				return fmt.Errorf("prepare %q: %w", e.name, err)
+			}
 		}
 		if err := m.measureEvent(ctx, e); err != nil {
 			return fmt.Errorf("measure %q: %w", e.name, err)
 		}
 		fmt.Fprintf(os.Stderr, "  [%5.1fs] %s\n", time.Since(m.started).Seconds(), e.name)
+		return nil
 	}
-	return nil
 }
 
 func (m *mesh) addNodesUpTo(count int) func(context.Context) error {
@@ -84,13 +112,6 @@ func (m *mesh) addNodesUpTo(count int) func(context.Context) error {
 		}
 		return nil
 	}
-}
-
-func (m *mesh) addLastNode(ctx context.Context) error {
-	if err := sleep(ctx, quietTime); err != nil {
-		return err
-	}
-	return m.addNodesUpTo(m.Cluster.Nodes)(ctx)
 }
 
 func (m *mesh) startAgentsFrom(first int) func(context.Context) error {
@@ -176,6 +197,7 @@ func (m *mesh) measureEvent(ctx context.Context, e event) error {
 	}
 	m.results.add(e.name+": all agents settled (s)", settled.Seconds())
 	m.results.add(e.name+": agent's CPU (ms)", 1000*used.agentCPU)
+	m.results.add(e.name+": wireguard-go's CPU (ms)", 1000*used.wireGuardCPU)
 	m.results.add(e.name+": received (kB)", used.bytes/1000)
 	return nil
 }
@@ -201,9 +223,6 @@ func (m *mesh) awaitSettled(ctx context.Context) error {
 }
 
 func (m *mesh) measureIdle(ctx context.Context) error {
-	if err := sleep(ctx, quietTime); err != nil {
-		return err
-	}
 	used, err := m.measureUsage(ctx, "Idle", func() error { return sleep(ctx, idleTime) })
 	if err != nil {
 		return err
