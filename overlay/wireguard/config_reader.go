@@ -20,11 +20,15 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// deviceConfig is a WireGuard device's configuration without its peers. publicKey is zero if the device has no key.
+// deviceConfig is a WireGuard device's configuration without its peers.
 type deviceConfig struct {
-	publicKey  claim.Key
+	// publicKey returns the zero key if the device has none. It is a function, because wireguard-go reports only the
+	// private key, and a poll of the peers does not need the scalar multiplication.
+	publicKey  func() claim.Key
 	listenPort uint16
 }
+
+func noKey() claim.Key { return claim.Key{} }
 
 // devicePeer is a peer as a WireGuard device reports it. Its Lane is not set.
 type devicePeer struct {
@@ -56,9 +60,9 @@ func (l *lane) readConfig(ctx context.Context, visit func(devicePeer)) (deviceCo
 		}
 		visit(peer)
 	}
-	config := deviceConfig{listenPort: uint16(dev.ListenPort)}
+	config := deviceConfig{publicKey: noKey, listenPort: uint16(dev.ListenPort)}
 	if dev.PrivateKey != (wgtypes.Key{}) {
-		config.publicKey = claim.Key(dev.PublicKey)
+		config.publicKey = func() claim.Key { return claim.Key(dev.PublicKey) }
 	}
 	return config, nil
 }
@@ -97,8 +101,8 @@ type configParser struct {
 // parseConfig parses the response to a "get" operation of WireGuard's cross-platform userspace interface. The response
 // has one KEY=VALUE per line, and ends with an empty line. Errors contain no values, because those include keys.
 func parseConfig(r io.Reader, visit func(devicePeer)) (deviceConfig, error) {
-	const bufferSize = 32 << 10
-	p, lines := configParser{visit: visit}, bufio.NewReaderSize(r, bufferSize)
+	const bufferSize = 8 << 10
+	p, lines := configParser{config: deviceConfig{publicKey: noKey}, visit: visit}, bufio.NewReaderSize(r, bufferSize)
 	for {
 		line, err := lines.ReadSlice('\n')
 		if err != nil {
@@ -125,7 +129,7 @@ func (p *configParser) set(key, value []byte) (err error) {
 	case "private_key":
 		var private wgtypes.Key
 		if err = decodeHexKey(private[:], value); private != (wgtypes.Key{}) {
-			p.config.publicKey = claim.Key(private.PublicKey())
+			p.config.publicKey = func() claim.Key { return claim.Key(private.PublicKey()) }
 		}
 	case "listen_port":
 		number, err = strconv.ParseInt(string(value), 10, 32)

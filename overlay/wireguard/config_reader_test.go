@@ -26,8 +26,11 @@ func TestParseConfigReturnsEachPeerWithOnlyItsOwnValues(t *testing.T) {
 	}, "\n")
 	var got []devicePeer
 	config, err := parseConfig(strings.NewReader(text), func(p devicePeer) { got = append(got, p) })
-	if want := (deviceConfig{claim.Key(wgtypes.Key(key(1)).PublicKey()), 51820}); err != nil || config != want {
-		t.Errorf("got %+v and error %v, want %+v", config, err, want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := claim.Key(wgtypes.Key(key(1)).PublicKey()); config.publicKey() != want || config.listenPort != 51820 {
+		t.Errorf("got key %s and port %d, want %s and 51820", config.publicKey(), config.listenPort, want)
 	}
 	want := []devicePeer{
 		{keepalive: 10 * time.Second, preshared: key(3), PeerStatus: overlay.PeerStatus{

@@ -78,6 +78,7 @@ type Keyring struct {
 	mu         sync.Mutex
 	generation uint32
 	keys       [claim.Lanes]PrivateKey
+	public     [claim.Lanes]claim.Key // derived once, because that takes two scalar multiplications per key
 }
 
 // Format implements [fmt.Formatter]. It prints a placeholder instead of the keys for every verb.
@@ -99,11 +100,7 @@ func (k *Keyring) Rotated() (time.Time, error) {
 func (k *Keyring) Public() ([claim.Lanes]claim.Key, uint32) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	var out [claim.Lanes]claim.Key
-	for i, key := range k.keys {
-		out[i] = key.Public()
-	}
-	return out, k.generation
+	return k.public, k.generation
 }
 
 // Prover returns a signer that uses the private key for public, or nil if the Keyring does not have it.
@@ -118,8 +115,8 @@ func (k *Keyring) Prover(public claim.Key) claim.Signer {
 func (k *Keyring) findPrivateKey(public claim.Key) (PrivateKey, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, key := range k.keys {
-		if key.Public() == public {
+	for lane, key := range k.keys {
+		if k.public[lane] == public {
 			return key, true
 		}
 	}
@@ -157,6 +154,9 @@ func (k *Keyring) saveAndAdoptKeys(generation uint32, keys [claim.Lanes]PrivateK
 		return fmt.Errorf("write WireGuard keys: %w", err)
 	}
 	k.generation, k.keys = generation, keys
+	for lane, key := range keys {
+		k.public[lane] = key.Public()
+	}
 	return nil
 }
 
@@ -208,6 +208,7 @@ func (k *Keyring) parse(text string) bool {
 			return false
 		}
 		k.keys[i] = PrivateKey{seed: seed}
+		k.public[i] = k.keys[i].Public()
 	}
 	return k.keys[0] != k.keys[1]
 }

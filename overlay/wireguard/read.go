@@ -68,7 +68,7 @@ func (l *lane) read(ctx context.Context, into *overlay.Lane) (int, error) {
 	if err != nil {
 		return -1, fmt.Errorf("read device %s: %w", l.name, err)
 	}
-	into.Device, into.Key = l.name, config.publicKey
+	into.Device, into.Key = l.name, config.publicKey()
 	into.ListenPort, into.Peers = config.listenPort, peers
 	return link.Attrs().Index, nil
 }
