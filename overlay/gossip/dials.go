@@ -29,6 +29,18 @@ func (d *dialTracker) record(to netip.Addr, start time.Time, err error) {
 	d.failed[to] = overlay.DialFailure{First: start, Last: time.Now()}
 }
 
+// countConnected returns the number of addresses to which the last connection attempt succeeded.
+func (d *dialTracker) countConnected(addrs []netip.AddrPort) (count int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, addr := range addrs {
+		if _, failed := d.failed[addr.Addr().Unmap()]; !failed {
+			count++
+		}
+	}
+	return count
+}
+
 // DialFailures returns the node IPs to which the last TCP connection failed. Run retries them until a connection
 // succeeds.
 func (g *Gossip) DialFailures() map[netip.Addr]overlay.DialFailure {

@@ -64,7 +64,7 @@ type Config struct {
 
 // Intervals configures the timing of failure detection, gossip and rejoining.
 type Intervals struct {
-	Probe    time.Duration
+	Probe    time.Duration // time between probes after an unanswered one; 2.5 times as long otherwise
 	Gossip   time.Duration
 	Rejoin   time.Duration
 	Exchange time.Duration // time between full state exchanges (push/pull); memberlist lengthens it in large clusters
@@ -81,7 +81,7 @@ func (i Intervals) withDefaults() Intervals {
 		i.Rejoin = 5 * time.Second
 	}
 	if i.Exchange == 0 {
-		i.Exchange = 10 * time.Second
+		i.Exchange = 30 * time.Second
 	}
 	return i
 }
@@ -167,6 +167,7 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.TCPTimeout = streamTimeout
 	c.ProbeInterval = g.config.Intervals.Probe
 	c.ProbeTimeout = g.config.Intervals.Probe / 2
+	c.Ping = probePacer{period: g.config.Intervals.Probe * 5 / 2}
 	c.GossipInterval = g.config.Intervals.Gossip
 	c.GossipNodes = gossipFanout
 	c.PushPullInterval = g.config.Intervals.Exchange

@@ -5,6 +5,9 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/kithnet/kith/task"
 )
@@ -13,16 +16,21 @@ const (
 	// attemptsPerRound is the number of lost nodes that one rejoin round contacts. A few are enough, because one
 	// successful join reconnects both sides of a partition.
 	attemptsPerRound = 3
-	// At startup, and whenever a new member appears, the next fastRoundCount rejoin rounds run fastRoundFactor times as
+	// At startup, and whenever a join finds a new member, the next fastRoundCount rejoin rounds run fastRoundFactor times as
 	// often as usual. Nodes that start together then find each other much sooner than through gossip alone.
 	fastRoundFactor = 10
 	fastRoundCount  = 20
+	// A join that connects exchanges the state of all members, while one that does not costs a packet. The exchanges
+	// are limited to a burst, and then to a number per Intervals.Rejoin. Gossip spreads what each exchange has learned.
+	exchangeBurst        = 2 * attemptsPerRound
+	exchangesPerInterval = 2
 )
 
 // runRejoinLoop periodically tries to join unreachable members and seeds, because memberlist never retries a member
 // that it has declared dead.
 func (g *Gossip) runRejoinLoop(ctx context.Context) error {
 	alive, fastRoundsLeft := 0, fastRoundCount
+	exchanges := rate.NewLimiter(rate.Every(g.config.Intervals.Rejoin/exchangesPerInterval), exchangeBurst)
 	for {
 		delay := g.config.Intervals.Rejoin
 		if fastRoundsLeft > 0 {
@@ -34,9 +42,14 @@ func (g *Gossip) runRejoinLoop(ctx context.Context) error {
 		case <-task.Beat(delay):
 		case <-g.roster.seedsChanged:
 		}
-		g.joinAll(ctx, sampleAddresses(append(g.roster.lostAddresses(), g.undialableMembers()...)))
+		addrs := sampleAddresses(append(g.roster.lostAddresses(), g.undialableMembers()...))
+		addrs = addrs[:min(len(addrs), int(exchanges.Tokens()))]
+		g.joinAll(ctx, addrs)
+		connected := g.dials.countConnected(addrs)
+		exchanges.AllowN(time.Now(), connected)
 		before := alive
-		if alive = g.roster.aliveCount(); alive > before {
+		alive = g.roster.aliveCount()
+		if connected > 0 && alive > before {
 			fastRoundsLeft = fastRoundCount
 		} else if fastRoundsLeft > 0 {
 			fastRoundsLeft--

@@ -2,9 +2,14 @@ package gossip
 
 import (
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/kithnet/kith/kithtest"
 )
 
 // singleSeed returns a seed map with one address for one member.
@@ -30,6 +35,49 @@ func TestRejoinTriesOneAddressPerLostNode(t *testing.T) {
 		got := sampleAddresses(r.lostAddresses())
 		if len(got) != 3 || !slices.Contains(got, at(2)) || !slices.Contains(got, at(3)) || slices.Contains(got, at(1)) {
 			t.Fatalf("tries %v, want %s, %s and one of the liar's", got, at(2), at(3))
+		}
+	}
+}
+
+// TestRejoinLimitsFullExchanges uses a seed that accepts connections but never becomes a member, like an overloaded
+// node. A busy machine can only lower the rate.
+func TestRejoinLimitsFullExchanges(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 71)
+	seed, err := net.Listen("tcp", fmt.Sprintf("%s:%d", c.addr(1), testPort))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer seed.Close()
+	var exchanges atomic.Int64
+	go func() {
+		for {
+			conn, err := seed.Accept()
+			if err != nil {
+				return
+			}
+			exchanges.Add(1)
+			conn.Close()
+		}
+	}()
+	start := time.Now()
+	a := c.start("a", 2)
+	kithtest.Eventually(t, "a keeps trying its seed", func() bool { return exchanges.Load() > 2*exchangeBurst })
+	got := exchanges.Load()
+	if limit := exchangeBurst + int64(exchangesPerInterval*time.Since(start)/a.config.Intervals.Rejoin); got > limit {
+		t.Errorf("got %d exchanges, want at most %d", got, limit)
+	}
+}
+
+func TestPingSucceedsOnlyWhileMemberIsReachable(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 72)
+	a, b := c.start("a", 1), c.start("b", 2)
+	kithtest.Eventually(t, "b answers a ping", func() bool { return a.Ping("b") })
+	c.network.assignSide(1, b.addr)
+	for _, name := range []string{"b", "unknown"} {
+		if a.Ping(name) {
+			t.Errorf("%s answered a ping", name)
 		}
 	}
 }
