@@ -1,6 +1,9 @@
 package path
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // An ordinary probe follows the route, so its loss does not show whether one lane (WireGuard device) has failed or the
 // whole path. A lane check does. In each round it sends a probe on both lanes, and the peer responds to each probe on
@@ -57,6 +60,16 @@ func (d *laneDirection) endRound() {
 	}
 }
 
+// onLateDelivery withdraws the evidence for a stall, because a probe that counted as lost has arrived.
+func (d *laneDirection) onLateDelivery() {
+	if !d.stalled {
+		d.contrary = 0
+	}
+}
+
+// rememberedRounds is the number of rounds whose late responses are accepted.
+const rememberedRounds = 8
+
 // laneCheck is the state of the lane check with one node.
 type laneCheck struct {
 	send, receive [Lanes]laneDirection
@@ -67,6 +80,9 @@ type laneCheck struct {
 	roundStart  time.Time
 	roundActive bool
 	probed      [Lanes]LaneSession // the sessions when the round began
+
+	recentStarts     [rememberedRounds]time.Time // by round, modulo the length
+	unansweredRounds int                         // consecutive rounds without a response, since the sessions last changed
 }
 
 func (c *laneCheck) health() (out [Lanes]LaneHealth) {
@@ -94,6 +110,10 @@ func (c *laneCheck) endRound() (changed bool) {
 			d.delivered, changed = false, changed || d.stalled != before
 		}
 	}
+	c.unansweredRounds++
+	if answered {
+		c.unansweredRounds = 0
+	}
 	c.requested, c.roundActive = false, false
 	return changed
 }
@@ -101,11 +121,21 @@ func (c *laneCheck) endRound() (changed bool) {
 // nextLaneRound returns when the current round ends or the next one begins, or false if the lanes need no check.
 func (ps *pathState) nextLaneRound() (time.Time, bool) {
 	c, h, losing := &ps.lanes, ps.lanes.health(), ps.consecutiveLosses > 0
-	if c.roundActive || h[0].Suspect || h[1].Suspect || losing && c.roundStart.Sub(ps.firstLossSentAt) < ps.config.Patience {
-		return c.roundStart.Add(ps.config.Timeout), true
+	timeout := ps.timing.timeout()
+	if c.roundActive || h[0].Suspect || h[1].Suspect {
+		return c.roundStart.Add(timeout), true
 	}
-	unchecked := ps.target.Sessions[0] == LaneUp && h[0].Delivered.IsZero() || ps.target.Sessions[1] == LaneUp && h[1].Delivered.IsZero()
-	return c.roundStart.Add(ps.config.Interval), losing || unchecked || h[0].Stalled() || h[1].Stalled()
+	wait := max(ps.config.Interval, 2*timeout)
+	if losing && c.roundStart.Sub(ps.firstLossSentAt) < ps.config.Patience {
+		// The wait doubles while neither lane responds, because the node may be overloaded.
+		wait = min(wait, timeout<<min(c.unansweredRounds, lostProbeThreshold))
+	}
+	needed := losing
+	for lane, health := range h {
+		unchecked := ps.target.Sessions[lane] == LaneUp && health.Delivered.IsZero()
+		needed = needed || unchecked || health.Stalled()
+	}
+	return c.roundStart.Add(wait), needed
 }
 
 func (ps *pathState) laneRoundDue(now time.Time) bool {
@@ -124,6 +154,7 @@ func (t *Table) appendLaneProbes(probes []Probe, ps *pathState, now time.Time) [
 	}
 	c.round++
 	c.roundStart, c.roundActive = now, true
+	c.recentStarts[c.round%rememberedRounds] = now
 	c.probed = ps.target.Sessions
 	for lane, session := range c.probed {
 		if session != LaneDown {
@@ -139,10 +170,25 @@ func (c *laneCheck) probeNumber(lane int) uint64 {
 
 // AnswerOnLane records a node's response to a probe of a lane check. arrival is the lane that carried the response.
 func (t *Table) AnswerOnLane(now time.Time, node string, number uint64, arrival int) {
-	lane, _ := Probe{Number: number}.Lane()
-	if ps := t.paths[node]; ps != nil && ps.lanes.roundActive && number == ps.lanes.probeNumber(lane) {
-		ps.lanes.send[lane].delivered, ps.lanes.receive[arrival].delivered = true, true
-		ps.lanes.lastDelivered[lane] = now
+	lane, checksLane := Probe{Number: number}.Lane()
+	ps := t.paths[node]
+	if ps == nil || !checksLane {
+		return
+	}
+	c, round := &ps.lanes, (number&^laneProbeFlag)/Lanes
+	if round == 0 || round > c.round || c.round-round >= rememberedRounds {
+		return
+	}
+	ps.timing.observe(now, c.recentStarts[round%rememberedRounds])
+	c.lastDelivered[lane] = now
+	if round < c.round || !c.roundActive {
+		c.send[lane].onLateDelivery()
+		c.receive[arrival].onLateDelivery()
+		return
+	}
+	c.send[lane].delivered, c.receive[arrival].delivered = true, true
+	if c.send[1-lane].delivered && c.receive[1-arrival].delivered {
+		c.requested = false // both lanes work, so nothing needs to wait for the timeout
 	}
 }
 
@@ -160,6 +206,17 @@ func (t *Table) LaneProbed(now time.Time, node string) (lanes []int) {
 		if session != LaneDown {
 			lanes = append(lanes, lane)
 		}
+	}
+	return lanes
+}
+
+// LaneProbedWithNumber is like LaneProbed, and also returns the lane that carried the probe. That lane has a session,
+// even if a slow agent has not read it yet. Without a response on it, the node would consider the lane stalled.
+func (t *Table) LaneProbedWithNumber(now time.Time, node string, number uint64) []int {
+	lanes := t.LaneProbed(now, node)
+	arrival, _ := Probe{Number: number}.Lane()
+	if !slices.Contains(lanes, arrival) {
+		lanes = append(lanes, arrival)
 	}
 	return lanes
 }

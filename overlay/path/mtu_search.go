@@ -16,12 +16,12 @@ const (
 // still works.
 type mtuSearch struct {
 	config             *Config
+	timing             *timing
 	limit              int
 	mtu                int       // the last result; 0 if there is none yet
 	nextCheck          time.Time // when to verify the known MTU, or to continue the search
 	nextIncreaseSearch time.Time // when to search for a higher MTU
 	failedAttempts     int       // consecutive attempts in which the probed size got no response
-	gotResponse        bool      // true if a probe of any size was answered since failedAttempts was last zero
 
 	lastHint         int       // the last MTU hint (the kernel's cached path MTU) that was handled
 	recheckAllowedAt time.Time // earliest time at which a hint or an ICMP error may trigger another search
@@ -37,6 +37,10 @@ type mtuSearch struct {
 	pendingSizes                    []int
 }
 
+// isBusy reports whether a search is running, or a check has lost a probe. A check's first attempt does not count,
+// because in a small mesh it coincides with each target update and with the peer's check.
+func (s *mtuSearch) isBusy() bool { return s.searching || s.failedAttempts > 1 }
+
 // handleHint immediately probes both the known MTU and hint, the kernel's cached path MTU, if hint is lower. The hint
 // comes from unauthenticated ICMP errors, so it is never adopted without a probe.
 func (s *mtuSearch) handleHint(now time.Time, hint int) {
@@ -44,7 +48,7 @@ func (s *mtuSearch) handleHint(now time.Time, hint int) {
 		s.lastHint = hint
 		return
 	}
-	if hint == s.lastHint || s.searching || s.failedAttempts > 0 || now.Before(s.recheckAllowedAt) {
+	if hint == s.lastHint || s.isBusy() || now.Before(s.recheckAllowedAt) {
 		return
 	}
 	s.lastHint = hint
@@ -57,7 +61,7 @@ func (s *mtuSearch) handleHint(now time.Time, hint int) {
 // recheckMTU immediately probes the known MTU and several lower sizes, unless a search is running or one ran too
 // recently.
 func (s *mtuSearch) recheckMTU(now time.Time) {
-	if s.mtu == 0 || s.searching || s.failedAttempts > 0 || now.Before(s.recheckAllowedAt) {
+	if s.mtu == 0 || s.isBusy() || now.Before(s.recheckAllowedAt) {
 		return
 	}
 	s.startRecheck(now, minMTU)
@@ -93,10 +97,10 @@ func (s *mtuSearch) setLimit(now time.Time, limit int) {
 
 // onPeerProbe starts a search if a probe from the peer exceeds the known MTU, as it does after the MTU of the peer's
 // link was raised. The probe must also exceed the peer's previous one, so that a path that carries more in one
-// direction is not searched again and again. A probe that arrives during a check or a search is ignored, because the
+// direction is not searched again and again. A probe that arrives while the search is busy is ignored, because the
 // peer repeats it.
 func (s *mtuSearch) onPeerProbe(now time.Time, size int) {
-	if size < minMTU || s.searching || s.failedAttempts > 0 {
+	if size < minMTU || s.isBusy() {
 		return
 	}
 	if size > max(s.mtu, s.lastPeerSize) && s.mtu < s.limit {
@@ -116,12 +120,8 @@ func (s *mtuSearch) restartSearch(now time.Time) {
 	}
 }
 
-// onSmallResponse records that a minimum-size probe was answered, which shows that the path is up.
-func (s *mtuSearch) onSmallResponse() { s.gotResponse = true }
-
 // onResponse records that a probe of the given size was answered, even if late.
 func (s *mtuSearch) onResponse(now time.Time, size int) {
-	s.gotResponse = true
 	if size > s.limit {
 		return
 	}
@@ -134,14 +134,14 @@ func (s *mtuSearch) onResponse(now time.Time, size int) {
 		return
 	}
 	s.mtu = max(s.mtu, size)
-	if size == s.mtu {
-		s.failedAttempts, s.nextCheck = 0, now.Add(s.config.Check)
+	if size == s.mtu && s.failedAttempts > 0 {
+		s.scheduleCheck(now)
 	}
 }
 
 // dueSizes returns the probe sizes to send now.
 func (s *mtuSearch) dueSizes(now time.Time) []int {
-	if s.limit == 0 || now.Before(s.nextCheck) {
+	if now.Before(s.nextCheck) {
 		return nil
 	}
 	switch {
@@ -149,9 +149,6 @@ func (s *mtuSearch) dueSizes(now time.Time) []int {
 		s.advanceSearch(now)
 	case s.mtu == 0:
 		s.startSearch(minMTU, s.limit+1)
-	case s.failedAttempts == lostProbeThreshold && !s.gotResponse:
-		s.scheduleCheck(now)
-		return nil
 	case s.failedAttempts == lostProbeThreshold:
 		s.startSearch(minMTU, s.mtu+1)
 	case s.failedAttempts == 0 && s.mtu < s.limit && !now.Before(s.nextIncreaseSearch):
@@ -166,11 +163,8 @@ func (s *mtuSearch) dueSizes(now time.Time) []int {
 // nextAttempt returns the sizes to probe, and starts the timeout for their responses. During a search those are the
 // sizes that are still unanswered. Otherwise it is the known MTU.
 func (s *mtuSearch) nextAttempt(now time.Time) []int {
-	if s.failedAttempts == 0 {
-		s.gotResponse = false
-	}
 	s.failedAttempts++
-	s.nextCheck = now.Add(s.config.Timeout)
+	s.nextCheck = now.Add(s.timing.timeout())
 	if s.searching {
 		return slices.Clone(s.pendingSizes)
 	}
@@ -190,10 +184,6 @@ func (s *mtuSearch) startSearch(low, high int) {
 func (s *mtuSearch) advanceSearch(now time.Time) {
 	switch {
 	case len(s.pendingSizes) > 0 && s.failedAttempts < lostProbeThreshold:
-		return
-	case len(s.pendingSizes) > 0 && !s.gotResponse:
-		s.searching = false
-		s.scheduleCheck(now)
 		return
 	case len(s.pendingSizes) > 0:
 		s.smallestFailing = s.pendingSizes[0]
@@ -223,7 +213,7 @@ func (s *mtuSearch) finishSearch(now time.Time) {
 
 // scheduleCheck resets failedAttempts and schedules the next periodic check.
 func (s *mtuSearch) scheduleCheck(now time.Time) {
-	s.failedAttempts, s.nextCheck = 0, now.Add(s.config.Check)
+	s.failedAttempts, s.nextCheck = 0, s.timing.lastTickWithin(now, s.config.Check, s.timing.batch)
 }
 
 // candidateSizes returns evenly spaced probe sizes between largestWorking and smallestFailing, always including the

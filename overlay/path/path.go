@@ -16,8 +16,9 @@
 //   - A higher limit, or a larger probe from the peer, starts a search for a higher MTU at once.
 //   - An MTU is confirmed (Path.Proved) only by a probe that could not have been fragmented. Finding a lower MTU ends
 //     the confirmation.
-//   - A peer is recreated at most once per outage, and only if gossip reports the node alive and no bytes arrive from
-//     it.
+//   - A peer is recreated at most once per outage, and only if no bytes arrive from it although gossip has reached the
+//     node for Config.Patience.
+//   - A late response counts, and timeouts follow the round-trip time, so a slow path gets no more probes than a fast one.
 //   - A lane (WireGuard device) counts as stalled only if it loses probes while the other lane delivers them.
 //
 // Out of scope: sockets, clocks, and applying the MTU to routes.
@@ -33,7 +34,8 @@ import (
 	"time"
 )
 
-// Config holds the probe timing. A probe without a response within Timeout counts as lost.
+// Config holds the probe timing. A probe without a response within Timeout counts as lost. A slow path has a longer
+// timeout.
 type Config struct {
 	Interval time.Duration // time between the minimum-size probes that check whether a node responds
 	Timeout  time.Duration
@@ -60,6 +62,8 @@ type Target struct {
 	Alive     bool  // gossip reports the node as alive
 	NoSession bool  // neither of the two WireGuard devices has a usable session with the node
 	Sessions  [Lanes]LaneSession
+	// PingFailed means that the node has just failed to answer a ping outside the tunnel.
+	PingFailed bool
 }
 
 // Destination is a Target and the mesh IP that its probes are sent to.
@@ -149,6 +153,7 @@ func (t *Table) Follow(now time.Time, targets []Target) {
 		return
 	}
 	t.sorted = slices.SortedFunc(maps.Values(t.paths), func(a, b *pathState) int { return strings.Compare(a.target.Name, b.target.Name) })
+	t.assignBatches()
 }
 
 // startOffset returns a delay, derived from the node's name, that spreads the probes to different nodes over the probe
@@ -167,7 +172,11 @@ func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 	if now.Before(t.nextScan) {
 		return nil, t.nextScan
 	}
-	t.nextScan = now.Add(min(max(time.Duration(len(t.paths))*scanIntervalPerPath, minScanInterval), maxScanInterval))
+	rested := now.Add(min(max(time.Duration(len(t.paths))*scanIntervalPerPath, minScanInterval), maxScanInterval))
+	t.nextScan = rested
+	if len(t.paths) <= pathsPerBatch {
+		t.nextScan = now // scanning a few paths for each response costs less than another wakeup
+	}
 	var probes []Probe
 	next := now.Add(t.config.Interval)
 	for _, w := range t.sorted {
@@ -179,8 +188,8 @@ func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 			next = w.idleUntil
 		}
 	}
-	if next.Before(t.nextScan) {
-		next = t.nextScan
+	if next.Before(rested) {
+		next = rested
 	}
 	return probes, next
 }

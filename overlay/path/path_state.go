@@ -6,9 +6,8 @@ import (
 )
 
 const (
-	lossWindow           = 20 // the number of minimum-size ("small") probes over which loss is measured
-	lostProbeThreshold   = 3  // consecutive lost probes that count as a failure
-	lateResponseTimeouts = 5  // a late response is accepted for this many multiples of Config.Timeout
+	lossWindow         = 20 // the number of minimum-size ("small") probes over which loss is measured
+	lostProbeThreshold = 3  // consecutive lost probes that count as a failure
 )
 
 // probeOutcome records whether a probe was answered or lost.
@@ -31,6 +30,7 @@ type sentProbe struct {
 // pathState holds the probing state and measurements for one node.
 type pathState struct {
 	config   *Config
+	timing   *timing
 	target   Target
 	search   mtuSearch
 	lanes    laneCheck
@@ -39,6 +39,7 @@ type pathState struct {
 	// idleUntil caches nextDeadline, so that a scan skips this path. A new target or a response resets it.
 	idleUntil time.Time
 
+	firstProbe        time.Time      // when the first probe was due
 	nextSmallProbe    time.Time      // when the next small probe is due
 	recentOutcomes    []probeOutcome // outcomes of the most recent small probes
 	consecutiveLosses int            // the number of consecutive small probes that were lost
@@ -52,12 +53,17 @@ type pathState struct {
 	lastUpdate        time.Time // when the target was last updated
 	idleUpdates       int       // the number of target updates since the receive counter last changed
 	aliveSince        time.Time // when gossip last started to report the node alive
+	lastFailedPing    time.Time
 	responsiveSince   time.Time
 	lastProbeReceived time.Time
 }
 
 func newPathState(config *Config, start time.Time) *pathState {
-	return &pathState{config: config, search: mtuSearch{config: config, nextCheck: start}, nextSmallProbe: start, lastTraffic: start}
+	shared := &timing{config: config}
+	return &pathState{
+		config: config, timing: shared, search: mtuSearch{config: config, timing: shared, nextCheck: start},
+		firstProbe: start, nextSmallProbe: start, lastTraffic: start,
+	}
 }
 
 func (ps *pathState) updateTarget(now time.Time, target Target) {
@@ -69,6 +75,12 @@ func (ps *pathState) updateTarget(now time.Time, target Target) {
 	if !ps.target.Alive {
 		ps.aliveSince = now
 	}
+	if target.PingFailed {
+		ps.lastFailedPing = now
+	}
+	if target.Sessions != ps.target.Sessions {
+		ps.lanes.unansweredRounds = 0
+	}
 	// A rotation may move the routes off a lane that has just stalled before any probe is lost. The next rotation must
 	// know of that stall, so the lanes are checked when a rekeyed lane comes up.
 	if target.Sessions != ps.target.Sessions && target.Sessions == [Lanes]LaneSession{LaneUp, LaneUp} {
@@ -76,36 +88,52 @@ func (ps *pathState) updateTarget(now time.Time, target Target) {
 	}
 	ps.target = target
 	ps.search.setLimit(now, target.Limit)
+	wasSearching := ps.search.searching
 	ps.search.handleHint(now, target.Hint)
 	if target.Doubted {
 		ps.search.recheckMTU(now)
+	}
+	if ps.search.searching && !wasSearching {
+		// A probe from before the ICMP error does not refute the error.
+		ps.inFlight = slices.DeleteFunc(ps.inFlight, func(s sentProbe) bool { return s.size > 0 })
 	}
 }
 
 // dueSizes returns the sizes of the probes to send now. Size 0 means a minimum-size ("small") probe.
 func (ps *pathState) dueSizes(now time.Time) []int {
 	ps.expireProbes(now)
-	sizes := ps.search.dueSizes(now)
+	var sizes []int
+	if ps.probesMTU() {
+		sizes = ps.search.dueSizes(now)
+	}
 	if len(sizes) == 0 && now.Before(ps.nextSmallProbe) {
 		return nil
 	}
+	origin := ps.timing.batch
+	if ps.responsiveSince.IsZero() {
+		// The probe may start a handshake, which fails if the peer starts one at the same time.
+		origin = ps.firstProbe
+	}
+	ps.nextSmallProbe = ps.timing.lastTickWithin(now, ps.config.Interval, origin)
 	// Send a small probe along with the large ones. If only the small probe is answered, the path has an MTU black hole
 	// rather than an outage.
-	ps.nextSmallProbe = now.Add(ps.config.Interval)
 	return append([]int{0}, sizes...)
 }
 
+// probesMTU reports whether the MTU is being checked. An unresponsive path would lose probes of every size.
+func (ps *pathState) probesMTU() bool { return ps.target.Limit > 0 && ps.unresponsiveSince.IsZero() }
+
 // shouldWithhold reports whether a probe should count as lost without being sent. Probes to an unresponsive peer
 // without a session are withheld to save memory: WireGuard queues them, and wireguard-go uses 64 KiB for each. They are
-// not needed to trigger a handshake, because the keepalive does that. Small probes are still sent early in the outage,
+// not needed to trigger a handshake, because the keepalive does that. Probes are still sent early in the outage,
 // because a handshake may have completed since target.NoSession was read.
 func (ps *pathState) shouldWithhold(s sentProbe) bool {
-	return ps.target.NoSession && !ps.unresponsiveSince.IsZero() && (s.size > 0 || s.sentAt.Sub(ps.unresponsiveSince) >= 2*ps.config.Patience)
+	return ps.target.NoSession && !ps.unresponsiveSince.IsZero() && s.sentAt.Sub(ps.unresponsiveSince) >= 2*ps.config.Patience
 }
 
 func (ps *pathState) expireProbes(now time.Time) {
 	for i, s := range ps.inFlight {
-		if !s.timedOut && now.Sub(s.sentAt) >= ps.config.Timeout {
+		if !s.timedOut && now.Sub(s.sentAt) >= ps.timing.timeout() {
 			ps.inFlight[i].timedOut = true
 			if s.size == 0 {
 				ps.recordLoss(now, s)
@@ -144,6 +172,7 @@ func (ps *pathState) onResponse(now time.Time, number uint64) {
 	}
 	s := ps.inFlight[i]
 	ps.inFlight = slices.Delete(ps.inFlight, i, i+1)
+	ps.timing.observe(now, s.sentAt)
 	ps.idleUntil = time.Time{}
 	if !ps.unresponsiveSince.IsZero() {
 		// The path may have changed during the outage.
@@ -158,7 +187,6 @@ func (ps *pathState) onResponse(now time.Time, number uint64) {
 		ps.recordConfirmation(s)
 		return
 	}
-	ps.search.onSmallResponse()
 	if !s.timedOut {
 		ps.recordOutcome(probeAnswered)
 		ps.updateRoundTrip(now.Sub(s.sentAt))
@@ -189,14 +217,14 @@ func (ps *pathState) updateRoundTrip(trip time.Duration) {
 // nextDeadline returns when the next probe is due or times out.
 func (ps *pathState) nextDeadline() time.Time {
 	wake := ps.nextSmallProbe
-	if check := ps.search.nextCheck; check.Before(wake) && ps.target.Limit > 0 {
+	if check := ps.search.nextCheck; check.Before(wake) && ps.probesMTU() {
 		wake = check
 	}
 	if round, needed := ps.nextLaneRound(); needed && round.Before(wake) {
 		wake = round
 	}
 	for _, s := range ps.inFlight {
-		if end := s.sentAt.Add(ps.config.Timeout); !s.timedOut && end.Before(wake) {
+		if end := s.sentAt.Add(ps.timing.timeout()); !s.timedOut && end.Before(wake) {
 			wake = end
 		}
 	}
@@ -232,6 +260,10 @@ func (ps *pathState) tryMarkForRecreation(now time.Time) bool {
 	}
 	timeout := ps.config.Patience
 	if ps.unresponsiveSince.IsZero() || now.Sub(ps.unresponsiveSince) < timeout {
+		return false
+	}
+	// Silence while the node itself was unreachable says nothing about its sessions.
+	if now.Sub(ps.aliveSince) < timeout || now.Sub(ps.lastFailedPing) < timeout {
 		return false
 	}
 	// Allow one Config.Timeout of tolerance, because the receive counter is not read at exact intervals.

@@ -175,7 +175,7 @@ func forgedICMPMTUMutants() []mutant {
 		},
 		{
 			name: "probes triggered by MTU hints are not rate limited", file: "overlay/path/mtu_search.go",
-			right: "if hint == s.lastHint || s.searching || s.failedAttempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if hint == s.lastHint || s.searching || s.failedAttempts > 0 {",
+			right: "if hint == s.lastHint || s.isBusy() || now.Before(s.recheckAllowedAt) {", wrong: "if hint == s.lastHint || s.isBusy() {",
 			pkg: "./overlay/path", test: "TestForgedKernelPathMTUDoesNotLowerMTU", says: "probes, at most",
 		},
 		{
@@ -227,8 +227,8 @@ func meshPlanMutants() []mutant {
 			pkg: "./overlay/path", test: "TestMTUBlackHoleIsDetectedInTime",
 		},
 		{
-			name: "an unresponsive path is treated as an MTU black hole", file: path,
-			right: "case len(s.pendingSizes) > 0 && !s.gotResponse:", wrong: "case false:",
+			name: "an unresponsive path is treated as an MTU black hole", file: "overlay/path/path_state.go",
+			right: "ps.target.Limit > 0 && ps.unresponsiveSince.IsZero()", wrong: "ps.target.Limit > 0",
 			pkg: "./overlay/path", test: "TestUnresponsivePathKeepsItsMTU",
 		},
 	}

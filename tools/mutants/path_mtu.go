@@ -66,7 +66,7 @@ func mtuConfirmationMutants() []mutant {
 		},
 		{
 			name: "probes triggered by ICMP errors are not rate limited", file: "overlay/path/mtu_search.go",
-			right: "if s.mtu == 0 || s.searching || s.failedAttempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if s.mtu == 0 || s.searching || s.failedAttempts > 0 {",
+			right: "if s.mtu == 0 || s.isBusy() || now.Before(s.recheckAllowedAt) {", wrong: "if s.mtu == 0 || s.isBusy() {",
 			pkg: "./overlay/path", test: "TestForgedICMPErrorsDoNotLowerMTU", says: "probes, at most",
 		},
 		{
