@@ -124,13 +124,14 @@ func (e *Engine) Run(ctx context.Context) error {
 	device, paths, lanes := e.Device.Changed(), e.Paths.Changed(), e.Lanes.Changed()
 	var retry <-chan time.Time
 	for {
+		start := time.Now()
 		if err := e.reconcile(ctx); err != nil {
 			retry = time.After(backoff.Next())
 		} else {
 			backoff.Reset()
 			retry = nil
 		}
-		pauseEnd := time.Now().Add(pace.Pause(len(e.State().Mesh.Lanes[0].Peers)))
+		pauseEnd := time.Now().Add(pace.PauseAfter(len(e.State().Mesh.Lanes[0].Peers), time.Since(start)))
 		select {
 		case <-ctx.Done():
 			return nil

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/kithnet/kith/overlay"
@@ -46,9 +47,12 @@ type PathTracker struct {
 	Rules   Rules
 	// Changed fires when the mesh may have changed, so that a new node is probed immediately.
 	Changed <-chan struct{}
+	// PingFails pings a node outside the tunnel, and reports whether the ping was lost. It may be nil.
+	PingFails func(node string) bool
 
-	evidence *pmtuEvidence
-	index    peerIndex
+	lastPings time.Time
+	evidence  *pmtuEvidence
+	index     peerIndex
 }
 
 // peerPollInterval is how often the WireGuard peers are polled. Polling is needed because WireGuard sends no events for
@@ -100,13 +104,41 @@ func (t *PathTracker) Track(ctx context.Context) error {
 		t.Log.Debug("failed to read ICMP drop counters; path MTU changes may be detected late", "error", err)
 	}
 	t.index.update(mesh, peers, t.Members(), time.Now())
-	err = t.Prober.Follow(mesh.OwnAddresses(), t.index.probeTargets(t.Carrier, doubted))
+	targets := t.index.probeTargets(t.Carrier, doubted)
+	t.pingSilentNodes(targets)
+	err = t.Prober.Follow(mesh.OwnAddresses(), targets)
 	now := time.Now()
 	if proved := mtus.mergeInherited(mtus.confirmedUnderlayMTUs(&t.index, t.Prober.Paths(), now), now); !slices.Equal(proved, mtus.confirmed) {
 		t.Rules.SetProved(proved)
 		mtus.confirmed = proved
 	}
 	return err
+}
+
+// minPingInterval is the minimum time between two pings of a node.
+const minPingInterval = 2 * time.Second
+
+// pingSilentNodes sets PingFailed for the targets whose WireGuard peers may soon be recreated. Gossip can take half a
+// minute to declare the other side of a partition dead, and the sessions with those nodes are still valid.
+func (t *PathTracker) pingSilentNodes(targets []path.Destination) {
+	if t.PingFails == nil || time.Since(t.lastPings) < minPingInterval {
+		return
+	}
+	silent := map[string]bool{}
+	for _, p := range t.Prober.Paths() {
+		if p.Remade.Before(p.Silent) {
+			silent[p.Node] = true
+		}
+	}
+	var pings sync.WaitGroup
+	for i := range targets {
+		target := &targets[i]
+		if target.Alive && silent[target.Name] {
+			t.lastPings = time.Now()
+			pings.Go(func() { target.PingFailed = t.PingFails(target.Name) })
+		}
+	}
+	pings.Wait()
 }
 
 // probeSizes returns two packet sizes for probing endpoint. limit is the largest packet that this node can send into

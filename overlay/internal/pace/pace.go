@@ -21,19 +21,40 @@ const (
 // Pause returns the minimum time between two reactions in a mesh of the given size.
 func Pause(nodes int) time.Duration { return min(time.Duration(nodes)*pausePerNode, maxPause) }
 
-// Throttle coalesces notifications. The zero value is ready to use, and safe for concurrent use.
-type Throttle struct {
-	mu   sync.Mutex
-	next time.Time // when the pause after the latest notification ends
-	due  bool      // a notification is scheduled for that time
+// A pause grows by up to maxStretch under load, so a small mesh stays quick in any case.
+const (
+	maxStretch   = 10
+	pausePerWork = 15
+	// maxPauseAfterWork is less than the three seconds that an older agent waits for a negotiation's response.
+	maxPauseAfterWork = 2 * time.Second
+	maxBurstPause     = time.Second
+)
+
+// PauseAfter returns the pause after a reaction that took the given time. A node that is short of CPU time thus reacts
+// less often, to more events at once.
+func PauseAfter(nodes int, took time.Duration) time.Duration {
+	return max(Pause(nodes), min(pausePerWork*took, maxStretch*Pause(nodes), maxPauseAfterWork))
 }
 
-// Notify calls notify now, or when Pause(nodes) has passed since the previous call of notify.
+// Throttle coalesces notifications. The zero value is ready to use, and safe for concurrent use.
+type Throttle struct {
+	mu    sync.Mutex
+	next  time.Time     // when the pause after the latest notification ends
+	pause time.Duration // the length of that pause
+	due   bool          // a notification is scheduled for that time
+}
+
+// Notify calls notify now, or when the pause after the previous call of notify has passed. That pause starts at
+// Pause(nodes), and doubles while the burst lasts.
 func (t *Throttle) Notify(nodes int, notify func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	send := func() {
-		t.next, t.due = time.Now().Add(Pause(nodes)), false
+		if time.Since(t.next) >= t.pause {
+			t.pause = 0
+		}
+		t.pause = max(Pause(nodes), min(2*t.pause, maxStretch*Pause(nodes), maxBurstPause))
+		t.next, t.due = time.Now().Add(t.pause), false
 		notify()
 	}
 	switch wait := time.Until(t.next); {

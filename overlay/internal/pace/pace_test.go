@@ -29,3 +29,17 @@ func TestThrottleSendsTheFirstAndLastNotificationOfABurst(t *testing.T) {
 		}
 	})
 }
+
+func TestThrottleSlowsDownDuringALongBurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var throttle Throttle
+		sent := make(chan struct{}, 100)
+		for range cap(sent) {
+			throttle.Notify(50, func() { sent <- struct{}{} })
+			time.Sleep(100 * time.Millisecond)
+		}
+		if got := len(sent); got < 10 || got > 13 {
+			t.Errorf("got %d notifications in ten seconds, want about one a second", got)
+		}
+	})
+}

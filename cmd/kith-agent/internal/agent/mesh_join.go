@@ -84,6 +84,8 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	tracker := &engine.PathTracker{
 		Log: mc.log, Mesh: func() overlay.Mesh { return m.engine.State().Mesh }, Members: members.Members, Peers: mc.device,
 		Carrier: mc.device.Carrier(local.UnderlayMTU), Prober: m.prober, Rules: pathMTURules{mc.enforcer}, Changed: mc.changed.Subscribe(),
+		// A ping to another site would travel through the tunnel.
+		PingFails: func(node string) bool { return !m.engine.State().Sites.Separates(node) && !members.Ping(node) },
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []task.Func{
