@@ -185,13 +185,13 @@ func (e enumeration) explore(t *testing.T, deviations []deviation) int64 {
 func (e enumeration) test(t *testing.T) {
 	if *tracedCase != "" {
 		var deviations []deviation
-		for text := range strings.SplitSeq(strings.Trim(*tracedCase, "[{}]"), "} {") {
+		fields := strings.FieldsFunc(*tracedCase, func(r rune) bool { return strings.ContainsRune("[]{} ", r) })
+		for pair := range slices.Chunk(fields, 2) {
 			var d deviation
-			if _, err := fmt.Sscan(text, &d.point, &d.outcome); err != nil && text != "" {
+			if _, err := fmt.Sscan(strings.Join(pair, " "), &d.point, &d.outcome); err != nil {
 				t.Fatalf("-trace-case: %v", err)
-			} else if err == nil {
-				deviations = append(deviations, d)
 			}
+			deviations = append(deviations, d)
 		}
 		e.run(t, deviations, t.Output())
 		return

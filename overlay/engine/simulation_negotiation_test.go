@@ -30,10 +30,12 @@ func (n *simNode) gossipBlocked(peer *simNode) simFault {
 
 func TestSlowNodesNegotiateAndRotateKeys(t *testing.T) {
 	for name, slowness := range map[string]func(*simNode) simFault{
+		"round trip of 4s":        func(n *simNode) simFault { return n.lateAgent(2*time.Second, 2*time.Second) },
 		"round trip of 8s":        func(n *simNode) simFault { return n.lateAgent(4*time.Second, 4*time.Second) },
 		"round trip of up to 8s":  func(n *simNode) simFault { return n.lateAgent(0, 4*time.Second) },
 		"reconciliation every 4s": func(n *simNode) simFault { return n.slowReconciliations(4 * time.Second) },
 		"one starved agent":       func(n *simNode) simFault { return n.sim.nodes[1].slowReconciliations(8 * time.Second) },
+		"late packets":            func(n *simNode) simFault { return n.latePackets(time.Second, 2*time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			forSeeds(t, 3, []topology{"nn", "nnn", "H p"}, func(s *simulation) {
@@ -129,4 +131,21 @@ func TestUnfinishedRotationNamesTheNodeThatItWaitsFor(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestRestartFromCacheKeepsRotatedKeys restarts an agent whose periodic write of the cache has not finished since its
+// peer rotated. The agent reconciles before it hears from the API server or from gossip.
+func TestRestartFromCacheKeepsRotatedKeys(t *testing.T) {
+	forSeeds(t, 2, singleSiteTopologies(), func(s *simulation) {
+		s.verifyRecovery(recoveryLimit)
+		n, start := s.nodes[1], s.now
+		n.agent.cacheTimer.onExpire = func() {}
+		s.rotate(n, 1, keyAgreementLimit)
+		n.stopAgent()
+		n.startAgent()
+		n.agent.reconcile()
+		s.runFor(recoveryLimit)
+		s.verifyNoLossAfter(start)
+		s.verifyProtectedAfter(start)
+	})
 }

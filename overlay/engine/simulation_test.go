@@ -90,10 +90,16 @@ func runRandomFaultScenario(s *simulation) {
 		s.inject(at, length, f)
 		at += s.randomDuration(0, []time.Duration{5 * time.Second, 20 * time.Second, length + 5*time.Second}[s.random.IntN(3)])
 	}
-	if s.runFor(s.lastFaultEnd - s.now); s.keysLost {
-		s.verifyRecovery(recoveryLimit + keyRecoveryDelay)
-	} else {
+	s.runFor(s.lastFaultEnd - s.now)
+	if !s.keysLost {
 		s.verifyRecovery(recoveryLimit)
+		return
+	}
+	s.verifyRecovery(recoveryLimit + keyRecoveryDelay)
+	for _, f := range s.flows {
+		if outage := f.lastLoss - s.lastFaultEnd; !f.needsRelay() && outage > recoveryLimit {
+			s.fail("outage: %s lost a packet to %s %.1f s after the last fault, although they need no relay", f.from.name, f.to.name, outage.Seconds())
+		}
 	}
 }
 
