@@ -100,7 +100,8 @@ func (v peerView) handshakeRoundTrip(now time.Time) time.Duration {
 // which prompts the remote node to run its own trial.
 func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 	lanes, trialLane := &o.history.lanes, l.trialLane(o)
-	wait := handshakeCompletionWait + 2*o.handshakeRoundTrip(now)
+	roundTrip := o.handshakeRoundTrip(now)
+	wait := handshakeCompletionWait + 2*roundTrip
 	unresponsive := o.probe.Responsive.IsZero()
 	if !unresponsive { // the other lane works, so a slow handshake gets all the time that WireGuard allows
 		wait = max(wait, handshakeRetryInterval)
@@ -109,7 +110,10 @@ func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 	wait *= time.Duration(1 + trialLane)
 	var failing [claim.Lanes]bool
 	for lane, h := range lanes {
-		failing[lane] = !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) >= wait && (unresponsive || !o.hasSession[lane])
+		timedOut := !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) >= wait
+		// The peer completes a handshake first, and may move its routes to the lane before this node has the session.
+		mayCarryTraffic := o.hasSession[lane] || now.Sub(h.lastInitiation) < 2*roundTrip
+		failing[lane] = timedOut && (unresponsive || !mayCarryTraffic)
 	}
 	overdue := false
 	if unresponsive && now.Sub(lanes[0].lastActive) >= pathDeadAfter && now.Sub(lanes[1].lastActive) >= pathDeadAfter {

@@ -13,7 +13,7 @@ func meshOutageMutants() []mutant {
 		{
 			name: "a preshared key is discarded 30 seconds after its peer was recreated", file: keys,
 			right: "if failed && k.mayDiscard(o, lane, now) {", wrong: "if failed {",
-			pkg: pkg, test: "TestPacketLossKeepsPostQuantumProtection",
+			pkg: pkg, test: "TestLongPartitionWithinSiteKeepsPresharedKeys",
 		},
 		{
 			name: "an outage diverts traffic to a lane without a preshared key", file: sessions,
@@ -86,7 +86,7 @@ func keyRecoveryMutants() []mutant {
 		{
 			name: "an old request keeps the routes off a working lane", file: keys,
 			right: "now.Sub(wanted) < requestLifetime", wrong: "now.Sub(wanted) < time.Hour",
-			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
+			pkg: pkg, test: "TestRequestForLaneWithoutKeyExpires",
 		},
 		{
 			name: "sites whose generations are far apart get no preshared key", file: keys,
@@ -96,7 +96,7 @@ func keyRecoveryMutants() []mutant {
 		{
 			name: "the last-resort key discard considers only one lane's handshakes", file: keys,
 			right: "for lane, h := range o.history.lanes {", wrong: "for _, h := range o.history.lanes[lane : lane+1] {",
-			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
+			pkg: pkg, test: "TestLastResortDiscardNeedsTwoSitesAndTwoDeadLanes",
 		},
 		{
 			name: "a trial discards the other lane's working key", file: recovery,
