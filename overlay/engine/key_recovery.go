@@ -101,13 +101,9 @@ func (v peerView) handshakeRoundTrip(now time.Time) time.Duration {
 func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 	lanes, trialLane := &o.history.lanes, l.trialLane(o)
 	roundTrip := o.handshakeRoundTrip(now)
-	wait := handshakeCompletionWait + 2*roundTrip
-	unresponsive := o.probe.Responsive.IsZero()
-	if !unresponsive { // the other lane works, so a slow handshake gets all the time that WireGuard allows
-		wait = max(wait, handshakeRetryInterval)
-	}
 	// Simultaneous initiations cancel each other, so the two nodes wait for different times.
-	wait *= time.Duration(1 + trialLane)
+	wait := time.Duration(1+trialLane) * (handshakeCompletionWait + 2*roundTrip)
+	unresponsive := o.probe.Responsive.IsZero()
 	var failing [claim.Lanes]bool
 	for lane, h := range lanes {
 		timedOut := !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) >= wait

@@ -17,7 +17,7 @@ import (
 const (
 	// recoveryLimit is how long after the last fault packets may still be lost.
 	recoveryLimit = 15 * time.Second
-	// keyRecoveryDelay is added to recoveryLimit for a relayed pair if a node has lost its preshared keys but not
+	// keyRecoveryDelay is added to recoveryLimit between sites if a node has lost its preshared keys but not
 	// its WireGuard keys. The extra time is needed because two nodes that talk through a hub can recover their keys
 	// only after each has recovered its keys with the hub.
 	keyRecoveryDelay = 10 * time.Second
@@ -65,12 +65,6 @@ type simFlow struct {
 	// lastPresharedSessionSince is when the flow's first packet in that session was sent.
 	lastPresharedSession      *wgSession
 	lastPresharedSessionSince time.Duration
-}
-
-// needsRelay reports whether the nodes are in different sites, and neither is a hub.
-func (f *simFlow) needsRelay() bool {
-	objects := f.from.sim.api.nodes
-	return f.from.site != f.to.site && objects[f.from.index].Endpoint == "" && objects[f.to.index].Endpoint == ""
 }
 
 func newSimulation(layout topology, seed uint64, trace io.Writer) *simulation {

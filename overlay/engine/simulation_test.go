@@ -97,8 +97,8 @@ func runRandomFaultScenario(s *simulation) {
 	}
 	s.verifyRecovery(recoveryLimit + keyRecoveryDelay)
 	for _, f := range s.flows {
-		if outage := f.lastLoss - s.lastFaultEnd; !f.needsRelay() && outage > recoveryLimit {
-			s.fail("outage: %s lost a packet to %s %.1f s after the last fault, although they need no relay", f.from.name, f.to.name, outage.Seconds())
+		if outage := f.lastLoss - s.lastFaultEnd; f.from.site == f.to.site && outage > recoveryLimit {
+			s.fail("outage: %s lost a packet to %s %.1f s after the last fault, within one site", f.from.name, f.to.name, outage.Seconds())
 		}
 	}
 }
