@@ -66,6 +66,9 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		Time: d.At, Node: b.node, End: d.End, Verdict: kernelVerdict, Protocol: d.Name(),
 		Source: b.resolveEndpoint(d.Source, part), Destination: b.resolveEndpoint(d.Destination, part), Service: d.Service,
 	}
+	if r.Source.Who == nil && slices.ContainsFunc(part.Nodes, func(n policy.Node) bool { return slices.Contains(n.Secondary, r.Source.Address) }) {
+		r.Source.Who = b.endpointPool.intern(flow.Who{Node: b.node}) // only the local node has secondary IPs
+	}
 	if d.End == flow.Egress && r.Destination.Who == nil && b.resolvedDomainOf != nil {
 		names := b.resolvedDomainOf(d.Source.Addr(), d.Destination.Addr(), d.At)
 		r.Destination.Domain, r.Destination.Aliases, r.Destination.OtherDomains = names.Domain, names.Aliases, names.OtherDomains

@@ -2,9 +2,12 @@ package observe
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -89,5 +92,31 @@ func TestClientInStepWithTheProbesIsRecorded(t *testing.T) {
 	}
 	if o.processBatch(t.Context()); len(sink.observed) == 0 {
 		t.Error("the client was taken for the kubelet")
+	}
+}
+
+func TestIPOnLoopbackIsNotAnExternalClient(t *testing.T) {
+	o, sink := newNodeObserver()
+	err := o.Ask(t.Context(), func(c *compile.Compiler) {
+		network := compile.Network{Node: "two", Nodes: slices.Clone(c.Part().Nodes)}
+		network.Nodes[1].Secondary = kithtest.Addrs("198.51.100.9")
+		c.SetNetwork(network)
+		o.SetNetwork(network)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const probed, unprobed = "10.244.2.7:8080", "10.244.2.7:5432"
+	o.enqueueConntrackEvents([]flow.Event{
+		newConnection("198.51.100.9:40000", probed, time.Now()),
+		newConnection("169.254.20.10:40000", probed, time.Now()),
+		newConnection("198.51.100.9:40000", unprobed, time.Now()),
+	}, 0)
+	o.processBatch(t.Context())
+	if len(sink.observed) != 1 {
+		t.Fatalf("got %d records, want only that of the unprobed port", len(sink.observed))
+	}
+	if who := sink.observed[0].Source.Who; who == nil || who.Node != "two" {
+		t.Errorf("got the client %+v, want the node two", who)
 	}
 }

@@ -158,7 +158,9 @@ func (o *Observer) SetNetwork(n compile.Network) {
 	o.nodes = n.Nodes
 	for _, node := range n.Nodes {
 		if node.Name == o.Node {
-			o.podCIDRs, o.nodeIPs = node.PodCIDRs, node.All()
+			// A pod's veth has no IP on the node's side. The kubelet therefore connects from the first IP of any
+			// interface, starting with loopback (inet_select_addr in net/ipv4/devinet.c).
+			o.podCIDRs, o.nodeIPs = node.PodCIDRs, slices.Concat(node.All(), node.Secondary)
 		}
 	}
 }
@@ -310,7 +312,7 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 			case !isLocalPodIP(end.Addr(), o.podCIDRs, o.nodeIPs):
 			case e.Ending != nil:
 				o.allowed.addConnectionEnd(end.End, e)
-			case slices.Contains(o.nodeIPs, e.Source.Addr()) && o.localPods.takeForProbe(e):
+			case isFromNode(e.Source.Addr(), o.nodeIPs) && o.localPods.takeForProbe(e):
 			default:
 				o.allowed.add(flow.Sight{At: e.At, End: end.End, Connection: e.Connection, MidStream: e.MidStream, Masqueraded: e.Masqueraded})
 				if end.End == flow.Egress {
@@ -326,6 +328,11 @@ func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lostByCause)+len(o.forwarded) > 0 {
 		o.eventsQueued.Notify()
 	}
+}
+
+// isFromNode reports whether a client is on the node. A link-local IP is not routed, so it must be.
+func isFromNode(client netip.Addr, nodeIPs []netip.Addr) bool {
+	return client.IsLinkLocalUnicast() || slices.Contains(nodeIPs, client)
 }
 
 // isLocalPodIP reports whether a is in the node's pod CIDRs, and is not the node's own mesh IP.

@@ -80,7 +80,7 @@ func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error
 				continue
 			}
 			open := Observation{Record: r, Connection: c.Connection, Cluster: parts[i], Answered: c.Answered}
-			open.MayBeProbe = slices.Contains(scan.nodeIPs, c.Source.Addr()) && scan.localPods[c.Destination.Addr()].mayBeProbedBy(c.Connection)
+			open.MayBeProbe = isFromNode(c.Source.Addr(), scan.nodeIPs) && scan.localPods[c.Destination.Addr()].mayBeProbedBy(c.Connection)
 			if key.End == flow.Ingress && r.Source.Who == nil {
 				open.OtherClients = scan.external[c.Destination].others
 			}
