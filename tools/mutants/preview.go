@@ -114,7 +114,7 @@ func suggestionMutants() []mutant {
 		},
 		{
 			name: "a declined trial keeps its policies", file: "cmd/kith/internal/trial/undo.go",
-			right: "resumed = append(resumed, o)", wrong: "_ = resumed",
+			right: "writes = append(writes, t.deletion(o.resource, o.tried))", wrong: "_ = writes",
 			pkg: "./cmd/kith/internal/trial", test: "TestTrialExpiresNewVersionAndRestoresOld",
 		},
 		{

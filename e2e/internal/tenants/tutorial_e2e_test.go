@@ -132,6 +132,7 @@ func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 
 func startTutorialApplication(t *testing.T) {
 	t.Helper()
+	shared.For(t).AwaitTerminatingNamespaces() // two tests use these namespaces
 	createNamespace(t, "orders")
 	createNamespace(t, "orders-data")
 	controlPlane, worker := shared.Members[0].Name, shared.Members[1].Name

@@ -40,22 +40,16 @@ func (o Options) prepareFirewalls(ctx context.Context, k *cluster.Client, object
 	return &firewallTrial{access, newFirewallDenials(access)}, nil
 }
 
-// firewallPolicies converts the NodeFirewalls of the input. Those with a management list come last, because applying
-// one may end this machine's access.
-func firewallPolicies(found []manifest.NodeFirewall) ([]*trialPolicy, error) {
-	var first, last []*trialPolicy
+// firewallPolicies converts the NodeFirewalls of the input.
+func firewallPolicies(found []manifest.NodeFirewall) (all []*trialPolicy, err error) {
 	for _, f := range found {
 		p := &trialPolicy{key: policy.Name{Name: f.Name}, manifest: f.Manifest, resource: cluster.NodeFirewalls(), firewall: &f.Object}
 		if err := p.checkAnnotations(); err != nil {
 			return nil, err
 		}
-		if f.Management.Requested {
-			last = append(last, p)
-		} else {
-			first = append(first, p)
-		}
+		all = append(all, p)
 	}
-	return append(first, last...), nil
+	return all, nil
 }
 
 // isFullyEnforced reports whether a stored object has the effect that its spec describes, and its confirmation is

@@ -1,6 +1,7 @@
 package trial
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -42,10 +43,16 @@ const (
 // trial is a set of policies that expire unless they are confirmed.
 type trial struct {
 	*cluster.Client
+	began     time.Time // start time, by the slowest node's clock
 	expiry    time.Time // expiry time, by the nodes' clocks
 	policies  []*trialPolicy
 	firewalls *firewallTrial // nil without a NodeFirewall
 	out       io.Writer
+	reports   func(context.Context) ([]cluster.NodeStatus, error) // queries all agents
+
+	auditedNamespaces []string
+	undelivered       []write // the writes of one kind that a node may still lack
+	hasBridged        bool    // a bridge may have been created
 }
 
 // trialPolicy is one policy or NodeFirewall of a trial.
@@ -55,11 +62,12 @@ type trialPolicy struct {
 	resource  cluster.Resource
 	firewall  *nodefirewall.Object // nil for a policy
 	trialName policy.Name          // name of the object that holds the new version; zero if the policy is unchanged
-	// the spec of the object named key when the trial started, to detect changes by other clients
-	expectedSpec   any
-	trialSpec      any  // likewise for the object named trialName
-	overridesAudit bool // the trial added an annotation to override the namespace's audit mode
+	// tried is the object named trialName. suspended is the old version, or nil if there is none to return to.
+	tried, suspended *unstructured.Unstructured
+	overridesAudit   bool // the trial added an annotation to override the namespace's audit mode
 }
+
+func (p *trialPolicy) isClusterPolicy() bool { return p.key.Namespace == "" && p.firewall == nil }
 
 func newTrialPolicy(key policy.Name, text []byte) (*trialPolicy, error) {
 	o := &trialPolicy{key: key}
@@ -120,26 +128,38 @@ func (t *trial) trialNames() (all []string) {
 	return all
 }
 
-// hasApplied reports whether the trial may have written any object.
-func (t *trial) hasApplied() bool {
-	return slices.ContainsFunc(t.policies, func(o *trialPolicy) bool { return o.trialName != policy.Name{} })
+// appliedPolicies returns the policies whose new version the trial may have written.
+func (t *trial) appliedPolicies() []*trialPolicy {
+	return slices.DeleteFunc(slices.Clone(t.policies), func(o *trialPolicy) bool { return o.trialName == policy.Name{} })
 }
 
-// start applies all policies with the same expiry time.
+// hasApplied reports whether the trial may have written any object.
+func (t *trial) hasApplied() bool { return t.hasBridged || len(t.appliedPolicies()) > 0 }
+
+// start applies all policies with the same expiry time. It writes nothing unless the API server accepts all of them.
 func (t *trial) start(ctx context.Context) error {
+	var writes []write
 	for _, o := range t.policies {
-		err := t.overrideAuditMode(ctx, o)
-		if err == nil {
-			err = t.applyTemporarily(ctx, o)
-		}
-		switch {
-		case err != nil && t.hasApplied():
-			return fmt.Errorf("apply policy %s: %w; what was applied expires at %s by the nodes' clocks", o.key, err, t.expiry.Format(time.RFC3339))
-		case err != nil:
+		planned, err := t.planStart(ctx, o)
+		if err != nil {
 			return fmt.Errorf("apply policy %s: %w", o.key, err)
 		}
+		writes = append(writes, planned...)
 	}
-	return nil
+	if len(writes) == 0 {
+		return t.removeAbandonedBridges(ctx, time.Time{})
+	}
+	for _, hazard := range t.orderingHazards(writes) {
+		fmt.Fprintf(t.out, "warning: %s, so connections may be denied between two writes; to avoid that, apply it separately\n", hazard)
+	}
+	err := t.execute(ctx, "apply", t.began, writes)
+	if err == nil && t.firewalls == nil { // a NodeFirewall may have ended this machine's access
+		err = t.removeAbandonedBridges(ctx, t.expiry)
+	}
+	if err != nil && t.hasApplied() {
+		return fmt.Errorf("%w; what was applied expires at %s by the nodes' clocks", err, t.expiry.Format(time.RFC3339))
+	}
+	return err
 }
 
 // overrideAuditMode annotates the policy's manifest as enforced if its Namespace is in audit mode. Otherwise the policy
@@ -153,6 +173,7 @@ func (t *trial) overrideAuditMode(ctx context.Context, o *trialPolicy) error {
 		return nil // creating the policy will fail with a clear error
 	}
 	if err == nil && policy.Audits(n.GetAnnotations()[identity.ModeKey]) {
+		t.auditedNamespaces = append(t.auditedNamespaces, o.key.Namespace)
 		o.overridesAudit = o.manifest.GetAnnotations()[identity.ModeKey] == ""
 		o.manifest = *withAnnotation(o.manifest, identity.ModeKey, "enforce")
 		fmt.Fprintf(t.out, "%s gets %s=enforce: its namespace is in audit mode\n", o.key, identity.ModeKey)
@@ -183,159 +204,219 @@ func hasSameContent(a, b *unstructured.Unstructured) bool {
 	return !slices.ContainsFunc(contentFields(), func(field string) bool { return !reflect.DeepEqual(a.Object[field], b.Object[field]) })
 }
 
-// applyTemporarily applies a policy until the trial's expiry time. If the policy already exists, the new version goes
-// into a copy, and the existing one is suspended until that copy expires.
-func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
-	policies, until := t.Dynamic(o.resource), t.expiry.Format(time.RFC3339)
-	old, err := policies.Get(ctx, o.key.Name, metav1.GetOptions{})
+// get returns an object, or nil if it does not exist.
+func (t *trial) get(ctx context.Context, r cluster.Resource, name string) (*unstructured.Unstructured, error) {
+	u, err := t.Dynamic(r).Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return t.applyInPlace(ctx, o, "created")
+		return nil, nil
+	}
+	return u, err
+}
+
+// dryRun returns the manifest of o with the content that the API server would store. old is the existing object or nil.
+func (t *trial) dryRun(ctx context.Context, o *trialPolicy, old *unstructured.Unstructured) (*unstructured.Unstructured, error) {
+	var stored *unstructured.Unstructured
+	var err error
+	if old == nil {
+		stored, err = t.Dynamic(o.resource).Create(ctx, &o.manifest, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	} else {
+		next := old.DeepCopy()
+		copyContent(next, &o.manifest)
+		stored, err = t.Dynamic(o.resource).Update(ctx, next, metav1.UpdateOptions{DryRun: []string{metav1.DryRunAll}})
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	next := old.DeepCopy()
-	copyContent(next, &o.manifest)
-	if next, err = policies.Update(ctx, next, metav1.UpdateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
-		return err
+	out := o.manifest.DeepCopy()
+	copyContent(out, stored)
+	return out, nil
+}
+
+// planStart returns the writes that apply a policy until the trial's expiry time. If the policy already exists, the new
+// version goes into a copy, and the existing one is suspended until that copy expires.
+func (t *trial) planStart(ctx context.Context, o *trialPolicy) ([]write, error) {
+	if err := t.overrideAuditMode(ctx, o); err != nil {
+		return nil, err
+	}
+	old, err := t.get(ctx, o.resource, o.key.Name)
+	if err != nil {
+		return nil, err
+	}
+	next, err := t.dryRun(ctx, o, old)
+	if err != nil {
+		return nil, err
+	}
+	until := t.expiry.Format(time.RFC3339)
+	o.tried = withAnnotation(*next, policy.UntilKey, until)
+	if old == nil {
+		return []write{t.announced(t.trialWrite(o, nil), "%s created, enforced until %s", o.key, until)}, nil
 	}
 	switch a := old.GetAnnotations(); {
 	case a[trialAnnotation] == "" && a[policy.FromKey]+a[policy.UntilKey] != "":
-		return errors.New("it has its own enforcement period, which a trial would overwrite: remove the enforce-from and enforce-until annotations, or use kubectl apply")
+		return nil, errors.New("it has its own enforcement period, which a trial would overwrite: remove the enforce-from and enforce-until annotations, or use kubectl apply")
 	case a[policy.UntilKey] != "":
-		return t.applyInPlace(ctx, o, "replaced (the previous version was not confirmed)")
-	}
-	if !o.wasInAuditMode(old) && (o.firewall == nil || isFullyEnforced(nodefirewall.Parse(old))) && hasSameContent(old, next) {
-		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
-		return nil
+		return []write{t.announced(t.trialWrite(o, old), "%s replaced (the previous version was not confirmed), enforced until %s", o.key, until)}, nil
 	}
 	as := policy.Name{Namespace: o.key.Namespace, Name: o.key.Name + Suffix}
-	copied := withAnnotation(o.manifest, policy.UntilKey, until)
-	copied.SetName(as.Name)
-	other, err := policies.Get(ctx, as.Name, metav1.GetOptions{})
-	if err == nil && other.GetAnnotations()[trialAnnotation] == "" {
-		return fmt.Errorf("the trial needs the name %s, which another policy uses: rename that policy", as)
-	}
-	if err == nil || apierrors.IsNotFound(err) {
-		err = t.putTrialObject(ctx, o, *copied)
-	}
+	other, err := t.get(ctx, o.resource, as.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	o.expectedSpec, o.trialSpec = old.Object["spec"], next.Object["spec"]
-	err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
-		*u = *withAnnotation(*withAnnotation(*u, policy.FromKey, until), trialAnnotation, "waits")
-		return o.checkUnmodified(u)
-	})
-	if err == nil {
-		fmt.Fprintf(t.out, "%s is enforced until %s; %s is suspended until then\n", as, until, o.key)
+	hasCopy := other != nil && other.GetAnnotations()[trialAnnotation] != ""
+	isStillOnTrial := hasCopy && !windowOf(other).Lapsed(t.began)
+	isEnforced := o.firewall == nil || isFullyEnforced(nodefirewall.Parse(old))
+	if isEnforced && !o.wasInAuditMode(old) && !isStillOnTrial && hasSameContent(old, next) {
+		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
+		return nil, nil
 	}
-	return err
+	if other != nil && !hasCopy {
+		return nil, fmt.Errorf("the trial needs the name %s, which another policy uses: rename that policy", as)
+	}
+	o.tried.SetName(as.Name)
+	suspension := t.annotation(o.resource, old, map[string]string{policy.FromKey: until, trialAnnotation: "waits"})
+	suspension.withdraws = true
+	o.suspended = suspension.after
+	return []write{t.trialWrite(o, other), t.announced(suspension, "%s is enforced until %s; %s is suspended until then", as, until, o.key)}, nil
 }
 
-// applyInPlace applies a policy under its own name. It is used when there is no confirmed earlier version to return to.
-// how describes the change in the output, such as "created".
-func (t *trial) applyInPlace(ctx context.Context, o *trialPolicy, how string) error {
-	until := t.expiry.Format(time.RFC3339)
-	if err := t.putTrialObject(ctx, o, *withAnnotation(o.manifest, policy.UntilKey, until)); err != nil {
+// announced returns a write that also prints a line once it has succeeded.
+func (t *trial) announced(w write, format string, args ...any) write {
+	send := w.send
+	w.send = func(ctx context.Context) error {
+		err := send(ctx)
+		if err == nil {
+			fmt.Fprintln(t.out, fmt.Sprintf(format, args...))
+		}
 		return err
 	}
-	made, err := t.Dynamic(o.resource).Get(ctx, o.key.Name, metav1.GetOptions{})
-	if err != nil {
-		return err
-	}
-	o.expectedSpec, o.trialSpec = made.Object["spec"], made.Object["spec"]
-	fmt.Fprintf(t.out, "%s %s, enforced until %s\n", o.key, how, until)
-	return nil
+	return w
 }
 
-// checkUnmodified returns an error if another client has changed the policy's spec since the trial started.
-func (p *trialPolicy) checkUnmodified(current *unstructured.Unstructured) error {
-	if !reflect.DeepEqual(current.Object["spec"], p.expectedSpec) {
+// annotation returns the write that sets annotations of an object. An empty value removes one.
+func (t *trial) annotation(r cluster.Resource, before *unstructured.Unstructured, values map[string]string) write {
+	annotate := func(u *unstructured.Unstructured) *unstructured.Unstructured {
+		for key, value := range values {
+			u = withAnnotation(*u, key, value)
+		}
+		return u
+	}
+	return write{resource: r, before: before, after: annotate(before), send: func(ctx context.Context) error {
+		return t.Edit(ctx, r, before.GetName(), func(u *unstructured.Unstructured) error {
+			*u = *annotate(u)
+			return checkUnmodified(u, before)
+		})
+	}}
+}
+
+// checkUnmodified returns an error if another client has changed an object's spec since the trial started.
+func checkUnmodified(current, expected *unstructured.Unstructured) error {
+	if !reflect.DeepEqual(current.Object["spec"], expected.Object["spec"]) {
 		return errors.New("it was modified during the trial")
 	}
 	return nil
 }
 
-func (t *trial) putTrialObject(ctx context.Context, o *trialPolicy, u unstructured.Unstructured) error {
-	whole, err := o.withLastApplied(*withAnnotation(u, trialAnnotation, "lapses"))
-	if err != nil {
+// trialWrite returns the write that stores o.tried in place of before, which may be nil.
+func (t *trial) trialWrite(o *trialPolicy, before *unstructured.Unstructured) write {
+	return write{resource: o.resource, before: before, after: o.tried, send: func(ctx context.Context) error {
+		u := withAnnotation(*o.tried, trialAnnotation, "lapses")
+		copyContent(u, &o.manifest) // the last-applied annotation must not have the API server's defaults
+		whole, err := o.withLastApplied(*u)
+		if err != nil {
+			return err
+		}
+		err = t.Put(ctx, o.resource, whole, clientSideApplyManager)
+		if mayHaveSucceeded(err) {
+			o.trialName = policy.Name{Namespace: o.key.Namespace, Name: u.GetName()}
+		}
 		return err
-	}
-	err = t.Put(ctx, o.resource, whole, clientSideApplyManager)
-	// Without a response, the write may have succeeded: the new rules can cut the connection that created them.
-	if _, refused := errors.AsType[*apierrors.StatusError](err); !refused {
-		o.trialName = policy.Name{Namespace: o.key.Namespace, Name: u.GetName()}
-	}
-	return err
+	}}
+}
+
+// mayHaveSucceeded reports whether a write with this result may be stored. A write without a response may be, because
+// new rules can cut the connection that created them.
+func mayHaveSucceeded(err error) bool {
+	_, refused := errors.AsType[*apierrors.StatusError](err)
+	return !refused
 }
 
 // checkStillOnTrial returns an error if another client has ended or altered the trial of o, which then has not shown
 // the effect of the new version.
 func (t *trial) checkStillOnTrial(ctx context.Context, o *trialPolicy) error {
-	check := func(name policy.Name, deadlineKey string, spec any) error {
-		u, err := t.Dynamic(o.resource).Get(ctx, name.Name, metav1.GetOptions{})
+	for _, expected := range []*unstructured.Unstructured{o.tried, o.suspended} {
+		if expected == nil {
+			continue
+		}
+		u, err := t.Dynamic(o.resource).Get(ctx, expected.GetName(), metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
-		a := u.GetAnnotations()
-		if a[deadlineKey] != t.expiry.Format(time.RFC3339) || !reflect.DeepEqual(u.Object["spec"], spec) || name == o.trialName && policy.Audits(a[identity.ModeKey]) {
-			return fmt.Errorf("%s was modified during the trial", name)
+		becameAudited := expected == o.tried && policy.Audits(u.GetAnnotations()[identity.ModeKey])
+		if windowOf(u) != windowOf(expected) || checkUnmodified(u, expected) != nil || becameAudited {
+			return fmt.Errorf("%s was modified during the trial", policy.Name{Namespace: o.key.Namespace, Name: u.GetName()})
 		}
-		return nil
 	}
-	if o.trialName == (policy.Name{}) {
-		return nil
-	}
-	if err := check(o.trialName, policy.UntilKey, o.trialSpec); err != nil || o.trialName == o.key {
-		return err
-	}
-	return check(o.key, policy.FromKey, o.expectedSpec)
+	return nil
 }
 
 // makePermanent removes the expiry time from all policies, and replaces suspended policies with their new versions.
 func (t *trial) makePermanent(ctx context.Context) error {
-	for _, o := range t.policies {
+	applied := t.appliedPolicies()
+	// Replacing an old version adds and withdraws rules in one write. Bridges make up for that, but not across tiers.
+	// The copies then become permanent first, so that the replacement only withdraws.
+	keepsCopies := len(applied) > 1 && slices.ContainsFunc(applied, (*trialPolicy).isClusterPolicy)
+	var writes []write
+	for _, o := range applied {
 		if err := t.checkStillOnTrial(ctx, o); err != nil {
 			return fmt.Errorf("keep policy %s: %w", o.key, err)
 		}
-	}
-	for _, o := range t.policies {
-		if o.trialName == (policy.Name{}) {
-			continue
+		kept := withAnnotation(*o.tried, policy.UntilKey, "")
+		kept.SetName(o.key.Name)
+		keep := write{resource: o.resource, before: cmp.Or(o.suspended, o.tried), after: kept}
+		keep.send = func(ctx context.Context) error { return t.keep(ctx, o) }
+		if o.suspended != nil && o.firewall == nil && keepsCopies {
+			writes = append(writes, t.annotation(o.resource, o.tried, map[string]string{policy.UntilKey: ""}))
+			keep.withdraws = true
 		}
-		kept, err := o.withLastApplied(o.manifest)
-		if err != nil {
+		writes = append(writes, keep)
+	}
+	if err := t.execute(ctx, "keep", t.expiry, writes); err != nil {
+		return err
+	}
+	return t.removeAbandonedBridges(ctx, time.Time{})
+}
+
+// keep stores the new version of a policy under its own name and without an expiry time, and deletes its copy.
+func (t *trial) keep(ctx context.Context, o *trialPolicy) error {
+	kept, err := o.withLastApplied(o.manifest)
+	if err != nil {
+		return err
+	}
+	err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
+		if err := checkUnmodified(u, cmp.Or(o.suspended, o.tried)); err != nil {
 			return err
 		}
-		err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
-			if err := o.checkUnmodified(u); err != nil {
-				return err
-			}
-			for _, key := range []string{policy.FromKey, policy.UntilKey, trialAnnotation, identity.ModeKey} {
-				*u = *withAnnotation(*u, key, "")
-			}
-			copyContent(u, kept)
-			removeLastAppliedMetadata(u)
-			u.SetLabels(mergeMaps(u.GetLabels(), kept.GetLabels()))
-			u.SetAnnotations(mergeMaps(u.GetAnnotations(), kept.GetAnnotations()))
-			if o.firewall != nil {
-				*u = *withAnnotation(*u, nodefirewall.ConfirmedAnnotation, o.firewall.Management.Digest)
-			}
-			return nil
-		})
-		if err == nil && o.trialName != o.key {
-			if err = t.Dynamic(o.resource).Delete(ctx, o.trialName.Name, metav1.DeleteOptions{}); apierrors.IsNotFound(err) {
-				err = nil
-			}
+		for _, key := range []string{policy.FromKey, policy.UntilKey, trialAnnotation, identity.ModeKey} {
+			*u = *withAnnotation(*u, key, "")
 		}
-		if err != nil {
-			return fmt.Errorf("keep policy %s: %w", o.key, err)
+		copyContent(u, kept)
+		removeLastAppliedMetadata(u)
+		u.SetLabels(mergeMaps(u.GetLabels(), kept.GetLabels()))
+		u.SetAnnotations(mergeMaps(u.GetAnnotations(), kept.GetAnnotations()))
+		if o.firewall != nil {
+			*u = *withAnnotation(*u, nodefirewall.ConfirmedAnnotation, o.firewall.Management.Digest)
 		}
-		fmt.Fprintf(t.out, "%s kept\n", o.key)
-		if err := t.Edit(ctx, o.resource, o.key.Name, o.releaseFields); err != nil {
-			fmt.Fprintf(t.out, "warning: server-side apply may be unable to change or remove the fields of %s: %v\n", o.key, err)
-		}
+		return nil
+	})
+	if err == nil && o.suspended != nil {
+		err = t.deletion(o.resource, o.tried).send(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(t.out, "%s kept\n", o.key)
+	if err := t.Edit(ctx, o.resource, o.key.Name, o.releaseFields); err != nil {
+		fmt.Fprintf(t.out, "warning: server-side apply may be unable to change or remove the fields of %s: %v\n", o.key, err)
 	}
 	return nil
 }
@@ -346,30 +427,11 @@ const deliveryTimeout = 5 * time.Second
 // awaitDelivery waits up to limit for all nodes to receive the trial's policies. It returns the names of the nodes that
 // still lack them.
 func (t *trial) awaitDelivery(ctx context.Context, limit time.Duration) []string {
-	for end := time.Now().Add(limit); ; {
-		names := t.nodesWithoutPolicies(ctx)
-		if len(names) == 0 || !time.Now().Before(end) {
-			return names
-		}
-		select {
-		case <-ctx.Done():
-			return names
-		case <-time.After(time.Second):
-		}
+	windows := map[string]policy.Term{}
+	for _, name := range t.trialNames() {
+		windows[name] = policy.Term{Until: t.expiry}
 	}
-}
-
-func (t *trial) nodesWithoutPolicies(ctx context.Context) (names []string) {
-	nodes, err := t.ExecReports(ctx, cluster.Automatic)
-	if err != nil {
-		return []string{err.Error()}
-	}
-	for _, n := range nodes {
-		if n.Report == nil || slices.ContainsFunc(t.trialNames(), func(name string) bool { return !hasEnforcementWindow(n.Report.Audit.Terms, []string{name}) }) {
-			names = append(names, n.Node)
-		}
-	}
-	return names
+	return t.awaitWindows(ctx, windows, limit)
 }
 
 // awaitPermanent waits until all nodes report that the policies no longer expire, or until end. It returns the names of
@@ -383,7 +445,7 @@ func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []strin
 	}
 	keeps := map[string]bool{}
 	for {
-		nodes, err := t.ExecReports(ctx, cluster.Automatic)
+		nodes, err := t.reports(ctx)
 		late = nil
 		if err != nil {
 			late = []string{err.Error()}

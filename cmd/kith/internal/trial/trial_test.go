@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -136,6 +137,14 @@ func (all fakeAPIServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	_, exists := all[at]
 	switch {
+	case slices.Contains([]string{"pods", "nodes", "networkpolicies", "nodefirewalls"}, path.Base(at)):
+		var items []any
+		for name, item := range all {
+			if path.Dir(name) == at {
+				items = append(items, item.Object)
+			}
+		}
+		u.Object = map[string]any{"apiVersion": "v1", "kind": "ObjectList", "items": items}
 	case r.Method == http.MethodPost && exists:
 		refuse(http.StatusConflict, metav1.StatusReasonAlreadyExists)
 		return

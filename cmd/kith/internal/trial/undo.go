@@ -5,9 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-
 	"github.com/kithnet/kith/policy"
 )
 
@@ -15,26 +12,16 @@ import (
 // trial applied. It leaves alone a policy that another client has modified.
 func (t *trial) undo(ctx context.Context) error {
 	var errs []error
-	var resumed []*trialPolicy
-	// Resume all old versions before deleting any new one, so that no pod or node is briefly left without a policy.
-	for _, o := range t.policies {
-		err := t.checkStillOnTrial(ctx, o)
-		if err == nil && o.trialName != (policy.Name{}) && o.trialName != o.key {
-			err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
-				*u = *withAnnotation(*withAnnotation(*u, policy.FromKey, ""), trialAnnotation, "")
-				return o.checkUnmodified(u)
-			})
-		}
-		if err != nil {
+	var writes []write
+	for _, o := range t.appliedPolicies() {
+		if err := t.checkStillOnTrial(ctx, o); err != nil {
 			errs = append(errs, fmt.Errorf("restore policy %s: %w", o.key, err))
-		} else if o.trialName != (policy.Name{}) {
-			resumed = append(resumed, o)
+			continue
 		}
-	}
-	for _, o := range resumed {
-		if err := t.Dynamic(o.resource).Delete(ctx, o.trialName.Name, metav1.DeleteOptions{}); err != nil {
-			errs = append(errs, fmt.Errorf("delete policy %s: %w", o.trialName, err))
+		if o.suspended != nil {
+			writes = append(writes, t.annotation(o.resource, o.suspended, map[string]string{policy.FromKey: "", trialAnnotation: ""}))
 		}
+		writes = append(writes, t.deletion(o.resource, o.tried))
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, t.execute(ctx, "restore", t.began, writes))...)
 }

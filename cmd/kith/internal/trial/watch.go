@@ -182,10 +182,12 @@ func (d denialFilter) add(r flow.Record) bool {
 	return true
 }
 
-// deniedByTrial reports whether the flow in r was denied by one of the named trial policies, or would have been allowed
-// by an old version that the trial has suspended.
+// deniedByTrial reports whether the flow in r was denied by a bridge or one of the named trial policies, or would have
+// been allowed by an old version that the trial has suspended.
 func deniedByTrial(r flow.Record, names []string) bool {
-	tried := func(name string) bool { return slices.Contains(names, name) }
+	tried := func(name string) bool {
+		return slices.Contains(names, name) || strings.Contains(name, "/"+bridgePrefix)
+	}
 	if r.Audit != nil && r.Audit.Verdict == flow.Allowed && tried(r.Audit.Policy+Suffix) {
 		return true
 	}
