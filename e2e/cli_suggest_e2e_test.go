@@ -189,8 +189,7 @@ func (a *runningApps) runSuggest(ctx context.Context, t *testing.T) (policies, s
 	var notes bytes.Buffer
 	cmd.Stderr = &notes
 	text, err := cmd.Output()
-	// The records cannot decide the rules for external clients, because one host stands in for all of them.
-	if err != nil && (cmd.ProcessState.ExitCode() != 1 || !strings.Contains(notes.String(), "Undecided: ")) {
+	if err != nil {
 		t.Fatalf("%v\n%s", err, notes.String())
 	}
 	return string(text), notes.String()

@@ -62,6 +62,12 @@ func startTenantCluster(t *testing.T, h *history.History) string {
 
 func startTenantClusterWithPodFrom(t *testing.T, h *history.History, created time.Time) string {
 	t.Helper()
+	return fakeAPIServer(t, http.StatusForbidden, tenantResponses(t, h, created))
+}
+
+// tenantResponses returns what the user of the namespace shop may read, by URL path.
+func tenantResponses(t *testing.T, h *history.History, created time.Time) map[string]any {
+	t.Helper()
 	const group = "policy.networking.k8s.io"
 	responses := map[string]any{
 		"/apis/" + group:              json.RawMessage(`{"kind": "APIGroup", "apiVersion": "v1", "versions": [{"groupVersion": "` + group + `/v1beta1", "version": "v1beta1"}]}`),
@@ -81,7 +87,7 @@ func startTenantClusterWithPodFrom(t *testing.T, h *history.History, created tim
 		}
 		responses[history.Path("shop")] = json.RawMessage(object)
 	}
-	return fakeAPIServer(t, http.StatusForbidden, responses)
+	return responses
 }
 
 // writeShopPolicies writes a manifest, followed by a NetworkPolicy of shop for each spec, and returns the file's path.

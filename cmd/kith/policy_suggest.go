@@ -57,6 +57,7 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	}
 	f.objectFlags.register(cmd, "yaml", "json")
 	f.flowSourceFlags.register(cmd)
+	cmd.Flag("allow-gaps").Usage = "Report gaps in the records and undecided rules, but do not fail because of them"
 	cmd.Args = nil // positional arguments are workloads here, not files
 	f.suggestTargetFlags.register(cmd, cluster)
 	cmd.Flags().BoolVar(&f.ingress, "ingress", false, "Generate only ingress rules")
@@ -107,7 +108,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	switch {
 	case result.Seen == 0:
 		return exitError{code: exitUsage}
-	case failsOnGaps || len(result.Undecided) > 0:
+	case failsOnGaps, len(result.Undecided) > 0 && !f.allowGaps:
 		return exitError{code: exitNotReady}
 	}
 	return nil

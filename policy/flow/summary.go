@@ -19,6 +19,8 @@ type Summary struct {
 	LongLived, Recent bool
 	// Scan marks denied or unanswered attempts on many ports or peers. The destination port is then 0.
 	Scan bool
+	// Services has the namespace/name of each Service that led to the destination, separated by spaces.
+	Services string
 }
 
 // PartySummary marks a Party that represents a whole workload or several IPs.

@@ -149,7 +149,7 @@ func TestPortWithClientsInManyNetworksIsPublic(t *testing.T) {
 	s := newScenario(t, spec)
 	s.Nodes = nil // as for a user of one namespace, who does not know the pod range
 	r := s.suggestWith(t, Question{})
-	checkUndecided(t, r, "few clients on the internet at 8443/TCP")
+	checkUndecided(t, r, "few clients on the internet at 8443/TCP", "several public networks at 443/TCP")
 	s.checkVerdicts(t, r, "99.1.1.1>shop/web:443", "172.16.0.9>shop/web:443", "!172.16.0.10>shop/web:443", "!10.244.2.99>shop/web:443",
 		"20.0.2.7>shop/web:8443", "!99.1.1.1>shop/web:8443")
 }

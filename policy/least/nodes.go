@@ -37,6 +37,7 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 		}
 	}
 	cidrs := r.snapshot.nodeCIDRs
+	relation := [...]string{policy.Ingress: "has clients", policy.Egress: "uses servers"}[d]
 	switch {
 	case d == policy.Egress && len(rule.Ports) == 1 && rule.Ports[0].First == apiServerPort:
 		rule.Name, cidrs = "the Kubernetes API, on nodes", nil
@@ -46,10 +47,14 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 		rule.Name = "the Kubernetes API server, or another client on its node"
 		r.addUndecided("%s has a client on the API server's node at %s, which may be the API server or a pod with hostNetwork; "+
 			"the rule allows no other node, unless you name the nodes' networks with --node-cidr", s, portList(rule.Ports))
+	case len(r.snapshot.Nodes) == 0:
+		rule.Name = "only the recorded nodes, because the Nodes were not read"
+		r.addUndecided("%s %s on nodes at %s, and the Nodes were not read; the rule denies all other nodes, and with them "+
+			"a node port's clients there, unless you name the nodes' networks with --node-cidr", s, relation, portList(rule.Ports))
 	default:
 		rule.Name, cidrs = "the nodes that are known today", r.snapshot.nodeAddresses()
 		r.addUndecided("%s %s on nodes at %s, such as pods with hostNetwork; the rule lists only the nodes that are known today, "+
-			"unless you name the nodes' networks with --node-cidr", s, [...]string{policy.Ingress: "has clients", policy.Egress: "uses servers"}[d], portList(rule.Ports))
+			"unless you name the nodes' networks with --node-cidr", s, relation, portList(rule.Ports))
 	}
 	for _, cidr := range outermost(slices.Concat(cidrs, recorded)) {
 		rule.Peers = append(rule.Peers, policy.Peer{Block: r.snapshot.blockOutsidePods(cidr)})

@@ -7,8 +7,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// minPublicNetworks is the number of unrelated networks (IPv4 /16 or IPv6 /32) with clients from which a port counts as
-// public. Fewer clients may be partners or offices.
+// minPublicNetworks is the number of unrelated networks (IPv4 /16 or IPv6 /32) with clients from which a port is probably
+// public. No number proves that, because the clients may be partners or offices.
 const minPublicNetworks = 4
 
 // privateIPv4Networks returns the ranges of RFC 1918 and RFC 6598, from which clusters take their pod and node IPs.
@@ -34,7 +34,7 @@ func isPublic(a netip.Addr) bool {
 	return internetOf(a).Contains(a) && !isPrivate && !a.IsLinkLocalUnicast() && !a.IsLoopback()
 }
 
-// publicPorts returns the ports of s, by portText, whose clients are in so many networks that the port must be public.
+// publicPorts returns the ports of s, by portText, whose clients are in so many networks that the port may be public.
 func (r *Result) publicPorts(s *workload) map[string]bool {
 	networks, public := map[string]map[netip.Prefix]bool{}, map[string]bool{}
 	for _, t := range r.allowedTraffic {

@@ -177,6 +177,8 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 	case nodePeers:
 		return r.nodeRule(s, d, peerGroup)
 	case internetClients:
+		r.addUndecided("%s has clients in several public networks at %s; the rule allows the whole internet, "+
+			"so list the clients' networks instead unless the port is public", s, portList(first.ports))
 		return r.snapshot.internetRule(peerGroup)
 	case publicClients:
 		// A history merges IPs only if there are many. Many clients in few networks are no sample of the internet.

@@ -69,7 +69,7 @@ func TestAllCommandsAcceptTheSameNames(t *testing.T) {
 	fixture.CheckContains(t, admin.cli(t).RunKith(0, append([]string{"flows", "--denied", "--last", "1"}, pair...)...), oldPod, "names/closed")
 	fixture.CheckContains(t, admin.cli(t).RunKith(0, append([]string{"flows", "top"}, pair...)...), "names/Deployment/web")
 	fixture.CheckContains(t, admin.cli(t).RunKith(0, "flows", "-A", "-l", "app=web", "--to", "svc/db", "--last", "1"), oldPod)
-	fixture.CheckContains(t, admin.cli(t).RunKith(1, "policy", "suggest", "--allow-gaps", "--rare", "--egress", "-n", "names", "deploy/web"), "app: web", "--denied")
+	fixture.CheckContains(t, admin.cli(t).RunKith(0, "policy", "suggest", "--allow-gaps", "--rare", "--egress", "-n", "names", "deploy/web"), "app: web", "--denied")
 	fixture.CheckContains(t, tenant.cli(t).RunKith(0, "policy", "matrix", "--from", "deploy/web", "--to", "svc/db", "--ports", "8080", "-o", "list"), oldPod+" names/store 8080/TCP deny")
 	fixture.CheckContains(t, tenant.cli(t).RunKith(0, "__complete", "flows", "--to", "svc/"), "svc/db")
 	for _, args := range []string{

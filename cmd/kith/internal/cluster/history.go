@@ -242,6 +242,7 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 		Time: e.LastSeen.Add(time.Duration(c.recordCount)), End: flow.End(e.Direction), Verdict: flow.Verdict(e.Verdict), Protocol: e.Protocol, Count: 1,
 		Summary: &flow.Summary{
 			First: e.FirstSeen, Repeated: e.Repeated, LongLived: e.LongLived, Scan: e.Scan,
+			Services: strings.Join(e.Services, " "),
 			// Agents look for open connections every LongLivedAfter, and mark a connection as long-lived when they find
 			// it twice. A younger entry may therefore still become long-lived.
 			Recent: e.FirstSeen.Add(2 * history.LongLivedAfter).After(verifiedUntil),

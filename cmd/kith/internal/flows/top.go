@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -24,7 +25,7 @@ type TopSource struct {
 const agentsAsSource = "Source: the agents' recent records"
 
 // Top adds the matching connections of the traffic histories and of the agents to v.Totals, and names the sources on
-// v.Err. It reports whether every node is currently represented.
+// v.Err. It reports whether every node is currently represented, and whether an empty result is certain.
 func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (complete bool, err error) {
 	if flags := v.agentOnlyFilters(); flags != "" {
 		if source.Only == cluster.FromHistory {
@@ -59,6 +60,8 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		fmt.Fprintln(v.Err, agentsAsSource)
 		return v.Cluster(ctx, k)
 	}
+	unread := v.restoreServicePorts(ctx, k, stored.Records)
+	stored.Records = slices.DeleteFunc(stored.Records, func(r flow.Record) bool { return !v.filter.matches(r) })
 	complete = !slices.ContainsFunc(stored.Gaps, func(g cluster.Gap) bool { return !g.From.IsZero() && g.Until.IsZero() })
 	var recent []flow.Record
 	if useAgents {
@@ -73,7 +76,12 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		stored.Until = time.Now()
 		stored.Sources = append(stored.Sources, cluster.FromAgents)
 	}
-	v.addTotals(cluster.MergeRecords(stored.Records, recent), scope, stored.Coverage)
+	records := cluster.MergeRecords(stored.Records, recent)
+	v.addTotals(records, scope, stored.Coverage)
+	if len(unread) > 0 {
+		fmt.Fprintf(v.Err, "warning: in the history, --port matches only the pods' ports of Services that could not be read: %s\n", output.Abbreviate(unread))
+		complete = complete && slices.ContainsFunc(records, isConnection)
+	}
 	return complete, nil
 }
 
@@ -106,7 +114,7 @@ func (v View) agentOnlyFilters() string {
 	return strings.Join(flags, " or ")
 }
 
-// readHistory returns the matching records of all histories or, if RBAC forbids that, of one namespace. scope is then
+// readHistory returns the records of all histories or, if RBAC forbids that, of one namespace. scope is then
 // the name of that namespace.
 func (v View) readHistory(ctx context.Context, k *cluster.Client, namespace string) (t cluster.Traffic, scope string, err error) {
 	q := v.Query
@@ -123,6 +131,5 @@ func (v View) readHistory(ctx context.Context, k *cluster.Client, namespace stri
 		t.Gaps = slices.DeleteFunc(t.Gaps, func(g cluster.Gap) bool { return g.Namespace != "" && !matches(g.Namespace) })
 	}
 	v.filter.confirm(t.Records)
-	t.Records = slices.DeleteFunc(t.Records, func(r flow.Record) bool { return !v.filter.matches(r) })
 	return t, scope, nil
 }

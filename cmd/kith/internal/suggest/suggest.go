@@ -24,6 +24,7 @@ type Input struct {
 
 	unchecked         []string // what the user may not read
 	partialNamespaces []string // the peers' namespaces whose pods the user may not read
+	idleWorkloads     []least.Target
 }
 
 // ReadCluster reads the cluster's objects and the connections of source.Namespaces. It needs access only to those
@@ -47,7 +48,8 @@ func ReadCluster(ctx context.Context, k *cluster.Client, source cluster.FlowSour
 			in.partialNamespaces = append(in.partialNamespaces, n.Name)
 		}
 	}
-	return in, nil
+	err = in.readIdleWorkloads(ctx, k, source.Namespaces)
+	return in, err
 }
 
 // ReadTraffic reads the connections of source.Namespaces for the given objects. k may be nil if source.File is set.
@@ -89,6 +91,7 @@ func (in Input) Generate(q least.Question, format output.Format) (least.Result, 
 	if err != nil {
 		return result, nil, err
 	}
+	result.Notes = append(result.Notes, in.idleWorkloadNotes(q.Targets)...)
 	text, err := renderPolicies(result.Policies, format, in.OmittedKinds)
 	if err != nil || len(result.Policies) == 0 {
 		return result, text, err
