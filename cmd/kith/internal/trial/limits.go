@@ -22,6 +22,9 @@ func (t *trial) checkDomainLimit(ctx context.Context, writes []write) error {
 			continue
 		}
 		namespace, added := w.resource.Namespace, domainCount(w.after)-domainCount(w.before)
+		if added == 0 {
+			continue
+		}
 		if _, known := counts[namespace]; !known {
 			err := t.Each(ctx, w.resource, func(u *unstructured.Unstructured) error {
 				counts[namespace] += domainCount(u)

@@ -134,6 +134,7 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 	if !o.KeepIfQuiet { // with KeepIfQuiet, findMissedProblems has already checked that all nodes received the policies
 		unaware = t.awaitDelivery(ctx, min(deliveryTimeout, time.Until(j.plan.confirmBy)))
 	}
+	defer t.releaseKept(context.WithoutCancel(ctx))
 	// A signal must not leave half of the confirmed policies to expire.
 	if err := t.makePermanent(context.WithoutCancel(ctx)); err != nil {
 		return Unconfirmed, fmt.Errorf("%w; unconfirmed policies expire at %s, so run the command again", err, formatLocalTime(j.plan.firstExpiry))

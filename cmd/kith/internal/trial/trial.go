@@ -51,6 +51,7 @@ type trial struct {
 	reports   func(context.Context) ([]cluster.NodeStatus, error) // queries all agents
 
 	auditedNamespaces []string
+	kept              []*trialPolicy
 	undelivered       []write // the writes of one kind that a node may still lack
 	hasBridged        bool    // a bridge may have been created
 }
@@ -415,10 +416,18 @@ func (t *trial) keep(ctx context.Context, o *trialPolicy) error {
 		return err
 	}
 	fmt.Fprintf(t.out, "%s kept\n", o.key)
-	if err := t.Edit(ctx, o.resource, o.key.Name, o.releaseFields); err != nil {
-		fmt.Fprintf(t.out, "warning: server-side apply may be unable to change or remove the fields of %s: %v\n", o.key, err)
-	}
+	t.kept = append(t.kept, o)
 	return nil
+}
+
+// releaseKept ends the trial's ownership of the kept policies. It is separate from makePermanent, which has only the
+// seconds until the expiry.
+func (t *trial) releaseKept(ctx context.Context) {
+	for _, o := range t.kept {
+		if err := t.Edit(ctx, o.resource, o.key.Name, o.releaseFields); err != nil {
+			fmt.Fprintf(t.out, "warning: server-side apply may be unable to change or remove the fields of %s: %v\n", o.key, err)
+		}
+	}
 }
 
 // deliveryTimeout is how long a confirmation waits for nodes that have not received the trial's policies yet.
