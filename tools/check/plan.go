@@ -18,7 +18,7 @@ const extendedPlan = `lint:extended compat unit:extended mesh-simulation chart u
 	kind runtime installer sites upgrade node faults netpol features cluster`
 
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
-const fullPlan = `lint vuln compat workflows unit chart ui kernel mutants mesh-simulation:full fuzz macos
+const fullPlan = `lint vuln compat:full workflows unit chart ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
 	smoke neighbors multus versions ipvs kind runtime ipv6 reregister inputs safeguards k3s
 	installer:full preflight rollout uninstall upgrade:full node-encryption site-status sites:full egress firewall tenants
@@ -75,7 +75,7 @@ func hostStages() []stage {
 		{name: "lint:quick", description: "vet", run: runVet},
 		{name: "lint:extended", description: "gofmt, staticcheck, ESLint, tsc, and vet for the test modules", needs: npm(), run: runLinters},
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
-		{name: "compat", description: "the public interface of the latest release is intact", run: runCompatCheck},
+		{name: "compat", description: "the releases' public interface and offline results are intact", run: runCompatCheck},
 		{name: "unit:quick", description: "unit tests", tests: []goTest{
 			{packages: all, exceptFiles: simulationFiles},
 			{packages: []string{"./internal/repocheck"}, flags: uncached},

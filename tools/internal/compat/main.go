@@ -1,10 +1,11 @@
 // Command compat compares the checkout's public interface with that of a release, and fails if something was removed or
 // changed incompatibly: exported Go names, commands, flags, JSON fields, agent routes, configuration keys, Helm values,
-// annotations and metrics.
+// annotations and metrics. It also runs the offline commands of the checkout and of the last two releases, or of all
+// with KITH_SCALE=full, and fails if an exit code or machine-readable output differs without a listed correction.
 //
 //	go run ./internal/compat [REVISION]
 //
-// It needs the release in the git history. Behavior and stored data are covered by the upgrade and fixture tests.
+// It needs the releases in the git history. Agents and stored data are covered by the upgrade and fixture tests.
 package main
 
 import (
@@ -12,35 +13,28 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 )
 
-const latestRelease = "46d732a5"
-
 func main() {
-	revision := latestRelease
+	revision := latestRelease.String()
 	if len(os.Args) > 1 {
 		revision = os.Args[1]
 	}
-	if err := run("..", revision); err != nil {
+	if err := errors.Join(compareNames("..", revision), compareResults("..")); err != nil {
 		fmt.Fprintln(os.Stderr, "compat:", err)
 		os.Exit(1)
 	}
 }
 
-func run(root, revision string) error {
+func compareNames(root, revision string) error {
 	release, err := os.MkdirTemp("", "kith-release-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(release)
-	archive := filepath.Join(release, "source.tar")
-	if _, err := runCommand(root, "git", "archive", "-o", archive, revision); err != nil {
-		return fmt.Errorf("read release %s (in a shallow clone, run git fetch --unshallow): %w", revision, err)
-	}
-	if _, err := runCommand(release, "tar", "-xf", archive); err != nil {
+	if err := exportRevision(root, revision, release); err != nil {
 		return err
 	}
 	if err := moveInternalPackage(release, "cmd/internal/nodefirewall", "internal/nodefirewall"); err != nil {

@@ -1,0 +1,24 @@
+package main
+
+func diffInvocations() []invocation {
+	const diff = "policy diff -o json "
+	return []invocation{
+		{args: diff + "policy.yaml policy.yaml -f pods.yaml", since: v010},
+		{args: diff + "policy.yaml wider.yaml -f pods.yaml", since: v010},
+		{args: diff + "policy.yaml wider.yaml", since: v020},
+		{args: diff + "policy.yaml egress.yaml -f pods.yaml", since: v010, corrections: []correction{{
+			until: v040, differences: []string{"$.changes"},
+			wrongResult: "The lost egress to namespaces outside the input was omitted.",
+		}}},
+		{args: diff + "empty.yaml admin.yaml -f pods.yaml --flows flows.json", since: v010, corrections: []correction{{
+			until: v010, differences: []string{"$.changes"},
+			wrongResult: "The change for pods outside the input was omitted.",
+		}}},
+		{args: diff + "empty.yaml gateway.yaml -f pods.yaml", since: v030, corrections: []correction{{
+			until: v040, differences: []string{"exit 0 became 1", "$.changes", "$.omitted"},
+			wrongResult: "A new EgressGateway did not count as a change.",
+		}}},
+		{args: diff + "empty.yaml firewall.yaml -f pods.yaml", since: v030},
+		{args: diff + "policy.yaml invalid.yaml -f pods.yaml", since: v010, isRefused: true},
+	}
+}
