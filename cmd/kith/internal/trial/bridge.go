@@ -269,11 +269,19 @@ func (t *trial) readSubjects(ctx context.Context, r cluster.Resource, writes []w
 	return slices.Collect(maps.Values(subjects)), err
 }
 
-// removeAbandonedBridges deletes the bridges that an interrupted command has left for the trial's policies, and warns
-// of all others. The policies are enforced until the given time, which is zero if they are permanent. A bridge that
-// outlasts them is still needed.
-func (t *trial) removeAbandonedBridges(ctx context.Context, until time.Time) error {
-	var writes []write
+// removeAbandonedBridges deletes the bridges that the trial's policies replace, once those are permanent.
+func (t *trial) removeAbandonedBridges(ctx context.Context) error {
+	writes, err := t.abandonedBridges(ctx, time.Time{})
+	if err != nil {
+		return err
+	}
+	return t.execute(ctx, "delete", writes)
+}
+
+// abandonedBridges returns the deletions of the bridges that an interrupted command has left for the trial's policies,
+// and warns of all others. The policies are enforced until the given time, which is zero if they are permanent. A bridge
+// that outlasts them is still needed.
+func (t *trial) abandonedBridges(ctx context.Context, until time.Time) (writes []write, err error) {
 	for _, r := range t.additiveResources() {
 		isForeign := func(name string) bool {
 			return !slices.ContainsFunc(t.policies, func(o *trialPolicy) bool { return o.resource == r && baseName(o.key.Name) == baseName(name) })
@@ -292,14 +300,32 @@ func (t *trial) removeAbandonedBridges(ctx context.Context, until time.Time) err
 			return nil
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
 	slices.SortFunc(writes, compareWrites)
-	for _, w := range writes {
-		if err := w.send(ctx); err != nil {
-			return fmt.Errorf("delete policy %s: %w", w.name(), err)
-		}
+	return writes, nil
+}
+
+// Leftovers describes the bridges and copies that never expire. They exist while a command keeps a set, or if it was
+// killed meanwhile. Kinds that cannot be listed are skipped, because kith status reports those already.
+func Leftovers(ctx context.Context, k *cluster.Client) (warnings []string) {
+	resources := []cluster.Resource{cluster.NetworkPolicies, cluster.NodeFirewalls()}
+	if r, served, err := k.ServedClusterPolicies(ctx); err == nil && served {
+		resources = append(resources, r)
 	}
-	return nil
+	for _, r := range resources {
+		_ = k.Each(ctx, r, func(u *unstructured.Unstructured) error {
+			originals := bridgedNames(u)
+			if u.GetAnnotations()[trialAnnotation] == "lapses" && strings.HasSuffix(u.GetName(), Suffix) {
+				originals = []string{baseName(u.GetName())}
+			}
+			if len(originals) > 0 && windowOf(u).Until.IsZero() {
+				warnings = append(warnings, fmt.Sprintf("%s %s, from an unfinished kith policy apply, keeps the rules of %s even if you change them: "+
+					"run that command again, and confirm", u.GetKind(), policy.Name{Namespace: u.GetNamespace(), Name: u.GetName()}, strings.Join(originals, ", ")))
+			}
+			return nil
+		})
+	}
+	return warnings
 }

@@ -15,10 +15,11 @@ import (
 )
 
 // trialPlan holds the deadlines of a trial, the period in which new policies are enforced but not yet confirmed. start
-// and expiry refer to the nodes' clocks. confirmBy and firstExpiry refer to this machine's clock.
+// and expiry refer to the nodes' clocks. The other times refer to this machine's clock.
 type trialPlan struct {
 	start       time.Time // start of the trial by the slowest node's clock, before any policy was applied
 	expiry      time.Time // expiry time, by the nodes' clocks
+	deliverBy   time.Time // policies that reach a node later are observed too briefly for an automatic confirmation
 	confirmBy   time.Time // deadline for confirming the policies
 	firstExpiry time.Time // when the policies expire on the node with the fastest clock
 	notes       []string
@@ -41,6 +42,7 @@ func planTrial(now time.Time, duration time.Duration, clockOffsets map[string]ti
 	p := trialPlan{expiry: now.Add(median + duration).Truncate(time.Second)}
 	p.firstExpiry = p.expiry.Add(-clockOffsets[first])
 	p.confirmBy = p.firstExpiry.Add(-min(max(duration/5, 5*time.Second), 30*time.Second))
+	p.deliverBy = now.Add(p.confirmBy.Sub(now) / 2)
 	skew := clockOffsets[first] - clockOffsets[last]
 	if p.confirmBy.Sub(now) < duration/2 {
 		return p, fmt.Errorf("the clock of %s is ahead of that of %s by %s, which leaves no time to confirm: synchronize the clocks, or increase --confirm", first, last, skew.Round(time.Second))

@@ -4,14 +4,39 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/kube"
 )
+
+// checkCanBeKept returns an error if the arranged writes of a trial's start, or those that would keep the changed
+// policies, need temporary objects that the agents or the API server refuse.
+func (t *trial) checkCanBeKept(ctx context.Context, changed []*trialPolicy, start []write) error {
+	keep, err := t.arrange(ctx, t.expiry, t.planKeep(changed))
+	if err != nil {
+		return err
+	}
+	writes := slices.Concat(start, keep)
+	if err := t.checkDomainLimit(ctx, writes); err != nil {
+		return err
+	}
+	for _, w := range writes {
+		names := bridgedNames(w.object())
+		if w.withdraws || len(names) == 0 {
+			continue
+		}
+		if _, err := t.Dynamic(w.resource).Create(ctx, w.after, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
+			return fmt.Errorf("combine %s in a temporary object: %w; apply them separately, or use kubectl apply", strings.Join(names, ", "), err)
+		}
+	}
+	return nil
+}
 
 // checkDomainLimit returns an error if a write would take a namespace beyond its limit of domain names. Copies and
 // bridges repeat names, and the agents close the rules that do not fit.

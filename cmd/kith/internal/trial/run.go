@@ -57,7 +57,7 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	if err != nil {
 		return Unchanged, err
 	}
-	t := &trial{Client: k, began: plan.start, expiry: plan.expiry, policies: objects, firewalls: firewalls, out: o.Out}
+	t := &trial{Client: k, began: plan.start, expiry: plan.expiry, firstExpiry: plan.firstExpiry, policies: objects, firewalls: firewalls, out: o.Out}
 	t.reports = func(ctx context.Context) ([]cluster.NodeStatus, error) { return k.ExecReports(ctx, cluster.Automatic) }
 	ready := readReadiness(ctx, k, t.watchedResources())
 	if ready.err != nil {
@@ -137,7 +137,8 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 	defer t.releaseKept(context.WithoutCancel(ctx))
 	// A signal must not leave half of the confirmed policies to expire.
 	if err := t.makePermanent(context.WithoutCancel(ctx)); err != nil {
-		return Unconfirmed, fmt.Errorf("%w; unconfirmed policies expire at %s, so run the command again", err, formatLocalTime(j.plan.firstExpiry))
+		return Unconfirmed, fmt.Errorf("%w; unconfirmed policies expire at %s, but temporary ones may remain, so run the command again",
+			err, formatLocalTime(j.plan.firstExpiry))
 	}
 	late := append(t.awaitPermanent(ctx, j.plan.firstExpiry), unaware...)
 	if len(late) > 0 {

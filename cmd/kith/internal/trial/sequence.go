@@ -137,20 +137,33 @@ func (t *trial) deletion(r cluster.Resource, u *unstructured.Unstructured) write
 	}}
 }
 
-// execute sends the writes in a safe order, with the bridges that they need. It stops at the first error, because each
-// write is safe only after the earlier ones. verb describes the operation in errors. The writes change no verdict
-// before the time from.
-func (t *trial) execute(ctx context.Context, verb string, from time.Time, writes []write) error {
+// arrange returns the writes in a safe order, with the bridges that they need. The writes change no verdict before the
+// time from.
+func (t *trial) arrange(ctx context.Context, from time.Time, writes []write) ([]write, error) {
 	slices.SortStableFunc(writes, compareWrites)
 	bridges, err := t.planBridges(ctx, writes, from)
+	writes = append(writes, bridges...)
+	slices.SortStableFunc(writes, compareWrites)
+	return writes, err
+}
+
+// conclude arranges and sends the writes that keep or undo the trial. It waits only briefly for a node that is behind,
+// because all other nodes would meanwhile lose confirmed policies, or enforce declined ones.
+func (t *trial) conclude(ctx context.Context, verb string, from time.Time, writes []write) error {
+	t.catchUpBy = time.Now().Add(min(time.Until(t.firstExpiry)/2, finalCatchUpTimeout))
+	writes, err := t.arrange(ctx, from, writes)
+	if err == nil {
+		err = t.checkDomainLimit(ctx, writes)
+	}
 	if err != nil {
 		return fmt.Errorf("%s policies: %w", verb, err)
 	}
-	writes = append(writes, bridges...)
-	slices.SortStableFunc(writes, compareWrites)
-	if err := t.checkDomainLimit(ctx, writes); err != nil {
-		return fmt.Errorf("%s policies: %w", verb, err)
-	}
+	return t.execute(ctx, verb, writes)
+}
+
+// execute sends arranged writes. It stops at the first error, because each write is safe only after the earlier ones.
+// verb describes the operation in errors.
+func (t *trial) execute(ctx context.Context, verb string, writes []write) error {
 	for _, w := range writes {
 		err := t.awaitOtherKind(ctx, w)
 		if err == nil {
@@ -163,22 +176,32 @@ func (t *trial) execute(ctx context.Context, verb string, from time.Time, writes
 	return nil
 }
 
-// catchUpTimeout is how long a sequence of writes waits for the slowest node.
-const catchUpTimeout = 2 * time.Minute
+// How long writes wait for the slowest node, before and after the user's answer.
+const (
+	catchUpTimeout      = 2 * time.Minute
+	finalCatchUpTimeout = 30 * time.Second
+)
 
 // awaitOtherKind is called before each write. If the preceding policy was of the other kind, it waits until all nodes
 // report the enforcement windows that the earlier writes have set or removed.
 func (t *trial) awaitOtherKind(ctx context.Context, next write) error {
-	if next.layer() == firewallLayer {
+	if next.layer() == firewallLayer || t.stoppedWaiting {
 		return nil
 	}
+	ctx, cancel := context.WithDeadline(ctx, cmp.Or(t.catchUpBy, time.Now().Add(catchUpTimeout)))
+	defer cancel()
 	if len(t.undelivered) > 0 && t.undelivered[0].isClusterPolicy() != next.isClusterPolicy() {
 		windows := map[string]policy.Term{}
 		for _, w := range t.undelivered {
 			windows[w.name().String()] = windowOf(w.after)
 		}
-		if late := t.awaitWindows(ctx, windows, catchUpTimeout); len(late) > 0 {
+		switch late := t.awaitWindows(ctx, windows, catchUpTimeout); {
+		case len(late) == 0:
+		case t.catchUpBy.IsZero():
 			return fmt.Errorf("these nodes do not report the preceding changes: %s", output.Abbreviate(late))
+		default:
+			fmt.Fprintf(t.out, "warning: these nodes may apply the changes out of order, and deny connections meanwhile: %s\n", output.Abbreviate(late))
+			t.stoppedWaiting = true
 		}
 		t.undelivered = nil
 	}
@@ -188,10 +211,13 @@ func (t *trial) awaitOtherKind(ctx context.Context, next write) error {
 
 // awaitWindows waits up to limit for all nodes to report the enforcement windows, which are keyed by policy name. It
 // returns the names of the nodes that have not.
-func (t *trial) awaitWindows(ctx context.Context, windows map[string]policy.Term, limit time.Duration) []string {
+func (t *trial) awaitWindows(ctx context.Context, windows map[string]policy.Term, limit time.Duration) (late []string) {
 	for end := time.Now().Add(limit); ; {
-		var late []string
 		nodes, err := t.reports(ctx)
+		if ctx.Err() != nil && late != nil {
+			return late // an interrupted query blames all nodes
+		}
+		late = nil
 		if err != nil {
 			late = []string{err.Error()}
 		}

@@ -142,6 +142,7 @@ func (c *recordingCluster) newTrial(specs map[string]string) *trial {
 	c.now = c.now.Add(time.Second)
 	c.pending = []storedState{c.state()}
 	tr := &trial{Client: c.client, began: c.now, expiry: c.now.Add(time.Hour), out: io.Discard, reports: c.catchUp}
+	tr.firstExpiry = time.Now().Add(time.Hour)
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
 		key, header := policy.Name{Name: name}, "apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy"
 		isFirewall := strings.Contains(specs[name], "nodeSelector")
@@ -312,7 +313,7 @@ func TestTrialThatWouldExceedTheDomainLimitWritesNothing(t *testing.T) {
 	c.checkNoObjectNamed("networkpolicies")
 }
 
-func TestSetWithoutASafeOrderGetsAWarning(t *testing.T) {
+func TestSetWithoutASafeOrderGetsAWarningBeforeAnyWrite(t *testing.T) {
 	const restricted = "nodeSelector: {}, management: {from: [192.0.2.0/24]}"
 	for want, tt := range map[string]struct{ onTrial, specs map[string]string }{
 		"a passes connections": {specs: map[string]string{"a": adminSpec("Pass"), "b": egressSpec("")}},
@@ -323,7 +324,8 @@ func TestSetWithoutASafeOrderGetsAWarning(t *testing.T) {
 		c.must(c.newTrial(tt.onTrial).start(t.Context()))
 		tr, out := c.newTrial(tt.specs), &strings.Builder{}
 		tr.out = out
-		c.must(tr.start(t.Context()))
+		c.writesLeft = 0
+		_ = tr.start(t.Context()) // fails at its first write
 		if !strings.Contains(out.String(), "warning: "+want) {
 			t.Errorf("got %q, want the warning %q", out, want)
 		}

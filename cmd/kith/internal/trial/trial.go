@@ -50,6 +50,10 @@ type trial struct {
 	out       io.Writer
 	reports   func(context.Context) ([]cluster.NodeStatus, error) // queries all agents
 
+	firstExpiry    time.Time // when the first node ends the trial, by this machine's clock
+	catchUpBy      time.Time // if set, writes continue from then on without waiting for slow nodes
+	stoppedWaiting bool      // a node has missed catchUpBy
+
 	auditedNamespaces []string
 	kept              []*trialPolicy
 	undelivered       []write // the writes of one kind that a node may still lack
@@ -140,22 +144,36 @@ func (t *trial) hasApplied() bool { return t.hasBridged || len(t.appliedPolicies
 // start applies all policies with the same expiry time. It writes nothing unless the API server accepts all of them.
 func (t *trial) start(ctx context.Context) error {
 	var writes []write
+	var changed []*trialPolicy
 	for _, o := range t.policies {
 		planned, err := t.planStart(ctx, o)
 		if err != nil {
 			return fmt.Errorf("apply policy %s: %w", o.key, err)
 		}
+		if len(planned) > 0 {
+			changed = append(changed, o)
+		}
 		writes = append(writes, planned...)
 	}
 	if len(writes) == 0 {
-		return t.removeAbandonedBridges(ctx, time.Time{})
+		return t.removeAbandonedBridges(ctx)
 	}
 	for _, hazard := range t.orderingHazards(writes) {
 		fmt.Fprintf(t.out, "warning: %s, so connections may be denied between two writes; to avoid that, apply it separately\n", hazard)
 	}
-	err := t.execute(ctx, "apply", t.began, writes)
+	abandoned, err := t.abandonedBridges(ctx, t.expiry)
+	if err == nil {
+		writes, err = t.arrange(ctx, t.began, writes)
+	}
+	if err == nil {
+		err = t.checkCanBeKept(ctx, changed, writes)
+	}
+	if err != nil {
+		return fmt.Errorf("apply policies: %w", err)
+	}
+	err = t.execute(ctx, "apply", writes)
 	if err == nil && t.firewalls == nil { // a NodeFirewall may have ended this machine's access
-		err = t.removeAbandonedBridges(ctx, t.expiry)
+		err = t.execute(ctx, "delete", abandoned)
 	}
 	if err != nil && t.hasApplied() {
 		return fmt.Errorf("%w; what was applied expires at %s by the nodes' clocks", err, t.expiry.Format(time.RFC3339))
@@ -363,14 +381,23 @@ func (t *trial) checkStillOnTrial(ctx context.Context, o *trialPolicy) error {
 // makePermanent removes the expiry time from all policies, and replaces suspended policies with their new versions.
 func (t *trial) makePermanent(ctx context.Context) error {
 	applied := t.appliedPolicies()
-	// Replacing an old version adds and withdraws rules in one write. Bridges make up for that, but not across tiers.
-	// The copies then become permanent first, so that the replacement only withdraws.
-	keepsCopies := len(applied) > 1 && slices.ContainsFunc(applied, (*trialPolicy).isClusterPolicy)
-	var writes []write
 	for _, o := range applied {
 		if err := t.checkStillOnTrial(ctx, o); err != nil {
 			return fmt.Errorf("keep policy %s: %w", o.key, err)
 		}
+	}
+	if err := t.conclude(ctx, "keep", t.expiry, t.planKeep(applied)); err != nil {
+		return err
+	}
+	return t.removeAbandonedBridges(ctx)
+}
+
+// planKeep returns the writes that make applied policies permanent.
+func (t *trial) planKeep(applied []*trialPolicy) (writes []write) {
+	// Replacing an old version adds and withdraws rules in one write. Bridges make up for that, but not across tiers.
+	// The copies then become permanent first, so that the replacement only withdraws.
+	keepsCopies := len(applied) > 1 && slices.ContainsFunc(applied, (*trialPolicy).isClusterPolicy)
+	for _, o := range applied {
 		kept := withAnnotation(*o.tried, policy.UntilKey, "")
 		kept.SetName(o.key.Name)
 		keep := write{resource: o.resource, before: cmp.Or(o.suspended, o.tried), after: kept}
@@ -381,10 +408,7 @@ func (t *trial) makePermanent(ctx context.Context) error {
 		}
 		writes = append(writes, keep)
 	}
-	if err := t.execute(ctx, "keep", t.expiry, writes); err != nil {
-		return err
-	}
-	return t.removeAbandonedBridges(ctx, time.Time{})
+	return writes
 }
 
 // keep stores the new version of a policy under its own name and without an expiry time, and deletes its copy.

@@ -140,7 +140,7 @@ func (all fakeAPIServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case slices.Contains([]string{"pods", "nodes", "networkpolicies", "nodefirewalls"}, path.Base(at)):
 		var items []any
 		for name, item := range all {
-			if path.Dir(name) == at {
+			if dir := path.Dir(name); dir == at || strings.Replace(dir, "/namespaces/shop", "", 1) == at {
 				items = append(items, item.Object)
 			}
 		}

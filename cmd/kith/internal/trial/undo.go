@@ -23,5 +23,5 @@ func (t *trial) undo(ctx context.Context) error {
 		}
 		writes = append(writes, t.deletion(o.resource, o.tried))
 	}
-	return errors.Join(append(errs, t.execute(ctx, "restore", t.began, writes))...)
+	return errors.Join(append(errs, t.conclude(ctx, "restore", t.began, writes))...)
 }

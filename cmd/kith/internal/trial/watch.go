@@ -130,8 +130,13 @@ func (t *trial) watchDenied(ctx context.Context, since time.Time, report func(st
 // problems only if every node received the policies within the first half of the observation time, and every node's
 // stored flow records are complete and contain no denial by the policies.
 func (t *trial) newMissedProblemCheck(ctx context.Context, plan trialPlan) func() []string {
+	if time.Now().After(plan.deliverBy) {
+		return func() []string {
+			return []string{"applying the policies left too little time to observe them: increase --confirm"}
+		}
+	}
 	unaware := make(chan []string, 1)
-	go func() { unaware <- t.awaitDelivery(ctx, time.Until(plan.confirmBy)/2) }()
+	go func() { unaware <- t.awaitDelivery(ctx, time.Until(plan.deliverBy)) }()
 	return func() []string {
 		if nodes := <-unaware; len(nodes) > 0 {
 			return []string{"these nodes did not report the policies in time, so their effect there is unknown: " + strings.Join(nodes, ", ")}
