@@ -19,6 +19,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/cmd/kith/internal/trial"
 	"github.com/kithnet/kith/config"
 )
 
@@ -116,6 +117,9 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 	}
 	if install.Unfinished(set) {
 		k.Warn(c.unfinishedChangeText(f.cluster))
+	}
+	for _, warning := range trial.Leftovers(ctx, k) {
+		k.Warn(warning)
 	}
 	all, err := f.readStatus(ctx, k, set)
 	if err != nil {
