@@ -74,6 +74,8 @@ const rememberedRounds = 8
 type laneCheck struct {
 	send, receive [Lanes]laneDirection
 	lastDelivered [Lanes]time.Time
+	lastReceived  [Lanes]time.Time
+	lastNotUp     [Lanes]time.Time // when the session was last other than LaneUp
 
 	requested   bool // a first round is due or in flight
 	round       uint64
@@ -118,6 +120,20 @@ func (c *laneCheck) endRound() (changed bool) {
 	return changed
 }
 
+// lossIsRecent reports whether probes are being lost, and the latest round began within Config.Patience of the first.
+func (ps *pathState) lossIsRecent() bool {
+	return ps.consecutiveLosses > 0 && ps.lanes.roundStart.Sub(ps.firstLossSentAt) < ps.config.Patience
+}
+
+// mayExplainLoss reports whether a lane has not worked in both directions since a recent loss began, while only the
+// other lane was being rekeyed. A round without a response then does not clear the lane.
+func (ps *pathState) mayExplainLoss(lane int) bool {
+	c, since := &ps.lanes, ps.firstLossSentAt
+	worked := c.lastDelivered[lane].After(since) && c.lastReceived[lane].After(since)
+	onlyOtherRekeyed := c.lastNotUp[1-lane].After(since) && !c.lastNotUp[lane].After(since)
+	return ps.lossIsRecent() && onlyOtherRekeyed && !worked && ps.lastRecreated.Before(since)
+}
+
 // nextLaneRound returns when the current round ends or the next one begins, or false if the lanes need no check.
 func (ps *pathState) nextLaneRound() (time.Time, bool) {
 	c, h, losing := &ps.lanes, ps.lanes.health(), ps.consecutiveLosses > 0
@@ -126,7 +142,7 @@ func (ps *pathState) nextLaneRound() (time.Time, bool) {
 		return c.roundStart.Add(timeout), true
 	}
 	wait := max(ps.config.Interval, 2*timeout)
-	if losing && c.roundStart.Sub(ps.firstLossSentAt) < ps.config.Patience {
+	if ps.lossIsRecent() {
 		// The wait doubles while neither lane responds, because the node may be overloaded.
 		wait = min(wait, timeout<<min(c.unansweredRounds, lostProbeThreshold))
 	}
@@ -180,7 +196,7 @@ func (t *Table) AnswerOnLane(now time.Time, node string, number uint64, arrival 
 		return
 	}
 	ps.timing.observe(now, c.recentStarts[round%rememberedRounds])
-	c.lastDelivered[lane] = now
+	c.lastDelivered[lane], c.lastReceived[arrival] = now, now
 	if round < c.round || !c.roundActive {
 		c.send[lane].onLateDelivery()
 		c.receive[arrival].onLateDelivery()

@@ -81,6 +81,11 @@ func (ps *pathState) updateTarget(now time.Time, target Target) {
 	if target.Sessions != ps.target.Sessions {
 		ps.lanes.unansweredRounds = 0
 	}
+	for lane, session := range ps.target.Sessions {
+		if session != LaneUp || target.Sessions[lane] != LaneUp {
+			ps.lanes.lastNotUp[lane] = now
+		}
+	}
 	// A rotation may move the routes off a lane that has just stalled before any probe is lost. The next rotation must
 	// know of that stall, so the lanes are checked when a rekeyed lane comes up.
 	if target.Sessions != ps.target.Sessions && target.Sessions == [Lanes]LaneSession{LaneUp, LaneUp} {
@@ -278,6 +283,9 @@ func (ps *pathState) snapshot(name string) Path {
 	p := Path{Node: name, MTU: ps.search.mtu, RoundTrip: ps.roundTrip, Silent: ps.unresponsiveSince, Remade: ps.lastRecreated}
 	p.Responsive = ps.responsiveSince
 	p.Lanes = ps.lanes.health()
+	for lane := range p.Lanes {
+		p.Lanes[lane].Suspect = p.Lanes[lane].Suspect || ps.mayExplainLoss(lane)
+	}
 	p.Probed = ps.lastProbeReceived
 	p.Unreachable = ps.isUnreachable()
 	p.Withheld = ps.shouldWithhold(sentProbe{sentAt: ps.nextSmallProbe})

@@ -214,3 +214,17 @@ func TestLaneIsNotStalledWhilePeerHasNotReadItsSession(t *testing.T) {
 		t.Error("the new lane counts as stalled")
 	}
 }
+
+func TestLaneStaysSuspectWhileTheOtherLaneIsRekeyed(t *testing.T) {
+	p := newSimPair(0)
+	p.dropsOnLane = [Lanes]bool{true, true}
+	p.sessions[0][1] = LaneDown
+	p.runFor(10 * time.Second)
+	if !p.path().Lanes[0].Suspect {
+		t.Error("a round without a response cleared the lane")
+	}
+	p.runFor(15 * time.Second)
+	if p.path().Lanes[0].Suspect {
+		t.Error("the lane is still suspect, which prevents its repair")
+	}
+}
