@@ -60,6 +60,9 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 		{"a.yaml", labDeployment("app", "a", "1", "«80→81»") + pod, "the future pods of Deployment lab/app"},
 		{"a.yaml", labObject("argoproj.io/v1alpha1 Rollout", "a", "strategy: «a→b», template: {spec: {containers: []}}"), "template of Rollout lab/a"},
 		{"a.yaml", labPolicy("a«→, annotations: {kith.network/enforce-until: '2999-01-01T00:00:00Z'}»", ""), "later effect of NetworkPolicy lab/a"},
+		{"a.yaml", labObject("v1 Namespace", "lab, annotations: {kith.network/mode: «enforce→audit»}", ""), "outside the input in Namespace"},
+		{"a.yaml", labObject("v1 Secret", "a, labels: {argocd.argoproj.io/secret-type: cluster, policies: «a→b»}", ""), "Secret lab/a"},
+		{"prod.tfvars", "isolate = «true→false»", "prod.tfvars"},
 		{"values.yaml", "isolate: «true→false»", "values.yaml"},
 		{"patch.yaml", "- {op: «add→remove»}", "patch.yaml"},
 		{"encrypted.yaml", "\x00«a→b»", "encrypted.yaml"},
@@ -83,6 +86,23 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 	checkOutput(t, diffOfEdit(t, "a.yaml", release("a: «1→2»")), exitUsage, "a change to HelmRelease", "contains a supported policy")
 }
 
+func TestDiffTellsDocumentsWithOneNameApart(t *testing.T) {
+	release := func(value string) string {
+		return labObject("helm.toolkit.fluxcd.io/v2 HelmRelease", "chart", "isolate: "+value)
+	}
+	version := func(production, staging string) string {
+		dir := t.TempDir()
+		writeFileAndParents(t, filepath.Join(dir, "production.yaml"), release(production)+labPolicy("a", ""))
+		writeFileAndParents(t, filepath.Join(dir, "staging.yaml"), release(staging))
+		return dir
+	}
+	compare := "policy diff " + version("true", "false") + " "
+	checkOutput(t, compare+version("false", "true"), exitReady, "production.yaml", "staging.yaml")
+	checkOutput(t, compare+version("false", "false"), exitReady, "production.yaml", "!staging.yaml")
+	checkOutput(t, compare+version("true", "false"), exitReady, "Nothing changes")
+	checkOutput(t, diffOfEdit(t, "a.yaml", release("«1→2»")+release("«3→4»")+labPolicy("a", "")), exitReady, "a.yaml:2)", "a.yaml:4)")
+}
+
 func TestDiffCoversPodsThatAreNotRunningOrNotInTheInput(t *testing.T) {
 	const run, ops = "podSelector: {matchLabels: {run: a}}", "{namespaceSelector: {matchLabels: {team: ops}}}"
 	app, relabeled := labDeployment("app", "a", "1", "80"), labDeployment("app", "«b→a»", "1", "80")
@@ -93,6 +113,7 @@ func TestDiffCoversPodsThatAreNotRunningOrNotInTheInput(t *testing.T) {
 		{app + "«→" + labPolicy("home", run+", egress: [{to: [{podSelector: {}}]}]") + "»", "- to anywhere"},
 		{app + labDeployment("b", "b", "1", "80") + labPolicy("in", "ingress: [«→{from: [{"+run+"}]}»]"), "all pods in namespace lab\n  + from pods {run=a}"},
 		{relabeled + fromApp, "pods {run=db} in namespace lab\n  + from lab/app: all ports\n"},
+		{"«→" + app + "»" + fromApp, "pods {run=db} in namespace lab\n  + from lab/app: all ports\n"},
 		{relabeled + closed + fromOps, "lab/app\n  + from all pods in namespaces {team=ops}: 80/TCP\n"},
 		{labDeployment("app", "a", "1", "«80→22»") + fromOps, "+ from all pods in namespaces {team=ops}: 22/TCP\n"},
 		{"«→" + app + "»" + closed + fromOps, "lab/app\n  + from all pods in namespaces {team=ops}: 80/TCP\n"},
@@ -102,6 +123,10 @@ func TestDiffCoversPodsThatAreNotRunningOrNotInTheInput(t *testing.T) {
 		checkOutput(t, diffOfEdit(t, "a.yaml", tt[0]), exitDifferent, tt[1])
 	}
 	checkOutput(t, diffOfEdit(t, "a.yaml", relabeled+labDeployment("db", "db", "1", "80")+fromApp), exitDifferent, "(+): 1,", "!by selector")
+
+	// The edited policy treats both versions of app alike, so it is not evaluated again for app.
+	edited := labPolicy("db", "podSelector: {matchLabels: {run: db}}, ingress: [{ports: [{port: «80→81»}]}]")
+	checkOutput(t, diffOfEdit(t, "a.yaml", relabeled+edited), exitDifferent, "+ from anywhere: 81/TCP", "!from lab/app")
 }
 
 func TestDiffComparesEgressGateways(t *testing.T) {
@@ -125,6 +150,7 @@ func TestDiffComparesEgressGateways(t *testing.T) {
 			t.Errorf("got %s, want one change", got)
 		}
 	}
+	checkOutput(t, diffOfEdit(t, "a.yaml", plain+plain), exitReady, "Nothing changes")
 	checkOutput(t, diffOfEdit(t, "a.yaml", gateway("b", "«"+cidr+"→198.51.100.0/25, 198.51.100.128/25»", "n1", ip)), exitReady, "Nothing changes")
 }
 

@@ -3,6 +3,8 @@ package diff
 import (
 	"slices"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
@@ -50,23 +52,104 @@ func (d *differ) changedPods() (out []changedPod) {
 	return out
 }
 
-// changedPodLines compares the connections in scope between p and all pods that could exist.
-func (s *connectionSpace) changedPodLines(clusters [numVersions]policy.Cluster, p changedPod, scope region) (lines []SelectorLine) {
+func (p changedPod) filter() podFilter {
+	return podFilter{namespace: p.versions[1].Namespace, labels: p.versions[1].Labels, isOneWorkload: true}
+}
+
+// differsAsPeerOf reports whether a rule of q may match the two versions of p differently.
+func (p changedPod) differsAsPeerOf(q policy.Policy) bool {
+	before, after := p.versions[0], p.versions[1]
+	selectsOneVersion := func(peer policy.Peer) bool {
+		inOtherNamespace := peer.OwnNamespace && q.Namespace != after.Namespace
+		if peer.Pods == nil || inOtherNamespace {
+			return false
+		}
+		return peer.Pods.Matches(labels.Set(before.Labels)) != peer.Pods.Matches(labels.Set(after.Labels))
+	}
+	isRenumbered := func(port policy.Port) bool {
+		return !slices.Equal(identity.PortNumbers(before.Ports, port.Protocol, port.Name), identity.PortNumbers(after.Ports, port.Protocol, port.Name))
+	}
+	for _, rules := range []*policy.Rules{q.Ingress, q.Egress} {
+		if rules != nil && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return slices.ContainsFunc(r.Peers, selectsOneVersion) }) {
+			return true
+		}
+	}
+	return q.Egress != nil && slices.ContainsFunc(*q.Egress, func(r policy.Rule) bool { return slices.ContainsFunc(r.Ports, isRenumbered) })
+}
+
+// withPoliciesFor returns the clusters without the NetworkPolicies of other namespaces than the given ones.
+func withPoliciesFor(clusters [numVersions]policy.Cluster, namespaces map[string]bool) [numVersions]policy.Cluster {
+	for v, c := range clusters {
+		clusters[v].Policies = nil
+		for _, q := range c.Policies {
+			if q.Tier != policy.NetworkPolicy || namespaces[q.Namespace] {
+				clusters[v].Policies = append(clusters[v].Policies, q)
+			}
+		}
+	}
+	return clusters
+}
+
+// linesAsPeer compares the decisions in scope that all pods that could exist make about p. It covers only the
+// subjects of the candidates that distinguish the versions of p, because p's change does not affect other pods.
+func (s *connectionSpace) linesAsPeer(clusters [numVersions]policy.Cluster, candidates [numVersions][]policy.Policy, p changedPod, scope region) []SelectorLine {
+	subjects, namespaces := emptyRegion, map[string]bool{}
+	for v, policies := range candidates {
+		for _, q := range policies {
+			if p.differsAsPeerOf(q) {
+				subjects = s.or(subjects, s.subjectRegion(q, v))
+				namespaces[q.Namespace] = true
+			}
+		}
+	}
+	if subjects == emptyRegion {
+		return nil
+	}
+	if clusterWide := namespaces[""]; !clusterWide {
+		clusters = withPoliciesFor(clusters, namespaces)
+	}
+	s.fixed = &fixedEnd{p, varPeerLabels}
 	defer func() { s.fixed = nil }()
-	pod := p.versions[1]
-	filter := podFilter{namespace: pod.Namespace, labels: pod.Labels, isOneWorkload: true}
-	if p.versions[0] != nil {
-		s.fixed = &fixedEnd{p, varPeerLabels}
-		for _, l := range s.compareDecisions(clusters, s.and(scope, s.wherePeerIs(pod))) {
-			l.Peers, l.peerFilter = []string{p.workload}, filter
+	lines := s.compareDecisions(clusters, s.and(subjects, s.and(scope, s.wherePeerIs(p.versions[1]))))
+	for i := range lines {
+		lines[i].Peers, lines[i].peerFilter = []string{p.workload}, p.filter()
+	}
+	return lines
+}
+
+// policiesWithoutPods returns the policies that select no pod of c. No Line shows what their rules allow.
+func policiesWithoutPods(c policy.Cluster) []policy.Policy {
+	namespaces := map[string]identity.Namespace{}
+	for _, ns := range c.Namespaces {
+		namespaces[ns.Name] = ns
+	}
+	remaining := slices.Clone(c.Policies)
+	for _, pod := range c.Pods {
+		id := identity.New(namespaces[pod.Namespace], pod)
+		remaining = slices.DeleteFunc(remaining, func(q policy.Policy) bool { return q.Selects(pod.Namespace, id.NamespaceLabels(), id.Labels()) })
+	}
+	return remaining
+}
+
+// linesAsNewPeer returns the access that the labels of the new workload p give it to the subjects of the candidates.
+func (s *connectionSpace) linesAsNewPeer(after policy.Cluster, candidates []policy.Policy, p changedPod, scope region) (lines []SelectorLine) {
+	unlabeled := *p.versions[1]
+	unlabeled.Labels = nil
+	p.versions[0] = &unlabeled
+	for _, l := range s.linesAsPeer([numVersions]policy.Cluster{after, after}, [numVersions][]policy.Policy{nil, candidates}, p, scope) {
+		if l.New.Allowed {
+			l.Old = Cause{Absent: true}
 			lines = append(lines, l)
 		}
 	}
-	for v, c := range clusters {
-		clusters[v].Policies = slices.DeleteFunc(slices.Clone(c.Policies), func(q policy.Policy) bool {
-			return q.Tier == policy.NetworkPolicy && q.Namespace != pod.Namespace
-		})
-	}
+	return lines
+}
+
+// linesAsSubject compares the decisions in scope that p makes about all pods that could exist.
+func (s *connectionSpace) linesAsSubject(clusters [numVersions]policy.Cluster, p changedPod, scope region) (lines []SelectorLine) {
+	defer func() { s.fixed = nil }()
+	pod := p.versions[1]
+	clusters = withPoliciesFor(clusters, map[string]bool{pod.Namespace: true})
 	s.fixed = &fixedEnd{p, varSubjectLabels}
 	asSubject := s.and(s.whereValueIn(varSubjectNamespace, pod.Namespace), s.where(varPeerType, span{0, peerSamePod}))
 	compare := s.compareDecisions
@@ -74,7 +157,7 @@ func (s *connectionSpace) changedPodLines(clusters [numVersions]policy.Cluster, 
 		compare = s.newWorkloadLines
 	}
 	for _, l := range compare(clusters, s.and(scope, asSubject)) {
-		l.Subject, l.subjectFilter = p.workload, filter
+		l.Subject, l.subjectFilter = p.workload, p.filter()
 		lines = append(lines, l)
 	}
 	return lines

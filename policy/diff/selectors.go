@@ -12,6 +12,11 @@ import (
 func (d *differ) diffSelectors(peerTypes span) (lines []SelectorLine, complete bool) {
 	clusters := [numVersions]policy.Cluster{d.snapshots[0].cluster, d.snapshots[1].cluster}
 	pods := d.changedPods()
+	policies := [numVersions][]policy.Policy{clusters[0].Policies, clusters[1].Policies}
+	var withoutPods []policy.Policy
+	if len(pods) > 0 {
+		withoutPods = policiesWithoutPods(clusters[1])
+	}
 	// A diagram grows exponentially with the independent labels that it tests before the peer and the port. Opt-in
 	// labels are independent, and may be on either end, so each order gets a short attempt first.
 	const shortAttempt = maxSteps / 16
@@ -20,9 +25,15 @@ func (d *differ) diffSelectors(peerTypes span) (lines []SelectorLine, complete b
 		scope := s.and(s.allConnections(), s.where(varPeerType, peerTypes))
 		lines = s.compareDecisions(clusters, scope)
 		for _, p := range pods {
-			if !s.overStepLimit() {
-				lines = append(lines, s.changedPodLines(clusters, p, scope)...)
+			if s.overStepLimit() {
+				break
 			}
+			if p.versions[0] == nil {
+				lines = append(lines, s.linesAsNewPeer(clusters[1], withoutPods, p, scope)...)
+			} else {
+				lines = append(lines, s.linesAsPeer(clusters, policies, p, scope)...)
+			}
+			lines = append(lines, s.linesAsSubject(clusters, p, scope)...)
 		}
 		if !s.overStepLimit() {
 			slices.SortStableFunc(lines, func(a, b SelectorLine) int { return cmp.Compare(a.Subject, b.Subject) })

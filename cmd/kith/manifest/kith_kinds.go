@@ -46,7 +46,11 @@ func (r *reader) readKithKind(at objectLocation, t metav1.TypeMeta) (evaluated b
 		}
 		r.notes.omit(t.Kind, at.describe(t.Kind))
 	case t.Kind == kinds.EgressGateway:
+		duplicates := r.notes.duplicateCount
 		gateway, valid := r.decoder.decodeEgressGateway(at)
+		if r.notes.duplicateCount > duplicates {
+			return true
+		}
 		if valid && r.unevaluated != nil {
 			r.objects.gateways = append(r.objects.gateways, gateway)
 			return true

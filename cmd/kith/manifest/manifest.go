@@ -26,7 +26,6 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
-	"maps"
 	"net/netip"
 	"os"
 	"slices"
@@ -143,11 +142,7 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 			return out, errors.Join(r.decoder.validationErrors...)
 		}
 	}
-	removed := readers[0].unevaluated.differencesFrom(readers[1].unevaluated)
-	added := readers[1].unevaluated.differencesFrom(readers[0].unevaluated)
-	maps.DeleteFunc(removed, func(name, _ string) bool { return added[name] != "" })
-	out[0].UnevaluatedChanges = slices.Sorted(maps.Values(removed))
-	out[1].UnevaluatedChanges = slices.Sorted(maps.Values(added))
+	out[0].UnevaluatedChanges, out[1].UnevaluatedChanges = unevaluatedChanges(readers[0].unevaluated, readers[1].unevaluated)
 	return out, nil
 }
 

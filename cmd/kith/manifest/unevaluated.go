@@ -3,12 +3,14 @@ package manifest
 import (
 	"fmt"
 	"hash/maphash"
+	"maps"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -27,6 +29,7 @@ type unevaluatedInput struct {
 // unevaluatedEntry is a file, a document, or a part of an object.
 type unevaluatedEntry struct {
 	name        string // the same in both versions
+	file        string // of a document, relative to the root
 	description string
 	hash        uint64
 	isPart      bool   // the rest of the object is evaluated, and so is its addition or removal
@@ -66,10 +69,11 @@ func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
 	}
 	hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
 	e := unevaluatedEntry{name: kindAndName(at.node, t.Kind), description: at.describe(t.Kind), hash: hasher.hash(at.node)}
+	e.file = relativeName(u.root, at.file)
 	name := valueAt(at.node, "metadata", "name")
 	switch {
 	case t.Kind == "" || name == nil:
-		e.name, e.description = relativeName(u.root, at.file), at.file
+		e.name, e.description = e.file, at.file
 	case isDataObject(t) && !mayConfigurePolicies(at):
 		e.dataName = resolveAlias(name).Value
 	default:
@@ -80,10 +84,12 @@ func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
 	u.entries = append(u.entries, e)
 }
 
-// mayConfigurePolicies reports whether a ConfigMap or Secret has a policy, the agents' settings or Helm values.
+// mayConfigurePolicies reports whether a ConfigMap or Secret has a policy, the agents' settings or Helm values, or
+// describes a cluster or repository to Argo CD. An ApplicationSet finds such a Secret by its labels, and not by its name.
 func mayConfigurePolicies(at objectLocation) bool {
 	hasValues := valueAt(at.node, "data", "values.yaml") != nil || valueAt(at.node, "stringData", "values.yaml") != nil
-	return hasValues || agentConfig(at) != "" || embedsPolicy(at.node)
+	isForArgoCD := valueAt(at.node, "metadata", "labels", "argocd.argoproj.io/secret-type") != nil
+	return hasValues || isForArgoCD || agentConfig(at) != "" || embedsPolicy(at.node)
 }
 
 // addRemainder records the parts of an evaluated object that the comparison does not cover.
@@ -100,6 +106,10 @@ func (u *unevaluatedInput) addRemainder(at objectLocation, t metav1.TypeMeta) {
 	switch template := valueAt(at.node, "spec", "template"); {
 	case hasAnnotation(policy.FromKey) || hasAnnotation(policy.UntilKey):
 		add("the later effect of ", unevaluatedEntry{hash: hasher.hash(at.node)})
+	case t.Kind == "Namespace" && hasAnnotation(identity.ModeKey):
+		if policy.Audits(stringField(valueAt(at.node, "metadata", "annotations"), identity.ModeKey)) {
+			add("audit mode for any policies outside the input in ", unevaluatedEntry{})
+		}
 	case t.Kind == "Node":
 		add("the labels of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "metadata", "labels")), isPart: true})
 		add("the addresses of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "status", "addresses")), isPart: true})
@@ -126,13 +136,48 @@ func (u *unevaluatedInput) addFile(name string, data []byte) {
 	}
 }
 
+// unevaluatedChanges returns Manifests.UnevaluatedChanges for both versions.
+func unevaluatedChanges(before, after *unevaluatedInput) (removed, changed []string) {
+	if isDirectory(before.root) && isDirectory(after.root) {
+		qualifyRepeatedNames(before, after)
+	}
+	onlyBefore, onlyAfter := before.differencesFrom(after), after.differencesFrom(before)
+	maps.DeleteFunc(onlyBefore, func(name string, _ []string) bool { return onlyAfter[name] != nil })
+	list := func(byName map[string][]string) []string {
+		all := slices.Concat(slices.Collect(maps.Values(byName))...)
+		slices.Sort(all)
+		return slices.Compact(all)
+	}
+	return list(onlyBefore), list(onlyAfter)
+}
+
+// qualifyRepeatedNames adds the file to each name that a version has more than once. Such documents usually belong to
+// different environments, so one cannot stand for another.
+func qualifyRepeatedNames(versions ...*unevaluatedInput) {
+	repeated := map[string]bool{}
+	for _, u := range versions {
+		seen := map[string]bool{}
+		for _, e := range u.entries {
+			repeated[e.name] = repeated[e.name] || seen[e.name]
+			seen[e.name] = true
+		}
+	}
+	for _, u := range versions {
+		for i, e := range u.entries {
+			if repeated[e.name] {
+				u.entries[i].name += " in " + e.file
+			}
+		}
+	}
+}
+
 // differencesFrom describes the entries that other lacks or has with other content. The result is keyed by their names.
-func (u *unevaluatedInput) differencesFrom(other *unevaluatedInput) map[string]string {
+func (u *unevaluatedInput) differencesFrom(other *unevaluatedInput) map[string][]string {
 	unmatched := map[string][]uint64{}
 	for _, e := range other.entries {
 		unmatched[e.name] = append(unmatched[e.name], e.hash)
 	}
-	differences := map[string]string{}
+	differences := map[string][]string{}
 	for _, e := range u.entries {
 		hashes, inBoth := unmatched[e.name]
 		switch i := slices.Index(hashes, e.hash); {
@@ -140,7 +185,7 @@ func (u *unevaluatedInput) differencesFrom(other *unevaluatedInput) map[string]s
 			unmatched[e.name] = slices.Delete(hashes, i, i+1)
 		case e.isPart && !inBoth:
 		case e.dataName == "" || u.scalars[e.dataName]:
-			differences[e.name] = escapeNewlines(e.description)
+			differences[e.name] = append(differences[e.name], escapeNewlines(e.description))
 		}
 	}
 	return differences

@@ -17,6 +17,6 @@ func HasManifestExtension(base string) bool {
 // MayDescribeObjects reports whether a file's base name is that of a manifest, or of the input of a tool that generates
 // manifests.
 func MayDescribeObjects(base string) bool {
-	sources := []string{".jsonnet", ".libsonnet", ".cue", ".k", ".pkl", ".nix", ".tf", ".tpl", ".tmpl", ".gotmpl", ".j2", ".env", ".tgz"}
+	sources := []string{".jsonnet", ".libsonnet", ".cue", ".k", ".pkl", ".nix", ".tf", ".tfvars", ".hcl", ".tpl", ".tmpl", ".gotmpl", ".j2", ".env", ".tgz"}
 	return HasManifestExtension(base) || base == "Kustomization" || slices.Contains(sources, path.Ext(base))
 }
