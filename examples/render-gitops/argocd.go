@@ -14,20 +14,22 @@ import (
 )
 
 func (r *renderer) renderApplication(o object) (out []object) {
+	r.skipFields(o, o, "spec.sourceHydrator")
+	if labels := o.get("spec.syncPolicy.managedNamespaceMetadata.labels"); labels != nil {
+		metadata := map[string]any{"name": o.text("spec.destination.namespace"), "labels": labels}
+		out = append(out, object{"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+	}
 	sources := o.children("spec.sources")
 	if len(sources) == 0 {
 		sources = []object{o.child("spec.source")}
 	}
 	for _, from := range sources {
+		r.skipFields(o, from, "plugin", "helm.fileParameters")
 		dir, s := from.text("path"), r.applicationSource(o, from)
 		switch {
 		case from["chart"] != nil || strings.HasPrefix(from.text("repoURL"), "oci:"):
 			r.addPlaceholder("HelmValues", o.text("metadata.name"), strings.Join(s.values, "\n"))
-		case dir == "":
-		default:
-			if from["plugin"] != nil {
-				r.skip("the plugin of "+o.key(), errors.New("its directory is read without the plugin"))
-			}
+		case dir != "":
 			objects := r.overlay(dir, r.render(dir, s), from.child("kustomize"))
 			out = append(out, withDefaultNamespace(r.substitute(objects, r.variables), s.namespace)...)
 		}
@@ -43,7 +45,7 @@ func (r *renderer) applicationSource(o, from object) source {
 		} else {
 			file = path.Join(from.text("path"), file)
 		}
-		s.values = append(s.values, r.readValues(file))
+		s.values = append(s.values, r.readValues(file, from.child("helm")))
 	}
 	s.values = append(s.values, from.text("helm.values"), from.child("helm.valuesObject").String())
 	for _, parameter := range from.children("helm.parameters") {
@@ -60,7 +62,8 @@ func (r *renderer) applicationSource(o, from object) source {
 
 // matchesGlob evaluates a pattern in which * also matches a slash, and {a,b} lists alternatives.
 func matchesGlob(pattern, name string) bool {
-	expression := strings.NewReplacer(`\*`, ".*", `\?`, ".", `\{`, "(", `\}`, ")", ",", "|").Replace(regexp.QuoteMeta(pattern))
+	syntax := strings.NewReplacer(`\*`, ".*", `\?`, ".", `\{`, "(", `\}`, ")", ",", "|", `\[!`, "[^", `\[`, "[", `\]`, "]")
+	expression := syntax.Replace(regexp.QuoteMeta(pattern))
 	matches, _ := regexp.MatchString("^(?:"+expression+")$", name) // an invalid pattern matches nothing
 	return matches
 }
@@ -71,10 +74,9 @@ var parameterPattern = regexp.MustCompile(`\{\{.*?\}\}`)
 func (r *renderer) generateApplications(o object) (out []object) {
 	application := object{"apiVersion": o["apiVersion"], "kind": "Application", "metadata": o.get("spec.template.metadata"), "spec": o.get("spec.template.spec")}
 	template, _ := json.Marshal(application) // the values were decoded from JSON
-	if o.get("spec.templatePatch") != nil {
-		r.skip("the templatePatch of "+o.key(), errors.New("the field is not supported"))
-	}
+	r.skipFields(o, o, "spec.templatePatch")
 	for _, generator := range o.children("spec.generators") {
+		r.skipFields(o, generator, "selector", "list.elementsYaml", "list.template", "git.template")
 		all := append(generator.children("list.elements"), r.directoryParameters(generator.children("git.directories"))...)
 		if len(all) == 0 {
 			r.skip(o.key(), errors.New("a generator is empty, or is neither a list nor Git directories; add the generated paths as arguments"))

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -33,6 +34,21 @@ func hasFile(dir string, names ...string) bool {
 	})
 }
 
+func isEmpty(dir string) bool {
+	entries, _ := os.ReadDir(dir)
+	return len(entries) == 0
+}
+
+// addIgnoredSettings adds a placeholder for each file that the controllers read although no object names it.
+func (r *renderer) addIgnoredSettings() error {
+	return fs.WalkDir(os.DirFS(r.checkout), ".", func(name string, _ fs.DirEntry, err error) error {
+		if matchesGlob("{.sourceignore,.argocd-source*.yaml}", filepath.Base(name)) {
+			r.addPlaceholder("IgnoredSettings", name, r.readValues(name, nil))
+		}
+		return err
+	})
+}
+
 // render returns the objects of the kustomizations, charts and plain manifests at or below a path.
 func (r *renderer) render(path string, s source) (out []object) {
 	root := r.inCheckout(path)
@@ -41,7 +57,9 @@ func (r *renderer) render(path string, s source) (out []object) {
 		isRoot := name == root
 		switch {
 		case err != nil:
-		case !isRoot && strings.HasPrefix(entry.Name(), "."):
+		case !isRoot && strings.HasPrefix(entry.Name(), ".git"):
+		case entry.IsDir() && isEmpty(name):
+			err = errors.New("the directory is empty, and may be a submodule")
 		case !isRoot && s.includes != nil && entry.IsDir():
 			return nil
 		case hasFile(name, "kustomization.yaml", "kustomization.yml", "Kustomization"):
@@ -93,7 +111,15 @@ func kustomize(dir string) ([]byte, error) {
 }
 
 func (r *renderer) renderChart(dir string, s source) ([]byte, error) {
+	// --dependency-update only adds missing charts, so it keeps an earlier run's copy of a local dependency.
+	chart, _ := os.ReadFile(filepath.Join(dir, "Chart.yaml")) // helm reports an unreadable file
+	if bytes.Contains(chart, []byte("file://")) {
+		if _, err := runTool("helm", "dependency", "update", dir); err != nil {
+			return nil, err
+		}
+	}
 	args := append([]string{"template", "--skip-tests", "--dependency-update", "--namespace=" + cmp.Or(s.namespace, "default")}, s.helmFlags...)
+	args = append(args, "--api-versions=networking.k8s.io/v1/NetworkPolicy") // without a cluster, helm knows no kinds
 	for i, values := range s.values {
 		file := filepath.Join(r.tempDir, fmt.Sprint("values-", i))
 		if err := os.WriteFile(file, []byte(values), 0o600); err != nil {
@@ -104,9 +130,15 @@ func (r *renderer) renderChart(dir string, s source) ([]byte, error) {
 	return runTool("helm", append(args, "--", cmp.Or(s.release, filepath.Base(dir)), dir)...)
 }
 
-// readValues returns the content of a file with Helm values. A missing file is optional, or in another repository.
-func (r *renderer) readValues(path string) string {
-	data, _ := os.ReadFile(r.inCheckout(path))
+// readValues returns the content of a file, which the Helm settings may declare optional. It does not expand patterns,
+// so a pattern is never optional.
+func (r *renderer) readValues(path string, settings object) string {
+	data, err := os.ReadFile(r.inCheckout(path))
+	optional := settings["ignoreMissingValueFiles"] == true || settings["ignoreMissingValuesFiles"] == true // Argo CD, Flux
+	required := !optional || strings.ContainsAny(path, "*?[")
+	if err != nil && required {
+		r.skip(path, err)
+	}
 	return string(data)
 }
 

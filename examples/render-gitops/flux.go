@@ -23,8 +23,7 @@ func (r *renderer) renderFluxKustomization(o object) []object {
 		settings["labels"] = []object{{"pairs": labels}}
 	}
 	objects := r.overlay(path, r.render(path, source{}), settings)
-	variables, _ := r.variablesOf(o)
-	return r.substitute(objects, variables)
+	return r.substitute(objects, r.variablesOf(o))
 }
 
 // sourcePath returns the path of a Flux Kustomization in the checkout. It reverses the copying of an ArtifactGenerator.
@@ -55,23 +54,26 @@ func (r *renderer) configMapData(o, reference object) object {
 	return r.objects["v1/ConfigMap "+o.text("metadata.namespace")+"/"+reference.text("name")].child("data")
 }
 
-// variablesOf returns the variables of a Flux Kustomization, and whether all of its ConfigMaps have been rendered.
-func (r *renderer) variablesOf(o object) (variables map[string]string, complete bool) {
+// hasConfigMaps reports whether the ConfigMaps with o's variables or Helm values have been rendered.
+func (r *renderer) hasConfigMaps(o object) bool {
+	references := append(o.children("spec.postBuild.substituteFrom"), o.children("spec.valuesFrom")...)
+	return !slices.ContainsFunc(references, func(reference object) bool {
+		return reference.text("kind") == "ConfigMap" && r.configMapData(o, reference) == nil
+	})
+}
+
+// variablesOf returns the variables of a Flux Kustomization.
+func (r *renderer) variablesOf(o object) map[string]string {
 	values := object{}
-	complete = true
 	for _, reference := range o.children("spec.postBuild.substituteFrom") {
-		data := r.configMapData(o, reference)
-		if data == nil && reference.text("kind") == "ConfigMap" {
-			complete = false
-		}
-		maps.Copy(values, data)
+		maps.Copy(values, r.configMapData(o, reference))
 	}
 	maps.Copy(values, o.child("spec.postBuild.substitute"))
-	variables = maps.Clone(r.variables)
+	variables := maps.Clone(r.variables)
 	for name, value := range values {
 		variables[name] = fmt.Sprint(value)
 	}
-	return variables, complete
+	return variables
 }
 
 // variablePattern matches ${name} and ${name:=default}, and their escaped form with $$.
@@ -102,6 +104,9 @@ func (r *renderer) substitute(objects []object, variables map[string]string) (ou
 
 // renderHelmRelease renders a chart that is in the checkout. Kith lists the changes to other releases.
 func (r *renderer) renderHelmRelease(o object) []object {
+	if o.text("spec.chartRef.kind") != "OCIRepository" {
+		r.skipFields(o, o, "spec.chartRef") // the other kinds may lead to a chart in the checkout
+	}
 	chart := o.child("spec.chart.spec")
 	path := chart.text("chart")
 	if chart.text("sourceRef.kind") != "GitRepository" || !hasFile(r.inCheckout(path), "Chart.yaml") {
@@ -113,10 +118,14 @@ func (r *renderer) renderHelmRelease(o object) []object {
 		namespace: cmp.Or(target, o.text("metadata.namespace")),
 	}
 	for _, file := range listOf[string](chart["valuesFiles"]) {
-		s.values = append(s.values, r.readValues(file))
+		s.values = append(s.values, r.readValues(file, chart))
 	}
 	for _, reference := range o.children("spec.valuesFrom") {
-		values, _ := r.configMapData(o, reference)[cmp.Or(reference.text("valuesKey"), "values.yaml")].(string)
+		values, found := r.configMapData(o, reference)[cmp.Or(reference.text("valuesKey"), "values.yaml")].(string)
+		if !found || reference["targetPath"] != nil {
+			r.skip("valuesFrom of "+o.key(), errors.New("only a rendered ConfigMap without a targetPath is supported"))
+			continue
+		}
 		s.values = append(s.values, values)
 	}
 	s.values = append(s.values, o.child("spec.values").String())

@@ -63,14 +63,14 @@ func run(args []string, out io.Writer) (err error) {
 		return fmt.Errorf("found no objects in %s of %s", strings.Join(paths[1:], ", "), paths[0])
 	}
 	for len(r.pending) > 0 {
-		// Another pending object may deploy the ConfigMap with an object's variables.
-		i := max(0, slices.IndexFunc(r.pending, func(o object) bool {
-			_, complete := r.variablesOf(o)
-			return complete
-		}))
+		// Another pending object may deploy the ConfigMap with an object's variables or values.
+		i := max(0, slices.IndexFunc(r.pending, r.hasConfigMaps))
 		next := r.pending[i]
 		r.pending = slices.Delete(r.pending, i, i+1)
 		r.add(r.follow(next))
+	}
+	if err := r.addIgnoredSettings(); err != nil {
+		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(r.objects)) {
 		if _, err := fmt.Fprint(out, "---\n", r.objects[key]); err != nil {
@@ -111,6 +111,11 @@ func (r *renderer) add(objects []object) {
 			labels := object{}
 			maps.Copy(labels, earlier.child("metadata.labels"))
 			maps.Copy(labels, o.child("metadata.labels"))
+			for name, value := range earlier.child("metadata.labels") {
+				if fmt.Sprint(value) != fmt.Sprint(labels[name]) {
+					r.addPlaceholder("OverriddenDefinition", o.key(), fmt.Sprint(name, "=", value))
+				}
+			}
 			o.child("metadata")["labels"] = map[string]any(labels)
 		default:
 			fmt.Fprintf(os.Stderr, "warning: %s has several definitions; the last one applies\n", o.key())
@@ -125,6 +130,15 @@ func (r *renderer) add(objects []object) {
 func (r *renderer) addPlaceholder(kind, name, content string) {
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(content)))
 	r.objects[kind+name+digest] = object{"apiVersion": "render-gitops.example/v1", "kind": kind, "metadata": object{"name": name}, "digest": digest}
+}
+
+// skipFields reports each of the unsupported fields that is set in a part of o.
+func (r *renderer) skipFields(o, part object, fields ...string) {
+	for _, field := range fields {
+		if part.get(field) != nil {
+			r.skip(field+" of "+o.key(), errors.New("the field is not supported"))
+		}
+	}
 }
 
 // skip reports something that could not be rendered. It may have changed, so its placeholder differs in every run.

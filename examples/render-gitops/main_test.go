@@ -13,6 +13,8 @@ func TestRunFollowsDeployedPaths(t *testing.T) {
 		flux = "---\napiVersion: kustomize.toolkit.fluxcd.io/v1\nkind: Kustomization\nmetadata: {namespace: flux, name: a}\nspec: "
 		app  = "apiVersion: argoproj.io/v1alpha1\nkind: Application\nmetadata: {name: a}\nspec: "
 		set  = "apiVersion: argoproj.io/v1alpha1\nkind: ApplicationSet\nmetadata: {name: a}\nspec: "
+		helm = "apiVersion: helm.toolkit.fluxcd.io/v2\nkind: HelmRelease\nmetadata: {name: a}\nspec: "
+		ns   = "---\napiVersion: v1\nkind: Namespace\nmetadata:\n  name: a\n  labels: "
 	)
 	settings := strings.Replace(flux, "name: a", "name: b", 1) + "{path: settings}"
 	for _, tt := range []struct{ root, want, unwanted string }{
@@ -24,16 +26,36 @@ func TestRunFollowsDeployedPaths(t *testing.T) {
 		{flux + "{path: missing}", "kind: UnrenderedSource", "kind: Pod"},
 		{app + "{source: {path: apps}}", "kind: Application", "kind: Pod"},
 		{app + "{source: {path: ., directory: {recurse: true, include: '{apps,b}/*'}}, destination: {namespace: lab}}", "namespace: lab\nvalue", "ConfigMap"},
-		{app + "{sources: [{chart: remote, helm: {valueFiles: [$values/a.yaml]}}, {ref: values}]}", "kind: HelmValues", "Unrendered"},
+		{app + "{sources: [{chart: remote, helm: {ignoreMissingValueFiles: true, valueFiles: [$values/a.yaml]}}, {ref: values}]}", "kind: HelmValues", "Unrendered"},
 		{set + "{generators: [{git: {directories: [{path: apps/*}]}}], template: {metadata: {name: a}, " +
 			"spec: {source: {path: '{{path}}'}, destination: {namespace: '{{ .path.basename }}'}}}}", "namespace: shop\nvalue", "Unrendered"},
 		{set + "{generators: [{clusters: {}}]}", "kind: UnrenderedSource", "kind: Pod"},
+		{set + "{generators: [{list: {elements: [{}], template: {spec: {source: {path: apps/shop}}}}}]}", "name: list.template of", "kind: Pod"},
+		{set + "{generators: [{list: {elements: [{}]}, selector: {matchLabels: {a: b}}}]}", "name: selector of", "kind: Pod"},
+		{app + "{sourceHydrator: {drySource: {path: apps/shop}}}", "name: spec.sourceHydrator of", "kind: Pod"},
+		{app + "{source: {chart: remote, helm: {fileParameters: [{name: a, path: b}]}}}", "name: helm.fileParameters of", "kind: Pod"},
+		{app + "{source: {chart: remote, helm: {valueFiles: [$values/settings/*.yaml]}}}", "kind: UnrenderedSource", "kind: Pod"},
+		{app + "{source: {path: apps/shop, directory: {include: '[n-p][!x]d.yaml'}}}", "kind: Pod", "Unrendered"},
+		{app + "{destination: {namespace: a}, syncPolicy: {managedNamespaceMetadata: {labels: {b: c}}}}", "Namespace\nmetadata:\n  labels:\n    b: c", "Unrendered"},
+		{helm + "{chartRef: {kind: ExternalArtifact, name: a}}", "kind: UnrenderedSource", "kind: Pod"},
+		{helm + "{chartRef: {kind: OCIRepository, name: a}}", "kind: HelmRelease", "Unrendered"},
+		{flux + "{path: submodule}", "kind: UnrenderedSource", "kind: Pod"},
+		{flux + "{path: apps}", "name: hidden", "Unrendered"},
+		{flux + "{path: apps}", "name: .sourceignore", "Unrendered"},
+		{app + "{source: {path: apps/shop}}", "name: apps/shop/.argocd-source-a.yaml", "Unrendered"},
+		{ns + "{a: b}\n" + ns + "{a: c}", "kind: OverriddenDefinition", "Unrendered"},
+		{ns + "{a: b}\n" + ns + "{c: d}", "a: b\n    c: d", "Overridden"},
 	} {
 		dir := t.TempDir()
 		err := os.CopyFS(dir, fstest.MapFS{
 			"root.yaml":          {Data: []byte(tt.root)},
 			"apps/shop/pod.yaml": {Data: []byte("{apiVersion: v1, kind: Pod, metadata: {name: a}, value: '${A} ${B} ${C:=default}'}")},
 			"settings/vars.yaml": {Data: []byte("{apiVersion: v1, kind: ConfigMap, metadata: {namespace: flux, name: vars}, data: {A: stored}}")},
+
+			"submodule":                       {Mode: os.ModeDir},
+			".sourceignore":                   {},
+			"apps/shop/.argocd-source-a.yaml": {},
+			"apps/.hidden/service.yaml":       {Data: []byte("{apiVersion: v1, kind: Service, metadata: {name: hidden}}")},
 		})
 		if err != nil {
 			t.Fatal(err)

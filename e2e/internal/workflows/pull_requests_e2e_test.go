@@ -20,6 +20,10 @@ func gitOpsRepository() fstest.MapFS {
 	}
 	const flux, argo = "kustomize.toolkit.fluxcd.io/v1", "argoproj.io/v1alpha1"
 	const patch = `{target: {kind: NetworkPolicy}, patch: '[{"op": "replace", "path": "/spec/ingress/0/ports/0/port", "value": 8080}]'}`
+	const ifServed = `{{ if .Capabilities.APIVersions.Has "networking.k8s.io/v1/NetworkPolicy" }}`
+	release := func(name, values string) string {
+		return object("helm.toolkit.fluxcd.io/v2", "HelmRelease", name, "chart: {spec: {chart: chart, sourceRef: {kind: GitRepository}}}, "+values)
+	}
 	files := fstest.MapFS{}
 	for name, text := range map[string]string{
 		"deploy/policy.yaml":                     policy + "8080",
@@ -27,13 +31,18 @@ func gitOpsRepository() fstest.MapFS {
 		"base/kustomization.yaml":                "resources: [policy.yaml]",
 		"component/kustomization.yaml":           "kind: Component\npatches: [" + patch + "]",
 		"overlays/production/kustomization.yaml": "namespace: shop\nresources: [../../base]\ncomponents: [../../component]",
-		"chart/Chart.yaml":                       "{apiVersion: v2, name: shop, version: 1.0.0}",
+		"chart/Chart.yaml":                       "{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: shared, version: 1.0.0, repository: 'file://../shared'}]}",
+		"shared/Chart.yaml":                      "{apiVersion: v2, name: shared, version: 1.0.0}",
+		"shared/templates/policy.yaml":           ifServed + strings.Replace(policy, "web", "web, namespace: shared", 1) + "8080{{ end }}",
+		"values/map.yaml":                        "{apiVersion: v1, kind: ConfigMap, metadata: {namespace: late, name: a}, data: {values.yaml: 'port: 8080'}}",
 		"chart/templates/policy.yaml":            policy + "{{ .Values.port }}",
+		"chart/values.yaml":                      "port: 80",
 		"production.yaml":                        "port: 8080",
 		"clusters/production/all.yaml": object(flux, "Kustomization", "a", "path: base, targetNamespace: patch, patches: ["+patch+"]") +
 			object(flux, "Kustomization", "b", "path: base, targetNamespace: component, components: [../component]") +
 			object(flux, "Kustomization", "c", "path: base, targetNamespace: variable, postBuild: {substitute: {PORT: '8080'}}") +
-			object("helm.toolkit.fluxcd.io/v2", "HelmRelease", "release", "chart: {spec: {chart: chart, sourceRef: {kind: GitRepository}}}, values: {port: 8080}") +
+			release("release", "values: {port: 8080}, valuesFrom: [{kind: Secret, name: a}]") +
+			release("late", "valuesFrom: [{kind: ConfigMap, name: a}]") + object(flux, "Kustomization", "d", "path: values") +
 			object(argo, "Application", "a", "source: {path: chart, helm: {valueFiles: [../production.yaml]}}, destination: {namespace: argo}") +
 			object(argo, "Application", "b", "source: {path: overlays/production}"),
 	} {
@@ -46,7 +55,7 @@ func TestPullRequestGuideReportsAnOpenedPort(t *testing.T) {
 	bin := t.TempDir()
 	fixture.RunCommand(t, fixture.RepoPath(t), nil, "go", "build", "-o", bin, "./cmd/kith", "./examples/render-gitops")
 	path := []string{bin, filepath.Dir(fixture.ToolPath(t, "helm")), filepath.Dir(fixture.ToolPath(t, "kubectl")), os.Getenv("PATH")}
-	env := []string{"PATH=" + strings.Join(path, ":"), "GITHUB_BASE_REF=main", "TMPDIR=" + t.TempDir()}
+	env := []string{"PATH=" + strings.Join(path, ":"), "GITHUB_BASE_REF=main", "TMPDIR=" + t.TempDir(), "HELM_CONFIG_HOME=" + t.TempDir()}
 
 	page := fixture.ReadPage(t, "docs/policy/pull-requests.md")
 	steps := func(renderer int) string {
@@ -60,12 +69,13 @@ func TestPullRequestGuideReportsAnOpenedPort(t *testing.T) {
 
 	const prepare = `git init -q && git add . && git -c user.name=t -c user.email=t@example.com -c commit.gpgsign=false commit -qm base
 git update-ref refs/remotes/origin/main HEAD
+helm dependency update chart # as an earlier run of the steps would
 git ls-files | xargs sed -i s/8080/5432/
 `
-	const gitOpsNamespaces = "patch component variable release argo shop"
+	const gitOpsNamespaces = "patch component variable release argo shop late shared"
 	for _, tt := range []struct{ script, namespaces string }{
 		{steps(0), "shop"},
-		{steps(1), "default"},
+		{steps(1), "default shared"},
 		{steps(2), gitOpsNamespaces},
 		{compareStep + "cat diff.md", gitOpsNamespaces},
 		{page.Section("Comment").Blocks("sh")[0] + "cat diff.md", "default"},
@@ -77,6 +87,20 @@ git ls-files | xargs sed -i s/8080/5432/
 			if want := "| `+` | all pods in namespace " + namespace + " | from anywhere | 5432/TCP |"; !strings.Contains(got, want) {
 				t.Errorf("%s\ngot %s\nwant %s", tt.script, got, want)
 			}
+		}
+		if tt.namespaces == gitOpsNamespaces && !strings.Contains(got, "UnrenderedSource valuesFrom of") {
+			t.Errorf("the values from a Secret are not listed in %s", got)
+		}
+	}
+
+	// An empty old version would turn the opened port into a restriction.
+	for renderer := range 3 {
+		dir := t.TempDir()
+		fixture.MustDo(t, "write the repository", os.CopyFS(dir, gitOpsRepository()))
+		script := strings.Replace(steps(renderer), "--detach", "--detach --no-checkout", 1)
+		got := fixture.RunCommand(t, dir, env, "bash", "-c", prepare+script+"echo status $?")
+		if !strings.Contains(got, "status 1") {
+			t.Errorf("the steps succeed although the base cannot be rendered: %s", got)
 		}
 	}
 }
