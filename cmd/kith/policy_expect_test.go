@@ -62,6 +62,7 @@ func TestExpectationEvaluatesEndsThatAreNotPods(t *testing.T) {
 		{"203.0.113.7 shop/db 5432 allow", "", exitDifferent, "is deny, expected allow"},
 		{"203.0.113.7 shop/db 5432 allow", " --from shop/web", exitReady, "not compared, because they match no selected cell: 2"},
 		{"203.0.113.7 * * deny", "", exitDifferent, "203.0.113.7 → shop/web 5432/TCP: is allow"},
+		{"203.0.113.7 shop/web * deny\n* shop/web * allow", "", exitDifferent, "is allow, expected deny"},
 		{"10.244.0.7 shop/db 5432 allow", "", exitReady, " 0 differ"},
 		{"10.244.0.7 shop/db 80 deny", "", exitReady, " 0 differ"},
 		{"shop/web api-server 443 allow\nshop/web example.com 443 allow", "", exitReady, " 0 differ"},

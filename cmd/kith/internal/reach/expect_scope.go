@@ -189,12 +189,13 @@ func (e *expectation) cells(q resolvedQuery, x extension) iter.Seq2[matrix.Cell,
 			isAskedFor := !otherSource && !otherDestination && !isOtherPort[port]
 			var last *expectedLine
 			for _, i := range e.matchingLines([4]string{c.From.Name, c.To.Name, port.String(), c.Family}) {
-				last = &e.lines[i]
+				l := &e.lines[i]
 				// A wildcard selects only the ends of the matrix, so that one line's IP does not widen the other lines.
-				selectsSource := !otherSource || last.fields[fromField] == c.From.Name
-				selectsDestination := !otherDestination || last.fields[toField] == c.To.Name
+				selectsSource := !otherSource || l.fields[fromField] == c.From.Name
+				selectsDestination := !otherDestination || l.fields[toField] == c.To.Name
 				if selectsSource && selectsDestination {
-					last.isUsed, isAskedFor = true, true
+					l.isUsed, isAskedFor = true, true
+					last = l
 				}
 			}
 			// No policy can change a pod's traffic to its own IP, so the file need not describe it on further ports.
