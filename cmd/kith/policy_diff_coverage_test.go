@@ -46,6 +46,9 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 	release := func(spec string) string { return labObject("helm.toolkit.fluxcd.io/v2 HelmRelease", "chart", spec) }
 	const configMap = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {a: «b→c»}}\n"
 	const pod = "---\n{apiVersion: v1, kind: Pod, metadata: {namespace: lab, name: app-1, labels: {run: a}}}\n"
+	const owned = "ownerReferences: [{apiVersion: apps/v1, kind: Deployment, name: app, uid: u, controller: true}]"
+	laterPolicy := labPolicy("a, annotations: {kith.network/enforce-from: '2999-01-01T00:00:00Z'}", "podSelector: {matchLabels: {run: a}}")
+	statefulSet := labObject("apps/v1 StatefulSet", "set", "replicas: «2→3», template: {spec: {containers: [{name: c}]}}")
 	shared := " -f " + writeShopPolicies(t, webAndDBPods)
 	for _, tt := range []struct{ file, text, want string }{
 		{"a.yaml", release("values: {isolate: «true→false»}"), "HelmRelease lab/chart"},
@@ -62,6 +65,9 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 		{"a.yaml", labPolicy("a«→, annotations: {kith.network/enforce-until: '2999-01-01T00:00:00Z'}»", ""), "later effect of NetworkPolicy lab/a"},
 		{"a.yaml", labObject("v1 Namespace", "lab, annotations: {kith.network/mode: «enforce→audit»}", ""), "outside the input in Namespace"},
 		{"a.yaml", labObject("v1 Secret", "a, labels: {argocd.argoproj.io/secret-type: cluster, policies: «a→b»}", ""), "Secret lab/a"},
+		{"a.yaml", laterPolicy + labDeployment("app", "«a→b»", "1", "80"), "later effect of NetworkPolicy lab/a"},
+		{"a.yaml", statefulSet + labPolicy("a", "podSelector: {matchLabels: {apps.kubernetes.io/pod-index: '2'}}"), "further replicas of StatefulSet lab/set"},
+		{"a.yaml", labDeployment("app", "a", "1", "80") + "«→" + labDeployment("b, "+owned, "b", "1", "80") + "»", "future pods of Deployment lab/b"},
 		{"prod.tfvars", "isolate = «true→false»", "prod.tfvars"},
 		{"values.yaml", "isolate: «true→false»", "values.yaml"},
 		{"patch.yaml", "- {op: «add→remove»}", "patch.yaml"},
@@ -79,7 +85,7 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 	}
 	for _, text := range []string{
 		release("«a: 1, b: c→b: 'c', a: 1»"), release("") + configMap, "isolate: true «→# a comment»",
-		labObject("rbac.authorization.k8s.io/v1 Role", "«a→b»", ""), labObject("v1 Service", "«a→b»", ""),
+		labObject("rbac.authorization.k8s.io/v1 Role", "«a→b»", ""), labObject("v1 Service", "«a→b»", ""), laterPolicy, statefulSet,
 	} {
 		checkOutput(t, diffOfEdit(t, "a.yaml", text)+shared, exitReady, "Nothing changes")
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/identity"
@@ -24,6 +25,10 @@ type unevaluatedInput struct {
 	// scalars holds the values in the recorded documents. They include the names of the ConfigMaps and Secrets from
 	// which a controller takes Helm values or variables.
 	scalars map[string]bool
+	// evaluatedSum is the sum of the hashes of all evaluated objects.
+	evaluatedSum uint64
+	// selectsReplicas means that a policy has a label that tells the pods of a StatefulSet apart.
+	selectsReplicas bool
 }
 
 // unevaluatedEntry is a file, a document, or a part of an object.
@@ -34,6 +39,8 @@ type unevaluatedEntry struct {
 	hash        uint64
 	isPart      bool   // the rest of the object is evaluated, and so is its addition or removal
 	dataName    string // the name of a ConfigMap or Secret that matters only if another document refers to it
+	isTimed     bool   // a policy that starts or ends later; any other change may matter only then
+	isReplicas  bool   // the pods of a StatefulSet beyond the two that are modeled
 }
 
 // isIrrelevant reports whether objects of a type can neither decide a connection, nor create or modify an object that
@@ -102,10 +109,19 @@ func (u *unevaluatedInput) addRemainder(at objectLocation, t metav1.TypeMeta) {
 		e.name, e.description = part+kindAndName(at.node, t.Kind), part+at.describe(t.Kind)
 		u.entries = append(u.entries, e)
 	}
+	whole := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
+	u.evaluatedSum += whole.hash(at.node)
+	if strings.HasSuffix(t.Kind, "NetworkPolicy") {
+		for node := range whole.known {
+			u.selectsReplicas = u.selectsReplicas || node.Value == appsv1.PodIndexLabel || node.Value == appsv1.StatefulSetPodNameLabel
+		}
+	}
 	hasAnnotation := func(key string) bool { return valueAt(at.node, "metadata", "annotations", key) != nil }
 	switch template := valueAt(at.node, "spec", "template"); {
 	case hasAnnotation(policy.FromKey) || hasAnnotation(policy.UntilKey):
-		add("the later effect of ", unevaluatedEntry{hash: hasher.hash(at.node)})
+		add("the later effect of ", unevaluatedEntry{isTimed: true})
+	case t.Kind == "StatefulSet" && isWorkload(t):
+		add("any further replicas of ", unevaluatedEntry{hash: whole.hash(at.node), isReplicas: true})
 	case t.Kind == "Namespace" && hasAnnotation(identity.ModeKey):
 		if policy.Audits(stringField(valueAt(at.node, "metadata", "annotations"), identity.ModeKey)) {
 			add("audit mode for any policies outside the input in ", unevaluatedEntry{})
@@ -126,7 +142,7 @@ func (u *unevaluatedInput) addTemplate(w workload) {
 	}
 	name := "the future pods of " + w.key()
 	hash := maphash.String(u.seed, fmt.Sprint(w.template.Labels, w.template.Ports, w.template.hostNetwork))
-	u.entries = append(u.entries, unevaluatedEntry{name: name, description: name, hash: hash, isPart: true})
+	u.entries = append(u.entries, unevaluatedEntry{name: name, description: name, hash: hash, isPart: w.owner == nil})
 }
 
 // addFile records a file that was not parsed.
@@ -181,9 +197,11 @@ func (u *unevaluatedInput) differencesFrom(other *unevaluatedInput) map[string][
 	for _, e := range u.entries {
 		hashes, inBoth := unmatched[e.name]
 		switch i := slices.Index(hashes, e.hash); {
+		case e.isTimed && u.evaluatedSum != other.evaluatedSum:
+			differences[e.name] = append(differences[e.name], escapeNewlines(e.description))
 		case i >= 0:
 			unmatched[e.name] = slices.Delete(hashes, i, i+1)
-		case e.isPart && !inBoth:
+		case e.isPart && !inBoth, e.isReplicas && !u.selectsReplicas:
 		case e.dataName == "" || u.scalars[e.dataName]:
 			differences[e.name] = append(differences[e.name], escapeNewlines(e.description))
 		}
