@@ -24,8 +24,9 @@ const (
 	// firewallCheckInterval is the time between checks while no event arrives. The kernel sends no event for
 	// iptables-legacy or for a new listening socket.
 	firewallCheckInterval = 10 * time.Second
-	// cleanFirewallCheckInterval applies instead after a check that found no problem.
-	cleanFirewallCheckInterval = 30 * time.Second
+	// cleanFirewallCheckInterval applies instead after a check that found no problem. It leaves time to confirm a
+	// problem within the 30 seconds after which kith status must fail.
+	cleanFirewallCheckInterval = 20 * time.Second
 	// firewallSettleTime is the minimum time between checks. A problem must last that long to be reported, because a
 	// firewall passes through incomplete states while it reloads.
 	firewallSettleTime = time.Second
@@ -102,15 +103,23 @@ func (pc *policyComponent) keepFirewallsOpen(ctx context.Context) error {
 
 // checkFirewalls records the traffic that the node's other firewalls drop, until ctx is canceled.
 func (pc *policyComponent) checkFirewalls(ctx context.Context) error {
-	rulesChanged, networkChanged := pc.firewalls.keeper.Changed(), pc.firewalls.networkChanged.Subscribe()
+	return repeatFirewallCheck(ctx, pc.findDroppedTraffic, pc.setDroppedTraffic, pc.firewalls.keeper.Changed(), pc.firewalls.networkChanged.Subscribe())
+}
+
+func repeatFirewallCheck(ctx context.Context, check func() []agentapi.Problem, record func([]agentapi.Problem), rulesChanged, networkChanged <-chan struct{}) error {
 	wasClean := true
 	for {
 		start := time.Now()
-		found := pc.findDroppedTraffic()
+		found := check()
 		unconfirmed := wasClean && len(found) > 0
 		if wasClean = len(found) == 0; !unconfirmed {
-			pc.setDroppedTraffic(found)
+			record(found)
 		}
+		interval := firewallCheckInterval
+		if wasClean {
+			interval = cleanFirewallCheckInterval
+		}
+		due := task.Beat(interval)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -119,16 +128,12 @@ func (pc *policyComponent) checkFirewalls(ctx context.Context) error {
 		if unconfirmed {
 			continue
 		}
-		interval := firewallCheckInterval
-		if wasClean {
-			interval = cleanFirewallCheckInterval
-		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-rulesChanged:
 		case <-networkChanged:
-		case <-task.Beat(interval):
+		case <-due:
 		}
 	}
 }
