@@ -65,7 +65,8 @@ func checkNoWarnings(c *fixture.Cluster) {
 			logged, err := time.Parse(time.RFC3339Nano, stamp)
 			c.Must(err)
 			isWarning := strings.Contains(text, "level=WARN") || strings.Contains(text, "level=ERROR")
-			if isWarning && logged.Sub(started) < shortestTimeout {
+			isSlowPing := strings.Contains(text, "Failed fallback TCP ping: timeout") // gossip waits for only a second
+			if isWarning && !isSlowPing && logged.Sub(started) < shortestTimeout {
 				c.T.Errorf("%s: got %swant no warning", pod.Name, text)
 			}
 		}
