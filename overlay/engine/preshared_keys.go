@@ -246,9 +246,9 @@ func (k *presharedKeys) isStuckOnBrokenLane(o peerView, lane int) bool {
 func (k *presharedKeys) needsKey(o peerView, lane int) bool {
 	aboutToRekey := o.localGeneration != o.claim.Generation && lane != o.preferredLane()
 	// Nodes that are more than one generation apart may never catch up with each other, so the rekey may never come.
-	// Between sites this lane then needs a key after all, because the negotiation for the other lane has to travel
-	// through it.
-	if gap := max(o.localGeneration, o.claim.Generation) - min(o.localGeneration, o.claim.Generation); gap > 1 && o.remoteSite && !k.isNegotiatedAndSaved(o, 1-lane) {
+	// This lane then needs a key after all, because it has to carry the traffic while the other lane gets its key.
+	gap := max(o.localGeneration, o.claim.Generation) - min(o.localGeneration, o.claim.Generation)
+	if gap > 1 && !k.isNegotiatedAndSaved(o, 1-lane) {
 		aboutToRekey = false
 	}
 	return o.alive && !aboutToRekey && !o.presharedPeer.Keys[lane].IsZero() && !k.agreements.Settled(o.presharedPeer, lane)

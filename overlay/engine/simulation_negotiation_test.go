@@ -149,3 +149,24 @@ func TestRestartFromCacheKeepsRotatedKeys(t *testing.T) {
 		s.verifyProtectedAfter(start)
 	})
 }
+
+// TestPairRegainsPresharedKeyAfterMissedRotations isolates a node while either it or the majority replaces both
+// WireGuard keys. WireGuard returns before gossip, so a lane is already in use when the negotiation begins.
+func TestPairRegainsPresharedKeyAfterMissedRotations(t *testing.T) {
+	for name, rotating := range map[string]int{"the majority rotates": 0, "the isolated node rotates": 1} {
+		t.Run(name, func(t *testing.T) {
+			forSeeds(t, 1, []topology{"nnn"}, func(s *simulation) {
+				s.verifyRecovery(recoveryLimit)
+				isolated := s.nodes[1]
+				s.inject(0, 4*time.Minute, isolated.uplinkOutage())
+				for _, peer := range without(s.nodes, isolated) {
+					s.inject(0, 4*time.Minute+20*time.Second, isolated.gossipBlocked(peer))
+				}
+				s.inject(wgRejectAfter+10*time.Second, 0, s.nodes[rotating].keyRotation())
+				s.inject(wgRejectAfter+35*time.Second, 0, s.nodes[rotating].keyRotation())
+				s.verifyRecovery(recoveryLimit)
+				s.verifyProtectedAfter(s.lastFaultEnd + recoveryLimit)
+			})
+		})
+	}
+}

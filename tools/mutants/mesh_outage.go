@@ -89,9 +89,9 @@ func keyRecoveryMutants() []mutant {
 			pkg: pkg, test: "TestRequestForLaneWithoutKeyExpires",
 		},
 		{
-			name: "sites whose generations are far apart get no preshared key", file: keys,
-			right: "gap > 1 && o.remoteSite", wrong: "gap > 99 && o.remoteSite",
-			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
+			name: "nodes whose generations are far apart get no preshared key", file: keys,
+			right: "gap > 1 &&", wrong: "gap > 99 &&",
+			pkg: pkg, test: "TestPairRegainsPresharedKeyAfterMissedRotations",
 		},
 		{
 			name: "the last-resort key discard considers only one lane's handshakes", file: keys,
