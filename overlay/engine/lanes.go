@@ -224,6 +224,9 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	}
 	peerViews := l.buildPeerViews(seen)
 	l.saveNewPeerKeys(peerViews)
+	for _, o := range peerViews {
+		l.preshared.transferProtection(o, l.histories[o.Name])
+	}
 	l.histories = observeSessions(l.histories, seen, peerViews)
 	for _, o := range peerViews {
 		l.observeStalls(o, seen.now)

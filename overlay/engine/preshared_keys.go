@@ -36,9 +36,9 @@ type presharedKeys struct {
 	missingSince map[preshared.Pair]time.Time // when each lane began to need a new key
 	failingSince map[preshared.Pair]time.Time
 	// handshakeConfirmed marks the lanes that have completed a handshake with a preshared key since this agent started.
-	// loadedAtStart marks the lanes that had a key on disk at startup. A key that is in neither map has never protected
-	// traffic.
-	handshakeConfirmed, loadedAtStart map[preshared.Pair]bool
+	// presumedValid marks the lanes that had a key on disk at startup, or when the other lane lost its protection to a
+	// rotation. A key that is in neither map has never protected traffic.
+	handshakeConfirmed, presumedValid map[preshared.Pair]bool
 	// usedByPeer marks the lanes on which the peer has sent data with a preshared key since this agent started. A
 	// handshake does not show that, because it completes at the initiator even if the responder never learns of it.
 	usedByPeer map[preshared.Pair]bool
@@ -74,9 +74,9 @@ func newPresharedKeys(log *slog.Logger, self preshared.Self, store SecretStore, 
 		log.Warn("ignoring the stored preshared keys; negotiating new ones", "error", err)
 	}
 	k := &presharedKeys{log: log, self: self.Name, enabled: self.Willing, messenger: messenger, store: store, agreements: preshared.New(self, saved)}
-	k.loadedAtStart = make(map[preshared.Pair]bool, len(saved))
+	k.presumedValid = make(map[preshared.Pair]bool, len(saved))
 	for _, s := range saved {
-		k.loadedAtStart[s.Pair] = !s.Key.IsZero()
+		k.presumedValid[s.Pair] = !s.Key.IsZero()
 	}
 	k.setSaved(saved)
 	return k
@@ -185,13 +185,28 @@ func (k *presharedKeys) discard(o peerView, lane int, reason string) {
 	if !k.agreements.Key(o.presharedPeer, lane).IsZero() {
 		k.log.Warn("discarding a preshared key; negotiating a new one", "node", o.Name, "lane", lane, "reason", reason)
 		k.agreements.Drop(o.presharedPeer, lane)
-		delete(k.loadedAtStart, o.keyPair(lane))
+		delete(k.presumedValid, o.keyPair(lane))
 	}
 }
 
 // isLaneProtected reports whether a lane has a preshared key that may have protected traffic.
 func (k *presharedKeys) isLaneProtected(o peerView, lane int) bool {
-	return !k.savedKey(o, lane).IsZero() && (k.handshakeConfirmed[o.keyPair(lane)] || k.loadedAtStart[o.keyPair(lane)])
+	return !k.savedKey(o, lane).IsZero() && (k.handshakeConfirmed[o.keyPair(lane)] || k.presumedValid[o.keyPair(lane)])
+}
+
+// transferProtection makes a key count as protecting traffic before its first handshake, if the protected lane has been
+// rekeyed since the previous step. That can happen during an outage. Traffic would otherwise resume on the rekeyed
+// lane, without a preshared key.
+func (k *presharedKeys) transferProtection(o peerView, previous *pairHistory) {
+	if previous == nil {
+		return
+	}
+	for lane, h := range previous.lanes {
+		wasProtected := k.handshakeConfirmed[h.keyPair] || k.presumedValid[h.keyPair]
+		if wasProtected && h.keyPair != o.keyPair(lane) && !k.isLaneProtected(o, 1-lane) {
+			k.presumedValid[o.keyPair(1-lane)] = !k.savedKey(o, 1-lane).IsZero()
+		}
+	}
 }
 
 // isOnlyProtectedLane reports whether lane is protected by a preshared key while the other lane's key has not been

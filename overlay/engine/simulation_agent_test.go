@@ -39,6 +39,8 @@ type simNode struct {
 	reconcilePeriod         time.Duration // the minimum time between two reconciliations
 	clockOffset             time.Duration
 
+	lastInitiationFrom map[int]time.Duration // by node index: when either lane last accepted a handshake initiation
+
 	stalls []*simStall
 	// oldAgent makes the agent behave like one that predates lane checks.
 	oldAgent bool
@@ -83,6 +85,21 @@ func (n *simNode) hasStoredKey(key overlay.Preshared) bool {
 	return slices.ContainsFunc(n.disk.secrets, func(s preshared.Secret) bool { return s.Key == key })
 }
 
+func (n *simNode) storedKey(pair preshared.Pair) overlay.Preshared {
+	for _, s := range n.disk.secrets {
+		if s.Pair == pair {
+			return s.Key
+		}
+	}
+	return overlay.Preshared{}
+}
+
+// sharesKey reports whether both nodes have stored the same preshared key for their current WireGuard keys on a lane.
+func (n *simNode) sharesKey(peer *simNode, lane int) bool {
+	key := n.storedKey(preshared.Pair{Own: n.disk.keys[lane], Other: peer.disk.keys[lane]})
+	return !key.IsZero() && peer.hasStoredKey(key)
+}
+
 func (d *simDisk) Public() ([claim.Lanes]claim.Key, uint32) { return d.keys, d.generation }
 func (d *simDisk) Rotated() (time.Time, error)              { return d.node.sim.start, nil }
 func (d *simDisk) LoadSecrets() ([]preshared.Secret, error) { return d.secrets, nil }
@@ -101,17 +118,20 @@ func (d *simDisk) Label(generation uint32) error {
 
 func (d *simDisk) SaveSecrets(all []preshared.Secret) error {
 	return d.write(func() {
-		d.secrets = all
 		for _, s := range all {
 			d.node.sim.savedKeys[s.Key] = true
+			if s.Key.IsZero() {
+				d.node.checkDiscard(s.Pair)
+			}
 		}
+		d.secrets = all
 	})
 }
 
 func (d *simDisk) Renew() error {
 	return d.write(func() {
 		d.generation++
-		d.node.exemptAbsentPeers(d.keys[d.generation%claim.Lanes])
+		d.node.exemptAbsentPeers(int(d.generation % claim.Lanes))
 		d.keys[d.generation%claim.Lanes] = d.node.newKey()
 	})
 }
@@ -424,7 +444,7 @@ func (a *simAgent) Send(to string, message []byte) {
 	}
 	receiver := a.sim.nodeNamed(to)
 	if a.sim.script != nil { // the script alone decides the message's fate, even if the sender crashes
-		switch a.sim.script.decide(lateMessage, lostMessage) {
+		switch a.sim.script.decide([]string{a.name, to}, lateMessage, lostMessage) {
 		case lostMessage:
 		case lateMessage:
 			a.sim.inject(0, lateMessageDelay, simFault{"a message to " + to + " is late", func() func() {

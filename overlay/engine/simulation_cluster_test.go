@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/preshared"
 )
 
 const (
@@ -107,7 +108,7 @@ func newSimulation(layout topology, seed uint64, trace io.Writer) *simulation {
 func (s *simulation) addNode(site *simSite, letter rune) {
 	i := len(s.nodes)
 	n := &simNode{
-		sim: s, index: i, name: fmt.Sprint("n", i), site: site, powered: true,
+		sim: s, index: i, name: fmt.Sprint("n", i), site: site, powered: true, lastInitiationFrom: map[int]time.Duration{},
 		address: netip.AddrFrom4([4]byte{192, 0, 2, byte(10 + i)}), podCIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 244, byte(i), 0}), 24),
 	}
 	if site.nat != noNAT {
@@ -168,9 +169,30 @@ func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.D
 	if f.lastPresharedSession == nil || sent <= f.lastPresharedSessionSince {
 		return
 	}
-	longOutage := s.now-f.lastPresharedSession.created >= wgRejectAfter+keyFailureTimeout-time.Second
-	if f.from.site == f.to.site || !longOutage {
+	if !f.hasLongOutageBetweenSites() {
 		s.fail("downgrade: %s sent pod traffic to %s without a preshared key", f.from.name, f.to.name)
+	}
+}
+
+func (f *simFlow) hasLongOutageBetweenSites() bool {
+	sessionAge := f.from.sim.now - f.lastPresharedSession.created
+	return f.from.site != f.to.site && sessionAge >= wgRejectAfter+keyFailureTimeout-time.Second
+}
+
+// checkDiscard fails the simulation if the node gives up the key that last protected its traffic to a peer, although
+// that peer has kept all its keys. It exempts only the case that docs/concepts/sites.md lists.
+func (n *simNode) checkDiscard(pair preshared.Pair) {
+	for _, f := range n.sim.flows {
+		last := f.lastPresharedSession
+		if f.from != n || last == nil || last.preshared != n.storedKey(pair) {
+			continue
+		}
+		if !n.sharesKey(f.to, 0) || !n.sharesKey(f.to, 1) {
+			continue
+		}
+		if !f.hasLongOutageBetweenSites() || n.sim.now-n.lastInitiationFrom[f.to.index] > keyFailureTimeout {
+			n.sim.fail("downgrade: %s discarded a preshared key that %s still has", n.name, f.to.name)
+		}
 	}
 }
 
@@ -184,14 +206,15 @@ func (n *simNode) exemptAfterKeyLoss() {
 }
 
 // exemptAbsentPeers does the same for the pairs that last used a WireGuard key that the node replaces while it
-// considers the peer down.
-func (n *simNode) exemptAbsentPeers(replaced claim.Key) {
+// considers the peer down. The peer must have missed the previous rotation too, so that the other lane has no key.
+func (n *simNode) exemptAbsentPeers(lane int) {
+	replaced := n.disk.keys[lane]
 	for _, f := range n.sim.flows {
 		last, peer := f.lastPresharedSession, f.to
 		if peer == n {
 			peer = f.from
 		}
-		if last == nil || n.agent.aliveByNode[peer.index] {
+		if last == nil || n.agent.aliveByNode[peer.index] || n.sharesKey(peer, 1-lane) {
 			continue
 		}
 		if last.initiator == replaced || last.responder == replaced {

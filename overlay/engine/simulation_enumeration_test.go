@@ -36,7 +36,10 @@ func (o simOutcome) isCrash() bool { return o == longCrash || o == shortCrash }
 type deviation struct {
 	point   int
 	outcome simOutcome
+	nodes   []string // the node that crashes, or the message's sender and receiver
 }
+
+func (d deviation) String() string { return fmt.Sprintf("{%d %s}", d.point, d.outcome) }
 
 // simScript makes a run deviate at given points.
 type simScript struct {
@@ -46,14 +49,14 @@ type simScript struct {
 }
 
 // decide passes a decision point. It returns one of the outcomes, or "" if the run continues normally.
-func (s *simScript) decide(outcomes ...simOutcome) simOutcome {
+func (s *simScript) decide(nodes []string, outcomes ...simOutcome) simOutcome {
 	if s == nil {
 		return ""
 	}
 	s.points++
 	if len(s.remaining) == 0 {
 		for _, o := range outcomes {
-			s.untried = append(s.untried, deviation{s.points, o})
+			s.untried = append(s.untried, deviation{s.points, o, nodes})
 		}
 		return ""
 	}
@@ -70,7 +73,7 @@ func (n *simNode) crashPoint(effect any) {
 	if n.agent == nil || !n.agent.reconciling {
 		return
 	}
-	if outcome := n.sim.script.decide(longCrash, shortCrash); outcome != "" {
+	if outcome := n.sim.script.decide([]string{n.name}, longCrash, shortCrash); outcome != "" {
 		n.sim.faultLog = append(n.sim.faultLog, fmt.Sprintf("%s crashes after: %v", n.name, effect))
 		panic(outcome)
 	}
@@ -128,6 +131,9 @@ type enumeration struct {
 	layout        topology
 	rotations     int
 	maxDeviations int
+	// onePair combines three deviations only if they affect the same two nodes. Each pair negotiates separately, and the
+	// other combinations would take most of the time.
+	onePair bool
 }
 
 // run runs one case, and returns the cases that extend it by one deviation.
@@ -164,11 +170,17 @@ func (e enumeration) run(t *testing.T, deviations []deviation, trace io.Writer) 
 }
 
 func (e enumeration) includes(deviations []deviation) bool {
-	crashes := 0
+	crashes, affected := 0, map[string]bool{}
 	for _, d := range deviations {
 		if d.outcome.isCrash() {
 			crashes++
 		}
+		for _, node := range d.nodes {
+			affected[node] = true
+		}
+	}
+	if e.onePair && len(deviations) > 2 && len(affected) > 2 {
+		return false
 	}
 	return len(deviations) <= e.maxDeviations && crashes <= 1 && len(deviations)-crashes <= 2
 }
@@ -220,7 +232,7 @@ func TestRotationSurvivesEveryCrashAndMessageFault(t *testing.T) {
 		if *deviationLimit > 0 {
 			e.maxDeviations = *deviationLimit
 		} else if testscale.Full() {
-			e.maxDeviations = 3
+			e.maxDeviations, e.onePair = 3, true
 		}
 		t.Run(fmt.Sprintf("%d nodes, %d rotations", len(e.layout), e.rotations), e.test)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/overlay/claim"
 )
 
 // slowLimit is how long a negotiation or a rotation may take on slow nodes.
@@ -169,4 +170,33 @@ func TestPairRegainsPresharedKeyAfterMissedRotations(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestRotationDuringOutageMovesTrafficToUnusedKey rekeys the lane in use while the other lane's preshared key has not
+// completed a handshake yet.
+func TestRotationDuringOutageMovesTrafficToUnusedKey(t *testing.T) {
+	forSeeds(t, 4, []topology{"nn"}, func(s *simulation) {
+		s.verifyRecovery(recoveryLimit)
+		a, b, start := s.nodes[0], s.nodes[1], s.now
+		next := a.disk.generation + 1
+		s.inject(0, 30*time.Second, a.wireGuardBlocked())
+		s.inject(0, 0, a.keyRotation())
+		s.runUntil(recoveryLimit, func() string {
+			if b.disk.generation == next && a.sharesKey(b, int(next%claim.Lanes)) {
+				return ""
+			}
+			return "the new lane has no preshared key"
+		})
+		s.inject(0, 40*time.Second, a.gossipBlocked(b))
+		s.runFor(simTick)
+		// Without sessions and gossip, the peer counts as down and does not block the rotation.
+		for _, n := range s.nodes {
+			n.lanes[0].clear()
+			n.lanes[1].clear()
+			clear(n.agent.aliveByNode)
+		}
+		s.inject(0, 0, a.keyRotation())
+		s.verifyRecovery(recoveryLimit)
+		s.verifyProtectedAfter(start)
+	})
 }

@@ -268,6 +268,7 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 		p.newestTimestamp = m.timestamp
 		p.onAuthenticated(from, 148)
 		p.lastInitiationAccepted = p.now()
+		d.node.lastInitiationFrom[int(m.from[0])] = p.now()
 		p.lastHandshakeMessageSent = p.now()
 		p.initiation = nil
 		p.previous, p.next = nil, &wgSession{created: p.now(), initiator: m.from, responder: d.key, preshared: p.Preshared}
