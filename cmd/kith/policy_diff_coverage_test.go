@@ -92,6 +92,12 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 	checkOutput(t, diffOfEdit(t, "a.yaml", release("a: «1→2»")), exitUsage, "a change to HelmRelease", "contains a supported policy")
 }
 
+func TestDiffNamesTheSelectorOfADeclaredNamespace(t *testing.T) {
+	text := labObject("v1 Namespace", "lab, labels: {team: a}", "") +
+		labPolicy("a", "ingress: [{from: [{namespaceSelector: {matchLabels: {team: a}}}], ports: [{port: 80}«→, {port: 81}»]}]")
+	checkOutput(t, diffOfEdit(t, "a.yaml", text), exitDifferent, "namespaces {team=a}", "!all namespaces", "!except where")
+}
+
 func TestDiffTellsDocumentsWithOneNameApart(t *testing.T) {
 	release := func(value string) string {
 		return labObject("helm.toolkit.fluxcd.io/v2 HelmRelease", "chart", "isolate: "+value)

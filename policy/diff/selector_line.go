@@ -1,6 +1,7 @@
 package diff
 
 import (
+	"maps"
 	"slices"
 	"strings"
 )
@@ -97,6 +98,11 @@ func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
 	for part := range parts {
 		l.byPortName = l.byPortName || s.nodes[part].variable.group() == varPortNames
 	}
+	if possible := s.withDeclaredLabels(parts); possible != fullRegion {
+		r = s.and(r, possible)
+		d.valuesByVar = s.valueBounds(r, map[region]map[diagramVar]spanSet{})
+		d.covered = s.and(d.covered, possible)
+	}
 	l.Subject, l.subjectFilter = d.describePods(varSubjectNamespace, varSubjectLabels)
 	d.addPeers(&l)
 	for _, ports := range d.includeVar(varPortNumber) {
@@ -115,6 +121,29 @@ func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
 	}
 	l.Partial = d.covered != r
 	return l
+}
+
+// withDeclaredLabels returns the connections in which each namespace of the input has its unchanged values of the
+// labels that parts test. A region identifies such a namespace by its name alone, so it would seem to allow any value.
+func (s *connectionSpace) withDeclaredLabels(parts map[region]map[diagramVar]spanSet) region {
+	tested := map[diagramVar]bool{}
+	for part := range parts {
+		v := s.nodes[part].variable
+		if v.group() == varSubjectNamespace || v.group() == varPeerNamespace {
+			tested[v] = true
+		}
+	}
+	possible := fullRegion
+	for _, v := range slices.Sorted(maps.Keys(tested)) {
+		key := s.labelKeys.texts[v-v.group()]
+		for _, name := range slices.Sorted(maps.Keys(s.declaredLabels[key])) {
+			before, after := s.declaredLabels[key][name][0], s.declaredLabels[key][name][1]
+			if before.Has(key) && after.Has(key) && before[key] == after[key] {
+				possible = s.minus(possible, s.minus(s.whereValueIn(v.group(), name), s.whereValueIn(v, after[key])))
+			}
+		}
+	}
+	return possible
 }
 
 // includeVar returns the values that v takes in the region. It also narrows d.covered to those values, because the
