@@ -39,8 +39,8 @@ func (s *Source) keepWatching(ctx context.Context) {
 		if backoff == 0 {
 			end = s.monitor.watchEnd(pace, state)
 		}
-		wholeSeconds := (time.Until(end) + time.Second - 1).Truncate(time.Second) // rounded up
-		w := &stream{requested: time.Now(), duration: wholeSeconds, position: state.Version}
+		roundedUp := (time.Until(end) + time.Second - 1).Truncate(time.Second)
+		w := &stream{requested: time.Now(), duration: roundedUp, position: state.Version}
 		result := make(chan error, 1)
 		watchCtx, cancel := context.WithCancel(ctx)
 		s.running.Go(func() {
