@@ -36,8 +36,11 @@ func (t topology) actions() []*action {
 	return slices.DeleteFunc(allActions(), func(a *action) bool { return !slices.ContainsFunc(t.nodes, a.runsOn) })
 }
 
+// fullSeedCount gives every lasting fault a long round. Each seed of a full run has two such rounds.
+const fullSeedCount = 11
+
 var (
-	seedsFlag    = fixture.Flag(flag.String, "seeds", "KITH_FAULT_SEEDS", fmt.Sprintf("%d-%d", fixture.Seed(), fixture.Seed()+fixture.Count(1, 10)-1), "seeds, such as 1-3,7")
+	seedsFlag    = fixture.Flag(flag.String, "seeds", "KITH_FAULT_SEEDS", fmt.Sprintf("%d-%d", fixture.Seed(), fixture.Seed()+fixture.Count(1, fullSeedCount)-1), "seeds, such as 1-3,7")
 	actionsFlag  = fixture.Flag(flag.Int, "actions", "KITH_FAULT_ACTIONS", fixture.ShortOrFull(15, 30), "actions per seed")
 	topologyFlag = fixture.Flag(flag.String, "topology", "KITH_FAULT_TOPOLOGY", fixture.ShortOrFull("flat", ""), "flat, nat, or empty for both")
 	roundsFlag   = fixture.Flag(flag.String, "rounds", "KITH_FAULT_ROUNDS", "", "rounds to replay, such as 2-3")

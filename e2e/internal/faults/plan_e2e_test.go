@@ -148,7 +148,7 @@ func TestPlansAreRepeatableAndUseEveryAction(t *testing.T) {
 	for _, topology := range topologies() {
 		table := topology.actions()
 		used, long := map[string]bool{}, map[string]bool{}
-		for seed := 1; seed <= 10; seed++ {
+		for seed := 1; seed <= fullSeedCount; seed++ {
 			p := newPlan(seed, 30, table, topology.nodes)
 			if again := newPlan(seed, 30, table, topology.nodes); again.String() != p.String() {
 				t.Errorf("seed %d: got two plans:\n%s\n%s", seed, p, again)
@@ -163,7 +163,7 @@ func TestPlansAreRepeatableAndUseEveryAction(t *testing.T) {
 		}
 		for _, a := range table {
 			if !used[a.name] || long[a.name] != (a.class == lastingFault) {
-				t.Errorf("%s, %s: got used %t and long %t in ten seeds", topology.name, a.name, used[a.name], long[a.name])
+				t.Errorf("%s, %s: got used %t and long %t in a full run", topology.name, a.name, used[a.name], long[a.name])
 			}
 		}
 	}
