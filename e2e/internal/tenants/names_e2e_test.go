@@ -76,7 +76,8 @@ func TestAllCommandsAcceptTheSameNames(t *testing.T) {
 		"why names/deploy/wbe names/svc/db", "flows --from names/deploy/wbe", "flows top -n names --workload deploy/wbe",
 		"policy check --from names/deploy/wbe --to names/svc/db --port 80", "policy suggest names/deploy/wbe",
 	} {
-		fixture.CheckContains(t, admin.cli(t).RunKith(2, strings.Fields(args)...), "did you mean names/deploy/web?")
+		// The hint may go on to name a Deployment of another test.
+		fixture.CheckContains(t, admin.cli(t).RunKith(2, strings.Fields(args)...), "did you mean names/deploy/web")
 	}
 	fixture.CheckContains(t, admin.cli(t).RunKith(2, "flows", "-n", "nmaes"), "did you mean names?")
 	fixture.CheckContains(t, tenant.cli(t).RunKith(2, "policy", "check", "--from", "deploy/web", "--to", "kube-system/deploy/coredns", "--port", "53"), "missing RBAC permission")
