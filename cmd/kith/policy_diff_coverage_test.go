@@ -33,7 +33,7 @@ func writeFileAndParents(t *testing.T, name, text string) {
 var editPattern = regexp.MustCompile(`(?s)«(.*?)→(.*?)»`)
 
 // diffOfEdit writes two versions of a file into directories, and returns the arguments that compare them. In text,
-// «a→b» stands for a in the old version and b in the new one.
+// «a→b» is replaced by a in the old version, and by b in the new one.
 func diffOfEdit(t *testing.T, file, text string) string {
 	t.Helper()
 	before, after := t.TempDir(), t.TempDir()

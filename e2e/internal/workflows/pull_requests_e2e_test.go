@@ -31,9 +31,9 @@ func gitOpsRepository() fstest.MapFS {
 		"base/kustomization.yaml":                "resources: [policy.yaml]",
 		"component/kustomization.yaml":           "kind: Component\npatches: [" + patch + "]",
 		"overlays/production/kustomization.yaml": "namespace: shop\nresources: [../../base]\ncomponents: [../../component]",
-		"chart/Chart.yaml":                       "{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: shared, version: 1.0.0, repository: 'file://../shared'}]}",
-		"shared/Chart.yaml":                      "{apiVersion: v2, name: shared, version: 1.0.0}",
-		"shared/templates/policy.yaml":           ifServed + strings.Replace(policy, "web", "web, namespace: shared", 1) + "8080{{ end }}",
+		"chart/Chart.yaml":                       "{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: common, version: 1.0.0, repository: 'file://../common'}]}",
+		"common/Chart.yaml":                      "{apiVersion: v2, name: common, version: 1.0.0}",
+		"common/templates/policy.yaml":           ifServed + strings.Replace(policy, "web", "web, namespace: common", 1) + "8080{{ end }}",
 		"values/map.yaml":                        "{apiVersion: v1, kind: ConfigMap, metadata: {namespace: late, name: a}, data: {values.yaml: 'port: 8080'}}",
 		"chart/templates/policy.yaml":            policy + "{{ .Values.port }}",
 		"chart/values.yaml":                      "port: 80",
@@ -72,10 +72,10 @@ git update-ref refs/remotes/origin/main HEAD
 helm dependency update chart # as an earlier run of the steps would
 git ls-files | xargs sed -i s/8080/5432/
 `
-	const gitOpsNamespaces = "patch component variable release argo shop late shared"
+	const gitOpsNamespaces = "patch component variable release argo shop late common"
 	for _, tt := range []struct{ script, namespaces string }{
 		{steps(0), "shop"},
-		{steps(1), "default shared"},
+		{steps(1), "default common"},
 		{steps(2), gitOpsNamespaces},
 		{compareStep + "cat diff.md", gitOpsNamespaces},
 		{page.Section("Comment").Blocks("sh")[0] + "cat diff.md", "default"},

@@ -238,7 +238,7 @@ func (t *trial) bridgeCreation(r cluster.Resource, bridge *unstructured.Unstruct
 }
 
 // readSubjects returns the distinct label sets of the pods or nodes that objects of r can select, reduced to the keys
-// that the writes use. It adds an example for each selector, which stands for pods that start during the writes.
+// that the writes use. It adds an example for each selector, to cover pods that start during the writes.
 func (t *trial) readSubjects(ctx context.Context, r cluster.Resource, writes []write) ([]labels.Set, error) {
 	subjects, isUsed := map[string]labels.Set{}, map[string]bool{}
 	for _, w := range writes {
