@@ -121,8 +121,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/uibackend":     {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/flows", "cmd/kith/internal/impact", "cmd/kith/internal/output", "cmd/kith/internal/status", "cmd/kith/internal/suggest", "cmd/kith/internal/trace", "cmd/kith/manifest", "cmd/kith/ui", "internal/history", "policy", "policy/flow", "policy/least", "policy/why"}},
 	"cmd/kith/status":                 {imports: []string{"agentapi"}},
 	"cmd/kith-agent/config":           {imports: []string{"config"}},
-	"cmd/kith-agent/internal/inspect": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "internal/nldump", "policy", "policy/compile", "policy/flow", "policy/ruleset", "policy/ruleset/sim"}},
-	"cmd/kith-agent/internal/netwalk": {imports: []string{"agentapi", "internal/nfnetlink", "internal/nldump", "overlay"}},
+	"cmd/kith-agent/internal/inspect": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/nldump", "policy", "policy/compile", "policy/flow", "policy/ruleset", "policy/ruleset/sim"}},
 	"overlay/internal/fakeclaims":     {imports: []string{"overlay", "overlay/claim"}},
 	"internal/apiendpoints":           {shared: true},
 	"internal/atomicfile":             {shared: true},
@@ -137,7 +136,7 @@ var packageRules = map[string]packageRule{
 	"internal/nodefirewall":           {pure: true, imports: []string{"agentapi", "identity", "internal/conditions", "overlay", "policy", "policy/flow", "policy/ruleset", "policy/ruleset/sim"}},
 	"internal/names":                  {pure: true},
 	"internal/history":                {pure: true},
-	"cmd/kith-agent/internal/host":    {imports: []string{"cmd/kith-agent/internal/bootrules", "cmd/kith-agent/internal/installrecord", "cmd/kith-agent/internal/netwalk", "cni", "cni/conflist", "config", "internal/atomicfile", "internal/nldump", "internal/nodetask", "overlay", "overlay/wireguard", "policy/fqdn", "policy/nft"}},
+	"cmd/kith-agent/internal/host":    {imports: []string{"cmd/kith-agent/internal/bootrules", "cmd/kith-agent/internal/installrecord", "internal/hostnet/netwalk", "cni", "cni/conflist", "config", "internal/atomicfile", "internal/nldump", "internal/nodetask", "overlay", "overlay/wireguard", "policy/fqdn", "policy/nft"}},
 	"cmd/kith/internal/nodepod":       {imports: []string{"cmd/kith/connectivity/echo", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/nodetask", "policy"}},
 	"cmd/kith/internal/preflight":     {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "config", "internal/nodetask", "internal/problems", "overlay", "overlay/kube"}},
 	"cmd/kith/internal/install":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/nodepaths", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/status", "config", "deploy", "internal/configvalues", "internal/nodetask", "internal/problems", "overlay", "overlay/claim"}},
@@ -155,7 +154,6 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/staterecovery": {imports: []string{"agentapi", "cni", "cni/ipam", "cni/veth", "internal/atomicfile", "internal/problems", "overlay/disk", "overlay/wireguard"}},
 	"cmd/kith-agent/internal/widening":      {pure: true, imports: []string{"internal/nodefirewall", "internal/egress"}},
 	"internal/configvalues":                 {pure: true},
-	"cmd/kith-agent/internal/firewallcheck": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "policy", "policy/compile"}},
 	"cmd/kith-agent/internal/installrecord": {imports: []string{"config", "internal/atomicfile", "internal/configvalues"}},
 	"internal/flowlog/denialevents":         {imports: []string{"cni", "internal/apiwatch", "policy/flow", "task"}},
 	"internal/egress/controller":            {controller: true, imports: []string{"agentapi", "internal/conditions", "internal/conditions/writer", "internal/egress", "internal/problems", "overlay", "overlay/path", "task"}},
@@ -180,6 +178,9 @@ var packageRules = map[string]packageRule{
 	"internal/reversepathtest":              {}, // only tests may import it
 	"internal/testscale":                    {}, // only tests may import it
 	"internal/egress/kube":                  {imports: []string{"internal/apiwatch", "internal/crdwatch", "internal/egress", "policy"}},
+
+	"internal/hostnet/netwalk":       {shared: true, imports: []string{"agentapi", "internal/nfnetlink", "internal/nldump", "overlay"}},
+	"internal/hostnet/firewallcheck": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "policy", "policy/compile"}},
 
 	// The firewall's table uses the nftables and NFLOG clients of the policy table.
 	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "internal/tcpprobe", "policy/flow", "policy/ruleset", "task"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},

@@ -2,7 +2,7 @@ package main
 
 // hostFirewallMutants returns faults that let another firewall drop traffic, or lose a rule's effect, without a report.
 func hostFirewallMutants() []mutant {
-	const check, keeper = "cmd/kith-agent/internal/firewallcheck", "cni/firewall"
+	const check, keeper = "internal/hostnet/firewallcheck", "cni/firewall"
 	return []mutant{
 		{
 			name: "a firewall is checked against the local pod CIDR only", file: check + "/needs.go",

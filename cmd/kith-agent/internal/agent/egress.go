@@ -14,11 +14,11 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/egress"
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	egresskube "github.com/kithnet/kith/internal/egress/kube"
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/internal/linkwatch"
 	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/internal/problems"

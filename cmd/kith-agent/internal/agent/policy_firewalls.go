@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/firewallcheck"
 	"github.com/kithnet/kith/cni/firewall"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/hostnet/firewallcheck"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/task"

@@ -14,8 +14,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
-	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 )
 
 // deleteHostPorts deletes the NAT rules that the portmap plugin wrote for an attachment.

@@ -13,10 +13,10 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/internal/nodetask"
 	"github.com/kithnet/kith/overlay"

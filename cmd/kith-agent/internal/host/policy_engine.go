@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 )
 
 // hasKubeRouterChains reports whether either backend of iptables has the chains of kube-router's network policy

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 )
