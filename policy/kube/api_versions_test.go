@@ -3,11 +3,13 @@ package kube
 import (
 	"context"
 	"log/slog"
+	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/watch"
 	clienttesting "k8s.io/client-go/testing"
 
@@ -56,7 +58,9 @@ func (d *fakeCRD) watchedVersion() string {
 
 // TestClusterWatchFollowsNewestServedVersion checks that the watch switches versions as they are added and removed,
 // without dropping a policy or failing CatchUp.
-func TestClusterWatchFollowsNewestServedVersion(t *testing.T) {
+func TestClusterWatchFollowsNewestServedVersion(t *testing.T) { synctest.Test(t, followServedVersions) }
+
+func followServedVersions(t *testing.T) {
 	older, newer := parseUnstructured(t, denyAllYAML), parseUnstructured(t, denyAllYAML)
 	newer.SetAPIVersion(ClusterGroup + "/" + v1beta1Resource.Version)
 	d := &fakeCRD{served: map[string]bool{v1alpha2Resource.Version: true}}
@@ -66,7 +70,7 @@ func TestClusterWatchFollowsNewestServedVersion(t *testing.T) {
 		if !d.serves(version) {
 			return false, nil, nil
 		}
-		w, err := client.Tracker().Watch(action.GetResource(), "")
+		w, err := client.Tracker().Watch(action.GetResource(), "", action.(clienttesting.WatchActionImpl).ListOptions)
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.watches, d.watchVersions = append(d.watches, w), append(d.watchVersions, version)
@@ -97,20 +101,22 @@ func TestClusterWatchFollowsNewestServedVersion(t *testing.T) {
 		{[]string{"v1alpha2"}, "v1alpha2"}, {[]string{"v1alpha2", "v1beta1"}, "v1beta1"}, {[]string{"v1beta1"}, "v1beta1"},
 		{[]string{"v1beta1", "v1alpha2"}, "v1beta1"}, {[]string{"v1alpha2"}, "v1alpha2"},
 	} {
+		synctest.Wait()
 		d.setServedVersions(step.serve...)
 		if err := w.CatchUp(ctx, identity.PodKey{}); err != nil {
 			t.Errorf("%v: catch up: %v", step.serve, err)
 		}
 		kithtest.Eventually(t, step.want+" is watched", func() bool { return d.watchedVersion() == step.want })
-		kind := v1beta1Resource
-		if step.want == v1alpha2Resource.Version {
-			kind = v1alpha2Resource
-		}
+		// A real server has one object and one resource version for all API versions. The fake counts the writes of each
+		// API version, from 2 for the initial object, and does not put the count in the object.
 		changed := parseUnstructured(t, denyAllYAML)
-		changed.SetAPIVersion(kind.GroupVersion().String())
 		changed.SetGeneration(int64(i) + 100)
-		if _, err := client.Resource(kind).Update(ctx, changed, metav1.UpdateOptions{}); err != nil {
-			t.Fatal(err)
+		changed.SetResourceVersion(strconv.Itoa(i + 3))
+		for _, resource := range []schema.GroupVersionResource{v1alpha2Resource, v1beta1Resource} {
+			changed.SetAPIVersion(resource.GroupVersion().String())
+			if err := client.Tracker().Update(resource, changed, ""); err != nil {
+				t.Fatal(err)
+			}
 		}
 		for seen := false; !seen; {
 			c := nextChange(t, changes)
