@@ -38,6 +38,10 @@ type Report struct {
 	Ready   bool      `json:"ready"`
 	// Reasons explains why Ready is false.
 	Reasons []string `json:"reasons,omitempty"`
+	// NotReadyCause is set if one cause accounts for all Reasons.
+	NotReadyCause Cause `json:"notReadyCause,omitempty"`
+	// HasCauses is false for older agents, which set no [Cause] and no [Problem.Subject] in any response.
+	HasCauses bool `json:"hasCauses,omitempty"`
 	// Problems need an operator's attention but do not make the node unready, such as a policy that could not be
 	// translated or another node's key advertisement that failed verification.
 	Problems []string `json:"problems,omitempty"`

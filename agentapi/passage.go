@@ -110,6 +110,7 @@ type Passage struct {
 type Check struct {
 	Kind   CheckKind   `json:"kind"`
 	Result CheckResult `json:"result"`
+	Cause  Cause       `json:"cause,omitempty"`
 	Detail string      `json:"detail"`
 	// Proxy is true if the result is CheckDiverted because a rule redirects the flow to a local proxy.
 	Proxy bool `json:"proxy,omitempty"`

@@ -14,10 +14,27 @@ const (
 	// lastingly absent. It makes kith status exit 1.
 	SeverityError Severity = "error"
 	// SeverityUnknown means that there is no evidence yet that pods can start or reach a node, as just after an agent
-	// has started. It makes kith status exit 1. Only the CLI uses it.
+	// has started. It makes kith status exit 1.
 	SeverityUnknown Severity = "unknown"
 	// SeverityWarning is every other problem.
 	SeverityWarning Severity = "warning"
+)
+
+// Cause distinguishes the cases of a [Code] or of a [Check], so that no client has to read a text. Causes are stable.
+// The usual case of a code has none.
+type Cause string
+
+// The causes. docs/reference/problem-codes.md lists those that change the severity of a code.
+const (
+	CauseTrafficLost    Cause = "TrafficLost"    // traffic that the cluster needs is dropped
+	CauseFailsOpen      Cause = "FailsOpen"      // a protection that was asked for may not apply
+	CauseLimitedEffect  Cause = "LimitedEffect"  // the fault affects only something optional or idle
+	CauseUnconfirmed    Cause = "Unconfirmed"    // it is too early to tell
+	CauseCheckFailed    Cause = "CheckFailed"    // the state could not be read
+	CauseRollout        Cause = "Rollout"        // a node does not have a new setting yet
+	CauseRepaired       Cause = "Repaired"       // the fault has ended
+	CauseKeyNotAccepted Cause = "KeyNotAccepted" // an agent uses a signing key that the other nodes refuse
+	CauseDroppedByGuard Cause = "DroppedByGuard" // Kith drops a flow for how it arrives, whatever the policies say
 )
 
 // Problem is something that an agent observed and that needs an operator's attention. Agents that observe the same
@@ -25,9 +42,13 @@ const (
 type Problem struct {
 	Code     Code     `json:"code"`
 	Severity Severity `json:"severity"`
+	Cause    Cause    `json:"cause,omitempty"`
 	// Object is a lower-case kind and a name: "node n2", "pod shop/web-0", "file /etc/cni/net.d/05-other.conflist".
 	// It is empty if the problem concerns the reporting node, or if Detail names the object.
 	Object string `json:"object,omitempty"`
+	// Subject is what Detail is about, if Object does not say it: a local pod, written like Object, or the new key of
+	// CodeSigningKeyChanged.
+	Subject string `json:"subject,omitempty"`
 	// Detail is what was observed, as a clause without a final period.
 	Detail string `json:"detail"`
 	// Effect and Remedy are complete sentences: the consequence for workloads, and what the operator should do.

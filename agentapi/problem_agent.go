@@ -41,4 +41,6 @@ const (
 	CodeAPIServerUnreachable Code = "APIServerUnreachable"
 	// CodePolicyRefused means that a policy is invalid or exceeds a limit.
 	CodePolicyRefused Code = "PolicyRefused"
+	// CodeStateDamaged means that the agent has replaced a damaged state file.
+	CodeStateDamaged Code = "StateDamaged"
 )

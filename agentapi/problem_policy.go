@@ -34,6 +34,9 @@ const (
 	CodeFlowExportStalled Code = "FlowExportStalled"
 	// CodeHistoryWriteFailed means that the agent cannot write the traffic history of a namespace.
 	CodeHistoryWriteFailed Code = "HistoryWriteFailed"
+	// CodeAuditIgnored means that policy.tenantAudit is false, and that a NetworkPolicy or a Namespace asks for audit mode
+	// or an enforcement period.
+	CodeAuditIgnored Code = "AuditIgnored"
 )
 
 // ProblemTexts formats each problem with Problem.String.

@@ -85,7 +85,7 @@ func (r Report) withTexts(edit func(string) string) Report {
 	}
 	for i := range r.Diagnostics {
 		p := &r.Diagnostics[i]
-		for _, text := range []*string{&p.Object, &p.Detail, &p.Effect, &p.Remedy} {
+		for _, text := range []*string{&p.Object, &p.Subject, &p.Detail, &p.Effect, &p.Remedy} {
 			*text = edit(*text)
 		}
 	}

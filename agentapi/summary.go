@@ -59,7 +59,8 @@ func (r Report) Totals() Summary {
 		}
 	}
 	for _, w := range r.Ways {
-		if w.SilentSince.IsZero() && (w.Loss > 0 || w.MTU > 0 && w.MTU < r.Device.MTU && !relayed[w.Node]) {
+		reducedMTU := w.MTU > 0 && w.MTU < r.Device.MTU && !relayed[w.Node]
+		if w.SilentSince.IsZero() && (w.Loss > 0 || reducedMTU) {
 			s.Degraded++
 		}
 	}
@@ -77,7 +78,8 @@ func (r Report) confirmedPeers() (count int, unconfirmed []string) {
 		confirmed[w.Node] = w.Confirmed()
 	}
 	for _, p := range r.Peers {
-		if seen[p.Node] = true; confirmed[p.Node] {
+		seen[p.Node] = true
+		if confirmed[p.Node] {
 			count++
 		} else {
 			unconfirmed = append(unconfirmed, p.Node)

@@ -13,14 +13,9 @@ import (
 	"github.com/kithnet/kith/internal/problems"
 )
 
-const (
-	// minPodPassInterval is the minimum time between two inspections of the pods' interfaces. It is short, so that a
-	// change made during ADD is repaired before the pod's containers start.
-	minPodPassInterval = 100 * time.Millisecond
-	// podGracePeriod is how long a pod's interface may be unusable before that is reported as a problem. A pod that
-	// reconfigures its interface briefly leaves it unusable.
-	podGracePeriod = 5 * time.Second
-)
+// minPodPassInterval is the minimum time between two inspections of the pods' interfaces. It is short, so that a
+// change made during ADD is repaired before the pod's containers start.
+const minPodPassInterval = 100 * time.Millisecond
 
 // PodLinks reads the pod side of a veth pair, and restores the configuration of both sides.
 type PodLinks interface {
@@ -168,12 +163,12 @@ func (r *PodRepairer) Diagnostics() []agentapi.Problem {
 	defer r.mu.Unlock()
 	var out []agentapi.Problem
 	for _, a := range attachments {
-		if state := r.pods[a.Key]; state.problem != "" && time.Since(state.problemSince) >= podGracePeriod {
-			out = append(out, problems.WithDefaults(agentapi.Problem{
+		if state := r.pods[a.Key]; state.problem != "" {
+			out = append(out, problems.AfterGrace(time.Since(state.problemSince), agentapi.Problem{
 				Code:   agentapi.CodePodNetworkDamaged,
 				Object: "pod " + a.Pod.Namespace + "/" + a.Pod.Name,
 				Detail: state.problem,
-			}))
+			})...)
 		}
 	}
 	return out

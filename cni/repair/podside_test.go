@@ -10,7 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 // fakePod simulates one attachment and the interface inside its pod. It implements PodLinks and Records.
@@ -88,7 +90,7 @@ func TestPodWithoutNetworkIsReportedUntilItIsRepaired(t *testing.T) {
 		if got := p.changeAndWait(r, cni.PodSide{MAC: mac}, time.Second); got != "" {
 			t.Errorf("down for a second: got %q, want no problem", got)
 		}
-		if got := p.changeAndWait(r, cni.PodSide{MAC: mac}, podGracePeriod); !strings.Contains(got, "set down") {
+		if got := p.changeAndWait(r, cni.PodSide{MAC: mac}, problems.Of(agentapi.CodePodNetworkDamaged).Grace); !strings.Contains(got, "set down") {
 			t.Errorf("down for longer: got %q, want a problem", got)
 		}
 		p.update(func(s *fakePodState) { s.restoreErr = errors.New("no buffer space") })

@@ -1,7 +1,6 @@
 package problems
 
 import (
-	"slices"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
@@ -23,18 +22,19 @@ const (
 	CodeKeyRotationWaiting  agentapi.Code = "KeyRotationWaiting"
 	CodeProblemsOmitted     agentapi.Code = "ProblemsOmitted"
 	CodeUnclassified        agentapi.Code = "Unclassified"
+	CodeNodeBehind          agentapi.Code = "NodeBehind" // an agent also reports it, for an outdated configuration
 )
 
 // catalog lists the problems of a running installation, in the order of docs/reference/problem-codes.md.
 var catalog = []docSection{
-	{"Agents", slices.Concat(agentProblems, inputProblems, stateFileProblems)},
+	{"Agents", agentProblems},
 	{"Pods and CNI", podProblems},
-	{"Tunnels and routes", slices.Concat(tunnelProblems, meshRecoveryProblems)},
+	{"Tunnels and routes", tunnelProblems},
 	{"Node traffic and sites", nodeTrafficProblems},
 	{"Gossip and keys", gossipProblems},
-	{"Policies and flows", slices.Concat(policyProblems, objectProblems)},
+	{"Policies and flows", policyProblems},
 	{"Egress gateways", egressProblems},
-	{"Node firewall", slices.Concat(nodeFirewallProblems, bootProblems)},
+	{"Node firewall", nodeFirewallProblems},
 }
 
 var agentProblems = []Entry{
@@ -53,6 +53,7 @@ var agentProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeAPIServerUnreachable, Severity: agentapi.SeverityError,
+		Grace:   20 * time.Second, // allows for a restart of the API server
 		Meaning: "The agent's connections to the API server have failed for 20 seconds.",
 		Effect:  "New pods cannot start on the node, and policy changes do not reach it. If kube-proxy's rules are missing, all Services fail there.",
 		Remedy:  "If the API server is up, check kube-proxy on this node. Restart it after nft flush ruleset.",
@@ -71,13 +72,13 @@ var agentProblems = []Entry{
 		Advice:  "A node with a running agent has a copy in the kubelet's directory, as `pods/*/volumes/kubernetes.io~configmap/config/kith.yaml`.",
 	},
 	{
-		Code: CodeNodeNetworkNotReady, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Code: CodeNodeNetworkNotReady, Severity: agentapi.SeverityError, UnknownIf: agentapi.CauseUnconfirmed,
 		Meaning: "The agent is ready, but the kubelet reports that the container runtime cannot use the CNI plugin. This is `unknown` during the agent's first 30 seconds, and then an error.",
 		Effect:  "New pods cannot start on the node.",
 		Remedy:  "Check that the container runtime uses cni.binDir and cni.confDir. If it does, restart Kith's pod there to reinstall the CNI plugin.",
 	},
 	{
-		Code: CodeCNIPluginNotCalled, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Code: CodeCNIPluginNotCalled, Severity: agentapi.SeverityError, UnknownIf: agentapi.CauseUnconfirmed,
 		Meaning: "A waiting pod's Events show that the container runtime cannot find Kith's plugin, or fails in another one. This is an error, or `unknown` if the Event is older than the agent.",
 		Effect:  "New pods cannot start on the node.",
 		Remedy:  "Set cni.binDir and cni.confDir to the container runtime's directories. If they are, restart Kith's pod there to reinstall the CNI plugin.",
@@ -89,13 +90,14 @@ var agentProblems = []Entry{
 		Advice:  "See [the kernel options](../install/requirements.md#minimum-kernel-version).",
 	},
 	{
-		Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: 15 * time.Minute,
-		Meaning: "An [admission policy](../concepts/node-trust.md#admission-policies) is missing or weakened. This is an error after 15 minutes, which leaves time for an upgrade that changes the policies.",
+		Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseFailsOpen,
+		ProtectionOnly: true, ErrorAfter: 15 * time.Minute, Scope: ClusterScope,
+		Meaning: "An [admission policy](../concepts/node-trust.md#admission-policies) is missing or weakened. The agents allow time for an upgrade that changes the policies. `kith status` fails at once if a policy of the installed version is missing.",
 		Advice:  "Reapply the manifest or chart.",
 	},
 	{
-		Code: agentapi.CodeNodeWriteRefused, Severity: agentapi.SeverityWarning, SeverityVaries: true, ErrorAfter: 20 * time.Second,
-		Meaning: "The API server refuses the agent's annotations on its own Node. This is an error after 20 seconds.",
+		Code: agentapi.CodeNodeWriteRefused, Severity: agentapi.SeverityWarning, ErrorAfter: 20 * time.Second,
+		Meaning: "The API server refuses the agent's annotations on its own Node.",
 		Effect:  "Other nodes keep its old addresses, egress IPs and policy state, so failovers and conditions can be wrong.",
 		Remedy:  "If a webhook changes Nodes, exempt the service account of Kith's agents from it, because they may change only their own annotations. Otherwise reapply the manifest or chart.",
 	},
@@ -110,11 +112,36 @@ var agentProblems = []Entry{
 		Meaning: "An older agent reported a problem without a code.",
 		Advice:  "Read the message, and finish the upgrade.",
 	},
+	{
+		Code: CodeNodeBehind, Severity: agentapi.SeverityError, UnknownIf: agentapi.CauseCheckFailed,
+		Meaning: "A node has not applied [what the API server holds](status.md#comparison-with-the-api-server). The severity is unknown if the CLI failed to read those objects.",
+		Effect:  "The node enforces outdated rules.",
+		Remedy:  "The agent lists the objects again by itself. If this lasts, read its log, and check the load of the node and of the API server.",
+	},
+	{
+		Code: agentapi.CodeInputStale, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseLimitedEffect,
+		Meaning: "The agent cannot [confirm that its objects are current](../concepts/networking.md#following-the-api-server). It is a warning if lists still work, or if no protection depends on those objects.",
+		Effect:  "The node keeps its last rules and ignores changes.",
+		Remedy:  "Check the API server, and any proxy between it and the node. The node needs a route to the Service CIDR, such as a default route. If a request is forbidden, apply Kith's manifest or chart again. If it is unauthorized, delete the agent's pod to get a new token.",
+	},
+	{
+		Code: agentapi.CodeCRDMissing, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseLimitedEffect, Scope: ClusterScope,
+		Meaning: "The CRD of ClusterNetworkPolicies, EgressGateways or NodeFirewalls is missing, or serves no supported version. It is a warning for the optional ClusterNetworkPolicy CRD if the agent has never seen it.",
+		Effect:  "No object of this kind can be applied. Deleting a CRD also deletes its objects, and their protection.",
+		Remedy:  "Run kith install, or apply Kith's manifest or chart again. Then apply your objects of this kind again.",
+	},
+	{
+		Code: agentapi.CodeStateDamaged, Severity: agentapi.SeverityWarning,
+		Retention: 24 * time.Hour, // deleting the file needs access to the node
+		Meaning:   "The agent replaced a [damaged state file](state-files.md) within the last day.",
+		Effect:    "Anything that the agent could not rebuild is reported as a separate error.",
+		Remedy:    "Check the node's disk, and then delete the damaged file, which may contain keys.",
+	},
 }
 
 var podProblems = []Entry{
 	{
-		Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, UnknownIf: agentapi.CauseUnconfirmed, Grace: 10 * time.Second,
 		Meaning: "Another CNI plugin, or an installation that has been cleaned up, started the pod. This is `unknown` during the agent's first 10 seconds.",
 		Effect:  "It cannot reach other pods, and network policies do not apply to it.",
 		Remedy:  "Delete the pod so that it is recreated, or drain the node.",
@@ -126,7 +153,7 @@ var podProblems = []Entry{
 		Remedy:  "Delete the pod so that it is recreated, or drain the node.",
 	},
 	{
-		Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError,
+		Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError, Grace: 20 * time.Second,
 		Meaning: "A pod's CNI ADD has failed or hung for 20 seconds.",
 		Effect:  "The pod stays in ContainerCreating.",
 		Remedy:  "Correct the cause; the kubelet retries by itself. The agent's log has each attempt.",
@@ -140,6 +167,7 @@ var podProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError,
+		Grace:   10 * time.Second, // a pod may be reconfiguring its interface
 		Meaning: "A pod interface was deleted or set down, a repair failed, or a [static pod](limits.md#static-pods) lost its mirror pod.",
 		Effect:  "The pod may have no network.",
 		Remedy:  "Delete the pod so that it is recreated.",
@@ -183,8 +211,8 @@ var podProblems = []Entry{
 		Advice:  "Change either port.",
 	},
 	{
-		Code: agentapi.CodeServiceRulesDeleted, Severity: agentapi.SeverityWarning, SeverityVaries: true, ErrorAfter: 20 * time.Second,
-		Meaning: "kube-proxy's rules have [disappeared](../operations/drift.md#the-nftables-table), as after `nft flush ruleset` or `iptables -t nat -F`. This is an error after 20 seconds.",
+		Code: agentapi.CodeServiceRulesDeleted, Severity: agentapi.SeverityWarning, ErrorAfter: 20 * time.Second,
+		Meaning: "kube-proxy's rules have [disappeared](../operations/drift.md#the-nftables-table), as after `nft flush ruleset` or `iptables -t nat -F`.",
 		Effect:  "Services, NodePorts and cluster DNS fail on the node.",
 		Remedy:  "Restart kube-proxy on the node. Make the firewall's file, such as /etc/nftables.conf, flush only its own tables.",
 	},
@@ -195,12 +223,12 @@ var podProblems = []Entry{
 		Remedy:  "Delete the pods that have a hostPort so that they are recreated.",
 	},
 	{
-		Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseLimitedEffect, UnknownIf: agentapi.CauseCheckFailed,
 		Meaning: "Another firewall, or the sysctl of an uplink, drops forwarded pod traffic. This is an error if it drops traffic within the cluster by default.",
 		Advice:  "[Allow forwarding](../operations/firewalls.md#allow-forwarding).",
 	},
 	{
-		Code: agentapi.CodeFirewallDropsNodeTraffic, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Code: agentapi.CodeFirewallDropsNodeTraffic, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseLimitedEffect,
 		Meaning: "Another firewall drops the node's own traffic with its pods or through the tunnel. This is an error for the agents' messages, encrypted node traffic, the kubelet's probes, the API server and IPVS Services.",
 		Advice:  "[Allow traffic to the node](../operations/firewalls.md#allow-traffic-to-the-node).",
 	},
@@ -217,217 +245,6 @@ var podProblems = []Entry{
 	},
 }
 
-var tunnelProblems = []Entry{
-	{
-		Code: agentapi.CodePeersSilent, Severity: agentapi.SeverityError,
-		Meaning: "A live node does not respond through the tunnel.",
-		Effect:  "Its pods are unreachable from the reporting node.",
-		Remedy:  "Check that firewalls allow both WireGuard ports (by default UDP 51820 and 51821) between the nodes.",
-	},
-	{
-		Code: CodeTunnelMissing, Severity: agentapi.SeverityError,
-		Meaning: "A node's agent is ready, but there is no tunnel to it.",
-		Effect:  "Its pods are unreachable from the reporting node.",
-		Remedy:  "Resolve the other problems reported for that node.",
-	},
-	{
-		Code: CodeTunnelUnconfirmed, Severity: agentapi.SeverityUnknown,
-		Meaning: "A running node has not answered a probe through the tunnel since the reporting agent started.",
-		Effect:  "Whether its pods are reachable is not known yet.",
-		Remedy:  "Run kith status again. A new tunnel takes a few seconds, or about 30 between sites.",
-	},
-	{
-		Code: agentapi.CodeReversePathConflict, Severity: agentapi.SeverityError,
-		Meaning: "Another firewall has a [strict reverse path check](../operations/reverse-path.md) that ignores packet marks. It is a warning if only the idle lane is affected.",
-		Effect:  "It drops some traffic from other nodes' IPs, and replies through egress gateways.",
-		Remedy:  "Use `fib saddr . mark . iif` or `-m rpfilter --validmark` in that rule. For firewalld, upgrade it or set `IPv6_rpfilter=no`.",
-	},
-	{
-		Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError,
-		Meaning: "Another route or routing rule overrides Kith's.",
-		Advice:  "[Remove or bypass it](../operations/drift.md#route-conflicts). Give a rule that captures traffic to node IPs a priority of 10 or more.",
-	},
-	{
-		Code: agentapi.CodeRouteCheckFailed, Severity: agentapi.SeverityWarning,
-		Meaning: "The agent cannot read the node's routes.",
-		Advice:  "Check with `ip route get POD_IP` on the node.",
-	},
-	{
-		Code: agentapi.CodeNodeMissing, Severity: agentapi.SeverityError,
-		Meaning: "The agent's Node object does not exist.",
-		Effect:  "Other nodes remove it from the mesh.",
-		Remedy:  "Restart its kubelet so that it registers again.",
-	},
-	{
-		Code: agentapi.CodePodCIDRMissing, Severity: agentapi.SeverityError,
-		Meaning: "The node has no usable pod CIDR.",
-		Effect:  "Pods cannot start on it.",
-		Remedy:  "Check that kube-controller-manager runs with --allocate-node-cidrs and --cluster-cidr.",
-	},
-	{
-		Code: agentapi.CodePodCIDRRefused, Severity: agentapi.SeverityWarning,
-		Meaning: "A pod CIDR failed [validation](../concepts/node-trust.md#pod-cidr-validation).",
-		Effect:  "The CIDR is not routed, and no pod gets an IP from it.",
-		Advice:  "Correct the Node or `podCIDRs`.",
-	},
-	{
-		Code: agentapi.CodePodCIDRCoversLocalServer, Severity: agentapi.SeverityWarning,
-		Meaning: "A gateway or DNS server has appeared inside a pod CIDR that is in use.",
-		Effect:  "The CIDR stays in use, so traffic to that address goes to the pod network.",
-		Remedy:  "Unless it is a pod's IP, move it out of the pod range.",
-	},
-	{
-		Code: agentapi.CodeNodeAddressRefused, Severity: agentapi.SeverityWarning,
-		Meaning: "A Node's address belongs to a pod, a Service or another node.",
-		Effect:  "Policies do not treat the address as that node's.",
-		Remedy:  "Check the Node's status.addresses and its kubelet's --node-ip.",
-	},
-	{
-		Code: agentapi.CodePeerEndpointUnusable, Severity: agentapi.SeverityWarning,
-		Meaning: "A node advertises no usable WireGuard endpoint.",
-		Effect:  "The tunnel works only if that node initiates it.",
-		Remedy:  "Check its InternalIP and the underlay section of Kith's configuration.",
-	},
-	{
-		Code: agentapi.CodeUnderlayAddressLost, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "No address of the node matches the configuration any more. This is an error if a dual-stack node has lost an IP family.",
-		Effect:  "The node keeps advertising its previous address.",
-		Remedy:  "Check the node's interfaces.",
-	},
-	{
-		Code: agentapi.CodeUnderlayMTUTooSmall, Severity: agentapi.SeverityWarning,
-		Meaning: "The tunnel cannot carry IPv6's minimum MTU.",
-		Effect:  "Large IPv6 packets between pods may be dropped.",
-		Remedy:  "Increase the MTU of the node network, or correct underlay.mtu.",
-	},
-	{
-		Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
-		Meaning: "The agent cannot read its devices or save its keys. This is an error once keys cannot rotate for 3 minutes.",
-		Advice:  "Check that `/var/lib/kith` is writable and has space.",
-	},
-}
-
-var nodeTrafficProblems = []Entry{
-	{
-		Code: agentapi.CodeNodeTrafficUnencrypted, Severity: agentapi.SeverityError, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
-		Meaning: "A node does not advertise `encryptNodes`, or the kernel does [not route its address](../concepts/node-encryption.md#routing) into the tunnel. This is an error, but the first case is a warning until the rollout has made no progress for 3 minutes.",
-		Advice:  "Finish the rollout, correct `nodeTraffic.cidrs`, or check `ip rule`.",
-	},
-	{
-		Code: agentapi.CodeCleartextFromPeer, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
-		Meaning: "Packets from a node that should encrypt [arrive outside the tunnel](../concepts/node-encryption.md#unencrypted-packets-from-other-nodes). This is an error after 3 minutes.",
-		Effect:  "These connections and their replies are not encrypted.",
-		Remedy:  "This is expected from a reboot until the node's agent is ready. Otherwise check that agent, and whether another host uses the address.",
-	},
-	{
-		Code: agentapi.CodeDuplicateNodeAddress, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "Two Nodes have the same IP. This is an error within one site with `encryptNodes`, as when a new node reuses the IP of a dead Node.",
-		Effect:  "Traffic to the address reaches only the node that had it first, or neither. Pod traffic is not affected.",
-		Remedy:  "Give every node in every site its own IP, or delete the Node that no longer exists.",
-	},
-	{
-		Code: CodeSiteMismatch, Severity: agentapi.SeverityError,
-		Meaning: "Nodes with the same site label, or without one, do not reach each other directly, and appear to be in different networks.",
-		Effect:  "Nodes of one site contact each other at their own IPs, so gossip and new tunnels between them fail.",
-		Advice:  "Give each network [its own site label](../install/sites.md).",
-	},
-	{
-		Code: agentapi.CodeHubMissing, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "The cluster has several sites, but no hub. `kith status` makes this an error if a tunnel between sites is down.",
-		Effect:  "Nodes behind NAT cannot reach other sites.",
-		Advice:  "[Annotate a node](../install/sites.md) with its public IP.",
-	},
-	{
-		Code: agentapi.CodeHubEndpointInvalid, Severity: agentapi.SeverityWarning,
-		Meaning: "A hub's endpoint cannot be used.",
-		Effect:  "The node keeps its last valid endpoint, or is not a hub.",
-		Advice:  "Correct `mesh.kith.network/endpoint`.",
-	},
-	{
-		Code: agentapi.CodeHubUnreachable, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "A hub does not respond. This is an error if no hub does.",
-		Advice:  "Check its agent, its endpoint and [its ports](../install/sites.md#ports-to-open).",
-	},
-	{
-		Code: agentapi.CodeSitesUnsupported, Severity: agentapi.SeverityWarning,
-		Meaning: "The agent of a node in another site is too old, or still starting.",
-		Effect:  "It is reached only at its own address, without a relay.",
-		Remedy:  "Unless it is still joining, upgrade its agent.",
-	},
-	{
-		Code: agentapi.CodeMigrationUnencrypted, Severity: agentapi.SeverityWarning,
-		Meaning: "A node still uses the previous CNI plugin.",
-		Effect:  "Traffic to and from its pods is not encrypted, and Kith enforces no policies there.",
-		Remedy:  "Continue the migration.",
-		Advice:  "See [the procedure](../install/migration.md).",
-	},
-}
-
-var gossipProblems = []Entry{
-	{
-		Code: agentapi.CodeGossipPortBlocked, Severity: agentapi.SeverityError,
-		Meaning: "A node responds through the tunnel, but not on the gossip TCP port.",
-		Effect:  "Key rotation and the negotiation of preshared keys stall.",
-		Advice:  "Open the port, and use one `gossip.port` on all nodes.",
-	},
-	{
-		Code: CodeGossipMemberDown, Severity: agentapi.SeverityError, SeverityVaries: true,
-		Meaning: "A node is not alive in gossip. This is an error if both agents are ready and have run for 30 seconds.",
-		Effect:  "It receives no gossip, which can delay key rotation.",
-		Remedy:  "Check that its agent is running, and that firewalls allow the gossip port (by default TCP and UDP 7950).",
-	},
-	{
-		Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning,
-		Meaning: "A node's gossip exceeded [a limit](gossip.md#dropped-gossip-traffic).",
-		Effect:  "Updates from it may be delayed.",
-		Remedy:  "Check which process on that node sends to the gossip port.",
-	},
-	{
-		Code: agentapi.CodeGossipKeyWanted, Severity: agentapi.SeverityWarning,
-		Meaning: "The Secret `kith-gossip` is invalid, or is missing and not restored yet.",
-		Effect:  "Agents ignore the invalid entry, and a node without a gossip key cannot join.",
-		Remedy:  "Correct the Secret.",
-		Advice:  "See [its format](../operations/key-rotation.md#gossip-key).",
-	},
-	{
-		Code: CodeKeyRotationWaiting, Severity: agentapi.SeverityWarning,
-		Meaning: "A node keeps a rotation from starting, or has not followed one for a minute.",
-		Effect:  "The current keys stay in use.",
-		Remedy:  "If this persists, check its agent and its gossip port.",
-	},
-	{
-		Code: agentapi.CodeSigningKeyChanged, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "A Node's signing key differs from the pinned key. `kith status` makes this an error if the node's agent really uses the new key.",
-		Effect:  "Only claims signed with the pinned key are accepted.",
-		Advice:  "If it was reimaged, [accept the key](../operations/key-rotation.md#accept-a-new-signing-key). Otherwise, check who modified the Node.",
-	},
-	{
-		Code: agentapi.CodeDuplicateWireGuardKey, Severity: agentapi.SeverityError,
-		Meaning: "A node uses another node's WireGuard key.",
-		Effect:  "There is no tunnel to it.",
-		Remedy:  "On the node that was copied from the other, delete /var/lib/kith/wireguard.keys and restart the agent.",
-	},
-	{
-		Code: agentapi.CodeClaimMissing, Severity: agentapi.SeverityWarning,
-		Meaning: "A Node has no valid claim.",
-		Effect:  "There is no tunnel to it.",
-		Remedy:  "Unless it is still joining, check that its agent is running.",
-	},
-	{
-		Code: agentapi.CodeClaimNotPublished, Severity: agentapi.SeverityWarning,
-		Meaning: "The agent's current claim is not on its Node.",
-		Effect:  "Other nodes learn its keys only through gossip.",
-		Remedy:  "Check the agent's log for errors from the API server.",
-	},
-	{
-		Code: agentapi.CodeClaimRejected, Severity: agentapi.SeverityWarning,
-		Meaning: "A node's claims failed verification.",
-		Effect:  "They did not change the mesh.",
-		Remedy:  `Search the agent's log for "claim rejected".`,
-		Advice:  "Look up [the cause](gossip.md#rejected-claims).",
-	},
-}
-
 var policyProblems = []Entry{
 	{
 		Code: CodeRulesNotApplied, Severity: agentapi.SeverityError,
@@ -436,22 +253,22 @@ var policyProblems = []Entry{
 		Remedy:  "Check the agent's log and the kernel log.",
 	},
 	{
-		Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true,
+		Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseFailsOpen,
+		ProtectionOnly: true, Scope: ObjectScope,
 		Meaning: "A policy is invalid or too large, and fails closed. This is an error for a ClusterNetworkPolicy outside audit mode, whose previous version may still apply instead.",
 		Advice:  "Correct the reported field, or split the policy.",
 	},
 	{
-		Code: agentapi.CodePolicyModeInvalid, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodePolicyModeInvalid, Severity: agentapi.SeverityWarning, Scope: ClusterScope,
 		Meaning: "A Namespace has an invalid `kith.network/mode`.",
 		Effect:  "The namespace's policies are enforced.",
 		Remedy:  "Use audit or enforce, or remove the annotation.",
 	},
 	{
-		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning, SeverityVaries: true,
-		Meaning: "Label changes have waited five seconds for the [check for earlier policies](network-policy.md#ordering-of-label-and-policy-changes). " +
-			"It is an error after 50 seconds.",
-		Effect: "On this node, relabeled pods keep their previous access, and new pods are not yet allowed as peers.",
-		Remedy: "Check the API server's health, this node's connection to it, and the agent's permissions.",
+		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning, Grace: 5 * time.Second, ErrorAfter: 50 * time.Second,
+		Meaning: "Label changes have waited five seconds for the [check for earlier policies](network-policy.md#ordering-of-label-and-policy-changes).",
+		Effect:  "On this node, relabeled pods keep their previous access, and new pods are not yet allowed as peers.",
+		Remedy:  "Check the API server's health, this node's connection to it, and the agent's permissions.",
 	},
 	{
 		Code: agentapi.CodeDirectDigestsRecommended, Severity: agentapi.SeverityWarning,
@@ -460,25 +277,27 @@ var policyProblems = []Entry{
 		Remedy:  "Run kith config unset policy.directDigests, or remove the key from the Helm values.",
 	},
 	{
-		Code: agentapi.CodePolicyTableModified, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodePolicyTableModified, Severity: agentapi.SeverityWarning, Retention: time.Hour,
 		Meaning: "Another process changed `inet kith` in the last hour.",
 		Effect:  "Policies may not have been enforced until the agent repaired the table.",
 		Remedy:  "Find out which program or user modifies nftables on this node.",
 	},
 	{
-		Code: agentapi.CodeKernelDisagrees, Severity: agentapi.SeverityError, SeverityVaries: true, ProtectionOnly: true,
+		Code: agentapi.CodeKernelDisagrees, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseRepaired,
+		ProtectionOnly: true, Scope: ObjectScope, Retention: time.Hour,
 		Meaning: "The [self-check](../operations/drift.md#policy-self-check) found a wrong verdict. This is an error while the fault lasts, and then a warning.",
 		Advice:  "Unless the table was modified, report a bug.",
 	},
 	{
-		Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning, Scope: ClusterScope,
 		Meaning: "A pod's status lists an IP outside its node's pod CIDRs.",
 		Effect:  "Policies do not attribute those IPs to the pod.",
 		Remedy:  "Recreate the pod if it predates Kith or its node's pod CIDR. Otherwise, check who writes its status.",
 	},
 	{
-		Code: agentapi.CodeAPIServerEndpointsUnknown, Severity: agentapi.SeverityWarning, SeverityVaries: true, ProtectionOnly: true, ErrorAfter: rolloutStepTime,
-		Meaning: "The agent cannot get or watch the EndpointSlice default/kubernetes (or the Endpoints object, if there is no such slice), or has never seen an endpoint in it. This is an error after 3 minutes.",
+		Code: agentapi.CodeAPIServerEndpointsUnknown, Severity: agentapi.SeverityWarning,
+		ProtectionOnly: true, ErrorAfter: rolloutStepTime, Scope: ClusterScope,
+		Meaning: "The agent cannot get or watch the EndpointSlice default/kubernetes (or the Endpoints object, if there is no such slice), or has never seen an endpoint in it.",
 		Effect:  "The policy peer kith.network/peer=api-server matches the last known endpoints, if any.",
 		Remedy:  "Apply the manifest or chart of this version, whose Role in namespace default allows both, and check that the slice has endpoints.",
 	},
@@ -511,7 +330,7 @@ var policyProblems = []Entry{
 		Remedy:  "The agent keeps retrying. If this persists, check the node's kernel modules and other users of NFLOG.",
 	},
 	{
-		Code: agentapi.CodeFlowExportStalled, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodeFlowExportStalled, Severity: agentapi.SeverityWarning, Grace: time.Minute,
 		Meaning: "The container that exports flow records is missing, or has accepted none for a minute.",
 		Effect:  "Log collectors receive no flow records of this node.",
 		Remedy:  "Check the container named flows in the agent's pod, and the disk that holds the node's container logs.",
@@ -524,5 +343,11 @@ var policyProblems = []Entry{
 			"If the error is Unauthorized, delete the agent's pod to replace its token. " +
 			"If the CRD or a permission is missing, apply Kith's manifest or chart again. " +
 			"Remove a quota or webhook that the message names, and upgrade the agent if the object has a newer format.",
+	},
+	{
+		Code: agentapi.CodeAuditIgnored, Severity: agentapi.SeverityWarning, Scope: ObjectScope,
+		Meaning: "A NetworkPolicy or Namespace asks for audit mode or an enforcement period, but [`policy.tenantAudit`](../policy/safeguards.md#keep-tenants-from-switching-enforcement-off) is false.",
+		Effect:  "The policies are always enforced.",
+		Remedy:  "Remove the annotation. Delete a policy that should not be enforced.",
 	},
 }

@@ -1,6 +1,7 @@
 package problems
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
@@ -30,7 +31,7 @@ func (e *Escalator) Apply(all []agentapi.Problem, now time.Time) {
 	}
 	episodes := map[agentapi.Code]episode{}
 	for code, current := range warnings {
-		entry, _ := Lookup(code)
+		entry := Of(code)
 		if entry.ErrorAfter == 0 {
 			continue
 		}
@@ -48,9 +49,7 @@ func (e *Escalator) Apply(all []agentapi.Problem, now time.Time) {
 func (e episode) continuedBy(current []*agentapi.Problem, now time.Time) episode {
 	firstSeen := map[string]time.Time{}
 	for _, p := range current {
-		if firstSeen[p.Object] = e.firstSeen[p.Object]; firstSeen[p.Object].IsZero() {
-			firstSeen[p.Object] = now
-		}
+		firstSeen[p.Object] = cmp.Or(e.firstSeen[p.Object], now)
 	}
 	if n := len(firstSeen); n > e.most {
 		e.fewest, e.most = n, n

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -15,7 +16,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the generated tables in the manual")
 
 func TestWithDefaultsKeepsExplicitFields(t *testing.T) {
-	entry, _ := Lookup(agentapi.CodeNoFreeAddress)
+	entry := Of(agentapi.CodeNoFreeAddress)
 	got := WithDefaults(agentapi.Problem{Code: entry.Code, Detail: "detail", Remedy: "Custom."})
 	want := agentapi.Problem{Code: entry.Code, Severity: agentapi.SeverityError, Detail: "detail", Effect: entry.Effect, Remedy: "Custom."}
 	if got != want || got.Effect == "" {
@@ -41,7 +42,7 @@ func TestCatalogEntriesAreCompleteAndUnique(t *testing.T) {
 			if e.Severity == "" || e.Meaning == "" || e.Remedy+e.Advice == "" {
 				t.Errorf("got %+v, want a severity, a meaning, and a remedy or advice", e)
 			}
-			if _, ok := Lookup(e.AfterInstall); !ok && e.AfterInstall != "" {
+			if Of(e.AfterInstall).Code != e.AfterInstall {
 				t.Errorf("%s refers to %s, which has no entry", e.Code, e.AfterInstall)
 			}
 		}
@@ -66,14 +67,35 @@ func markdownTable(entries []Entry) string {
 	var b strings.Builder
 	b.WriteString("| Code | Severity | Meaning and effect | Remedy |\n| --- | --- | --- | --- |\n")
 	for _, e := range entries {
-		severity := string(e.Severity)
-		if e.SeverityVaries {
-			severity = "varies"
-		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", e.Code, severity,
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", e.Code, describeSeverity(e),
 			sentences(e.Meaning, escape(e.Effect), crossReference(e)), sentences(escape(e.Remedy), e.Advice))
 	}
 	return b.String()
+}
+
+func describeSeverity(e Entry) string {
+	if e.SeverityVaries {
+		return "varies"
+	}
+	duration := func(d time.Duration) string {
+		if d%time.Minute == 0 {
+			return fmt.Sprint(d.Minutes(), " min")
+		}
+		return fmt.Sprint(d.Seconds(), " s")
+	}
+	text := string(e.Severity)
+	if e.Grace > 0 {
+		text += " after " + duration(e.Grace)
+	}
+	for _, cause := range []agentapi.Cause{e.ErrorIf, e.WarningIf, e.UnknownIf} {
+		if cause != "" {
+			text += fmt.Sprintf("; %s if `%s`", e.severityOf(cause), cause)
+		}
+	}
+	if e.ErrorAfter > 0 {
+		text += "; error after " + duration(e.ErrorAfter)
+	}
+	return text
 }
 
 // crossReference returns a sentence that names the runtime code that corresponds to a preflight code, or the reverse.

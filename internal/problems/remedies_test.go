@@ -8,7 +8,7 @@ import (
 )
 
 func TestHistoryWriteFailedHasARemedyForEachCause(t *testing.T) {
-	entry, _ := Lookup(agentapi.CodeHistoryWriteFailed)
+	entry := Of(agentapi.CodeHistoryWriteFailed)
 	for _, cause := range []string{"timeout", "Unauthorized", "CRD", "permission", "quota", "webhook", "newer format"} {
 		if !strings.Contains(entry.Remedy, cause) {
 			t.Errorf("got %q, want a remedy for %q", entry.Remedy, cause)

@@ -11,7 +11,7 @@ func ReversePathConflict(rule string) agentapi.Problem {
 // IdleLaneConflict returns the problem of such a rule for pod traffic, which it affects only on the lane (WireGuard
 // device) that this node does not send on.
 func IdleLaneConflict(rule string) agentapi.Problem {
-	p := ReversePathConflict(rule)
-	p.Severity, p.Effect = agentapi.SeverityWarning, "It drops packets on the idle lane, so a key rotation loses packets or waits, and that lane can look stalled."
+	p := WithCause(ReversePathConflict(rule), agentapi.CauseLimitedEffect)
+	p.Effect = "It drops packets on the idle lane, so a key rotation loses packets or waits, and that lane can look stalled."
 	return p
 }

@@ -325,7 +325,7 @@ func TestClaimRejectionAndGossipDropCausesAreDocumented(t *testing.T) {
 
 func TestEveryProblemCodeIsInTheCatalog(t *testing.T) {
 	for _, code := range stringConstants(t, "agentapi", "Code") {
-		if _, ok := problems.Lookup(agentapi.Code(code)); !ok {
+		if problems.Of(agentapi.Code(code)).Code == "" {
 			t.Errorf("internal/problems has no entry for %s", code)
 		}
 	}

@@ -31,7 +31,7 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 	case overlay.AddressRefused:
 		d.Code = agentapi.CodeNodeAddressRefused
 	case overlay.AddressReused:
-		d.Code, d.Severity = agentapi.CodeDuplicateNodeAddress, agentapi.SeverityError
+		d.Code, d.Cause = agentapi.CodeDuplicateNodeAddress, agentapi.CauseTrafficLost
 		d.Effect = "With encryptNodes, traffic to the address reaches only the node that had it first, or neither, except on the exempt ports."
 		d.Remedy = "Run `kubectl delete node` for the Node whose machine no longer exists. If both exist, give each its own IP."
 	case overlay.EndpointRefused, overlay.NoEndpoint:
@@ -76,12 +76,14 @@ func (c *Claims) Diagnostics() []agentapi.Problem {
 // that is not a valid key, because an operator might paste it into a shell.
 func keyChangeProblem(c claim.KeyChange) agentapi.Problem {
 	p := problems.WithDefaults(agentapi.Problem{
-		Code:   agentapi.CodeSigningKeyChanged,
-		Object: "node " + c.Node,
-		Detail: fmt.Sprintf("signing key %s does not match pinned key %s and is ignored", c.Key, c.Held),
-		Remedy: fmt.Sprintf("If the node lost /var/lib/kith, run `kubectl kith mesh accept %s`. Otherwise, check who modified the Node.", c.Node),
+		Code:    agentapi.CodeSigningKeyChanged,
+		Object:  "node " + c.Node,
+		Subject: c.Key.String(),
+		Detail:  fmt.Sprintf("signing key %s does not match pinned key %s and is ignored", c.Key, c.Held),
+		Remedy:  fmt.Sprintf("If the node lost /var/lib/kith, run `kubectl kith mesh accept %s`. Otherwise, check who modified the Node.", c.Node),
 	})
 	if c.Key == (claim.SigningKey{}) {
+		p.Subject = ""
 		p.Detail = fmt.Sprintf("annotation %s is not a valid key, so pinned key %s stays in use", claim.SigningKeyAnnotation, c.Held)
 		p.Remedy = "The node's agent restores the annotation. Check who modified the Node."
 	}
@@ -105,11 +107,6 @@ func UnreachablePeers(paths []path.Path, port uint16) []agentapi.Problem {
 	return out
 }
 
-// gossipBlockedAfter is how long connections to a gossip port must fail before the port is reported as blocked. It
-// exceeds the tunnel probe interval plus the probe timeout. An agent that has merely stopped therefore misses a probe
-// first, and is not mistaken for a blocked port.
-const gossipBlockedAfter = 7 * time.Second
-
 // BlockedGossip returns a problem for each node whose agent kept responding to probes through the tunnel while
 // connections to its gossip port kept failing. An agent responds to probes only after it has opened its gossip port, so
 // a firewall must be blocking that port.
@@ -124,14 +121,14 @@ func BlockedGossip(nodes []overlay.Node, paths []path.Path, failures map[netip.A
 		if since.IsZero() || len(n.Reached) == 0 {
 			continue
 		}
-		if f := failures[n.Reached[0]]; min(f.Last.Sub(f.First), f.Last.Sub(since)) >= gossipBlockedAfter {
-			out = append(out, problems.WithDefaults(agentapi.Problem{
-				Code:   agentapi.CodeGossipPortBlocked,
-				Object: "node " + n.Name,
-				Detail: fmt.Sprintf("gossip port %s is unreachable, although the agent responds through the tunnel", netip.AddrPortFrom(n.Reached[0], port)),
-				Remedy: fmt.Sprintf("Allow TCP and UDP port %d between all nodes, and check that all agents use the same gossip.port.", port),
-			}))
-		}
+		f := failures[n.Reached[0]]
+		blockedFor := min(f.Last.Sub(f.First), f.Last.Sub(since))
+		out = append(out, problems.AfterGrace(blockedFor, agentapi.Problem{
+			Code:   agentapi.CodeGossipPortBlocked,
+			Object: "node " + n.Name,
+			Detail: fmt.Sprintf("gossip port %s is unreachable, although the agent responds through the tunnel", netip.AddrPortFrom(n.Reached[0], port)),
+			Remedy: fmt.Sprintf("Allow TCP and UDP port %d between all nodes, and check that all agents use the same gossip.port.", port),
+		})...)
 	}
 	return out
 }

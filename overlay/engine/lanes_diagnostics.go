@@ -10,10 +10,6 @@ import (
 	"github.com/kithnet/kith/internal/problems"
 )
 
-// keylessReportDelay is how long traffic may lack a preshared key before it is reported. It leaves time for the first
-// negotiation with a new node.
-const keylessReportDelay = 30 * time.Second
-
 // keylessPeers tracks the peers to which this node sends in a session without a preshared key.
 type keylessPeers struct {
 	since      map[string]time.Time // by node name
@@ -33,11 +29,9 @@ func (k *keylessPeers) observe(now time.Time, peerViews []peerView, lanes map[st
 
 func (k *keylessPeers) diagnostics() (out []agentapi.Problem) {
 	for _, node := range slices.Sorted(maps.Keys(k.since)) {
-		if k.observedAt.Sub(k.since[node]) >= keylessReportDelay {
-			out = append(out, problems.WithDefaults(agentapi.Problem{
-				Code: agentapi.CodePresharedKeyMissing, Object: "node " + node, Detail: "traffic to it has no preshared key",
-			}))
-		}
+		out = append(out, problems.AfterGrace(k.observedAt.Sub(k.since[node]), agentapi.Problem{
+			Code: agentapi.CodePresharedKeyMissing, Object: "node " + node, Detail: "traffic to it has no preshared key",
+		})...)
 	}
 	return out
 }

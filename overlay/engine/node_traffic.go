@@ -21,7 +21,7 @@ func diagnoseNodeTraffic(p overlay.Problem, d agentapi.Problem) agentapi.Problem
 		d.Code = agentapi.CodeMigrationUnencrypted
 	case overlay.NodeTrafficPending:
 		d.Code = agentapi.CodeNodeTrafficUnencrypted
-		d.Severity = agentapi.SeverityWarning // the agent makes it an error if the rollout stalls
+		d.Cause = agentapi.CauseRollout
 		d.Effect = "Traffic to its node IP is not encrypted."
 		d.Remedy = "Unless a rollout is in progress, upgrade or restart its agent."
 	case overlay.NodeTrafficRefused:
@@ -69,14 +69,11 @@ func NodeRouteProblems(conflicts []overlay.RouteConflict, err error) (out []agen
 	return out
 }
 
-// cleartextReportWindow is how long a received unencrypted packet is reported as a problem. It spans two polls of the
-// component that turns problems into Kubernetes Events, so that the problem is not missed.
-const cleartextReportWindow = 30 * time.Second
-
 // CleartextSenders returns a problem for each node from which unencrypted packets have recently arrived. ages maps a
 // source IP to the time since its last such packet.
 func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (out []agentapi.Problem) {
-	recent := func(a netip.Addr) bool { age, ok := ages[a]; return ok && age < cleartextReportWindow }
+	retention := problems.Of(agentapi.CodeCleartextFromPeer).Retention
+	recent := func(a netip.Addr) bool { age, ok := ages[a]; return ok && age < retention }
 	for _, n := range nodes {
 		if addresses := n.Vouched(); slices.ContainsFunc(addresses, recent) {
 			out = append(out, problems.WithDefaults(agentapi.Problem{
@@ -89,29 +86,26 @@ func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (
 	return out
 }
 
-// hubUnreachableAfter is how long a hub (a relay between sites) may be unresponsive, for example while its agent
-// restarts, before it is reported.
-const hubUnreachableAfter = 10 * time.Second
-
 // UnreachableHubs returns a problem for each hub (relay) in another site that does not respond to tunnel probes. Gossip
 // cannot detect a broken tunnel to a hub, because gossip between sites itself travels through the tunnel.
 func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, p := range paths {
-		if hub, ok := sites.Hub(p.Node); ok && sites.Separates(p.Node) && !p.Silent.IsZero() && now.Sub(p.Silent) >= hubUnreachableAfter {
-			out = append(out, problems.WithDefaults(agentapi.Problem{
+		if hub, ok := sites.Hub(p.Node); ok && sites.Separates(p.Node) && !p.Silent.IsZero() {
+			out = append(out, problems.AfterGrace(now.Sub(p.Silent), agentapi.Problem{
 				Code:   agentapi.CodeHubUnreachable,
 				Object: "node " + p.Node,
 				Detail: fmt.Sprintf("the hub does not respond at %s", hub.Endpoint),
 				Effect: "Relayed traffic uses the other hubs.",
 				Remedy: fmt.Sprintf("Check its agent, its annotation %s, and that UDP ports %d and %d reach it.",
 					overlay.EndpointAnnotation, hub.Endpoint.Port(), hub.Endpoint.Port()+1),
-			}))
+			})...)
 		}
 	}
 	if len(out) == len(sites.Hubs) {
 		for i := range out {
-			out[i].Severity, out[i].Effect = agentapi.SeverityError, "No hub responds, so other sites are unreachable except on direct paths."
+			out[i] = problems.WithCause(out[i], agentapi.CauseTrafficLost)
+			out[i].Effect = "No hub responds, so other sites are unreachable except on direct paths."
 		}
 	}
 	return out

@@ -131,7 +131,7 @@ func (l *Lanes) Diagnostics() []agentapi.Problem {
 				Detail: fmt.Sprintf("lane %d (UDP port %d) %s", lane, int(l.sites.port)+lane, fault),
 			}
 			if l.status.Peers[node].Lane == lane {
-				p.Severity, p.Effect = agentapi.SeverityError, "Traffic cannot move, because the other lane is not usable or has no preshared key."
+				p.Cause, p.Effect = agentapi.CauseTrafficLost, "Traffic cannot move, because the other lane is not usable or has no preshared key."
 			}
 			out = append(out, problems.WithDefaults(p))
 		}

@@ -63,10 +63,10 @@ func (pi *podIPFilter) Problems() []agentapi.Problem {
 	var out []agentapi.Problem
 	for i, p := range pi.filter.Doubted() {
 		if i == maxReportedPods {
-			return append(out, agentapi.Problem{
-				Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning,
+			return append(out, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodePodIPUntrusted,
 				Detail: "more pods list IPs outside their nodes' pod CIDRs",
-			})
+			}))
 		}
 		where := "it is not scheduled to a node"
 		if p.Node != "" {

@@ -237,9 +237,9 @@ func TestLabelChangesWaitInOrderForLateAnswerAndAreReported(t *testing.T) {
 			deferred bool
 			severity agentapi.Severity
 		}{
-			{at: labelDelayWarning - time.Second, deferred: true},
-			{at: labelDelayWarning, deferred: true, severity: agentapi.SeverityWarning},
-			{at: labelDelayError, deferred: true, severity: agentapi.SeverityError},
+			{at: 4 * time.Second, deferred: true},
+			{at: 5 * time.Second, deferred: true, severity: agentapi.SeverityWarning},
+			{at: 50 * time.Second, deferred: true, severity: agentapi.SeverityError},
 			{at: time.Minute},
 		} {
 			time.Sleep(want.at - time.Since(start))

@@ -13,8 +13,6 @@ import (
 )
 
 const (
-	// driftProblemDuration is how long an external change of the table is reported as a problem.
-	driftProblemDuration = time.Hour
 	// maxDriftDetails is how many changed objects a report lists.
 	maxDriftDetails = 3
 	// driftLogQuietPeriod suppresses repeated log messages: an external change is logged only if there was no other
@@ -73,7 +71,7 @@ func (e *Enforcer) Problems() []string { return agentapi.ProblemTexts(e.Diagnost
 // Diagnostics returns a problem if another process has changed the table within the last hour.
 func (e *Enforcer) Diagnostics() []agentapi.Problem {
 	u := e.Enforcement().Undone
-	if u.Count == 0 || time.Since(u.Last) > driftProblemDuration {
+	if u.Count == 0 || time.Since(u.Last) > problems.Of(agentapi.CodePolicyTableModified).Retention {
 		return nil
 	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{

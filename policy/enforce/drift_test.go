@@ -36,7 +36,7 @@ func TestDriftIsReportedForAnHour(t *testing.T) {
 		synctest.Wait()
 		tamper(func(r ruleset.Ruleset) { delete(r.Chains, "forward_ingress") })
 		expectProblem("before the input is complete", "once, last at 00:00:00 UTC: chain forward_ingress was deleted.")
-		time.Sleep(driftProblemDuration + time.Second)
+		time.Sleep(time.Hour + time.Second)
 		e.Update(putBaseInput)
 		e.Update(putPod)
 		e.Complete()

@@ -365,18 +365,12 @@ func (b *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
 	}
 }
 
-// The times for which a label change must have waited to be reported as a warning, and as an error.
-const (
-	labelDelayWarning = 5 * time.Second
-	labelDelayError   = 50 * time.Second
-)
-
 // Problems reports a problem while label changes have waited unusually long for their queries.
 func (b *labelBarrier) Problems() []agentapi.Problem {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	i := slices.IndexFunc(b.rounds, (*queryRound).isWaiting)
-	if i < 0 || time.Since(b.rounds[i].started) < labelDelayWarning {
+	if i < 0 {
 		return nil
 	}
 	oldest := b.rounds[i]
@@ -384,8 +378,5 @@ func (b *labelBarrier) Problems() []agentapi.Problem {
 	if oldest.err != nil {
 		p.Detail += ": " + oldest.err.Error()
 	}
-	if time.Since(oldest.started) >= labelDelayError {
-		p.Severity = agentapi.SeverityError
-	}
-	return []agentapi.Problem{problems.WithDefaults(p)}
+	return problems.AfterGrace(time.Since(oldest.started), p)
 }

@@ -31,7 +31,7 @@ type policyExpiry struct {
 type policyProblems struct {
 	uid      string
 	problems []Problem
-	severity agentapi.Severity
+	cause    agentapi.Cause
 }
 
 // Replace replaces the stored problems and expiry time of the policy that c changes. It returns the problems that the
@@ -52,26 +52,26 @@ func (p *Problems) Replace(c Change) []Problem {
 		p.expiries[c.Name] = policyExpiry{c.UID, c.Put.Term.Until}
 	}
 	if len(c.Problems) > 0 {
-		p.byPolicy[c.Name] = policyProblems{c.UID, c.Problems, refusalSeverity(c)}
+		p.byPolicy[c.Name] = policyProblems{c.UID, c.Problems, refusalCause(c)}
 	}
 	return slices.DeleteFunc(slices.Clone(c.Problems), func(q Problem) bool { return before[q] })
 }
 
-// refusalSeverity returns the severity of a policy's problems. An invalid NetworkPolicy loses no denial, and a tenant
+// refusalCause returns the cause of a policy's problems. An invalid NetworkPolicy loses no denial, and a tenant
 // must not be able to make the cluster unhealthy. An invalid ClusterNetworkPolicy can lose one, because an agent keeps
 // the previous version if it cannot decode the new one.
-func refusalSeverity(c Change) agentapi.Severity {
+func refusalCause(c Change) agentapi.Cause {
 	if c.Name.Namespace == "" && c.Put != nil && c.Put.Mode != policy.Audit {
-		return agentapi.SeverityError
+		return agentapi.CauseFailsOpen
 	}
-	return agentapi.SeverityWarning
+	return ""
 }
 
 // Diagnostics returns all current problems, sorted by message.
 func (p *Problems) Diagnostics() (all []agentapi.Problem) {
 	for _, r := range p.copyProblems() {
 		for _, q := range r.problems {
-			all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePolicyRefused, Severity: r.severity, Detail: q.Error()}))
+			all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePolicyRefused, Cause: r.cause, Detail: q.Error()}))
 		}
 	}
 	slices.SortFunc(all, func(a, b agentapi.Problem) int { return cmp.Compare(a.Detail, b.Detail) })

@@ -35,8 +35,8 @@ func (n Node) checkDirectToPod(f agentapi.Flow) (agentapi.Check, error) {
 		return agentapi.Check{}, fmt.Errorf("evaluate this node's prerouting rules: %w", err)
 	case result.Dropped:
 		return agentapi.Check{
-			Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed,
-			// The CLI recognizes "Kith drops", and then does not print that the table accepts the connection.
+			Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed, Cause: agentapi.CauseDroppedByGuard,
+			// Older CLIs recognize this cause by the words "Kith drops".
 			Detail: "Kith drops traffic from outside the cluster to pod IPs: use a Service or a hostPort, or add the source to nonMasqueradeCIDRs",
 		}, nil
 	}

@@ -38,7 +38,7 @@ func TestWrongRulesAreAnErrorUntilTheyAreRepaired(t *testing.T) {
 		for _, tt := range []struct {
 			lasts       time.Duration
 			afterRepair agentapi.Severity
-		}{{time.Minute, agentapi.SeverityWarning}, {2 * problemTTL, ""}} {
+		}{{time.Minute, agentapi.SeverityWarning}, {2 * time.Hour, ""}} {
 			set.Elements = nil
 			n.submitDifferingRecords(n.sendPacket())
 			n.checkPending(t.Context())

@@ -3,6 +3,7 @@ package selfcheck
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
@@ -89,7 +90,7 @@ func (c *Checker) Diagnostics() []agentapi.Problem {
 	defer c.mu.Unlock()
 	var out []agentapi.Problem
 	for _, k := range c.mismatches {
-		if k.isOngoing() || time.Since(k.Last) <= problemTTL {
+		if k.isOngoing() || time.Since(k.Last) <= problems.Of(agentapi.CodeKernelDisagrees).Retention {
 			out = append(out, mismatchProblem(k))
 		}
 	}
@@ -116,8 +117,12 @@ func mismatchProblem(k mismatch) agentapi.Problem {
 		Effect: "The installed rules match the policies, so the agent cannot repair this.",
 		Remedy: "Report it as a bug, with the output of `kith status -o json`.",
 	})
+	p.Subject = "pod " + k.Source
+	if k.End == policy.Ingress.String() {
+		p.Subject, _, _ = strings.Cut("pod "+k.Destination, ":") // without the port
+	}
 	if !k.isOngoing() {
-		p.Severity = agentapi.SeverityWarning
+		p = problems.WithCause(p, agentapi.CauseRepaired)
 	}
 	if k.RulesAgree {
 		return p

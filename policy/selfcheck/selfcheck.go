@@ -20,6 +20,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow"
@@ -37,8 +38,6 @@ const (
 	// The minimum interval between full resyncs of the nftables table starts at minResyncInterval, and doubles up to
 	// maxResyncInterval while resyncs find no drift. Resyncs are limited because they block the node's other commits.
 	minResyncInterval, maxResyncInterval = 5 * time.Second, 10 * time.Minute
-	// problemTTL is how long a mismatch is reported after it was last seen, unless it is ongoing.
-	problemTTL = time.Hour
 )
 
 // Options holds the configuration and dependencies of a Checker.
@@ -250,7 +249,7 @@ func (c *Checker) resyncTable(ctx context.Context) {
 	if since < c.resyncInterval {
 		return
 	}
-	if c.Compare(ctx) || since > problemTTL {
+	if c.Compare(ctx) || since > problems.Of(agentapi.CodeKernelDisagrees).Retention {
 		c.resyncInterval = 0
 	}
 	c.lastResync, c.resyncInterval = time.Now(), min(max(2*c.resyncInterval, minResyncInterval), maxResyncInterval)

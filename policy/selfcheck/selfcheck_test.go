@@ -239,7 +239,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 		}
 		w.setPolicies()
 		checkProblemsContain(t, w, "are not enforced") // until the next recheck
-		time.Sleep(problemTTL)
+		time.Sleep(time.Hour)
 		synctest.Wait()
 		checkProblemsContain(t, w)
 		corruptSet(isolatingPolicy("a", "db", policy.Ingress, policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}, AllPorts: true}), ruleset.MapIdentity4)

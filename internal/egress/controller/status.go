@@ -175,9 +175,9 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 		}
 		switch {
 		case hasPods[o.Name] && path.Unconfirmed:
-			p.Severity = agentapi.SeverityUnknown
+			p.Cause = agentapi.CauseUnconfirmed
 		case hasPods[o.Name]:
-			p.Severity = agentapi.SeverityError
+			p.Cause = agentapi.CauseTrafficLost
 		case path.Unconfirmed:
 			p.Detail = ""
 		}
@@ -226,26 +226,26 @@ func (c *Controller) standbyProblems(objects []egress.Object, nodes []overlay.No
 
 // partialFailures reports the conflicts, ties and misrouted destinations of the accepted objects.
 func partialFailures(state egress.State, podCIDRs []netip.Prefix) (all []agentapi.Problem) {
-	add := func(code agentapi.Code, severity agentapi.Severity, o egress.Object, detail string) {
-		all = append(all, problems.WithDefaults(agentapi.Problem{Code: code, Severity: severity, Object: "EgressGateway " + o.Name, Detail: detail}))
+	add := func(code agentapi.Code, cause agentapi.Cause, o egress.Object, detail string) {
+		all = append(all, problems.WithDefaults(agentapi.Problem{Code: code, Cause: cause, Object: "EgressGateway " + o.Name, Detail: detail}))
 	}
 	for i, o := range state.Objects {
 		if len(o.Conflicts) > 0 {
-			severity := agentapi.SeverityWarning
+			var cause agentapi.Cause
 			for pod := range state.Selected {
-				if severity == agentapi.SeverityWarning && anyContains(podCIDRs, pod) && state.ConflictAffects(i, pod) {
-					severity = agentapi.SeverityError
+				if cause == "" && anyContains(podCIDRs, pod) && state.ConflictAffects(i, pod) {
+					cause = agentapi.CauseTrafficLost
 				}
 			}
-			add(agentapi.CodeEgressGatewayRejected, severity, o, o.ConflictMessage)
+			add(agentapi.CodeEgressGatewayRejected, cause, o, o.ConflictMessage)
 		}
 		if misrouted := state.MisroutedOf(o); len(misrouted) > 0 {
-			add(agentapi.CodeEgressGatewayMisrouted, agentapi.SeverityError, o, fmt.Sprintf("the traffic to %s is dropped, because a routing rule for %s selects another route than forwarded packets take",
+			add(agentapi.CodeEgressGatewayMisrouted, agentapi.CauseTrafficLost, o, fmt.Sprintf("the traffic to %s is dropped, because a routing rule for %s selects another route than forwarded packets take",
 				conditions.Abbreviate(misrouted), o.SourceLike(misrouted[0].Addr(), state.Local)))
 		}
 	}
 	for _, tie := range state.Ties() {
-		add(agentapi.CodeEgressGatewayOrderedByAge, agentapi.SeverityWarning, tie[1], fmt.Sprintf("EgressGateway %s selects one of its pods for the same destination, and applies only because it is older", tie[0].Name))
+		add(agentapi.CodeEgressGatewayOrderedByAge, "", tie[1], fmt.Sprintf("EgressGateway %s selects one of its pods for the same destination, and applies only because it is older", tie[0].Name))
 	}
 	return all
 }

@@ -40,8 +40,6 @@ const (
 	maxBatchBytes = 64 << 10
 	// drainTimeout is how long a stopping agent waits for its last records to be written.
 	drainTimeout = time.Second
-	// stalledAfter is how long a batch may wait before that is reported as a problem.
-	stalledAfter = time.Minute
 )
 
 // Options holds the configuration and dependencies of an Exporter.
@@ -83,7 +81,7 @@ func (e *Exporter) Diagnostics() []agentapi.Problem {
 		p.Remedy = "Patch the DaemonSet with flow-export.yaml, as docs/operations/flows.md describes."
 	case e.listenErr != nil:
 		p.Detail = e.listenErr.Error()
-	case !e.waitingSince.IsZero() && time.Since(e.waitingSince) >= stalledAfter:
+	case !e.waitingSince.IsZero() && time.Since(e.waitingSince) >= problems.Of(p.Code).Grace:
 		p.Detail = "the container named flows has accepted no record since " + e.waitingSince.UTC().Format(time.RFC3339)
 	default:
 		return nil

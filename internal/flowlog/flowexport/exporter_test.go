@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -171,7 +173,7 @@ func TestBlockedOutputIsReportedAndDoesNotPreventExit(t *testing.T) {
 		_ = Print(t.Context(), socket, writerFunc(func([]byte) (int, error) { close(blocked); <-t.Context().Done(); return 0, io.EOF }))
 	}()
 	<-blocked
-	e.setWaitingSince(time.Now().Add(-stalledAfter))
+	e.setWaitingSince(time.Now().Add(-problems.Of(agentapi.CodeFlowExportStalled).Grace))
 	if got := e.Diagnostics(); len(got) != 1 || !strings.Contains(got[0].Detail, "accepted no record") {
 		t.Errorf("got problems %v, want a stalled export", got)
 	}

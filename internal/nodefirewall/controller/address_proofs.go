@@ -26,8 +26,6 @@ const (
 	lastChallengeDelay  = 5 * time.Minute
 	// proofTimeout is how long a proof may take before the address counts as unreachable.
 	proofTimeout = time.Second
-	// deniedReportTime is how long a denial of an unproved address is reported.
-	deniedReportTime = 2 * time.Minute
 )
 
 // AddressProofs finds out which of the addresses that other nodes claim are really theirs. It sends a random token to
@@ -194,7 +192,9 @@ func (p *AddressProofs) diagnostics() (all []agentapi.Problem) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, addr := range slices.SortedFunc(maps.Keys(p.claims), netip.Addr.Compare) {
-		if s := p.claims[addr]; !s.proved && s.OnInterface && time.Since(s.deniedAt) < deniedReportTime && time.Since(s.since) > 5*proofTimeout {
+		s := p.claims[addr]
+		deniedRecently := time.Since(s.deniedAt) < problems.Of(agentapi.CodeNodeAddressUnproved).Retention
+		if !s.proved && s.OnInterface && deniedRecently && time.Since(s.since) > 5*proofTimeout {
 			all = append(all, problems.WithDefaults(agentapi.Problem{
 				Code: agentapi.CodeNodeAddressUnproved, Object: "node " + s.Nodes[0],
 				Detail: fmt.Sprintf("the node firewall denies packets from its address %s, because it has not confirmed a ping to that address", addr),

@@ -104,7 +104,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 		if len(o.Errors) > 0 {
 			add(agentapi.CodeNodeFirewallInvalid, name, o.ErrorSummary())
 			if o.EnforcedAt(now) && o.Management.Requested && o.Management.Digest == "" && !slices.Contains(s.unused, o.Name) {
-				all[len(all)-1].Severity = agentapi.SeverityError // only this invalid part fails open
+				all[len(all)-1] = problems.WithCause(all[len(all)-1], agentapi.CauseFailsOpen) // all other invalid parts fail closed
 			}
 		}
 		if slices.Contains(s.unused, o.Name) {
@@ -115,7 +115,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 	}
 	for _, node := range s.crowded {
 		add(agentapi.CodeNodeAddressUnproved, "node "+node, fmt.Sprintf("it has reached the limit of %d secondary addresses, and the node firewall denies any others", overlay.MaxSecondaryAddresses))
-		all[len(all)-1].Severity = agentapi.SeverityWarning // the others are usually load balancer IPs, which send nothing
+		all[len(all)-1] = problems.WithCause(all[len(all)-1], agentapi.CauseLimitedEffect) // the others are usually load balancer IPs, which send nothing
 	}
 	if err := c.Forbidden(); err != nil {
 		add(agentapi.CodeNodeFirewallsUnreadable, "", err.Error())
@@ -125,7 +125,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 	} else if _, cause := s.management(r, now); cause != "" {
 		add(agentapi.CodeManagementReopened, "", cause)
 	}
-	if now.Sub(s.lastDrift) < time.Hour {
+	if now.Sub(s.lastDrift) < problems.Of(agentapi.CodePolicyTableModified).Retention {
 		add(agentapi.CodePolicyTableModified, "", fmt.Sprintf("another process modified the nftables table inet %s, last at %s", nodefirewall.Table, s.lastDrift.UTC().Format("15:04:05 MST")))
 	}
 	return append(all, c.Proofs.diagnostics()...)

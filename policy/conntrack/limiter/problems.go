@@ -50,9 +50,10 @@ func (l *Limiter) reportScan(j conntrack.Judgement) {
 	var found []agentapi.Problem
 	rate := conntrack.PerSecond(l.capacity, len(j.Limited))
 	for i, x := range j.Limited {
+		subject, description := l.describePod(x.Address)
 		p := problems.WithDefaults(agentapi.Problem{
-			Code:   agentapi.CodeConntrackPodLimited,
-			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", l.describePod(x.Address), verbForSide(x.Side), x.Held, l.capacity),
+			Code: agentapi.CodeConntrackPodLimited, Subject: subject,
+			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", description, verbForSide(x.Side), x.Held, l.capacity),
 			Effect: fmt.Sprintf("Until it has fewer, its new connections are limited to %d per second, and its longest-idle ones are evicted.", rate),
 		})
 		if !slices.ContainsFunc(l.state.Limited, func(before conntrack.Excess) bool { return before.Holder == x.Holder }) {
@@ -63,10 +64,10 @@ func (l *Limiter) reportScan(j conntrack.Judgement) {
 		}
 	}
 	if more := len(j.Limited) - maxPodsListed; more > 0 {
-		found = append(found, agentapi.Problem{
-			Code: agentapi.CodeConntrackPodLimited, Severity: agentapi.SeverityWarning,
+		found = append(found, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeConntrackPodLimited,
 			Detail: fmt.Sprintf("%d more pods exceed their share of the conntrack table", more),
-		})
+		}))
 	}
 	if l.limitSupportErr != nil {
 		found = append(found, missingFeatureProblem(l.limitSupportErr, "New connections are not rate-limited."))
@@ -87,20 +88,22 @@ func (l *Limiter) evictedPodNames(evictions map[conntrack.Holder]int) []string {
 		if len(out) == maxPodsListed {
 			break
 		}
-		out = append(out, l.describePod(h.Address))
+		_, pod := l.describePod(h.Address)
+		out = append(out, pod)
 	}
 	return out
 }
 
 // describePod returns a description of the pod with IP addr. An IP without a local attachment is assumed to be on
 // another node.
-func (l *Limiter) describePod(addr netip.Addr) string {
+func (l *Limiter) describePod(addr netip.Addr) (subject, description string) {
 	for _, at := range l.attachments() {
 		if slices.Contains(at.Addresses, addr) {
-			return fmt.Sprintf("pod %s/%s (%s)", at.Pod.Namespace, at.Pod.Name, addr)
+			subject = "pod " + at.Pod.Namespace + "/" + at.Pod.Name
+			return subject, fmt.Sprintf("%s (%s)", subject, addr)
 		}
 	}
-	return fmt.Sprintf("pod %s on another node", addr)
+	return "", fmt.Sprintf("pod %s on another node", addr)
 }
 
 // verbForSide returns the verb for a pod's role in a problem text: "serves" for a server, "opened" for a client.

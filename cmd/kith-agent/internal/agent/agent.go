@@ -33,6 +33,7 @@ import (
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/events"
 	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
@@ -72,14 +73,15 @@ type agent struct {
 	firewall *firewallComponent
 	boot     *bootrules.Keeper
 
-	client          kubernetes.Interface
-	apiState        apiReachability
-	inputs          inputTracker
-	configCheck     configCheck
-	lastingProblems lastingProblems
-	metrics         *metrics.Metrics
-	eventSummary    events.Summary
-	nodesMu         sync.Mutex // serializes propagateNodes, so that the newest list is applied last
+	client       kubernetes.Interface
+	apiState     apiReachability
+	inputs       inputTracker
+	configCheck  configCheck
+	escalatorMu  sync.Mutex
+	escalator    problems.Escalator // needs no timer, because the writer of Events polls the problems
+	metrics      *metrics.Metrics
+	eventSummary events.Summary
+	nodesMu      sync.Mutex // serializes propagateNodes, so that the newest list is applied last
 }
 
 // Run runs the agent of the Node named by $NODE_NAME, until ctx is canceled or one of its tasks fails.

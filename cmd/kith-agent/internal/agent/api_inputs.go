@@ -111,11 +111,11 @@ func inputProblems(states []apiwatch.State, isStale func(apiwatch.State) bool) (
 	}
 	add(stale, agentapi.Problem{Detail: "the agent cannot confirm that it has the current "})
 	add(auxiliary, agentapi.Problem{
-		Severity: agentapi.SeverityWarning, Detail: "the agent cannot confirm that it has the current ",
+		Cause: agentapi.CauseLimitedEffect, Detail: "the agent cannot confirm that it has the current ",
 		Effect: "The node ignores changes of these objects. It still follows policies.",
 	})
 	add(unwatched, agentapi.Problem{
-		Severity: agentapi.SeverityWarning, Detail: "the agent keeps listing, because it cannot watch ",
+		Cause: agentapi.CauseLimitedEffect, Detail: "the agent keeps listing, because it cannot watch ",
 		Effect: "Changes reach the node late, and the API server has more load.",
 	})
 	return all
@@ -124,7 +124,7 @@ func inputProblems(states []apiwatch.State, isStale func(apiwatch.State) bool) (
 func missingCRDProblem(s apiwatch.State) agentapi.Problem {
 	p := agentapi.Problem{Code: agentapi.CodeCRDMissing, Detail: fmt.Sprintf("the API server does not serve %s", s.Name)}
 	if s.Name == apiwatch.ClusterNetworkPolicies && s.Digest == "" {
-		p.Severity = agentapi.SeverityWarning // this CRD is optional, and the agent has never seen it
+		p.Cause = agentapi.CauseLimitedEffect // this CRD is optional, and the agent has never seen it
 	}
 	return problems.WithDefaults(p)
 }

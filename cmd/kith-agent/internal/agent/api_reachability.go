@@ -12,10 +12,6 @@ import (
 	"github.com/kithnet/kith/internal/problems"
 )
 
-// apiUnreachableAfter is how long connections to the API server must keep failing before that is reported. It allows
-// for a restart of the API server.
-const apiUnreachableAfter = 20 * time.Second
-
 // apiReachability records whether the agent's connections to the API server fail. It sends no requests of its own,
 // because the watches keep dialing during an outage. The zero value is ready to use.
 type apiReachability struct {
@@ -54,10 +50,10 @@ func (t observedTransport) WrappedRoundTripper() http.RoundTripper { return t.ne
 func (a *apiReachability) diagnostics() []agentapi.Problem {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.failingSince.IsZero() || time.Since(a.failingSince) < apiUnreachableAfter {
+	if a.failingSince.IsZero() {
 		return nil
 	}
-	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+	return problems.AfterGrace(time.Since(a.failingSince), agentapi.Problem{
 		Code: agentapi.CodeAPIServerUnreachable, Detail: fmt.Sprintf("the agent cannot connect to the API server at %s", a.address),
-	})}
+	})
 }

@@ -5,6 +5,9 @@ import (
 	"net/http/httptest"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 func TestFailingAPIConnectionsAreReportedUntilAResponseArrives(t *testing.T) {
@@ -21,7 +24,7 @@ func TestFailingAPIConnectionsAreReportedUntilAResponseArrives(t *testing.T) {
 	if get(down.URL); len(api.diagnostics()) != 0 {
 		t.Errorf("after one failure: got %v, want no problem", api.diagnostics())
 	}
-	api.failingSince = api.failingSince.Add(-apiUnreachableAfter - time.Second)
+	api.failingSince = api.failingSince.Add(-problems.Of(agentapi.CodeAPIServerUnreachable).Grace - time.Second)
 	if get(down.URL); len(api.diagnostics()) != 1 {
 		t.Errorf("after lasting failures: got %v since %s, want one problem", api.diagnostics(), api.failingSince)
 	}

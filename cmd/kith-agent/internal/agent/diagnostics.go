@@ -10,7 +10,6 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/events"
-	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
@@ -20,14 +19,17 @@ import (
 func (a *agent) diagnostics() []agentapi.Problem {
 	all := slices.Concat(a.pods.conflist.Diagnostics(), a.pods.lastCheckProblems(), a.pods.hostRepairer.Diagnostics(), a.policy.firewalls.diagnostics(),
 		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics(), a.egress.diagnostics(), a.firewall.controller.Diagnostics(),
-		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics(), a.configCheck.diagnostics(), a.bypassedGateways())
+		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics(), a.configCheck.diagnostics(), a.bypassedGateways(), a.policy.problems.Diagnostics())
 	if self, known := a.mesh.validatedNodes.Get(a.mesh.node); known {
 		all = append(all, servicesOnReservedPorts(ReservedPorts(a.cfg), self.Addresses, a.policy.flowOutputs.serviceNames.Lookup)...)
 	}
 	if err := a.pods.ipam.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeNoFreeAddress, Detail: err.Error()}))
 	}
-	return a.lastingProblems.escalate(append(all, a.policy.problems.Diagnostics()...))
+	a.escalatorMu.Lock()
+	defer a.escalatorMu.Unlock()
+	a.escalator.Apply(all, time.Now())
+	return all
 }
 
 // bypassedGateways returns a problem for each local pod that can avoid its EgressGateway through a secondary interface.
@@ -49,13 +51,12 @@ func (a *agent) currentEvents() []events.Event {
 	isLeader := a.mesh.isLeader()
 	current := withoutJoiningNodes(a.diagnostics(), a.started, a.mesh.validatedNodes.Get)
 	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(current, func(p agentapi.Problem) bool {
-		// Omit rejected policies, ignored audit annotations and self-check mismatches, which get one Event each. Omit
-		// cluster-wide problems unless this agent is the leader, and those that may not be problems at all.
-		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeAuditIgnored || p.Code == agentapi.CodeKernelDisagrees ||
-			p.Severity == agentapi.SeverityUnknown || !isLeader && isClusterWide(p)
+		scope := problems.ScopeOf(p)
+		leftToLeader := scope == problems.ClusterScope && !isLeader
+		return leftToLeader || scope == problems.ObjectScope || p.Severity == agentapi.SeverityUnknown
 	}))
 	for _, d := range a.policy.selfCheck.State().Kept {
-		if time.Since(d.Last) < time.Hour {
+		if time.Since(d.Last) < problems.Of(agentapi.CodeKernelDisagrees).Retention {
 			all = append(all, events.OnNode(a.node, string(agentapi.CodeKernelDisagrees), fmt.Sprintf(
 				"The kernel %s %s → %s %s at %s, contrary to the policies. Run kith status for the rule and the reason.",
 				d.Kernel, d.Source, d.Destination, d.Protocol, d.End)))
@@ -82,14 +83,4 @@ func withoutJoiningNodes(all []agentapi.Problem, agentStart time.Time, lookup fu
 		node, _ := lookup(strings.TrimPrefix(p.Object, "node "))
 		return min(time.Since(node.Created), time.Since(agentStart)) < joinGracePeriod
 	})
-}
-
-// isClusterWide reports whether every agent observes a problem. An error about another node does not count, because it
-// may affect only one pair of nodes.
-func isClusterWide(p agentapi.Problem) bool {
-	return p.Code == agentapi.CodeAdmissionPolicyIneffective || p.Code == agentapi.CodePodIPUntrusted || p.Code == agentapi.CodePolicyModeInvalid ||
-		p.Code == agentapi.CodeAPIServerEndpointsUnknown || p.Code == agentapi.CodeEgressGatewayRejected ||
-		p.Code == agentapi.CodeEgressDestinationIgnored || p.Code == agentapi.CodeEgressGatewaysUnreadable || p.Code == agentapi.CodeEgressGatewayNodeUnknown ||
-		p.Code == agentapi.CodeNodeFirewallsUnreadable || p.Code == agentapi.CodeCRDMissing || strings.HasPrefix(p.Object, nodefirewall.Kind+" ") ||
-		p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ")
 }

@@ -62,7 +62,7 @@ func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) 
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeUnderlayAddressLost, Detail: detail}))
 	} else if ip, lost := mc.self.LostFamily(); lost {
 		out = append(out, problems.WithDefaults(agentapi.Problem{
-			Code: agentapi.CodeUnderlayAddressLost, Severity: agentapi.SeverityError,
+			Code: agentapi.CodeUnderlayAddressLost, Cause: agentapi.CauseTrafficLost,
 			Detail: fmt.Sprintf("the Node lists %s, but the node has no address of that IP family", ip),
 			Effect: "In that IP family, nothing reaches the node, and its pods do not reach external hosts.",
 		}))

@@ -66,7 +66,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r := agentapi.Report{
 		Node: a.node, Version: a.version, Started: a.started, Reasons: a.notReadyReasons(), EncryptNodes: a.cfg.EncryptNodes,
 		Identities: e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
-		Inputs: inputs, Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(),
+		Inputs: inputs, Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(), HasCauses: true,
 	}
 	r.Ready = len(r.Reasons) == 0
 	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.Waiting()
@@ -89,6 +89,9 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	}
 	if m := a.mesh.joined.Get(); m != nil {
 		a.mesh.addMeshToReport(ctx, &r, m)
+		if len(r.Reasons) == 1 && r.Reasons[0] == a.mesh.keyRefusal(m) {
+			r.NotReadyCause = agentapi.CauseKeyNotAccepted
+		}
 	}
 	r.Problems = agentapi.ProblemTexts(r.Diagnostics)
 	return r

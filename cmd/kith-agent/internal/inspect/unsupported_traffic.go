@@ -49,8 +49,10 @@ func misrouted(ip netip.Addr, pod cni.Attachment, route netlink.Route, ending st
 		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "other software has routed %s to %s, the interface of a pod that lacks this IP: "+
 			"keep the node's DHCP client and network manager off the interfaces kith*", ip, pod.HostInterface)
 	}
-	return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and Kith drops packets from a pod whose source is not that pod's IP%s",
+	check := newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and Kith drops packets from a pod whose source is not that pod's IP%s",
 		ip, pod.Pod.Namespace, pod.Pod.Name, ending)
+	check.Cause = agentapi.CauseDroppedByGuard
+	return check
 }
 
 // routeIntoPod returns the node's route to an external address and a local pod, if the route uses that pod's interface.

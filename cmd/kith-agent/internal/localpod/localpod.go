@@ -10,6 +10,7 @@
 package localpod
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -22,8 +23,6 @@ import (
 )
 
 const (
-	attachmentGracePeriod = 10 * time.Second
-
 	remedyWaitForKubelet = "Run kith status --wait: the agent has just started, and the pod's status may be outdated."
 	remedyAllowMirrorPod = "Kith needs the pod in the API server to know its policies. For a static pod, allow its mirror pod " +
 		"(mirrorPodNamespaces, Pod Security admission, an existing namespace) or use hostNetwork."
@@ -114,17 +113,12 @@ type Checker struct {
 
 // Check returns the current problems, and the time at which the next grace period ends, or zero if none is running.
 func (c *Checker) Check(n Node, now time.Time) (found []agentapi.Problem, next time.Time) {
-	if c.firstCheck.IsZero() {
-		c.firstCheck = now
-	}
+	c.firstCheck = cmp.Or(c.firstCheck, now)
 	missing := map[string]time.Time{}
 	afterGrace := func(p agentapi.Problem) {
-		since, known := c.missingSince[p.Object]
-		if !known {
-			since = now
-		}
+		since := cmp.Or(c.missingSince[p.Object], now)
 		missing[p.Object] = since
-		due := since.Add(attachmentGracePeriod)
+		due := since.Add(problems.Of(p.Code).Grace)
 		if !now.Before(due) {
 			found = append(found, p)
 			return
@@ -134,8 +128,8 @@ func (c *Checker) Check(n Node, now time.Time) (found []agentapi.Problem, next t
 		}
 		// Without this, a new installation would look healthy while none of the existing pods has a network.
 		if p.Code == agentapi.CodePodNotAttached && since.Equal(c.firstCheck) {
-			p.Severity, p.Remedy = agentapi.SeverityUnknown, remedyWaitForKubelet
-			found = append(found, p)
+			p.Remedy = remedyWaitForKubelet
+			found = append(found, problems.WithCause(p, agentapi.CauseUnconfirmed))
 		}
 	}
 	for _, p := range n.Pods {

@@ -7,9 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/kithtest"
 )
+
+var attachmentGracePeriod = problems.Of(agentapi.CodePodNotAttached).Grace
 
 func newPod(name, ip string) Pod {
 	return Pod{Namespace: "ns", Name: name, Addresses: []netip.Addr{netip.MustParseAddr(ip)}, NeedsAttachment: true}

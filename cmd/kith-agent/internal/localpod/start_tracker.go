@@ -15,13 +15,9 @@ import (
 	"github.com/kithnet/kith/internal/problems"
 )
 
-const (
-	// startGracePeriod is how long the ADDs of a pod may fail or hang before it is reported.
-	startGracePeriod = 20 * time.Second
-	// failureExpiry is how long a failed ADD is remembered if no further ADD follows. The kubelet retries a sandbox
-	// every 10 to 15 seconds.
-	failureExpiry = 30 * time.Second
-)
+// failureExpiry is how long a failed ADD is remembered if no further ADD follows. The kubelet retries a sandbox
+// every 10 to 15 seconds.
+const failureExpiry = 30 * time.Second
 
 // StartTracker finds the pods whose CNI ADD keeps failing. The zero value is ready to use. It is not safe for
 // concurrent use.
@@ -47,7 +43,7 @@ func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
 	a := t.pods[pod]
 	a.firstStart = cmp.Or(a.firstStart, now)
 	a.lastStart = now
-	a.running = a.running + 1
+	a.running++
 	t.pods[pod] = a
 }
 
@@ -57,7 +53,7 @@ func (t *StartTracker) Finish(pod cni.Pod, err error, now time.Time) {
 	a := t.pods[pod]
 	a.running, a.lastErr = a.running-1, nil
 	if err != nil && !reportedElsewhere(err) {
-		a.failures = a.failures + 1
+		a.failures++
 		a.lastFailure = now
 		a.lastErr = err
 	}
@@ -75,6 +71,7 @@ func reportedElsewhere(err error) bool {
 // the API server lists for this node.
 func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem {
 	var all []agentapi.Problem
+	grace := problems.Of(agentapi.CodePodStartFailing).Grace
 	for pod, a := range t.pods {
 		inAPI := containsPod(listed, pod)
 		p := problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePodStartFailing, Object: podObjectName(pod.Namespace, pod.Name)})
@@ -84,10 +81,10 @@ func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem 
 		switch {
 		case !wanted || !a.runningOrRecentlyFailed(now):
 			continue
-		case a.lastErr != nil && now.Sub(a.firstStart) >= startGracePeriod:
+		case a.lastErr != nil && now.Sub(a.firstStart) >= grace:
 			p.Detail = fmt.Sprintf("CNI ADD fails: %v", a.lastErr)
-		case a.running > 0 && now.Sub(a.lastStart) >= startGracePeriod:
-			p.Detail = fmt.Sprintf("CNI ADD has not finished within %s", startGracePeriod)
+		case a.running > 0 && now.Sub(a.lastStart) >= grace:
+			p.Detail = fmt.Sprintf("CNI ADD has not finished within %s", grace)
 		default:
 			continue
 		}

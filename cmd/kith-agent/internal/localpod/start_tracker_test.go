@@ -9,7 +9,9 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 func TestStartTrackerReportsOnlyPersistentFailures(t *testing.T) {
@@ -69,7 +71,7 @@ func TestStaticPodWithoutAMirrorPodIsReported(t *testing.T) {
 		}
 		tracker.Start(pod, start)
 		running, _ := checker.Check(node, start.Add(attachmentGracePeriod))
-		if hung := tracker.Problems(tt.listed, start.Add(startGracePeriod)); len(running) != tt.wantRunning || len(hung) != tt.wantHung {
+		if hung := tracker.Problems(tt.listed, start.Add(problems.Of(agentapi.CodePodStartFailing).Grace)); len(running) != tt.wantRunning || len(hung) != tt.wantHung {
 			t.Errorf("%+v: got %v while it runs and %v while it starts", tt, running, hung)
 		}
 	}

@@ -27,10 +27,6 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// reportPeriod is how long a damaged file is reported. The report ends by itself, because deleting the file needs a
-// shell on the node.
-const reportPeriod = 24 * time.Hour
-
 // LoadKeys sets the mesh's damaged files aside, and then loads the node's keys. It generates any missing key.
 func LoadKeys(dir disk.Folder) (*wireguard.Keyring, disk.Signer, error) {
 	if err := dir.SetAsideDamaged(); err != nil {
@@ -59,7 +55,7 @@ func Diagnostics(now time.Time, dirs ...string) (all []agentapi.Problem) {
 			if !damaged {
 				continue
 			}
-			if info, err := e.Info(); err == nil && now.Sub(info.ModTime()) < reportPeriod {
+			if info, err := e.Info(); err == nil && now.Sub(info.ModTime()) < problems.Of(agentapi.CodeStateDamaged).Retention {
 				all = append(all, problems.WithDefaults(agentapi.Problem{
 					Code:   agentapi.CodeStateDamaged,
 					Object: "file " + filepath.Join(dir, name),

@@ -9,8 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay/disk"
 )
 
@@ -74,7 +76,7 @@ func TestDamagedStateFileIsKeptReplacedAndReported(t *testing.T) {
 				if got := Diagnostics(time.Now(), dir); len(got) != 1 || got[0].Object != "file "+path {
 					t.Errorf("got the problems %v, want one about %s", got, path)
 				}
-				if got := Diagnostics(time.Now().Add(reportPeriod), dir); len(got) != 0 {
+				if got := Diagnostics(time.Now().Add(problems.Of(agentapi.CodeStateDamaged).Retention), dir); len(got) != 0 {
 					t.Errorf("got the problems %v a day later, want none", got)
 				}
 			})
