@@ -67,7 +67,7 @@ func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
 		}, []string{"chain forward_ingress was deleted"}},
 		{"a foreign rule", func() error {
 			return runInNodeNetns(node, "nft", "add table inet mine; add chain inet mine f { type filter hook forward priority 0; }; add rule inet mine f ip daddr "+address+" drop")
-		}, []string{"another firewall drops pod traffic that policies may allow (to " + address + ")", "nft -a list chain inet mine f"}},
+		}, []string{"another firewall drops pod traffic that policies may allow", "nft -a list chain inet mine f"}},
 	} {
 		if err := fault.inject(); err != nil {
 			t.Fatalf("%s: %v", fault.name, err)

@@ -11,6 +11,8 @@ import (
 	"github.com/google/nftables/userdata"
 	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 )
 
 // The comments identify Kith's rules, because iptables-restore may change the encoding of everything else. The comment
@@ -24,12 +26,14 @@ const (
 
 // acceptRules is what Kith adds to one iptables chain that drops by default.
 type acceptRules struct {
-	rules []*nftables.Rule
+	rules    []*nftables.Rule
+	comments []string
 	// yields puts the rules after every rule that may drop a packet, instead of at the top of the chain.
 	yields bool
 }
 
 func (a *acceptRules) add(c *nftables.Chain, comment string, conditions ...expr.Any) {
+	a.comments = append(a.comments, comment)
 	a.rules = append(a.rules, &nftables.Rule{
 		Table: c.Table, Chain: c, UserData: userdata.AppendString(nil, userdata.TypeComment, comment),
 		Exprs: append(conditions, &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept}),
@@ -39,12 +43,6 @@ func (a *acceptRules) add(c *nftables.Chain, comment string, conditions ...expr.
 // metaEquals returns a condition on a packet's metadata. An interface name without a final NUL matches as a prefix.
 func metaEquals(key expr.MetaKey, value []byte) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: value}}
-}
-
-// isIPTablesFilter reports whether c is a built-in chain of the filter table of iptables-nft.
-func isIPTablesFilter(c *nftables.Chain) bool {
-	return c.Hooknum != nil && c.Table.Name == "filter" && slices.Contains([]string{"INPUT", "FORWARD", "OUTPUT"}, c.Name) &&
-		(c.Table.Family == nftables.TableFamilyIPv4 || c.Table.Family == nftables.TableFamilyIPv6)
 }
 
 // acceptRulesFor returns Kith's rules for a built-in chain of iptables.
@@ -71,49 +69,46 @@ func (k *Keeper) acceptRulesFor(c *nftables.Chain) acceptRules {
 	return a
 }
 
-// commentOf returns a rule's comment, which iptables-restore may have converted to a match.
-func commentOf(r *nftables.Rule) string {
-	for _, e := range r.Exprs {
-		if match, ok := e.(*expr.Match); ok {
-			if c, ok := match.Info.(*xt.Comment); ok {
-				return string(*c)
-			}
-		}
-	}
-	text, _ := userdata.GetString(r.UserData, userdata.TypeComment)
-	return text
-}
+func isKithRule(r netwalk.Rule) bool { return strings.HasPrefix(r.Comment(), commentPrefix) }
 
-func isKithRule(r *nftables.Rule) bool { return strings.HasPrefix(commentOf(r), commentPrefix) }
-
-func kithComments(rules []*nftables.Rule) (comments []string) {
+func kithComments(rules []netwalk.Rule) (comments []string) {
 	for _, r := range rules {
 		if isKithRule(r) {
-			comments = append(comments, commentOf(r))
+			comments = append(comments, r.Comment())
 		}
 	}
 	return comments
 }
 
+// acceptsBothDirections reports whether rules accept all packets from and to Kith's interfaces.
+func (k *Keeper) acceptsBothDirections(rules []netwalk.Rule) bool {
+	accepts := func(key uint32) bool {
+		return slices.ContainsFunc(rules, func(r netwalk.Rule) bool { return r.AcceptsInterfaces(key, k.ifacePrefix) })
+	}
+	return accepts(unix.NFT_META_IIFNAME) && accepts(unix.NFT_META_OIFNAME)
+}
+
 // placeAcceptRules adds Kith's rules to a built-in chain of iptables if the chain drops by default. It replaces rules
 // that are outdated or misplaced. The rules stay if the chain stops dropping, because ufw does so during each reload.
-func (k *Keeper) placeAcceptRules(c *nftables.Chain) error {
-	t := k.newTableReader(c.Table)
-	rules, want := t.rules(c.Name), k.acceptRulesFor(c)
-	first, end := 0, t.catchAllIndex(rules) // Kith's rules belong in rules[first:end]
-	dropsByDefault := end < len(rules) || c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
+func (k *Keeper) placeAcceptRules(f *netwalk.Firewalls, c *nftables.Chain) error {
+	rules, end, dropsByDefault := f.FilterChain(c.Name)
 	present := len(kithComments(rules))
-	if present == 0 && (!dropsByDefault || acceptsBothDirections(rules[:end], k.ifacePrefix)) {
-		return t.err
+	needed := dropsByDefault && !k.acceptsBothDirections(rules[:end])
+	if present == 0 && !needed {
+		return nil
 	}
+	want := k.acceptRulesFor(c)
+	first := 0 // Kith's rules belong in rules[first:end]
 	for i, r := range rules[:end] {
-		if want.yields && t.mayDrop(r) {
+		if want.yields && f.MayDrop(r) {
 			first = i + 1
 		}
 	}
-	if t.err != nil || present == len(want.rules) && slices.Equal(kithComments(rules[first:end]), kithComments(want.rules)) {
-		return t.err
+	inPlace := present == len(want.rules) && slices.Equal(kithComments(rules[first:end]), want.comments)
+	if inPlace || f.Err() != nil { // the caller reports the error
+		return nil
 	}
+	defer f.Refresh(c.Name)
 	for _, r := range slices.Backward(want.rules) {
 		if first == 0 {
 			k.conn.InsertRule(r)
@@ -124,11 +119,11 @@ func (k *Keeper) placeAcceptRules(c *nftables.Chain) error {
 	}
 	for _, r := range rules {
 		if isKithRule(r) {
-			_ = k.conn.DelRule(r) // fails only for a rule without a handle
+			_ = k.conn.DelRule(&nftables.Rule{Table: c.Table, Chain: c, Handle: r.Handle}) // fails only for a rule without a handle
 		}
 	}
 	if err := k.conn.Flush(); err != nil {
-		return fmt.Errorf("add Kith's accept rules: %w", err)
+		return fmt.Errorf("add Kith's accept rules to %s: %w", c.Name, err)
 	}
 	return nil
 }

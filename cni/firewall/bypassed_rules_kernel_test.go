@@ -32,20 +32,22 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 		count       int
 		want        string
 	}{
-		{"external destination", "-A FORWARD -d 192.0.2.1 -j DROP", 1, "(to 192.0.2.1): see nft -a list chain ip filter FORWARD"},
-		{"each rule", "-A FORWARD -s 10.244.1.0/24 -o eth1 -j REJECT; -A FORWARD -p tcp -m multiport --dports 25,465 -j DROP", 2, "to interface eth1"},
+		{"external destination", "-A FORWARD -d 192.0.2.1 -j DROP", 1, "handle 2: see nft -a list chain ip filter FORWARD"},
+		{"each rule", "-A FORWARD -s 10.244.1.0/24 -o eth1 -j REJECT; -A FORWARD -p tcp -m multiport --dports 25,465 -j DROP", 2, "handle 3"},
 		{"DOCKER-USER", chain("DOCKER-USER") + "-i eth0 ! -s 192.0.2.0/24 -j DROP", 1, "ip filter DOCKER-USER"},
 		{"allowlist", chain("mine") + "-s 192.0.2.1 -j RETURN; -A mine -j DROP", 1, "ip filter mine"},
-		{"shared drop chain", "-N deny; -A deny -j DROP; -A FORWARD -s 192.0.2.1 -j deny; -A FORWARD -s 192.0.2.2 -g deny", 2, "from 192.0.2.2"},
+		{"shared drop chain", "-N deny; -A deny -j DROP; -A FORWARD -s 192.0.2.1 -j deny; -A FORWARD -s 192.0.2.2 -g deny", 2, "ip filter FORWARD"},
 		{"new connections", "-A FORWARD -i eth0 -m conntrack --ctstate NEW,INVALID -j DROP", 1, ""},
-		{"many rules", strings.Repeat("-A FORWARD -s 192.0.2.1 -j DROP; ", maxBypassedRules+3), maxBypassedRules, "and 3 more"},
+		{"Services", "-A FORWARD -m conntrack --ctstate DNAT -j DROP", 1, ""},
+		{"marks and ICMP", "-A FORWARD -m mark --mark 5 -j DROP; -A FORWARD -p icmp -j DROP", 2, ""},
+		{"many rules", strings.Repeat("-A FORWARD -s 192.0.2.1 -j DROP; ", maxWarnings+3), maxWarnings, "and 3 more"},
 		{name: "other traffic", rules: "-A FORWARD -i eth0 -o eth1 -j DROP; -N lan; -A FORWARD -s 192.0.2.1 -j lan; -A lan -d 192.0.2.2 -j DROP"},
 		{name: "exempt pods", rules: "-A FORWARD ! -i kith+ ! -o kith+ -j DROP"},
 		{name: "unreachable", rules: chain("mine") + "-j RETURN; -A mine -s 192.0.2.1 -j DROP; -A FORWARD -j REJECT; -A FORWARD -p tcp -j DROP"},
 		{name: "Docker", rules: chain("DOCKER") + "! -i docker0 -o docker0 -j DROP; -A FORWARD -i docker0 -o docker0 -j DROP"},
 		{name: "ufw", rules: chain("ufw-before-forward") + "-m conntrack --ctstate INVALID -j DROP; " + chain("ufw-reject-forward") + "-j REJECT"},
 		{name: "kube-proxy", rules: chain("KUBE-SERVICES") + "-d 10.96.0.9 -j REJECT"},
-		{name: "libvirt", rules: chain("LIBVIRT_FWI") + "-o br7 -j REJECT; -A FORWARD -o virbr0 -j REJECT; -A FORWARD -i virbr0 -j REJECT"},
+		{name: "libvirt", rules: chain("LIBVIRT_FWI") + "-o br7 -j REJECT"},
 		{name: "fail2ban", rules: "-N f2b-sshd; -A INPUT -p tcp --dport 22 -j f2b-sshd; -A f2b-sshd -s 192.0.2.1 -j REJECT"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -17,17 +17,22 @@ func TestRulesThatDropPodTrafficAreReported(t *testing.T) {
 		return "nft -f - <<X\ntable inet mine {\nset ports { type inet_service; elements = { 25 }; }\nchain more { }\nchain f { type filter hook forward priority 0; " + rules + "; }\n}\nX"
 	}
 	for _, tt := range []struct{ name, commands, want string }{
-		{"to a pod", forwardChain("ip daddr 10.244.1.6 drop"), "(to 10.244.1.6), in the rule with handle 4: see nft -a list chain inet mine f"},
-		{"from a network", forwardChain("ip saddr 10.244.1.0/25 tcp dport 80 counter reject"), "(from 10.244.1.0/25, TCP, port 80)"},
-		{"IPv6", forwardChain("ip6 daddr fd00:244::/64 drop"), "(to fd00:244::/64)"},
-		{"a port", forwardChain("ct state established,related accept; udp dport 53 drop"), "(UDP, port 53)"},
-		{"ports of a set", forwardChain("tcp dport @ports drop"), "some ports"},
-		{"an interface", forwardChain(`iifname "kith*" tcp dport 80 drop`), "from interface kith*, TCP, port 80"},
+		{"to a pod", forwardChain("ip daddr 10.244.1.6 drop"), "in the rule with handle 4: see nft -a list chain inet mine f"},
+		{"from a network", forwardChain("ip saddr 10.244.1.0/25 tcp dport 80 counter reject"), "handle 4"},
+		{"IPv6", forwardChain("ip6 daddr fd00:244::/64 drop"), "handle 4"},
+		{"a port", forwardChain("ct state established,related accept; udp dport 53 drop"), "handle 5"},
+		{"ports of a set", forwardChain("tcp dport @ports drop"), "handle 4"},
+		{"an interface", forwardChain(`iifname "kith*" tcp dport 80 drop`), "handle 4"},
 		{"in another chain", forwardChain("jump more") + "\nnft add rule inet mine more ip saddr 10.244.1.5 drop", "inet mine more"},
 		{"at another hook", "nft add table ip raw; nft 'add chain ip raw p { type filter hook prerouting priority -300; }'; nft add rule ip raw p ip daddr 10.244.1.6 drop", "ip raw p"},
-		{"by iptables", "iptables -A FORWARD -d 10.244.1.6 -p tcp --dport 80 -j DROP", "(TCP, to 10.244.1.6, port 80)"},
+		{"by iptables", "iptables -A FORWARD -d 10.244.1.6 -p tcp --dport 80 -j DROP", "ip filter FORWARD"},
 		{"non-pod addresses", forwardChain("ip daddr 192.0.2.0/24 drop; ip6 saddr fd01::/64 drop"), ""},
-		{"another interface", forwardChain("iifname docker0 drop; oifname != docker0 tcp dport 80 drop"), ""},
+		{"another interface", forwardChain("iifname docker0 drop; iif lo drop"), ""},
+		{"all but another interface", forwardChain("oifname != docker0 tcp dport 80 drop"), "handle 4"},
+		{"a set with the pod range", forwardChain("ip daddr { 10.0.0.0/8, 192.168.0.0/16 } tcp dport 80 drop"), "inet mine f"},
+		{"a range of IPs", forwardChain("ip daddr 10.244.1.6-10.244.1.9 drop"), "handle 4"},
+		{"a set of single pods", forwardChain("ip daddr { 10.244.1.6, 10.244.1.9 } drop"), ""},
+		{"a mark", forwardChain("meta mark 5 drop"), ""},
 		{"invalid conntrack state", forwardChain("ct state invalid drop"), ""},
 		{"malformed packets", forwardChain("tcp flags & (fin|syn) == (fin|syn) drop; icmp type redirect drop") + "\niptables -A FORWARD -p tcp --tcp-flags ALL NONE -j DROP", ""},
 		{"rate-limited drop", forwardChain("tcp dport 80 limit rate over 10/second drop"), ""},
@@ -68,13 +73,14 @@ X`, ""},
 func TestExpressionsUnknownToLibraryAreNotSkipped(t *testing.T) {
 	for _, tt := range []struct{ name, rules, want string }{
 		{"omitted expression", "tcp dport 80 rt mtu 1400 drop", ""},
-		{"undecodable expression", "ct original ip saddr 192.0.2.1 drop; udp dport 53 drop", "(UDP, port 53)"},
+		{"undecodable expression", "ct original ip saddr 192.0.2.1 drop; udp dport 53 drop", "handle 3"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 			l.run("nft -f - <<X\ntable inet mine {\nchain f { type filter hook forward priority 0; " + tt.rules + "; }\n}\nX")
 			k := l.newKeeper()
 			defer k.notifications.Close()
+			k.SetNetworks(kithtest.Prefixes("10.244.0.0/16"))
 			must(t, k.Keep())
 			got := strings.Join(k.Problems(), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {

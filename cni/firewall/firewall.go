@@ -14,7 +14,7 @@
 //   - Nothing is written if Kith's rules are in place.
 //   - A flushed chain is detected through nftables notifications.
 //
-// Out of scope: iptables-legacy, and other chains that drop by default. The agent's package firewallcheck reports them.
+// Out of scope: iptables-legacy, and other chains that drop by default. Package firewallcheck reports them.
 package firewall
 
 import (
@@ -32,7 +32,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/task"
 )
 
@@ -168,58 +169,47 @@ func (k *Keeper) waitForChange(ctx context.Context, deadline time.Time) bool {
 	return false
 }
 
+// isFirewallChange reports whether an nftables notification concerns a table, chain or rule that may belong to a
+// firewall. The first attribute of each such message is the table name.
+func isFirewallChange(msgType uint16, data []byte) bool {
+	switch msgType & 0xff {
+	case unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_NEWRULE, unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELTABLE:
+	default:
+		return false
+	}
+	// These tables change frequently, and are not firewalls.
+	ignored := []string{"kith", "kith_dns", "kith_dns_restart", "kith_firewall", "kith_offload", "kith_probe", "kube-proxy"}
+	table := nfnetlink.Attributes(data[min(nfnetlink.HeaderLen, len(data)):]).Text(unix.NFTA_TABLE_NAME)
+	return table != "" && !slices.Contains(ignored, table)
+}
+
 // Keep scans all base chains, adds accept rules where it can, and records the problems.
-// An error in one chain does not stop the scan of the others.
+// An error in one IP family does not stop the scan of the other.
 func (k *Keeper) Keep() error {
 	k.mu.Lock()
+	podCIDRs := k.podCIDRs
 	k.podCIDRsChanged = false
 	k.mu.Unlock()
-	chains, err := k.conn.ListChains()
-	if err != nil {
-		return fmt.Errorf("list chains: %w", err)
-	}
-	var found []agentapi.Problem
-	var failed error
-	for _, c := range chains {
-		warnings, err := k.keepChain(c)
-		found = append(found, warnings...)
-		if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("chain %s of table %s %s: %w", c.Name, familyName(c.Table.Family), c.Table.Name, err))
-		}
-	}
+	found4, err4 := k.keepFamily(nftables.TableFamilyIPv4, netip.IPv4Unspecified(), podCIDRs)
+	found6, err6 := k.keepFamily(nftables.TableFamilyIPv6, netip.IPv6Unspecified(), podCIDRs)
+	// A rule of an inet table can apply to both families.
+	found6 = slices.DeleteFunc(found6, func(p agentapi.Problem) bool { return slices.Contains(found4, p) })
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.problems = found
-	return failed
+	k.problems = append(found4, found6...)
+	return errors.Join(err4, err6)
 }
 
-func (k *Keeper) keepChain(c *nftables.Chain) (found []agentapi.Problem, failed error) {
-	warn := func(code agentapi.Code, find func(*nftables.Chain) ([]string, error)) {
-		details, err := find(c)
-		failed = errors.Join(failed, err)
-		for _, detail := range details {
-			found = append(found, problems.WithDefaults(agentapi.Problem{Code: code, Severity: agentapi.SeverityWarning, Detail: detail}))
-		}
+func (k *Keeper) keepFamily(family nftables.TableFamily, unspecified netip.Addr, podCIDRs []netip.Prefix) ([]agentapi.Problem, error) {
+	f, err := netwalk.OpenNftables(k.namespaceFD, unspecified)
+	if err != nil {
+		return nil, err
 	}
-	if isIPTablesFilter(c) {
-		if failed = k.placeAcceptRules(c); c.Name == "FORWARD" {
-			warn(agentapi.CodeFirewallRuleBypassed, k.findBypassedRules)
-		}
+	defer f.Close()
+	table := &nftables.Table{Family: family, Name: "filter"}
+	for _, name := range []string{"FORWARD", "INPUT", "OUTPUT"} {
+		err = errors.Join(err, k.placeAcceptRules(f, &nftables.Chain{Table: table, Name: name}))
 	}
-	if seesPodTraffic(c) {
-		warn(agentapi.CodeFirewallDropsPodTraffic, k.findDropRules)
-	}
-	return found, failed
-}
-
-func familyName(f nftables.TableFamily) string {
-	switch f {
-	case nftables.TableFamilyIPv4:
-		return "ip"
-	case nftables.TableFamilyIPv6:
-		return "ip6"
-	case nftables.TableFamilyINet:
-		return "inet"
-	}
-	return fmt.Sprintf("of family %d", f)
+	found := k.findWarnings(f, podCIDRs, netip.PrefixFrom(unspecified, 0))
+	return found, errors.Join(err, f.Err())
 }

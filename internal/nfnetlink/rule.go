@@ -24,10 +24,14 @@ type Expression struct {
 func ParseRule(a Attributes) Rule {
 	r := Rule{Chain: a.Text(unix.NFTA_RULE_CHAIN), Handle: a.Uint64(unix.NFTA_RULE_HANDLE), UserData: a.Bytes(unix.NFTA_RULE_USERDATA)}
 	for item := range a.Nested(unix.NFTA_RULE_EXPRESSIONS).All() {
-		e := Attributes(item.Value)
-		r.Expressions = append(r.Expressions, Expression{e.Text(unix.NFTA_EXPR_NAME), e.Nested(unix.NFTA_EXPR_DATA)})
+		r.Expressions = append(r.Expressions, ParseExpression(item.Value))
 	}
 	return r
+}
+
+// ParseExpression decodes one item of a rule's list of expressions.
+func ParseExpression(a Attributes) Expression {
+	return Expression{a.Text(unix.NFTA_EXPR_NAME), a.Nested(unix.NFTA_EXPR_DATA)}
 }
 
 // ReadRules returns the rules of a chain in order. conn must be a NETLINK_NETFILTER socket.

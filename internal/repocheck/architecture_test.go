@@ -84,7 +84,7 @@ var packageRules = map[string]packageRule{
 	"cni":                             {pure: true},
 	"cni/client":                      {imports: []string{"cni"}},
 	"cni/conflist":                    {imports: []string{"agentapi", "cni", "internal/atomicfile", "internal/problems"}},
-	"cni/firewall":                    {imports: []string{"agentapi", "internal/nfnetlink", "internal/problems", "task"}},
+	"cni/firewall":                    {imports: []string{"agentapi", "internal/hostnet/netwalk", "internal/nfnetlink", "internal/problems", "task"}},
 	"cni/ipam":                        {imports: []string{"cni", "internal/atomicfile"}},
 	"cni/pending":                     {imports: []string{"cni", "internal/atomicfile"}},
 	"cni/server":                      {imports: []string{"cni", "task"}},
@@ -179,7 +179,7 @@ var packageRules = map[string]packageRule{
 	"internal/testscale":                    {}, // only tests may import it
 	"internal/egress/kube":                  {imports: []string{"internal/apiwatch", "internal/crdwatch", "internal/egress", "policy"}},
 
-	"internal/hostnet/netwalk":       {shared: true, imports: []string{"agentapi", "internal/nfnetlink", "internal/nldump", "overlay"}},
+	"internal/hostnet/netwalk":       {shared: true, imports: []string{"agentapi", "internal/nfnetlink", "internal/nldump", "internal/supernet"}},
 	"internal/hostnet/firewallcheck": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "policy", "policy/compile"}},
 
 	// The firewall's table uses the nftables and NFLOG clients of the policy table.

@@ -15,7 +15,7 @@ func hostFirewallMutants() []mutant {
 			pkg: "./" + check, test: "TestSingleRuleThatDropsTunnelPortIsAnError", tags: "kernel",
 		},
 		{
-			name: "bypassed rules in DOCKER-USER are not reported", file: keeper + "/bypassed_rules.go",
+			name: "bypassed rules in DOCKER-USER are not reported", file: "internal/hostnet/netwalk/search.go",
 			right: `name != "DOCKER-USER" && `, wrong: "",
 			pkg: "./" + keeper, test: "TestBypassedDropRulesAreReported/DOCKER-USER", tags: "kernel",
 		},

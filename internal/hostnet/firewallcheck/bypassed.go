@@ -11,24 +11,17 @@ import (
 
 // bypassedRules reports the rules that drop node traffic on the node's network interface, but not inside the tunnel. A
 // chain's default verdict does not count, because the manual's set-up of firewalld trusts the tunnel on purpose.
-func bypassedRules(firewalls *netwalk.Firewalls, needs []need) (found []agentapi.Problem, err error) {
+func bypassedRules(firewalls *netwalk.Firewalls, needs []need) (found []agentapi.Problem) {
 	var places []string
 	traffic := map[string][]string{}
 	for _, n := range needs {
 		if !n.replacesUnderlay {
 			continue
 		}
-		direct, err := firewalls.Check(*n.ifAllowed)
-		if err != nil {
-			return nil, err
-		}
-		if direct == nil || direct.Uncertain || direct.ByDefault {
-			continue
-		}
-		if tunneled, err := firewalls.Check(n.Sample); err != nil {
-			return nil, err
-		} else if tunneled == nil {
-			places, traffic[direct.Place] = appendNew(places, direct.Place), appendNew(traffic[direct.Place], n.traffic)
+		direct := firewalls.Check(*n.ifAllowed)
+		if isCertain(direct) && !direct.ByDefault && firewalls.Check(n.Sample) == nil {
+			places = appendNew(places, direct.Place)
+			traffic[direct.Place] = appendNew(traffic[direct.Place], n.traffic)
 		}
 	}
 	for _, place := range places {
@@ -38,5 +31,5 @@ func bypassedRules(firewalls *netwalk.Firewalls, needs []need) (found []agentapi
 			Remedy: "Make the rule match Kith's interfaces too, ahead of any rule that accepts them. If it is not meant for nodes, exempt their IPs from it.",
 		}))
 	}
-	return found, nil
+	return found
 }

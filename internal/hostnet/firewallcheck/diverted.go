@@ -8,36 +8,30 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/policy/compile"
 )
 
-// divertedTraffic reports the rules that exempt the pods' connections from conntrack, or pass them to a transparent
-// proxy. The samples go to the internet, so the rules of NodeLocal DNSCache, which name its IPs, do not match them.
-func (p *planner) divertedTraffic(firewalls *netwalk.Firewalls) (found []agentapi.Problem, err error) {
+// untrackedTraffic reports the rules that exempt the pods' connections from conntrack. The samples go to the internet,
+// so the rules of NodeLocal DNSCache, which name its IPs, do not match them.
+func (p *planner) untrackedTraffic(firewalls *netwalk.Firewalls) (found []agentapi.Problem) {
 	if !p.pod.ip.IsValid() || !p.internet.ip.IsValid() {
-		return nil, nil
+		return nil
 	}
 	for _, l := range []listener{
 		{unix.IPPROTO_UDP, netip.AddrPortFrom(p.outside, dnsPort)},
 		{unix.IPPROTO_TCP, netip.AddrPortFrom(p.outside, httpPort)},
 		{unix.IPPROTO_TCP, netip.AddrPortFrom(p.outside, httpsPort)},
 	} {
-		d, err := firewalls.FindDiversion(connection(l.protocol, p.pod, p.internet, l.Port()))
-		switch {
-		case err != nil:
-			return nil, err
-		case d == nil:
-		case d.Untracked:
-			found = append(found, untrackedProblem(d.Place, l.portName()))
-		default:
-			found = append(found, p.proxiedProblem(d.Place))
+		if rule, ok := firewalls.FindNotrack(connection(l.protocol, p.pod, p.internet, l.Port())); ok {
+			found = append(found, untrackedProblem(rule.String(), l.portName()))
 		}
 	}
-	return found, nil
+	return found
 }
 
 func untrackedProblem(place, port string) agentapi.Problem {
 	return problems.WithDefaults(agentapi.Problem{
-		Code: agentapi.CodePodTrafficDiverted, Severity: agentapi.SeverityError,
+		Code:   agentapi.CodePodTrafficDiverted,
 		Detail: place + " exempts the pods' connections to " + port + " from conntrack",
 		Effect: "These connections fail if they use a Service or leave the cluster, because NAT needs conntrack.",
 		Remedy: "Delete the rule, or limit it to the node's own server, as with -m addrtype --dst-type LOCAL. " +
@@ -45,17 +39,25 @@ func untrackedProblem(place, port string) agentapi.Problem {
 	})
 }
 
-// proxiedProblem is only a warning without EgressGateways, because the cluster may have no egress policy. If a proxied
-// connection violates one, the agent reports KernelDisagrees.
-func (p *planner) proxiedProblem(place string) agentapi.Problem {
-	problem := agentapi.Problem{
-		Code: agentapi.CodePodTrafficDiverted, Severity: agentapi.SeverityWarning,
-		Detail: place + " passes the pods' external connections to a transparent proxy on the node",
-		Effect: "The egress rules of NetworkPolicies do not apply to these connections, and EgressGateways do not work.",
-		Remedy: "Exempt the interfaces kith* from that rule.",
+// proxiedTraffic reports the rules that may pass any connection of a pod to a transparent proxy. Such a connection
+// ends on the node, and so bypasses the policies. A rule therefore counts unless it is known to exclude the pods.
+func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi.Problem) {
+	var cidrs []netip.Prefix
+	for _, n := range p.Nodes {
+		cidrs = append(cidrs, n.PodCIDRs...)
 	}
-	if len(p.Egress.Objects) > 0 {
-		problem.Severity = agentapi.SeverityError
+	everywhere := netip.PrefixFrom(p.outside, 0).Masked()
+	for _, pods := range netwalk.PodRanges(cidrs, p.outside) {
+		for _, in := range append([]string{podInterface}, compile.Devices[:]...) {
+			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}) {
+				found = appendNew(found, problems.WithDefaults(agentapi.Problem{
+					Code:   agentapi.CodePodTrafficDiverted,
+					Detail: rule.String() + " can pass the pods' connections to a transparent proxy on the node",
+					Effect: "NetworkPolicies and EgressGateways do not apply to these connections.",
+					Remedy: "Exempt the interfaces kith* from that rule.",
+				}))
+			}
+		}
 	}
-	return problems.WithDefaults(problem)
+	return found
 }

@@ -16,7 +16,6 @@
 package firewallcheck
 
 import (
-	"errors"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -48,49 +47,41 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 	var others []agentapi.Problem
 	for _, outside := range outsideHosts() {
 		p := planner{Cluster: c, host: h, outside: outside, self: addressesOf(c.Nodes[i], outside)}
-		if p.plan(); len(p.needs) == 0 {
+		p.plan()
+		if len(p.needs) == 0 {
 			continue
 		}
 		firewalls, err := netwalk.OpenFirewalls(outside)
 		if err != nil {
 			return nil, err
 		}
-		bypassed, err := bypassedRules(firewalls, p.needs)
-		deleted, serviceErr := p.serviceRuleProblems(firewalls)
-		diverted, divertedErr := p.divertedTraffic(firewalls)
-		err = errors.Join(err, serviceErr, divertedErr, found.check(firewalls, p.needs))
-		firewalls.Close()
-		if err != nil {
-			return nil, err
-		}
-		for _, problem := range slices.Concat(p.forwardingProblems(), bypassed, deleted, diverted, p.misroutedGateways()) {
+		found.check(firewalls, p.needs)
+		for _, problem := range slices.Concat(
+			p.forwardingProblems(), bypassedRules(firewalls, p.needs), p.serviceRuleProblems(firewalls),
+			p.untrackedTraffic(firewalls), p.proxiedTraffic(firewalls), p.misroutedGateways(),
+		) {
 			others = appendNew(others, problem)
+		}
+		firewalls.Close()
+		if firewalls.Err() != nil {
+			return nil, firewalls.Err()
 		}
 	}
 	return slices.Concat(found.problems(), others, h.podInterfaceProblems()), nil
 }
 
 // check adds the needs of one IP family that a firewall drops.
-func (f *findings) check(firewalls *netwalk.Firewalls, needs []need) error {
+func (f *findings) check(firewalls *netwalk.Firewalls, needs []need) {
 	for _, n := range needs {
-		drop, err := firewalls.Check(n.Sample)
-		if err != nil {
-			return err
+		drop := firewalls.Check(n.Sample)
+		switch {
+		case drop == nil, drop.Reply && n.requestOnly:
+		case drop.Uncertain && drop.Hook != unix.NF_INET_FORWARD: // input chains often accept through rate limits and ipsets
+		case n.ifAllowed != nil && isCertain(firewalls.Check(*n.ifAllowed)):
+		default:
+			f.add(n, *drop)
 		}
-		// Input chains often accept through rate limits and ipsets, so an uncertain drop means little there.
-		if drop == nil || drop.Reply && n.requestOnly || drop.Uncertain && drop.Hook != unix.NF_INET_FORWARD {
-			continue
-		}
-		if n.ifAllowed != nil {
-			other, err := firewalls.Check(*n.ifAllowed)
-			if err != nil {
-				return err
-			}
-			if other != nil && !other.Uncertain {
-				continue
-			}
-		}
-		f.add(n, *drop)
 	}
-	return nil
 }
+
+func isCertain(d *netwalk.Drop) bool { return d != nil && !d.Uncertain }

@@ -32,6 +32,7 @@ func clusterOf(nodes int) Cluster {
 	for i := 1; i <= nodes; i++ {
 		ip := func(format string) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(format, i)) }
 		n := policy.Node{Name: fmt.Sprint("n", i), Addresses: []netip.Addr{ip("192.0.2.%d"), ip("fd01::%d")}, Mesh: []netip.Addr{ip("10.244.%d.1"), ip("fd00:%d::1")}}
+		n.PodCIDRs = []netip.Prefix{netip.PrefixFrom(n.Mesh[0], 24).Masked(), netip.PrefixFrom(n.Mesh[1], 64).Masked()}
 		c.Nodes, guard.Addresses = append(c.Nodes, n), append(guard.Addresses, n.Addresses...)
 	}
 	return c
@@ -262,7 +263,6 @@ func TestRulesThatDivertPodTrafficAreReported(t *testing.T) {
 		{raw + "--dport 53 -d 10.96.0.10 -j NOTRACK", nil},                // NodeLocal DNSCache
 		{mangle + proxy, []string{"error PodTrafficDiverted", "ip mangle PREROUTING", "transparent proxy"}},
 		{mangle + "! -i kith+" + proxy, nil}, // the remedy
-		{mangle + "-m limit --limit 1/day" + proxy, nil},
 	} {
 		t.Run(tt.rules, func(t *testing.T) {
 			onNode(t, func() {
@@ -299,4 +299,50 @@ func TestOutputRuleThatDropsServiceTrafficIsReported(t *testing.T) {
 		shell(t, "iptables -I OUTPUT -d 10.244.0.0/16 -j ACCEPT")
 		expect(t, clusterOf(2))
 	})
+}
+
+// TestTransparentProxyForAnyPodTrafficIsAnError has no EgressGateway, because the proxy also bypasses policies.
+func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
+	const proxy, legacy = "meta l4proto tcp tproxy to :1", "iptables-legacy -w -t mangle -A PREROUTING -p tcp -j TPROXY --on-port 1 "
+	chain := func(rules string) string {
+		return "nft 'table ip mine { chain proxy { " + proxy + "; }; chain c { type filter hook prerouting priority -150; " + rules + "; }; }'"
+	}
+	for _, tt := range []struct {
+		name, script string
+		reported     bool
+	}{
+		{"all connections", chain(proxy), true},
+		{"one port", chain("udp dport 5000 tproxy to :1"), true},
+		{"one destination", chain("ip daddr 198.51.100.7 " + proxy), true},
+		{"one pod", chain("ip saddr 10.244.1.77 " + proxy), true},
+		{"set of pods", chain("ip saddr != { 10.244.1.77, 10.244.1.79 } return; " + proxy), true},
+		{"public destinations", chain("ip daddr { 0.0.0.0/8, 10.0.0.0/8, 240.0.0.0/4 } return; " + proxy), true},
+		{"mark", chain("meta mark 7 jump proxy"), true},
+		{"rate", chain("limit rate 1/day " + proxy), true},
+		{"verdict map", chain("tcp dport vmap { 22 : accept, 5432 : goto proxy }"), true},
+		{"from the tunnel", chain("iifname kith1 " + proxy), true},
+		{"legacy", legacy + "-d 198.51.100.0/25 --dport 5432", true},
+		{"exempt interfaces", chain(`iifname "kith*" return; ` + proxy), false},
+		{"exempt range", chain("ip saddr { 10.0.0.0/8, 172.16.0.0/12 } accept; " + proxy), false},
+		{"other clients", chain("ip saddr 192.168.0.0/16 jump proxy; iifname { eth0, eth1 } jump proxy"), false},
+		{"map of other interfaces", chain("iifname vmap { eth0 : jump proxy }"), false},
+		{"node's own addresses", chain("fib daddr type local " + proxy), false},
+		{"legacy with exempt interfaces", legacy + "! -i kith+", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			if strings.Contains(tt.script, "legacy") {
+				kithtest.RequireLegacyIPTables(t)
+			}
+			c := clusterOf(2)
+			c.Egress.Objects = nil
+			onNode(t, func() {
+				shell(t, tt.script)
+				if tt.reported {
+					expect(t, c, "error PodTrafficDiverted", "transparent proxy")
+				} else {
+					expect(t, c)
+				}
+			})
+		})
+	}
 }

@@ -120,7 +120,8 @@ func (p *planner) add(n need) {
 func (p *planner) plan() {
 	p.pod = endpoint{p.self.pod, podInterface}
 	for _, ip := range p.self.ips {
-		if p.underlay = p.interfaceOf(ip); p.underlay != "" {
+		p.underlay = p.interfaceOf(ip)
+		if p.underlay != "" {
 			p.node, p.internet = endpoint{ip: ip}, endpoint{p.outside, p.underlay}
 			break
 		}
@@ -161,7 +162,8 @@ func (p *planner) planLocalPods() {
 	viaService.Dialed = netip.AddrPortFrom(p.outside, anyPort)
 	p.add(need{Sample: viaService, traffic: "traffic from this node to Services", optional: true, requestOnly: true, ifAllowed: new(anyConnection(p.node, p.internet))})
 	published := connection(unix.IPPROTO_TCP, p.internet, p.pod, httpsPort)
-	if published.Dialed = netip.AddrPortFrom(p.node.ip, httpsPort); published.Dialed.IsValid() {
+	published.Dialed = netip.AddrPortFrom(p.node.ip, httpsPort)
+	if published.Dialed.IsValid() {
 		p.add(need{Sample: published, traffic: "traffic from the internet to hostPorts or NodePorts", optional: true})
 	}
 }
@@ -240,11 +242,7 @@ func (p *planner) planPeerDetails(peer nodeAddresses, device string) {
 	p.addAgentMessage(own, agent, p.Ports.Probe)
 	p.addAgentMessage(own, agent, p.Ports.Announce)
 	if slices.ContainsFunc(p.Egress.Objects, p.Egress.Serves) {
-		icmp := uint8(unix.IPPROTO_ICMP)
-		if p.outside.Is6() {
-			icmp = unix.IPPROTO_ICMPV6
-		}
-		p.add(need{Sample: connection(icmp, agent, own, 0), traffic: "the pings that monitor this egress gateway", optional: true})
+		p.add(need{Sample: connection(netwalk.ICMPFor(p.outside), agent, own, 0), traffic: "the pings that monitor this egress gateway", optional: true})
 		p.add(need{Sample: connection(unix.IPPROTO_TCP, pod, p.internet, httpsPort), traffic: "traffic through this egress gateway", optional: true})
 	}
 }

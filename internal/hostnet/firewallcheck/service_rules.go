@@ -15,12 +15,9 @@ const kubeProxyMetricsPort, kubeProxyHealthPort = 10249, 10256
 
 // serviceRuleProblems reports that kube-proxy runs but has no rules for the pods' IP family, as after "nft flush
 // ruleset" or "iptables -t nat -F".
-func (p *planner) serviceRuleProblems(firewalls *netwalk.Firewalls) ([]agentapi.Problem, error) {
-	if !p.self.mesh.IsValid() || !slices.ContainsFunc(p.host.listeners, isKubeProxy) {
-		return nil, nil
-	}
-	if present, err := firewalls.HasServiceRules(); present || err != nil {
-		return nil, err
+func (p *planner) serviceRuleProblems(firewalls *netwalk.Firewalls) []agentapi.Problem {
+	if !p.self.mesh.IsValid() || !slices.ContainsFunc(p.host.listeners, isKubeProxy) || firewalls.HasServiceRules() {
+		return nil
 	}
 	family := "IPv4"
 	if p.outside.Is6() {
@@ -28,7 +25,7 @@ func (p *planner) serviceRuleProblems(firewalls *netwalk.Firewalls) ([]agentapi.
 	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
 		Code: agentapi.CodeServiceRulesDeleted, Detail: fmt.Sprintf("kube-proxy runs, but the node lacks its NAT rules for %s", family),
-	})}, nil
+	})}
 }
 
 // isKubeProxy recognizes kube-proxy by its ports, because k3s builds it into another program.

@@ -23,7 +23,7 @@ type verdict struct {
 	code       int32
 	chain      string         // target of a jump or goto
 	dnatTarget netip.AddrPort // the new destination, if the rule translates it
-	rule       rule
+	rule       Rule
 }
 
 // runBaseChain evaluates a base chain. Unless the chain accepts the packet, it returns a findingError that describes
@@ -34,7 +34,7 @@ func (w *walk) runBaseChain(c baseChain) (verdict, error) {
 	case err != nil:
 		return v, err
 	case v.code == verdictDrop:
-		return v, newFinding(agentapi.CheckFirewall, agentapi.CheckFailed, "%s blocks %s (see `nft -a list chain %s`)", v.rule, w.packet.phase, v.rule.chain)
+		return v, newFinding(agentapi.CheckFirewall, agentapi.CheckFailed, "%s blocks %s (see `%s`)", v.rule, w.packet.phase, v.rule.ListCommand())
 	case v.code == unix.NFT_RETURN && c.policyDrop:
 		return v, newFinding(agentapi.CheckFirewall, agentapi.CheckFailed, "nftables chain %s has policy drop, and no rule accepts %s", c, w.packet.phase)
 	}
@@ -52,7 +52,8 @@ func (w *walk) runChain(base baseChain, chain nftObject) (verdict, error) {
 		return verdict{}, err
 	}
 	for _, r := range rules {
-		if w.alternatives.rulesEvaluated++; w.alternatives.rulesEvaluated > maxRuleEvaluations {
+		w.alternatives.rulesEvaluated++
+		if w.alternatives.rulesEvaluated > maxRuleEvaluations {
 			return verdict{}, fmt.Errorf("the nftables ruleset needs more than %d rule evaluations", maxRuleEvaluations)
 		}
 		e := ruleEval{walk: w, base: base, verdict: verdict{code: unix.NFT_CONTINUE, rule: r}}
@@ -60,7 +61,7 @@ func (w *walk) runChain(base baseChain, chain nftObject) (verdict, error) {
 		switch {
 		case err != nil:
 			return v, err
-		case v.code == unix.NFT_CONTINUE || v.code == unix.NFT_BREAK:
+		case !v.isFinal():
 		case v.code == unix.NFT_GOTO:
 			return w.runChain(base, chain.inSameTable(v.chain))
 		case v.code == unix.NFT_JUMP:
@@ -86,7 +87,8 @@ type ruleEval struct {
 
 func (e *ruleEval) evalRule() (verdict, error) {
 	for _, x := range e.verdict.rule.Expressions {
-		if e.evalExpression(x); e.err != nil || e.verdict.code != unix.NFT_CONTINUE {
+		e.evalExpression(x)
+		if e.err != nil || e.verdict.code != unix.NFT_CONTINUE {
 			break
 		}
 	}
@@ -99,8 +101,6 @@ func (e *ruleEval) evalExpression(x nfnetlink.Expression) {
 		return
 	}
 	switch x.Name {
-	case legacyHeader:
-		e.evalLegacyHeader(cStruct(x.Attributes))
 	case "counter", "log", "last", "dup", "flow_offload":
 	case "limit", "quota", "connlimit", "dynset", "objref":
 		e.uncertain = true
@@ -193,14 +193,13 @@ func (e *ruleEval) assignRegister(register uint32, data nfnetlink.Attributes) {
 		e.registers.store(register, data.Bytes(unix.NFTA_DATA_VALUE))
 		return
 	}
-	v := data.Nested(unix.NFTA_DATA_VERDICT)
-	code := int32(v.Uint32(unix.NFTA_VERDICT_CODE))
-	if code > verdictAccept {
+	v := parseVerdict(data)
+	if v.code > verdictAccept {
 		e.reportUnsupported("queue")
 		return
 	}
-	e.verdict.chain = v.Text(unix.NFTA_VERDICT_CHAIN)
-	e.setVerdict(code)
+	e.verdict.chain = v.chain
+	e.setVerdict(v.code)
 }
 
 // evalNumgen makes the simulation run once for every value that the numgen expression can yield, as for a load
@@ -262,20 +261,26 @@ func (e *ruleEval) evalRange(x nfnetlink.Expression) {
 	}
 }
 
-func (e *ruleEval) evalLookup(x nfnetlink.Expression) {
-	set, isMap := e.base.inSameTable(x.Text(unix.NFTA_LOOKUP_SET)), x.Has(unix.NFTA_LOOKUP_DREG)
-	size, err := e.kernel.keySizeBySet.get(set, e.kernel.readKeySize)
-	var element nfnetlink.Attributes
-	key := e.registers.load(x.Uint32(unix.NFTA_LOOKUP_SREG), int(size))
-	if key != nil {
-		element, err = e.kernel.setElements.get(elementKey{set, string(key)}, e.kernel.readElement)
+// lookUp returns the key of a lookup expression, which is empty if it cannot be predicted, and the matching element.
+func (e *ruleEval) lookUp(x nfnetlink.Expression) (at elementKey, element nfnetlink.Attributes) {
+	at.set = e.verdict.rule.chain.inSameTable(x.Text(unix.NFTA_LOOKUP_SET))
+	var size uint32
+	size, e.err = e.kernel.keySizeBySet.get(at.set, e.kernel.readKeySize)
+	at.key = string(e.registers.load(x.Uint32(unix.NFTA_LOOKUP_SREG), int(size)))
+	if at.key != "" {
+		element, e.err = e.kernel.setElements.get(at, e.kernel.readElement)
 	}
-	switch inverted := x.Uint32(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0; {
-	case err != nil:
-		e.err = err
-	case key == nil && isMap:
+	return at, element
+}
+
+func (e *ruleEval) evalLookup(x nfnetlink.Expression) {
+	at, element := e.lookUp(x)
+	isMap, inverted := x.Has(unix.NFTA_LOOKUP_DREG), x.Uint32(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0
+	switch {
+	case e.err != nil:
+	case at.key == "" && isMap:
 		e.reportUnsupported("a map with an unpredictable key")
-	case key == nil:
+	case at.key == "":
 		e.uncertain = true
 	case (element != nil) == inverted:
 		e.markNoMatch()

@@ -20,14 +20,14 @@ type kernelReader struct {
 
 	chainsByHook      map[uint32][]baseChain // base chains by hook, sorted by priority
 	legacyTableByHook map[uint32]string      // by hook, the name of an iptables-legacy table that has rules there
-	rulesByChain      cache[nftObject, []rule]
+	rulesByChain      cache[nftObject, []Rule]
 	keySizeBySet      cache[nftObject, uint32]
 	setElements       cache[elementKey, nfnetlink.Attributes]
 	routes            cache[routeQuery, route]
 }
 
 func openKernelReader(familyAddr netip.Addr) (*kernelReader, error) {
-	k, err := openNftablesReader(familyAddr)
+	k, err := openNftablesReader(0, familyAddr)
 	if err != nil {
 		return nil, err
 	}
@@ -39,15 +39,12 @@ func openKernelReader(familyAddr netip.Addr) (*kernelReader, error) {
 }
 
 // openNftablesReader returns a kernelReader that knows nothing of iptables-legacy.
-func openNftablesReader(familyAddr netip.Addr) (k *kernelReader, err error) {
-	k = &kernelReader{family: unix.AF_INET}
-	if familyAddr.Is6() {
-		k.family = unix.AF_INET6
-	}
-	if k.routeConn, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
+func openNftablesReader(namespace int, familyAddr netip.Addr) (k *kernelReader, err error) {
+	k = &kernelReader{family: familyOf(familyAddr)}
+	if k.routeConn, err = netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{NetNS: namespace}); err != nil {
 		return nil, fmt.Errorf("open routing socket: %w", err)
 	}
-	if k.netfilterConn, err = netlink.Dial(unix.NETLINK_NETFILTER, nil); err != nil {
+	if k.netfilterConn, err = netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: namespace}); err != nil {
 		_ = k.routeConn.Close()
 		return nil, fmt.Errorf("open netfilter socket: %w", err)
 	}
@@ -56,6 +53,13 @@ func openNftablesReader(familyAddr netip.Addr) (k *kernelReader, err error) {
 		return nil, fmt.Errorf("list nftables chains: %w", err)
 	}
 	return k, nil
+}
+
+func familyOf(a netip.Addr) uint8 {
+	if a.Is6() {
+		return unix.AF_INET6
+	}
+	return unix.AF_INET
 }
 
 func (k *kernelReader) close() {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/nfnetlink"
@@ -14,8 +15,6 @@ import (
 const (
 	// legacyTablePrefix keeps the tables of iptables-legacy apart from the nftables tables of the same names.
 	legacyTablePrefix = "legacy\x00"
-	// legacyHeader names an expression that nftables lacks. Its operand is a struct ipt_ip or ip6t_ip6.
-	legacyHeader = "legacy header"
 
 	// The layout of struct xt_entry_match and struct xt_entry_target, which start with their size.
 	offsetExtensionName, offsetExtensionRevision, offsetExtensionData = 2, 31, 32
@@ -28,14 +27,15 @@ const (
 type legacyLayout struct {
 	size, addressSize             int
 	protocolAt, flagsAt, targetAt int // invflags follows flags, and next_offset follows target_offset
-	gotoFlag                      uint8
+	sourceInPacket                int // the offset of the source in the IP header
+	gotoFlag, fragmentFlag        uint8
 }
 
 func legacyLayoutOf(family uint8) legacyLayout {
 	if family == unix.AF_INET6 {
-		return legacyLayout{size: 168, addressSize: 16, protocolAt: 128, flagsAt: 131, targetAt: 140, gotoFlag: 4}
+		return legacyLayout{size: 168, addressSize: 16, protocolAt: 128, flagsAt: 131, targetAt: 140, sourceInPacket: 8, gotoFlag: 4}
 	}
-	return legacyLayout{size: 112, addressSize: 4, protocolAt: 80, flagsAt: 82, targetAt: 88, gotoFlag: 2}
+	return legacyLayout{size: 112, addressSize: 4, protocolAt: 80, flagsAt: 82, targetAt: 88, sourceInPacket: 12, gotoFlag: 2, fragmentFlag: 1}
 }
 
 // legacyEntry is a rule, the policy of a built-in chain, or the head of a user-defined chain.
@@ -78,7 +78,7 @@ func (k *kernelReader) addLegacyFilters() error {
 	if err != nil {
 		return err
 	}
-	k.rulesByChain = cache[nftObject, []rule]{}
+	k.rulesByChain = cache[nftObject, []Rule]{}
 	for _, t := range tables {
 		if err := k.addLegacyTable(t); err != nil {
 			return fmt.Errorf("table %s: %w", t.name, err)
@@ -114,21 +114,17 @@ func (k *kernelReader) addLegacyTable(t legacyTable) error {
 			k.rulesByChain[chain] = nil
 		}
 		if hook, isPolicy := hookOfPolicy[e.offset]; isPolicy {
-			c := baseChain{nftObject: chain, hook: hook, priority: priority, policyDrop: e.verdict() == legacyDropVerdict}
-			at, _ := slices.BinarySearchFunc(k.chainsByHook[hook], priority, baseChain.comparePriority)
-			k.chainsByHook[hook] = slices.Insert(k.chainsByHook[hook], at, c)
+			k.addBaseChain(baseChain{nftObject: chain, hook: hook, priority: priority, policyDrop: e.verdict() == legacyDropVerdict})
 		} else if extensionName(e.target) != "ERROR" {
 			r := nfnetlink.Rule{Handle: uint64(len(k.rulesByChain[chain]) + 1), Expressions: layout.expressions(e, chainAt)}
-			k.rulesByChain[chain] = append(k.rulesByChain[chain], rule{r, chain})
+			k.rulesByChain[chain] = append(k.rulesByChain[chain], Rule{r, chain})
 		}
 	}
 	return nil
 }
 
 func (l legacyLayout) expressions(e legacyEntry, chainAt map[uint32]string) (all []nfnetlink.Expression) {
-	if slices.Max(e.header) != 0 {
-		all = append(all, nfnetlink.Expression{Name: legacyHeader, Attributes: nfnetlink.Attributes(e.header)})
-	}
+	all = l.headerConditions(e.header)
 	for _, match := range e.matches {
 		all = append(all, extensionExpression("match", match))
 	}
@@ -165,33 +161,41 @@ func encodeAttribute(kind uint16, value []byte) []byte {
 	return zeroPadded(append(header, value...), (size+unix.NLA_ALIGNTO-1)&^(unix.NLA_ALIGNTO-1))
 }
 
-// evalLegacyHeader evaluates the addresses, interfaces and protocol of a rule, like ip_packet_match in ip_tables.c.
-func (e *ruleEval) evalLegacyHeader(h cStruct) {
+// headerConditions converts a struct ipt_ip or ip6t_ip6, which ip_packet_match in ip_tables.c evaluates.
+func (l legacyLayout) headerConditions(h cStruct) (all []nfnetlink.Expression) {
 	const invertIn, invertOut, invertSource, invertDestination, invertFragment, invertProtocol = 0x01, 0x02, 0x08, 0x10, 0x20, 0x40
-	const fragmentFlag = 1 // IPT_F_FRAG
-	l := legacyLayoutOf(e.kernel.family)
-	require := func(holds bool, invert uint8) {
-		if holds == (h.u8(l.flagsAt+1)&invert != 0) {
-			e.markNoMatch()
+	compare := func(load expr.Any, value, mask []byte, invert uint8) {
+		op := expr.CmpOpEq
+		if h.u8(l.flagsAt+1)&invert != 0 {
+			op = expr.CmpOpNeq
+		} else if slices.Max(mask) == 0 {
+			return
 		}
+		masked := &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Mask: mask, Xor: make([]byte, len(mask))}
+		for i := range value {
+			value[i] &= mask[i]
+		}
+		for _, x := range []expr.Any{load, masked, &expr.Cmp{Op: op, Register: 1, Data: value}} {
+			encoded, _ := expr.Marshal(0, x) // fails only for attributes of 64 KiB
+			all = append(all, nfnetlink.ParseExpression(encoded))
+		}
+	}
+	ipHeader := func(offset, size int) expr.Any {
+		return &expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: uint32(offset), Len: uint32(size), DestRegister: 1}
 	}
 	// Two addresses are followed by their two masks, and so are two interface names.
-	equals := func(at int, value []byte) bool {
-		for i, b := range value {
-			if (b^h[at+i])&h[at+2*len(value)+i] != 0 {
-				return false
-			}
-		}
-		return true
-	}
-	require(equals(0, e.packet.source.Addr().AsSlice()), invertSource)
-	require(equals(l.addressSize, e.packet.destination.Addr().AsSlice()), invertDestination)
-	require(equals(4*l.addressSize, e.metaValue(unix.NFT_META_IIFNAME)), invertIn)
-	require(equals(4*l.addressSize+unix.IFNAMSIZ, e.metaValue(unix.NFT_META_OIFNAME)), invertOut)
+	size := l.addressSize
+	address := func(i int) []byte { return h.field(i*size, size) }
+	name := func(i int) []byte { return h.field(4*size+i*unix.IFNAMSIZ, unix.IFNAMSIZ) }
+	compare(ipHeader(l.sourceInPacket, size), address(0), address(2), invertSource)
+	compare(ipHeader(l.sourceInPacket+size, size), address(1), address(3), invertDestination)
+	compare(&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, name(0), name(2), invertIn)
+	compare(&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, name(1), name(3), invertOut)
 	if protocol := h.u16(l.protocolAt); protocol != 0 {
-		require(protocol == uint16(e.Protocol), invertProtocol)
+		compare(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, []byte{byte(protocol)}, []byte{0xff}, invertProtocol)
 	}
-	if e.kernel.family == unix.AF_INET && h.u8(l.flagsAt)&fragmentFlag != 0 {
-		require(false, invertFragment)
+	if h.u8(l.flagsAt)&l.fragmentFlag != 0 { // no simulated packet is a fragment, so one offset stands for all
+		compare(ipHeader(6, 2), []byte{0, 1}, []byte{0x1f, 0xff}, invertFragment)
 	}
+	return all
 }

@@ -19,7 +19,7 @@ func FuzzLegacyTableIsParsedOrRejected(f *testing.F) {
 	}
 	f.Fuzz(func(_ *testing.T, info, entries []byte) {
 		for _, family := range families {
-			k := kernelReader{family: family, chainsByHook: map[uint32][]baseChain{}, rulesByChain: cache[nftObject, []rule]{}}
+			k := kernelReader{family: family, chainsByHook: map[uint32][]baseChain{}, rulesByChain: cache[nftObject, []Rule]{}}
 			_ = k.addLegacyTable(legacyTable{"filter", info, append(make([]byte, offsetEntries), entries...)})
 		}
 	})

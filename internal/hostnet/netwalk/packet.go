@@ -73,6 +73,14 @@ func (p packet) transportHeader(protocol uint8) []byte {
 	return ports
 }
 
+// ICMPFor returns the protocol number of ICMP in the IP family of an address.
+func ICMPFor(a netip.Addr) uint8 {
+	if a.Is6() {
+		return unix.IPPROTO_ICMPV6
+	}
+	return unix.IPPROTO_ICMP
+}
+
 func bigEndian16(v uint16) []byte    { return binary.BigEndian.AppendUint16(nil, v) }
 func bigEndian32(v uint32) []byte    { return binary.BigEndian.AppendUint32(nil, v) }
 func nativeEndian32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/overlay"
 )
 
 // The flags of struct xt_rpfilter_info.
@@ -21,6 +20,9 @@ const (
 
 // priorityArrivalMark is the prerouting priority at which Kith's table first marks a packet.
 const priorityArrivalMark = -100000
+
+// These equal overlay.UnderlayMark and overlay.TunnelMark. Importing them would form a cycle with overlay/wireguard.
+const underlayMark, tunnelMark = 0x4b000000, 0x49000000
 
 var meshDevices = []string{"kith0", "kith1"}
 
@@ -67,10 +69,10 @@ func (e *ruleEval) reversePath(c reversePathCheck) (back link, known bool) {
 		q.mark = p.mark
 	}
 	r, err := e.kernel.lookupRoute(q)
-	if e.kernel.family == unix.AF_INET && r.link.isMeshDevice() && q.mark&overlay.TunnelMark != overlay.TunnelMark {
+	if e.kernel.family == unix.AF_INET && r.link.isMeshDevice() && q.mark&tunnelMark != tunnelMark {
 		// An IPv4 query always has a protocol. UnderlayMark skips the routing rules that depend on it.
 		withProtocol := r.link
-		q.mark |= overlay.UnderlayMark
+		q.mark |= underlayMark
 		if r, err = e.kernel.lookupRoute(q); !c.iptables && c.strict && r.link != withProtocol {
 			return link{}, false
 		}
@@ -117,7 +119,7 @@ type ReversePathChecks struct {
 
 // FindChecks searches the firewalls of the calling thread's network namespace.
 func (s ReversePathSample) FindChecks() (found ReversePathChecks, err error) {
-	k, err := openNftablesReader(s.Source)
+	k, err := openNftablesReader(0, s.Source)
 	if err == nil {
 		defer k.close()
 		err = k.addLegacyFilters()
@@ -131,7 +133,7 @@ func (s ReversePathSample) FindChecks() (found ReversePathChecks, err error) {
 	}
 	arrivals := []link{tunnel}
 	t := tuple{netip.AddrPortFrom(s.Source, clientPort), netip.AddrPortFrom(s.Destination, clientPort)}
-	if r, err := k.lookupRoute(routeQuery{tuple: tuple{destination: t.source}, mark: overlay.UnderlayMark}); err == nil && !s.TunnelOnly {
+	if r, err := k.lookupRoute(routeQuery{tuple: tuple{destination: t.source}, mark: underlayMark}); err == nil && !s.TunnelOnly {
 		arrivals = append(arrivals, r.link)
 	}
 	for _, c := range slices.Concat(k.chainsByHook[unix.NF_INET_PRE_ROUTING], k.chainsByHook[unix.NF_INET_LOCAL_IN], k.chainsByHook[unix.NF_INET_FORWARD]) {
@@ -153,30 +155,28 @@ func (s ReversePathSample) FindChecks() (found ReversePathChecks, err error) {
 // checksInChain reports whether c accepts p only if a strict check passes. It also describes those of the checks that
 // do not see Kith's mark.
 func (k *kernelReader) checksInChain(c baseChain, p packet) (strict bool, conflicts []string) {
-	mayAccept := func(assume func(reversePathCheck, rule) bool) bool {
+	mayAccept := func(assume func(reversePathCheck, Rule) bool) bool {
 		var options alternatives
 		for more := true; more && options.rulesEvaluated <= maxRuleEvaluations; more = options.next() {
-			w := walk{
-				Connection: Connection{Protocol: unix.IPPROTO_TCP}, kernel: k, alternatives: &options,
-				packet: p, originalTuple: p.tuple, replyTuple: p.reversed(), assumeReversePath: assume,
-			}
+			w := k.walkOf(unix.IPPROTO_TCP, p)
+			w.alternatives, w.assumeReversePath = &options, assume
 			if _, err := w.runBaseChain(c); err == nil || checkFromError(err).Result != agentapi.CheckFailed {
 				return true
 			}
 		}
 		return false
 	}
-	failWithoutMark := func(check reversePathCheck, r rule) bool {
+	failWithoutMark := func(check reversePathCheck, r Rule) bool {
 		seesMark := check.usesMark && (c.hook != unix.NF_INET_PRE_ROUTING || c.priority > priorityArrivalMark)
 		// The IPv4 rpfilter match always finds the route outside the tunnel, because its lookup has no protocol.
 		if !check.strict || seesMark || check.iptables && k.family == unix.AF_INET && !p.in.isMeshDevice() {
 			return true
 		}
-		conflicts = append(conflicts, (&walk{kernel: k}).describeDrop(c, r).Place)
+		conflicts = append(conflicts, r.String())
 		return false
 	}
-	failIfStrict := func(check reversePathCheck, _ rule) bool { return !check.strict }
-	if mayAccept(failIfStrict) || !mayAccept(func(reversePathCheck, rule) bool { return true }) {
+	failIfStrict := func(check reversePathCheck, _ Rule) bool { return !check.strict }
+	if mayAccept(failIfStrict) || !mayAccept(func(reversePathCheck, Rule) bool { return true }) {
 		return false, nil
 	}
 	if mayAccept(failWithoutMark) {

@@ -79,10 +79,7 @@ func IsUnroutable(err error) bool {
 }
 
 func outgoingRoute(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {
-	k := &kernelReader{family: unix.AF_INET}
-	if to.Addr().Is6() {
-		k.family = unix.AF_INET6
-	}
+	k := &kernelReader{family: familyOf(to.Addr())}
 	var err error
 	if k.routeConn, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
 		return route{}, fmt.Errorf("open routing socket: %w", err)

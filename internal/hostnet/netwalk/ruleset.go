@@ -34,9 +34,17 @@ type nftObject struct {
 func (o nftObject) inSameTable(name string) nftObject { return nftObject{o.family, o.table, name} }
 
 // String returns the object's name in nft syntax: family, table and name.
-func (o nftObject) String() string {
-	families := map[uint8]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_NETDEV: "netdev"}
-	return families[o.family] + " " + o.table + " " + o.name
+func (o nftObject) String() string { return o.familyName() + " " + o.table + " " + o.name }
+
+func (o nftObject) familyName() string {
+	return map[uint8]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_NETDEV: "netdev"}[o.family]
+}
+
+func (o nftObject) describeChain() string {
+	if table, isLegacy := strings.CutPrefix(o.table, legacyTablePrefix); isLegacy {
+		return fmt.Sprintf("%stables-legacy chain %s in table %s", o.familyName(), o.name, table)
+	}
+	return "nftables chain " + o.String()
 }
 
 type baseChain struct {
@@ -62,17 +70,10 @@ func (c baseChain) appliesTo(p packet) bool {
 }
 
 func (c baseChain) runsBeforeConntrack() bool {
-	return c.hook == hookIngress || c.priority < priorityConntrack && (c.hook == unix.NF_INET_PRE_ROUTING || c.hook == unix.NF_INET_LOCAL_OUT)
-}
-
-// rule is an nftables rule and the chain that contains it.
-type rule struct {
-	nfnetlink.Rule
-	chain nftObject
-}
-
-func (r rule) String() string {
-	return fmt.Sprintf("the rule with handle %d in nftables chain %s", r.Handle, r.chain)
+	if c.hook == unix.NF_INET_PRE_ROUTING || c.hook == unix.NF_INET_LOCAL_OUT {
+		return c.priority < priorityConntrack
+	}
+	return c.hook == hookIngress
 }
 
 // readBaseChains reads the base chains of all active tables. It skips Kith's own tables, except for kith_hostports
@@ -97,14 +98,19 @@ func (k *kernelReader) readBaseChains() error {
 	k.chainsByHook = map[uint32][]baseChain{}
 	for _, m := range chains {
 		t := nftObject{family: m.Header[0], table: m.Text(unix.NFTA_CHAIN_TABLE)}
-		if name := t.inSameTable(m.Text(unix.NFTA_CHAIN_NAME)); m.Has(unix.NFTA_CHAIN_HOOK) && (active[t] || name.marksArrivals() || name.reservesPorts()) {
-			c := parseBaseChain(t, m.Attributes)
-			at, _ := slices.BinarySearchFunc(k.chainsByHook[c.hook], c.priority, baseChain.comparePriority)
-			// Insert the chain before older chains of equal priority, which is the kernel's order.
-			k.chainsByHook[c.hook] = slices.Insert(k.chainsByHook[c.hook], at, c)
+		name := t.inSameTable(m.Text(unix.NFTA_CHAIN_NAME))
+		wanted := active[t] || name.marksArrivals() || name.reservesPorts()
+		if wanted && m.Has(unix.NFTA_CHAIN_HOOK) {
+			k.addBaseChain(parseBaseChain(t, m.Attributes))
 		}
 	}
 	return nil
+}
+
+// addBaseChain inserts a chain before older chains of equal priority, which is the kernel's order.
+func (k *kernelReader) addBaseChain(c baseChain) {
+	at, _ := slices.BinarySearchFunc(k.chainsByHook[c.hook], c.priority, baseChain.comparePriority)
+	k.chainsByHook[c.hook] = slices.Insert(k.chainsByHook[c.hook], at, c)
 }
 
 // reservesPorts reports whether o is one of Kith's chains that keep other tables' DNAT off its node-to-node ports.
@@ -127,14 +133,14 @@ func parseBaseChain(table nftObject, a nfnetlink.Attributes) baseChain {
 	return c
 }
 
-func (k *kernelReader) readRules(chain nftObject) ([]rule, error) {
+func (k *kernelReader) readRules(chain nftObject) ([]Rule, error) {
 	raw, err := nfnetlink.ReadRules(k.netfilterConn, chain.family, chain.table, chain.name)
 	if err != nil {
 		return nil, fmt.Errorf("list nftables chain %s: %w", chain, err)
 	}
-	rules := make([]rule, len(raw))
+	rules := make([]Rule, len(raw))
 	for i, r := range raw {
-		rules[i] = rule{r, chain}
+		rules[i] = Rule{r, chain}
 	}
 	return rules, nil
 }
@@ -193,4 +199,20 @@ func (k *kernelReader) getElement(set nftObject, element func(*netlink.Attribute
 		return nil, err
 	}
 	return messages[0].Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).Nested(unix.NFTA_LIST_ELEM), nil
+}
+
+// targetsOfMap returns the chains to which a verdict map leads.
+func (f *Firewalls) targetsOfMap(set nftObject) (chains []nftObject) {
+	messages, err := nfnetlink.NftablesRequest(f.kernel.netfilterConn, unix.NFT_MSG_GETSETELEM, netlink.Dump, set.family, func(e *netlink.AttributeEncoder) {
+		e.String(unix.NFTA_SET_ELEM_LIST_TABLE, set.table)
+		e.String(unix.NFTA_SET_ELEM_LIST_SET, set.name)
+	})
+	f.err = cmp.Or(f.err, err)
+	for _, m := range messages {
+		for element := range m.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All() {
+			v := parseVerdict(nfnetlink.Attributes(element.Value).Nested(unix.NFTA_SET_ELEM_DATA))
+			chains = append(chains, set.inSameTable(v.chain))
+		}
+	}
+	return chains
 }

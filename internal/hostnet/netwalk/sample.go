@@ -46,157 +46,177 @@ const maxSampleRuns = 64
 
 // Firewalls evaluates samples against the filter chains of nftables and iptables-legacy, for one IP family. It reads
 // each chain once. Unlike Walk, it ignores routes, reverse path checks, NAT chains and kube-proxy's Service rules.
+//
+// A chain that cannot be read seems to accept everything, so results are valid only if Err returns nil afterward.
 type Firewalls struct {
-	kernel *kernelReader
-	links  cache[string, link]
-	walk   walk // reused, because a large cluster has thousands of samples
+	kernel  *kernelReader
+	links   map[string]link
+	mayDrop map[nftObject]bool // the results of MayDrop, by the chain that a rule jumps to
+	walk    walk               // reused, because a large cluster has thousands of samples
+	err     error
 }
 
 // OpenFirewalls opens the firewalls of the calling thread's network namespace, for the IP family of familyAddr.
 func OpenFirewalls(familyAddr netip.Addr) (*Firewalls, error) {
-	k, err := openNftablesReader(familyAddr)
+	f, err := OpenNftables(0, familyAddr)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.kernel.addLegacyFilters(); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("read iptables-legacy tables: %w", err)
+	}
+	return f, nil
+}
+
+// OpenNftables is like OpenFirewalls, but omits iptables-legacy. namespace is the file descriptor of a network
+// namespace, or 0 for the calling thread's.
+func OpenNftables(namespace int, familyAddr netip.Addr) (*Firewalls, error) {
+	k, err := openNftablesReader(namespace, familyAddr)
 	if err != nil {
 		return nil, err
 	}
 	k.evaluatesSamples, k.routes = true, cache[routeQuery, route]{}
-	if err := k.addLegacyFilters(); err != nil {
-		k.close()
-		return nil, fmt.Errorf("read iptables-legacy tables: %w", err)
-	}
-	return &Firewalls{kernel: k}, nil
+	return &Firewalls{kernel: k, links: map[string]link{"": {}}, mayDrop: map[nftObject]bool{}}, nil
 }
+
+// Err returns the first error in reading the rules.
+func (f *Firewalls) Err() error { return f.err }
 
 // Close closes the netlink sockets.
 func (f *Firewalls) Close() { f.kernel.close() }
 
+// Refresh discards the rules that have been read from a built-in chain of iptables-nft, after the caller has changed it.
+func (f *Firewalls) Refresh(filterChain string) {
+	delete(f.kernel.rulesByChain, nftObject{f.kernel.family, "filter", filterChain})
+}
+
 // Check returns what drops the first packet of s or its reply, provided that no unknown condition is true. It returns
 // nil if both packets pass.
-func (f *Firewalls) Check(s Sample) (*Drop, error) {
+func (f *Firewalls) Check(s Sample) *Drop {
 	options := alternatives{descending: true}
-	drop, err := f.simulate(s, &options)
-	for runs := 1; drop != nil && !drop.Uncertain && err == nil && options.next(); runs++ {
-		var other *Drop
-		other, err = f.simulate(s, &options)
-		drop.Uncertain = other == nil || runs == maxSampleRuns
+	drop := f.simulate(s, &options)
+	for runs := 1; drop != nil && !drop.Uncertain && options.next(); runs++ {
+		drop.Uncertain = f.simulate(s, &options) == nil || runs == maxSampleRuns
 	}
-	return drop, err
+	return drop
 }
 
-func (f *Firewalls) simulate(s Sample, options *alternatives) (*Drop, error) {
-	w, request, reply := f.startWalk(s, options)
-	w.packet = request
-	if drop, err := w.filterSample(reply.in); drop != nil || err != nil {
-		return drop, err
-	}
-	w.packet = reply
-	return w.filterSample(request.in)
+// FindNotrack returns the rule that exempts the first packet of s or its reply from conntrack, provided that no unknown
+// condition is true.
+func (f *Firewalls) FindNotrack(s Sample) (r Rule, found bool) {
+	f.simulate(s, &alternatives{descending: true})
+	return f.walk.untrackedBy, f.walk.untrackedBy.Handle != 0
 }
 
-// startWalk returns a walk for s, which replaces the previous one, and the first packet of each direction.
-func (f *Firewalls) startWalk(s Sample, options *alternatives) (w *walk, request, reply packet) {
-	t := tuple{netip.AddrPortFrom(s.Client, cmp.Or(s.ClientPort, clientPort)), s.Server}
-	w = &f.walk
-	*w = walk{Connection: Connection{Protocol: s.Protocol}, kernel: f.kernel, alternatives: options, originalTuple: t, replyTuple: t.reversed()}
-	if s.Dialed.IsValid() {
-		w.originalTuple.destination = s.Dialed
-	}
+func (f *Firewalls) simulate(s Sample, options *alternatives) *Drop {
 	clear(f.kernel.routes)
-	return w, packet{tuple: t, phase: phaseRequest, in: f.locate(s.Client, s.In)},
-		packet{tuple: w.replyTuple, phase: phaseResponse, in: f.locate(s.Server.Addr(), s.Out)}
+	in, out := f.locate(s.Client, s.In), f.locate(s.Server.Addr(), s.Out)
+	t := tuple{netip.AddrPortFrom(s.Client, cmp.Or(s.ClientPort, clientPort)), s.Server}
+	f.walk = f.kernel.walkOf(s.Protocol, packet{tuple: t, phase: phaseRequest, in: in})
+	f.walk.alternatives = options
+	f.walk.originalTuple.destination = cmp.Or(s.Dialed, s.Server)
+	if drop := f.filterSample(out); drop != nil {
+		return drop
+	}
+	f.walk.packet = packet{tuple: t.reversed(), phase: phaseResponse, in: out}
+	return f.filterSample(in)
 }
 
-// locate returns the named interface or a stand-in for it, and makes rules see the address as local or remote.
+// locate returns the named interface, and makes rules see the address as remote, or as local if there is no name.
 func (f *Firewalls) locate(address netip.Addr, name string) link {
-	r := route{kind: unix.RTN_LOCAL}
-	if name != "" {
-		r.kind = unix.RTN_UNICAST
-		r.link, _ = f.links.get(name, func(name string) (link, error) {
-			if l, err := f.kernel.linkByName(name); err == nil {
-				return l, nil
-			}
-			return link{index: math.MaxInt32, name: name, hardwareType: unix.ARPHRD_ETHER}, nil
-		})
+	if name == "" {
+		f.assumeAddressType(address, unix.RTN_LOCAL)
+	} else {
+		f.assumeAddressType(address, unix.RTN_UNICAST)
 	}
-	f.kernel.routes[routeQuery{tuple: tuple{destination: netip.AddrPortFrom(address, 0)}}] = r
-	return r.link
+	return f.linkOrStandIn(name)
+}
+
+func (f *Firewalls) assumeAddressType(address netip.Addr, kind uint8) {
+	f.kernel.routes[routeQuery{tuple: tuple{destination: netip.AddrPortFrom(address, 0)}}] = route{kind: kind}
+}
+
+// linkOrStandIn returns the named interface, or a stand-in if it does not exist.
+func (f *Firewalls) linkOrStandIn(name string) link {
+	if _, known := f.links[name]; !known {
+		l, err := f.kernel.linkByName(name)
+		if err != nil {
+			l = link{index: math.MaxInt32, name: name, hardwareType: unix.ARPHRD_ETHER}
+		}
+		f.links[name] = l
+	}
+	return f.links[name]
 }
 
 // filterSample runs the hooks that the current packet passes on its way to out.
-func (w *walk) filterSample(out link) (*Drop, error) {
-	if w.packet.in == (link{}) {
-		w.packet.out = out
-		return w.findDrop(unix.NF_INET_LOCAL_OUT)
+func (f *Firewalls) filterSample(out link) *Drop {
+	if f.walk.packet.in == (link{}) {
+		f.walk.packet.out = out
+		return f.findDrop(unix.NF_INET_LOCAL_OUT)
 	}
-	drop, err := w.findDrop(unix.NF_INET_PRE_ROUTING)
+	drop := f.findDrop(unix.NF_INET_PRE_ROUTING)
 	switch {
-	case err != nil:
-		return nil, err
 	case out != link{}:
 		// For a forwarded packet, only the marks of the prerouting hook count. NAT may give it other addresses there.
-		w.packet.out = out
-		return w.findDrop(unix.NF_INET_FORWARD)
+		f.walk.packet.out = out
+		return f.findDrop(unix.NF_INET_FORWARD)
 	case drop != nil:
-		return drop, nil
+		return drop
 	}
-	return w.findDrop(unix.NF_INET_LOCAL_IN)
+	return f.findDrop(unix.NF_INET_LOCAL_IN)
 }
 
 // findDrop runs the filter chains of one hook.
-func (w *walk) findDrop(hook uint32) (*Drop, error) {
-	for _, c := range w.kernel.chainsByHook[hook] {
-		if c.isNAT {
+func (f *Firewalls) findDrop(hook uint32) *Drop {
+	for _, c := range f.kernel.chainsByHook[hook] {
+		if c.isNAT || f.err != nil {
 			continue
 		}
-		v, err := w.runChain(c, c.nftObject)
-		if _, unsupported := errors.AsType[findingError](err); unsupported {
-			continue // the verdict is unknown, but a later chain may still drop the packet
-		} else if err != nil {
-			return nil, err
-		}
-		if v.code == verdictDrop || v.code == unix.NFT_RETURN && c.policyDrop {
-			return w.describeDrop(c, v.rule), nil
+		v, err := f.walk.runChain(c, c.nftObject)
+		_, unsupported := errors.AsType[findingError](err)
+		switch {
+		case unsupported: // the verdict is unknown, but a later chain may still drop the packet
+		case err != nil:
+			f.err = err
+		case v.code == verdictDrop, v.code == unix.NFT_RETURN && c.policyDrop:
+			return f.walk.describeDrop(c, v.rule)
 		}
 	}
-	return nil, nil
+	return nil
 }
 
 // describeDrop describes a drop by the rule r, or by the policy of c if r has no handle.
-func (w *walk) describeDrop(c baseChain, r rule) *Drop {
-	d := &Drop{Chain: c.name, Hook: c.hook, Reply: w.packet.phase == phaseResponse, ByDefault: !slices.ContainsFunc(r.Expressions, isCondition)}
+func (w *walk) describeDrop(c baseChain, r Rule) *Drop {
+	d := &Drop{
+		Place: r.String(), Family: c.familyName(), Chain: c.name, Hook: c.hook,
+		Reply: w.packet.phase == phaseResponse, ByDefault: r.isUnconditional(),
+	}
 	// The default verdict of a firewalld zone matches the zone's interfaces. Rich rules have chains of their own.
 	if c.table == "firewalld" {
 		d.ByDefault = !slices.ContainsFunc([]string{"_pre", "_deny", "_post"}, func(s string) bool { return strings.HasSuffix(r.chain.name, s) })
 	}
-	d.Family, _, _ = strings.Cut(c.String(), " ")
 	d.Table, d.Legacy = strings.CutPrefix(c.table, legacyTablePrefix)
 	for chain := range w.kernel.rulesByChain {
-		d.UFW = d.UFW || chain.table == c.table && strings.HasPrefix(chain.name, "ufw")
+		if chain.table == c.table && strings.HasPrefix(chain.name, "ufw") {
+			d.UFW = true
+		}
 	}
-	switch {
-	case d.Legacy && r.Handle == 0:
-		d.Place = fmt.Sprintf("the policy of %stables-legacy chain %s in table %s", d.Family, c.name, d.Table)
-	case d.Legacy:
-		d.Place = fmt.Sprintf("rule %d of %stables-legacy chain %s in table %s", r.Handle, d.Family, r.chain.name, d.Table)
-	case r.Handle == 0:
-		d.Place = "the policy of nftables chain " + c.String()
-	default:
-		d.Place = r.String()
+	if r.Handle == 0 {
+		d.Place = "the policy of " + c.describeChain()
 	}
 	return d
 }
 
-func isCondition(x nfnetlink.Expression) bool {
-	return slices.Contains([]string{"cmp", "range", "lookup", legacyHeader}, x.Name) || x.Name == "match" && x.Text(unix.NFTA_MATCH_NAME) != "comment"
-}
-
 // isReversePathCheck reports whether an expression looks up a route, which a Sample may not have.
 func isReversePathCheck(x nfnetlink.Expression) bool {
-	return x.Name == "fib" && x.Uint32(unix.NFTA_FIB_RESULT) != unix.NFT_FIB_RESULT_ADDRTYPE ||
-		x.Name == "match" && x.Text(unix.NFTA_MATCH_NAME) == "rpfilter"
+	findsRoute := x.Name == "fib" && x.Uint32(unix.NFTA_FIB_RESULT) != unix.NFT_FIB_RESULT_ADDRTYPE
+	return findsRoute || isExtension(x, "rpfilter")
 }
 
 // isServiceChain reports whether a chain holds kube-proxy's rules for Services. KUBE-FORWARD is not such a chain: it
 // accepts all established connections, on which other rules may rely.
 func isServiceChain(chain nftObject) bool {
-	return chain.table == "kube-proxy" || strings.HasPrefix(chain.name, "KUBE-") && chain.name != "KUBE-FORWARD"
+	inIPTables := strings.HasPrefix(chain.name, "KUBE-") && chain.name != "KUBE-FORWARD"
+	return inIPTables || chain.table == "kube-proxy"
 }

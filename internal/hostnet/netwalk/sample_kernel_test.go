@@ -43,7 +43,7 @@ func TestLegacyRulesAreEvaluatedLikeTheKernel(t *testing.T) {
 						t.Fatal(err)
 					}
 					defer f.Close()
-					if d, err := f.Check(s); err != nil || (d == nil) != passes || d != nil && !strings.Contains(d.Place, tt.wantPlace) {
+					if d, err := f.Check(s), f.Err(); err != nil || (d == nil) != passes || d != nil && !strings.Contains(d.Place, tt.wantPlace) {
 						t.Errorf("got %+v, %v; want the place %q", d, err, tt.wantPlace)
 					}
 				})

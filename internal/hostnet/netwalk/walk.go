@@ -31,14 +31,19 @@ type walk struct {
 	// originalTuple and replyTuple are the tuples of the simulated conntrack entry.
 	originalTuple, replyTuple tuple
 	connMark                  uint32
-	untrackedBy               rule // the last rule that exempted a packet from conntrack
+	untrackedBy               Rule // the last rule that exempted a packet from conntrack
 
 	choseOtherEndpoint bool // a load balancer chose an endpoint other than Target
 	routesByPhase      [2]route
 	unknownChecks      []agentapi.Check
 
 	// assumeReversePath, if set, decides whether a reverse path check passes, in place of a route lookup.
-	assumeReversePath func(reversePathCheck, rule) bool
+	assumeReversePath func(reversePathCheck, Rule) bool
+}
+
+// walkOf returns a walk that is about to evaluate p, a packet of the original direction. It has no alternatives yet.
+func (k *kernelReader) walkOf(protocol uint8, p packet) walk {
+	return walk{Connection: Connection{Protocol: protocol}, kernel: k, packet: p, originalTuple: p.tuple, replyTuple: p.reversed()}
 }
 
 func (w *walk) simulateHandshake() error {
@@ -151,7 +156,8 @@ func (w *walk) routePacket(to Side) (route, error) {
 	case !r.link.up && (!r.isLocal() || w.packet.in == link{}):
 		return r, newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "the route to %s uses %s, which is down", address, r)
 	}
-	if w.packet.out = r.link; w.packet.phase != phaseAck {
+	w.packet.out = r.link
+	if w.packet.phase != phaseAck {
 		w.routesByPhase[w.packet.phase] = r
 	}
 	return r, nil

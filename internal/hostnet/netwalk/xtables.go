@@ -14,7 +14,8 @@ func (e *ruleEval) evalXTMatch(name string, revision uint32, info cStruct) {
 	switch (xtExtension{name, revision}) {
 	case xtExtension{"comment", 0}:
 	case xtExtension{"tcp", 0}:
-		matches = e.matchTCP(info)
+		const invert = 11 // field offset in struct xt_tcp
+		matches = e.matchTCPFlags(info) && e.matchPorts(info, info.u8(invert))
 	case xtExtension{"udp", 0}:
 		const invert = 8 // field offset in struct xt_udp
 		matches = e.matchPorts(info, info.u8(invert))
@@ -33,6 +34,8 @@ func (e *ruleEval) evalXTMatch(name string, revision uint32, info cStruct) {
 		matches = e.matchAddressType(info)
 	case xtExtension{"conntrack", 2}, xtExtension{"conntrack", 3}:
 		matches = e.matchConntrack(info)
+	case xtExtension{"rt", 0}:
+		matches = false // the packet has no IPv6 routing header
 	case xtExtension{"rpfilter", 0}:
 		matches = e.matchRPFilter(info.u8(0))
 	default:
@@ -58,12 +61,12 @@ func (e *ruleEval) matchPorts(info cStruct, invert uint8) bool {
 	return true
 }
 
-func (e *ruleEval) matchTCP(info cStruct) bool {
+func (e *ruleEval) matchTCPFlags(info cStruct) bool {
 	// four field offsets in struct xt_tcp, and the bit XT_TCP_INV_FLAGS
 	const option, mask, flags, invert, invertFlags = 8, 9, 10, 11, 1 << 2
 	e.uncertain = e.uncertain || info.u8(option) != 0
 	equal := e.packet.phase.tcpFlags()&info.u8(mask) == info.u8(flags)
-	return e.matchPorts(info, info.u8(invert)) && equal != (info.u8(invert)&invertFlags != 0)
+	return equal != (info.u8(invert)&invertFlags != 0)
 }
 
 func (e *ruleEval) matchMultiport(info cStruct) bool {
@@ -76,8 +79,9 @@ func (e *ruleEval) matchMultiport(info cStruct) bool {
 			i++
 		}
 		last := info.u16(ports + 2*i)
-		listed = listed || info.u8(direction) != onlyDestination && first <= source && source <= last ||
-			info.u8(direction) != onlySource && first <= destination && destination <= last
+		hasSource := info.u8(direction) != onlyDestination && first <= source && source <= last
+		hasDestination := info.u8(direction) != onlySource && first <= destination && destination <= last
+		listed = listed || hasSource || hasDestination
 	}
 	return listed != (info.u8(invert) != 0)
 }

@@ -1,0 +1,136 @@
+package netwalk
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables/userdata"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nfnetlink"
+)
+
+// Rule is a rule of nftables or iptables-legacy, and the chain that contains it.
+type Rule struct {
+	nfnetlink.Rule
+	chain nftObject
+}
+
+func (r Rule) String() string {
+	if strings.HasPrefix(r.chain.table, legacyTablePrefix) {
+		return fmt.Sprintf("rule %d of %s", r.Handle, r.chain.describeChain())
+	}
+	return fmt.Sprintf("the rule with handle %d in %s", r.Handle, r.chain.describeChain())
+}
+
+// ListCommand returns the command that shows an nftables rule with its handle.
+func (r Rule) ListCommand() string { return "nft -a list chain " + r.chain.String() }
+
+// Comment returns the rule's comment, which iptables-restore may have converted to a match.
+func (r Rule) Comment() string {
+	for _, x := range r.Expressions {
+		if isExtension(x, "comment") {
+			return x.Text(unix.NFTA_MATCH_INFO)
+		}
+	}
+	text, _ := userdata.GetString(r.UserData, userdata.TypeComment)
+	return text
+}
+
+// isExtension reports whether x is the named iptables match or target. Both kinds use the same attribute numbers.
+func isExtension(x nfnetlink.Expression, name string) bool {
+	return slices.Contains([]string{"match", "target"}, x.Name) && x.Text(unix.NFTA_MATCH_NAME) == name
+}
+
+func isCondition(x nfnetlink.Expression) bool {
+	return slices.Contains([]string{"cmp", "range", "lookup", "limit", "quota", "connlimit", "match"}, x.Name) && !isExtension(x, "comment")
+}
+
+func (r Rule) isUnconditional() bool { return !slices.ContainsFunc(r.Expressions, isCondition) }
+
+func (r Rule) isTransparentProxy() bool {
+	return slices.ContainsFunc(r.Expressions, func(x nfnetlink.Expression) bool { return x.Name == "tproxy" || isExtension(x, "TPROXY") })
+}
+
+// action returns the verdict for the packets that match. A reject counts as a drop.
+func (r Rule) action() verdict {
+	for _, x := range r.Expressions {
+		switch {
+		case x.Name == "reject" || isExtension(x, "REJECT"):
+			return verdict{code: verdictDrop}
+		case x.Name == "immediate" && x.Uint32(unix.NFTA_IMMEDIATE_DREG) == unix.NFT_REG_VERDICT:
+			return parseVerdict(x.Nested(unix.NFTA_IMMEDIATE_DATA))
+		}
+	}
+	return verdict{code: unix.NFT_CONTINUE}
+}
+
+func parseVerdict(data nfnetlink.Attributes) verdict {
+	v := data.Nested(unix.NFTA_DATA_VERDICT)
+	return verdict{code: int32(v.Uint32(unix.NFTA_VERDICT_CODE)), chain: v.Text(unix.NFTA_VERDICT_CHAIN)}
+}
+
+// AcceptsInterfaces reports whether r accepts all packets of the interfaces whose names start with prefix. key is
+// NFT_META_IIFNAME or NFT_META_OIFNAME.
+func (r Rule) AcceptsInterfaces(key uint32, prefix string) bool {
+	if len(r.Expressions) < 3 || r.action().code != verdictAccept || slices.ContainsFunc(r.Expressions[2:], isCondition) {
+		return false
+	}
+	load, compare := r.Expressions[0], r.Expressions[1]
+	isEquality := compare.Name == "cmp" && compare.Uint32(unix.NFTA_CMP_OP) == unix.NFT_CMP_EQ
+	return load.Name == "meta" && load.Uint32(unix.NFTA_META_KEY) == key && isEquality && string(compare.DataValue(unix.NFTA_CMP_DATA)) == prefix
+}
+
+// FilterChain returns the rules of a built-in chain in the filter table of iptables-nft. Only rules[:end] precede the
+// chain's default verdict, which is its policy or a rule that drops all packets.
+func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefault bool) {
+	for _, chains := range f.kernel.chainsByHook {
+		for _, c := range chains {
+			if c.nftObject == (nftObject{f.kernel.family, "filter", name}) {
+				rules, dropsByDefault = f.rulesOf(c.nftObject), c.policyDrop
+			}
+		}
+	}
+	end = slices.IndexFunc(rules, func(r Rule) bool { return r.isUnconditional() && f.dropsAllMatches(r) })
+	if end < 0 {
+		return rules, len(rules), dropsByDefault
+	}
+	return rules, end, true
+}
+
+// rulesOf returns the rules of a chain. It omits kube-proxy's rules for Services, which can be very many.
+func (f *Firewalls) rulesOf(chain nftObject) []Rule {
+	if chain.name == "" || isServiceChain(chain) {
+		return nil
+	}
+	rules, err := f.kernel.rulesByChain.get(chain, f.kernel.readRules)
+	f.err = cmp.Or(f.err, err)
+	return rules
+}
+
+// dropsAllMatches reports whether a rule drops every packet that it matches, either itself or by a jump to a chain that
+// only logs and drops.
+func (f *Firewalls) dropsAllMatches(r Rule) bool {
+	v := r.action()
+	for _, next := range f.rulesOf(r.chain.inSameTable(v.chain)) {
+		if next.action().isFinal() {
+			return next.action().code == verdictDrop && next.isUnconditional()
+		}
+	}
+	return v.code == verdictDrop
+}
+
+// MayDrop reports whether a rule, or a chain that it leads to, drops any packet.
+func (f *Firewalls) MayDrop(r Rule) bool {
+	target := r.chain.inSameTable(r.action().chain)
+	if target.name == "" {
+		return r.action().code == verdictDrop
+	}
+	if _, visited := f.mayDrop[target]; !visited {
+		f.mayDrop[target] = false // ends a loop
+		f.mayDrop[target] = strings.HasPrefix(target.name, "KUBE-") || slices.ContainsFunc(f.rulesOf(target), f.MayDrop)
+	}
+	return f.mayDrop[target]
+}

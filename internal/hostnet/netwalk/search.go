@@ -1,0 +1,281 @@
+package netwalk
+
+import (
+	"bytes"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"go4.org/netipx"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/supernet"
+)
+
+// Traffic is the set of new, forwarded connections between two ranges of IPs, with any ports.
+type Traffic struct {
+	From, To netip.Prefix
+	// In and Out are interface names, in which a final * stands for any suffix.
+	In, Out string
+}
+
+// PodRanges merges the pod CIDRs of one IP family into a few ranges, because a search per node would be slow. CIDRs with
+// different first bytes stay apart, so that the networks between them are not included.
+func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Prefix) {
+	var byFirstByte [256][]netip.Prefix
+	for _, cidr := range cidrs {
+		if cidr.Addr().BitLen() == familyAddr.BitLen() {
+			first := cidr.Addr().AsSlice()[0]
+			byFirstByte[first] = append(byFirstByte[first], cidr)
+		}
+	}
+	for _, group := range byFirstByte {
+		if merged := supernet.Of(group, familyAddr); merged.IsValid() {
+			ranges = append(ranges, merged)
+		}
+	}
+	return ranges
+}
+
+// FindProxies returns the TPROXY rules that may apply to some of t.
+func (f *Firewalls) FindProxies(t Traffic) []Rule {
+	s := search{Firewalls: f, wanted: Rule.isTransparentProxy, follows: matchesUnknown}
+	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
+}
+
+// FindDrops returns the rules that are known to single out some of t and drop it.
+func (f *Firewalls) FindDrops(t Traffic) []Rule {
+	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesSome}
+	found := s.inHooks(t, unix.NF_INET_PRE_ROUTING, unix.NF_INET_FORWARD, unix.NF_INET_POST_ROUTING)
+	return slices.DeleteFunc(found, Rule.isUnconditional)
+}
+
+// FindPossibleDrops returns the rules that might drop some of t, if a forward chain consisted of the given rules.
+func (f *Firewalls) FindPossibleDrops(t Traffic, rules []Rule) []Rule {
+	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesUnknown}
+	s.inBaseChain(t, baseChain{hook: unix.NF_INET_FORWARD}, rules)
+	return s.found
+}
+
+// coverage tells how much of a Traffic a condition matches. A rule has the lowest coverage of its conditions.
+type coverage int
+
+const (
+	matchesNone coverage = iota
+	matchesUnknown
+	matchesSome
+	matchesAll
+)
+
+// search finds the rules that a Traffic can reach. It evaluates each rule for two packets, which have the lowest and the
+// highest value in every field. A condition then compares its constant with the interval between those values.
+type search struct {
+	*Firewalls
+	wanted  func(Rule) bool
+	follows coverage // rules with a lower coverage are ignored
+
+	base      baseChain
+	low, high walk
+	mayReturn map[nftObject]bool // for the chains that have been visited
+	found     []Rule             // may repeat a rule
+}
+
+func (s *search) inHooks(t Traffic, hooks ...uint32) []Rule {
+	for _, hook := range hooks {
+		for _, c := range s.kernel.chainsByHook[hook] {
+			if !c.isNAT {
+				s.inBaseChain(t, c, s.rulesOf(c.nftObject))
+			}
+		}
+	}
+	return s.found
+}
+
+func (s *search) inBaseChain(t Traffic, c baseChain, rules []Rule) {
+	low := packet{tuple: tuple{netip.AddrPortFrom(t.From.Addr(), 0), netip.AddrPortFrom(t.To.Addr(), 0)}}
+	high := packet{tuple: tuple{lastAddrPort(t.From), lastAddrPort(t.To)}}
+	low.in, high.in = s.linkBounds(t.In)
+	low.out, high.out = s.linkBounds(t.Out)
+	s.base = c
+	for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, ICMPFor(t.From.Addr())} {
+		s.low, s.high = s.kernel.walkOf(protocol, low), s.kernel.walkOf(protocol, high)
+		// Some connections use a Service, so one of the packets has passed DNAT.
+		s.low.originalTuple.destination = netip.AddrPortFrom(t.To.Addr(), 1)
+		for _, end := range []netip.AddrPort{low.source, low.destination, high.source, high.destination} {
+			s.assumeAddressType(end.Addr(), unix.RTN_UNICAST)
+		}
+		s.mayReturn = map[nftObject]bool{}
+		s.inRules(rules)
+	}
+}
+
+func lastAddrPort(p netip.Prefix) netip.AddrPort {
+	return netip.AddrPortFrom(netipx.PrefixLastIP(p), math.MaxUint16)
+}
+
+func (s *search) linkBounds(pattern string) (low, high link) {
+	prefix, isWildcard := strings.CutSuffix(pattern, "*")
+	low = s.linkOrStandIn(prefix)
+	high = low
+	if isWildcard {
+		high.name += strings.Repeat("\xff", unix.IFNAMSIZ)
+	}
+	return low, high
+}
+
+// inChain searches a chain once, and reports whether any packet may return from it.
+func (s *search) inChain(chain nftObject) bool {
+	if _, visited := s.mayReturn[chain]; !visited {
+		s.mayReturn[chain] = true // ends a loop, which chains that were read at different times can form
+		if !isGeneratedChain(chain.name) {
+			s.mayReturn[chain] = s.inRules(s.rulesOf(chain))
+		}
+	}
+	return s.mayReturn[chain]
+}
+
+func (s *search) inRules(rules []Rule) (mayReturn bool) {
+	for _, r := range rules {
+		covered, v := s.match(r)
+		if covered < s.follows {
+			continue
+		}
+		continues := false
+		switch {
+		case s.wanted(r) && !isGeneratedChain(v.chain):
+			s.found = append(s.found, r)
+		case !v.isFinal():
+			continues = true
+		case v.code == unix.NFT_JUMP:
+			continues = s.inChain(r.chain.inSameTable(v.chain))
+		case v.code == unix.NFT_GOTO:
+			mayReturn = s.inChain(r.chain.inSameTable(v.chain)) || mayReturn
+		case v.code == unix.NFT_RETURN:
+			mayReturn = true
+		}
+		if covered == matchesAll && !continues {
+			return mayReturn
+		}
+	}
+	return true
+}
+
+// match returns the coverage of a rule, and its verdict for the packets that it matches.
+func (s *search) match(r Rule) (coverage, verdict) {
+	// The walks are copied, because a statement may apply to only a part of the traffic.
+	low, high := ruleEval{walk: new(s.low), base: s.base}, ruleEval{walk: new(s.high), base: s.base}
+	low.verdict = verdict{code: unix.NFT_CONTINUE, rule: r}
+	high.verdict = low.verdict
+	covered := matchesAll
+	for _, x := range r.Expressions {
+		covered = min(covered, s.matchExpression(x, &low, &high))
+		if covered < s.follows || low.verdict.isFinal() {
+			break
+		}
+	}
+	return covered, low.verdict
+}
+
+func (v verdict) isFinal() bool { return v.code != unix.NFT_CONTINUE && v.code != unix.NFT_BREAK }
+
+func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) coverage {
+	atBounds := combine(low.test(x), high.test(x))
+	switch x.Name {
+	case "cmp":
+		return matchInterval(atBounds, low, high, x.Uint32(unix.NFTA_CMP_SREG), x.DataValue(unix.NFTA_CMP_DATA))
+	case "range":
+		return matchInterval(atBounds, low, high, x.Uint32(unix.NFTA_RANGE_SREG), x.DataValue(unix.NFTA_RANGE_FROM_DATA))
+	case "lookup":
+		return s.matchSet(atBounds, low, high, x)
+	case "match":
+		switch x.Text(unix.NFTA_MATCH_NAME) {
+		case "tcp":
+			if !low.matchTCPFlags(x.Bytes(unix.NFTA_MATCH_INFO)) {
+				return matchesNone
+			}
+			return matchesSome
+		case "udp", "multiport":
+			return matchesSome
+		case "mark", "connmark":
+			return matchesUnknown
+		}
+	}
+	if loadsUnboundedField(x) {
+		low.registers, high.registers = registers{}, registers{}
+	}
+	return atBounds
+}
+
+// test evaluates one expression as if all earlier conditions of the rule were true.
+func (e *ruleEval) test(x nfnetlink.Expression) coverage {
+	e.verdict.code, e.uncertain = unix.NFT_CONTINUE, false
+	e.err = nil
+	e.evalExpression(x)
+	switch {
+	case e.verdict.code == unix.NFT_BREAK:
+		return matchesNone
+	case e.uncertain || e.err != nil:
+		return matchesUnknown
+	}
+	return matchesAll
+}
+
+// combine returns the coverage of a condition for two parts of the traffic together.
+func combine(a, b coverage) coverage {
+	switch {
+	case a == b:
+		return a
+	case a == matchesUnknown || b == matchesUnknown:
+		return matchesUnknown
+	}
+	return matchesSome
+}
+
+// matchInterval corrects the coverage of a comparison whose constant lies between the two packets' values.
+func matchInterval(atBounds coverage, low, high *ruleEval, register uint32, constant []byte) coverage {
+	from, to := low.registers.load(register, len(constant)), high.registers.load(register, len(constant))
+	if bytes.Compare(from, constant) < 0 && bytes.Compare(constant, to) < 0 {
+		return matchesSome
+	}
+	return atBounds
+}
+
+// matchSet corrects the coverage of a lookup, unless all packets have the same key or the same element.
+func (s *search) matchSet(atBounds coverage, low, high *ruleEval, x nfnetlink.Expression) coverage {
+	const portSize = 2
+	from, first := low.lookUp(x)
+	to, last := high.lookUp(x)
+	sameKey := from.key != "" && from == to
+	sameElement := first != nil && bytes.Equal(first, last)
+	switch isMap := x.Has(unix.NFTA_LOOKUP_DREG); {
+	case sameKey || sameElement:
+		return atBounds
+	case !isMap && len(from.key) == portSize:
+		return matchesSome
+	case isMap && x.Uint32(unix.NFTA_LOOKUP_DREG) == unix.NFT_REG_VERDICT && s.follows == matchesUnknown:
+		for _, chain := range s.targetsOfMap(from.set) {
+			s.inChain(chain)
+		}
+		low.verdict.code = unix.NFT_RETURN // an element may also return
+	}
+	return matchesUnknown
+}
+
+// loadsUnboundedField reports whether x loads a mark or a length, which the two packets of a search do not bound.
+func loadsUnboundedField(x nfnetlink.Expression) bool {
+	if x.Name == "ct" {
+		return x.Uint32(unix.NFTA_CT_KEY) == unix.NFT_CT_MARK
+	}
+	return x.Name == "meta" && slices.Contains([]uint32{unix.NFT_META_MARK, unix.NFT_META_LEN}, x.Uint32(unix.NFTA_META_KEY))
+}
+
+// isGeneratedChain reports whether a chain holds another program's default rules, and none of the administrator's.
+func isGeneratedChain(name string) bool {
+	prefixes := []string{
+		"DOCKER", "LIBVIRT_", "CNI-ISOLATION", "NETAVARK_", "ts-forward", "cali-", "CILIUM_", "KUBE-",
+		"FORWARD_ZONES", "FORWARD_IN_ZONES", "FORWARD_OUT_ZONES", "FORWARD_POLICIES", "RFC3964_IPv4", // firewalld's iptables backend
+	}
+	return name != "DOCKER-USER" && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(name, p) })
+}
