@@ -46,7 +46,7 @@ var packageRules = map[string]packageRule{
 	"overlay/preshared":               {pure: true, imports: []string{"overlay", "overlay/claim"}},
 	"overlay/rotation":                {pure: true, imports: []string{"overlay/claim"}},
 	"overlay/probe":                   {imports: []string{"overlay/path"}},
-	"overlay/wireguard":               {imports: []string{"internal/linkwatch", "internal/nldump", "overlay", "overlay/claim"}},
+	"overlay/wireguard":               {imports: []string{"internal/hostnet/netwalk", "internal/linkwatch", "internal/nldump", "overlay", "overlay/claim"}},
 	"overlay/wireguard/userspace":     {imports: []string{"overlay", "task"}},
 	"policy":                          {pure: true, imports: []string{"identity"}},
 	"policy/diff":                     {pure: true, imports: []string{"identity", "policy", "policy/flow"}},
@@ -180,7 +180,7 @@ var packageRules = map[string]packageRule{
 	"internal/egress/kube":                  {imports: []string{"internal/apiwatch", "internal/crdwatch", "internal/egress", "policy"}},
 
 	"internal/hostnet/netwalk":       {shared: true, imports: []string{"agentapi", "internal/nfnetlink", "internal/nldump", "internal/supernet"}},
-	"internal/hostnet/firewallcheck": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "policy", "policy/compile"}},
+	"internal/hostnet/firewallcheck": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "overlay", "policy", "policy/compile"}},
 
 	// The firewall's table uses the nftables and NFLOG clients of the policy table.
 	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "internal/tcpprobe", "policy/flow", "policy/ruleset", "task"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},

@@ -29,6 +29,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	rawnetlink "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl"
@@ -97,6 +98,7 @@ type Device struct {
 	sharedState
 	lanes     [claim.Lanes]*lane
 	watch     *linkwatch.Watcher
+	ruleConn  *rawnetlink.Conn
 	pathMTUs  *pathMTUReader // a pointer, so that Device stays comparable
 	peerCount atomic.Int32   // the length of the last result of Peers
 }
@@ -144,6 +146,10 @@ func Open(o Options) (*Device, error) {
 	if d.watch, err = openWatch(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
+	d.ruleConn, err = rawnetlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open rtnetlink: %w", err), d.Close())
+	}
 	return d, nil
 }
 
@@ -171,6 +177,9 @@ func (d *Device) Run(ctx context.Context) error { return d.watch.Run(ctx, d.affe
 func (d *Device) Close() error {
 	d.rtnetlink.Close()
 	err := errors.Join(d.wgClient.Close(), d.pathMTUs.close())
+	if d.ruleConn != nil {
+		err = errors.Join(err, d.ruleConn.Close())
+	}
 	if d.watch != nil {
 		err = errors.Join(err, d.watch.Close())
 	}

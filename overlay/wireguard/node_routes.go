@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -21,21 +21,26 @@ func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict,
 	check := RouteCheck{rtnetlink: d.rtnetlink}
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
 		sources, addresses := routedNodeIPs(mesh, family)
-		rules, err := d.listRules(family)
+		rules, err := netwalk.ReadRoutingRules(d.ruleConn, uint8(netlinkFamily(family)))
 		if err != nil {
 			return out, err
 		}
-		if len(addresses) == 0 || !hasEarlierForeignRule(rules) {
+		// Only the rules before Kith's last table for node IPs can capture that traffic.
+		rules = rules[:max(0, slices.IndexFunc(rules, func(r netwalk.RoutingRule) bool { return r.Table == overlay.LocalSiteTable }))]
+		if len(addresses) == 0 || !slices.ContainsFunc(rules, isForeignRule) {
 			continue // avoid listing all routes in the common case
 		}
-		f, err := readFIB(d.rtnetlink, sources[0], addresses)
+		fib, err := check.readFIB(netlinkFamily(family), rules, addresses)
 		if err != nil {
 			return out, err
 		}
 		for _, cidr := range addresses {
-			for _, f.src = range sources {
-				if hit, found := d.findCapturingRule(f, cidr.Addr()); found {
-					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: check.formatRoute(hit.route)}, cidr)
+			for _, source := range sources {
+				for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+					rule, route := fib.Lookup(netwalk.RoutedPacket{Source: source, Protocol: protocol}, cidr.Addr())
+					if rule != nil && isForeignRule(*rule) {
+						out = addConflict(out, overlay.RouteConflict{Rule: rule.Priority, Table: route.Table, Route: check.formatRoute(route)}, cidr)
+					}
 				}
 			}
 		}
@@ -59,33 +64,9 @@ func routedNodeIPs(mesh overlay.Mesh, family overlay.Family) (sources []netip.Ad
 	return sources, addresses
 }
 
-// hasEarlierForeignRule reports whether other software has a routing rule that precedes Kith's rules for node IPs. The
-// kernel's own rule for the local table does not count.
-func hasEarlierForeignRule(rules []netlink.Rule) bool {
-	before := rules[:max(0, slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Table == overlay.LocalSiteTable }))]
-	return slices.ContainsFunc(before, func(r netlink.Rule) bool { return r.Protocol != uint8(routeProtocol) && r.Table != unix.RT_TABLE_LOCAL })
-}
-
-// findCapturingRule returns the rule of other software that routes or rejects dst before Kith's rules do.
-func (d *Device) findCapturingRule(f fib, dst netip.Addr) (routeMatch, bool) {
-	for _, rule := range f.rulesFor(dst) {
-		route, bits := f.longestMatch(rule.Table, dst)
-		selected := bits > rule.SuppressPrefixlen && route.Type != unix.RTN_THROW
-		switch own := rule.Protocol == uint8(routeProtocol); {
-		case own && (selected || rule.Table != overlay.RemoteSiteTable):
-			return routeMatch{}, false
-		case own, rule.Table == unix.RT_TABLE_LOCAL, !slices.Contains([]int{0, unix.IPPROTO_TCP, unix.IPPROTO_UDP}, rule.IPProto):
-		case selected:
-			return routeMatch{rule.Priority, route}, true
-		case rule.Table == unix.RT_TABLE_UNSPEC:
-			// The netlink package does not report a rule's action, so do a route lookup to see whether this rule
-			// rejects the packet.
-			if _, err := d.rtnetlink.RouteGet(dst.AsSlice()); err != nil {
-				return routeMatch{rule: rule.Priority}, true
-			}
-		}
-	}
-	return routeMatch{}, false
+// isForeignRule reports whether a rule belongs to other software. The kernel's rule for the local table does not.
+func isForeignRule(r netwalk.RoutingRule) bool {
+	return r.Owner != routeProtocol && r.Table != unix.RT_TABLE_LOCAL
 }
 
 // ValidateSourcesByMark sets the sysctl src_valid_mark on the interfaces that have one of the addresses and use strict

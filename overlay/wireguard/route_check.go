@@ -1,6 +1,7 @@
 package wireguard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,9 +10,11 @@ import (
 	"strings"
 	"sync/atomic"
 
+	rawnetlink "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/internal/linkwatch"
 	"github.com/kithnet/kith/overlay"
 )
@@ -20,13 +23,12 @@ import (
 // for every node.
 const maxConflicts = 10
 
-// RouteCheck finds routes and rules that take precedence over Kith's, by asking the kernel to look up pod IPs. The
-// lookups simulate an unmarked packet from the node's mesh IP, and from each node IP or pod that a rule selects by its
-// source. If these find nothing, it evaluates the rules for packets with each mark, input interface and port that a
-// rule selects.
+// RouteCheck finds routes and rules that take precedence over Kith's, by looking up pod IPs in a snapshot of them. The
+// lookups simulate an unmarked packet from the node's mesh IP, and a packet for each rule of other software.
 type RouteCheck struct {
 	nodeIPs            *func() []netip.Addr // a pointer, so that RouteCheck stays comparable
 	rtnetlink          *netlink.Handle
+	ruleConn           *rawnetlink.Conn
 	watch              *linkwatch.Watcher
 	ownInterfacePrefix string
 	checkedCIDRs       atomic.Pointer[[]netip.Prefix] // the pod CIDRs of the last check
@@ -47,7 +49,12 @@ func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 		links.Close()
 		return nil, err
 	}
-	return &RouteCheck{rtnetlink: links, watch: watch, ownInterfacePrefix: ownInterfaces}, nil
+	ruleConn, err := rawnetlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		links.Close()
+		return nil, errors.Join(fmt.Errorf("open rtnetlink: %w", err), watch.Close())
+	}
+	return &RouteCheck{rtnetlink: links, ruleConn: ruleConn, watch: watch, ownInterfacePrefix: ownInterfaces}, nil
 }
 
 // UseNodeIPs sets the function that returns the local node's IPs, from which the node replies to pods and connects to
@@ -64,7 +71,7 @@ func (c *RouteCheck) Changed() <-chan struct{} { return c.watch.Changed() }
 // Close closes the sockets.
 func (c *RouteCheck) Close() error {
 	c.rtnetlink.Close()
-	return c.watch.Close()
+	return errors.Join(c.ruleConn.Close(), c.watch.Close())
 }
 
 // mayConflict reports whether a netlink event calls for a new check. Because a check lists all routes and is expensive,
@@ -108,51 +115,160 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 	}
 	c.checkedCIDRs.Store(&cidrs)
 	var out []overlay.RouteConflict
-	var selectors []netip.Prefix
-	for _, src := range overlay.MeshAddresses(mesh.Unreachable) {
-		ofFamily := slices.DeleteFunc(slices.Clone(cidrs), func(p netip.Prefix) bool { return p.Addr().Is4() != src.Is4() })
-		f, err := readFIB(c.rtnetlink, src, ofFamily)
+	var podSources []netip.Prefix
+	for _, meshIP := range overlay.MeshAddresses(mesh.Unreachable) {
+		family := netlinkFamily(overlay.FamilyOf(meshIP))
+		rules, err := netwalk.ReadRoutingRules(c.ruleConn, uint8(family))
 		if err != nil {
 			return out, err
 		}
-		sources := []fib{f}
-		if c.nodeIPs != nil {
-			sources = append(sources, f.withSelectedSources((*c.nodeIPs)())...)
-		}
-		for _, selector := range f.podSourcePrefixes(mesh.Unreachable) {
-			selectors = append(selectors, selector)
-			if fromPod, ok := f.withPodSourceIn(selector); ok && len(sources) <= maxConflicts {
-				sources = append(sources, fromPod)
+		for _, r := range rules {
+			if !r.From.Contains(meshIP) && slices.ContainsFunc(mesh.Unreachable, r.From.Overlaps) {
+				podSources = append(podSources, r.From)
 			}
 		}
-		c.podSourcePrefixes.Store(new(slices.Clone(selectors)))
-		conflicts, err := c.conflictsIn(sources, ofFamily, mesh.Unreachable, c.lookup)
-		if selected := f.withRuleSelectors(); err == nil && len(conflicts) == 0 && len(selected) > 0 {
-			conflicts, err = c.conflictsIn(selected, ofFamily, mesh.Unreachable, findDiversion)
-		}
-		if out = append(out, conflicts...); err != nil {
+		c.podSourcePrefixes.Store(new(slices.Clone(podSources)))
+		ofFamily := slices.DeleteFunc(slices.Clone(cidrs), func(p netip.Prefix) bool { return p.Addr().Is4() != meshIP.Is4() })
+		fib, err := c.readFIB(family, rules, ofFamily)
+		if err != nil {
 			return out, err
 		}
+		ordinary, selected := c.samplePackets(fib, meshIP, mesh.Unreachable)
+		conflicts := c.conflictsOf(fib, ordinary, ofFamily, mesh.Unreachable)
+		if len(conflicts) == 0 {
+			conflicts = c.conflictsOf(fib, selected, ofFamily, mesh.Unreachable)
+		}
+		out = append(out, conflicts...)
 	}
 	return out, nil
 }
 
-func (c *RouteCheck) conflictsIn(sources []fib, cidrs, local []netip.Prefix, lookup func(fib, netip.Addr) (routeMatch, bool, error)) ([]overlay.RouteConflict, error) {
-	var out []overlay.RouteConflict
+// readFIB reads Kith's routes, and the others that overlap cidrs.
+func (c *RouteCheck) readFIB(family int, rules []netwalk.RoutingRule, cidrs []netip.Prefix) (netwalk.FIB, error) {
+	fib, err := netwalk.ReadFIB(c.rtnetlink, family, rules, func(to netip.Prefix, r netlink.Route) bool {
+		return r.Protocol == routeProtocol || slices.ContainsFunc(cidrs, to.Overlaps)
+	})
+	if err != nil {
+		return fib, fmt.Errorf("list routes: %w", err)
+	}
+	return fib, nil
+}
+
+// samplePacket is a packet that a routing rule selects. condition is its [overlay.RouteConflict.Selector].
+type samplePacket struct {
+	netwalk.RoutedPacket
+	condition string
+}
+
+// samplePackets returns the packets that the rules of other software select. The node is known to route the ordinary
+// ones, whereas the selected ones have a mark, input interface or port that may never occur.
+func (c *RouteCheck) samplePackets(fib netwalk.FIB, meshIP netip.Addr, local []netip.Prefix) (ordinary, selected []samplePacket) {
+	own := []netip.Addr{meshIP}
+	if c.nodeIPs != nil {
+		own = append(own, (*c.nodeIPs)()...)
+	}
+	ordinary = []samplePacket{{RoutedPacket: netwalk.RoutedPacket{Source: meshIP, Protocol: unix.IPPROTO_TCP}}}
+	for _, r := range fib.Rules {
+		p := samplePacket{netwalk.RoutedPacket{Protocol: cmp.Or(r.Protocol, unix.IPPROTO_TCP), Selector: r.Selector}, formatSelector(r.Selector)}
+		if r.Owner == routeProtocol || !slices.Contains([]uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP}, p.Protocol) {
+			continue
+		}
+		switch i := slices.IndexFunc(own, r.From.Contains); {
+		case i >= 0 || !r.From.IsValid():
+			p.Source = own[max(i, 0)]
+		case p.condition != "":
+			p.Source, p.condition = r.From.Addr(), fmt.Sprintf("from %s %s", r.From.Addr(), p.condition)
+		case slices.ContainsFunc(local, r.From.Overlaps):
+			p.Source, p.In = c.findPodIn(fib, r.From)
+		}
+		switch {
+		case !p.Source.IsValid(), slices.Contains(ordinary, p), slices.Contains(selected, p):
+		case p.condition == "":
+			ordinary = append(ordinary, p)
+		default:
+			selected = append(selected, p)
+		}
+	}
+	return ordinary, selected
+}
+
+// findPodIn returns the IP and the interface of a local pod in a prefix, or zero values.
+func (c *RouteCheck) findPodIn(fib netwalk.FIB, prefix netip.Prefix) (netip.Addr, string) {
+	for key, r := range fib.Routes {
+		if key.Table == unix.RT_TABLE_MAIN && r.Type == unix.RTN_UNICAST && key.To.IsSingleIP() && prefix.Contains(key.To.Addr()) {
+			return key.To.Addr(), c.linkName(r.LinkIndex)
+		}
+	}
+	return netip.Addr{}, ""
+}
+
+// formatSelector formats a selector like `ip rule`. It returns "" for an unmarked packet of the node itself.
+func formatSelector(s netwalk.Selector) string {
+	parts := []string{fmt.Sprintf("fwmark %#x", s.Mark), "iif " + s.In, fmt.Sprint("sport ", s.SourcePort), fmt.Sprint("dport ", s.DestinationPort)}
+	unset := []string{"fwmark 0x0", "iif ", "iif lo", "sport 0", "dport 0"}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return slices.Contains(unset, part) }), " ")
+}
+
+func (c *RouteCheck) conflictsOf(fib netwalk.FIB, packets []samplePacket, cidrs, local []netip.Prefix) (out []overlay.RouteConflict) {
+	foreign := foreignDestinations(fib)
 	for _, cidr := range cidrs {
-		for _, dst := range sources[0].sampleIPs(cidr) {
-			for _, f := range sources {
-				hit, found, err := lookup(f, dst)
-				if err != nil {
-					return out, err
-				}
-				if found && hit.overrides(cidr, local) {
-					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: c.formatRoute(hit.route), Selector: f.selected.String()}, cidr)
+		for _, to := range sampleIPs(cidr, foreign) {
+			for _, p := range packets {
+				rule, route := fib.Lookup(p.RoutedPacket, to)
+				// The evidence for a conflict with a condition is a misrouted packet, and only a unicast route yields one.
+				unprovable := p.condition != "" && route.Type != unix.RTN_UNICAST
+				if rule != nil && !unprovable && overrides(route, cidr, local) {
+					out = addConflict(out, overlay.RouteConflict{Rule: rule.Priority, Table: route.Table, Route: c.formatRoute(route), Selector: p.condition}, cidr)
 				}
 			}
 		}
 	}
-	return out, nil
+	return out
+}
+
+// foreignDestinations returns the destination prefixes of the rules, and of the routes that are not Kith's, sorted.
+func foreignDestinations(fib netwalk.FIB) (prefixes []netip.Prefix) {
+	for key, r := range fib.Routes {
+		if r.Protocol != routeProtocol {
+			prefixes = append(prefixes, key.To)
+		}
+	}
+	for _, r := range fib.Rules {
+		prefixes = append(prefixes, r.To)
+	}
+	slices.SortFunc(prefixes, netip.Prefix.Compare)
+	return slices.Compact(prefixes)
+}
+
+// sampleIPs returns the IPs to look up for cidr: its first pod IP, and one IP in each of the prefixes inside it.
+func sampleIPs(cidr netip.Prefix, prefixes []netip.Prefix) []netip.Addr {
+	first := overlay.MeshAddress(cidr).Next()
+	if !cidr.Contains(first) {
+		return nil
+	}
+	out := []netip.Addr{first}
+	for _, p := range prefixes {
+		if cidr.Contains(p.Addr()) && first.Less(p.Addr()) {
+			out = append(out, overlay.MeshAddress(p))
+		}
+	}
+	return out
+}
+
+// overrides reports whether the result of a lookup diverts packets away from the pods in cidr. local lists this node's
+// pod CIDRs.
+func overrides(r netlink.Route, cidr netip.Prefix, local []netip.Prefix) bool {
+	switch {
+	case r.Protocol == routeProtocol, r.Type == unix.RTN_BROADCAST, r.Type == unix.RTN_ANYCAST:
+		return false
+	case slices.Contains(local, cidr):
+		// A route in the main table cannot override a local pod, because the pod's host route is always the longest
+		// match there.
+		return r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_LOCAL
+	}
+	// A wider route in the main table is not a conflict. It can match only while Kith's own route is missing, and that
+	// route will be restored.
+	return r.Table != unix.RT_TABLE_MAIN || toPrefix(*r.Dst).Bits() >= cidr.Bits()
 }
 
 func addConflict(all []overlay.RouteConflict, c overlay.RouteConflict, cidr netip.Prefix) []overlay.RouteConflict {
@@ -167,32 +283,14 @@ func addConflict(all []overlay.RouteConflict, c overlay.RouteConflict, cidr neti
 	return all
 }
 
-// lookup returns the route that the kernel selects for dst, and the rule that selected its table.
-func (c *RouteCheck) lookup(f fib, dst netip.Addr) (routeMatch, bool, error) {
-	routes, err := c.rtnetlink.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), IifIndex: f.podLinkIndex, FIBMatch: true})
-	var errno unix.Errno
-	switch {
-	case errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.EINVAL, unix.EACCES, unix.EHOSTUNREACH, unix.ENETUNREACH}, errno):
-		hit, found := f.findRejection(dst, errno)
-		return hit, found, nil
-	// rp_filter rejects the packet, or the pod has just stopped
-	case f.podLinkIndex != 0 && (errno == unix.EXDEV || errno == unix.ENODEV):
-		return routeMatch{}, false, nil
-	case err != nil:
-		return routeMatch{}, false, fmt.Errorf("look up the route to %s: %w", dst, err)
-	case len(routes) == 0:
-		return routeMatch{}, false, nil
-	}
-	return routeMatch{f.ruleFor(routes[0].Table, dst), routes[0]}, true, nil
-}
-
 // formatRoute formats a route like `ip route`.
 func (c *RouteCheck) formatRoute(r netlink.Route) string {
 	if r.Dst == nil {
 		return ""
 	}
 	text := r.Dst.String()
-	if kind := rejectKind(r); kind != "" {
+	kind := map[int]string{unix.RTN_BLACKHOLE: "blackhole", unix.RTN_UNREACHABLE: "unreachable", unix.RTN_PROHIBIT: "prohibit"}[r.Type]
+	if kind != "" {
 		return kind + " " + text
 	}
 	if r.Type == unix.RTN_LOCAL {

@@ -129,10 +129,11 @@ func TestRuleForOnePodIsAConflict(t *testing.T) {
 func TestRuleForSomePacketsIsAConflictForThosePackets(t *testing.T) {
 	_, pods, _ := net.ParseCIDR("10.244.0.0/16")
 	for want, selects := range map[string]func(*netlink.Rule){
-		"fwmark 0x100":      func(r *netlink.Rule) { r.Mark, r.Mask = 0x100, new(uint32(0x3f00)) },
-		"iif eth0":          func(r *netlink.Rule) { r.IifName = "eth0" },
-		"dport 443":         func(r *netlink.Rule) { r.IPProto, r.Dport = unix.IPPROTO_TCP, netlink.NewRulePortRange(443, 444) },
-		"iif eth0 sport 53": func(r *netlink.Rule) { r.IifName, r.Sport = "eth0", netlink.NewRulePortRange(53, 53) },
+		"fwmark 0x100":            func(r *netlink.Rule) { r.Mark, r.Mask = 0x100, new(uint32(0x3f00)) },
+		"iif eth0":                func(r *netlink.Rule) { r.IifName = "eth0" },
+		"dport 443":               func(r *netlink.Rule) { r.IPProto, r.Dport = unix.IPPROTO_TCP, netlink.NewRulePortRange(443, 444) },
+		"from 192.0.2.0 iif eth0": func(r *netlink.Rule) { r.IifName, r.Src = "eth0", netlink.NewIPNet(net.ParseIP("192.0.2.0")) },
+		"iif eth0 sport 53":       func(r *netlink.Rule) { r.IifName, r.Sport = "eth0", netlink.NewRulePortRange(53, 53) },
 	} {
 		t.Run(want, func(t *testing.T) {
 			n, check := newRouteCheckNode(t, "10.244.2.2")
@@ -147,6 +148,18 @@ func TestRuleForSomePacketsIsAConflictForThosePackets(t *testing.T) {
 				t.Errorf("after the suggested remedy: got %s, want no conflict", got)
 			}
 		})
+	}
+}
+
+func TestConflictAfterManyHarmlessRulesIsFound(t *testing.T) {
+	n, check := newRouteCheckNode(t, "10.244.2.2")
+	n.changeRouting(foreignRule(900, 0, func(r *netlink.Rule) { r.Type = unix.FR_ACT_NOP }), foreignRoute(unix.RTN_UNICAST, "0.0.0.0/0", 130))
+	for table := 101; table <= 130; table++ {
+		n.changeRouting(foreignRule(1000+table, table, func(r *netlink.Rule) { r.Mark = uint32(table) }))
+	}
+	want := `route "0.0.0.0/0 dev vpn0" in table 130 (ip rule 1130) [10.244.1.0/24 10.244.2.0/24]`
+	if got := describeConflicts(n, check); got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

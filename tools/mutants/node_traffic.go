@@ -26,7 +26,7 @@ func nodeTrafficMutants() []mutant {
 			"TestNodeDoesNotForwardDecryptedTrafficForItsMissingIP"),
 		kernel("the guard misses a VPN's source address", guard, "rule.Drop(base.LeavesInClear, ruleset.Mark(rerouted)),", "", foreignRule),
 		waiting("a foreign rule stays ahead of Kith's", routing, "r.Priority-shift", "r.Priority-0*shift", foreignRule),
-		kernel("a rule that captures node traffic is not reported", "overlay/wireguard/node_routes.go", "|| !hasEarlierForeignRule(rules)", "|| hasEarlierForeignRule(rules)", foreignRule),
+		kernel("a rule that captures node traffic is not reported", "overlay/wireguard/node_routes.go", "|| !slices.ContainsFunc(rules, isForeignRule)", "|| slices.ContainsFunc(rules, isForeignRule)", foreignRule),
 		waiting("a reply to a rebooted node enters the tunnel", replies, "rule.New(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelCleartextReply}),", "", rebooted),
 		waiting("strict rp_filter drops a rebooted node", "overlay/wireguard/node_routes.go", `"src_valid_mark"), "1")`, `"src_valid_mark"), "0")`, rebooted),
 		waiting("an early reverse path check drops cleartext from a peer", "policy/compile/reverse_path.go", "rule.New(g.setMark(g.UnderlayMark)),", "",

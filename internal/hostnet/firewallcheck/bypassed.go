@@ -19,7 +19,7 @@ func bypassedRules(firewalls *netwalk.Firewalls, needs []need) (found []agentapi
 			continue
 		}
 		direct := firewalls.Check(*n.ifAllowed)
-		if isCertain(direct) && !direct.ByDefault && firewalls.Check(n.Sample) == nil {
+		if direct.IsCertain() && !direct.ByDefault && firewalls.Check(n.Sample) == nil {
 			places = appendNew(places, direct.Place)
 			traffic[direct.Place] = appendNew(traffic[direct.Place], n.traffic)
 		}

@@ -1,5 +1,6 @@
 // Package firewallcheck reports how the node's other software interferes with the cluster's traffic:
 //   - firewall rules that drop or divert that traffic, or that encrypted node traffic bypasses;
+//   - strict reverse path checks;
 //   - the loss of kube-proxy's rules;
 //   - uplinks that do not forward, addresses on pods' interfaces, and routes that do not fit an egress gateway.
 //
@@ -11,18 +12,19 @@
 //   - Every node's pod CIDRs are checked, so a rule that allows only some of them hides nothing.
 //   - A remedy's command names interfaces instead of addresses, so it also covers nodes that join later.
 //
-// Out of scope: the WireGuard and gossip ports on the underlay, which the mesh probes; and rules that drop the traffic
+// Out of scope: the gossip port on the underlay, which the mesh probes; and rules that drop the traffic
 // of single pods or ports, which cni/firewall reports.
 package firewallcheck
 
 import (
+	"fmt"
 	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/hostnet/netwalk"
-	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/compile"
 )
 
@@ -35,8 +37,8 @@ type Cluster struct {
 
 // Check returns the problems of the calling thread's network namespace.
 func Check(c Cluster) ([]agentapi.Problem, error) {
-	i := slices.IndexFunc(c.Nodes, func(n policy.Node) bool { return n.Name == c.Node })
-	if i < 0 {
+	self := localNode(c.Network)
+	if self.Name == "" {
 		return nil, nil
 	}
 	h, err := readHost()
@@ -46,7 +48,7 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 	var found findings
 	var others []agentapi.Problem
 	for _, outside := range outsideHosts() {
-		p := planner{Cluster: c, host: h, outside: outside, self: addressesOf(c.Nodes[i], outside)}
+		p := planner{Cluster: c, host: h, outside: outside, self: addressesOf(self, outside)}
 		p.plan()
 		if len(p.needs) == 0 {
 			continue
@@ -58,7 +60,7 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 		found.check(firewalls, p.needs)
 		for _, problem := range slices.Concat(
 			p.forwardingProblems(), bypassedRules(firewalls, p.needs), p.serviceRuleProblems(firewalls),
-			p.untrackedTraffic(firewalls), p.proxiedTraffic(firewalls), p.misroutedGateways(),
+			p.untrackedTraffic(firewalls), p.proxiedTraffic(firewalls), p.wireGuardProblems(firewalls), p.misroutedGateways(),
 		) {
 			others = appendNew(others, problem)
 		}
@@ -77,11 +79,26 @@ func (f *findings) check(firewalls *netwalk.Firewalls, needs []need) {
 		switch {
 		case drop == nil, drop.Reply && n.requestOnly:
 		case drop.Uncertain && drop.Hook != unix.NF_INET_FORWARD: // input chains often accept through rate limits and ipsets
-		case n.ifAllowed != nil && isCertain(firewalls.Check(*n.ifAllowed)):
+		case n.ifAllowed != nil && firewalls.Check(*n.ifAllowed).IsCertain():
 		default:
 			f.add(n, *drop)
 		}
 	}
 }
 
-func isCertain(d *netwalk.Drop) bool { return d != nil && !d.Uncertain }
+// wireGuardProblems names a rule that drops the tunnels' packets to the first few nodes. That is only a warning, because
+// a tunnel may use another IP than its Node's first. The mesh reports a silent tunnel as an error.
+func (p *planner) wireGuardProblems(firewalls *netwalk.Firewalls) []agentapi.Problem {
+	for _, n := range p.Nodes[:min(len(p.Nodes), maxDetailedPeers)] {
+		if len(n.Addresses) == 0 || !p.inFamily(n.Addresses[0]) {
+			continue
+		}
+		if detail := firewalls.FindWireGuardDrop(n.Addresses[0], p.Ports.WireGuard); detail != "" {
+			return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+				Code: agentapi.CodeFirewallDropsNodeTraffic, Severity: agentapi.SeverityWarning, Detail: detail,
+				Remedy: fmt.Sprintf("Allow UDP ports %d and %d between the nodes.", p.Ports.WireGuard, p.Ports.WireGuard+1),
+			})}
+		}
+	}
+	return nil
+}

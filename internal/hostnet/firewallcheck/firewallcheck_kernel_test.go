@@ -113,7 +113,7 @@ func TestRemedyAllowsDroppedTraffic(t *testing.T) {
 		{"relay", closedChain("input", allowCluster) + "ip address add 248.0.0.1 dev kith0", nodeWarning, "a hub relays"},
 		{"IPVS", closedChain("input", allowCluster) + "ip link add kube-ipvs0 type bridge; ip address add 10.96.0.1 dev kube-ipvs0", nodeError, "IPVS"},
 		{"output", closedChain("output", "oifname eth0 accept"), nodeError, "probes of pods"},
-		{"stateless iptables", "iptables -A INPUT -j REJECT", nodeError, "ip filter INPUT"},
+		{"stateless iptables", "iptables -A INPUT -p udp --dport 51820:51821 -j ACCEPT; iptables -A INPUT -j REJECT", nodeError, "ip filter INPUT"},
 		{"legacy forward", "iptables-legacy -w -P FORWARD DROP", podError, "iptables-legacy chain FORWARD"},
 		{"legacy input", "ip6tables-legacy -w -A INPUT -j DROP", nodeError, "rule 1 of ip6tables-legacy chain INPUT"},
 	} {
@@ -345,4 +345,30 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRuleThatDropsWireGuardIsNamed(t *testing.T) {
+	for _, chain := range []string{"INPUT", "OUTPUT"} {
+		onNode(t, func() {
+			// The node's own packets create a conntrack entry, so a tunnel works if only one end can open it.
+			shell(t, "iptables -A "+chain+" -p udp --dport 51821 -m conntrack --ctstate NEW -j DROP")
+			expect(t, clusterOf(2))
+			shell(t, "iptables -A "+chain+" -p udp --dport 51821 -j DROP")
+			expect(t, clusterOf(2), nodeWarning, "ip filter "+chain, "WireGuard's UDP port 51821")
+		})
+	}
+}
+
+func TestReversePathConflictIsAnErrorWithEgressGateways(t *testing.T) {
+	n := clusterOf(2).Network
+	n.Exceptions = compile.Exceptions{}
+	onNode(t, func() {
+		shell(t, closedChain("prerouting", "fib saddr . iif oif missing drop; accept"))
+		for _, want := range []agentapi.Severity{agentapi.SeverityWarning, agentapi.SeverityError} {
+			if got, err := new(ReversePaths).Search(n); err != nil || len(got) != 1 || got[0].Severity != want {
+				t.Errorf("with the destinations %v: got %v and %v, want one %s", n.Egress.Routed, got, err, want)
+			}
+			n.Egress.Routed = kithtest.Prefixes("0.0.0.0/0")
+		}
+	})
 }

@@ -2,7 +2,8 @@
 //
 // Input: a Connection, and the namespace's interfaces, route lookups and nftables rules (including those of
 // iptables-nft), read over netlink. Output: checks that name the route taken, or the rule or route that stops the
-// connection. Firewalls evaluates only the filter rules, for connections whose pods and routes need not exist.
+// connection. Firewalls evaluates only the filter rules, for connections whose pods and routes need not exist. It
+// also searches them for the rules that a whole range of connections can reach. FIB evaluates the routing rules.
 //
 // Invariants: nothing in the kernel changes. A condition that cannot be evaluated is tried both ways, and the result is
 // unknown unless all alternatives agree. The work for one connection is bounded by maxRuleEvaluations.

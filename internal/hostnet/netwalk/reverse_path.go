@@ -73,7 +73,8 @@ func (e *ruleEval) reversePath(c reversePathCheck) (back link, known bool) {
 		// An IPv4 query always has a protocol. UnderlayMark skips the routing rules that depend on it.
 		withProtocol := r.link
 		q.mark |= underlayMark
-		if r, err = e.kernel.lookupRoute(q); !c.iptables && c.strict && r.link != withProtocol {
+		r, err = e.kernel.lookupRoute(q)
+		if !c.iptables && c.strict && r.link != withProtocol {
 			return link{}, false
 		}
 	}
@@ -94,30 +95,17 @@ type ReversePathSample struct {
 	TunnelOnly bool
 }
 
-// FindReversePathConflicts describes the strict reverse path checks that apply to the samples and do not see Kith's
-// packet mark. Only that mark selects the route on which a packet arrived, so such a check drops a part of the traffic.
-// The result does not depend on Kith's routes and rules, which need not exist yet.
-func FindReversePathConflicts(samples []ReversePathSample) (conflicts []string, err error) {
-	for _, s := range samples {
-		found, err := s.FindChecks()
-		if err != nil {
-			return nil, err
-		}
-		conflicts = append(conflicts, found.Conflicts...)
-	}
-	slices.Sort(conflicts)
-	return slices.Compact(conflicts), nil
-}
-
 // ReversePathChecks is the result of a search for the reverse path checks that apply to one sample.
 type ReversePathChecks struct {
 	// Strict is set if the sample's packets must pass a strict check.
 	Strict bool
-	// Conflicts describes the strict checks that do not see Kith's packet mark. It is sorted.
+	// Conflicts describes the strict checks that do not see Kith's packet mark, sorted. Only that mark selects the route
+	// on which a packet arrived, so such a check drops a part of the traffic.
 	Conflicts []string
 }
 
-// FindChecks searches the firewalls of the calling thread's network namespace.
+// FindChecks searches the firewalls of the calling thread's network namespace. The result does not depend on Kith's
+// routes and rules, which need not exist yet.
 func (s ReversePathSample) FindChecks() (found ReversePathChecks, err error) {
 	k, err := openNftablesReader(0, s.Source)
 	if err == nil {
@@ -169,7 +157,8 @@ func (k *kernelReader) checksInChain(c baseChain, p packet) (strict bool, confli
 	failWithoutMark := func(check reversePathCheck, r Rule) bool {
 		seesMark := check.usesMark && (c.hook != unix.NF_INET_PRE_ROUTING || c.priority > priorityArrivalMark)
 		// The IPv4 rpfilter match always finds the route outside the tunnel, because its lookup has no protocol.
-		if !check.strict || seesMark || check.iptables && k.family == unix.AF_INET && !p.in.isMeshDevice() {
+		findsUnderlay := check.iptables && k.family == unix.AF_INET && !p.in.isMeshDevice()
+		if !check.strict || seesMark || findsUnderlay {
 			return true
 		}
 		conflicts = append(conflicts, r.String())

@@ -35,7 +35,8 @@ func TestReversePathConflictsAreFoundBeforeKithIsInstalled(t *testing.T) {
 			runShell(t, router, tt.script)
 			for family, own := range map[string]netip.Addr{"4": netip.MustParseAddr("10.0.1.1"), "6": netip.MustParseAddr("fd00:1::1")} {
 				kithtest.Inside(t, router, func() {
-					got, err := FindReversePathConflicts([]ReversePathSample{{Source: own.Next(), Destination: own}})
+					checks, err := ReversePathSample{Source: own.Next(), Destination: own}.FindChecks()
+					got := checks.Conflicts
 					if want := strings.Count(tt.wantFamilies, family); err != nil || len(got) != want {
 						t.Errorf("IPv%s: got conflicts %q and error %v, want %d conflicts", family, got, err, want)
 					}

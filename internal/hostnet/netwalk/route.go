@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/mdlayher/netlink"
@@ -182,20 +183,12 @@ func (k *kernelReader) disabledForwardingSysctl(in link) string {
 
 // describeTable names a routing table, and the routing rule that refers to it if there is exactly one.
 func (k *kernelReader) describeTable(table uint32) string {
-	text := fmt.Sprint("table ", table)
-	dump := netlink.Header{Type: unix.RTM_GETRULE, Flags: netlink.Dump}
-	// Ignore errors: without the rules, the description names only the table.
-	rules, _ := nfnetlink.Request(k.routeConn, dump, zeroPadded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {})
-	var priorities []string
-	for _, r := range rules {
-		if cStruct(r.Bytes(unix.FRA_TABLE)).u32(0) == table {
-			priorities = append(priorities, fmt.Sprint(cStruct(r.Bytes(unix.FRA_PRIORITY)).u32(0)))
-		}
+	rules, _ := ReadRoutingRules(k.routeConn, k.family) // without the rules, the description names only the table
+	rules = slices.DeleteFunc(rules, func(r RoutingRule) bool { return r.Table != int(table) })
+	if len(rules) == 1 {
+		return fmt.Sprintf("table %d by ip rule %d", table, rules[0].Priority)
 	}
-	if len(priorities) == 1 {
-		text += " by ip rule " + priorities[0]
-	}
-	return text
+	return fmt.Sprint("table ", table)
 }
 
 func (k *kernelReader) linkByName(name string) (link, error) {

@@ -41,6 +41,9 @@ type Drop struct {
 	Uncertain            bool // the packet passes if a condition that cannot be evaluated is true
 }
 
+// IsCertain reports whether there is a drop that depends on no unknown condition. d may be nil.
+func (d *Drop) IsCertain() bool { return d != nil && !d.Uncertain }
+
 // maxSampleRuns limits the combinations of unknown conditions that are tried for one Sample.
 const maxSampleRuns = 64
 
@@ -100,6 +103,25 @@ func (f *Firewalls) Check(s Sample) *Drop {
 		drop.Uncertain = f.simulate(s, &options) == nil || runs == maxSampleRuns
 	}
 	return drop
+}
+
+// FindWireGuardDrop describes what drops the WireGuard packets between this node and a peer's underlay IP, or returns "".
+// firstPort is the port of the first lane. One open direction suffices, because both nodes send, and conntrack then
+// sees the other direction as replies.
+func (f *Firewalls) FindWireGuardDrop(peer netip.Addr, firstPort uint16) string {
+	for _, port := range []uint16{firstPort, firstPort + 1} {
+		remote := netip.AddrPortFrom(peer, port)
+		r, err := f.kernel.routeFromPort(unix.IPPROTO_UDP, port, remote)
+		if err != nil || r.isLocal() || !r.source.IsValid() {
+			continue
+		}
+		sent := f.Check(Sample{Protocol: unix.IPPROTO_UDP, Client: r.source, ClientPort: port, Server: remote, Out: r.link.name})
+		received := f.Check(Sample{Protocol: unix.IPPROTO_UDP, Client: peer, ClientPort: port, Server: netip.AddrPortFrom(r.source, port), In: r.link.name})
+		if sent.IsCertain() && received.IsCertain() {
+			return fmt.Sprintf("%s drops WireGuard's UDP port %d on %s", sent.Place, port, r.link.name)
+		}
+	}
+	return ""
 }
 
 // FindNotrack returns the rule that exempts the first packet of s or its reply from conntrack, provided that no unknown

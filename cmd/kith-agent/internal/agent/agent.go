@@ -209,7 +209,7 @@ func (a *agent) wireComponents() {
 		watches:         &a.inputs.monitor,
 		onPeerMessage:   a.policy.onPeerMessage,
 		egress:          a.egress.controller,
-		strictFamilies:  a.policy.firewalls.reversePath.families,
+		strictFamilies:  a.policy.firewalls.reversePath.Families,
 		propagateNodes:  a.propagateNodes,
 		notReadyReasons: a.notReadyReasons,
 	})

@@ -31,7 +31,6 @@ import (
 type meshComponent struct {
 	*environment
 	meshDeps
-	reversePath reversePathReporter
 
 	// Set by newMeshComponent.
 	stateDir    disk.Folder

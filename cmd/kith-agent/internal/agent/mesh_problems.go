@@ -46,7 +46,7 @@ func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) 
 	state, paths := m.engine.State(), m.prober.Paths()
 	out := slices.Concat(m.routeMonitor.Diagnostics(), mc.nodeTrafficDiagnostics(state, nodes), engine.UnreachablePeers(paths, mc.cfg.WireGuard.Port),
 		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), mc.cfg.Gossip.Port), engine.UnreachableHubs(state.Sites, paths, time.Now()),
-		m.lanes.Diagnostics(), mc.reversePath.diagnostics(state.Mesh))
+		m.lanes.Diagnostics())
 	for _, p := range state.Problems {
 		out = append(out, engine.Diagnose(p))
 	}

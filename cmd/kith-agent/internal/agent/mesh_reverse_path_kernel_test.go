@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/hostnet/firewallcheck"
 	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/internal/reversepathtest"
 	"github.com/kithnet/kith/overlay"
@@ -58,7 +59,12 @@ func (l nodeLab) forgetNeighbors() {
 }
 
 func (l nodeLab) serverReversePathProblems() (found []agentapi.Problem) {
-	_ = l.server.do(func() error { found = new(reversePathReporter).diagnostics(l.server.mesh); return nil })
+	network := compilerNetwork(l.server.apiNode.Name, l.apiNodes(), nil)
+	addNodeTrafficExceptions(&network.Exceptions, l.localSettings(l.server), l.apiNodes(), l.server.mesh.RoutedNodeAddresses())
+	mustDo(l, "search for checks", l.server.do(func() (err error) {
+		found, err = new(firewallcheck.ReversePaths).Search(network)
+		return err
+	}))
 	return found
 }
 
@@ -174,16 +180,16 @@ func TestStrictRPFilterDropsCleartextOfTunneledConnection(t *testing.T) {
 func (l nodeLab) splitLanes() (warnings []agentapi.Problem) {
 	for lane, n := range []*tunnelNode{l.client, l.server} {
 		network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
-		var strict strictReversePath
+		var strict firewallcheck.ReversePaths
 		mustDo(l, "search for checks", n.do(func() error {
-			found, err := strict.search(ownMeshIPs(network))
+			found, err := strict.Search(network)
 			warnings = append(warnings, found...)
 			return err
 		}))
 		local := l.localSettings(n)
-		local.Routing.StrictReversePath = strict.families()
+		local.Routing.StrictReversePath = strict.Families()
 		l.applyMesh(n, local, map[string]overlay.Path{l.client.apiNode.Name: {Lane: lane}, l.server.apiNode.Name: {Lane: lane}})
-		addLaneMarks(&network, strict.families())
+		strict.AddLaneMarks(&network)
 		l.loadNodeTable(n, network)
 	}
 	return warnings

@@ -68,7 +68,7 @@ func (a *agent) propagateNodes() {
 	n.Resets = a.policy.conntrackLimiter.CanReset()
 	n.Reports = a.policy.flowRecorder.Reports()
 	n.Exceptions = a.mesh.guardExceptions(nodes)
-	addLaneMarks(&n, a.policy.firewalls.reversePath.families())
+	a.policy.firewalls.reversePath.AddLaneMarks(&n)
 	n.Ports = compile.Ports{
 		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
 	}

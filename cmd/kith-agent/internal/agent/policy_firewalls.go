@@ -38,7 +38,7 @@ const (
 // drop. Until open is called, it reports no problems.
 type hostFirewallManager struct {
 	keeper      *firewall.Keeper
-	reversePath strictReversePath
+	reversePath firewallcheck.ReversePaths
 
 	mu             sync.Mutex
 	network        compile.Network
@@ -55,7 +55,7 @@ func (f *hostFirewallManager) open(cfg config.Config) (err error) {
 		// The WireGuard ports are included because a hub relays one tunnel inside another.
 		TunnelPorts: []uint16{cfg.Probe.Port, cfg.Announce.Port, cfg.WireGuard.Port, cfg.WireGuard.Port + 1},
 	}
-	f.reversePath.searchBeforeNodesAreKnown()
+	f.reversePath.SearchBeforeNodesAreKnown()
 	return nil
 }
 
@@ -112,7 +112,8 @@ func repeatFirewallCheck(ctx context.Context, check func() []agentapi.Problem, r
 		start := time.Now()
 		found := check()
 		unconfirmed := wasClean && len(found) > 0
-		if wasClean = len(found) == 0; !unconfirmed {
+		wasClean = len(found) == 0
+		if !unconfirmed {
 			record(found)
 		}
 		interval := firewallCheckInterval
@@ -155,20 +156,17 @@ func (pc *policyComponent) findDroppedTraffic() []agentapi.Problem {
 	return append(found, conflicts...)
 }
 
-// followReversePathChecks updates the table and the mesh if a strict check has appeared. It returns the warnings about
-// checks that drop packets on the idle lane.
+// followReversePathChecks updates the table and the mesh if a strict check has appeared. It returns the problems of the
+// checks that drop Kith's packets.
 func (pc *policyComponent) followReversePathChecks(n compile.Network) ([]agentapi.Problem, error) {
 	strict := &pc.firewalls.reversePath
-	before := len(strict.families())
-	warnings, err := strict.search(ownMeshIPs(n))
-	if len(strict.families()) > before {
+	before := len(strict.Families())
+	conflicts, err := strict.Search(n)
+	if len(strict.Families()) > before {
 		pc.propagateNodes()
 		pc.nodeWatch.Touch()
 	}
-	if len(n.Exceptions.NodeGuard.Addresses) > 0 {
-		return nil, err // reversePathReporter reports these checks as errors
-	}
-	return warnings, err
+	return conflicts, err
 }
 
 func (pc *policyComponent) setDroppedTraffic(found []agentapi.Problem) {

@@ -127,8 +127,9 @@ func (t *taskRunner) reversePathConflict(family overlay.Family, localAddrs []ove
 	if i < 0 {
 		return ""
 	}
-	if rules, _ := netwalk.FindReversePathConflicts([]netwalk.ReversePathSample{{Source: own[i].Next(), Destination: own[i]}}); len(rules) > 0 {
-		return rules[0]
+	checks, _ := netwalk.ReversePathSample{Source: own[i].Next(), Destination: own[i]}.FindChecks()
+	if len(checks.Conflicts) > 0 {
+		return checks.Conflicts[0]
 	}
 	return ""
 }

@@ -5,8 +5,6 @@ import (
 	"net/netip"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/policy"
@@ -25,6 +23,9 @@ func checkPeers(ctx context.Context, network compile.Network, from, to endpoint)
 	case to.tunnelled() && respondsToPing(ctx, peer):
 		return []agentapi.Check{newCheck(agentapi.CheckTunnel, agentapi.CheckPassed, "%s responds to a ping through the tunnel", to.node.Name)}
 	case to.tunnelled():
+		if blocked := checkWireGuardBlocked(network, to.node); blocked != nil {
+			return blocked
+		}
 		if blocked := checkPingBlocked(local, peer, netwalk.Side{Local: true}, to.netwalkSide()); blocked != nil {
 			return blocked
 		}
@@ -32,7 +33,27 @@ func checkPeers(ctx context.Context, network compile.Network, from, to endpoint)
 	case to.location == remoteNode && !respondsToPing(ctx, to.address) && !respondsToPing(ctx, peer):
 		return []agentapi.Check{newCheck(agentapi.CheckRoute, agentapi.CheckUnknown, "%s does not respond to a ping at %s or through the tunnel", to.node.Name, to.address)}
 	case from.tunnelled():
-		return checkPingBlocked(addrOfSameFamily(from.node.Mesh, from.address), local, from.netwalkSide(), netwalk.Side{Local: true})
+		sender := addrOfSameFamily(from.node.Mesh, from.address)
+		if blocked := checkWireGuardBlocked(network, from.node); blocked != nil && !respondsToPing(ctx, sender) {
+			return blocked
+		}
+		return checkPingBlocked(sender, local, from.netwalkSide(), netwalk.Side{Local: true})
+	}
+	return nil
+}
+
+// checkWireGuardBlocked returns a failure if a firewall on this node drops the tunnel's packets to or from a peer.
+func checkWireGuardBlocked(network compile.Network, peer policy.Node) []agentapi.Check {
+	if len(peer.Addresses) == 0 {
+		return nil
+	}
+	firewalls, err := netwalk.OpenFirewalls(peer.Addresses[0])
+	if err != nil {
+		return nil // netwalk.Walk reports the error
+	}
+	defer firewalls.Close()
+	if detail := firewalls.FindWireGuardDrop(peer.Addresses[0], network.Ports.WireGuard); detail != "" {
+		return []agentapi.Check{newCheck(agentapi.CheckTunnel, agentapi.CheckFailed, "on %s, %s", network.Node, detail)}
 	}
 	return nil
 }
@@ -45,10 +66,7 @@ func respondsToPing(ctx context.Context, a netip.Addr) bool {
 
 func checkPingBlocked(from, to netip.Addr, client, server netwalk.Side) []agentapi.Check {
 	target := netip.AddrPortFrom(to, 0)
-	c := netwalk.Connection{Protocol: unix.IPPROTO_ICMP, Source: from, Dialed: target, Target: target, Client: client, Server: server}
-	if to.Is6() {
-		c.Protocol = unix.IPPROTO_ICMPV6
-	}
+	c := netwalk.Connection{Protocol: netwalk.ICMPFor(to), Source: from, Dialed: target, Target: target, Client: client, Server: server}
 	if found, ok := firstNotPassed(netwalk.Walk(c)); ok {
 		return []agentapi.Check{newCheck(agentapi.CheckTunnel, agentapi.CheckUnknown, "a ping cannot test the tunnel: %s", found.Detail)}
 	}
