@@ -233,8 +233,8 @@ var podProblems = []Entry{
 		Advice:  "[Allow traffic to the node](../operations/firewalls.md#allow-traffic-to-the-node).",
 	},
 	{
-		Code: agentapi.CodePodTrafficDiverted, Severity: agentapi.SeverityError, SeverityVaries: true,
-		Meaning: "Another firewall exempts the pods' connections from conntrack, or passes them to a transparent proxy. A proxy is an error only if there is an EgressGateway.",
+		Code: agentapi.CodePodTrafficDiverted, Severity: agentapi.SeverityError,
+		Meaning: "Another firewall exempts the pods' connections from conntrack, or passes them to a transparent proxy.",
 		Advice:  "[Exempt the pods](../operations/firewalls.md#rules-that-divert-pod-traffic) from the rule.",
 	},
 	{
