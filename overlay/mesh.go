@@ -84,7 +84,8 @@ type Node struct {
 
 	// Secondary are the node's other IPs, from SecondaryAddressesAnnotation. They are only the node's word.
 	Secondary     []netip.Addr
-	Unschedulable bool // the Node is cordoned
+	Unschedulable bool   // the Node is cordoned
+	BootID        string // status.nodeInfo.bootID, which the kubelet writes
 }
 
 // maxAddresses limits how many IPs are used from each of a Node's address lists. This bounds the work that one Node can

@@ -54,6 +54,7 @@ type (
 		EgressFailures string       `json:"-"`
 		Secondary      []netip.Addr `json:"-"`
 		Unschedulable  bool         `json:"-"`
+		BootID         string       `json:"-"`
 	}
 )
 

@@ -42,7 +42,8 @@ func sampleNode() *corev1.Node {
 				{Type: corev1.NodeExternalIP, Address: "9.9.9.9"},
 				{Type: corev1.NodeInternalIP, Address: "fd00:18::1"},
 			},
-			Images: []corev1.ContainerImage{{Names: []string{"image"}}},
+			Images:   []corev1.ContainerImage{{Names: []string{"image"}}},
+			NodeInfo: corev1.NodeSystemInfo{BootID: "boot"},
 		},
 	}
 }
@@ -53,7 +54,7 @@ func TestStrippedNodeConvertsToOverlayNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := overlay.Node{
-		Name: "a", UID: "1", Created: time.Unix(100, 0), SigningKey: "key", Claim: "claim",
+		Name: "a", UID: "1", Created: time.Unix(100, 0), SigningKey: "key", Claim: "claim", BootID: "boot",
 		Requested:   []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00::/64")},
 		InternalIPs: []netip.Addr{netip.MustParseAddr("172.18.0.1"), netip.MustParseAddr("fd00:18::1")},
 		ExternalIPs: []netip.Addr{netip.MustParseAddr("9.9.9.9")}, Labels: map[string]string{"other": "x"},

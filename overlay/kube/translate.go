@@ -30,6 +30,7 @@ func (n *Nodes) stripNode(object any) (any, error) {
 		Spec:   corev1.NodeSpec{PodCIDR: node.Spec.PodCIDR, PodCIDRs: node.Spec.PodCIDRs, Unschedulable: node.Spec.Unschedulable},
 		Status: corev1.NodeStatus{Addresses: ipAddresses(node.Status.Addresses)},
 	}
+	out.Status.NodeInfo.BootID = node.Status.NodeInfo.BootID
 	if node.Name == n.self {
 		out.Spec.Taints, out.Status.Conditions = filterSlice(node.Spec.Taints, isNotReadyTaint), filterSlice(node.Status.Conditions, isNetworkCondition)
 	}
@@ -91,6 +92,7 @@ func Node(node *corev1.Node) overlay.Node {
 
 		Secondary:     overlay.ParseSecondaryAddresses(node.Annotations[overlay.SecondaryAddressesAnnotation]),
 		Unschedulable: node.Spec.Unschedulable,
+		BootID:        node.Status.NodeInfo.BootID,
 	}
 	// Treat a malformed annotation as absent.
 	out.Own, _ = overlay.ParseAddresses(node.Annotations[overlay.AddressesAnnotation])
