@@ -32,7 +32,7 @@ const repoRoot = "../.."
 // WireGuard. On the host, those tests use wireguard-go. KITH_WIREGUARD=kernel makes them fail instead of falling back
 // to wireguard-go.
 func TestMeshKernelTestsPassInGuest(t *testing.T) {
-	runPackage(t, "overlay/wireguard", ".", "KITH_WIREGUARD=kernel")
+	runPackage(t, "overlay/wireguard", ".", "KITH_WIREGUARD=kernel", "KITH_IPVS=required")
 }
 
 // TestPolicyKernelTestsPassInGuest runs the kernel tests of policy/nft and policy/internal/datapathtest on a stock

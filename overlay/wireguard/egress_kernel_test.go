@@ -330,11 +330,16 @@ func TestEgressGatewayUsesOnlyItsAddresses(t *testing.T) {
 	}
 	l.reconcile()
 	l.mustDialServers()
-	kithtest.Eventually(t, "the server has recorded both IP families", func() bool { l.mu.Lock(); defer l.mu.Unlock(); return len(l.sources) >= 2 })
+	l.requireOnlyEgressIPsAtServer()
+}
+
+func (l *egressNetwork) requireOnlyEgressIPsAtServer() {
+	l.tb.Helper()
+	kithtest.Eventually(l.tb, "the server has recorded both IP families", func() bool { l.mu.Lock(); defer l.mu.Unlock(); return len(l.sources) >= 2 })
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if got := slices.SortedFunc(maps.Keys(l.sources), netip.Addr.Compare); !slices.Equal(got, egressIPs()) {
-		t.Errorf("the server saw the sources %v, want %v", got, egressIPs())
+		l.tb.Errorf("the server saw the sources %v, want %v", got, egressIPs())
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 //	prerouting first  gateway_origin                                       source: mark replies for reverse path checks
 //	prerouting  -300  from_mesh       → gateway_admit                      gateway: accept selected pods from the tunnel
 //	prerouting   -85  gateway_routing → gateway_steer, gateway_replies     source: mark requests, accept only replies
+//	output       115  gateway_ipvs    → gateway_steer                      source: mark requests that IPVS forwards
 //	postrouting   98  gateway_nat     → gateway_sources                    choose the source IP before all other SNAT
 //	                                  → gateway_report                     log connections that no gateway delivers
 //	postrouting  155  gateway_guard   → gateway_leaving, gateway_untracked drop any other source IP, after all SNAT
@@ -23,6 +24,7 @@ const (
 	chainGatewayOrigin    = ruleset.GatewayChainPrefix + "origin"
 	chainGatewayAdmit     = ruleset.GatewayChainPrefix + "admit"
 	chainGatewayRouting   = ruleset.GatewayChainPrefix + "routing"
+	chainGatewayIPVS      = ruleset.GatewayChainPrefix + "ipvs"
 	chainGatewaySteer     = ruleset.GatewayChainPrefix + "steer"
 	chainGatewayReplies   = ruleset.GatewayChainPrefix + "replies"
 	chainGatewayNAT       = ruleset.GatewayChainPrefix + "nat"
@@ -34,6 +36,7 @@ const (
 	chainGatewayErrors    = ruleset.GatewayChainPrefix + "errors"
 
 	priorityGatewayRouting = -85
+	priorityGatewayIPVS    = 115
 	priorityGatewayNAT     = 98
 	priorityGatewayGuard   = 155
 )
@@ -41,6 +44,7 @@ const (
 var gatewayChains = []ruleset.ChainSpec{
 	{Name: chainGatewayOrigin, Hook: &ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityBeforeFirewalls}},
 	{Name: chainGatewayRouting, Hook: &ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityGatewayRouting}},
+	{Name: chainGatewayIPVS, Hook: &ruleset.Hook{Type: "route", Name: "output", Priority: priorityGatewayIPVS}},
 	{Name: chainGatewayNAT, Hook: &ruleset.Hook{Type: "nat", Name: "postrouting", Priority: priorityGatewayNAT}},
 	{Name: chainGatewayGuard, Hook: &ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityGatewayGuard}},
 	{Name: chainGatewayAdmit}, {Name: chainGatewaySteer}, {Name: chainGatewayReplies}, {Name: chainGatewaySources},
@@ -55,6 +59,7 @@ type gatewayRules struct {
 	client, server ruleset.Field // the conntrack fields
 	icmp           ruleset.Protocol
 	selectedPods   string // name of the set of pods that any object selects
+	localPods      string // name of the set of this node's pod CIDRs
 	internal       string // name of the list of Rules.Internal
 }
 
@@ -73,8 +78,8 @@ func (r *exceptionRules) putGatewayChains() {
 	}
 	families := ipFamilies()
 	for _, g := range []gatewayRules{
-		{r, rules, families[0], ruleset.OriginalSource, ruleset.ReplySource, ruleset.Protocol{Number: protocolICMP}, ruleset.SetGatewayPods4, ""},
-		{r, rules, families[1], ruleset.OriginalSource6, ruleset.ReplySource6, ruleset.Protocol{Number: protocolICMPv6}, ruleset.SetGatewayPods6, ""},
+		{r, rules, families[0], ruleset.OriginalSource, ruleset.ReplySource, ruleset.Protocol{Number: protocolICMP}, ruleset.SetGatewayPods4, ruleset.SetOwn4, ""},
+		{r, rules, families[1], ruleset.OriginalSource6, ruleset.ReplySource6, ruleset.Protocol{Number: protocolICMPv6}, ruleset.SetGatewayPods6, ruleset.SetOwn6, ""},
 	} {
 		g.addFamily()
 	}
@@ -95,6 +100,9 @@ func (g gatewayRules) addFamily() {
 	g.internal, _ = g.acquirePrefixList(f, g.Internal)
 	selected := rule.InSet(g.selectedPods, f.source)
 	g.add(chainGatewayRouting, rule.Goto(chainGatewaySteer, selected, rule.InInterface(VethPrefix+"*"), ruleset.Direction{Of: ruleset.Original}))
+	// IPVS chooses a Service's endpoint after prerouting. A new mark in a route chain repeats the route lookup.
+	g.add(chainGatewayIPVS, rule.Goto(chainGatewaySteer,
+		ruleset.Arrived{}, selected, rule.InSet(g.localPods, f.source), ruleset.Direction{Of: ruleset.Original}))
 	g.addReports()
 	g.add(chainGatewayNAT, rule.Goto(chainGatewaySources, selected))
 	g.add(chainGatewayGuard,
