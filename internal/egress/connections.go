@@ -27,6 +27,8 @@ type ConnectionCheck struct {
 	// source IP may be unknown. Candidates has the gateways' current addresses.
 	FormerPath func(pod, destination netip.Addr) (gateway string, source netip.Addr)
 	Candidates map[string]Candidate
+	// Rebooted has the gateways that have rebooted since the last check, and so have lost their conntrack entries.
+	Rebooted map[string]bool
 	// BeforeSwitch, if set, has the connections that were open when the routes moved to another gateway. Later ones
 	// already use the new gateway.
 	BeforeSwitch map[Connection]bool
@@ -46,8 +48,11 @@ func (k ConnectionCheck) lostRemoteGateway(c Connection) bool {
 	if selected && k.Gateways[o.Name] != gateway && k.BeforeSwitch != nil {
 		return k.BeforeSwitch[c]
 	}
-	return !selected || k.Gateways[o.Name] != gateway ||
-		source.IsValid() && !(slices.Contains(o.Addresses, source) && slices.Contains(k.Candidates[gateway].Addresses, source))
+	if !selected || k.Gateways[o.Name] != gateway || k.Rebooted[gateway] {
+		return true
+	}
+	keepsSource := slices.Contains(o.Addresses, source) && slices.Contains(k.Candidates[gateway].Addresses, source)
+	return source.IsValid() && !keepsSource
 }
 
 // IsStale reports whether the entry must be deleted.

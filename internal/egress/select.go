@@ -17,6 +17,7 @@ type Candidate struct {
 	Known    []netip.Addr
 	Failures Failures
 	Cordoned bool
+	BootID   string // empty if it is unknown
 }
 
 // Select returns the gateway of each accepted object, by object name. candidates has the Nodes that exist, and previous
@@ -102,6 +103,7 @@ func (o Object) SourceLike(addr netip.Addr, available []netip.Addr) netip.Addr {
 // Path is how a node reaches the destinations of one object.
 type Path struct {
 	Gateway string
+	BootID  string       // of the gateway
 	Sources []netip.Addr // the gateway's source IP in each family whose traffic passes
 	// Failure is why some or all traffic is dropped. It is empty if the path works.
 	Failure string
@@ -115,7 +117,8 @@ type Path struct {
 
 // PathOf describes the path through the selected gateway, for a node with the given pod CIDRs.
 func PathOf(o Object, gateway string, candidates map[string]Candidate, podCIDRs []netip.Prefix) Path {
-	p, c := Path{Gateway: gateway}, candidates[gateway]
+	c := candidates[gateway]
+	p := Path{Gateway: gateway, BootID: c.BootID}
 	var missing []netip.Addr
 	for _, cidr := range podCIDRs {
 		if source := o.SourceLike(cidr.Addr(), c.Addresses); source.IsValid() {

@@ -41,6 +41,21 @@ func TestGatewaysInDailyOperation(t *testing.T) {
 	c.step("no gateway", c.loseAllGateways)
 	c.whileReading(c.pod.connect("tcp", freePort, c.addresses[1]), func() { c.MustKubectl("delete", "egressgateway", "billing") })
 	c.followTwoTeamsExample()
+	c.MustKubectl("delete", "egressgateways", "--all")
+	c.rebootOnlyGateway()
+}
+
+// rebootOnlyGateway uses the gateway's main IPs, so that neither the gateway nor its addresses change.
+func (c *operatedCluster) rebootOnlyGateway() {
+	gateway, addresses := c.NodeName(1), c.Members[1].Addresses
+	c.MustApply(gatewayYAML("billing", everything, yamlList(gateway), addresses))
+	c.awaitStatus("billing", "Accepted Enforced Available "+gateway)
+	c.whileReading(c.pod.connect("tcp", freePort, addresses), func() {
+		c.Must(c.Restart(gateway))
+		// All nodes share the host's kernel, so the test reports the new boot ID in place of the kubelet.
+		c.MustKubectl("patch", "node", gateway, "--subresource=status", "-p", `{"status": {"nodeInfo": {"bootID": "next"}}}`)
+	})
+	c.pod.connect("tcp", freePort, addresses)
 }
 
 // whileReading requires that a change resets connections on which nothing is sent.

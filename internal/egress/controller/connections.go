@@ -104,7 +104,13 @@ func (c *Controller) checkConnections(pending *pendingCleanup) (checked bool, er
 	}
 	check := egress.ConnectionCheck{
 		State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(nodes), NoMasquerade: c.NoMasquerade,
-		Candidates: candidates, BeforeSwitch: pending.beforeSwitch,
+		Candidates: candidates, BeforeSwitch: pending.beforeSwitch, Rebooted: map[string]bool{},
+	}
+	for _, p := range formerPaths {
+		current := candidates[p.Gateway].BootID
+		if p.BootID != "" && current != "" && current != p.BootID {
+			check.Rebooted[p.Gateway] = true
+		}
 	}
 	atLastCheck := append(former, *state)[0]
 	check.FormerPath = func(pod, destination netip.Addr) (string, netip.Addr) {
@@ -154,7 +160,8 @@ func (c *Controller) recordConnectionsBeforeSwitch(nodes []overlay.Node) {
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.beforeSwitch = open; err != nil {
+	c.beforeSwitch = open
+	if err != nil {
 		c.beforeSwitch = nil // the check then resets all of them
 	}
 }
@@ -163,7 +170,7 @@ func (c *Controller) recordConnectionsBeforeSwitch(nodes []overlay.Node) {
 func gatewaysWithAddresses(selected map[string]string, candidates map[string]egress.Candidate) map[string]egress.Path {
 	all := map[string]egress.Path{}
 	for name, gateway := range selected {
-		all[name] = egress.Path{Gateway: gateway, Sources: candidates[gateway].Addresses}
+		all[name] = egress.Path{Gateway: gateway, BootID: candidates[gateway].BootID, Sources: candidates[gateway].Addresses}
 	}
 	return all
 }

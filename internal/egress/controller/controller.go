@@ -88,7 +88,7 @@ type Controller struct {
 	paths               map[string]egress.Path
 	report              *string
 	outages             []egress.Outage
-	// checked has the gateway and the gateway's addresses of each object, as of the last conntrack check.
+	// checked has each object's gateway with its boot ID and addresses, as of the last conntrack check.
 	checked map[string]egress.Path
 	// beforeSwitch is the value of ConnectionCheck.BeforeSwitch for the next check.
 	beforeSwitch map[egress.Connection]bool
@@ -129,7 +129,8 @@ func (c *Controller) InterfacesChanged() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := egress.LocalAddresses(objects, c.Node, c.interfaces)
-	if c.interfaces = nil; !slices.Equal(before, c.localAddresses(objects)) {
+	c.interfaces = nil
+	if !slices.Equal(before, c.localAddresses(objects)) {
 		c.Reconcile()
 	}
 }
@@ -255,7 +256,7 @@ func (c *Controller) candidates(objects []egress.Object, nodes []overlay.Node) m
 		if answer, ok := c.answers[n.Name]; ok {
 			candidate.Failures = answer.failures
 		}
-		candidate.Cordoned = n.Unschedulable
+		candidate.Cordoned, candidate.BootID = n.Unschedulable, n.BootID
 		all[n.Name] = candidate
 	}
 	return all
@@ -326,7 +327,8 @@ func (c *Controller) setCommitted(state egress.State) {
 		c.former = append(c.former, local)
 	}
 	before, failures := c.committed, c.failures()
-	if c.committed = &state; before == nil || !slices.Equal(before.Local, state.Local) {
+	c.committed = &state
+	if before == nil || !slices.Equal(before.Local, state.Local) {
 		c.StatusChanged.Notify()
 	}
 	c.notifyIfFailuresDiffer(failures)

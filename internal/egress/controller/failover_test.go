@@ -156,3 +156,33 @@ func TestFailedCleanupIsRetriedAndSparesNewConnections(t *testing.T) {
 		})
 	}
 }
+
+func TestConnectionsAreResetOnceWhenTheirGatewayReboots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pod, server := netip.MustParseAddr("10.244.0.5"), netip.MustParseAddr("198.51.100.7")
+		n := newFakeNode()
+		n.selected = map[netip.Addr][]int{pod: {0}}
+		gateway, standby := &n.nodes[1], &n.nodes[2]
+		standby.BootID = "first"
+		n.start(t)
+		n.change(func() {}, time.Minute)
+		for _, step := range []struct {
+			name      string
+			edit      func()
+			wantReset bool
+		}{
+			{"the boot ID becomes known", func() { gateway.BootID = "first" }, false},
+			{"the standby reboots", func() { standby.BootID = "second" }, false},
+			{"the gateway reboots", func() { gateway.BootID = "second" }, true},
+			{"nothing changes", func() {}, false},
+		} {
+			n.change(func() {
+				n.connections = []egress.Connection{{Client: pod, Source: pod, Server: server}}
+				step.edit()
+			}, time.Minute)
+			if got := locked(n, func() bool { return len(n.connections) == 0 }); got != step.wantReset {
+				t.Errorf("%s: got a reset: %t, want %t", step.name, got, step.wantReset)
+			}
+		}
+	})
+}
