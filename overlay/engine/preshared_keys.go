@@ -260,10 +260,9 @@ func (k *presharedKeys) isStuckOnBrokenLane(o peerView, lane int) bool {
 // generations, it returns false for the lane whose WireGuard key one of them is about to replace.
 func (k *presharedKeys) needsKey(o peerView, lane int) bool {
 	aboutToRekey := o.localGeneration != o.claim.Generation && lane != o.preferredLane()
-	// Nodes that are more than one generation apart may never catch up with each other, so the rekey may never come.
-	// This lane then needs a key after all, because it has to carry the traffic while the other lane gets its key.
-	gap := max(o.localGeneration, o.claim.Generation) - min(o.localGeneration, o.claim.Generation)
-	if gap > 1 && !k.isNegotiatedAndSaved(o, 1-lane) {
+	// The rekey may never come, because nodes that rotated in isolation can stay ahead of the majority. This lane
+	// therefore needs a key if the other lane has none, because it has to carry the traffic while that lane gets its key.
+	if !k.isNegotiatedAndSaved(o, 1-lane) {
 		aboutToRekey = false
 	}
 	return o.alive && !aboutToRekey && !o.presharedPeer.Keys[lane].IsZero() && !k.agreements.Settled(o.presharedPeer, lane)

@@ -200,3 +200,23 @@ func TestRotationDuringOutageMovesTrafficToUnusedKey(t *testing.T) {
 		s.verifyProtectedAfter(start)
 	})
 }
+
+// TestNodesAheadOfMajorityRegainPresharedKey lets two isolated nodes rotate two and three times. They stay one
+// generation apart, because the majority does not follow and blocks further rotations.
+func TestNodesAheadOfMajorityRegainPresharedKey(t *testing.T) {
+	forSeeds(t, 1, []topology{"nnnnn"}, func(s *simulation) {
+		s.verifyRecovery(recoveryLimit)
+		isolate := func(n *simNode, rotations int) {
+			s.inject(0, 4*time.Minute, n.uplinkOutage())
+			for i := range rotations {
+				s.inject(wgRejectAfter+time.Duration(i+1)*10*time.Second, 0, n.keyRotation())
+			}
+		}
+		a, b := s.nodes[3], s.nodes[4]
+		isolate(a, 2)
+		isolate(b, 3)
+		s.inject(0, 4*time.Minute+20*time.Second, a.gossipBlocked(b))
+		s.verifyRecovery(recoveryLimit)
+		s.verifyProtectedAfter(s.lastFaultEnd + recoveryLimit)
+	})
+}

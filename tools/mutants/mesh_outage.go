@@ -90,7 +90,7 @@ func keyRecoveryMutants() []mutant {
 		},
 		{
 			name: "nodes whose generations are far apart get no preshared key", file: keys,
-			right: "gap > 1 &&", wrong: "gap > 99 &&",
+			right: "aboutToRekey = false", wrong: "_ = aboutToRekey",
 			pkg: pkg, test: "TestPairRegainsPresharedKeyAfterMissedRotations",
 		},
 		{
