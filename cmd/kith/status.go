@@ -181,7 +181,7 @@ func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.Daemo
 		default:
 			// The file may have keys that only a newer CLI knows.
 			if want, err := config.Parse(object.Name, []byte(object.Data[path.Base(config.DefaultPath)])); err == nil {
-				all.CheckSettings(want, set)
+				all.CheckSettings(want)
 			} else {
 				notChecked(settingsCheck, err)
 			}

@@ -1,6 +1,7 @@
 package veth
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/containernetworking/plugins/pkg/ns"
 	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
@@ -41,6 +43,38 @@ func (l *Links) ReadPodSide(a cni.Attachment) (cni.PodSide, error) {
 		return err
 	})
 	return side, err
+}
+
+// RoutesThroughSecondary reports whether the pod's main routing table sends any of the destinations through a
+// secondary interface.
+func (l *Links) RoutesThroughSecondary(a cni.Attachment, destinations []netip.Prefix) (found bool, err error) {
+	err = l.withPodLink(a, func(veth netlink.Link, _ []netip.Addr) error {
+		links, err := nldump.Links()
+		if err != nil {
+			return err
+		}
+		routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
+		prefixOf := func(r netlink.Route) netip.Prefix { p, _ := netip.ParsePrefix(r.Dst.String()); return p }
+		// Apply the routes from the least preferred one, so that each overrides those before it.
+		slices.SortFunc(routes, func(a, b netlink.Route) int {
+			return cmp.Or(prefixOf(a).Bits()-prefixOf(b).Bits(), b.Priority-a.Priority)
+		})
+		var through netipx.IPSetBuilder
+		for _, r := range routes {
+			isSecondary := func(link netlink.Link) bool {
+				return link.Attrs().Index == r.LinkIndex && isSecondaryInterface(link, veth)
+			}
+			if slices.ContainsFunc(links, isSecondary) && !prefixOf(r).Addr().IsLinkLocalUnicast() {
+				through.AddPrefix(prefixOf(r))
+			} else {
+				through.RemovePrefix(prefixOf(r))
+			}
+		}
+		set, _ := through.IPSet() // it omits the routes that are not for IP
+		found = slices.ContainsFunc(destinations, set.OverlapsPrefix)
+		return err
+	})
+	return found, err
 }
 
 // RestoreGateway restores the pod's neighbor entries and routes for its gateway. It adds the default route only if the

@@ -4,6 +4,7 @@ package veth
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
@@ -46,5 +47,31 @@ func TestReplyRulesCoverOnlySubnetsOfSecondaryInterfaces(t *testing.T) {
 				t.Errorf("got\n%swant replies through %s", got, tt.wantDevice)
 			}
 		})
+	}
+}
+
+func TestRoutesThroughSecondaryFollowsThePreferredRoute(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("pod", newSandbox(t), "10.1.0.2", "fd00::2")
+	mustCreate(t, l, a)
+	runInNetns(t, a.Netns, "sh", "-ec", fmt.Sprintf("ip link add net1 type veth peer name lan1 netns %d; ip link set net1 up", os.Getpid()))
+	for _, step := range []struct {
+		script, destination string
+		want                bool
+	}{
+		{"ip addr add 192.0.2.7/24 dev net1", "192.0.2.1/32", true},
+		{"true", "0.0.0.0/0", true},
+		{"true", "198.51.100.0/24", false},
+		{"true", "::/0", false},
+		{"ip route add default dev net1 metric 5000", "198.51.100.0/24", false},
+		{"ip route delete default dev eth0", "198.51.100.0/24", true},
+		{"ip route add 198.51.100.0/24 dev eth0", "198.51.100.0/24", false},
+		{"ip -6 route add default dev net1 metric 1", "2001:db8::/64", true},
+	} {
+		runInNetns(t, a.Netns, "sh", "-ec", step.script)
+		got, err := l.RoutesThroughSecondary(a, []netip.Prefix{netip.MustParsePrefix(step.destination)})
+		if err != nil || got != step.want {
+			t.Errorf("%s after %q: got %t (%v), want %t", step.destination, step.script, got, err, step.want)
+		}
 	}
 }

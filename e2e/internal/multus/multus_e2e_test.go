@@ -97,6 +97,6 @@ func checkBypassedGateway(c *fixture.Cluster) {
 	c.MustApply(fmt.Sprintf(`{apiVersion: kith.network/v1alpha1, kind: EgressGateway, metadata: {name: web}, spec: {
   subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: web}}}}, destinations: [%s/32], nodes: [%s], addresses: [%s]}}`,
 		external, gateway.Name, gateway.Addresses[0]))
-	c.AwaitKith("status", 0, "EgressGatewayBypassed", "default/web", "net1")
+	c.AwaitKith("status", 1, "error EgressGatewayBypassed", "default/web", "net1")
 	c.AwaitKith(fmt.Sprintf("why default/web %s:8080 --probe", external), 0, "EgressGateway web may be bypassed", "with the source "+c.SpareAddresses(1)[0].String())
 }

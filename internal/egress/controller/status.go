@@ -110,15 +110,15 @@ func (c *Controller) Use(o egress.Object, pod, destination netip.Addr) agentapi.
 	return use
 }
 
-// ObjectSelecting returns the name of the first object that selects one of a pod's IPs, or "".
-func (c *Controller) ObjectSelecting(podIPs []netip.Addr) string {
+// ObjectsSelecting returns the objects that select one of a pod's IPs.
+func (c *Controller) ObjectsSelecting(podIPs []netip.Addr) (objects []egress.Object) {
 	state := c.state()
-	for _, ip := range podIPs {
-		if objects := state.Selected[ip]; len(objects) > 0 {
-			return state.Objects[objects[0]].Name
+	for i, o := range state.Objects {
+		if slices.ContainsFunc(podIPs, func(ip netip.Addr) bool { return slices.Contains(state.Selected[ip], i) }) {
+			objects = append(objects, o)
 		}
 	}
-	return ""
+	return objects
 }
 
 // Status returns the state of each object on this node, sorted by name.

@@ -35,11 +35,19 @@ func (a *agent) diagnostics() []agentapi.Problem {
 // bypassedGateways returns a problem for each local pod that can avoid its EgressGateway through a secondary interface.
 func (a *agent) bypassedGateways() (all []agentapi.Problem) {
 	for _, pod := range a.pods.ipam.List() {
-		if iface, object := a.pods.podRepairer.SecondaryInterface(pod.Key), a.egress.controller.ObjectSelecting(pod.Addresses); iface != "" && object != "" {
-			all = append(all, problems.WithDefaults(agentapi.Problem{
+		iface := a.pods.podRepairer.SecondaryInterface(pod.Key)
+		if iface == "" {
+			continue
+		}
+		for _, object := range a.egress.controller.ObjectsSelecting(pod.Addresses) {
+			p := agentapi.Problem{
 				Code: agentapi.CodeEgressGatewayBypassed, Object: "pod " + pod.Pod.Namespace + "/" + pod.Pod.Name,
-				Detail: fmt.Sprintf("EgressGateway %s does not cover its secondary interface %q", object, iface),
-			}))
+				Detail: fmt.Sprintf("EgressGateway %s does not cover its secondary interface %q", object.Name, iface),
+			}
+			if bypassed, err := a.pods.links.RoutesThroughSecondary(pod, object.Destinations); bypassed || err != nil {
+				p.Cause = agentapi.CauseFailsOpen
+			}
+			all = append(all, problems.WithDefaults(p))
 		}
 	}
 	return all

@@ -3,22 +3,14 @@ package status
 import (
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
-
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/problems"
 )
 
 // CheckSettings adds a problem for the ready nodes that lack a protection which the ConfigMap asks for. That can happen
-// because an agent reads its configuration only at startup. The problem is only a warning while Kubernetes is replacing
-// the DaemonSet's pods.
-func (c *Cluster) CheckSettings(want config.Config, set *appsv1.DaemonSet) {
-	severity := agentapi.SeverityError
-	if s := set.Status; set.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType &&
-		(s.ObservedGeneration < set.Generation || s.UpdatedNumberScheduled < s.DesiredNumberScheduled) {
-		severity = agentapi.SeverityWarning
-	}
+// because an agent reads its configuration only at startup.
+func (c *Cluster) CheckSettings(want config.Config) {
 	check := func(setting string, lacks func(*agentapi.Report) bool) {
 		var nodes []string
 		for _, n := range c.Nodes {
@@ -28,7 +20,7 @@ func (c *Cluster) CheckSettings(want config.Config, set *appsv1.DaemonSet) {
 		}
 		if len(nodes) > 0 {
 			c.addProblem(agentapi.Problem{
-				Code: problems.CodeNodeBehind, Severity: severity, Detail: "the agent runs without the ConfigMap's " + setting,
+				Code: problems.CodeNodeBehind, Detail: "the agent runs without the ConfigMap's " + setting,
 				Effect: "The node lacks this protection.", Remedy: "Unless a rollout is in progress, delete the node's agent pod.",
 			}, nodes)
 		}
@@ -38,10 +30,11 @@ func (c *Cluster) CheckSettings(want config.Config, set *appsv1.DaemonSet) {
 	check("bootProtection: true", func(r *agentapi.Report) bool { return want.BootProtection && r.Boot == "" })
 }
 
-// AddMissingAdmissionPolicies adds a warning that the named policies or their bindings do not exist.
+// AddMissingAdmissionPolicies adds the error that the named policies or their bindings do not exist.
 func (c *Cluster) AddMissingAdmissionPolicies(names []string) {
 	c.addProblem(agentapi.Problem{
-		Code: agentapi.CodeAdmissionPolicyIneffective, Detail: "these admission policies or their bindings are missing: " + strings.Join(names, ", "),
+		Code: agentapi.CodeAdmissionPolicyIneffective, Cause: agentapi.CauseFailsOpen,
+		Detail: "these admission policies or their bindings are missing: " + strings.Join(names, ", "),
 		Effect: "The API server accepts the changes that they guard against.", Remedy: "Run kith install, or apply Kith's manifest or chart again.",
 	}, c.nodeNames())
 }
