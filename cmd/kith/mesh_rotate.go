@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/keys"
+	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // meshRotateCommand returns the `kith mesh rotate` command.
@@ -36,7 +37,7 @@ replaces the key of one at a time. Traffic moves to a new key after its handshak
 			}
 			text := "Rotating WireGuard keys to generation %d"
 			if node.local {
-				text = keys.RotationReply
+				text = oldagent.RotationReply
 			}
 			_, err = fmt.Fprintf(c.out, text+". Run '%s status' to follow the progress.\n", wanted.Generation, c.name)
 			return err

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -54,13 +55,19 @@ func (c *connectionPath) relevantProblems(r *agentapi.Report, k *Kernel) []strin
 	if r == nil {
 		return nil
 	}
-	all := slices.Concat(r.Reasons, r.Problems)
 	if k != nil && k.Differs {
-		return all
+		return slices.Concat(r.Reasons, r.Problems)
 	}
-	return slices.DeleteFunc(all, func(problem string) bool {
-		return !slices.ContainsFunc([]*Pod{c.from.pod, c.to.pod}, func(p *Pod) bool {
-			return p != nil && slices.Contains(strings.FieldsFunc(problem, func(r rune) bool { return strings.ContainsRune(" ,:;", r) }), p.String())
-		})
-	})
+	var pods []string
+	for _, p := range []*Pod{c.from.pod, c.to.pod} {
+		if p != nil {
+			pods = append(pods, p.String())
+		}
+	}
+	if !r.HasCauses {
+		return oldagent.ProblemsOf(r, pods)
+	}
+	return agentapi.ProblemTexts(slices.DeleteFunc(slices.Clone(r.Diagnostics), func(p agentapi.Problem) bool {
+		return !slices.Contains(pods, strings.TrimPrefix(cmp.Or(p.Subject, p.Object), "pod "))
+	}))
 }

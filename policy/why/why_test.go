@@ -292,6 +292,10 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 		{"problem about the source pod", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Problems = []string{"pod shop/web-5d9-x opened 9", "pod shop/web-5d9-xy is other"}
 		}, Passes, "; pod shop/web-5d9-x opened 9\n"},
+		{"typed problem about the source pod", "deploy/web", "api-0:http", func(a []Answer) {
+			a[0].Report.HasCauses = true
+			a[0].Report.Diagnostics = []agentapi.Problem{{Subject: "pod shop/web-5d9-x", Detail: "reworded"}, {Detail: "policy shop/web-5d9-x"}}
+		}, Passes, "; reworded\n"},
 		{"agent not synced", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage.Passes, a[0].Report.Reasons = false, []string{"waits for lists"} }, Stops, "for egress; waits for lists"},
 		{"dead node", "deploy/web", "api-0:http", func(a []Answer) {
 			a[1] = Answer{Error: "no answer in 10s"}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -109,7 +110,7 @@ func (q Question) retryUntilResponse(ctx context.Context) (net.Conn, Reply) {
 		}
 		select {
 		case <-ctx.Done():
-			return nil, Reply{Error: q.describeError(err), Took: time.Since(start)}
+			return nil, Reply{Error: q.describeError(err), Refused: errors.Is(err, syscall.ECONNREFUSED), Took: time.Since(start)}
 		case <-time.After(retryDelay):
 		}
 	}

@@ -79,6 +79,8 @@ type Reply struct {
 	Saw    string `json:"saw,omitempty"`
 	// Silent is true if the server does not respond, or has stopped responding.
 	Silent bool `json:"silent,omitempty"`
+	// Refused is true if the server refused the last connection attempt. Older clients do not set it.
+	Refused bool `json:"refused,omitempty"`
 	// Bytes is the number of bytes that a Measure request received during Took.
 	Bytes int64         `json:"bytes,omitempty"`
 	Took  time.Duration `json:"took,omitempty"`

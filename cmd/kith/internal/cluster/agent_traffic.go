@@ -14,6 +14,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -74,7 +75,7 @@ func (c *Client) queryWithCoverage(ctx context.Context, a Agent, q flow.Query) n
 		}
 		return nil
 	})
-	if q.Coverage && n.err != nil && strings.Contains(n.err.Error(), `unknown field "coverage"`) {
+	if q.Coverage && oldagent.IsUnsupported(n.err) {
 		q.Coverage = false
 		return c.queryWithCoverage(ctx, a, q)
 	}

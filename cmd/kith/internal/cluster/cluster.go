@@ -268,25 +268,30 @@ func (c *Client) unavailableReason(a Agent) string {
 
 // NotRunningReason explains why the agent's container is not running. It returns "" if it is running.
 func NotRunningReason(pod *corev1.Pod) string {
+	reason, _ := notRunning(pod)
+	return reason
+}
+
+func notRunning(pod *corev1.Pod) (reason string, exited bool) {
 	all := slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
 	for _, c := range all {
 		if c.Name == AgentContainer && c.State.Running != nil {
-			return ""
+			return "", false
 		}
 		exit := c.State.Terminated
 		if w := c.State.Waiting; w != nil && w.Reason == "CrashLoopBackOff" && c.LastTerminationState.Terminated != nil {
 			exit = c.LastTerminationState.Terminated
 		} else if w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
-			return fmt.Sprintf("container %s is waiting: %s", c.Name, w.Reason)
+			return fmt.Sprintf("container %s is waiting: %s", c.Name, w.Reason), false
 		}
 		if exit != nil && (exit.ExitCode != 0 || c.State.Waiting != nil) {
 			// The message is the end of the container's log, and a fatal error is its last line.
 			message := strings.TrimSpace(exit.Message)
 			message = output.OneLine(message[strings.LastIndexByte(message, '\n')+1:])
-			return strings.TrimSuffix(fmt.Sprintf("container %s exited with code %d: %s", c.Name, exit.ExitCode, message), ": ")
+			return strings.TrimSuffix(fmt.Sprintf("container %s exited with code %d: %s", c.Name, exit.ExitCode, message), ": "), true
 		}
 	}
-	return fmt.Sprintf("is %s", pod.Status.Phase)
+	return fmt.Sprintf("is %s", pod.Status.Phase), false
 }
 
 // Exec runs a command in an agent's container and returns its output.

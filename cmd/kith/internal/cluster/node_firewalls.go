@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/url"
 	"slices"
-	"strings"
 
 	"golang.org/x/sync/errgroup"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,6 +19,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/internal/nodefirewall"
+	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // ExposureCommand is the hidden command that prints an agentapi.Exposure in an agent's container.
@@ -45,7 +45,7 @@ func (c *Client) Exposures(ctx context.Context, agents []Agent) (all []agentapi.
 	group.SetLimit(Concurrency)
 	for i, a := range agents {
 		group.Go(func() error {
-			if err := c.RunOnAgent(ctx, a, &all[i], ExposureCommand); err != nil && strings.Contains(err.Error(), ExposureCommand+`"`) {
+			if err := c.RunOnAgent(ctx, a, &all[i], ExposureCommand); oldagent.LacksCommand(err, ExposureCommand) {
 				failed[i] = fmt.Errorf("the agent on %s is too old for NodeFirewalls: upgrade it", a.Node)
 			} else if err != nil {
 				failed[i] = fmt.Errorf("list the open ports of %s: %w", a.Node, err)

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // NodeStatus holds an agent's report, or the error that prevented reading it.
@@ -27,6 +27,8 @@ type NodeStatus struct {
 	// that could not be created, or nil. Only Reports sets these two fields.
 	PodMissing      bool          `json:"-"`
 	CreationFailure *corev1.Event `json:"-"`
+	// Exited means that the agent does not run because a container of its pod has exited.
+	Exited bool `json:"-"`
 	// Object is copied from Agent.Object, and may be nil.
 	Object *corev1.Node `json:"-"`
 
@@ -127,13 +129,14 @@ func queryAgent(ctx context.Context, r agentRunner, a Agent, detail Detail) Node
 	n, report := NodeStatus{Node: a.Node, NetworkError: a.NetworkError, Object: a.Object}, agentapi.Report{}
 	if a.Pod != nil {
 		n.Pod = a.Pod.Name
+		_, n.Exited = notRunning(a.Pod)
 	}
 	args := []string{"status", "--local", "-o", "json"}
 	var err error
 	if detail == Summarized {
 		err = r.RunOnAgent(ctx, a, &report, append(args, "--summary")...)
 	}
-	if detail != Summarized || IsUnknownFlag(err) {
+	if detail != Summarized || oldagent.IsUnsupported(err) {
 		err = r.RunOnAgent(ctx, a, &report, args...)
 	}
 	if err != nil {
@@ -145,10 +148,4 @@ func queryAgent(ctx context.Context, r agentRunner, a Agent, detail Detail) Node
 	}
 	n.Report = &report
 	return n
-}
-
-// IsUnknownFlag reports whether err means that the kith binary in an agent's container is too old to know a flag. It
-// also recognizes the wording of the first release.
-func IsUnknownFlag(err error) bool {
-	return err != nil && (strings.Contains(err.Error(), "unknown flag") || strings.Contains(err.Error(), "flag provided but not defined"))
 }

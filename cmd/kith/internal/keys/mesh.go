@@ -15,6 +15,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // acceptedKeyPrefix, followed by a node name, forms the name of a data field in the gossip Secret. The field holds a
@@ -80,10 +81,6 @@ func acceptKeyPatch(node *corev1.Node, n cluster.NodeStatus) (key string, patch 
 	return key, patch, err
 }
 
-// RotationReply is the start of the output of `kith mesh rotate --local`. It must not change: RotateMesh parses this
-// text, because agents of the first release cannot print the result as JSON.
-const RotationReply = "The mesh goes to generation %d"
-
 // RotateMesh requests a rotation of the WireGuard keys from the first agent that responds.
 func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, error) {
 	var rotation agentapi.Rotation
@@ -96,14 +93,13 @@ func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, erro
 		if a.Pod == nil || cluster.NotRunningReason(a.Pod) != "" {
 			continue
 		}
-		var out []byte
-		if out, err = k.Exec(ctx, a.Pod.Name, []string{"/kith", "mesh", "rotate", "--local"}); err == nil {
-			_, err = fmt.Sscanf(string(out), RotationReply, &rotation.Generation)
+		err = k.RunOnAgent(ctx, a, &rotation, "mesh", "rotate", "--local", "--output", "json")
+		if oldagent.IsUnsupported(err) {
+			rotation, err = oldagent.Rotation(k.Exec(ctx, a.Pod.Name, []string{"/kith", "mesh", "rotate", "--local"}))
 		}
 		if err == nil {
-			return rotation, nil
+			break
 		}
-		err = fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
 	}
 	return rotation, err
 }

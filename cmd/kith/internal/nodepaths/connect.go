@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/oldagent"
 )
 
 const (
@@ -102,10 +102,11 @@ func readReplies(replies io.Reader, results []*Result) error {
 			return fmt.Errorf("unexpected reply to request %d", reply.Question)
 		}
 		r := results[reply.Question]
-		switch r.Detail = reply.Error; {
+		r.Detail = reply.Error
+		switch {
 		case reply.Error == "":
 			r.Response = Connected
-		case strings.HasSuffix(reply.Error, "connection refused"):
+		case reply.Refused, oldagent.IsRefusal(reply.Error):
 			r.Response = Refused
 		default:
 			r.Response = Blocked

@@ -31,7 +31,7 @@ func (r *Runner) readPolicies(ctx context.Context) policy.Cluster {
 // failedServers returns the servers that a client's termination message names.
 func failedServers(servers []netip.AddrPort, message string) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(servers), func(server netip.AddrPort) bool {
-		return !strings.Contains(message, " from "+server.String()+":")
+		return !slices.Contains(strings.Fields(message), server.String()+":")
 	})
 }
 

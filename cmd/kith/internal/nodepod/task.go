@@ -14,6 +14,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // ErrUnknownTask means that the image is older than the task.
@@ -110,10 +111,11 @@ func terminationOf(pod *corev1.Pod) *corev1.ContainerStateTerminated {
 
 func exitError(t *corev1.ContainerStateTerminated) error {
 	message := strings.ReplaceAll(strings.TrimSpace(t.Message), "\n", "; ")
-	if strings.Contains(message, "unknown task") {
+	err := fmt.Errorf("the pod exited with code %d: %s", t.ExitCode, message)
+	if oldagent.IsUnsupported(err) {
 		return fmt.Errorf("%w: %s", ErrUnknownTask, message)
 	}
-	return fmt.Errorf("the pod exited with code %d: %s", t.ExitCode, message)
+	return err
 }
 
 // readLog decodes the line of JSON that nodetask.Inspect prints. Unlike a termination message, this needs a connection

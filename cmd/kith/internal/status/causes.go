@@ -30,7 +30,8 @@ func replaceSymptomsWithCauses(nodes []cluster.NodeStatus, seen []observation) [
 	for i, o := range seen {
 		if f.hasLostState(o) {
 			f.cutOff[o.peer()] = true
-			seen[i].Severity, seen[i].Effect = agentapi.SeverityError, "Its agent uses the new key, so the other nodes refuse any new WireGuard key or endpoint of it."
+			seen[i].Problem = problems.WithCause(o.Problem, agentapi.CauseKeyNotAccepted)
+			seen[i].Effect = "Its agent uses the new key, so the other nodes refuse any new WireGuard key or endpoint of it."
 			if !f.nodes[o.peer()].Report.Ready {
 				seen[i].Effect += " It starts no new pods."
 			}
@@ -90,11 +91,6 @@ func (o observation) isSymptom() bool {
 	}, o.Code)
 }
 
-// awaitsKeyAcceptance reports whether the observation is that an agent is not ready only because of its new signing key.
-func (o observation) awaitsKeyAcceptance() bool {
-	return o.Code == problems.CodeAgentNotReady && strings.Contains(o.Detail, "kith mesh accept ") && !strings.Contains(o.Detail, "; ")
-}
-
 // dropExplained removes the symptoms whose cause has been found.
 func (f *causeFinder) dropExplained(seen []observation) []observation {
 	mismatched := map[[2]string]bool{}
@@ -106,9 +102,11 @@ func (f *causeFinder) dropExplained(seen []observation) []observation {
 	return slices.DeleteFunc(seen, func(o observation) bool {
 		a, b := o.observer, o.peer()
 		if f.cutOff[a] || f.cutOff[b] {
-			return o.isSymptom() || o.Code == agentapi.CodeHubUnreachable || o.awaitsKeyAcceptance()
+			awaitsAcceptance := o.Code == problems.CodeAgentNotReady && o.Cause == agentapi.CauseKeyNotAccepted
+			return o.isSymptom() || o.Code == agentapi.CodeHubUnreachable || awaitsAcceptance
 		}
-		return o.isSymptom() && (mismatched[[2]string{a, b}] || (f.withoutHub[a] || f.withoutHub[b]) && !f.inSameSite(a, b))
+		lacksRelay := (f.withoutHub[a] || f.withoutHub[b]) && !f.inSameSite(a, b)
+		return o.isSymptom() && (mismatched[[2]string{a, b}] || lacksRelay)
 	})
 }
 
@@ -131,7 +129,7 @@ func (f *causeFinder) hubEndpoint(node string) (endpoint netip.AddrPort) {
 // was modified, the agent still uses the pinned key and its tunnels work.
 func (f *causeFinder) hasLostState(o observation) bool {
 	r := f.nodes[o.peer()].Report
-	return o.Code == agentapi.CodeSigningKeyChanged && r != nil && strings.HasPrefix(o.Detail, "signing key "+r.Claim.SigningKey+" ")
+	return o.Code == agentapi.CodeSigningKeyChanged && r != nil && o.Subject != "" && o.Subject == r.Claim.SigningKey
 }
 
 // failsAtOwnIP reports whether the observation suggests that the peer's own IP is unreachable. If a site label changes
@@ -201,7 +199,8 @@ func (f *causeFinder) blameMissingHub(seen []observation) {
 	}
 	for i, o := range seen {
 		if o.Code == agentapi.CodeHubMissing {
-			seen[i].Severity, f.withoutHub[o.observer] = agentapi.SeverityError, true
+			seen[i].Problem = problems.WithCause(o.Problem, agentapi.CauseTrafficLost)
+			f.withoutHub[o.observer] = true
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -63,6 +64,19 @@ func TestFailedTunnelsAreAttributedToTheirCause(t *testing.T) {
 			n[0].Report.Diagnostics = keyChanged("key-of-home")
 			n[1].Report.Ready, n[1].Report.Reasons = false, []string{"run `kubectl kith mesh accept home`"}
 		}, "error SigningKeyChanged node home", ""},
+		{"lost state, reworded", homeIsolated, func(n nodes) {
+			n[0].Report.HasCauses, n[1].Report.HasCauses = true, true
+			n[0].Report.Diagnostics = keyChanged("another")
+			n[0].Report.Diagnostics[0].Subject = "key-of-home"
+			n[1].Report.Ready, n[1].Report.NotReadyCause = false, agentapi.CauseKeyNotAccepted
+		}, "error SigningKeyChanged node home", ""},
+		{"a current agent's text is not read", nil, func(n nodes) {
+			n[0].Report.HasCauses, n[0].Report.Diagnostics = true, keyChanged("key-of-home")
+		}, "warning SigningKeyChanged node home", ""},
+		{"an older and a current agent agree", nil, func(n nodes) {
+			n[1].Report.Diagnostics = []agentapi.Problem{hubUnreachable}
+			n[2].Report.HasCauses, n[2].Report.Diagnostics = true, []agentapi.Problem{problems.WithCause(hubUnreachable, agentapi.CauseTrafficLost)}
+		}, "error HubUnreachable node hub", ""},
 		{"modified Node", nil, func(n nodes) { n[0].Report.Diagnostics = keyChanged("another") }, "warning SigningKeyChanged node home", ""},
 		{"forgotten label", homeIsolated, func(n nodes) { n[1].Object.Labels, n[1].Published = nil, true },
 			"error SiteMismatch node home", "label --overwrite node home"},

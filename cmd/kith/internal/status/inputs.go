@@ -47,7 +47,7 @@ func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 // AddFailedRead adds a problem of severity unknown: the nodes could not be compared with the named objects.
 func (c *Cluster) AddFailedRead(objects string, err error) {
 	c.addProblem(agentapi.Problem{
-		Code: problems.CodeNodeBehind, Severity: agentapi.SeverityUnknown, Detail: "cannot read the API server's " + objects + ": " + err.Error(),
+		Code: problems.CodeNodeBehind, Cause: agentapi.CauseCheckFailed, Detail: "cannot read the API server's " + objects + ": " + err.Error(),
 		Effect: "The nodes may enforce outdated rules.", Remedy: "Run the command again.",
 	}, c.nodeNames())
 }

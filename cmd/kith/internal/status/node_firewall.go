@@ -12,7 +12,6 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/nodefirewall"
-	"github.com/kithnet/kith/internal/problems"
 )
 
 // printNodeFirewalls writes one line for each group of nodes with the same firewall, if any node has one.
@@ -82,18 +81,16 @@ func describeNodeFirewall(f *agentapi.NodeFirewall) [2]string {
 // NodeFirewalls as listed before and after the agents were queried. An agent that is too old, or whose watch is stuck,
 // cannot report the mismatch itself.
 func (c *Cluster) CheckNodeFirewalls(before, after []nodefirewall.Object) {
-	p := Problem{Problem: problems.WithDefaults(agentapi.Problem{
-		Code: agentapi.CodeNodeFirewallNotEnforced, Detail: "the node's rules are not those of the current NodeFirewalls",
-	})}
+	var nodes []string
 	for _, n := range c.Nodes {
 		has := func(all []nodefirewall.Object) bool {
 			return n.FirewallVersion() == nodefirewall.Version(nodefirewall.Select(all, n.Object.Labels))
 		}
 		if n.Ready() && n.Object != nil && !has(before) && !has(after) {
-			p.Nodes = append(p.Nodes, n.Node)
+			nodes = append(nodes, n.Node)
 		}
 	}
-	if len(p.Nodes) > 0 {
-		c.Healthy, c.Problems = false, slices.Insert(c.Problems, 0, p)
+	if len(nodes) > 0 {
+		c.addProblem(agentapi.Problem{Code: agentapi.CodeNodeFirewallNotEnforced, Detail: "the node's rules are not those of the current NodeFirewalls"}, nodes)
 	}
 }

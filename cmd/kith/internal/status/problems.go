@@ -11,16 +11,12 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/internal/problems"
 )
 
-const (
-	// joinGracePeriod is how long a new agent may take to join gossip and set up its tunnels.
-	joinGracePeriod = 30 * time.Second
-	// probeGracePeriod is how long probes through a tunnel may go unanswered before a problem is reported. It allows
-	// for an agent restart.
-	probeGracePeriod = 10 * time.Second
-)
+// joinGracePeriod is how long a new agent may take to join gossip and set up its tunnels.
+const joinGracePeriod = 30 * time.Second
 
 // Problem is a problem together with the names of all nodes that report it.
 type Problem struct {
@@ -48,14 +44,17 @@ func collectProblems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 			seen = append(seen, observation{p, n.Node})
 		}
 	}
-	observers := map[agentapi.Problem][]string{}
+	distinct := map[agentapi.Problem]Problem{}
 	for _, o := range replaceSymptomsWithCauses(nodes, seen) {
-		observers[o.Problem] = append(observers[o.Problem], o.observer)
+		key := o.Problem
+		key.Cause, key.Subject = "", "" // older agents report the same problem without these fields
+		o.Cause = cmp.Or(o.Cause, distinct[key].Cause)
+		distinct[key] = Problem{o.Problem, append(distinct[key].Nodes, o.observer)}
 	}
 	all := []Problem{}
-	for p, names := range observers {
-		slices.Sort(names)
-		all = append(all, Problem{p, slices.Compact(names)})
+	for _, p := range distinct {
+		slices.Sort(p.Nodes)
+		all = append(all, Problem{p.Problem, slices.Compact(p.Nodes)})
 	}
 	slices.SortFunc(all, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Code, b.Code), cmp.Compare(a.String(), b.String()))
@@ -73,10 +72,10 @@ func nodeClock(r *agentapi.Report, now time.Time) time.Time {
 }
 
 func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
-	r := n.Report
-	if r == nil {
+	if n.Report == nil {
 		return unavailableAgentProblems(n)
 	}
+	r := oldagent.Report(*n.Report)
 	all := slices.Clone(r.Diagnostics)
 	if len(all) == 0 {
 		for _, text := range r.Problems {
@@ -85,7 +84,7 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 	}
 	if !r.Ready {
 		all = append(all, problems.WithDefaults(agentapi.Problem{
-			Code: problems.CodeAgentNotReady, Detail: "the agent is not ready: " + strings.Join(r.Reasons, "; "),
+			Code: problems.CodeAgentNotReady, Cause: r.NotReadyCause, Detail: "the agent is not ready: " + strings.Join(r.Reasons, "; "),
 		}))
 	}
 	if r.Apply.Error != "" {
@@ -118,10 +117,10 @@ func unavailableAgentProblems(n cluster.NodeStatus) []agentapi.Problem {
 			n.CreationFailure.LastTimestamp.UTC().Format(time.RFC3339), output.OneLine(n.CreationFailure.Message))
 		p.Remedy = "Exempt Kith's pods from the webhook, quota or policy that rejects them. The controller retries within 17 minutes, or at once if you annotate the DaemonSet."
 	case isUnreachable(n):
-		p.Remedy = "Its kubelet has stopped posting its status too. " + problems.WithDefaults(agentapi.Problem{Code: problems.CodeNodeUnreachable}).Remedy
+		p.Remedy = "Its kubelet has stopped posting its status too. " + problems.Of(problems.CodeNodeUnreachable).Remedy
 	case n.PodMissing:
 		p.Remedy = "Run kubectl describe on that DaemonSet, and check that kube-controller-manager and kube-scheduler are running."
-	case strings.Contains(n.Error, " exited with code "):
+	case n.Exited:
 		p.Remedy = "Read that container's log with kubectl logs. If it rejects the configuration, correct that with the tool that you installed with."
 	}
 	all := []agentapi.Problem{problems.WithDefaults(p)}
@@ -150,7 +149,7 @@ func kubeletProblems(n cluster.NodeStatus, joined map[string]bool) []agentapi.Pr
 	case n.NetworkError != "":
 		p.Code, p.Detail = problems.CodeNodeNetworkNotReady, "the kubelet reports: "+n.NetworkError
 		if !joined[n.Node] {
-			p.Severity, p.Detail = agentapi.SeverityUnknown, "the agent has just started, and the kubelet still reports: "+n.NetworkError
+			p.Cause, p.Detail = agentapi.CauseUnconfirmed, "the agent has just started, and the kubelet still reports: "+n.NetworkError
 			p.Remedy = "Run kith status --wait."
 		}
 	case n.SandboxFailure != nil:
@@ -158,7 +157,7 @@ func kubeletProblems(n cluster.NodeStatus, joined map[string]bool) []agentapi.Pr
 		p.Code, p.Object = problems.CodeCNIPluginNotCalled, "pod "+e.InvolvedObject.Namespace+"/"+e.InvolvedObject.Name
 		p.Detail = "the kubelet reports: " + e.Message
 		if e.LastTimestamp.Time.Before(n.Report.Started) {
-			p.Severity, p.Detail = agentapi.SeverityUnknown, "it is still waiting, and before the agent started, the kubelet reported: "+e.Message
+			p.Cause, p.Detail = agentapi.CauseUnconfirmed, "it is still waiting, and before the agent started, the kubelet reported: "+e.Message
 		}
 	default:
 		return nil
@@ -205,18 +204,19 @@ func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (al
 	for _, path := range pairsFrom(*r) {
 		p := agentapi.Problem{Object: "node " + path.To}
 		bothUp := joined[r.Node] && joined[path.To]
-		unresponsive := path.Probes != nil && !path.Probes.SilentSince.IsZero()
+		unresponsive := path.Probes != nil && !path.Probes.SilentSince.IsZero() &&
+			nodeClock(r, now).Sub(path.Probes.SilentSince) >= problems.Of(agentapi.CodePeersSilent).Grace
 		switch {
 		case explained[p.Object]:
 			continue
 		case bothUp && !hasTunnel[path.To]:
 			p.Code, p.Detail = problems.CodeTunnelMissing, "its agent is ready, but there is no WireGuard tunnel to it"
-		case unresponsive && nodeClock(r, now).Sub(path.Probes.SilentSince) >= probeGracePeriod && (bothUp || path.Gossip == agentapi.Alive):
+		case unresponsive && (bothUp || path.Gossip == agentapi.Alive):
 			p.Code, p.Detail = agentapi.CodePeersSilent, "its agent is running, but does not respond through the WireGuard tunnel"
 		case path.Gossip != agentapi.Alive:
 			p.Code, p.Detail = problems.CodeGossipMemberDown, "its gossip state is "+string(path.Gossip)
 			if !bothUp || path.Gossip == agentapi.Suspect {
-				p.Severity = agentapi.SeverityWarning
+				p.Cause = agentapi.CauseUnconfirmed
 			}
 		default:
 			continue

@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
 	"github.com/kithnet/kith/policy/why"
@@ -115,12 +116,13 @@ func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {
 	}
 	var report LocalReport
 	err := a.runLocalWhy(ctx, ask, &report, flags...)
-	if cluster.IsUnknownFlag(err) {
+	if oldagent.IsUnsupported(err) {
 		err = a.runLocalWhy(ctx, ask, &report)
 	}
 	if err != nil {
 		return why.Answer{Error: err.Error()}
 	}
+	report.addMissingCauses()
 	return why.Answer{Report: report.Report, Passage: &report.Passage, Flows: report.Flows}
 }
 
@@ -129,7 +131,7 @@ func (a agentClient) probe(ctx context.Context, j why.Journey) (result agentapi.
 	if err == nil {
 		err = a.runLocalWhy(ctx, ask, &result, "--probe")
 	}
-	if cluster.IsUnknownFlag(err) {
+	if oldagent.IsUnsupported(err) {
 		err = fmt.Errorf("the agent on %s is too old for --probe; upgrade Kith", ask.Node)
 	}
 	if err != nil {
@@ -144,6 +146,12 @@ type LocalReport struct {
 	agentapi.Passage
 	Report *agentapi.Report `json:"report,omitempty"`
 	Flows  []flow.Record    `json:"flows,omitempty"`
+}
+
+func (r *LocalReport) addMissingCauses() {
+	if r.Report == nil || !r.Report.HasCauses {
+		oldagent.AddCauses(r.Checks)
+	}
 }
 
 // Verdict returns the verdict for the flow, considering only this node.
@@ -193,6 +201,7 @@ func Local(ctx context.Context, socket string, f agentapi.Flow) (local LocalRepo
 	if report, err := client.Status(ctx, socket); err == nil {
 		local.Report = &report
 	}
+	local.addMissingCauses()
 	q := flow.Query{Last: recentFlowLimit, Filter: flow.Filter{
 		From: []string{f.Source.String(), local.Source.String()}, To: []string{f.Destination.String()}, Port: f.Port, Protocol: fmt.Sprint(f.Protocol),
 	}}

@@ -115,12 +115,9 @@ func Details(s why.Station) []string {
 }
 
 // isOverruled reports whether the kernel's verdict accepts a connection that, according to a check, Kith drops for how
-// it arrives. The verdict assumes that a connection arrives in a permitted way, such as through a NodePort. Agents
-// identify such a check only by its text.
+// it arrives. The verdict assumes that a connection arrives in a permitted way, such as through a NodePort.
 func isOverruled(k why.Kernel, checks []agentapi.Check) bool {
-	return k.Passes && slices.ContainsFunc(checks, func(c agentapi.Check) bool {
-		return c.Result == agentapi.CheckFailed && strings.Contains(c.Detail, "Kith drops ")
-	})
+	return k.Passes && slices.ContainsFunc(checks, func(c agentapi.Check) bool { return c.Cause == agentapi.CauseDroppedByGuard })
 }
 
 // describeKernelVerdict describes what the kernel does with a connection. droppedBy names the rule that drops it, or is
