@@ -40,7 +40,7 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 		{"new connections", "-A FORWARD -i eth0 -m conntrack --ctstate NEW,INVALID -j DROP", 1, ""},
 		{"Services", "-A FORWARD -m conntrack --ctstate DNAT -j DROP", 1, ""},
 		{"marks and ICMP", "-A FORWARD -m mark --mark 5 -j DROP; -A FORWARD -p icmp -j DROP", 2, ""},
-		{"many rules", strings.Repeat("-A FORWARD -s 192.0.2.1 -j DROP; ", maxWarnings+3), maxWarnings, "and 3 more"},
+		{"many rules", strings.Repeat("-A FORWARD -s 192.0.2.1 -j DROP; ", maxNamedRules+3), maxNamedRules, "and 3 more"},
 		{name: "other traffic", rules: "-A FORWARD -i eth0 -o eth1 -j DROP; -N lan; -A FORWARD -s 192.0.2.1 -j lan; -A lan -d 192.0.2.2 -j DROP"},
 		{name: "exempt pods", rules: "-A FORWARD ! -i kith+ ! -o kith+ -j DROP"},
 		{name: "unreachable", rules: chain("mine") + "-j RETURN; -A mine -s 192.0.2.1 -j DROP; -A FORWARD -j REJECT; -A FORWARD -p tcp -j DROP"},

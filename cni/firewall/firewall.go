@@ -210,6 +210,6 @@ func (k *Keeper) keepFamily(family nftables.TableFamily, unspecified netip.Addr,
 	for _, name := range []string{"FORWARD", "INPUT", "OUTPUT"} {
 		err = errors.Join(err, k.placeAcceptRules(f, &nftables.Chain{Table: table, Name: name}))
 	}
-	found := k.findWarnings(f, podCIDRs, netip.PrefixFrom(unspecified, 0))
+	found := k.findProblems(f, podCIDRs, netip.PrefixFrom(unspecified, 0))
 	return found, errors.Join(err, f.Err())
 }

@@ -238,7 +238,7 @@ var podProblems = []Entry{
 		Advice:  "[Exempt the pods](../operations/firewalls.md#rules-that-divert-pod-traffic) from the rule.",
 	},
 	{
-		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityWarning,
+		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityError, ProtectionOnly: true,
 		Meaning: "Kith accepts pod traffic before a drop rule of iptables' FORWARD chain, or [encrypted node traffic](../operations/firewalls.md#allow-traffic-to-the-node) misses a drop rule.",
 		Effect:  "The rule does not apply to pods.",
 		Remedy:  "Set honorForwardRules: true to apply it. If it is not meant for pods, add ! -i kith+ ! -o kith+ to it.",

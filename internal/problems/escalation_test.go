@@ -1,6 +1,8 @@
 package problems
 
 import (
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,21 +37,33 @@ func TestWarningBecomesAnErrorOnlyWithoutProgress(t *testing.T) {
 	}
 }
 
+// lastingWarnings has every code that can stay a warning, by the reason for which that warning loses no protection.
+var lastingWarnings = map[string]string{
+	"the fault drops traffic or fails closed": `PodInterfaceConfigured PodNetworkContended HostPortReserved HostPortsNotRestored
+		FirewallDropsPodTraffic FirewallDropsNodeTraffic ReversePathConflict RouteCheckFailed PodCIDRRefused PodCIDRCoversLocalServer
+		NodeAddressRefused PeerEndpointUnusable UnderlayAddressLost UnderlayMTUTooSmall DuplicateNodeAddress HubMissing HubEndpointInvalid
+		HubUnreachable SitesUnsupported SigningKeyChanged ClaimMissing ClaimRejected PolicyRefused PolicyModeInvalid AuditIgnored
+		PodIPUntrusted DNSServerUntrusted DNSRateExceeded ConntrackPodLimited ConntrackNearlyFull KernelFeatureMissing EgressGatewayRejected
+		EgressGatewayUnavailable EgressGatewayNodeUnknown EgressGatewayMisrouted NodeFirewallInvalid NodeAddressUnproved`,
+	"traffic stays encrypted with the current keys": "LaneStalled GossipMemberDown GossipDropped GossipKeyWanted KeyRotationWaiting ClaimNotPublished",
+	"the agent has repaired the fault":              "StateDamaged PolicyTableModified KernelDisagrees",
+	"the object applies as it is written":           "EgressGatewayUnused EgressGatewayOrderedByAge EgressDestinationIgnored NodeFirewallUnused",
+	"the case that loses protection is an error":    "InputStale CRDMissing EgressGatewayBypassed",
+	"the node has never had Kith's protection":      "MigrationUnencrypted",
+	"only reports and load are affected":            "ProblemsOmitted Unclassified DirectDigestsRecommended FlowRecordingFailed FlowExportStalled HistoryWriteFailed",
+}
+
 func TestLastingLossOfProtectionIsAnError(t *testing.T) {
-	for want, codes := range map[agentapi.Severity][]agentapi.Code{
-		agentapi.SeverityError: {
-			agentapi.CodeNodeTrafficUnencrypted, agentapi.CodeCleartextFromPeer, agentapi.CodeKernelDisagrees, agentapi.CodeMeshUpdateFailed,
-			agentapi.CodeManagementUnconfirmed, agentapi.CodeManagementReopened, agentapi.CodeNodeFirewallsUnreadable, agentapi.CodeEgressGatewaysUnreadable,
-			agentapi.CodeAPIServerUnreachable, agentapi.CodeAPIServerEndpointsUnknown, agentapi.CodeAdmissionPolicyIneffective,
-		},
-		agentapi.SeverityWarning: {agentapi.CodeMigrationUnencrypted, agentapi.CodePolicyTableModified, agentapi.CodeNodeFirewallUnused},
-	} {
-		for _, code := range codes {
+	harmless := strings.Fields(strings.Join(slices.Collect(maps.Values(lastingWarnings)), " "))
+	for _, section := range catalog {
+		for _, entry := range section.entries {
 			var e Escalator
-			all := []agentapi.Problem{WithDefaults(agentapi.Problem{Code: code})}
-			e.Apply(all, time.Unix(0, 0))
-			if e.Apply(all, time.Unix(3600, 0)); all[0].Severity != want {
-				t.Errorf("%s after an hour: got %s, want %s", code, all[0].Severity, want)
+			mildest := []agentapi.Problem{WithDefaults(agentapi.Problem{Code: entry.Code, Cause: entry.WarningIf})}
+			e.Apply(mildest, time.Unix(0, 0))
+			e.Apply(mildest, time.Unix(3600, 0))
+			got, listed := mildest[0].Severity, slices.Contains(harmless, string(entry.Code))
+			if (got == agentapi.SeverityWarning) != listed {
+				t.Errorf("%s has the severity %s after an hour, but is in lastingWarnings: %t", entry.Code, got, listed)
 			}
 		}
 	}

@@ -27,6 +27,20 @@ func TestWithDefaultsKeepsExplicitFields(t *testing.T) {
 	}
 }
 
+func TestScopeDependsOnCodeAndPeer(t *testing.T) {
+	for p, want := range map[agentapi.Problem]Scope{
+		{Code: agentapi.CodeNoFreeAddress}:                                                        NodeScope,
+		{Code: agentapi.CodeCRDMissing}:                                                           ClusterScope,
+		{Code: agentapi.CodePolicyRefused}:                                                        ObjectScope,
+		{Code: agentapi.CodeHubUnreachable, Object: "node hub"}:                                   ClusterScope,
+		{Code: agentapi.CodeHubUnreachable, Object: "node hub", Cause: agentapi.CauseTrafficLost}: NodeScope,
+	} {
+		if got := ScopeOf(WithDefaults(p)); got != want {
+			t.Errorf("%s with the cause %q: got scope %d, want %d", p.Code, p.Cause, got, want)
+		}
+	}
+}
+
 func TestCatalogEntriesAreCompleteAndUnique(t *testing.T) {
 	var installed []Entry
 	for _, s := range catalog {

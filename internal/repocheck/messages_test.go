@@ -202,3 +202,31 @@ func TestUIDoesNotMatchOnMessages(t *testing.T) {
 		}
 	}
 }
+
+// TestOnlyTheCatalogSetsSeverities exempts the preflight, whose severities depend on the command that runs it.
+func TestOnlyTheCatalogSetsSeverities(t *testing.T) {
+	for _, f := range productFiles(t) {
+		if slices.Contains([]string{"agentapi", "internal/problems", "cmd/kith/internal/preflight"}, f.dir) {
+			continue
+		}
+		ast.Inspect(f.syntax, func(n ast.Node) bool {
+			var values []ast.Expr
+			switch n := n.(type) {
+			case *ast.AssignStmt:
+				values = n.Rhs
+			case *ast.KeyValueExpr:
+				values = []ast.Expr{n.Value}
+			case *ast.CallExpr:
+				values = n.Args
+			case *ast.ReturnStmt:
+				values = n.Results
+			}
+			for _, value := range values {
+				if name, ok := value.(*ast.SelectorExpr); ok && strings.HasPrefix(types.ExprString(name), "agentapi.Severity") {
+					t.Errorf("%s chooses a severity: report a cause, and declare its severity in internal/problems", f.position(value))
+				}
+			}
+			return true
+		})
+	}
+}

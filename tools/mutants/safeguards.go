@@ -35,7 +35,7 @@ func safeguardMutants() []mutant {
 		},
 		{
 			name: "the agent ignores policy.tenantAudit", file: "cmd/kith-agent/internal/agent/tenant_audit.go",
-			right: "c.Put = &enforced;", wrong: "_ = enforced;",
+			right: "c.Put = &enforced", wrong: "_ = enforced",
 			pkg: "./cmd/kith-agent/internal/agent", test: "TestAgentEnforcesAuditedPolicyWithoutTenantAudit",
 		},
 		{

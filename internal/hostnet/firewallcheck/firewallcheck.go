@@ -95,7 +95,7 @@ func (p *planner) wireGuardProblems(firewalls *netwalk.Firewalls) []agentapi.Pro
 		}
 		if detail := firewalls.FindWireGuardDrop(n.Addresses[0], p.Ports.WireGuard); detail != "" {
 			return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
-				Code: agentapi.CodeFirewallDropsNodeTraffic, Severity: agentapi.SeverityWarning, Detail: detail,
+				Code: agentapi.CodeFirewallDropsNodeTraffic, Cause: agentapi.CauseLimitedEffect, Detail: detail,
 				Remedy: fmt.Sprintf("Allow UDP ports %d and %d between the nodes.", p.Ports.WireGuard, p.Ports.WireGuard+1),
 			})}
 		}

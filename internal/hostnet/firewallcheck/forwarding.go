@@ -23,12 +23,12 @@ func (p *planner) forwardingProblems() (found []agentapi.Problem) {
 		// With slashes, sysctl accepts an interface name that contains a dot, as those of VLANs do.
 		setting := fmt.Sprintf("net/ipv4/conf/%s/forwarding", name)
 		problem := problems.WithDefaults(agentapi.Problem{
-			Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityWarning,
+			Code:   agentapi.CodeFirewallDropsPodTraffic,
 			Detail: fmt.Sprintf("the sysctl %s is 0, which drops all traffic for pods that arrives on %s", setting, name),
 			Remedy: "Enable forwarding in the interface's network configuration. Run on the node: sysctl -w " + setting + "=1",
 		})
-		if name == p.underlay {
-			problem.Severity = agentapi.SeverityError
+		if name != p.underlay {
+			problem = problems.WithCause(problem, agentapi.CauseLimitedEffect)
 		}
 		found = append(found, problem)
 	}

@@ -36,7 +36,7 @@ func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 			problem := agentapi.Problem{Code: agentapi.CodeEgressGatewayMisrouted, Object: "EgressGateway " + o.Name}
 			switch out, err := netwalk.Outgoing(unix.IPPROTO_TCP, anyPort, netip.AddrPortFrom(to, httpsPort)); {
 			case netwalk.IsUnroutable(err):
-				problem.Severity, problem.Detail = agentapi.SeverityError, err.Error()
+				problem.Cause, problem.Detail = agentapi.CauseTrafficLost, err.Error()
 				problem.Effect = "This gateway cannot deliver that traffic. Nodes avoid it only if the object has probeTargets."
 				problem.Remedy = "Correct the gateway's routes, or remove that destination from spec.destinations."
 			case err == nil && out != owner && out != "lo":

@@ -84,12 +84,12 @@ func openingsFor(n need, d netwalk.Drop) []opening {
 
 func (f *findings) problems() (all []agentapi.Problem) {
 	for _, found := range *f {
-		p := agentapi.Problem{Code: agentapi.CodeFirewallDropsNodeTraffic, Severity: agentapi.SeverityWarning, Remedy: found.remedy()}
+		p := agentapi.Problem{Code: agentapi.CodeFirewallDropsNodeTraffic, Remedy: found.remedy()}
 		if found.Hook == unix.NF_INET_FORWARD {
 			p.Code = agentapi.CodeFirewallDropsPodTraffic
 		}
-		if found.isError {
-			p.Severity = agentapi.SeverityError
+		if !found.isError {
+			p.Cause = agentapi.CauseLimitedEffect
 		}
 		verb := " drops "
 		if found.Uncertain {

@@ -94,12 +94,8 @@ func (pc *podComponent) runOnPodChange(ctx context.Context, extraTrigger <-chan 
 }
 
 func (pc *podComponent) podCIDRs() []netip.Prefix {
-	for _, n := range pc.validatedNodes.List() {
-		if n.Name == pc.node {
-			return n.PodCIDRs
-		}
-	}
-	return nil
+	self, _ := pc.validatedNodes.Get(pc.node)
+	return self.PodCIDRs
 }
 
 // ReservedPorts returns the host ports that an agent with the given configuration uses, and that pods may not take.

@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/cni/firewall"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/hostnet/firewallcheck"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/task"
@@ -148,10 +149,10 @@ func (pc *policyComponent) findDroppedTraffic() []agentapi.Problem {
 	conflicts, searchErr := pc.followReversePathChecks(cluster.Network)
 	found, err := firewallcheck.Check(cluster)
 	if err := errors.Join(searchErr, err); err != nil {
-		return []agentapi.Problem{{
-			Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityUnknown,
+		return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+			Code: agentapi.CodeFirewallDropsPodTraffic, Cause: agentapi.CauseCheckFailed,
 			Detail: "the node's other firewalls could not be checked: " + err.Error(),
-		}}
+		})}
 	}
 	return append(found, conflicts...)
 }

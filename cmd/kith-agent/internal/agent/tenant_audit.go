@@ -38,7 +38,8 @@ func (f *tenantAuditFilter) filterPolicy(cfg config.Policy, c policykube.Change)
 	delete(f.ignored, c.Name)
 	if c.Put != nil {
 		enforced, overridden := c.Put.WithoutTenantAudit()
-		if c.Put = &enforced; overridden {
+		c.Put = &enforced
+		if overridden {
 			f.record(c.Name, events.OnPolicy(c.Name.Namespace, c.Name.Name, c.UID, "", "").Object)
 		}
 	}
@@ -61,7 +62,8 @@ func (f *tenantAuditFilter) noteNamespaces(cfg config.Policy, c identity.Namespa
 	}
 	for _, n := range c.Put {
 		key := policy.Name{Namespace: n.Name}
-		if delete(f.ignored, key); policy.Audits(n.Mode) {
+		delete(f.ignored, key)
+		if policy.Audits(n.Mode) {
 			// The Event is created inside the namespace, where its tenant can read it.
 			f.record(key, corev1.ObjectReference{APIVersion: "v1", Kind: "Namespace", Namespace: n.Name, Name: n.Name})
 		}

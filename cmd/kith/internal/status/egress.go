@@ -19,10 +19,7 @@ import (
 func printEgressGateways(w io.Writer, nodes []cluster.NodeStatus) {
 	type line struct{ name, gateway, sources string }
 	pods, users := map[line]int{}, map[line][]string{}
-	for _, n := range nodes {
-		if n.Report == nil {
-			continue
-		}
+	for _, n := range responding(nodes) {
 		for _, g := range n.Report.EgressGateways {
 			l := line{g.Name, g.Node, strings.Trim(fmt.Sprint(g.Sources), "[]")}
 			switch {
@@ -54,15 +51,14 @@ func printEgressGateways(w io.Writer, nodes []cluster.NodeStatus) {
 // The CLI compares the reports, because an older agent does not know the kind and reports no problem.
 func missingEgressGateways(nodes []cluster.NodeStatus) (all []observation) {
 	names := map[string]bool{}
-	for _, n := range nodes {
-		if n.Report != nil {
-			for _, g := range n.Report.EgressGateways {
-				names[g.Name] = true
-			}
+	for _, n := range responding(nodes) {
+		for _, g := range n.Report.EgressGateways {
+			names[g.Name] = true
 		}
 	}
-	for _, n := range nodes {
-		if !n.Ready() || n.Report.Summary != nil && n.Report.Summary.Truncated && len(n.Report.EgressGateways) > 0 {
+	for _, n := range responding(nodes) {
+		mayOmitSome := hasSummary(n) && n.Report.Summary.Truncated && len(n.Report.EgressGateways) > 0
+		if !n.Ready() || mayOmitSome {
 			continue
 		}
 		missing := maps.Clone(names)

@@ -15,12 +15,9 @@ import (
 // printEnforcementWindows lists the policies that are enforced only during a time window, with the state of that
 // window. If the nodes report different states for a policy, each line also lists the nodes that report it.
 func printEnforcementWindows(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
-	lines, responding := map[string][]string{}, 0
+	nodes = responding(nodes)
+	lines := map[string][]string{}
 	for _, n := range nodes {
-		if n.Report == nil {
-			continue
-		}
-		responding++
 		at := nodeClock(n.Report, now)
 		for _, t := range n.Report.Audit.Terms {
 			if description := (policy.Term{From: t.From, Until: t.Until}).Says(at); description != "" {
@@ -33,7 +30,7 @@ func printEnforcementWindows(w io.Writer, nodes []cluster.NodeStatus, now time.T
 		fmt.Fprintln(w)
 	}
 	for _, line := range slices.Sorted(maps.Keys(lines)) {
-		if on := lines[line]; len(on) < responding {
+		if on := lines[line]; len(on) < len(nodes) {
 			line += ", on " + strings.Join(on, ", ")
 		}
 		printLine(w, "%s", line)

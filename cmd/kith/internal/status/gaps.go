@@ -110,7 +110,8 @@ func DescribeGaps(gaps []Gap) []string {
 		slices.Sort(nodes[text])
 		lines = append(lines, output.Abbreviate(nodes[text])+": "+text)
 	}
-	if slices.Sort(lines); len(lines) > maxLines {
+	slices.Sort(lines)
+	if len(lines) > maxLines {
 		return append(lines[:maxLines], phrase.AndMore("", len(lines)-maxLines))
 	}
 	return lines

@@ -30,10 +30,8 @@ type nodePair struct {
 // names.
 func Pairs(nodes []cluster.NodeStatus) []nodePair {
 	out := []nodePair{}
-	for _, n := range nodes {
-		if n.Report != nil {
-			out = append(out, pairsFrom(*n.Report)...)
-		}
+	for _, n := range responding(nodes) {
+		out = append(out, pairsFrom(*n.Report)...)
 	}
 	slices.SortFunc(out, func(a, b nodePair) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
 	return out

@@ -88,10 +88,7 @@ func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	fmt.Fprintln(w)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	printRow(t, "FROM", "TO", "ENDPOINT", "LANE", "PRESHARED KEY", "LAST HANDSHAKE", "RECEIVED", "SENT")
-	for _, n := range nodes {
-		if n.Report == nil {
-			continue
-		}
+	for _, n := range responding(nodes) {
 		for _, p := range n.Report.Peers {
 			printRow(t, n.Node, p.Node, formatEndpoint(p), p.Lane, cmp.Or(p.PresharedKey, "unknown"), formatAge(p.LastHandshake, now), formatBytes(p.RxBytes), formatBytes(p.TxBytes))
 		}
@@ -99,15 +96,17 @@ func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	_ = t.Flush()
 }
 
+// responding returns the nodes that have a report.
+func responding(nodes []cluster.NodeStatus) []cluster.NodeStatus {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n cluster.NodeStatus) bool { return n.Report == nil })
+}
+
 func hasSummary(n cluster.NodeStatus) bool { return n.Report != nil && n.Report.Summary != nil }
 
 // sumTotals adds up the nodes' counts of tunnels and paths.
 func sumTotals(nodes []cluster.NodeStatus) agentapi.Summary {
 	sum := agentapi.Summary{Relayed: map[string]int{}}
-	for _, n := range nodes {
-		if n.Report == nil {
-			continue
-		}
+	for _, n := range responding(nodes) {
 		s := n.Report.Totals()
 		sum.Tunnels += s.Tunnels
 		sum.NodeTrafficEncrypted += s.NodeTrafficEncrypted

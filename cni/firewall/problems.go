@@ -11,12 +11,12 @@ import (
 	"github.com/kithnet/kith/internal/problems"
 )
 
-// maxWarnings is the number of rules per IP family and problem code that are named. The others are counted.
-const maxWarnings = 20
+// maxNamedRules is the number of rules per IP family and problem code that are named. The others are counted.
+const maxNamedRules = 20
 
-// findWarnings reports the rules that drop some traffic between pods, and the drop rules that follow Kith's rules in
+// findProblems reports the rules that drop some traffic between pods, and the drop rules that follow Kith's rules in
 // iptables' FORWARD chain. everywhere is the whole IP family.
-func (k *Keeper) findWarnings(f *netwalk.Firewalls, podCIDRs []netip.Prefix, everywhere netip.Prefix) []agentapi.Problem {
+func (k *Keeper) findProblems(f *netwalk.Firewalls, podCIDRs []netip.Prefix, everywhere netip.Prefix) []agentapi.Problem {
 	var afterKith, bypassed, dropping []netwalk.Rule
 	rules, end, _ := f.FilterChain("FORWARD")
 	if first := slices.IndexFunc(rules[:end], isKithRule); first >= 0 {
@@ -30,16 +30,16 @@ func (k *Keeper) findWarnings(f *netwalk.Firewalls, podCIDRs []netip.Prefix, eve
 		dropping = append(dropping, f.FindDrops(netwalk.Traffic{From: pods, In: own, To: pods, Out: own})...)
 	}
 	return slices.Concat(
-		warnings(agentapi.CodeFirewallRuleBypassed, "Kith accepts pod traffic before the drop rule", bypassed),
-		warnings(agentapi.CodeFirewallDropsPodTraffic, "another firewall drops pod traffic that policies may allow, in the rule", dropping))
+		ruleProblems(agentapi.CodeFirewallRuleBypassed, "", "Kith accepts pod traffic before the drop rule", bypassed),
+		ruleProblems(agentapi.CodeFirewallDropsPodTraffic, agentapi.CauseLimitedEffect, "another firewall drops pod traffic that policies may allow, in the rule", dropping))
 }
 
-func warnings(code agentapi.Code, text string, rules []netwalk.Rule) (found []agentapi.Problem) {
+func ruleProblems(code agentapi.Code, cause agentapi.Cause, text string, rules []netwalk.Rule) (found []agentapi.Problem) {
 	seen := map[string]bool{}
 	for _, r := range rules {
 		detail := fmt.Sprintf("%s with handle %d: see %s", text, r.Handle, r.ListCommand())
-		if !seen[detail] && len(found) < maxWarnings {
-			found = append(found, problems.WithDefaults(agentapi.Problem{Code: code, Severity: agentapi.SeverityWarning, Detail: detail}))
+		if !seen[detail] && len(found) < maxNamedRules {
+			found = append(found, problems.WithDefaults(agentapi.Problem{Code: code, Cause: cause, Detail: detail}))
 		}
 		seen[detail] = true
 	}
