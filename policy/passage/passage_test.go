@@ -163,7 +163,7 @@ func TestHandlerRejectsBadAndExcessRequests(t *testing.T) {
 // NodePort.
 func TestExternalHostCannotReachPodIPDirectly(t *testing.T) {
 	f := agentapi.Flow{Source: netip.MustParseAddr("203.0.113.7"), Destination: netip.MustParseAddr("10.244.1.3"), Protocol: 6, Port: 80}
-	if _, body := getTrace(Handler(newTestNode()), f.Query().Encode()); !strings.Contains(body, `"result":"failed","detail":"Kith drops `) {
+	if _, body := getTrace(Handler(newTestNode()), f.Query().Encode()); !strings.Contains(body, `"result":"failed","cause":"DroppedByGuard","detail":"Kith drops `) {
 		t.Errorf("to the pod IP: got %s, want a failed check that says that Kith drops it", body)
 	}
 	f.Via = netip.MustParseAddrPort("192.0.2.1:30080")
