@@ -2,10 +2,12 @@ package nodefirewall
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // maxBootLease limits the management lease after a boot, because the operator's IP may have changed while the node was
@@ -23,8 +25,12 @@ func BootScript(in Input, lease time.Duration) string {
 		return ""
 	}
 	in.Logging, in.Network.LostNodes = Logging{}, nil
+	table := Compile(in)
+	for _, chain := range table.Chains { // nft 0.9.8 cannot parse the shortcuts, and no verdict depends on them
+		chain.Rules = slices.DeleteFunc(chain.Rules, func(r ruleset.Rule) bool { return r.Comment == ruleset.ShortcutComment })
+	}
 	// The script first deletes the table, because the host's own configuration may have restored an older copy.
-	script := fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\n", Table) + Compile(in).AsTable(Table)
+	script := fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\n", Table) + table.AsTable(Table)
 	if Enforced(in.Objects, in.Network, in.Now).Restricted {
 		script += fmt.Sprintf("add element inet %s %s { %d timeout %.0fs }\n", Table, LeaseSet, identity.TCP, min(lease, maxBootLease).Seconds())
 	}

@@ -25,11 +25,13 @@ import (
 	"github.com/kithnet/kith/policy/nft"
 )
 
+func currentNft() string { return cmp.Or(os.Getenv("KITH_NFT"), "nft") }
+
 // boot loads the boot script with the nft tool, and then reads the table as a starting agent does.
-func (l *lab) boot(in nodefirewall.Input) {
+func (l *lab) boot(program string, in nodefirewall.Input) {
 	l.Helper()
 	l.must(l.table.Close())
-	cmd := exec.Command(cmp.Or(os.Getenv("KITH_NFT"), "nft"), "-f", "-")
+	cmd := exec.Command(program, "-f", "-")
 	cmd.Stdin, cmd.Stderr = strings.NewReader(nodefirewall.BootScript(in, time.Hour)), l.Output()
 	var err error
 	kithtest.Inside(l, l.node, func() { err = cmd.Run() })
@@ -39,12 +41,24 @@ func (l *lab) boot(in nodefirewall.Input) {
 }
 
 func TestNftToolLoadsBootRulesThatMatchReferenceEvaluator(t *testing.T) {
+	testBootRules(t, currentNft(), 15)
+}
+
+func TestOldNftToolLoadsBootRulesThatMatchReferenceEvaluator(t *testing.T) {
+	old := os.Getenv("KITH_OLD_NFT")
+	if old == "" {
+		t.Skip("NOT CHECKED here: set KITH_OLD_NFT to the path of nft 0.9.8")
+	}
+	testBootRules(t, old, testscale.Count(t, 3))
+}
+
+func testBootRules(t *testing.T, program string, rounds int) {
 	l, r := newLab(t), rand.New(rand.NewPCG(testscale.Seed(t, 1), 0))
-	for range 15 {
+	for range rounds {
 		in := firewalltest.RandomInput(t, r, time.Now())
 		in.Network.LostNodes = nil
 		in.Objects = append(slices.DeleteFunc(in.Objects, func(o nodefirewall.Object) bool { return o.Window != policy.Term{} }), firewalltest.Object(t, "closed", ""))
-		l.boot(in)
+		l.boot(program, in)
 		for range 30 {
 			c := randomConnection(r, identity.TCP, identity.TCP, identity.UDP, protocolGRE)
 			want := nodefirewall.Enforced(in.Objects, in.Network, in.Now).Decide(c).Allowed
@@ -60,7 +74,7 @@ func TestNftToolLoadsBootRulesThatMatchReferenceEvaluator(t *testing.T) {
 func TestNftToolsBootTableIsAdoptedWithoutAGap(t *testing.T) {
 	l := newLab(t, nft.BatchLimit(16<<10))
 	objects := []nodefirewall.Object{manyCIDRs(t, 2000), firewalltest.Confirmed(firewalltest.Object(t, "ssh", "management: {from: [192.0.2.200/32]}"))}
-	l.boot(nodefirewall.Input{Objects: objects, Network: firewalltest.Network(), Now: time.Now()})
+	l.boot(currentNft(), nodefirewall.Input{Objects: objects, Network: firewalltest.Network(), Now: time.Now()})
 	denied := l.open(dial(outsideHosts()[0], nodeIPs, identity.UDP, 81))
 	defer denied.close()
 	var done atomic.Bool

@@ -112,6 +112,15 @@ func TestBootGuardDropsOnlyUnencryptedTrafficToPeers(t *testing.T) {
 	}
 }
 
+func TestOldNftToolLoadsBootGuard(t *testing.T) {
+	old := os.Getenv("KITH_OLD_NFT")
+	if old == "" {
+		t.Skip("NOT CHECKED here: set KITH_OLD_NFT to the path of nft 0.9.8")
+	}
+	t.Setenv("KITH_NFT", old)
+	TestBootGuardDropsOnlyUnencryptedTrafficToPeers(t)
+}
+
 func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
 	n, runDir := newTestNode(t), t.TempDir()
 	k := n.startKeeper(runDir)
