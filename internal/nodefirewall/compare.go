@@ -36,7 +36,7 @@ func Compare(before, after []Object, n Network, now time.Time) (changes []Change
 	c.search = newLabelSearch(slices.Concat(c.versions[:]...))
 	c.classifyObjects()
 	changes = c.changesWithin(nil)
-	if c.search.overStepLimit() {
+	if c.search.gaveUp {
 		return nil, false
 	}
 	return changes, true
@@ -124,7 +124,7 @@ func (c *comparison) changesWithin(path NodeSet) []Change {
 	with, without := nodeCondition{c.criteria[len(path)], true}, nodeCondition{c.criteria[len(path)], false}
 	pathWith, pathWithout := append(slices.Clip(path), with), append(slices.Clip(path), without)
 	switch canMatch, canFail := c.search.example(pathWith) != nil, c.search.example(pathWithout) != nil; {
-	case c.search.overStepLimit():
+	case c.search.gaveUp:
 		return nil
 	case !canMatch:
 		return c.changesWithin(pathWithout)
@@ -156,7 +156,7 @@ func (c *comparison) changesOf(nodeLabels labels.Set) []Change {
 	before, after := Enforced(Select(c.versions[0], nodeLabels), c.network, c.now), Enforced(Select(c.versions[1], nodeLabels), c.network, c.now)
 	changes, complete := compareByDestination(before, after)
 	if !complete {
-		c.search.steps = maxSearchSteps + 1
+		c.search.giveUp()
 	}
 	for i := range changes {
 		changes[i].Before, changes[i].After = c.names(before.Objects), c.names(after.Objects)

@@ -59,6 +59,7 @@ type labelSearch struct {
 	// listed value, and another value.
 	candidates map[string][]labels.Set
 	steps      int
+	gaveUp     bool
 }
 
 // literal is a requirement that must have the given result.
@@ -89,10 +90,9 @@ func newLabelSearch(all []Object) *labelSearch {
 	return s
 }
 
-func (s *labelSearch) overStepLimit() bool { return s.steps > maxSearchSteps }
+func (s *labelSearch) giveUp() { s.gaveUp = true }
 
-// example returns the labels of a node in the set. It returns nil if the set is empty, or if the search is over its
-// step limit.
+// example returns the labels of a node in the set. It returns nil if the set is empty, or if the search gave up.
 func (s *labelSearch) example(set NodeSet) labels.Set {
 	var clauses []clause
 	for _, c := range set {
@@ -104,7 +104,8 @@ func (s *labelSearch) example(set NodeSet) labels.Set {
 			for _, r := range requirements {
 				allHold, oneFails = append(allHold, literal{r, true}), append(oneFails, []literal{{r, false}})
 			}
-			if anyMatches = append(anyMatches, allHold); !c.matches {
+			anyMatches = append(anyMatches, allHold)
+			if !c.matches {
 				clauses = append(clauses, oneFails)
 			}
 		}
@@ -122,7 +123,11 @@ func (s *labelSearch) satisfy(literals []literal, clauses []clause) labels.Set {
 		l := literals[0]
 		all := s.candidates[l.Key()]
 		fitting := slices.DeleteFunc(slices.Clone(all), func(candidate labels.Set) bool { return l.Matches(candidate) != l.result })
-		if s.steps++; len(fitting) == 0 || s.overStepLimit() {
+		s.steps++
+		if s.steps > maxSearchSteps {
+			s.giveUp()
+		}
+		if len(fitting) == 0 || s.gaveUp {
 			return nil
 		}
 		s.candidates[l.Key()] = fitting

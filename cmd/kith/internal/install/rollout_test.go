@@ -36,20 +36,22 @@ func TestCheckpointVersion1IsRead(t *testing.T) {
 }
 
 func TestFirstVerifiedBatchHasOneNode(t *testing.T) {
+	verified := func(nodes ...string) batch { return batch{nodes: nodes, verify: true} }
 	for _, tt := range []struct {
 		name                      string
 		rollout                   rollout
 		touched, unready, healthy string
-		want                      string
+		want                      []batch
 	}{
-		{"healthy cluster", rollout{}, "", "", "a b c d", "[{[a] true false} {[b c] true false} {[d] true false}]"},
-		{"unready nodes are no canary", rollout{}, "", "a b c", "d e", "[{[a b c] false false} {[d] true false} {[e] true false}]"},
-		{"a repeated change starts on the nodes it broke", rollout{}, "c", "", "a b", "[{[c] true true} {[a b] true false}]"},
-		{"rollback", rollout{rollingBack: true}, "a", "", "", "[{[a] false true}]"},
-		{"all at once", rollout{Installer: Installer{AllAtOnce: true}}, "a", "b", "c", "[{[a b c] false false}]"},
+		{"healthy cluster", rollout{}, "", "", "a b c d", []batch{verified("a"), verified("b", "c"), verified("d")}},
+		{"unready nodes are no canary", rollout{}, "", "a b c", "d e", []batch{{nodes: []string{"a", "b", "c"}}, verified("d"), verified("e")}},
+		{"a repeated change starts on the nodes it broke", rollout{}, "c", "", "a b", []batch{{nodes: []string{"c"}, verify: true, strict: true}, verified("a", "b")}},
+		{"rollback", rollout{rollingBack: true}, "a", "", "", []batch{{nodes: []string{"a"}, strict: true}}},
+		{"all at once", rollout{Installer: Installer{AllAtOnce: true}}, "a", "b", "c", []batch{{nodes: []string{"a", "b", "c"}}}},
 	} {
-		if got := fmt.Sprint(tt.rollout.divide(strings.Fields(tt.touched), strings.Fields(tt.unready), strings.Fields(tt.healthy), 2)); got != tt.want {
-			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
+		got := tt.rollout.divide(strings.Fields(tt.touched), strings.Fields(tt.unready), strings.Fields(tt.healthy), 2)
+		if fmt.Sprint(got) != fmt.Sprint(tt.want) {
+			t.Errorf("%s: got %+v, want %+v", tt.name, got, tt.want)
 		}
 	}
 }
