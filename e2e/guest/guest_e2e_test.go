@@ -56,7 +56,7 @@ func TestAgentKernelTestsPassInGuest(t *testing.T) {
 // TestFirewallKernelTestsPassInGuest runs the node firewall's tests on a kernel that attaches conntrack entries to
 // NFLOG messages, and has no owned tables.
 func TestFirewallKernelTestsPassInGuest(t *testing.T) {
-	runPackage(t, "internal/nodefirewall/kernel", "^TestNodeFirewall", "KITH_SCALE=0.15")
+	runPackage(t, "internal/nodefirewall/kernel", "^TestNodeFirewall", "KITH_SCALE=0.15", "KITH_IPVS=required")
 }
 
 // TestGuestSurvivesKernelCodePatching checks the emulator's settings. With a host thread per virtual CPU, this guest

@@ -60,20 +60,26 @@ type compiler struct {
 
 // packetView selects the fields by which rules identify a connection.
 type packetView struct {
-	client, dialed func(family) ruleset.Field
-	port           ruleset.Field
+	client, dialed   func(family) ruleset.Field
+	clientPort, port ruleset.Field
 }
 
 // conntrackView identifies a connection by its client and its port before DNAT, as conntrack has them. Both directions
 // therefore get the same verdict.
 func conntrackView() packetView {
-	return packetView{func(f family) ruleset.Field { return f.client }, func(f family) ruleset.Field { return f.dialed }, ruleset.OriginalDestinationPort}
+	return packetView{func(f family) ruleset.Field { return f.client }, func(f family) ruleset.Field { return f.dialed }, ruleset.OriginalSourcePort, ruleset.OriginalDestinationPort}
 }
 
 // headerView identifies a connection by the packet's headers. It is for received packets without a conntrack entry, to
 // which no DNAT applies.
 func headerView() packetView {
-	return packetView{func(f family) ruleset.Field { return f.source }, func(f family) ruleset.Field { return f.destination }, ruleset.DestinationPort}
+	return packetView{func(f family) ruleset.Field { return f.source }, func(f family) ruleset.Field { return f.destination }, ruleset.SourcePort, ruleset.DestinationPort}
+}
+
+// replyHeaderView is like headerView, but for packets that the node sends to a client.
+func replyHeaderView() packetView {
+	v := headerView()
+	return packetView{v.dialed, v.client, v.port, v.clientPort}
 }
 
 // viaUnderlay matches if the interface is neither loopback, nor a pod's veth, nor a WireGuard device of the mesh.
@@ -93,23 +99,43 @@ func (c compiler) addBaseChain(name, hook string, priority int32, rules ...[]rul
 func (c compiler) addEnforcement() {
 	c.addDynamicSet(LeaseSet, ruleset.L4Proto)
 	decide := when().jump(c.addDecision("decide", conntrackView(), c.scheduledFilters(conntrackView())))
+	decideByHeaders := when().jump(c.addDecision("decide_untracked", headerView(), c.scheduledFilters(headerView())))
 	untracked := c.addChain("untracked",
-		when().jump(c.addDecision("decide_untracked", headerView(), c.scheduledFilters(headerView()))),
-		when().goTo(c.addDenial(Denial{Target: flow.TargetUnserved, Untracked: true})))
+		decideByHeaders, when().goTo(c.addDenial(Denial{Target: flow.TargetUnserved, Untracked: true})))
+	reversed := c.addChain("reversed_to_node", when(ruleset.SYNFlag{}).accept(), decideByHeaders, c.denyReversed())
 	c.addBaseChain("input", "input", enforcePriority, c.wireGuardShortcuts(ruleset.DestinationPort), viaUnderlay(ruleset.InInterface).goTo(c.addChain("to_node",
-		inDirection(ruleset.Reply).accept(),
+		inDirection(ruleset.Reply).goTo(c.addChain("reply_to_node", c.isReversed(headerView()).goTo(reversed))),
 		inState(ruleset.StateInvalid|ruleset.StateUntracked).goTo(untracked),
 		decide, c.denyLocal(Denial{}))))
 
-	reply := inDirection(ruleset.Reply).and(viaUnderlay(ruleset.OutInterface)).goTo(c.addChain("to_client",
-		decide, when().goTo(c.addDenial(Denial{Target: flow.TargetConnection, Reply: true}))))
-	c.addBaseChain("output", "output", enforcePriority, c.wireGuardShortcuts(ruleset.SourcePort), reply)
+	toClient := c.addChain("to_client", decide, c.remember(cutSet, cutSeconds).then(),
+		when().goTo(c.addDenial(Denial{Target: flow.TargetConnection, Reply: true})))
+	sent := c.addChain("to_underlay", inDirection(ruleset.Reply).goTo(toClient), when().goTo(c.addFromNode()))
+	c.addBaseChain("output", "output", enforcePriority, c.wireGuardShortcuts(ruleset.SourcePort), viaUnderlay(ruleset.OutInterface).goTo(sent))
 
-	// The forward chain tests for DNAT first, so that direct traffic between pods costs only one test per rule.
+	// The forward chain has only two rules, because all traffic between pods passes it.
 	toBackend := c.addChain("to_backend", decide, c.denyServed(Denial{}))
-	c.addBaseChain("forward", "forward", enforcePriority, slices.Concat(
-		when(ruleset.Translated{}).goTo(c.addChain("translated", fromClient().goTo(toBackend), reply)),
-		c.toTunneledNode("to_peer", toBackend)))
+	request := c.addChain("forwarded_request", when(ruleset.Translated{}).goTo(toBackend), c.toTunneledNode("to_peer", toBackend))
+	c.addBaseChain("forward", "forward", enforcePriority, fromClient().goTo(request),
+		inDirection(ruleset.Reply).and(viaUnderlay(ruleset.OutInterface)).goTo(c.addForwardedReply(toClient)))
+}
+
+// addForwardedReply adds the chain that leads to toClient from a Service's backend or a tunneled node.
+func (c compiler) addForwardedReply(toClient string) string {
+	// IPVS changes the server in the conntrack entry without setting the DNAT status. A rule cannot compare two fields,
+	// so it stores the pair (server, server) and looks for (dialed, server). A full set ends the rule.
+	var viaIPVS match
+	for _, f := range families() {
+		store := ruleset.Update{Fields: []ruleset.Field{f.server, f.server}, Set: "same_address" + f.suffix, Seconds: 10}
+		differs := ruleset.Lookup{Fields: []ruleset.Field{f.dialed, f.server}, Op: ruleset.NotEqual, Set: store.Set}
+		c.addDynamicSet(store.Set, store.Fields...)
+		viaIPVS = append(viaIPVS, when(store, differs)...)
+	}
+	return c.addChain("forwarded_reply",
+		when(ruleset.Translated{}).goTo(toClient),
+		c.addressIn("pods", conntrackView().dialed, c.Network.PodCIDRs).leave(),
+		when(ruleset.Interface{Field: ruleset.InInterface, Name: "kith*"}).goTo(toClient),
+		viaIPVS.goTo(toClient))
 }
 
 // wireGuardShortcuts accepts the packets of WireGuard's ports, which no object can deny. They carry all pod traffic
@@ -221,12 +247,12 @@ func (c compiler) addFilter(f Filter, v packetView, reopened match) string {
 		c.managementClients(f, v, reopened).accept())
 	ports := singlePorts(identity.TCP, f.ManagementPorts())
 	filter := c.addHashedChain("filter", rules, c.portIn(v.port, ports).goTo(management))
-	if !f.Restricted || v.port == headerView().port {
+	if !f.Restricted || v.port != conntrackView().port {
 		return filter
 	}
 	// The restriction also applies if DNAT leads from another port to a management port. See
 	// Filter.aliasesManagementPort.
-	alias := c.addHashedChain("alias", slices.Concat(c.portIn(v.port, ports), c.managementClients(f, packetView{v.client, v.dialed, ruleset.ServerPort}, reopened)).goTo(filter))
+	alias := c.addHashedChain("alias", slices.Concat(c.portIn(v.port, ports), c.managementClients(f, packetView{v.client, v.dialed, v.clientPort, ruleset.ServerPort}, reopened)).goTo(filter))
 	toManagement := when(ruleset.Translated{}).and(c.portIn(ruleset.ServerPort, ports)).and(c.addressIn("nodes", serverAddress, f.Nodes))
 	return c.addHashedChain("restricted", toManagement.goTo(alias), when().goTo(filter))
 }

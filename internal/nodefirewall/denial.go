@@ -39,14 +39,18 @@ type Denial struct {
 	Reply  bool
 	// Untracked packets have no conntrack entry. They count as unserved on every port, because most are stray segments.
 	Untracked bool
+	// Reversed packets are not logged, because their conntrack entry has the node as the client.
+	Reversed bool
 }
 
 // Chain returns the name of the chain that counts the class.
 func (d Denial) Chain() string {
-	if d.Untracked {
+	switch {
+	case d.Untracked:
 		return d.mode() + "_untracked"
-	}
-	if d.Reply {
+	case d.Reversed:
+		return d.mode() + "_reversed"
+	case d.Reply:
 		return d.mode() + "_reply"
 	}
 	return d.mode() + "_" + string(d.Target)
@@ -63,7 +67,7 @@ func (d Denial) mode() string {
 func DenialOf(chain string) (Denial, bool) {
 	for _, target := range flow.FirewallTargets() {
 		for _, d := range []Denial{
-			{Target: target}, {Target: target, Audit: true},
+			{Target: target}, {Target: target, Audit: true}, {Target: flow.TargetConnection, Reversed: true},
 			{Target: flow.TargetConnection, Reply: true}, {Target: flow.TargetUnserved, Untracked: true},
 		} {
 			if d.Chain() == chain {
@@ -104,8 +108,8 @@ func ParseLoggedKey(key string) (client, dialed netip.AddrPort, serverPort uint1
 	return endpointAt(0), endpointAt(addrLen + paddedPort), binary.BigEndian.Uint16(b[len(b)-paddedPort:])
 }
 
-// ListeningSet has the protocol and port of the node's listening sockets. It selects the [Denial] of a packet, never
-// its verdict. The agent fills the set, because many kernels lack the socket expression (CONFIG_NFT_SOCKET).
+// ListeningSet has the protocol and port of the node's listening sockets. It selects the [Denial] of a packet, and
+// identifies reversed connections. The agent fills the set, because many kernels lack CONFIG_NFT_SOCKET.
 const ListeningSet = "listening_ports"
 
 // ListeningElement returns an element of ListeningSet.
@@ -131,7 +135,7 @@ func (c compiler) denyLocal(d Denial) []ruleset.Rule {
 // addDenial adds the last chain of a denied packet. It does not depend on the objects, so updates keep its counter.
 func (c compiler) addDenial(d Denial) string {
 	var log []ruleset.Rule
-	if c.Logging.Enabled {
+	if c.Logging.Enabled && !d.Reversed {
 		log = when().jump(c.addLogging(d))
 	}
 	if d.Audit {

@@ -86,6 +86,7 @@ func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
 	c.RunOnNode(0, "ip neighbor flush to "+second.String())
 	c.Await("the address's new host is denied", func() error { return checkConnects(c.OutsideNetns(), second, kubelet(second), false) })
 	c.Must(checkConnects(c.OutsideNetns(), second, c.nodePort(0, 6443), true)) // so the host has a path to the node
+	c.AwaitKith("status", 1, "AgentUnavailable")
 	c.Must(c.Heal(c.NodeName(1)))
 	c.RunOnNode(1, "ip link del eth1")
 	c.MustKith("status --wait", 0)

@@ -86,7 +86,7 @@ func (c *Controller) Status() *agentapi.NodeFirewall {
 	status.Dropped, status.WouldDrop = map[string]uint64{}, map[string]uint64{}
 	for _, t := range flow.FirewallTargets() {
 		status.Dropped[string(t)] = counts[nodefirewall.Denial{Target: t}] + counts[nodefirewall.Denial{Target: t, Reply: true}] +
-			counts[nodefirewall.Denial{Target: t, Untracked: true}]
+			counts[nodefirewall.Denial{Target: t, Untracked: true}] + counts[nodefirewall.Denial{Target: t, Reversed: true}]
 		status.WouldDrop[string(t)] = counts[nodefirewall.Denial{Target: t, Audit: true}]
 	}
 	return status

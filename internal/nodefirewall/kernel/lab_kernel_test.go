@@ -189,6 +189,9 @@ func (l *lab) bind(protocol identity.Protocol, at netip.AddrPort) (fd int) {
 		fd, err = unix.Socket([]int{unix.AF_INET, unix.AF_INET6}[at.Addr().BitLen()/128], kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(protocol))
 	})
 	l.must(err)
+	if protocol == identity.TCP {
+		l.must(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1))
+	}
 	l.must(errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
 		unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}), unix.Bind(fd, sockaddr(at))))
 	return fd

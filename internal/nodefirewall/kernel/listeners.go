@@ -21,7 +21,7 @@ const (
 	// new listener. The age is below TCP's first retransmission timeout, so a client's second SYN is classified right.
 	maxListenersAge = 500 * time.Millisecond
 	// listeningLifetime is the timeout of the elements of nodefirewall.ListeningSet.
-	listeningLifetime = 24 * time.Hour
+	listeningLifetime = 365 * 24 * time.Hour
 )
 
 // listeners has the IPs on which sockets listen, by their element of nodefirewall.ListeningSet.
@@ -60,7 +60,7 @@ func dependsOnListeners(d nodefirewall.Denial) bool {
 }
 
 // refreshListeners updates t.listeners and the kernel's set, unless they are younger than maxAge. A failure is not an
-// error of the table, because no verdict depends on the set.
+// error of the table, because the next denial repeats the attempt.
 func (t *Table) refreshListeners(ctx context.Context, maxAge time.Duration) {
 	if t.table == nil || time.Since(t.listenersReadAt) < maxAge {
 		return
