@@ -182,6 +182,11 @@ func (s guardedServer) testDowngrade(t *testing.T) {
 	const relabel = "label --dry-run=server --overwrite -n kith-system daemonset/kith app.kubernetes.io/version="
 	s.awaitOutcome(t, refused("would not enforce"), relabel+"v0.2.0", "")
 	s.expect(t, accepted, relabel+"v0.20.0", "")
+	const setImage = "set image --dry-run=server -n kith-system daemonset/kith agent=example.com:5000/kith:"
+	s.expect(t, refused("would not enforce"), setImage+"v0.2.0", "")
+	s.expect(t, refused("would not enforce"), setImage+"v0.1.0@sha256:"+strings.Repeat("0", 64), "")
+	s.expect(t, accepted, setImage+"v0.20.0", "")
+	s.expect(t, refused("would not enforce"), strings.Replace(relabel, "daemonset", "configmap", 1)+"v0.2.0", "")
 	s.expect(t, accepted, "delete nodefirewalls --all --wait=false", "")
 	s.awaitOutcome(t, refused("would not enforce EgressGateway"), relabel+"v0.2.0", "")
 	s.expect(t, accepted, "delete egressgateways --all --wait=false", "")

@@ -247,12 +247,19 @@ spec:
         apiVersions: [v1]
         operations: [UPDATE]
         resources: [configmaps, daemonsets, clusterroles]
+  # The versions before v0.3.0 in the object's label and in the tag of the agent's image.
+  variables:
+    {{- range $age, $object := dict "old" "oldObject" "new" "object" }}
+    - name: {{ $age }}
+      expression: >-
+        ([{{ $object }}.metadata.?labels[?'app.kubernetes.io/version'].orValue('')]
+        + dyn({{ $object }}).?spec.?template.?spec.?containers.orValue([]).map(c, c.name == 'agent', c.image.find(':v[^/@]*').replace(':', '')))
+        .filter(v, v.matches('^v0[.][12][.]'))
+    {{- end }}
   validations:
-    - expression: >-
-        !object.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^v0[.][12][.]')
-        || oldObject.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^v0[.][12][.]')
+    - expression: size(variables.new) == 0 || size(variables.old) > 0
       messageExpression: >-
-        'Kith ' + object.metadata.labels['app.kubernetes.io/version'] + ' would not enforce {{ . }} ' + params.metadata.name +
+        'Kith ' + string(variables.new[0]) + ' would not enforce {{ . }} ' + params.metadata.name +
         ': delete all {{ . }}s before the rollback'
       reason: Forbidden
 ---
