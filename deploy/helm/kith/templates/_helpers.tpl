@@ -79,3 +79,26 @@ kith-system
 {{ toYaml . | indent 4 }}
 {{- end }}
 {{- end }}
+
+{{- /* Takes a list of the root context and a name. Starts a policy, whose spec must follow. */ -}}
+{{- define "kith.guardPolicy" -}}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ index . 1 }}
+  labels:
+    {{- include "kith.labels" (first .) | nindent 4 }}
+{{- end }}
+
+{{- /* Takes a list of the root context, a policy's name and the validation action. */ -}}
+{{- define "kith.guardBinding" -}}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ index . 1 }}
+  labels:
+    {{- include "kith.labels" (first .) | nindent 4 }}
+spec:
+  policyName: {{ index . 1 }}
+  validationActions: [{{ index . 2 }}]
+{{- end }}

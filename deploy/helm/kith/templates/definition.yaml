@@ -19,12 +19,7 @@ because deleting it deletes every ClusterNetworkPolicy.
 ---
 # Protects the CRD from tools that do not inspect the cluster first, such as kubectl and Argo CD. It follows the CRD so that
 # it still exists when `kubectl delete -f` reaches the CRD.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: kith-crd
-  labels:
-    {{- include "kith.labels" . | nindent 4 }}
+{{ include "kith.guardPolicy" (list $ "kith-crd") }}
   annotations:
     argocd.argoproj.io/sync-wave: "-1"
 spec:

@@ -1,11 +1,6 @@
 {{- with .Values.mirrorPodNamespaces }}
 # A kubelet can create mirror pods in any namespace and with any labels. This policy restricts the namespaces.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: kith-mirror-pods
-  labels:
-    {{- include "kith.labels" $ | nindent 4 }}
+{{ include "kith.guardPolicy" (list $ "kith-mirror-pods") }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -22,13 +17,5 @@ spec:
       message: a kubelet may only create mirror pods in the namespaces listed in Kith's Helm value mirrorPodNamespaces
       reason: Forbidden
 ---
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: kith-mirror-pods
-  labels:
-    {{- include "kith.labels" $ | nindent 4 }}
-spec:
-  policyName: kith-mirror-pods
-  validationActions: [Deny]
+{{ include "kith.guardBinding" (list $ "kith-mirror-pods" "Deny") }}
 {{- end }}

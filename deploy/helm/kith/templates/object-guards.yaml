@@ -1,26 +1,3 @@
-{{- /* Takes a list of the root context and a name. Starts a policy, whose spec must follow. */ -}}
-{{- define "kith.guardPolicy" -}}
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: {{ index . 1 }}
-  labels:
-    {{- include "kith.labels" (first .) | nindent 4 }}
-{{- end }}
-
-{{- /* Takes a list of the root context, a policy's name and the validation action. */ -}}
-{{- define "kith.guardBinding" -}}
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: {{ index . 1 }}
-  labels:
-    {{- include "kith.labels" (first .) | nindent 4 }}
-spec:
-  policyName: {{ index . 1 }}
-  validationActions: [{{ index . 2 }}]
-{{- end }}
-
 {{- /* Takes the CEL expression of a spec. Yields its node, namespace and pod selector, with {} for an absent one. */ -}}
 {{- define "kith.selectorsOf" -}}
 [{{ . }}.?nodeSelector.orValue(dyn({})),
