@@ -149,6 +149,10 @@ func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *ap
 			all.CheckNodeFirewalls(firewalls, latest)
 		}
 	}
+	if len(comparison.OldAgents) > 0 {
+		gateways, _ := k.Names(ctx, cluster.EgressGateways()) // after an error, the warning about old agents stands
+		all.CheckEgressGatewaysAreKnown(gateways, comparison.OldAgents)
+	}
 	checkInstallation(ctx, k, set, &all)
 	return all, nil
 }

@@ -74,6 +74,19 @@ func missingEgressGateways(nodes []cluster.NodeStatus) (all []observation) {
 	return all
 }
 
+// CheckEgressGatewaysAreKnown adds an error for each named EgressGateway if no node reports any, as after a rollback of
+// all agents to v0.2.0. oldAgents names the nodes that cannot be compared with the API server.
+func (c *Cluster) CheckEgressGatewaysAreKnown(names, oldAgents []string) {
+	if slices.ContainsFunc(c.Nodes, func(n cluster.NodeStatus) bool { return n.Report != nil && len(n.Report.EgressGateways) > 0 }) {
+		return // missingEgressGateways names the other nodes
+	}
+	for _, name := range names {
+		c.addProblem(agentapi.Problem{
+			Code: problems.CodeEgressGatewayNotEnforced, Object: "EgressGateway " + name, Detail: "the node has no rules for it",
+		}, oldAgents)
+	}
+}
+
 // unusedEgressGateways returns a problem for each accepted EgressGateway without a pod. It returns nil unless every
 // node of the cluster has sent a complete report.
 func unusedEgressGateways(nodes []cluster.NodeStatus) (all []observation) {

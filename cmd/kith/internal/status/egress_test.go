@@ -34,6 +34,16 @@ func TestStatusShowsEachNodesGatewayAndNodesThatLackTheObject(t *testing.T) {
 	}
 }
 
+func TestGatewayThatNoAgentKnowsIsAnError(t *testing.T) {
+	for _, known := range [][]agentapi.EgressGateway{nil, {{Name: "billing", Accepted: true, Pods: 1}}} {
+		c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{{Node: "a", Report: &agentapi.Report{EgressGateways: known}}}}
+		c.CheckEgressGatewaysAreKnown([]string{"billing"}, []string{"a"})
+		if want := known != nil; c.Healthy != want {
+			t.Errorf("the agent reports %v: got healthy %t, want %t", known, c.Healthy, want)
+		}
+	}
+}
+
 func TestGatewayIsUnusedOnlyIfNoNodeHasItsPods(t *testing.T) {
 	var nodes []cluster.NodeStatus
 	for pods, node := range []string{"a", "b"} {
