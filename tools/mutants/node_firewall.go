@@ -6,7 +6,7 @@ func nodeFirewallMutants() []mutant {
 	return []mutant{
 		{
 			name: "an edit of a confirmed list opens the ports", file: "internal/nodefirewall/management.go",
-			right: " && o.InTrial || m.Kept != nil", wrong: " && o.InTrial",
+			right: "validTrial || m.Kept != nil", wrong: "validTrial",
 			pkg: "./internal/nodefirewall", test: "TestEditAdmitsOnlyTheConfirmedAndTheNewList",
 		},
 		{

@@ -51,7 +51,10 @@ func readListeners() (listeners, error) {
 func (l listeners) mayServe(c flow.Connection) bool {
 	to := c.Destination.Addr()
 	return l == nil || slices.ContainsFunc(l[nodefirewall.ListeningElement(c.Protocol, c.Destination.Port())], func(ip netip.Addr) bool {
-		return ip == to || ip.IsUnspecified() && (ip.Is6() || to.Is4())
+		if ip.IsUnspecified() {
+			return ip.Is6() || to.Is4()
+		}
+		return ip == to
 	})
 }
 
