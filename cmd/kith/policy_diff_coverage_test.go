@@ -68,6 +68,9 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 		{"a.yaml", laterPolicy + labDeployment("app", "«a→b»", "1", "80"), "later effect of NetworkPolicy lab/a"},
 		{"a.yaml", statefulSet + labPolicy("a", "podSelector: {matchLabels: {apps.kubernetes.io/pod-index: '2'}}"), "further replicas of StatefulSet lab/set"},
 		{"a.yaml", labDeployment("app", "a", "1", "80") + "«→" + labDeployment("b, "+owned, "b", "1", "80") + "»", "future pods of Deployment lab/b"},
+		{"policy", labPolicy("a", "«→ingress: [{}]»"), "policy"},
+		{"apply.sh", "kubectl apply -f - <<END\n" + labDeployment("app", "«a→b»", "1", "80") + "END", "apply.sh"},
+		{"a.yaml", strings.Replace(configMap, "«b→c»", `'{"kind":"NetworkPolicy","spec":{«→"ingress":[{}]»}}'`, 1), "ConfigMap settings"},
 		{"prod.tfvars", "isolate = «true→false»", "prod.tfvars"},
 		{"values.yaml", "isolate: «true→false»", "values.yaml"},
 		{"patch.yaml", "- {op: «add→remove»}", "patch.yaml"},
@@ -219,15 +222,40 @@ func TestInvalidNodeFirewallIsAnErrorUnlessExported(t *testing.T) {
 	checkOutput(t, check+firewallDir(t, firewall+"{name: a, uid: u, resourceVersion: '1'}"), exitReady, "has host bits")
 }
 
+func TestDiffFindsManifestsInARevisionByTheirContent(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, name := range []string{"app/deploy/a.yaml", "app/deploy/more/extra", "app/deploy/README.md"} {
+		writeFileAndParents(t, name, labPolicy("a", ""))
+	}
+	writeFileAndParents(t, "app/values/a.yaml", "a: 1")
+	commitWorkingDirectory(t)
+	t.Chdir("app")
+	writeFileAndParents(t, "deploy/README.md", labPolicy("b", ""))
+	writeFileAndParents(t, "deploy/OWNERS", "kind people")
+	for _, args := range []string{"main:./deploy deploy", "main:app/deploy deploy", "main:./ .", "main:./values values -f deploy"} {
+		checkOutput(t, "policy diff "+args, exitReady, "Nothing changes")
+	}
+	if err := os.Remove("deploy/more/extra"); err != nil {
+		t.Fatal(err)
+	}
+	checkOutput(t, "policy diff main:./deploy deploy", exitReady, "!Nothing changes", "main:./deploy/more/extra")
+}
+
+// commitWorkingDirectory creates a git repository whose branch main has all files of the working directory.
+func commitWorkingDirectory(t *testing.T) {
+	t.Helper()
+	const commit = "git init -q -b main && git add . && git -c user.name=t -c user.email=t@example.com -c commit.gpgsign=false commit -qm a"
+	if out, err := exec.Command("sh", "-c", commit).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+}
+
 func TestDiffExplainsGitPathsThatItCannotUse(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, name := range []string{"app/deploy/a.yaml", "app/both/a.yaml", "both/a.yaml", "overlay/kustomization.yaml"} {
 		writeFileAndParents(t, name, labPolicy("a", ""))
 	}
-	const commit = "git init -q -b main && git add . && git -c user.name=t -c user.email=t@example.com -c commit.gpgsign=false commit -qm a"
-	if out, err := exec.Command("sh", "-c", commit).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	commitWorkingDirectory(t)
 	checkOutput(t, "policy diff main:overlay overlay", exitUsage, "kubectl kustomize in a checkout of each version", "!-f -")
 	t.Chdir("app")
 	checkOutput(t, "policy diff main:deploy deploy", exitUsage, "use main:./deploy ")

@@ -110,7 +110,7 @@ func relevantFiles(path string) (names []string) {
 	return names
 }
 
-// addUnreadFiles records the files below u.root that may describe objects, except those that were read.
+// addUnreadFiles records the files below u.root that were not read, if their name or content suggests objects.
 func (u *unevaluatedInput) addUnreadFiles(listed []inputFile) {
 	wasRead := map[string]bool{}
 	for _, f := range listed {
@@ -121,12 +121,18 @@ func (u *unevaluatedInput) addUnreadFiles(listed []inputFile) {
 		case err != nil: // the root is a file, or listFiles has reported the path
 		case entry.IsDir() && slices.Contains([]string{".git", ".github"}, entry.Name()):
 			return filepath.SkipDir
-		case entry.Type().IsRegular() && input.MayDescribeObjects(entry.Name()) && !wasRead[name]:
+		case !entry.Type().IsRegular() || wasRead[name]:
+		case input.MayDescribeObjects(entry.Name()):
 			data, err := input.ReadFile(name, input.MaxManifests)
 			if err != nil {
 				data = []byte(name) // the path differs between the versions, so the file counts as changed
 			}
 			u.addFile(name, data)
+		case !slices.Contains([]string{".md", ".rst", ".adoc"}, filepath.Ext(name)): // documentation has only examples
+			data, err := input.ReadFile(name, input.MaxDocument)
+			if err == nil && objectText.Match(data) && mayAffectPolicy(data) {
+				u.addFile(name, data)
+			}
 		}
 		return nil
 	})

@@ -1,12 +1,14 @@
 package manifest
 
 import (
+	"encoding/base64"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
@@ -71,17 +73,24 @@ func (r *reader) readOtherKind(at objectLocation, t metav1.TypeMeta) (evaluated 
 // validKind matches the kinds that a CRD may declare. A workload's kind can become part of a pod's name.
 var validKind = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]*$`)
 
-// embeddedKind matches the line of a manifest that declares a policy or one of Kith's kinds.
-var embeddedKind = regexp.MustCompile(`(?m)^[ -]*kind: *["']?(\w*NetworkPolicy|` + strings.Join(kinds.Names(), "|") + `)\b`)
+// embeddedKind matches the field that declares a policy or one of Kith's kinds, in YAML or in JSON, which may be escaped.
+var embeddedKind = regexp.MustCompile(`(?m)(^|[{,])[\s\\"'-]*kind[ \\"']*:[\s\\"']*(\w*NetworkPolicy|` + strings.Join(kinds.Names(), "|") + `)\b`)
 
-// embedsPolicy reports whether a value below node is the manifest of a policy, as an object or as text. The values of a
-// HelmRelease are an example.
+// embedsPolicy reports whether a value below node is the manifest of a policy, as an object, as text or in base64. The
+// values of a HelmRelease are an example.
 func embedsPolicy(node *yaml.Node) bool {
+	ownCopy := valueAt(node, corev1.LastAppliedConfigAnnotation)
 	return slices.ContainsFunc(node.Content, func(child *yaml.Node) bool {
+		text := child.Value
+		if decoded, err := base64.StdEncoding.DecodeString(text); err == nil {
+			text = string(decoded)
+		}
 		// A mapping with a uid is an owner reference.
-		isObject := child.Kind == yaml.MappingNode && stringField(child, "apiVersion") != "" && stringField(child, "uid") == ""
-		return isObject && embeddedKind.MatchString("kind: "+stringField(child, "kind")) ||
-			strings.Contains(child.Value, "kind:") && embeddedKind.MatchString(child.Value) || embedsPolicy(child)
+		if child.Kind == yaml.MappingNode && stringField(child, "apiVersion") != "" && stringField(child, "uid") == "" {
+			text = "kind: " + stringField(child, "kind")
+		}
+		isPolicy := child != ownCopy && strings.Contains(text, "kind") && embeddedKind.MatchString(text)
+		return isPolicy || embedsPolicy(child)
 	})
 }
 
@@ -109,5 +118,6 @@ var (
 
 // mayAffectPolicy reports whether a file may contain a policy, one of Kith's kinds, a workload, a Namespace or a Node.
 func mayAffectPolicy(data []byte) bool {
-	return policyText.Match(data) || objectText.Match(data) && podText.Match(data)
+	mayHavePods := objectText.Match(data) && podText.Match(data)
+	return mayHavePods || policyText.Match(data)
 }

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -44,7 +45,8 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 		return r, fmt.Errorf("read %s: a revision cannot begin with a hyphen", name)
 	}
 	kind, err := runGit(ctx, nil, "cat-file", "-t", name)
-	if r.absent = err != nil && revisionLacksPath(ctx, name); err != nil && !r.absent {
+	r.absent = err != nil && revisionLacksPath(ctx, name)
+	if err != nil && !r.absent {
 		return r, fmt.Errorf("read %s: %w", name, err)
 	}
 	if r.dir, err = os.MkdirTemp("", "kith-diff-"); err != nil {
@@ -55,7 +57,8 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 			r.remove()
 		}
 	}()
-	if r.path = r.dir; r.absent {
+	r.path = r.dir
+	if r.absent {
 		return r, nil
 	}
 	if strings.TrimSpace(string(kind)) == "blob" {
@@ -126,23 +129,31 @@ func (r *revision) extractTree(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	hasObjects, err := r.filesWithObjects(ctx)
+	if err != nil {
+		return err
+	}
 	var names []string
 	var total int64
 	var objects bytes.Buffer
 	for entry := range strings.SplitSeq(string(list), "\x00") {
 		about, name, _ := strings.Cut(entry, "\t") // git ls-tree -l prints "MODE TYPE OBJECT SIZE", a tab, and the name
 		fields := strings.Fields(about)
-		if len(fields) == 4 && (fields[0] == "120000" || fields[1] == "commit") {
-			if isManifestName(name) {
+		if len(fields) != 4 {
+			continue
+		}
+		if fields[0] == "120000" || fields[1] == "commit" {
+			if slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(name)) {
 				return fmt.Errorf("%s is a symbolic link: specify its target instead", name)
 			}
 			r.links = append(r.links, name)
 			continue
 		}
-		if len(fields) != 4 || !input.MayDescribeObjects(path.Base(name)) {
+		size, err := strconv.ParseInt(fields[3], 10, 64)
+		foundByContent := size <= int64(input.MaxDocument) && hasObjects[name]
+		if !foundByContent && !input.MayDescribeObjects(path.Base(name)) {
 			continue
 		}
-		size, err := strconv.ParseInt(fields[3], 10, 64)
 		total += size
 		if err = cmp.Or(err, input.MaxManifests.Check(name, size), input.MaxManifests.Check("the directory", total)); err != nil {
 			return err
@@ -173,12 +184,17 @@ func (r *revision) extractTree(ctx context.Context) error {
 	return nil
 }
 
-func isManifestName(name string) bool {
-	switch path.Ext(name) {
-	case ".yaml", ".yml", ".json":
-		return true
+// filesWithObjects returns the files of a directory in the revision that contain the word apiVersion.
+func (r *revision) filesWithObjects(ctx context.Context) (map[string]bool, error) {
+	list, err := runGit(ctx, nil, "grep", "-lz", "--no-color", "--no-recurse-submodules", "--full-name", "apiVersion", r.name, "--", ":/")
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 { // no match
+		return nil, nil
 	}
-	return false
+	files := map[string]bool{}
+	for name := range strings.SplitSeq(string(list), "\x00") {
+		files[strings.TrimPrefix(name, r.name+":")] = true
+	}
+	return files, err
 }
 
 // runGit runs git in the current directory and returns its standard output.
