@@ -209,6 +209,7 @@ func (b *browser) await(expression string) {
 		const end = Date.now() + %d, look = () => (%s) ? done("yes") : Date.now() > end ? done(document.body.innerText) : setTimeout(look, 20);
 		look();
 	})`, (browserTimeout / 2).Milliseconds(), expression)); got != "yes" {
+		b.checkNoPageErrors()
 		b.t.Fatalf("timed out waiting for: %s\n%s", expression, got)
 	}
 }

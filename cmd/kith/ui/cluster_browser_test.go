@@ -21,7 +21,7 @@ type fakeCluster struct {
 	inventory Inventory
 	pastFlows []flow.Record
 	liveFlows chan flow.Record
-	// summarized makes Mesh return summaries, as in a large cluster.
+	// summarized makes Mesh return summaries for all nodes but one, as it does for agents that respond slowly.
 	summarized bool
 	histories  map[string]History // by namespace
 }
@@ -54,7 +54,7 @@ func (c *fakeCluster) Mesh(context.Context) (Mesh, error) {
 		return Mesh{Unavailable: "missing RBAC permission: get daemonsets in kith-system"}, nil
 	}
 	m := sampleMesh()
-	for _, n := range m.Nodes {
+	for _, n := range m.Nodes[:2] {
 		if c.summarized {
 			*n.Report = n.Report.Summarize()
 		}

@@ -1,7 +1,7 @@
 package ui
 
 import (
-	"context"
+	"cmp"
 	"crypto/subtle"
 	"embed"
 	"encoding/json"
@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -42,7 +43,7 @@ func (s *Server) Handler() http.Handler {
 			Rehearses bool `json:"rehearses"`
 		}{all, rehearses}, err
 	})
-	handleJSON(mux, "GET /mesh", func(r *http.Request) (any, error) { return s.cluster.Mesh(r.Context()) })
+	handleJSON(mux, "GET /mesh", s.readMesh)
 	if reporter, ok := s.cluster.(NodeReporter); ok {
 		handleJSON(mux, "GET /node", func(r *http.Request) (any, error) { return reporter.NodeReport(r.Context(), r.URL.Query().Get("name")) })
 	}
@@ -133,10 +134,7 @@ func contentType(name string) string {
 }
 
 func serveAsset(w http.ResponseWriter, r *http.Request) {
-	name := strings.TrimPrefix(r.URL.Path, "/")
-	if name == "" {
-		name = "index.html"
-	}
+	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"), "index.html")
 	text, err := fs.ReadFile(pageFiles, path.Join("page", name))
 	if err != nil {
 		http.Error(w, "file not found", http.StatusNotFound)
@@ -198,17 +196,19 @@ func (s *Server) serveEvents(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		}
-		if !sleepOrCancel(r.Context(), eventBatchInterval) {
-			return
-		}
+		time.Sleep(eventBatchInterval)
 	}
 }
 
-func sleepOrCancel(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
+// readMesh summarizes all reports if any is a summary, as a slow agent's may be. The page shows only one of the forms.
+func (s *Server) readMesh(r *http.Request) (any, error) {
+	mesh, err := s.cluster.Mesh(r.Context())
+	hasSummary := slices.ContainsFunc(mesh.Nodes, func(n Node) bool { return n.Report != nil && n.Report.Summary != nil })
+	mesh.Nodes = slices.Clone(mesh.Nodes)
+	for i, n := range mesh.Nodes {
+		if hasSummary && n.Report != nil {
+			mesh.Nodes[i].Report = new(n.Report.Summarize())
+		}
 	}
+	return mesh, err
 }
