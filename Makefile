@@ -41,7 +41,7 @@ RESTORE_OWNER := $(if $(SUDO_USER),trap 'chown -Rhf --reference=. build bin' EXI
 CHECK := $(RESTORE_OWNER) go -C tools run ./check -tests '$(TESTS)'
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
-.PHONY: help demo test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help demo test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves pictures cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' Makefile
@@ -99,6 +99,9 @@ cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|n
 
 cluster-down: go root ## Delete that cluster
 	@$(LAB) down
+
+pictures: go root ## Deploy a shop on that cluster, and update the screenshots in docs/pictures (needs chromium)
+	@e2e/pictures.sh $(NAME)
 
 kind: go ## Create a kind cluster with Kith
 	@go -C e2e run ./cmd/kind up $(KIND_FLAGS)

@@ -41,6 +41,9 @@ func applicationCluster(connections ...string) *fakeCluster {
 	return c
 }
 
+// truncatedNames lists the names on the map that do not fit into their boxes.
+const truncatedNames = `[...document.querySelectorAll(".item span")].filter((e) => e.scrollWidth > e.clientWidth).map((e) => e.textContent).join()`
+
 // checkApplicationMap checks that the map uses the window, fits into it, and shows ports.
 func (b *browser) checkApplicationMap(what string) {
 	b.t.Helper()
@@ -62,8 +65,8 @@ func testMapOf15Workloads(t *testing.T, b *browser) {
 	b.await(fmt.Sprint(lineCount, " === ", len(connections)))
 	b.expect("ports of postgres", `document.querySelector("[data-item$='/postgres'] .ports").textContent`, "5432")
 	b.expect("folded boxes", boxNames+`.match(/coredns|prometheus/)`, "<nil>")
+	b.expect("truncated names", truncatedNames, "")
 	b.checkApplicationMap("15 workloads")
-	saveScreenshot(t, "map-light", b.screenshot())
 
 	pooled := allowedFlow(c.pastFlows[len(c.pastFlows)-1].Source, c.pastFlows[2].Destination, 8081)
 	pooled.Open = true

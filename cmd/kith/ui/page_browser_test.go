@@ -5,14 +5,10 @@ package ui
 import (
 	"context"
 	"net"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/kithnet/kith/kithtest"
 )
 
 // TestPageWorksInBrowser runs all browser tests in one Chromium, because starting it takes longer than any of them.
@@ -28,6 +24,9 @@ func TestPageWorksInBrowser(t *testing.T) {
 	t.Run("namespace and time range", func(t *testing.T) { b.t = t; testScope(t, b) })
 	t.Run("tables split no word", func(t *testing.T) { b.t = t; testTablesSplitNoWord(t, b) })
 	t.Run("access to one namespace", func(t *testing.T) { b.t = t; testNamespaceUser(t, b) })
+	if *adminURL != "" {
+		t.Run("pictures", func(t *testing.T) { b.t = t; takePictures(t, b) })
+	}
 	b.t = t
 }
 
@@ -76,19 +75,6 @@ func servePage(t *testing.T, b *browser, c *fakeCluster) {
 	b.call("Page.navigate", map[string]any{"url": s.URL(l.Addr())}, nil)
 }
 
-// saveScreenshot checks that a screenshot is not blank. With -update, it also writes it to docs/pictures.
-func saveScreenshot(t *testing.T, name string, png []byte) {
-	t.Helper()
-	if len(png) < 10_000 {
-		t.Errorf("%s: a picture of %d bytes shows nothing", name, len(png))
-	}
-	if kithtest.Updating() {
-		if err := os.WriteFile(filepath.Join("../../../docs/pictures", name+".png"), png, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 func testKeyboardNavigation(t *testing.T, b *browser) {
 	c := shopCluster()
 	openPage(t, b, c, 1360, 800)
@@ -117,14 +103,12 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.await(`document.querySelectorAll(".way li").length === 5 && document.querySelector(".copied pre")`)
 	b.expect("title of the trace", `document.querySelector("aside h2").textContent`, c.podsWithPrefix("shop/search")[0]+" → data/postgres-0:5432/TCP")
 	b.eval(`document.activeElement.blur()`)
-	saveScreenshot(t, "why-light", b.screenshot())
 	b.setColorScheme("dark")
 	b.expect("background in the dark scheme", `getComputedStyle(document.body).backgroundColor`, "rgb(16, 21, 27)")
 	b.pressKeys("Escape")
 	b.await(`document.querySelector("aside h2").textContent === "search"`)
 	b.pressKeys("Escape")
 	b.await(`!document.querySelector("aside") && document.querySelectorAll(".line").length > 4`)
-	saveScreenshot(t, "map-dark", b.screenshot())
 	b.pressKeys("t")
 	b.expect("background after toggling the theme", `getComputedStyle(document.body).backgroundColor`, "rgb(244, 246, 248)")
 
@@ -141,7 +125,6 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.pressKeys("4")
 	b.await(`document.querySelectorAll(".matrix td.odd").length === 1 && document.querySelector(".trouble")`)
 	b.expect("the problem names its nodes", `document.querySelector(".trouble").textContent.includes("Seen on node-1, node-2.")`, "true")
-	saveScreenshot(t, "mesh-light", b.screenshot())
 	b.pressKeys("5")
 	b.await(`document.querySelectorAll(".policies button").length === 3`)
 	b.eval(`document.querySelectorAll(".policies button")[1].click()`)
@@ -151,7 +134,6 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.await(`document.querySelector(".copied")`)
 	b.eval(`[...document.querySelectorAll("aside button")].at(-1).click()`)
 	b.await(`document.querySelectorAll("main.try section li").length === 3 && document.querySelector("#manifests").value.includes("postgres-0-from-search")`)
-	saveScreenshot(t, "try-light", b.screenshot())
 	b.expect("a test namespace disappears with its pods", `import("./model.js").then(({ Model }) => {
 		const m = new Model(), end = { namespace: "test", pod: "a" }, sizes = () => [m.items.size, m.edges.size, m.records.length].join("");
 		m.inventory({ pods: [{ namespace: "test", name: "a" }], hiddenWhenEmpty: "^test$" });

@@ -102,7 +102,6 @@ func testNamespaceUser(t *testing.T, b *browser) {
 	b.expect("namespaces", `[...document.querySelectorAll("#namespace option")].map((e) => e.textContent).join()`, "shop")
 	b.expect("coverage", `/^History covers .+ to .+1 gap.+on node-2: the agent was restarting/s.test(document.querySelector(".coverage").textContent)`, "true")
 	b.checkLinesAvoidBoxes("history")
-	saveScreenshot(t, "history-light", b.screenshot())
 	b.choose("range", "300")
 	b.expect("lines that may have recurred in the last 5 minutes", lineCount, "8")
 	b.expect("gaps in the last 5 minutes", `document.querySelectorAll(".coverage details").length`, "0")

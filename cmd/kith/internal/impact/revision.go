@@ -216,11 +216,7 @@ func runGit(ctx context.Context, stdin []byte, args ...string) ([]byte, error) {
 	return stdout.Bytes(), nil
 }
 
-func (r revision) remove() {
-	if r.dir != "" {
-		_ = os.RemoveAll(r.dir)
-	}
-}
+func (r revision) remove() { _ = os.RemoveAll(r.dir) }
 
 // restorePaths replaces the temporary path in text with the REV:PATH that the user gave.
 func (r revision) restorePaths(text string) string {

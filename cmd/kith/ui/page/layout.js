@@ -11,6 +11,15 @@ const maxLayers = 6;
 // maxGutter and maxGap limit the space between columns and between the items of a column, in a large window.
 const maxGutter = 220, maxGap = 56;
 
+// itemWidth returns the width of a group's items. Outside namespaces, it grows with the names, because a truncated
+// domain or IP identifies nothing.
+function itemWidth({ name, items }, size) {
+  const isNamespace = !name.includes(" "), characterWidth = 8, padding = 44, maxWidth = 280;
+  if (isNamespace || size.dense) return size.w;
+  const needed = padding + characterWidth * Math.max(...items.map((item) => item.name.length));
+  return Math.max(size.w, Math.min(needed, maxWidth));
+}
+
 // ranks says of each group how many others are before it. Who has no line to another group is behind all.
 export function ranks(groups, lines) {
   const next = new Map(groups.map((g) => [g, new Set()])), callerCount = new Map(groups.map((g) => [g, 0]));
@@ -104,10 +113,11 @@ function stack(items, size, width) {
 // pack fills columns to the least height at which they fit beside each other.
 function pack(groups, rank, size, width) {
   const boxes = groups.map((g) => {
-    const stacks = stack(g.items, size, width), rows = Math.max(...stacks.map((s) => s.length));
+    const itemW = itemWidth(g, size);
+    const stacks = stack(g.items, { ...size, w: itemW }, width), rows = Math.max(...stacks.map((s) => s.length));
     const [gap, foot] = stacks.length > 1 ? [size.innerGap, size.aisle] : [size.gap, size.pad];
     return {
-      name: g.name, stacks, gap, rows, rank: rank.get(g.name), w: stacks.length * (size.w + size.inner) - size.inner + 2 * size.pad,
+      name: g.name, stacks, gap, rows, itemW, rank: rank.get(g.name), w: stacks.length * (itemW + size.inner) - size.inner + 2 * size.pad,
       h: size.head + rows * (size.h + gap) - gap + foot,
     };
   });
@@ -153,7 +163,7 @@ function place({ columns, size, width: used, height: needed }, width, height) {
       const group = { name: box.name, x: x + (w - box.w) / 2, y, w: box.w, h: box.h, portHeight: size.head, outer, columns: [column], inner: 0 };
       out.groups.push(group);
       column.boxes.push(group);
-      placeItems(out.items, box, group, size);
+      placeItems(out.items, box, group, { ...size, w: box.itemW });
       y += box.h + size.gutter / 2;
     }
     out.columns.push(column);
