@@ -68,6 +68,7 @@ func (c *connectionPath) relevantProblems(r *agentapi.Report, k *Kernel) []strin
 		return oldagent.ProblemsOf(r, pods)
 	}
 	return agentapi.ProblemTexts(slices.DeleteFunc(slices.Clone(r.Diagnostics), func(p agentapi.Problem) bool {
-		return !slices.Contains(pods, strings.TrimPrefix(cmp.Or(p.Subject, p.Object), "pod "))
+		name, _, _ := strings.Cut(strings.TrimPrefix(cmp.Or(p.Subject, p.Object), "pod "), " ") // an interface may follow
+		return !slices.Contains(pods, name)
 	}))
 }

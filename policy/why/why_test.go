@@ -296,6 +296,10 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 			a[0].Report.HasCauses = true
 			a[0].Report.Diagnostics = []agentapi.Problem{{Subject: "pod shop/web-5d9-x", Detail: "reworded"}, {Detail: "policy shop/web-5d9-x"}}
 		}, Passes, "; reworded\n"},
+		{"typed problem about the source pod's interface", "deploy/web", "api-0:http", func(a []Answer) {
+			a[0].Report.HasCauses = true
+			a[0].Report.Diagnostics = []agentapi.Problem{{Object: "pod shop/web-5d9-x (kith-1)", Detail: "contended"}}
+		}, Passes, "(kith-1): contended\n"},
 		{"agent not synced", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage.Passes, a[0].Report.Reasons = false, []string{"waits for lists"} }, Stops, "for egress; waits for lists"},
 		{"dead node", "deploy/web", "api-0:http", func(a []Answer) {
 			a[1] = Answer{Error: "no answer in 10s"}
