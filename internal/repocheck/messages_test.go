@@ -32,22 +32,28 @@ var otherTextReaders = map[string]string{
 	"impact.rulesOf":                                 "the CLI",
 	"install.ownershipWarnings":                      "the CLI",
 	"install.RemoveNodeMarkers":                      "a condition's reason, which is a code",
+	"flows.agentSelectors":                           "the user; it is a label selector",
+	"why.parsePort":                                  "the user; it is a protocol",
+	"trial.findLogins":                               "anyone; it is an address",
 	"cluster.notRunning":                             "any container; only line breaks count",
 }
 
 var (
 	// messageName matches the fields and methods that hold text for people.
-	messageName   = regexp.MustCompile(`^(Detail|Effect|Remedy|Reasons?|Obstacles|Problems|DroppedBy|Failure|Error|ExecError|Message|Says|Notes)$`)
+	messageName   = regexp.MustCompile(`^(Detail|Effect|Remedy|Reasons?|Obstacles|Problems|DroppedBy|Failure|Error|ExecError|Message|Says|Notes|Warning|ProblemTexts)$`)
 	matcherName   = regexp.MustCompile(`^((strings|bytes)\.(Contains|Has|Cut|Index|LastIndex|Count|Equal|Fields|Split)\w*|slices\.(Contains|Index)|fmt\.Sscan\w*|regexp\.\w+|.*\.(Match|Find\w*)String\w*)$`)
-	nameOrWording = regexp.MustCompile(`^([a-zA-Z]\w*|"[a-z].*|".* .*)$`)
+	nameOrWording = regexp.MustCompile(`^([a-zA-Z].*|"[a-z].*|".* .*)$`)
+	// formattedValue matches a call that may format a problem.
+	formattedValue = regexp.MustCompile(`^([\w.]+\.String\(\)|fmt\.Sprint\(.*\))$`)
 	// proseLiteral matches two words, or one between spaces. It does not match the kind in an object's name, "node ".
 	proseLiteral = regexp.MustCompile(`[a-zA-Z]{2} [a-z]{2}| [a-z]{2,} `)
 )
 
 // TestCLIDoesNotMatchOnMessages keeps a reworded message from changing a verdict or an exit code.
 func TestCLIDoesNotMatchOnMessages(t *testing.T) {
-	needed := map[string]bool{}
-	for _, f := range productFiles(t) {
+	needed, files := map[string]bool{}, productFiles(t)
+	constants := proseConstants(files)
+	for _, f := range files {
 		readsAgents := strings.HasPrefix(f.name, "cmd/kith/") ||
 			slices.Contains([]string{"agentapi", "agentapi/client", "internal/problems", "policy/why", "policy/least", "policy/diff"}, f.dir)
 		if !readsAgents || strings.HasPrefix(f.dir, "cmd/kith/manifest") || strings.Contains(f.dir, "/convert") { // these read only files
@@ -58,7 +64,7 @@ func TestCLIDoesNotMatchOnMessages(t *testing.T) {
 			if fn, ok := decl.(*ast.FuncDecl); ok {
 				name = f.syntax.Name.Name + "." + fn.Name.Name
 			}
-			for _, match := range textMatches(decl) {
+			for _, match := range textMatches(decl, f.syntax.Name.Name, constants) {
 				needed[name] = true
 				if otherTextReaders[name] == "" {
 					t.Errorf("%s: %s matches on a text with %s: use a typed field, and internal/oldagent for older agents",
@@ -74,22 +80,46 @@ func TestCLIDoesNotMatchOnMessages(t *testing.T) {
 	}
 }
 
+// proseConstants returns the names of the package-level constants that hold prose, as PACKAGE.NAME.
+func proseConstants(files []*goFile) textVariables {
+	all := textVariables{}
+	for _, f := range files {
+		own := textVariables{}
+		for _, decl := range f.syntax.Decls {
+			if group, ok := decl.(*ast.GenDecl); ok && group.Tok == token.CONST {
+				for _, spec := range group.Specs {
+					own.follow(spec)
+				}
+			}
+		}
+		for name := range own {
+			all[f.syntax.Name.Name+"."+name] = true
+		}
+	}
+	return all
+}
+
 // textMatches returns the expressions that search or compare a message, or that search anything for prose. The second
 // rule finds a helper that receives the message as a parameter.
-func textMatches(decl ast.Node) (found []ast.Expr) {
+func textMatches(decl ast.Node, pkg string, constants textVariables) (found []ast.Expr) {
 	texts := textVariables{}
+	isSearchable := func(e ast.Expr) bool {
+		source := types.ExprString(e)
+		return texts.isText(e) || constants[source] || constants[pkg+"."+source] || formattedValue.MatchString(source)
+	}
 	ast.Inspect(decl, func(n ast.Node) bool {
 		texts.follow(n)
 		switch n := n.(type) {
 		case *ast.CallExpr:
 			name := types.ExprString(n.Fun)
-			searchesText := matcherName.MatchString(name) && slices.ContainsFunc(n.Args, texts.isText)
+			searchesText := matcherName.MatchString(name) && slices.ContainsFunc(n.Args, isSearchable)
 			if searchesText || name == "fmt.Sscanf" {
 				found = append(found, n)
 			}
 		case *ast.BinaryExpr:
 			compares := n.Op == token.EQL || n.Op == token.NEQ
-			if compares && mayBeWording(n.Y) && (texts.isText(n.X) || texts.isText(n.Y)) {
+			hasText := texts.isText(n.X) || texts.isText(n.Y)
+			if compares && hasText && mayBeWording(n.X) && mayBeWording(n.Y) {
 				found = append(found, n)
 			}
 		case *ast.SwitchStmt:
@@ -150,7 +180,8 @@ func (v textVariables) isText(e ast.Expr) bool {
 	case *ast.BasicLit:
 		return proseLiteral.MatchString(e.Value)
 	case *ast.SelectorExpr:
-		return messageName.MatchString(e.Sel.Name) || e.Sel.Name == "String" && v.isText(e.X)
+		formatsText := e.Sel.Name == "String" && v.isText(e.X)
+		return formatsText || messageName.MatchString(e.Sel.Name)
 	case *ast.IndexExpr:
 		return v.isText(e.X)
 	case *ast.SliceExpr:
@@ -173,6 +204,12 @@ func TestTextMatchesAreFoundInEachForm(t *testing.T) {
 		`slices.ContainsFunc(r.Problems, func(s string) bool { return re.MatchString(s) })`: true,
 		`switch c.Detail { case "dropped": }`:                                               true,
 		`_ = strings.Contains(parameter, "Kith drops")`:                                     true,
+		`_ = p.Detail == agentapi.KnownText`:                                                true,
+		`_ = "waiting" == r.Reasons[0]`:                                                     true,
+		`_ = strings.Contains(p.String(), "pinned")`:                                        true,
+		`_ = strings.Contains(use.Warning, "probe")`:                                        true,
+		`_ = strings.Contains(agentapi.ProblemTexts(all)[0], word)`:                         true,
+		`_ = strings.Contains(parameter, proseConstant)`:                                    true,
 		`_ = p.Detail == knownText`:                                                         true,
 		`fmt.Sscanf(err.Error(), format, &n)`:                                               true,
 		`_ = p.Detail != "" && strings.HasPrefix(p.Object, "node ")`:                        false,
@@ -182,7 +219,7 @@ func TestTextMatchesAreFoundInEachForm(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := len(textMatches(fn)) > 0; got != want {
+		if got := len(textMatches(fn, "status", textVariables{"status.proseConstant": true})) > 0; got != want {
 			t.Errorf("%s: got a match: %t, want %t", body, got, want)
 		}
 	}
