@@ -1,10 +1,10 @@
 package fqdn
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -72,12 +72,7 @@ func (r *missedResponses) problems() []agentapi.Problem {
 	defer r.mu.Unlock()
 	r.removeExpired(time.Now())
 	all := slices.SortedFunc(maps.Keys(r.lastSeen), func(a, b missedResponse) int {
-		for _, pair := range [][2]netip.Addr{{a.Server, b.Server}, {a.Pod, b.Pod}} {
-			if c := pair[0].Compare(pair[1]); c != 0 {
-				return c
-			}
-		}
-		return 0
+		return cmp.Or(a.Server.Compare(b.Server), a.Pod.Compare(b.Pod))
 	})
 	var out []agentapi.Problem
 	for _, u := range all {
