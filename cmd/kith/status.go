@@ -140,9 +140,7 @@ func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *ap
 		all.CheckMeshIsCovered()
 	}
 	for _, warning := range all.AddComparison(comparison) {
-		if k.Warn != nil {
-			k.Warn(warning)
-		}
+		k.Warn(warning)
 	}
 	if firewallsErr == nil { // older installations lack the CRD, and their roles the permission
 		if latest, err := k.ListNodeFirewalls(ctx); err == nil {
@@ -162,9 +160,7 @@ func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *ap
 func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet, all *status.Cluster) {
 	const settingsCheck = "the agents use the current configuration"
 	notChecked := func(check string, err error) {
-		if k.Warn != nil {
-			k.Warn(fmt.Sprintf("not checked: whether %s (%v)", check, err))
-		}
+		k.Warn(fmt.Sprintf("not checked: whether %s (%v)", check, err))
 	}
 	if missing, err := install.MissingAdmissionPolicies(ctx, k, set); err != nil {
 		notChecked("Kith's admission policies exist", err)
@@ -185,7 +181,7 @@ func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.Daemo
 		default:
 			// The file may have keys that only a newer CLI knows.
 			if want, err := config.Parse(object.Name, []byte(object.Data[path.Base(config.DefaultPath)])); err == nil {
-				all.CheckSettings(want)
+				all.CheckSettings(want, set)
 			} else {
 				notChecked(settingsCheck, err)
 			}

@@ -37,7 +37,7 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 		if cluster.IsPermanent(cluster.PermanentIfRejected(err)) || err != nil && time.Since(start) > timeout {
 			return err
 		}
-		k.Warn = nil // print each warning once
+		k.Warn = func(string) {} // print each warning once
 		switch {
 		case err != nil:
 			pending = []string{err.Error()}

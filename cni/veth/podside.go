@@ -10,7 +10,6 @@ import (
 
 	"github.com/containernetworking/plugins/pkg/ns"
 	"github.com/vishvananda/netlink"
-	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
@@ -45,8 +44,8 @@ func (l *Links) ReadPodSide(a cni.Attachment) (cni.PodSide, error) {
 	return side, err
 }
 
-// RoutesThroughSecondary reports whether the pod's main routing table sends any of the destinations through a
-// secondary interface.
+// RoutesThroughSecondary reports whether the pod's main routing table sends a whole destination through a secondary
+// interface. A narrower route does not count, because a destination such as 0.0.0.0/0 contains every interface's subnet.
 func (l *Links) RoutesThroughSecondary(a cni.Attachment, destinations []netip.Prefix) (found bool, err error) {
 	err = l.withPodLink(a, func(veth netlink.Link, _ []netip.Addr) error {
 		links, err := nldump.Links()
@@ -55,23 +54,16 @@ func (l *Links) RoutesThroughSecondary(a cni.Attachment, destinations []netip.Pr
 		}
 		routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
 		prefixOf := func(r netlink.Route) netip.Prefix { p, _ := netip.ParsePrefix(r.Dst.String()); return p }
-		// Apply the routes from the least preferred one, so that each overrides those before it.
-		slices.SortFunc(routes, func(a, b netlink.Route) int {
-			return cmp.Or(prefixOf(a).Bits()-prefixOf(b).Bits(), b.Priority-a.Priority)
+		slices.SortFunc(routes, func(a, b netlink.Route) int { // the preferred route first
+			return cmp.Or(prefixOf(b).Bits()-prefixOf(a).Bits(), a.Priority-b.Priority)
 		})
-		var through netipx.IPSetBuilder
-		for _, r := range routes {
-			isSecondary := func(link netlink.Link) bool {
-				return link.Attrs().Index == r.LinkIndex && isSecondaryInterface(link, veth)
-			}
-			if slices.ContainsFunc(links, isSecondary) && !prefixOf(r).Addr().IsLinkLocalUnicast() {
-				through.AddPrefix(prefixOf(r))
-			} else {
-				through.RemovePrefix(prefixOf(r))
-			}
-		}
-		set, _ := through.IPSet() // it omits the routes that are not for IP
-		found = slices.ContainsFunc(destinations, set.OverlapsPrefix)
+		found = slices.ContainsFunc(destinations, func(to netip.Prefix) bool {
+			covers := func(r netlink.Route) bool { return prefixOf(r).Bits() <= to.Bits() && prefixOf(r).Overlaps(to) }
+			i := slices.IndexFunc(routes, covers)
+			return i >= 0 && slices.ContainsFunc(links, func(link netlink.Link) bool {
+				return link.Attrs().Index == routes[i].LinkIndex && isSecondaryInterface(link, veth)
+			})
+		})
 		return err
 	})
 	return found, err

@@ -60,11 +60,12 @@ func TestRoutesThroughSecondaryFollowsThePreferredRoute(t *testing.T) {
 		want                bool
 	}{
 		{"ip addr add 192.0.2.7/24 dev net1", "192.0.2.1/32", true},
-		{"true", "0.0.0.0/0", true},
+		{"true", "0.0.0.0/0", false},
 		{"true", "198.51.100.0/24", false},
 		{"true", "::/0", false},
 		{"ip route add default dev net1 metric 5000", "198.51.100.0/24", false},
 		{"ip route delete default dev eth0", "198.51.100.0/24", true},
+		{"true", "0.0.0.0/0", true},
 		{"ip route add 198.51.100.0/24 dev eth0", "198.51.100.0/24", false},
 		{"ip -6 route add default dev net1 metric 1", "2001:db8::/64", true},
 	} {

@@ -92,7 +92,7 @@ var agentProblems = []Entry{
 	{
 		Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseFailsOpen,
 		ProtectionOnly: true, ErrorAfter: 15 * time.Minute, Scope: ClusterScope,
-		Meaning: "An [admission policy](../concepts/node-trust.md#admission-policies) is missing or weakened. The agents allow time for an upgrade that changes the policies. `kith status` fails at once if a policy of the installed version is missing.",
+		Meaning: "An [admission policy](../concepts/node-trust.md#admission-policies) is missing or weakened. The agents allow time for an upgrade that changes the policies. `kith status` fails at once if a policy that confines nodes is missing.",
 		Advice:  "Reapply the manifest or chart.",
 	},
 	{
@@ -113,14 +113,14 @@ var agentProblems = []Entry{
 		Advice:  "Read the message, and finish the upgrade.",
 	},
 	{
-		Code: CodeNodeBehind, Severity: agentapi.SeverityError, UnknownIf: agentapi.CauseCheckFailed,
-		Meaning: "A node has not applied [what the API server holds](status.md#comparison-with-the-api-server). The severity is unknown if the CLI failed to read those objects.",
+		Code: CodeNodeBehind, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseRollout, UnknownIf: agentapi.CauseCheckFailed,
+		Meaning: "A node has not applied [what the API server holds](status.md#comparison-with-the-api-server). The severity is unknown if the CLI failed to read those objects, and a warning for a setting that is being rolled out.",
 		Effect:  "The node enforces outdated rules.",
 		Remedy:  "The agent lists the objects again by itself. If this lasts, read its log, and check the load of the node and of the API server.",
 	},
 	{
 		Code: agentapi.CodeInputStale, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseLimitedEffect,
-		Meaning: "The agent cannot [confirm that its objects are current](../concepts/networking.md#following-the-api-server). It is a warning if lists still work, or if no protection depends on those objects.",
+		Meaning: "The agent cannot [confirm that its objects are current](../concepts/networking.md#following-the-api-server). It is a warning if lists still work, or if no rule is compiled from those objects.",
 		Effect:  "The node keeps its last rules and ignores changes.",
 		Remedy:  "Check the API server, and any proxy between it and the node. The node needs a route to the Service CIDR, such as a default route. If a request is forbidden, apply Kith's manifest or chart again. If it is unauthorized, delete the agent's pod to get a new token.",
 	},
@@ -238,7 +238,7 @@ var podProblems = []Entry{
 		Advice:  "[Exempt the pods](../operations/firewalls.md#rules-that-divert-pod-traffic) from the rule.",
 	},
 	{
-		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityError, ProtectionOnly: true,
+		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityWarning,
 		Meaning: "Kith accepts pod traffic before a drop rule of iptables' FORWARD chain, or [encrypted node traffic](../operations/firewalls.md#allow-traffic-to-the-node) misses a drop rule.",
 		Effect:  "The rule does not apply to pods.",
 		Remedy:  "Set honorForwardRules: true to apply it. If it is not meant for pods, add ! -i kith+ ! -o kith+ to it.",

@@ -48,7 +48,7 @@ var egressProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeEgressGatewayBypassed, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseFailsOpen, ProtectionOnly: true,
-		Meaning: "A pod that an EgressGateway selects has a [secondary interface](../concepts/networking.md#secondary-interfaces). This is an error if the pod routes a destination through that interface.",
+		Meaning: "A pod that an EgressGateway selects has a [secondary interface](../concepts/networking.md#secondary-interfaces). This is an error if the pod routes a whole destination through that interface, and not only a subnet of one.",
 		Effect:  "What the pod routes through that interface leaves without the object's source IP.",
 		Remedy:  "Check with kith why that the pod routes the object's destinations through its first interface, or stop selecting the pod.",
 	},

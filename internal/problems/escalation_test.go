@@ -49,7 +49,8 @@ var lastingWarnings = map[string]string{
 	"the agent has repaired the fault":              "StateDamaged PolicyTableModified KernelDisagrees",
 	"the object applies as it is written":           "EgressGatewayUnused EgressGatewayOrderedByAge EgressDestinationIgnored NodeFirewallUnused",
 	"the case that loses protection is an error":    "InputStale CRDMissing EgressGatewayBypassed",
-	"the node has never had Kith's protection":      "MigrationUnencrypted",
+	"the node has never had this protection":        "MigrationUnencrypted NodeBehind",
+	"the rule may not be meant for Kith's traffic":  "FirewallRuleBypassed",
 	"only reports and load are affected":            "ProblemsOmitted Unclassified DirectDigestsRecommended FlowRecordingFailed FlowExportStalled HistoryWriteFailed",
 }
 

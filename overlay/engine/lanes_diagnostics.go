@@ -27,11 +27,14 @@ func (k *keylessPeers) observe(now time.Time, peerViews []peerView, lanes map[st
 	k.since, k.observedAt = since, now
 }
 
+// diagnostics returns only warnings. The agent escalates them unless the negotiations are making progress.
 func (k *keylessPeers) diagnostics() (out []agentapi.Problem) {
 	for _, node := range slices.Sorted(maps.Keys(k.since)) {
-		out = append(out, problems.AfterGrace(k.observedAt.Sub(k.since[node]), agentapi.Problem{
-			Code: agentapi.CodePresharedKeyMissing, Object: "node " + node, Detail: "traffic to it has no preshared key",
-		})...)
+		if k.observedAt.Sub(k.since[node]) >= problems.Of(agentapi.CodePresharedKeyMissing).Grace {
+			out = append(out, problems.WithDefaults(agentapi.Problem{
+				Code: agentapi.CodePresharedKeyMissing, Object: "node " + node, Detail: "traffic to it has no preshared key",
+			}))
+		}
 	}
 	return out
 }

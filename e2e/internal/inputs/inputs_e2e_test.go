@@ -87,7 +87,7 @@ func checkAgentOutlivesClusterIP(c *fixture.Cluster) {
 
 func checkEditedInstallationIsReported(c *fixture.Cluster) {
 	c.MustKubectl("delete", "validatingadmissionpolicybinding", "kith-keep-crds")
-	c.MustKith("status", 1, "are missing: kith-keep-crds\n")
+	c.MustKith("status", 0, "are missing: kith-keep-crds\n")
 	c.MustKubectl("-n", "kith-system", "patch", "configmap", "kith", "-p", `data: {kith.yaml: "policy: {tenantAudit: false}"}`)
 	c.MustKith("status", 1, "error NodeBehind: the agent runs without the ConfigMap's policy.tenantAudit")
 	c.MustKubectl("-n", "kith-system", "patch", "daemonset", "kith", "-p",

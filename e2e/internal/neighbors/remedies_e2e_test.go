@@ -95,7 +95,7 @@ func checkUFWRules(c *fixture.Cluster, nodes []*neighbor.Neighbor) {
 	awaitNoProblem(c, "FirewallRuleBypassed")
 
 	n.MustRun("ufw route deny to 192.0.2.1")
-	c.AwaitKith("status", 1, "FirewallRuleBypassed", "ip filter ufw-user-forward", "honorForwardRules")
+	c.AwaitKith("status", 0, "FirewallRuleBypassed", "ip filter ufw-user-forward", "honorForwardRules")
 	config := c.MustKubectl("-n", "kith-system", "get", "configmap/kith", `-o=jsonpath={.data.kith\.yaml}`)
 	c.ReconfigureAgents(config + "\nhonorForwardRules: true\n")
 	c.Must(n.Reload())

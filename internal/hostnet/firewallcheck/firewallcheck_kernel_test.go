@@ -180,7 +180,7 @@ func TestDropRuleThatEncryptedNodeTrafficBypassesIsReported(t *testing.T) {
 	const chain = "nft flush ruleset; nft 'table inet mine { chain c { type filter hook input priority 0; %s; }; }'"
 	onNode(t, func() {
 		shell(t, fmt.Sprintf(chain, "iifname eth0 tcp dport 2049 drop"))
-		if found := expect(t, clusterOf(2), "error FirewallRuleBypassed", "from other nodes to TCP port 2049"); len(found) != 1 {
+		if found := expect(t, clusterOf(2), "warning FirewallRuleBypassed", "from other nodes to TCP port 2049"); len(found) != 1 {
 			t.Errorf("got %v, want one problem for both IP families", found)
 		}
 		for _, rules := range []string{

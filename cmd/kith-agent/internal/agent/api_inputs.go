@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -84,13 +83,11 @@ func (t *inputTracker) diagnostics() []agentapi.Problem {
 func inputProblems(states []apiwatch.State, isStale func(apiwatch.State) bool) (all []agentapi.Problem) {
 	var stale, auxiliary, unwatched []apiwatch.State
 	for _, s := range states {
-		// An outdated copy of these inputs keeps trusting a revoked gossip key or a former DNS server.
-		grantsTrust := s.Digest != "" && slices.Contains([]string{"secrets/gossip", "services/dns", "endpointslices/dns"}, s.Name)
 		switch {
 		case apierrors.IsNotFound(s.Err):
 			all = append(all, missingCRDProblem(s))
 		case s.Digest == "" && !s.Auxiliary: // never listed; readiness or another problem already reports that
-		case isStale(s) && s.Auxiliary && !grantsTrust:
+		case isStale(s) && s.Auxiliary:
 			auxiliary = append(auxiliary, s)
 		case isStale(s):
 			stale = append(stale, s)

@@ -26,8 +26,6 @@ func TestInputProblemsDependOnWhatIsLost(t *testing.T) {
 		{apiwatch.State{Name: apiwatch.Pods, Digest: "1", Checked: now, Err: errors.New("brief")}, ""},
 		{apiwatch.State{Name: apiwatch.Pods}, ""},
 		{apiwatch.State{Name: apiwatch.Pods, Digest: "1"}, "error InputStale"},
-		{apiwatch.State{Name: "secrets/gossip", Digest: "1", Auxiliary: true}, "error InputStale"},
-		{apiwatch.State{Name: "endpointslices/dns", Digest: "1", Auxiliary: true}, "error InputStale"},
 		{apiwatch.State{Name: "services", Digest: "1", Auxiliary: true}, "warning InputStale"},
 		{apiwatch.State{Name: apiwatch.Pods, Digest: "1", Checked: now, ListsWithoutWatch: maxListsWithoutWatch}, "warning InputStale"},
 		{apiwatch.State{Name: apiwatch.NodeFirewalls, Err: missing}, "error CRDMissing"},

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -55,20 +56,26 @@ func TestStatusWithoutAnyAgentNamesTheCause(t *testing.T) {
 	}
 }
 
-func TestMissingAdmissionPolicyFailsTheStatus(t *testing.T) {
-	c := Cluster{Healthy: true}
-	c.AddMissingAdmissionPolicies([]string{"kith-keep-crds"})
-	if c.Healthy {
-		t.Errorf("got a healthy cluster with a problem of severity %s", c.Problems[0].Severity)
+func TestMissingSettingIsAnErrorUnlessItIsBeingRolledOut(t *testing.T) {
+	for strategy, wantHealthy := range map[appsv1.DaemonSetUpdateStrategyType]bool{"OnDelete": false, "RollingUpdate": true} {
+		set := &appsv1.DaemonSet{Status: appsv1.DaemonSetStatus{DesiredNumberScheduled: 2, UpdatedNumberScheduled: 1}}
+		set.Spec.UpdateStrategy.Type = strategy
+		c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{
+			{Node: "old", Report: &agentapi.Report{Ready: true}}, {Node: "new", Report: &agentapi.Report{Ready: true, IgnoresTenantAudit: true}},
+		}}
+		c.CheckSettings(config.Config{Policy: config.Policy{IgnoreTenantAudit: true}}, set)
+		if c.Healthy != wantHealthy || len(c.Problems) != 1 || fmt.Sprint(c.Problems[0].Nodes) != "[old]" {
+			t.Errorf("%s: got healthy %t and %+v, want %t and one problem on old", strategy, c.Healthy, c.Problems, wantHealthy)
+		}
 	}
 }
 
-func TestMissingSettingIsAnError(t *testing.T) {
-	c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{
-		{Node: "old", Report: &agentapi.Report{Ready: true}}, {Node: "new", Report: &agentapi.Report{Ready: true, IgnoresTenantAudit: true}},
-	}}
-	c.CheckSettings(config.Config{Policy: config.Policy{IgnoreTenantAudit: true}})
-	if c.Healthy || len(c.Problems) != 1 || fmt.Sprint(c.Problems[0].Nodes) != "[old]" {
-		t.Errorf("got healthy %t and %+v, want one error on old", c.Healthy, c.Problems)
+func TestMissingAdmissionPolicyIsAnErrorOnlyIfItConfinesNodes(t *testing.T) {
+	for names, wantHealthy := range map[string]bool{"kith-keep-crds kith-widening": true, "kith-keep-crds kith-node": false} {
+		c := Cluster{Healthy: true}
+		c.AddMissingAdmissionPolicies(strings.Fields(names))
+		if c.Healthy != wantHealthy {
+			t.Errorf("without %s: got healthy %t, want %t", names, c.Healthy, wantHealthy)
+		}
 	}
 }

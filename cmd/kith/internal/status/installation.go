@@ -1,7 +1,10 @@
 package status
 
 import (
+	"slices"
 	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/config"
@@ -9,8 +12,14 @@ import (
 )
 
 // CheckSettings adds a problem for the ready nodes that lack a protection which the ConfigMap asks for. That can happen
-// because an agent reads its configuration only at startup.
-func (c *Cluster) CheckSettings(want config.Config) {
+// because an agent reads its configuration only at startup. The problem is only a warning while Kubernetes is replacing
+// the DaemonSet's pods.
+func (c *Cluster) CheckSettings(want config.Config, set *appsv1.DaemonSet) {
+	var cause agentapi.Cause
+	hasOldPods := set.Status.ObservedGeneration < set.Generation || set.Status.UpdatedNumberScheduled < set.Status.DesiredNumberScheduled
+	if hasOldPods && set.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType {
+		cause = agentapi.CauseRollout
+	}
 	check := func(setting string, lacks func(*agentapi.Report) bool) {
 		var nodes []string
 		for _, n := range c.Nodes {
@@ -20,7 +29,7 @@ func (c *Cluster) CheckSettings(want config.Config) {
 		}
 		if len(nodes) > 0 {
 			c.addProblem(agentapi.Problem{
-				Code: problems.CodeNodeBehind, Detail: "the agent runs without the ConfigMap's " + setting,
+				Code: problems.CodeNodeBehind, Cause: cause, Detail: "the agent runs without the ConfigMap's " + setting,
 				Effect: "The node lacks this protection.", Remedy: "Unless a rollout is in progress, delete the node's agent pod.",
 			}, nodes)
 		}
@@ -30,11 +39,16 @@ func (c *Cluster) CheckSettings(want config.Config) {
 	check("bootProtection: true", func(r *agentapi.Report) bool { return want.BootProtection && r.Boot == "" })
 }
 
-// AddMissingAdmissionPolicies adds the error that the named policies or their bindings do not exist.
+// AddMissingAdmissionPolicies reports that the named policies or their bindings do not exist. That is an error for those
+// that confine a node. The others guard against mistakes, so an administrator may have removed them on purpose.
 func (c *Cluster) AddMissingAdmissionPolicies(names []string) {
-	c.addProblem(agentapi.Problem{
-		Code: agentapi.CodeAdmissionPolicyIneffective, Cause: agentapi.CauseFailsOpen,
-		Detail: "these admission policies or their bindings are missing: " + strings.Join(names, ", "),
+	p := agentapi.Problem{
+		Code: agentapi.CodeAdmissionPolicyIneffective, Detail: "these admission policies or their bindings are missing: " + strings.Join(names, ", "),
 		Effect: "The API server accepts the changes that they guard against.", Remedy: "Run kith install, or apply Kith's manifest or chart again.",
-	}, c.nodeNames())
+	}
+	nodeTrust := []string{"kith-node", "kith-annotations", "kith-pod-cidrs", "kith-secret", "kith-status", "kith-history"}
+	if slices.ContainsFunc(names, func(name string) bool { return slices.Contains(nodeTrust, name) }) {
+		p.Cause = agentapi.CauseFailsOpen
+	}
+	c.addProblem(p, c.nodeNames())
 }
