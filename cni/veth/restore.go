@@ -37,7 +37,7 @@ func (l *Links) Restore(_ context.Context, a cni.Attachment) error {
 	return nil
 }
 
-// restoreHostSide reapplies all settings of a host-side veth. It sets routes and neighbor entries last, because the
+// restoreHostSide applies all settings of a host-side veth. It sets routes and neighbor entries last, because the
 // kernel flushes routes when a link goes down, and flushes neighbor entries when the MAC address or ARP flag changes.
 func (l *Links) restoreHostSide(link netlink.Link, a cni.Attachment) error {
 	if err := l.sysctls.configureHostSide(a); err != nil {
@@ -58,11 +58,6 @@ func (l *Links) restoreHostSide(link netlink.Link, a cni.Attachment) error {
 			return fmt.Errorf("set up: %w", err)
 		}
 	}
-	return setHostRoutesAndNeighbors(link, a)
-}
-
-// setHostRoutesAndNeighbors sets a permanent neighbor entry and a host route for each of the pod's IPs.
-func setHostRoutesAndNeighbors(link netlink.Link, a cni.Attachment) error {
 	for _, addr := range a.Addresses {
 		if err := netlink.NeighSet(permanentNeighbor(link, addr, a.PodMAC)); err != nil {
 			return fmt.Errorf("set neighbour %s: %w", addr, err)

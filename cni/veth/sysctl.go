@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -41,7 +43,7 @@ func (s sysctls) configureHostSide(a cni.Attachment) error {
 func (s sysctls) configurePodSide(a cni.Attachment) error {
 	v6 := "ipv6/conf/" + a.IfName
 	settings := []sysctlSetting{{v6 + "/accept_ra", "0"}, {v6 + "/accept_dad", "0"}, {v6 + "/dad_transmits", "0"}}
-	if !hasIPv6(a) {
+	if !slices.ContainsFunc(a.Addresses, netip.Addr.Is6) {
 		return s.setIfExists(settings)
 	}
 	return s.set(append(settings,
@@ -51,15 +53,6 @@ func (s sysctls) configurePodSide(a cni.Attachment) error {
 		// Keep IPv6 addresses while the interface is down, as the kernel does for IPv4. Some tools set the interface
 		// down to change its MAC address.
 		sysctlSetting{v6 + "/keep_addr_on_down", "1"}))
-}
-
-func hasIPv6(a cni.Attachment) bool {
-	for _, addr := range a.Addresses {
-		if addr.Is6() {
-			return true
-		}
-	}
-	return false
 }
 
 // IgnoreARP sets arp_ignore on all pod veths, so that the node neither replies to ARP requests from pods nor creates

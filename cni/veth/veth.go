@@ -136,16 +136,7 @@ func (l *Links) setUpHost(a cni.Attachment) error {
 	if err != nil {
 		return err
 	}
-	if err := l.sysctls.configureHostSide(a); err != nil {
-		return err
-	}
-	if err := netlink.LinkSetARPOff(link); err != nil {
-		return fmt.Errorf("turn ARP off: %w", err)
-	}
-	if err := netlink.LinkSetUp(link); err != nil {
-		return fmt.Errorf("set up: %w", err)
-	}
-	return setHostRoutesAndNeighbors(link, a)
+	return l.restoreHostSide(link, a)
 }
 
 func (l *Links) setUpPod(a cni.Attachment) error {
