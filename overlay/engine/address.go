@@ -17,16 +17,52 @@ func (s *Self) Address() (netip.Addr, error) {
 	return address, err
 }
 
-// LostFamily returns an InternalIP of a dual-stack Node if the node has no address of that IP family any more. The
-// tunnels use only one family, so they do not show the loss. The kernel deletes an interface's IPv6 addresses when its
-// MTU falls below 1280, for example.
+// addressesToPublish returns the value of overlay.AddressesAnnotation. local are the IPs on the node's interfaces.
+//
+// A published IP that leaves the interfaces stays published while the Node lists it. Otherwise all nodes would stop
+// encrypting its traffic until some seconds after it is back. Such IPs come last, because the first IP of a family is
+// the source of the node's tunneled traffic.
+func (s *Self) addressesToPublish(self overlay.Node, local []netip.Addr) []netip.Addr {
+	var present, missing []netip.Addr
+	for _, ip := range self.Found(slices.Concat(local, self.Own)) {
+		switch {
+		case slices.Contains(local, ip), slices.Contains(self.Reached, ip):
+			present = append(present, ip)
+		case !isReplacedEndpoint(self, ip) && !s.isOnAnotherNode(ip):
+			missing = append(missing, ip)
+		}
+	}
+	return append(present, missing...)
+}
+
+// isReplacedEndpoint reports whether the published ip was the tunnel endpoint, which is published first, and the node
+// has moved to another IP of that family.
+func isReplacedEndpoint(self overlay.Node, ip netip.Addr) bool {
+	sameFamily := func(endpoint netip.Addr) bool { return endpoint.Is4() == ip.Is4() }
+	return ip == self.Own[0] && slices.ContainsFunc(self.Reached, sameFamily)
+}
+
+func (s *Self) isOnAnotherNode(ip netip.Addr) bool {
+	return slices.ContainsFunc(s.Nodes.List(), func(n overlay.Node) bool {
+		return n.Name != s.Name && slices.Contains(slices.Concat(n.Own, n.Secondary), ip)
+	})
+}
+
+// LostFamily returns a lost node IP: one that the node publishes and no interface has, or an InternalIP in whose family
+// the node has no address. The tunnels use only one IP, so they do not show the loss. The kernel deletes an interface's
+// IPv6 addresses when its MTU falls below 1280, for example.
 func (s *Self) LostFamily() (netip.Addr, bool) {
 	self, _ := s.Node()
-	if len(self.InternalIPs) < 2 {
-		return netip.Addr{}, false
-	}
 	local, err := s.Interfaces.Addresses()
 	if err != nil { // Obstacle reports it
+		return netip.Addr{}, false
+	}
+	for _, ip := range self.Own {
+		if !slices.ContainsFunc(local, func(p overlay.Placed) bool { return p.Addr == ip }) {
+			return ip, true
+		}
+	}
+	if len(self.InternalIPs) < 2 {
 		return netip.Addr{}, false
 	}
 	return withoutLocalFamily(self.InternalIPs, local, s.OwnInterfaces)

@@ -59,7 +59,6 @@ type Self struct {
 	Advertisement func() (Advertisement, bool)
 
 	annotation claimAnnotation // used only by Publish
-	recent     recentAddresses // used only by Publish
 	lastError  atomic.Pointer[string]
 }
 
@@ -152,8 +151,7 @@ func (s *Self) buildPublication() (p overlay.Publication, ok bool, err error) {
 		return p, false, err
 	}
 	self.Reached = s.advertisedAddresses()
-	local = s.recent.update(self.Found(local), time.Now())
-	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed, Addresses: self.Found(local)}
+	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed, Addresses: s.addressesToPublish(self, local)}
 	p.NodeTraffic = self.NodeTraffic
 	p.Hub = self.Hub
 	p.NATEndpoints = self.NATEndpoints

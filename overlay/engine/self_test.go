@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -144,13 +145,14 @@ func (f *failingInterfaces) Addresses() ([]overlay.Placed, error) {
 	return f.fakeInterfaces.Addresses()
 }
 
-// syncedNodes is a synced NodeWatch with one Node.
+// syncedNodes is a synced NodeWatch with fixed Nodes.
 type syncedNodes struct {
 	NodeWatch
-	node overlay.Node
+	node   overlay.Node
+	others []overlay.Node
 }
 
-func (s syncedNodes) List() []overlay.Node           { return []overlay.Node{s.node} }
+func (s syncedNodes) List() []overlay.Node           { return append([]overlay.Node{s.node}, s.others...) }
 func (syncedNodes) HasSynced() bool                  { return true }
 func (syncedNodes) Changed() <-chan struct{}         { return nil }
 func (syncedNodes) WaitSynced(context.Context) error { return nil }
@@ -178,27 +180,43 @@ func TestPublishRetriesAfterInterfaceError(t *testing.T) {
 	})
 }
 
-// TestAddressStaysPublishedWhileItsLinkIsReconfigured protects node encryption, which covers only published IPs.
-func TestAddressStaysPublishedWhileItsLinkIsReconfigured(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		interfaces := fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1"}
-		s := newTestSelf(t, overlay.Choice{}, interfaces)
-		check := func(when string, listed []netip.Addr, want string) {
-			s.Nodes.watch = syncedNodes{node: overlay.Node{Name: "n1", UID: "u1", InternalIPs: listed}}
-			s.Nodes.lastInputs = nil // the fake sends no events
-			if p, _, err := s.buildPublication(); err != nil || overlay.FormatAddresses(p.Addresses) != want {
-				t.Errorf("%s: got %v, %v, want %s", when, p.Addresses, err, want)
-			}
+// TestMissingAddressStaysPublished protects node encryption, which covers only published IPs. Each case is a new
+// agent, which knows the earlier IPs only from its Node.
+func TestMissingAddressStaysPublished(t *testing.T) {
+	const endpoint, missing, present = "10.50.0.1", "192.0.2.1", "10.50.0.2"
+	ips := kithtest.Addrs
+	all, withoutMissing := ips(endpoint, missing, present), ips(endpoint, present)
+	for name, tt := range map[string]struct{ listed, published, onOtherNode, want []netip.Addr }{
+		"still listed":          {listed: all, published: all, want: ips(endpoint, present, missing)},
+		"never on an interface": {listed: all, published: ips(endpoint), want: withoutMissing},
+		"no longer listed":      {listed: withoutMissing, published: all, want: withoutMissing},
+		"moved to another node": {listed: all, published: all, onOtherNode: ips(missing), want: withoutMissing},
+		"replaced endpoint":     {listed: all, published: ips(missing, present), want: withoutMissing},
+	} {
+		s := newTestSelf(t, overlay.Choice{}, fakeInterfaces{endpoint: "eth1", present: "eth1"})
+		s.Nodes.watch = syncedNodes{
+			node:   overlay.Node{Name: "n1", UID: "u1", InternalIPs: tt.listed, Own: tt.published},
+			others: []overlay.Node{{Name: "n2", UID: "u2", Own: tt.onOtherNode}},
 		}
-		listed := kithtest.Addrs("192.0.2.1", "10.50.0.2", "10.50.0.9")
-		check("at first", listed, "192.0.2.1,10.50.0.2")
-		clear(interfaces)
-		time.Sleep(missingAddressGrace - time.Second)
-		check("while they are missing", listed, "192.0.2.1,10.50.0.2")
-		check("once the Node drops one", listed[:1], "192.0.2.1")
-		time.Sleep(time.Second)
-		check("after the grace period", listed, "")
-	})
+		p, _, err := s.buildPublication()
+		if err != nil || !slices.Equal(p.Addresses, tt.want) {
+			t.Errorf("%s: got %v, %v, want %v", name, p.Addresses, err, tt.want)
+		}
+	}
+}
+
+func TestMissingPublishedAddressIsReported(t *testing.T) {
+	interfaces := interfacesOnTwoNetworks()
+	s := newTestSelf(t, overlay.Choice{}, interfaces)
+	ips := kithtest.Addrs("10.50.0.1", "192.0.2.1")
+	s.Nodes.cached = []overlay.Node{{Name: "n1", InternalIPs: ips, Own: ips}}
+	if ip, lost := s.LostFamily(); lost {
+		t.Errorf("with all addresses: got %s, want none", ip)
+	}
+	delete(interfaces, "192.0.2.1")
+	if ip, lost := s.LostFamily(); !lost || ip != ips[1] {
+		t.Errorf("got %s, %t, want %s", ip, lost, ips[1])
+	}
 }
 
 // TestUnderlayIPIsFoundWithoutInternalIP checks how the underlay IP is selected for a Node that has no InternalIP,

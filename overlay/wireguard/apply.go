@@ -140,11 +140,22 @@ func (l *lane) applyLinkStep(link netlink.Link, step overlay.Step) error {
 	case overlay.RemoveAddress:
 		return ignoreNotFound(l.rtnetlink.AddrDel(link, &netlink.Addr{IPNet: hostIPNet(s.Addr)}))
 	case overlay.SetRoute:
-		return l.rtnetlink.RouteReplace(deviceRoute(link, s.Route))
+		return l.setRoute(link, s.Route)
 	case overlay.RemoveRoute:
 		return ignoreNotFound(l.rtnetlink.RouteDel(deviceRoute(link, overlay.Route{CIDR: s.CIDR, Table: s.Table})))
 	}
 	return fmt.Errorf("unknown step %T", step)
+}
+
+// setRoute adds or replaces a route. The kernel rejects a source IP that no interface has. A route to a node IP then
+// gets no source, so that the loss of one address does not keep the mesh down.
+func (l *lane) setRoute(link netlink.Link, r overlay.Route) error {
+	err := l.rtnetlink.RouteReplace(deviceRoute(link, r))
+	if errors.Is(err, unix.EINVAL) && r.CIDR.IsSingleIP() {
+		r.Src = netip.Addr{}
+		return l.rtnetlink.RouteReplace(deviceRoute(link, r))
+	}
+	return err
 }
 
 // createDevice creates the kernel WireGuard device or, in userspace mode, checks that wireguard-go is serving the

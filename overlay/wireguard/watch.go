@@ -23,7 +23,9 @@ func (d *Device) affectedBy(m linkwatch.Message) bool {
 		name := m.LinkName()
 		return slices.ContainsFunc(d.lanes[:], func(l *lane) bool { return l.name == name })
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
-		return d.ownsLinkIndex(m.Index())
+		// A global address of any link may be the source of the routes to node IPs.
+		isGlobal := len(m.Data) >= unix.SizeofIfAddrmsg && m.Data[3] == unix.RT_SCOPE_UNIVERSE
+		return isGlobal || d.ownsLinkIndex(m.Index())
 	case unix.RTM_NEWRULE, unix.RTM_DELRULE:
 		if bytes.Equal(m.Attribute(unix.FRA_PROTOCOL), []byte{byte(routeProtocol)}) {
 			return m.Header.Type == unix.RTM_DELRULE

@@ -33,3 +33,18 @@ func TestOnlyRelevantRoutingRuleEventsTriggerReconcile(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyGlobalAddressesOfOtherLinksTriggerReconcile(t *testing.T) {
+	d := &Device{}
+	for i := range d.lanes {
+		d.lanes[i] = &lane{}
+	}
+	for scope, want := range map[uint8]bool{unix.RT_SCOPE_UNIVERSE: true, unix.RT_SCOPE_LINK: false} {
+		var m linkwatch.Message
+		m.Header.Type = unix.RTM_NEWADDR
+		m.Data = (&nl.IfAddrmsg{IfAddrmsg: unix.IfAddrmsg{Scope: scope, Index: 7}}).Serialize()
+		if got := d.affectedBy(m); got != want {
+			t.Errorf("scope %d: got %t, want %t", scope, got, want)
+		}
+	}
+}

@@ -63,8 +63,9 @@ func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) 
 	} else if ip, lost := mc.self.LostFamily(); lost {
 		out = append(out, problems.WithDefaults(agentapi.Problem{
 			Code: agentapi.CodeUnderlayAddressLost, Cause: agentapi.CauseTrafficLost,
-			Detail: fmt.Sprintf("the Node lists %s, but the node has no address of that IP family", ip),
-			Effect: "In that IP family, nothing reaches the node, and its pods do not reach external hosts.",
+			Detail: fmt.Sprintf("the Node lists %s, but no interface has that IP", ip),
+			Effect: "Nothing reaches the node at that IP, and the node and its pods may not reach other hosts in that IP family.",
+			Remedy: "Restore the address, or remove it from the Node, for example with the kubelet's --node-ip.",
 		}))
 	}
 	for _, d := range gossipDropsByNode(nodes, m.gossip.Dropped()) {

@@ -11,6 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/policy/compile"
 )
 
@@ -44,5 +46,31 @@ func TestNodeDoesNotForwardDecryptedTrafficForItsMissingIP(t *testing.T) {
 			}
 			return l.countedPackets(l.server, guarded) > before
 		})
+	}
+}
+
+// TestNodeIPIsEncryptedAsSoonAsItReturns configures the mesh while the client lacks its IPv6 address, which is the source
+// of its routes to other nodes.
+func TestNodeIPIsEncryptedAsSoonAsItReturns(t *testing.T) {
+	l := newNodeLab(t)
+	missing := kithtest.Addrs("fd00:78::2")
+	l.client.apiNode.Own = slices.Concat(l.client.apiNode.Own[:1], missing)
+	l.client.apiNode.Addresses = l.client.apiNode.Own
+	l.enableEncryption(l.server)
+	mesh, _ := overlay.Compute(l.localSettings(l.client), l.apiNodes(), []claim.Claim{l.server.claim(), l.client.claim()}, nil)
+	l.client.mesh = mesh
+	l.restoreDeviceNames(l.client)
+	_, err := l.client.applyPlan(t.Context(), mesh)
+	mustDo(t, "apply the mesh without the address", err)
+	l.renameDevices(l.client)
+	l.loadNodeTable(l.client, compilerNetwork(l.client.apiNode.Name, l.apiNodes(), nil))
+
+	readable := l.startPlaintextCounter()
+	l.addAddresses(l.client, "eth0", missing)
+	l.startEchoServer(l.client.testNetns, netip.AddrPortFrom(missing[0], echoPort))
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, plaintextMarker)
+	l.connectAndEcho(l.server.testNetns, missing, plaintextMarker)
+	if got := readable(); got > 0 {
+		t.Errorf("got %d readable packets on the underlay, want none", got)
 	}
 }

@@ -86,6 +86,17 @@ func (l nodeLab) applyRoutes(n *tunnelNode) {
 func (l nodeLab) applyMesh(n *tunnelNode, local overlay.Local, paths map[string]overlay.Path) {
 	l.Helper()
 	n.mesh, _ = overlay.Compute(local, l.apiNodes(), []claim.Claim{l.server.claim(), l.client.claim()}, paths)
+	l.restoreDeviceNames(n)
+	l.waitUntil("the mesh is applied", func() bool {
+		changed, err := n.applyPlan(l.Context(), n.mesh)
+		return err == nil && !changed
+	})
+	l.renameDevices(n)
+}
+
+// restoreDeviceNames undoes renameDevices.
+func (l nodeLab) restoreDeviceNames(n *tunnelNode) {
+	l.Helper()
 	mustDo(l, "restore the devices' names", n.do(func() error {
 		for i, name := range n.deviceNames {
 			if link, err := netlink.LinkByName(compile.Devices[i]); err != nil || name != compile.Devices[i] && netlink.LinkSetName(link, name) != nil {
@@ -94,11 +105,6 @@ func (l nodeLab) applyMesh(n *tunnelNode, local overlay.Local, paths map[string]
 		}
 		return nil
 	}))
-	l.waitUntil("the mesh is applied", func() bool {
-		changed, err := n.applyPlan(l.Context(), n.mesh)
-		return err == nil && !changed
-	})
-	l.renameDevices(n)
 }
 
 // enableEncryption configures a node's routes and nftables table for encryptNodes, as its agent would.
