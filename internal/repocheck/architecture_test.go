@@ -166,7 +166,7 @@ var packageRules = map[string]packageRule{
 	"internal/flowlog/servicenames":         {imports: []string{"internal/apiwatch", "internal/paging"}},
 	"cmd/kith-agent/internal/neighborproxy": {edge: true, imports: []string{"cni"}},
 	"cmd/kith-agent/internal/statuslease":   {edge: true, imports: []string{"agentapi", "internal/apiwatch", "task"}},
-	"cmd/kith-agent/internal/hostport":      {edge: true, imports: []string{"cmd/kith-agent/internal/localpod"}},
+	"cmd/kith-agent/internal/hostport":      {edge: true, imports: []string{"cmd/kith-agent/internal/localpod", "internal/hostnet/netwalk"}},
 	"cmd/kith-agent/internal/localpod":      {pure: true, imports: []string{"agentapi", "cni", "internal/problems"}},
 	"cmd/kith-agent/internal/localpod/kube": {edge: true, imports: []string{"cmd/kith-agent/internal/localpod", "cni", "internal/apiwatch"}},
 	"internal/phrase":                       {pure: true},

@@ -22,7 +22,16 @@ func (f *Firewalls) HasServiceRules() bool {
 		}
 	}
 	// iptables-legacy stores a jump as an offset, so the rule is recognized by kube-proxy's comment.
-	tables, err := readLegacyTables(f.kernel.family, "filter", "mangle", "raw")
+	table, err := LegacyNATTable(f.kernel.family)
 	f.err = cmp.Or(f.err, err)
-	return slices.ContainsFunc(tables, func(t legacyTable) bool { return bytes.Contains(t.entries, []byte("kubernetes service portals")) })
+	return bytes.Contains(table, []byte("kubernetes service portals"))
+}
+
+// LegacyNATTable returns the nat table of iptables-legacy in the kernel's binary format, or nil if there is none.
+func LegacyNATTable(family uint8) ([]byte, error) {
+	tables, err := readLegacyTables(family, "filter", "mangle", "raw", "security")
+	if len(tables) == 0 {
+		return nil, err
+	}
+	return tables[0].entries, nil
 }

@@ -22,6 +22,8 @@ const (
 	// triggers only one pass.
 	minPodPassInterval = 500 * time.Millisecond
 	podPassRetryDelay  = 5 * time.Second
+	// legacyHostPortInterval is the time between checks of host ports whose rules are in iptables-legacy.
+	legacyHostPortInterval = 10 * time.Second
 )
 
 // lastCheckProblems returns the problems that checkPods found in its last pass.
@@ -46,6 +48,9 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 			found = append(found, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeHostPortsNotRestored, Detail: err.Error()}))
 		} else if restored > 0 {
 			pc.log.Info("restored missing NAT rules of host ports", "ports", restored)
+		}
+		if ports.NeedsPolling && next.IsZero() {
+			next = time.Now().Add(legacyHostPortInterval)
 		}
 		for _, p := range found {
 			if !slices.Contains(pc.lastCheckProblems(), p) {

@@ -9,23 +9,21 @@
 //   - Its chains run after portmap's, so a new pod's rules take precedence.
 //   - Nothing is written if nothing differs.
 //   - portmap's tables are only read.
-//
-// Out of scope: rules in iptables-legacy, which nftables can neither read nor flush.
 package hostport
 
 import (
+	"bytes"
 	"crypto/sha512"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
-	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/userdata"
 	"github.com/mdlayher/netlink"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
 )
 
 const (
@@ -38,9 +36,9 @@ const (
 // Restorer restores lost host port rules, in the network namespace of the calling thread. The zero value is ready to
 // use.
 type Restorer struct {
-	// portmapUsesNftables is set once Sync has seen that portmap writes to nftables on this node. From then on, rules
-	// are restored even if iptables-legacy also has a nat table.
-	portmapUsesNftables bool
+	// NeedsPolling is true if the last Sync found rules of portmap in iptables-legacy. The kernel sends no event when
+	// those rules are deleted.
+	NeedsPolling bool
 }
 
 // Sync updates the table kith_hostports, so that it has rules for the forwards whose portmap rules are missing. It
@@ -58,9 +56,12 @@ func (r *Restorer) Sync(forwards []localpod.Forward) (restored int, err error) {
 	if rules.err != nil {
 		return 0, fmt.Errorf("read the NAT rules of host ports: %w", rules.err)
 	}
-	r.portmapUsesNftables = r.portmapUsesNftables || len(current) > 0 || len(lost) < len(forwards)
+	lost, err = r.withoutLegacyRules(lost)
+	if err != nil {
+		return 0, fmt.Errorf("read iptables-legacy: %w", err)
+	}
 	unchanged := slices.EqualFunc(current, lost, func(text string, f localpod.Forward) bool { return text == ruleComment(f) })
-	if unchanged || !r.portmapUsesNftables && hasLegacyNAT() {
+	if unchanged {
 		return 0, nil
 	}
 	if err := replaceTable(conn, table, lost); err != nil {
@@ -69,9 +70,24 @@ func (r *Restorer) Sync(forwards []localpod.Forward) (restored int, err error) {
 	return len(lost), deleteUntranslatedFlows(lost)
 }
 
-func hasLegacyNAT() bool {
-	names, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
-	return err == nil && slices.Contains(strings.Fields(string(names)), "nat")
+// withoutLegacyRules returns the forwards that have no rules in iptables-legacy. It recognizes a rule by portmap's
+// comment, because a flush leaves the chains in place.
+func (r *Restorer) withoutLegacyRules(forwards []localpod.Forward) (lost []localpod.Forward, err error) {
+	tables := map[nftables.TableFamily][]byte{}
+	for _, f := range forwards {
+		family := tableFamily(f)
+		if _, known := tables[family]; !known {
+			tables[family], err = netwalk.LegacyNATTable(uint8(family))
+			if err != nil {
+				return nil, err
+			}
+		}
+		if !bytes.Contains(tables[family], fmt.Appendf(nil, "dnat name: %q id: %q", f.Network, f.ContainerID)) {
+			lost = append(lost, f)
+		}
+	}
+	r.NeedsPolling = len(lost) < len(forwards)
+	return lost, nil
 }
 
 type chainKey struct {

@@ -5,6 +5,7 @@ package hostport
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -62,29 +63,43 @@ func runPortmap(t *testing.T, portmap, command string, pod cni.Attachment) {
 	must(t, invoke.ExecPluginWithoutResult(t.Context(), portmap, stdin, args, nil))
 }
 
-// TestHostPortsAreRestoredAfterRulesetFlush checks the Restorer against both backends of the real portmap plugin.
+// TestHostPortsAreRestoredAfterRulesetFlush checks the Restorer against each backend of the real portmap plugin.
 func TestHostPortsAreRestoredAfterRulesetFlush(t *testing.T) {
 	portmap := filepath.Join(t.TempDir(), cni.Portmap)
 	runCommand(t, "go", "build", "-o", portmap, "github.com/containernetworking/plugins/plugins/meta/portmap")
-	nft, err := exec.LookPath("nft")
-	onlyNft := t.TempDir()
-	must(t, errors.Join(err, os.Symlink(nft, filepath.Join(onlyNft, "nft"))))
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
-		runCommand(t, "sh", "-ec", "ip link set lo up; ip addr add 192.0.2.1/32 dev lo; ip addr add 2001:db8::1/128 dev lo")
-		links := veth.New("/proc/sys")
-		must(t, errors.Join(links.ForwardIPv4(), links.ForwardIPv6()))
-		client := attachPod(t, "client", 2)
-		// portmap uses iptables if it finds it, and otherwise nft.
-		for i, path := range []string{os.Getenv("PATH"), onlyNft} {
-			t.Setenv("PATH", path)
-			flushAndRestore(t, portmap, client.Netns, attachPod(t, "server", 3+i))
-		}
-	})
+	for _, backend := range []struct {
+		name     string
+		programs map[string]string // portmap uses iptables if it finds it, and otherwise nft
+		flush    string
+	}{
+		{"nft", map[string]string{}, "nft flush ruleset"},
+		{"iptables-nft", map[string]string{"iptables": "iptables-nft", "ip6tables": "ip6tables-nft"}, "nft flush ruleset"},
+		{"iptables-legacy", map[string]string{"iptables": "iptables-legacy", "ip6tables": "ip6tables-legacy"}, "iptables -w -t nat -F; ip6tables -w -t nat -F"},
+	} {
+		t.Run(backend.name, func(t *testing.T) {
+			if backend.name == "iptables-legacy" {
+				kithtest.RequireLegacyIPTables(t)
+			}
+			dir := t.TempDir()
+			maps.Copy(backend.programs, map[string]string{"nft": "nft", "ip": "ip", "sh": "sh"})
+			for name, program := range backend.programs {
+				path, err := exec.LookPath(program)
+				must(t, errors.Join(err, os.Symlink(path, filepath.Join(dir, name))))
+			}
+			t.Setenv("PATH", dir)
+			kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+				runCommand(t, "sh", "-ec", "ip link set lo up; ip addr add 192.0.2.1/32 dev lo; ip addr add 2001:db8::1/128 dev lo")
+				links := veth.New("/proc/sys")
+				must(t, errors.Join(links.ForwardIPv4(), links.ForwardIPv6()))
+				flushAndRestore(t, portmap, backend.flush, attachPod(t, "client", 2).Netns, attachPod(t, "server", 3))
+			})
+		})
+	}
 }
 
-// flushAndRestore gives pod a host port, flushes the ruleset, restores the ports, and checks that they work. client is
+// flushAndRestore gives pod a host port, runs the script flush, restores the ports, and checks that they work. client is
 // the path of the network namespace to connect from. Finally it deletes the pod.
-func flushAndRestore(t *testing.T, portmap, client string, pod cni.Attachment) {
+func flushAndRestore(t *testing.T, portmap, flush, client string, pod cni.Attachment) {
 	runPortmap(t, portmap, "ADD", pod)
 	podIPs := pod.Addresses
 	var tcp4, tcp6 net.Listener
@@ -123,10 +138,14 @@ func flushAndRestore(t *testing.T, portmap, client string, pod cni.Attachment) {
 		return conn, err
 	}
 	sync("with portmap's rules", 0)
+	if want := strings.HasPrefix(flush, "iptables"); r.NeedsPolling != want {
+		t.Errorf("got NeedsPolling %t, want %t", r.NeedsPolling, want)
+	}
 
+	runCommand(t, "sh", "-ec", flush)
 	// On a real node, the agent first restores Kith's main table, whose rules keep the kernel's conntrack and NAT hooks
 	// active. Add a dummy table t for the same effect.
-	runCommand(t, "nft", "flush ruleset; add table ip t; add chain ip t c { type nat hook postrouting priority 0; }; add rule ip t c oifname none masquerade")
+	runCommand(t, "nft", "add table ip t; add chain ip t c { type nat hook postrouting priority 0; }; add rule ip t c oifname none masquerade")
 	if _, err := dial(client, "tcp", "192.0.2.1:8080"); err == nil {
 		t.Fatal("the host port survived the flush")
 	}
