@@ -69,7 +69,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 		Inputs: inputs, Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(), HasCauses: true,
 	}
 	r.Ready = len(r.Reasons) == 0
-	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.Waiting()
+	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.Waiting(a.pods.links.SandboxExists)
 	r.EgressGateways = a.egress.controller.Status()
 	r.NodeFirewall = a.firewall.controller.Status()
 	r.IgnoresTenantAudit = a.cfg.Policy.IgnoreTenantAudit

@@ -69,9 +69,13 @@ const maxWaitingPods = 8
 
 // Waiting returns the first few pods that have neither an IP nor an attachment. The agent cannot tell whether such a
 // pod waits for a volume or the container runtime cannot call the plugin, so the CLI reads the pod's Events.
-func (n Node) Waiting() (waiting []agentapi.PodReference) {
+//
+// An attachment whose sandbox is gone does not count. It remains if a chained plugin fails both ADD and DEL.
+func (n Node) Waiting(sandboxExists func(netns string) bool) (waiting []agentapi.PodReference) {
 	for _, p := range n.Pods {
-		attached := func(a cni.Attachment) bool { return a.Pod.Namespace == p.Namespace && a.Pod.Name == p.Name }
+		attached := func(a cni.Attachment) bool {
+			return a.Pod.Namespace == p.Namespace && a.Pod.Name == p.Name && sandboxExists(a.Netns)
+		}
 		if len(p.Addresses) == 0 && len(waiting) < maxWaitingPods && !slices.ContainsFunc(n.Attachments, attached) {
 			waiting = append(waiting, agentapi.PodReference{Namespace: p.Namespace, Name: p.Name, UID: p.UID})
 		}

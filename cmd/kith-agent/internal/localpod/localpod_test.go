@@ -68,3 +68,13 @@ func TestReservedPortsAndUnattachedPodsAreNotForwarded(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestPodWhoseSandboxWasDiscardedIsWaiting(t *testing.T) {
+	pod := Pod{Namespace: "shop", Name: "web"}
+	node := Node{Pods: []Pod{pod}, Attachments: []cni.Attachment{attachmentFor(pod)}}
+	for exists, want := range map[bool]int{true: 0, false: 1} {
+		if got := node.Waiting(func(string) bool { return exists }); len(got) != want {
+			t.Errorf("sandbox exists %t: got %v, want %d waiting pods", exists, got, want)
+		}
+	}
+}

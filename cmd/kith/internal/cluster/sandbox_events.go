@@ -36,7 +36,10 @@ func (c *Client) addSandboxFailures(ctx context.Context, nodes []NodeStatus) {
 	for _, namespace := range namespaces {
 		err := EachItem(ctx, c.API.CoreV1().Events(namespace).List, metav1.ListOptions{FieldSelector: "reason=FailedCreatePodSandBox"}, func(e *corev1.Event) error {
 			n := nodeByPodUID[string(e.InvolvedObject.UID)]
-			if n != nil && bypassedKith(e.Message, n.Report.Attachments) && (n.SandboxFailure == nil || n.SandboxFailure.LastTimestamp.Before(&e.LastTimestamp)) {
+			if n == nil || !failedOutsideKith(e.Message) {
+				return nil
+			}
+			if n.SandboxFailure == nil || n.SandboxFailure.LastTimestamp.Before(&e.LastTimestamp) {
 				n.SandboxFailure = e
 			}
 			return nil
@@ -47,13 +50,16 @@ func (c *Client) addSandboxFailures(ctx context.Context, nodes []NodeStatus) {
 	}
 }
 
-// bypassedKith reports whether the message of a FailedCreatePodSandBox Event shows that the runtime did not call Kith's
-// plugin. The failure of another plugin counts only on a node without pod interfaces of Kith, because it may belong to
-// one pod's secondary network.
-func bypassedKith(message string, attachments int) bool {
-	if strings.Contains(message, `failed to find plugin "kith-cni"`) || strings.Contains(message, `failed to find plugin "loopback"`) ||
-		strings.Contains(message, "exec format error") && (strings.Contains(message, "/kith-cni") || strings.Contains(message, "/loopback")) {
-		return true
+// failedOutsideKith reports whether the message of a FailedCreatePodSandBox Event shows that the runtime could not run
+// Kith's plugin, or that another plugin failed. A failure within Multus does not count, because it may belong to one
+// pod's secondary network.
+func failedOutsideKith(message string) bool {
+	for _, name := range []string{"kith-cni", "loopback"} {
+		damaged := strings.Contains(message, "exec format error") && strings.Contains(message, "/"+name)
+		if damaged || strings.Contains(message, `failed to find plugin "`+name+`"`) {
+			return true
+		}
 	}
-	return attachments == 0 && strings.Contains(message, `plugin type="`) && !strings.Contains(message, "kith") && !strings.Contains(message, "multus")
+	_, plugin, found := strings.Cut(message, `plugin type="`)
+	return found && !strings.HasPrefix(plugin, "kith") && !strings.HasPrefix(plugin, "multus")
 }

@@ -20,8 +20,8 @@ type NodeStatus struct {
 	Report *agentapi.Report `json:"report,omitempty"`
 	// NetworkError is copied from Agent.NetworkError. The status output shows it as a problem, not as a field.
 	NetworkError string `json:"-"`
-	// SandboxFailure is the Event of a waiting pod whose network the container runtime failed to set up without calling
-	// Kith, or nil. Only Reports sets it.
+	// SandboxFailure is the Event of a waiting pod whose network setup failed outside Kith's plugin, or nil.
+	// Only Reports sets it.
 	SandboxFailure *corev1.Event `json:"-"`
 	// PodMissing means that the node has no agent pod. CreationFailure is then the DaemonSet's last Event about a pod
 	// that could not be created, or nil. Only Reports sets these two fields.
