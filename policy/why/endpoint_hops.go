@@ -194,6 +194,10 @@ func (c *connectionPath) verifyListener(s *Station, listening *bool) {
 		s.markUnclear(s.addNote("could not check whether a process listens on %s", port))
 	case *listening:
 		s.Says += fmt.Sprintf(" listens on %s", port)
+		fromLocalPod := c.from.pod != nil && !c.from.pod.HostNetwork && c.from.node == c.to.node
+		if fromLocalPod && c.to.pod == nil && port.Number == 53 {
+			s.addNote("if the server is dnsmasq, its option local-service ignores this node's pods: see docs/operations/firewalls.md")
+		}
 	case c.to.pod == nil:
 		s.Says += fmt.Sprintf(" does not listen on %s", port)
 		s.markStopped(s.Says)

@@ -48,3 +48,18 @@ func TestEncryptedPathToANodePortChecksItsTunnel(t *testing.T) {
 		t.Errorf("want a doubt about the tunnel, got:\n%s", resultText(r))
 	}
 }
+
+func TestDNSQueryToOwnNodeNamesDnsmasq(t *testing.T) {
+	w := clusterWithoutPolicies()
+	pod := w.Pods[0]
+	for _, node := range []string{"n-1", "n-2"} {
+		for _, port := range []string{"53/UDP", "22"} {
+			j := mustPlan(t, w, pod.Namespace+"/"+pod.Name, "node/"+node+":"+port)
+			text := resultText(j.Arrive(healthyResponses(j), time.Time{}))
+			want := node == pod.Node && port == "53/UDP"
+			if strings.Contains(text, "dnsmasq") != want {
+				t.Errorf("%s:%s: want a note about dnsmasq: %t, got:\n%s", node, port, want, text)
+			}
+		}
+	}
+}

@@ -55,5 +55,13 @@ func TestBridgedGuestResolvesNextHop(t *testing.T) {
 		if after := runCommand(t, "ip", "neigh"); strings.Count(after, "\n") != strings.Count(before, "\n") {
 			t.Errorf("the node learned neighbors: had\n%sand has\n%s", before, after)
 		}
+
+		// The manual recommends these entries for the time in which the agent is down.
+		r.Close()
+		for _, gateway := range []string{"169.254.1.1", "fe80::1"} {
+			runCommand(t, "nsenter", "--net="+guest, "ip", "neigh", "replace", gateway, "lladdr", pod.HostMAC.String(), "dev", "vm0", "nud", "permanent")
+		}
+		runCommand(t, "nsenter", "--net="+guest, "ip", "neigh", "flush", "dev", "vm0")
+		kithtest.Eventually(t, "the guest reaches the node without the responder", func() bool { return reaches("192.0.2.1") && reaches("2001:db8::1") })
 	})
 }
