@@ -23,6 +23,8 @@ const (
 	// CodePodCIDRCoversLocalServer means that a gateway or DNS server of the node has appeared inside a pod CIDR that
 	// is in use.
 	CodePodCIDRCoversLocalServer Code = "PodCIDRCoversLocalServer"
+	// CodeLocalNetworkOverlap means that the subnet of one of the node's interfaces overlaps a pod CIDR.
+	CodeLocalNetworkOverlap Code = "LocalNetworkOverlap"
 	// CodeHostPortReserved means that a pod or a Service requests a port of the node that Kith itself uses.
 	CodeHostPortReserved Code = "HostPortReserved"
 	// CodeServiceRulesDeleted means that kube-proxy's rules have disappeared from the node.

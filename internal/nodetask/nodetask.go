@@ -131,6 +131,8 @@ type Facts struct {
 type Route struct {
 	To        netip.Prefix `json:"to"`
 	Interface string       `json:"interface,omitempty"`
+	// Connected is true if the destination is the subnet of one of the node's addresses.
+	Connected bool `json:"connected,omitempty"`
 }
 
 // Port is a port that Kith uses.

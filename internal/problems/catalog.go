@@ -81,7 +81,8 @@ var agentProblems = []Entry{
 		Code: CodeCNIPluginNotCalled, Severity: agentapi.SeverityError, UnknownIf: agentapi.CauseUnconfirmed,
 		Meaning: "A waiting pod's Events show that the container runtime cannot find Kith's plugin, or fails in another one. This is an error, or `unknown` if the Event is older than the agent.",
 		Effect:  "New pods cannot start on the node.",
-		Remedy:  "Set cni.binDir and cni.confDir to the container runtime's directories. If they are, restart Kith's pod there to reinstall the CNI plugin.",
+		Remedy: "If a chained plugin fails, repair it, or remove it from 05-kith.conflist. " +
+			"Otherwise, set cni.binDir and cni.confDir to the container runtime's directories. If they are, restart Kith's pod there to reinstall the CNI plugin.",
 	},
 	{
 		Code: agentapi.CodeKernelFeatureMissing, Severity: agentapi.SeverityWarning,

@@ -60,6 +60,12 @@ var tunnelProblems = []Entry{
 		Advice:  "Correct the Node or `podCIDRs`.",
 	},
 	{
+		Code: agentapi.CodeLocalNetworkOverlap, Severity: agentapi.SeverityWarning,
+		Meaning: "The subnet of one of the node's interfaces, such as Docker's `docker0`, overlaps a pod CIDR.",
+		Effect:  "Kith drops the packets of that network's hosts whose IPs are in a pod CIDR, as comes-in-clear.",
+		Remedy:  "Move that network out of the pod range. For Docker, set bip and default-address-pools in /etc/docker/daemon.json.",
+	},
+	{
 		Code: agentapi.CodePodCIDRCoversLocalServer, Severity: agentapi.SeverityWarning,
 		Meaning: "A gateway or DNS server has appeared inside a pod CIDR that is in use.",
 		Effect:  "The CIDR stays in use, so traffic to that address goes to the pod network.",
@@ -79,7 +85,7 @@ var tunnelProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeUnderlayAddressLost, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseTrafficLost,
-		Meaning: "No address of the node matches the configuration any more. This is an error if a dual-stack node has lost an IP family.",
+		Meaning: "No address of the node matches the configuration any more. This is an error if the node has lost another IP that its Node lists.",
 		Effect:  "The node keeps advertising its previous address.",
 		Remedy:  "Check the node's interfaces.",
 	},

@@ -91,6 +91,11 @@ var preflightProblems = []Entry{
 		Advice:  "Remove it, or use another pod range.",
 	},
 	{
+		Code: agentapi.CodeLocalNetworkOverlap, Severity: agentapi.SeverityWarning,
+		Meaning: "The subnet of a node's interface, such as Docker's `docker0`, overlaps the pod range.",
+		Advice:  "Move that network, or use another pod range.",
+	},
+	{
 		Code: PreflightKubeProxyMissing, Severity: agentapi.SeverityError,
 		Meaning: "The node has no kube-proxy process, and neither its metrics port nor its health port is open.",
 		Advice:  "Deploy kube-proxy.",

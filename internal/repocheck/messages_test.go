@@ -19,7 +19,7 @@ var otherTextReaders = map[string]string{
 	"cluster.networkError":                           "the kubelet",
 	"install.canRunPods":                             "the kubelet",
 	"nodepod.checkStarted":                           "the kubelet",
-	"cluster.bypassedKith":                           "the container runtime",
+	"cluster.failedOutsideKith":                      "the container runtime",
 	"install.isAdmissionRefusal":                     "the API server",
 	"install.overwrittenFields":                      "the API server",
 	"nodepod.start":                                  "the API server",

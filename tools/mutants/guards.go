@@ -196,8 +196,8 @@ func nodeHardeningMutants() []mutant {
 			pkg: "./cni/veth", test: "TestSourceRoutingIsDisabledOnPodVeths", says: "ipv4: the pod's interface has accept_source_route=1",
 		},
 		{
-			name: "a pod can fill the node's neighbor table with forged ARP requests", file: "cni/veth/veth.go", tags: kernelTag,
-			right: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
+			name: "a pod can fill the node's neighbor table with forged ARP requests", file: "cni/veth/restore.go", tags: kernelTag,
+			right: "if err := netlink.LinkSetARPOff(link)", wrong: "if err := error(nil)",
 			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", says: "ARP requests from unused IPs: got 200 neighbor entries on the node",
 		},
 		{

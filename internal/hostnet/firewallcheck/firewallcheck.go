@@ -69,7 +69,7 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 			return nil, firewalls.Err()
 		}
 	}
-	return slices.Concat(found.problems(), others, h.podInterfaceProblems()), nil
+	return slices.Concat(found.problems(), others, h.podInterfaceProblems(), h.overlappingNetworks(c)), nil
 }
 
 // check adds the needs of one IP family that a firewall drops.

@@ -83,15 +83,18 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 		return fmt.Errorf("list interfaces: %w", err)
 	}
 	names := map[int]string{}
+	subnets := map[netip.Prefix]bool{}
 	var localAddrs []overlay.Placed
 	for _, i := range interfaces {
-		if names[i.Index] = i.Name; isKithLink(i.Name) {
+		names[i.Index] = i.Name
+		if isKithLink(i.Name) {
 			continue
 		}
 		f.IPVS = f.IPVS || i.Name == "kube-ipvs0"
 		addresses, _ := i.Addrs() // the interface may have been deleted meanwhile
 		for _, a := range addresses {
 			if p, err := netip.ParsePrefix(a.String()); err == nil {
+				subnets[p.Masked()] = true
 				localAddrs = append(localAddrs, overlay.Placed{Interface: i.Name, Addr: p.Addr()})
 				if strings.HasPrefix(i.Name, "tailscale") && p.Addr().Is4() {
 					f.TailscaleIPs = append(f.TailscaleIPs, p.Addr())
@@ -110,7 +113,7 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 	}
 	for _, r := range routes {
 		if to := routeDestination(r); to.Bits() > 0 && r.Protocol != kithRouteProtocol && !isKithLink(names[r.LinkIndex]) {
-			f.Routes = append(f.Routes, nodetask.Route{To: to, Interface: names[r.LinkIndex]})
+			f.Routes = append(f.Routes, nodetask.Route{To: to, Interface: names[r.LinkIndex], Connected: subnets[to]})
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/version"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
@@ -41,6 +42,7 @@ func (c *clusterFacts) evaluate() Report {
 	c.checkPolicyEngines(f)
 	c.checkLostFeatures(f)
 	c.checkSize(f)
+	podRanges := c.mergedPodCIDRs()
 	for _, n := range c.nodes {
 		checkInspected(f, n)
 		if n.facts == nil {
@@ -57,6 +59,7 @@ func (c *clusterFacts) evaluate() Report {
 		if previous == nil {
 			c.checkLeftovers(f, n)
 		}
+		c.checkLocalNetworks(f, n, podRanges)
 	}
 	r := Report{Nodes: len(c.nodes), Previous: previous, Problems: f.sorted()}
 	r.Passed = r.errorCount() == 0
@@ -115,7 +118,8 @@ func (c *clusterFacts) checkPodCIDRs(f findings) {
 	}
 	var nodes []overlay.Node
 	for _, n := range c.nodes {
-		if nodes = append(nodes, n.Node); len(n.Requested) == 0 && n.hasSupportedPlatform() {
+		nodes = append(nodes, n.Node)
+		if len(n.Requested) == 0 && n.hasSupportedPlatform() {
 			f.addError(problems.PreflightPodCIDRMissing, n.Name, "the Node has no spec.podCIDR",
 				"Run kube-controller-manager with --allocate-node-cidrs=true and a --cluster-cidr that has room for all nodes. "+
 					"If you cannot change its flags, deploy github.com/kubernetes-sigs/node-ipam-controller.")
@@ -198,6 +202,18 @@ func (c *clusterFacts) checkNetwork(f findings, n *node) {
 	case n.facts.MTU < recommendedMTU:
 		f.addWarning(problems.PreflightMTU, n.Name, fmt.Sprintf("the node network's MTU is %d, so pods may get less than the 1280 bytes that IPv6 requires", n.facts.MTU),
 			fmt.Sprintf("IPv4, and TCP over IPv6, need no change. For large UDP packets over IPv6, raise it to at least %d.", recommendedMTU))
+	}
+}
+
+// checkLocalNetworks warns of each subnet of the node that overlaps the pod range. A subnet within one pod CIDR belongs
+// to the previous plugin, or checkLeftovers reports it.
+func (c *clusterFacts) checkLocalNetworks(f findings, n *node, podRanges []netip.Prefix) {
+	for _, r := range n.facts.Routes {
+		if r.Connected && slices.ContainsFunc(podRanges, r.To.Overlaps) && !c.leadsIntoPodCIDR(r) {
+			p := problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeLocalNetworkOverlap})
+			detail := fmt.Sprintf("the network %s of %s overlaps the pod range, so Kith would cut off its hosts in that range", r.To, r.Interface)
+			f.addWarning(p.Code, n.Name, detail, p.Remedy)
+		}
 	}
 }
 

@@ -43,6 +43,10 @@ func addFlannel(s *clusterFacts) {
 	}
 }
 
+func dockerRoute(subnet string) []nodetask.Route {
+	return []nodetask.Route{{To: netip.MustParsePrefix(subnet), Interface: "docker0", Connected: true}}
+}
+
 func TestPreflightRecommendsDirectDigestsAbove50Nodes(t *testing.T) {
 	for _, tt := range []struct {
 		nodes     int
@@ -85,6 +89,13 @@ func TestPreflightReportsProblemForEachFault(t *testing.T) {
 		{"error KernelFeatureMissing", "IPv6", func(_ *clusterFacts, n *node) { n.Requested = append(n.Requested, netip.MustParsePrefix("fd00::/64")) }},
 		{"warning CNIDirectory", "no crio", func(_ *clusterFacts, n *node) { n.facts.Runtime = nodetask.Runtime{Error: "no crio"} }},
 		{"error CNIDirectory", "/var/net.d", func(_ *clusterFacts, n *node) { n.facts.Runtime.ConfDir = "/var/net.d" }},
+		{"warning LocalNetworkOverlap", "10.244.0.0/16 of docker0", func(_ *clusterFacts, n *node) { n.facts.Routes = dockerRoute("10.244.0.0/16") }},
+		{"warning LocalNetworkOverlap", "10.244.9.0/24 of docker0", func(s *clusterFacts, n *node) { // no node has this CIDR yet
+			s.cfg.PodCIDRs = kithtest.Prefixes("10.244.0.0/16")
+			n.facts.Routes = dockerRoute("10.244.9.0/24")
+		}},
+		{"error RouteConflict", "docker0", func(_ *clusterFacts, n *node) { n.facts.Routes = dockerRoute("10.244.1.0/25") }},
+		{"", "", func(_ *clusterFacts, n *node) { n.facts.Routes = dockerRoute("172.17.0.0/16") }},
 		{"error MTU", "underlay.mtu is 9000", func(s *clusterFacts, _ *node) { s.cfg.Underlay.MTU = 9000 }},
 		{"warning PodsNotAttached", "default/web", func(_ *clusterFacts, n *node) { n.pods = []string{"default/web"} }},
 		{"", "", func(s *clusterFacts, n *node) { // Kith is already installed: an upgrade
