@@ -2,7 +2,12 @@
 # An agent publishes its signing key and claim as annotations of the Node that its token names. This is the mesh's root of
 # trust: without this policy, a compromised node could replace another node's signing key and act as that node. An agent may
 # also remove its Node's startup taint and set NetworkUnavailable to False, or to True while its new signing key is not accepted.
-{{ include "kith.guardPolicy" (list $ "kith-node") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-node
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -85,12 +90,25 @@ spec:
       message: a Kith agent may only set the condition NetworkUnavailable to False, or to True with the reason KithKeyNotAccepted
       reason: Forbidden
 ---
-{{ include "kith.guardBinding" (list $ "kith-node" "Deny") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-node
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  policyName: kith-node
+  validationActions: [Deny]
 ---
 # Only a node's agent may write its Kith annotations, although kubelets, node-feature-discovery and autoscalers can also update
 # Nodes. An administrator who must change them, for example to remove a key, uses the group kith:break-glass:
 #   kubectl --as=$USER --as-group=system:masters --as-group=kith:break-glass annotate node ...
-{{ include "kith.guardPolicy" (list $ "kith-annotations") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-annotations
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -118,10 +136,23 @@ spec:
       message: a Node's annotations kith.network/* may only be changed by its own Kith agent or the group kith:break-glass
       reason: Forbidden
 ---
-{{ include "kith.guardBinding" (list $ "kith-annotations" "Deny") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-annotations
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  policyName: kith-annotations
+  validationActions: [Deny]
 ---
 # The controller manager allocates pod CIDRs. Without this policy, a kubelet could register its Node with any CIDR.
-{{ include "kith.guardPolicy" (list $ "kith-pod-cidrs") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-pod-cidrs
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -145,10 +176,23 @@ spec:
       message: a node may not choose its own pod CIDRs
       reason: Forbidden
 ---
-{{ include "kith.guardBinding" (list $ "kith-pod-cidrs" "Deny") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-pod-cidrs
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  policyName: kith-pod-cidrs
+  validationActions: [Deny]
 ---
 # The first agent creates the gossip key. Without this policy, it could create any Secret, including service account tokens.
-{{ include "kith.guardPolicy" (list $ "kith-secret") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-secret
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -172,12 +216,25 @@ spec:
       message: a Kith agent may only create the gossip key
       reason: Forbidden
 ---
-{{ include "kith.guardBinding" (list $ "kith-secret" "Deny") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-secret
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  policyName: kith-secret
+  validationActions: [Deny]
 ---
 # Each agent publishes its status in a Lease that has the name of its pod, and is deleted with that pod. `kith status` and
 # `kith mesh accept` rely on it when pods/exec fails, so no other agent or user may write that status. The exception is
 # the restore of a backup: a user who may exec into the agents, and so controls them already, may create a Lease with a status.
-{{ include "kith.guardPolicy" (list $ "kith-status") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-status
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -234,11 +291,24 @@ spec:
       message: the annotation kith.network/status of a Lease may only be written by its agent, or restored in a new Lease by a user with pods/exec
       reason: Forbidden
 ---
-{{ include "kith.guardBinding" (list $ "kith-status" "Deny") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-status
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  policyName: kith-status
+  validationActions: [Deny]
 ---
 # Agents write one TrafficHistory per namespace. Without this policy, an agent could create any number of them, block the
 # deletion of a namespace with a finalizer, or overwrite a newer format.
-{{ include "kith.guardPolicy" (list $ "kith-history") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-history
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -283,4 +353,12 @@ spec:
       message: a Kith agent may not replace a TrafficHistory with an older format
       reason: Forbidden
 ---
-{{ include "kith.guardBinding" (list $ "kith-history" "Deny") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-history
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  policyName: kith-history
+  validationActions: [Deny]
