@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/kithnet/kith/overlay"
 )
@@ -17,11 +18,14 @@ func (s *Self) Address() (netip.Addr, error) {
 	return address, err
 }
 
+// missingAddressGrace covers the time for which NetworkManager or systemd-networkd removes a link's addresses.
+const missingAddressGrace = time.Minute
+
 // addressesToPublish returns the value of overlay.AddressesAnnotation. local are the IPs on the node's interfaces.
 //
-// A published IP that leaves the interfaces stays published while the Node lists it. Otherwise all nodes would stop
-// encrypting its traffic until some seconds after it is back. Such IPs come last, because the first IP of a family is
-// the source of the node's tunneled traffic.
+// A tunneled IP that leaves the interfaces stays published while the Node lists it. Otherwise all nodes would stop
+// encrypting its traffic until some seconds after it is back. Any other missing IP expires, because a host that takes
+// it has the node's access. Missing IPs come last, because the first IP of a family is the source of tunneled traffic.
 func (s *Self) addressesToPublish(self overlay.Node, local []netip.Addr) []netip.Addr {
 	var present, missing []netip.Addr
 	for _, ip := range self.Found(slices.Concat(local, self.Own)) {
@@ -31,6 +35,12 @@ func (s *Self) addressesToPublish(self overlay.Node, local []netip.Addr) []netip
 		case !isReplacedEndpoint(self, ip) && !s.isOnAnotherNode(ip):
 			missing = append(missing, ip)
 		}
+	}
+	if len(missing) == 0 {
+		s.allPresentAt = time.Now()
+	}
+	if self.NodeTraffic == "" && time.Since(s.allPresentAt) >= missingAddressGrace {
+		return present
 	}
 	return append(present, missing...)
 }

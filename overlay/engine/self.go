@@ -58,8 +58,9 @@ type Self struct {
 	// may be nil.
 	Advertisement func() (Advertisement, bool)
 
-	annotation claimAnnotation // used only by Publish
-	lastError  atomic.Pointer[string]
+	annotation   claimAnnotation // used only by Publish
+	allPresentAt time.Time       // when Publish last found every published IP on an interface
+	lastError    atomic.Pointer[string]
 }
 
 // addressPollInterval is how often the interface addresses are checked, because they can change without a Node update.

@@ -195,13 +195,38 @@ func TestMissingAddressStaysPublished(t *testing.T) {
 	} {
 		s := newTestSelf(t, overlay.Choice{}, fakeInterfaces{endpoint: "eth1", present: "eth1"})
 		s.Nodes.watch = syncedNodes{
-			node:   overlay.Node{Name: "n1", UID: "u1", InternalIPs: tt.listed, Own: tt.published},
+			node:   overlay.Node{Name: "n1", UID: "u1", InternalIPs: tt.listed, Own: tt.published, NodeTraffic: overlay.FromAllNodes},
 			others: []overlay.Node{{Name: "n2", UID: "u2", Own: tt.onOtherNode}},
 		}
 		p, _, err := s.buildPublication()
 		if err != nil || !slices.Equal(p.Addresses, tt.want) {
 			t.Errorf("%s: got %v, %v, want %v", name, p.Addresses, err, tt.want)
 		}
+	}
+}
+
+// TestMissingAddressExpiresUnlessItIsTunneled checks that a host that takes over a node's IP, as with DHCP, does not
+// keep the node's access in policies and node firewalls.
+func TestMissingAddressExpiresUnlessItIsTunneled(t *testing.T) {
+	ips := kithtest.Addrs("10.50.0.1", "192.0.2.1")
+	for mode, wantLater := range map[string][]netip.Addr{"": ips[:1], overlay.FromOtherSites: ips, overlay.FromAllNodes: ips} {
+		synctest.Test(t, func(t *testing.T) {
+			interfaces := interfacesOnTwoNetworks()
+			s := newTestSelf(t, overlay.Choice{}, interfaces)
+			s.Nodes.watch = syncedNodes{node: overlay.Node{Name: "n1", UID: "u1", InternalIPs: ips, Own: ips, NodeTraffic: mode}}
+			check := func(when string, want []netip.Addr) {
+				p, _, err := s.buildPublication()
+				if err != nil || !slices.Equal(p.Addresses, want) {
+					t.Errorf("node traffic %q, %s: got %v, %v, want %v", mode, when, p.Addresses, err, want)
+				}
+			}
+			check("at first", ips)
+			delete(interfaces, "192.0.2.1")
+			time.Sleep(missingAddressGrace - time.Second)
+			check("within the grace period", ips)
+			time.Sleep(time.Second)
+			check("after the grace period", wantLater)
+		})
 	}
 }
 
