@@ -51,14 +51,12 @@ func (c *Client) addSandboxFailures(ctx context.Context, nodes []NodeStatus) {
 }
 
 // failedOutsideKith reports whether the message of a FailedCreatePodSandBox Event shows that the runtime could not run
-// Kith's plugin, or that another plugin failed. A failure within Multus does not count, because it may belong to one
+// Kith's plugins, or that another plugin failed. A failure within Multus does not count, because it may belong to one
 // pod's secondary network.
 func failedOutsideKith(message string) bool {
-	for _, name := range []string{"kith-cni", "loopback"} {
-		damaged := strings.Contains(message, "exec format error") && strings.Contains(message, "/"+name)
-		if damaged || strings.Contains(message, `failed to find plugin "`+name+`"`) {
-			return true
-		}
+	damaged := strings.Contains(message, "exec format error") && strings.Contains(message, "/kith-")
+	if damaged || strings.Contains(message, `failed to find plugin "kith-`) {
+		return true
 	}
 	_, plugin, found := strings.Cut(message, `plugin type="`)
 	return found && !strings.HasPrefix(plugin, "kith") && !strings.HasPrefix(plugin, "multus")
