@@ -209,7 +209,8 @@ func (c *clusterFacts) checkNetwork(f findings, n *node) {
 // to the previous plugin, or checkLeftovers reports it.
 func (c *clusterFacts) checkLocalNetworks(f findings, n *node, podRanges []netip.Prefix) {
 	for _, r := range n.facts.Routes {
-		if r.Connected && slices.ContainsFunc(podRanges, r.To.Overlaps) && !c.leadsIntoPodCIDR(r) {
+		hasOtherHosts := r.Connected && !r.To.IsSingleIP()
+		if hasOtherHosts && slices.ContainsFunc(podRanges, r.To.Overlaps) && !c.leadsIntoPodCIDR(r) {
 			p := problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeLocalNetworkOverlap})
 			detail := fmt.Sprintf("the network %s of %s overlaps the pod range, so Kith would cut off its hosts in that range", r.To, r.Interface)
 			f.addWarning(p.Code, n.Name, detail, p.Remedy)

@@ -94,6 +94,10 @@ func TestPreflightReportsProblemForEachFault(t *testing.T) {
 			s.cfg.PodCIDRs = kithtest.Prefixes("10.244.0.0/16")
 			n.facts.Routes = dockerRoute("10.244.9.0/24")
 		}},
+		{"", "", func(s *clusterFacts, n *node) { // the kernel adds a route for a /128 address, which has no other hosts
+			s.addresses.Pods = kithtest.Prefixes("10.244.0.0/16", "fd00::/48")
+			n.facts.Routes = []nodetask.Route{{To: netip.MustParsePrefix("fd00::a/128"), Interface: "kube-ipvs0", Connected: true}}
+		}},
 		{"error RouteConflict", "docker0", func(_ *clusterFacts, n *node) { n.facts.Routes = dockerRoute("10.244.1.0/25") }},
 		{"", "", func(_ *clusterFacts, n *node) { n.facts.Routes = dockerRoute("172.17.0.0/16") }},
 		{"error MTU", "underlay.mtu is 9000", func(s *clusterFacts, _ *node) { s.cfg.Underlay.MTU = 9000 }},
