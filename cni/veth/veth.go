@@ -57,7 +57,11 @@ func (l *Links) Create(ctx context.Context, a cni.Attachment, open func() error)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := l.setUpHost(a); err != nil {
+	link, err := netlink.LinkByName(a.HostInterface)
+	if err != nil {
+		return fmt.Errorf("look up %s: %w", a.HostInterface, err)
+	}
+	if err := l.restoreHostSide(link, a); err != nil {
 		return fmt.Errorf("host side %s: %w", a.HostInterface, err)
 	}
 	if err := open(); err != nil {
@@ -129,14 +133,6 @@ func addVethPair(a cni.Attachment, sandbox ns.NetNS) error {
 		return fmt.Errorf("add veth %s with %s in %s: %w", a.HostInterface, a.IfName, a.Netns, err)
 	}
 	return nil
-}
-
-func (l *Links) setUpHost(a cni.Attachment) error {
-	link, err := netlink.LinkByName(a.HostInterface)
-	if err != nil {
-		return err
-	}
-	return l.restoreHostSide(link, a)
 }
 
 func (l *Links) setUpPod(a cni.Attachment) error {

@@ -39,17 +39,17 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 		return nil
 	}
 	var checker localpod.Checker
-	var ports hostport.Restorer
 	return pc.runOnPodChange(ctx, pc.firewalls.Changed(), func() time.Time {
 		node := localpod.Node{Pods: pc.podWatch.List(), Attachments: pc.ipam.List(), CIDRs: pc.podCIDRs(), Reserved: ReservedPorts(pc.cfg)}
 		found, next := checker.Check(node, time.Now())
-		if restored, err := ports.Sync(node.Forwards()); err != nil {
+		restored, needsPolling, err := hostport.Sync(node.Forwards())
+		if err != nil {
 			next = time.Now().Add(podPassRetryDelay)
 			found = append(found, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeHostPortsNotRestored, Detail: err.Error()}))
 		} else if restored > 0 {
 			pc.log.Info("restored missing NAT rules of host ports", "ports", restored)
 		}
-		if ports.NeedsPolling && next.IsZero() {
+		if needsPolling && next.IsZero() {
 			next = time.Now().Add(legacyHostPortInterval)
 		}
 		for _, p := range found {

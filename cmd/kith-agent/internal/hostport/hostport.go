@@ -33,46 +33,40 @@ const (
 	portsPerTransaction = 16
 )
 
-// Restorer restores lost host port rules, in the network namespace of the calling thread. The zero value is ready to
-// use.
-type Restorer struct {
-	// NeedsPolling is true if the last Sync found rules of portmap in iptables-legacy. The kernel sends no event when
-	// those rules are deleted.
-	NeedsPolling bool
-}
-
-// Sync updates the table kith_hostports, so that it has rules for the forwards whose portmap rules are missing. It
-// returns the number of host ports in the table if it rewrote the table, and zero otherwise.
-func (r *Restorer) Sync(forwards []localpod.Forward) (restored int, err error) {
+// Sync updates the table kith_hostports in the calling thread's network namespace, so that it has rules for the forwards
+// whose portmap rules are missing. restored is the number of host ports in the table if Sync rewrote it, and else zero.
+// needsPolling is true if portmap has rules in iptables-legacy, because the kernel sends no event when they are deleted.
+func Sync(forwards []localpod.Forward) (restored int, needsPolling bool, err error) {
 	conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetReadBuffer(1 << 20) }))
 	if err != nil {
-		return 0, fmt.Errorf("open nftables: %w", err)
+		return 0, false, fmt.Errorf("open nftables: %w", err)
 	}
 	defer func() { err = errors.Join(err, conn.CloseLasting()) }()
 	table := &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}
 	rules := chainReader{conn: conn, cache: map[chainKey][]string{}}
 	current := rules.ruleComments(chainKey{table.Family, table.Name, "prerouting"})
-	lost := slices.DeleteFunc(slices.Clone(forwards), rules.hasPortmapRules)
+	notInNftables := slices.DeleteFunc(slices.Clone(forwards), rules.hasPortmapRules)
 	if rules.err != nil {
-		return 0, fmt.Errorf("read the NAT rules of host ports: %w", rules.err)
+		return 0, false, fmt.Errorf("read the NAT rules of host ports: %w", rules.err)
 	}
-	lost, err = r.withoutLegacyRules(lost)
+	lost, err := withoutLegacyRules(notInNftables)
 	if err != nil {
-		return 0, fmt.Errorf("read iptables-legacy: %w", err)
+		return 0, false, fmt.Errorf("read iptables-legacy: %w", err)
 	}
+	needsPolling = len(lost) < len(notInNftables)
 	unchanged := slices.EqualFunc(current, lost, func(text string, f localpod.Forward) bool { return text == ruleComment(f) })
 	if unchanged {
-		return 0, nil
+		return 0, needsPolling, nil
 	}
 	if err := replaceTable(conn, table, lost); err != nil {
-		return 0, fmt.Errorf("write table inet %s: %w", tableName, err)
+		return 0, false, fmt.Errorf("write table inet %s: %w", tableName, err)
 	}
-	return len(lost), deleteUntranslatedFlows(lost)
+	return len(lost), needsPolling, deleteUntranslatedFlows(lost)
 }
 
 // withoutLegacyRules returns the forwards that have no rules in iptables-legacy. It recognizes a rule by portmap's
 // comment, because a flush leaves the chains in place.
-func (r *Restorer) withoutLegacyRules(forwards []localpod.Forward) (lost []localpod.Forward, err error) {
+func withoutLegacyRules(forwards []localpod.Forward) (lost []localpod.Forward, err error) {
 	tables := map[nftables.TableFamily][]byte{}
 	for _, f := range forwards {
 		family := tableFamily(f)
@@ -86,7 +80,6 @@ func (r *Restorer) withoutLegacyRules(forwards []localpod.Forward) (lost []local
 			lost = append(lost, f)
 		}
 	}
-	r.NeedsPolling = len(lost) < len(forwards)
 	return lost, nil
 }
 

@@ -63,7 +63,7 @@ func runPortmap(t *testing.T, portmap, command string, pod cni.Attachment) {
 	must(t, invoke.ExecPluginWithoutResult(t.Context(), portmap, stdin, args, nil))
 }
 
-// TestHostPortsAreRestoredAfterRulesetFlush checks the Restorer against each backend of the real portmap plugin.
+// TestHostPortsAreRestoredAfterRulesetFlush checks Sync against each backend of the real portmap plugin.
 func TestHostPortsAreRestoredAfterRulesetFlush(t *testing.T) {
 	portmap := filepath.Join(t.TempDir(), cni.Portmap)
 	runCommand(t, "go", "build", "-o", portmap, "github.com/containernetworking/plugins/plugins/meta/portmap")
@@ -124,11 +124,12 @@ func flushAndRestore(t *testing.T, portmap, flush, client string, pod cni.Attach
 	}
 	forward(podIPs[0], cni.HostPort{Protocol: "udp", Port: 8080})
 	forward(podIPs[0], cni.HostPort{Protocol: "tcp", Port: 9090, HostIP: netip.MustParseAddr("127.0.0.1")})
-	var r Restorer
-	sync := func(when string, want int) {
-		if got, err := r.Sync(forwards); got != want || err != nil {
+	sync := func(when string, want int) (needsPolling bool) {
+		got, needsPolling, err := Sync(forwards)
+		if got != want || err != nil {
 			t.Fatalf("%s: restored %d host ports, want %d: %v", when, got, want, err)
 		}
+		return needsPolling
 	}
 	dial := func(from, network, to string) (conn net.Conn, err error) {
 		err = ns.WithNetNSPath(from, func(ns.NetNS) error { conn, err = net.DialTimeout(network, to, 20*time.Second); return err })
@@ -137,9 +138,9 @@ func flushAndRestore(t *testing.T, portmap, flush, client string, pod cni.Attach
 		}
 		return conn, err
 	}
-	sync("with portmap's rules", 0)
-	if want := strings.HasPrefix(flush, "iptables"); r.NeedsPolling != want {
-		t.Errorf("got NeedsPolling %t, want %t", r.NeedsPolling, want)
+	needsPolling := sync("with portmap's rules", 0)
+	if want := strings.HasPrefix(flush, "iptables"); needsPolling != want {
+		t.Errorf("got needsPolling %t, want %t", needsPolling, want)
 	}
 
 	runCommand(t, "sh", "-ec", flush)
