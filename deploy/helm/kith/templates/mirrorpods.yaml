@@ -1,6 +1,11 @@
 {{- with .Values.mirrorPodNamespaces }}
 # A kubelet can create mirror pods in any namespace and with any labels. This policy restricts the namespaces.
-{{ include "kith.guardPolicy" (list $ "kith-mirror-pods") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-mirror-pods
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -17,5 +22,13 @@ spec:
       message: a kubelet may only create mirror pods in the namespaces listed in Kith's Helm value mirrorPodNamespaces
       reason: Forbidden
 ---
-{{ include "kith.guardBinding" (list $ "kith-mirror-pods" "Deny") }}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-mirror-pods
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+spec:
+  policyName: kith-mirror-pods
+  validationActions: [Deny]
 {{- end }}
