@@ -32,6 +32,8 @@ func TestRulesThatDropPodTrafficAreReported(t *testing.T) {
 		{"a set with the pod range", forwardChain("ip daddr { 10.0.0.0/8, 192.168.0.0/16 } tcp dport 80 drop"), "inet mine f"},
 		{"a range of IPs", forwardChain("ip daddr 10.244.1.6-10.244.1.9 drop"), "handle 4"},
 		{"a set of single pods", forwardChain("ip daddr { 10.244.1.6, 10.244.1.9 } drop"), ""},
+		{"a tunnel protocol", forwardChain("ip protocol gre drop"), "handle 4"},
+		{"after a load balancer", forwardChain("ct mark set numgen inc mod 2; udp dport 53 drop"), "handle 5"},
 		{"a mark", forwardChain("meta mark 5 drop"), ""},
 		{"invalid conntrack state", forwardChain("ct state invalid drop"), ""},
 		{"malformed packets", forwardChain("tcp flags & (fin|syn) == (fin|syn) drop; icmp type redirect drop") + "\niptables -A FORWARD -p tcp --tcp-flags ALL NONE -j DROP", ""},

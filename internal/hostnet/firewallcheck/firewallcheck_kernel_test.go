@@ -320,6 +320,7 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 		{"mark", chain("meta mark 7 jump proxy"), true},
 		{"rate", chain("limit rate 1/day " + proxy), true},
 		{"verdict map", chain("tcp dport vmap { 22 : accept, 5432 : goto proxy }"), true},
+		{"load balancer", chain("numgen inc mod 2 vmap { 0 : accept, 1 : goto proxy }"), true},
 		{"from the tunnel", chain("iifname kith1 " + proxy), true},
 		{"legacy", legacy + "-d 198.51.100.0/25 --dport 5432", true},
 		{"exempt interfaces", chain(`iifname "kith*" return; ` + proxy), false},

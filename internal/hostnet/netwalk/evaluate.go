@@ -204,11 +204,11 @@ func (e *ruleEval) assignRegister(register uint32, data nfnetlink.Attributes) {
 
 // evalNumgen makes the simulation run once for every value that the numgen expression can yield, as for a load
 // balancer's choice of endpoint. A modulus above maxEndpoints is assumed to express a probability, and the value stays
-// unknown.
+// unknown. It also stays unknown in a search, which has no alternatives.
 func (e *ruleEval) evalNumgen(x nfnetlink.Expression) {
 	const maxEndpoints = 5000
 	var value []byte
-	if n := x.Uint32(unix.NFTA_NG_MODULUS); n <= maxEndpoints {
+	if n := x.Uint32(unix.NFTA_NG_MODULUS); n <= maxEndpoints && e.alternatives != nil {
 		value = nativeEndian32(e.alternatives.choose(n) + x.Uint32(unix.NFTA_NG_OFFSET))
 	}
 	e.registers.store(x.Uint32(unix.NFTA_NG_DREG), value)

@@ -99,7 +99,7 @@ func (s *search) inBaseChain(t Traffic, c baseChain, rules []Rule) {
 	low.in, high.in = s.linkBounds(t.In)
 	low.out, high.out = s.linkBounds(t.Out)
 	s.base = c
-	for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, ICMPFor(t.From.Addr())} {
+	for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, unix.IPPROTO_GRE, unix.IPPROTO_ESP, ICMPFor(t.From.Addr())} {
 		s.low, s.high = s.kernel.walkOf(protocol, low), s.kernel.walkOf(protocol, high)
 		// Some connections use a Service, so one of the packets has passed DNAT.
 		s.low.originalTuple.destination = netip.AddrPortFrom(t.To.Addr(), 1)
