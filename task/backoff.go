@@ -2,6 +2,7 @@ package task
 
 import (
 	"cmp"
+	"context"
 	"time"
 )
 
@@ -25,3 +26,12 @@ func (b *Backoff) Next() time.Duration {
 
 // Reset restores the initial delay. Call it after a success.
 func (b *Backoff) Reset() { b.lastDelay = 0 }
+
+// Sleep waits for d, or until ctx is canceled. It reports whether ctx is still active.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}

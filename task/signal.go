@@ -20,7 +20,7 @@ func (s *Signal) Notify() {
 	defer s.mu.Unlock()
 	s.notified = true
 	for _, c := range s.subscribers {
-		trySend(c)
+		Wake(c)
 	}
 }
 
@@ -31,7 +31,7 @@ func (s *Signal) Subscribe() <-chan struct{} {
 	defer s.mu.Unlock()
 	c := make(chan struct{}, 1)
 	if s.notified {
-		trySend(c)
+		Wake(c)
 	}
 	s.subscribers = append(s.subscribers, c)
 	return c
@@ -45,9 +45,10 @@ func (s *Signal) Unsubscribe(c <-chan struct{}) {
 	s.subscribers = slices.DeleteFunc(s.subscribers, func(have chan struct{}) bool { return have == c })
 }
 
-func trySend(c chan<- struct{}) {
+// Wake sends on c unless that would block. With a buffer of one, c then holds one pending notification.
+func Wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
-	default: // a notification is already pending
+	default:
 	}
 }

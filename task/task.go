@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -56,10 +55,8 @@ func Retry[T any](ctx context.Context, log *slog.Logger, resource string, try fu
 		}
 		delay := backoff.Next()
 		log.Warn("resource is unavailable; retrying", "resource", resource, "retry", delay, "error", err)
-		select {
-		case <-ctx.Done():
+		if !Sleep(ctx, delay) {
 			return value, ctx.Err()
-		case <-time.After(delay):
 		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	"github.com/kithnet/kith/task"
 )
 
 // A worker that exits within minStableUptime is restarted only after restartDelay. stopTimeout is how long a worker has
@@ -40,10 +42,8 @@ func supervise(ctx context.Context, newWorker func(context.Context) *exec.Cmd, l
 		if uptime >= minStableUptime {
 			continue
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, restartDelay) {
 			return
-		case <-time.After(restartDelay):
 		}
 	}
 }

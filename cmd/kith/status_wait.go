@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -51,10 +52,8 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 			return asExitFailure(fmt.Errorf("timed out after %s waiting for\n  %s", timeout, strings.Join(pending, "\n  ")))
 		}
 		progress.Waiting(pending...)
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, max(statusPollDelay, time.Duration(len(all.Nodes))*statusPollDelayPerNode)) {
 			return asExitFailure(cluster.ErrInterrupted)
-		case <-time.After(max(statusPollDelay, time.Duration(len(all.Nodes))*statusPollDelayPerNode)):
 		}
 	}
 }

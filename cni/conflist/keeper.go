@@ -15,6 +15,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -49,7 +50,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			warned = true
 		}
 		k.reconcile()
-		sleep(ctx, retryDelay)
+		task.Sleep(ctx, retryDelay)
 	}
 	return nil
 }
@@ -71,19 +72,12 @@ func (k *Keeper) reconcileAndWait(ctx context.Context) error {
 	}
 	defer context.AfterFunc(ctx, func() { _ = events.Close() })()
 	if !k.reconcile() {
-		sleep(ctx, retryDelay)
+		task.Sleep(ctx, retryDelay)
 		return nil
 	}
 	_, err = events.Read(make([]byte, 4096))
-	sleep(ctx, settleDelay)
+	task.Sleep(ctx, settleDelay)
 	return err
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 func (k *Keeper) reconcile() (ok bool) {

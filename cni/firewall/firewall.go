@@ -127,10 +127,8 @@ func (k *Keeper) Run(ctx context.Context, report func(changed []string, err erro
 			report(k.Problems(), err)
 		}
 		previous = current
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, minScanInterval) {
 			return nil
-		case <-time.After(minScanInterval):
 		}
 		deadline := time.Time{}
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/task"
 )
 
 // minPodPassInterval is the minimum time between two inspections of the pods' interfaces. It is short, so that a
@@ -61,10 +62,8 @@ func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, tryLock func(
 		if r.inspectChanged(ctx, changed, tryLock) {
 			retry = time.After(minPassInterval)
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, min(max(passDelayFactor*time.Since(start), minPodPassInterval), maxPassInterval)) {
 			return nil
-		case <-time.After(min(max(passDelayFactor*time.Since(start), minPodPassInterval), maxPassInterval)):
 		}
 		select {
 		case <-ctx.Done():

@@ -127,10 +127,8 @@ func (r *Repairer) Run(ctx context.Context, sides SidesReader, tryLock func(cni.
 	for {
 		start := time.Now()
 		retryAt := r.repairAll(ctx, sides)
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, min(max(passDelayFactor*time.Since(start), minPassInterval), maxPassInterval)) {
 			return nil
-		case <-time.After(min(max(passDelayFactor*time.Since(start), minPassInterval), maxPassInterval)):
 		}
 		wait := quietPassInterval
 		if !retryAt.IsZero() {

@@ -32,6 +32,7 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/nldump"
+	"github.com/kithnet/kith/task"
 )
 
 // Links manages the veth pairs of this node's attachments. All of its state is in the kernel.
@@ -87,10 +88,8 @@ func pollUntil(ctx context.Context, ready func() (bool, error)) error {
 		if done, err := ready(); done || err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, time.Millisecond) {
 			return fmt.Errorf("wait for the interface to come up: %w", ctx.Err())
-		case <-time.After(time.Millisecond):
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/kithnet/kith/internal/paging"
+	"github.com/kithnet/kith/task"
 )
 
 // ErrBehind means that CatchUp ended before the watch had delivered the listed objects.
@@ -136,9 +137,6 @@ func (s *Source) retryNow() {
 		s.lists.notBefore = time.Now().Add(maxRetryDelay)
 	}
 	if !apierrors.IsTooManyRequests(s.watchErr) {
-		select {
-		case s.retryWatch <- struct{}{}:
-		default:
-		}
+		task.Wake(s.retryWatch)
 	}
 }

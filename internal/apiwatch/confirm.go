@@ -5,6 +5,8 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/task"
 )
 
 // confirm checks a watch that has just opened. It asks for the server's resource version shortly before the watch's
@@ -14,10 +16,8 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 	s.mu.Lock()
 	lead := confirmationLead + max(s.roundTrip, time.Since(w.requested))
 	s.mu.Unlock()
-	select {
-	case <-ctx.Done():
+	if !task.Sleep(ctx, w.duration-lead) {
 		return
-	case <-time.After(w.duration - lead):
 	}
 	asked := time.Now()
 	target, ok := s.awaitVersion(ctx)
@@ -72,10 +72,8 @@ func (s *Source) awaitVersion(ctx context.Context) (version string, ok bool) {
 		if ok || backoff > maxRetryDelay {
 			return version, ok
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, jitter(backoff)) {
 			return "", false
-		case <-time.After(jitter(backoff)):
 		}
 	}
 }

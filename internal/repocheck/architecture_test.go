@@ -23,7 +23,7 @@ type packageRule struct {
 	// default.
 	edge bool
 	// imports lists the product packages that the package may import. An entry that ends in /... includes its
-	// subpackages. Every package may import internal/phrase.
+	// subpackages. Every package may import internal/phrase and, unless it is pure, task.
 	imports []string
 	// exceptions lists the imports that this package may have although its role forbids them. Each needs a comment.
 	exceptions []string
@@ -33,34 +33,34 @@ type packageRule struct {
 var packageRules = map[string]packageRule{
 	"examples/render-gitops":          {},
 	"identity":                        {pure: true, imports: []string{"internal/peerkeys"}},
-	"identity/announce":               {imports: []string{"identity", "task"}},
+	"identity/announce":               {imports: []string{"identity"}},
 	"identity/kube":                   {imports: []string{"identity", "internal/apiwatch", "internal/paging"}},
 	"overlay":                         {pure: true, imports: []string{"internal/supernet", "overlay/claim"}},
 	"overlay/claim":                   {pure: true},
 	"overlay/disk":                    {imports: []string{"internal/atomicfile", "overlay", "overlay/claim", "overlay/preshared"}},
-	"overlay/engine":                  {controller: true, imports: []string{"agentapi", "internal/problems", "overlay", "overlay/claim", "overlay/internal/pace", "overlay/path", "overlay/preshared", "overlay/rotation", "task"}},
+	"overlay/engine":                  {controller: true, imports: []string{"agentapi", "internal/problems", "overlay", "overlay/claim", "overlay/internal/pace", "overlay/path", "overlay/preshared", "overlay/rotation"}},
 	"overlay/internal/pace":           {controller: true, shared: true},
-	"overlay/gossip":                  {imports: []string{"overlay", "overlay/claim", "task"}},
-	"overlay/kube":                    {imports: []string{"internal/apiendpoints", "internal/apiwatch", "internal/paging", "overlay", "overlay/claim", "overlay/internal/pace", "task"}},
+	"overlay/gossip":                  {imports: []string{"overlay", "overlay/claim"}},
+	"overlay/kube":                    {imports: []string{"internal/apiendpoints", "internal/apiwatch", "internal/paging", "overlay", "overlay/claim", "overlay/internal/pace"}},
 	"overlay/path":                    {pure: true},
 	"overlay/preshared":               {pure: true, imports: []string{"overlay", "overlay/claim"}},
 	"overlay/rotation":                {pure: true, imports: []string{"overlay/claim"}},
 	"overlay/probe":                   {imports: []string{"overlay/path"}},
 	"overlay/wireguard":               {imports: []string{"internal/hostnet/netwalk", "internal/linkwatch", "internal/nldump", "overlay", "overlay/claim"}},
-	"overlay/wireguard/userspace":     {imports: []string{"overlay", "task"}},
+	"overlay/wireguard/userspace":     {imports: []string{"overlay"}},
 	"policy":                          {pure: true, imports: []string{"identity"}},
 	"policy/diff":                     {pure: true, imports: []string{"identity", "policy", "policy/flow"}},
 	"policy/dns":                      {pure: true, imports: []string{"policy"}},
 	"policy/dns/tap":                  {imports: []string{"internal/nfnetlink", "internal/nldump", "policy", "policy/dns"}},
-	"policy/enforce":                  {controller: true, imports: []string{"agentapi", "cni", "identity", "internal/problems", "policy", "policy/compile", "policy/internal/fastpath", "policy/ruleset", "task"}},
+	"policy/enforce":                  {controller: true, imports: []string{"agentapi", "cni", "identity", "internal/problems", "policy", "policy/compile", "policy/internal/fastpath", "policy/ruleset"}},
 	"policy/internal/fastpath":        {pure: true, imports: []string{"policy/ruleset"}},
 	"policy/internal/transition":      {pure: true, imports: []string{"policy", "policy/ruleset"}},
 	"policy/flow":                     {pure: true, imports: []string{"internal/names"}},
 	"policy/flow/hear":                {imports: []string{"policy/flow", "internal/nfnetlink", "policy/ruleset"}},
 	"policy/flow/stream":              {imports: []string{"policy/flow"}},
-	"policy/observe":                  {controller: true, imports: []string{"agentapi", "identity", "internal/egress", "internal/problems", "policy", "policy/compile", "policy/flow", "task"}},
-	"policy/selfcheck":                {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "policy/ruleset", "task"}},
-	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy", "policy/compile", "policy/dns", "policy/flow", "policy/ruleset", "task"}},
+	"policy/observe":                  {controller: true, imports: []string{"agentapi", "identity", "internal/egress", "internal/problems", "policy", "policy/compile", "policy/flow"}},
+	"policy/selfcheck":                {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "policy/ruleset"}},
+	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy", "policy/compile", "policy/dns", "policy/flow", "policy/ruleset"}},
 	"policy/random":                   {imports: []string{"identity", "policy"}},
 	"policy/internal/datapathtest":    {},                                                // has only tests
 	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it
@@ -75,20 +75,20 @@ var packageRules = map[string]packageRule{
 	"policy/ruleset":                  {pure: true, imports: []string{"identity", "policy"}},
 	"policy/ruleset/sim":              {pure: true, imports: []string{"identity", "policy", "policy/compile", "policy/ruleset"}},
 	"policy/conntrack":                {pure: true},
-	"policy/conntrack/limiter":        {controller: true, imports: []string{"agentapi", "cni", "internal/problems", "policy/compile", "policy/conntrack", "task"}},
+	"policy/conntrack/limiter":        {controller: true, imports: []string{"agentapi", "cni", "internal/problems", "policy/compile", "policy/conntrack"}},
 	"policy/conntrack/kernel":         {imports: []string{"internal/nfnetlink", "internal/nldump", "policy/conntrack"}},
-	"events":                          {imports: []string{"agentapi", "internal/apiwatch", "task"}},
+	"events":                          {imports: []string{"agentapi", "internal/apiwatch"}},
 	"inventory":                       {imports: []string{"agentapi", "internal/nldump"}},
 	"kithtest":                        {shared: true, imports: []string{"internal/nldump"}}, // only tests may import it
 	"task":                            {},
 	"cni":                             {pure: true},
 	"cni/client":                      {imports: []string{"cni"}},
 	"cni/conflist":                    {imports: []string{"agentapi", "cni", "internal/atomicfile", "internal/problems"}},
-	"cni/firewall":                    {imports: []string{"agentapi", "internal/hostnet/netwalk", "internal/nfnetlink", "internal/problems", "task"}},
+	"cni/firewall":                    {imports: []string{"agentapi", "internal/hostnet/netwalk", "internal/nfnetlink", "internal/problems"}},
 	"cni/ipam":                        {imports: []string{"cni", "internal/atomicfile"}},
 	"cni/pending":                     {imports: []string{"cni", "internal/atomicfile"}},
-	"cni/server":                      {imports: []string{"cni", "task"}},
-	"cni/repair":                      {controller: true, imports: []string{"agentapi", "cni", "internal/problems", "task"}},
+	"cni/server":                      {imports: []string{"cni"}},
+	"cni/repair":                      {controller: true, imports: []string{"agentapi", "cni", "internal/problems"}},
 	"cni/veth":                        {imports: []string{"cni", "internal/linkwatch", "internal/nldump", "internal/sockdiag"}},
 	"agentapi":                        {pure: true},
 	"internal/oldagent":               {pure: true, imports: []string{"agentapi"}},
@@ -102,7 +102,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/kinds", "deploy", "identity", "identity/kube", "internal/apiendpoints", "internal/configvalues", "internal/egress", "internal/names", "internal/nodefirewall", "internal/peerkeys", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith-agent":                  {imports: []string{"cmd/kith-agent/internal/agent", "internal/flowlog/flowexport", "cmd/kith-agent/internal/host", "cmd/kith-agent/internal/installrecord", "cni/conflist", "config", "internal/nodetask"}},
 	"config":                          {imports: []string{"internal/configvalues"}},
-	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "task"}},
+	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset"}},
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
 	"cmd/kith-wireguard":              {imports: []string{"overlay/wireguard", "overlay/wireguard/userspace", "config"}},
 	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/configvalues", "internal/history", "internal/nodefirewall", "internal/oldagent", "policy/flow", "policy/flow/stream"}},
@@ -145,27 +145,27 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/migrate":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/install", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/preflight", "cmd/kith/internal/status", "internal/nodetask", "internal/problems", "overlay/kube"}},
 	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/peerkeys", "policy"}},
 
-	"cmd/kith-agent/internal/agent":         {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "internal/nodefirewall", "internal/problems", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
-	"internal/apiwatch":                     {shared: true, imports: []string{"internal/paging", "task"}},
+	"cmd/kith-agent/internal/agent":         {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "internal/nodefirewall", "internal/problems", "inventory", "metrics", "overlay/...", "policy/..."}},
+	"internal/apiwatch":                     {shared: true, imports: []string{"internal/paging"}},
 	"internal/crdwatch":                     {shared: true, imports: []string{"internal/apiwatch"}},
 	"internal/conditions":                   {pure: true},
-	"internal/conditions/writer":            {controller: true, shared: true, imports: []string{"internal/conditions", "task"}},
-	"internal/conditions/exchange":          {imports: []string{"agentapi", "internal/conditions", "internal/peermessage", "internal/problems", "task"}},
-	"cmd/kith-agent/internal/bootrules":     {imports: []string{"agentapi", "internal/atomicfile", "internal/problems", "policy/compile", "policy/nft", "policy/ruleset", "task"}},
+	"internal/conditions/writer":            {controller: true, shared: true, imports: []string{"internal/conditions"}},
+	"internal/conditions/exchange":          {imports: []string{"agentapi", "internal/conditions", "internal/peermessage", "internal/problems"}},
+	"cmd/kith-agent/internal/bootrules":     {imports: []string{"agentapi", "internal/atomicfile", "internal/problems", "policy/compile", "policy/nft", "policy/ruleset"}},
 	"cmd/kith-agent/internal/staterecovery": {imports: []string{"agentapi", "cni", "cni/ipam", "cni/veth", "internal/atomicfile", "internal/problems", "overlay/disk", "overlay/wireguard"}},
 	"cmd/kith-agent/internal/widening":      {pure: true, imports: []string{"internal/nodefirewall", "internal/egress"}},
 	"internal/configvalues":                 {pure: true},
 	"cmd/kith-agent/internal/installrecord": {imports: []string{"config", "internal/atomicfile", "internal/configvalues"}},
-	"internal/flowlog/denialevents":         {imports: []string{"cni", "internal/apiwatch", "policy/flow", "task"}},
-	"internal/egress/controller":            {controller: true, imports: []string{"agentapi", "internal/conditions", "internal/conditions/writer", "internal/egress", "internal/problems", "overlay", "overlay/path", "task"}},
+	"internal/flowlog/denialevents":         {imports: []string{"cni", "internal/apiwatch", "policy/flow"}},
+	"internal/egress/controller":            {controller: true, imports: []string{"agentapi", "internal/conditions", "internal/conditions/writer", "internal/egress", "internal/problems", "overlay", "overlay/path"}},
 	"internal/nodefirewall/firewalltest":    {imports: []string{"internal/nodefirewall", "kithtest"}},
-	"internal/nodefirewall/controller":      {controller: true, imports: []string{"agentapi", "internal/nodefirewall", "identity", "internal/conditions", "internal/conditions/writer", "internal/problems", "overlay", "policy/flow", "policy/ruleset", "task"}},
-	"internal/nodefirewall/kube":            {imports: []string{"internal/nodefirewall", "internal/apiwatch", "internal/crdwatch", "task"}},
-	"internal/flowlog/flowexport":           {imports: []string{"agentapi", "internal/problems", "policy/flow", "task"}},
+	"internal/nodefirewall/controller":      {controller: true, imports: []string{"agentapi", "internal/nodefirewall", "identity", "internal/conditions", "internal/conditions/writer", "internal/problems", "overlay", "policy/flow", "policy/ruleset"}},
+	"internal/nodefirewall/kube":            {imports: []string{"internal/nodefirewall", "internal/apiwatch", "internal/crdwatch"}},
+	"internal/flowlog/flowexport":           {imports: []string{"agentapi", "internal/problems", "policy/flow"}},
 	"internal/flowlog/podsocket":            {imports: []string{"cni", "internal/sockdiag", "policy/flow"}},
 	"internal/flowlog/servicenames":         {imports: []string{"internal/apiwatch", "internal/paging"}},
 	"cmd/kith-agent/internal/neighborproxy": {edge: true, imports: []string{"cni"}},
-	"cmd/kith-agent/internal/statuslease":   {edge: true, imports: []string{"agentapi", "internal/apiwatch", "task"}},
+	"cmd/kith-agent/internal/statuslease":   {edge: true, imports: []string{"agentapi", "internal/apiwatch"}},
 	"cmd/kith-agent/internal/hostport":      {edge: true, imports: []string{"cmd/kith-agent/internal/localpod", "internal/hostnet/netwalk"}},
 	"cmd/kith-agent/internal/localpod":      {pure: true, imports: []string{"agentapi", "cni", "internal/problems"}},
 	"cmd/kith-agent/internal/localpod/kube": {edge: true, imports: []string{"cmd/kith-agent/internal/localpod", "cni", "internal/apiwatch"}},
@@ -184,15 +184,15 @@ var packageRules = map[string]packageRule{
 	"internal/hostnet/firewallcheck": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "overlay", "policy", "policy/compile"}},
 
 	// The firewall's table uses the nftables and NFLOG clients of the policy table.
-	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "internal/tcpprobe", "policy/flow", "policy/ruleset", "task"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},
+	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "internal/tcpprobe", "policy/flow", "policy/ruleset"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},
 	// The recorder implements observe.Sink, and uses its types.
-	"internal/history/recorder": {imports: []string{"agentapi", "identity", "internal/apiwatch", "internal/history", "internal/peermessage", "internal/problems", "policy", "policy/flow", "task"}, exceptions: []string{"policy/observe"}},
+	"internal/history/recorder": {imports: []string{"agentapi", "identity", "internal/apiwatch", "internal/history", "internal/peermessage", "internal/problems", "policy", "policy/flow"}, exceptions: []string{"policy/observe"}},
 	// The store implements an interface of the recorder, and uses its types.
 	"internal/history/kube": {imports: []string{"internal/history"}, exceptions: []string{"internal/history/recorder"}},
 	// The simulator is a program, so it wires packages together as cmd does.
 	"internal/history/simulate": {imports: []string{"identity", "internal/history", "internal/peermessage", "policy", "policy/flow"}, exceptions: []string{"internal/history/...", "policy/observe"}},
 	// The released name GatewayWatch forwards to the egress gateway's edge.
-	"policy/kube": {imports: []string{"agentapi", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/paging", "internal/peerkeys", "internal/problems", "policy", "task"}, exceptions: []string{"internal/egress/kube"}},
+	"policy/kube": {imports: []string{"agentapi", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/paging", "internal/peerkeys", "internal/problems", "policy"}, exceptions: []string{"internal/egress/kube"}},
 }
 
 // impureImports lists the imports that a pure package must not have. An entry that ends in / includes its subpackages.
@@ -223,7 +223,7 @@ func TestImportsFollowPackageRules(t *testing.T) {
 		for _, imported := range f.imports() {
 			relative, inModule := strings.CutPrefix(imported, modulePrefix)
 			switch {
-			case inModule && !importAllowed(relative, slices.Concat(r.imports, r.exceptions, []string{"internal/phrase"})):
+			case inModule && !importAllowed(relative, slices.Concat(r.imports, r.exceptions, []string{"internal/phrase", "task"})):
 				t.Errorf("%s: %s may not import %s", f.name, f.dir, relative)
 			case strings.HasPrefix(imported, "github.com/spf13/") && f.dir != "cmd/kith":
 				t.Errorf("%s: commands and flags belong in cmd/kith; %s takes options and writers", f.name, f.dir)
@@ -315,7 +315,7 @@ func TestIOPackagesDoNotImportEachOther(t *testing.T) {
 			continue
 		}
 		for _, imported := range r.imports {
-			if imported != "task" && !packageRules[imported].pure && !packageRules[imported].shared {
+			if !packageRules[imported].pure && !packageRules[imported].shared {
 				t.Errorf("%s may import %s, an edge: only cmd joins edges", dir, imported)
 			}
 		}

@@ -70,10 +70,7 @@ func (c *Cache) Run(ctx context.Context) error {
 		if !c.saveIfChanged() {
 			continue
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(minSaveInterval):
-		}
+		task.Sleep(ctx, minSaveInterval)
 	}
 }
 

@@ -143,10 +143,8 @@ func (e *Engine) Run(ctx context.Context) error {
 		case <-lanes:
 		case <-retry:
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, time.Until(pauseEnd)) {
 			return nil
-		case <-time.After(time.Until(pauseEnd)):
 		}
 		for _, pending := range []<-chan struct{}{nodes, members, claims, device, paths, lanes} {
 			tryReceive(pending)

@@ -134,10 +134,8 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 			nodes.Touch()
 		}
 		responded()
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, clusterRangesInterval) {
 			return nil
-		case <-time.After(clusterRangesInterval):
 		}
 	}
 }

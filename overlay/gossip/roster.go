@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/task"
 )
 
 // roster tracks the gossip members and seed addresses, including the dead members that memberlist forgets. memberlist
@@ -97,7 +98,7 @@ func (r *roster) updateMember(n *memberlist.Node, e memberEntry) {
 	r.ipRefCounts[e.addr.Addr()]++
 	r.entries[n.Name] = e
 	r.mu.Unlock()
-	notifyNonBlocking(r.changed)
+	task.Wake(r.changed)
 }
 
 func (r *roster) members() []overlay.Member {
@@ -121,7 +122,7 @@ func (r *roster) forget(name string) {
 	}
 	r.mu.Unlock()
 	if gone {
-		notifyNonBlocking(r.changed)
+		task.Wake(r.changed)
 	}
 }
 
@@ -144,7 +145,7 @@ func (r *roster) setSeeds(seeds map[string][]netip.AddrPort) {
 			r.ipRefCounts[seed.Addr()]++
 		}
 	}
-	notifyNonBlocking(r.seedsChanged)
+	task.Wake(r.seedsChanged)
 }
 
 func (r *roster) releaseIP(addr netip.AddrPort) {
@@ -216,12 +217,4 @@ func (r *roster) lostAddresses() [][]netip.AddrPort {
 func addrPort(n *memberlist.Node) netip.AddrPort {
 	addr, _ := netip.AddrFromSlice(n.Addr)
 	return netip.AddrPortFrom(addr.Unmap(), n.Port)
-}
-
-// notifyNonBlocking sends on ch unless a notification is already pending.
-func notifyNonBlocking(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

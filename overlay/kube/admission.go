@@ -85,10 +85,8 @@ func (c *AdmissionCheck) runPeriodically(ctx context.Context, check func(context
 		} else if len(c.Problems()) > 0 {
 			wait = max(minRecheckInterval, time.Duration(len(c.nodes.List()))*recheckIntervalPerNode)
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, wait) {
 			return
-		case <-time.After(wait):
 		}
 	}
 }

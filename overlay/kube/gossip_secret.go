@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -34,10 +36,8 @@ func (g *GossipKeys) keepSecret(ctx context.Context, exists func() bool, deleted
 	for {
 		var err error
 		for delay := g.creationDelay(); g.reportIfMissing(exists, err); delay = restoreDelay + mathrand.N(restoreDelay) {
-			select {
-			case <-ctx.Done():
+			if !task.Sleep(ctx, delay) {
 				return
-			case <-time.After(delay):
 			}
 			if !exists() {
 				err = g.createSecret(ctx)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -46,10 +45,8 @@ func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed
 			delay, lastErr = backoff.Next(), err.Error()
 		}
 		// Back off after a failure. After a success, the delay lets the informer observe the update.
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, delay) {
 			return nil
-		case <-time.After(delay):
 		}
 	}
 }

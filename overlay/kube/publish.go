@@ -90,10 +90,8 @@ func (n *Nodes) annotateWithRetry(ctx context.Context, want map[string]string) e
 		}
 		delay := backoff.Next()
 		n.log.Warn("failed to annotate the Node; retrying", "node", n.self, "retry", delay, "error", err)
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, delay) {
 			return fmt.Errorf("annotate node %s: %w", n.self, ctx.Err())
-		case <-time.After(delay):
 		}
 	}
 }

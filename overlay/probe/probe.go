@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/overlay/path"
+	"github.com/kithnet/kith/task"
 )
 
 // Prober probes the paths to other nodes, and responds to their probes.
@@ -70,7 +71,7 @@ func (p *Prober) Follow(own []netip.Addr, targets []path.Destination) error {
 	}
 	maps.DeleteFunc(p.messageHeads, func(node string, _ messageHead) bool { return !p.ipByNode[node].IsValid() })
 	p.table.Follow(time.Now(), follow)
-	notifyNonBlocking(p.wake)
+	task.Wake(p.wake)
 	return p.rebindSockets(own)
 }
 
@@ -161,7 +162,7 @@ func (p *Prober) notifyIfChanged() {
 	}
 	if len(stuck) > 0 || changed || known != len(p.lastMTUs) {
 		p.lastMTUs = maps.Collect(p.table.MTUs())
-		notifyNonBlocking(p.changed)
+		task.Wake(p.changed)
 	}
 }
 
@@ -190,7 +191,7 @@ func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort, payloa
 			return
 		}
 	}
-	notifyNonBlocking(p.wake)
+	task.Wake(p.wake)
 }
 
 // Changed returns a channel that fires when the result of MTUs changes, a lane stalls or recovers, or a peer should be
@@ -226,11 +227,4 @@ func (p *Prober) Remake() []string {
 	stuck := slices.DeleteFunc(p.stalledPeers, func(node string) bool { return !p.table.Stalled(node) })
 	p.stalledPeers = nil
 	return stuck
-}
-
-func notifyNonBlocking(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

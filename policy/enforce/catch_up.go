@@ -94,10 +94,7 @@ func (b *labelBarrier) run(ctx context.Context) error {
 		cost := roundCost(len(queries), b.share.takeCompetingNodes(changes, nodes))
 		refilled = time.Now().Add(max(time.Until(refilled), 0) + cost)
 		pause := time.Until(refilled) - (burstRounds-1)*roundCost(queriesPerRound, nodes)
-		select {
-		case <-ctx.Done():
-		case <-time.After(max(pause, time.Duration(len(rounds)-burstRounds)*delayPerWaitingRound)):
-		}
+		task.Sleep(ctx, max(pause, time.Duration(len(rounds)-burstRounds)*delayPerWaitingRound))
 	}
 }
 
@@ -186,10 +183,7 @@ func (b *labelBarrier) runQuery(ctx context.Context, name string, q *catchUpQuer
 	if err == nil {
 		return
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(q.backoff.Next()):
-	}
+	task.Sleep(ctx, q.backoff.Next())
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q.running = false

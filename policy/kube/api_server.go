@@ -141,10 +141,8 @@ func (w *APIServerWatch) Run(ctx context.Context) error {
 			backoff.Reset()
 		}
 		delay := backoff.Next()
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, delay/2+rand.N(delay/2)) {
 			return nil
-		case <-time.After(delay/2 + rand.N(delay/2)):
 		}
 	}
 }

@@ -30,10 +30,8 @@ func detectOrderedDeletion(ctx context.Context, server discovery.ServerVersionIn
 		if v, err := server.ServerVersion(); err == nil {
 			return deletesPodsFirst(v.GitVersion)
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, backoff.Next()) {
 			return false
-		case <-time.After(backoff.Next()):
 		}
 	}
 }

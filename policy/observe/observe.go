@@ -263,10 +263,7 @@ func (o *Observer) listenWithRetry(ctx context.Context, verdict flow.Verdict, li
 			o.Sink.Lost(verdict)
 		}
 		o.Log.Warn("failed to receive flow events from the kernel; retrying", "of", stream, "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff.Next()):
-		}
+		task.Sleep(ctx, backoff.Next())
 	}
 }
 
@@ -355,10 +352,7 @@ func (o *Observer) recordLoop(ctx context.Context) {
 		if o.processBatch(ctx) {
 			again = time.After(flow.Window)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(batchInterval):
-		}
+		task.Sleep(ctx, batchInterval)
 	}
 }
 

@@ -128,10 +128,8 @@ func (c *Checker) Run(ctx context.Context) error {
 			continue
 		case <-queued:
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, settleDelay) {
 			return nil
-		case <-time.After(settleDelay):
 		}
 		c.checkPending(ctx)
 	}

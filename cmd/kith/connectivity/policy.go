@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
+	"github.com/kithnet/kith/task"
 )
 
 // isolationPolicy returns a NetworkPolicy that isolates the pods labeled roleClosed, and allows them only
@@ -130,10 +131,7 @@ func (h *establishedConnections) recordReply(index int, r echo.Reply) {
 	h.mu.Lock()
 	h.latestReplies[index] = r
 	h.mu.Unlock()
-	select {
-	case h.changed <- struct{}{}:
-	default:
-	}
+	task.Wake(h.changed)
 }
 
 // waitUntil waits until isDone is true for every connection, or for at most limit. It returns the latest replies.

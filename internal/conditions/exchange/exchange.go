@@ -83,10 +83,8 @@ func (e *Exchange) Publish(ctx context.Context, report conditions.Report) error 
 		return e.Nodes.PublishEnforced(ctx, report.String())
 	}
 	if writer != e.Node {
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, rand.N(time.Duration(1+len(annotations))*jitterPerNode)) {
 			return ctx.Err()
-		case <-time.After(rand.N(time.Duration(1+len(annotations)) * jitterPerNode)):
 		}
 		e.Send(writer, peermessage.EnforcementReport.Encode([]byte(report.String())))
 	}

@@ -58,10 +58,7 @@ func (c *Controller) deleteStaleConnections(ctx context.Context) error {
 			logged, retry = "", nil
 			backoff.Reset()
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(max(minCheckPause, checkPauseFactor*time.Since(start))):
-		}
+		task.Sleep(ctx, max(minCheckPause, checkPauseFactor*time.Since(start)))
 	}
 }
 

@@ -227,10 +227,8 @@ func (w *Writer) reserveRequest(d denial) bool {
 func (w *Writer) createWithRetry(ctx context.Context, d denial, name string) error {
 	delay := minDelay + rand.N(delayPerNode*time.Duration(max(w.NodeCount(), 1)))
 	for ; time.Since(d.at) < window; delay = max(delay, retryDelay) {
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, delay) {
 			return ctx.Err()
-		case <-time.After(delay):
 		}
 		err := w.create(ctx, d, name)
 		if response := apierrors.APIStatus(nil); err == nil || errors.As(err, &response) {

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -46,10 +48,7 @@ func printAll(ctx context.Context, socket string, out io.Writer) error {
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(redialInterval):
-		}
+		task.Sleep(ctx, redialInterval)
 	}
 	return nil
 }

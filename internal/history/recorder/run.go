@@ -92,17 +92,17 @@ func (r *Recorder) Run(ctx context.Context) {
 	repeat(replyLookupInterval, func() {
 		start := time.Now()
 		r.ResolveReplies(replyTimeout)
-		sleep(ctx, min(20*time.Since(start), 15*time.Second)) // a large table must not keep a CPU busy
+		task.Sleep(ctx, min(20*time.Since(start), 15*time.Second)) // a large table must not keep a CPU busy
 	})
 	wg.Go(func() {
-		for sleep(ctx, history.LongLivedAfter) {
+		for task.Sleep(ctx, history.LongLivedAfter) {
 			r.RecordOpen(ctx)
 		}
 	})
 	wg.Go(func() { r.coordinate(ctx) })
 	wg.Go(func() {
 		// The jitter keeps the reports of all nodes from arriving at once.
-		for r.SendReport(); sleep(ctx, ReportInterval-rand.N(ReportInterval/2)); {
+		for r.SendReport(); task.Sleep(ctx, ReportInterval-rand.N(ReportInterval/2)); {
 			r.SendReport()
 		}
 	})
@@ -115,21 +115,12 @@ func (r *Recorder) Run(ctx context.Context) {
 
 // coordinate runs the checks. An agent that is not the coordinator only repeats the election now and then.
 func (r *Recorder) coordinate(ctx context.Context) {
-	for delay := CheckSpacing; sleep(ctx, delay); {
+	for delay := CheckSpacing; task.Sleep(ctx, delay); {
 		r.CheckNext(ctx)
 		if delay = CheckSpacing; !r.Status().Coordinator {
 			delay = ReportInterval / 2
 		}
 	}
-}
-
-// sleep waits for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }
 
 // flush writes all pending observations at shutdown. What it cannot write becomes part of the next process's gap.

@@ -43,10 +43,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 			c.Log.Warn("failed to receive the node firewall's packets; retrying", "error", err)
 			r.Store([]flow.Record{r.lossRecord(1, "this is a lower bound; "+err.Error())})
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff.Next()):
-		}
+		task.Sleep(ctx, backoff.Next())
 	}
 	return nil
 }

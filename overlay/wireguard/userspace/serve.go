@@ -32,6 +32,8 @@ import (
 
 	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
+
+	"github.com/kithnet/kith/task"
 )
 
 // retryDelay is the wait after a failure to serve a device. A deleted device is recreated without delay.
@@ -68,10 +70,8 @@ func superviseDevice(ctx context.Context, name string, log *slog.Logger) {
 		if errors.Is(err, errDeviceGone) {
 			continue
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, retryDelay) {
 			return
-		case <-time.After(retryDelay):
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -75,10 +77,7 @@ func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
 }
 
 func (q *fairQueue) signalReady() {
-	select {
-	case q.ready <- struct{}{}:
-	default:
-	}
+	task.Wake(q.ready)
 }
 
 // closeWhenEmpty closes done once the queue is empty and its last response is inspected.

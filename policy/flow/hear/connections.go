@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/task"
 )
 
 // Netlink multicast groups and message types of conntrack events (linux/netfilter/nfnetlink_conntrack.h).
@@ -154,7 +155,7 @@ func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.
 	if next == samplingGroups && s.pause > 0 {
 		missed++
 		if err = s.subscribe(noGroups); err == nil {
-			sleepCtx(ctx, s.pause)
+			task.Sleep(ctx, s.pause)
 		}
 	}
 	if err == nil {
@@ -167,7 +168,7 @@ func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.
 		return nil, 0, err
 	}
 	if !s.hasBacklog && (next == samplingGroups || time.Since(s.lastRead) < 2*batchDelay) {
-		sleepCtx(ctx, batchDelay)
+		task.Sleep(ctx, batchDelay)
 	}
 	s.lastRead = time.Now()
 	all, overflows, err := s.readPending(all)
@@ -192,14 +193,6 @@ func (s *eventSocket) subscribe(want groupMask) error {
 		s.subscribedGroups ^= bit
 	}
 	return nil
-}
-
-// sleepCtx waits for d, or until ctx is canceled.
-func sleepCtx(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // readPending appends the events in the socket to all without blocking. It also returns the number of buffer overflows.

@@ -114,10 +114,7 @@ func (a *agent) publishSecondaryAddresses(ctx context.Context, interfacesChanged
 				return task.IgnoreCanceled(ctx, err)
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(minPublishInterval):
-		}
+		task.Sleep(ctx, minPublishInterval)
 		select {
 		case <-ctx.Done():
 			return nil

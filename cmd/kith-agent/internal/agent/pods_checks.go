@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -90,10 +91,7 @@ func (pc *podComponent) runOnPodChange(ctx context.Context, extraTrigger <-chan 
 		case <-extraTrigger:
 		case <-due:
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(minPodPassInterval):
-		}
+		task.Sleep(ctx, minPodPassInterval)
 	}
 	return nil
 }

@@ -122,10 +122,8 @@ func repeatFirewallCheck(ctx context.Context, check func() []agentapi.Problem, r
 			interval = cleanFirewallCheckInterval
 		}
 		due := task.Beat(interval)
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, min(max(firewallSettleTime, firewallIdleRatio*time.Since(start)), firewallCheckInterval)) {
 			return nil
-		case <-time.After(min(max(firewallSettleTime, firewallIdleRatio*time.Since(start)), firewallCheckInterval)):
 		}
 		if unconfirmed {
 			continue

@@ -114,10 +114,7 @@ func (p Publisher) publishLoop(ctx context.Context, requested <-chan struct{}, c
 			interval = max(interval, idleCheckInterval)
 		}
 		due := time.After(interval)
-		select {
-		case <-ctx.Done():
-		case <-time.After(minWriteInterval):
-		}
+		task.Sleep(ctx, minWriteInterval)
 		select {
 		case <-ctx.Done():
 		case <-requested:

@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/retry"
+
+	"github.com/kithnet/kith/task"
 )
 
 // ErrInterrupted is returned by Poll when its context is canceled.
@@ -63,10 +65,7 @@ func Poll(ctx context.Context, timeout time.Duration, try func() error) error {
 		case time.Now().After(deadline):
 			return fmt.Errorf("timed out after %s: %w", timeout, err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(500 * time.Millisecond):
-		}
+		task.Sleep(ctx, 500*time.Millisecond)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
+	"github.com/kithnet/kith/task"
 )
 
 // AllRecords queries the agents in parallel and returns their flow records in time order. failed[i] is the error of
@@ -120,10 +121,8 @@ func (c *Client) followNode(ctx context.Context, a Agent, q flow.Query, records 
 			}
 		}
 		lastWarning = text
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, RetryInterval) {
 			return
-		case <-time.After(RetryInterval):
 		}
 		q.Last, q.Since = 0, last.Add(1)
 		if agents, err := c.Agents(ctx); err == nil {

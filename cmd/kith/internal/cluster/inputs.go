@@ -16,6 +16,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -121,10 +122,8 @@ func (c untimedWatchClient) Watch(ctx context.Context, o metav1.ListOptions) (wa
 func awaitInputs(ctx context.Context, histories map[string]digestHistory, nodes []NodeStatus, query func(behind []string) ([]NodeStatus, error)) Comparison {
 	result := compareInputs(histories, nodes)
 	for start, delay := time.Now(), firstCatchUpDelay; len(result.Behind) > 0; delay *= 2 {
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, delay) {
 			return result
-		case <-time.After(delay):
 		}
 		// Compare the same reports again first, because a node may have been ahead of this process's watch.
 		if result = compareInputs(histories, nodes); len(result.Behind) == 0 || time.Since(start) > catchUpPatience {

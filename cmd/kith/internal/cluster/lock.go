@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -98,10 +99,8 @@ func (l commandLock) acquire(ctx context.Context) (*coordinationv1.Lease, error)
 		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 			return nil, err
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, lockPollInterval) {
 			return nil, ErrInterrupted
-		case <-time.After(lockPollInterval):
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -131,10 +132,8 @@ func (c *Client) requestPublication(ctx context.Context, a Agent) publication {
 		return publication{err: RequestError("patch", Leases.In(c.Namespace), err)}
 	}
 	for {
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, leasePollInterval) {
 			return publication{err: errors.New("the agent did not respond to a request in its Lease")}
-		case <-time.After(leasePollInterval):
 		}
 		// A changed annotation is the agent's response. No two publications are equal, because each contains the node's
 		// clock.

@@ -7,11 +7,11 @@ import (
 	"io"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
+	"github.com/kithnet/kith/task"
 )
 
 // Relay runs in an agent's container and streams the flow records that match query to the remote CLI. It writes one
@@ -39,10 +39,7 @@ func Relay(ctx context.Context, socket, query string, in io.Reader, out io.Write
 			mu.Lock()
 			_, _ = fmt.Fprintln(out)
 			mu.Unlock()
-			select {
-			case <-ctx.Done():
-			case <-time.After(cluster.Heartbeat):
-			}
+			task.Sleep(ctx, cluster.Heartbeat)
 		}
 	})
 	err := stream.Read(ctx, socket, q, func(r flow.Record) error {

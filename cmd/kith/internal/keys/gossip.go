@@ -16,6 +16,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/task"
 )
 
 // gossipSecret is the name of the Secret that stores the gossip keys. gossipKeysField is its data field, with one key
@@ -135,10 +136,8 @@ func (r gossipRotation) awaitNodes(ctx context.Context, want func([]string) bool
 		if err == nil {
 			err = fmt.Errorf("key change still pending on %s", strings.Join(missing, ", "))
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, r.pollInterval) {
 			return fmt.Errorf("wait for all nodes: %w (run the command again to resume)", err)
-		case <-time.After(r.pollInterval):
 		}
 	}
 }

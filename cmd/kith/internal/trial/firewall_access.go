@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -199,10 +200,7 @@ func (a *accessCheck) poll(ctx context.Context, check func() error) (last error)
 		if err := a.checkAPIServer(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(accessPollInterval):
-		}
+		task.Sleep(ctx, accessPollInterval)
 	}
 }
 

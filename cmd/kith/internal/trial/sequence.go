@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/task"
 )
 
 // The API server has no transactions, so a slow node or a killed command can stop after any write. Every prefix of a
@@ -229,10 +230,8 @@ func (t *trial) awaitWindows(ctx context.Context, windows map[string]policy.Term
 		if len(late) == 0 || !time.Now().Before(end) {
 			return late
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, time.Second) {
 			return late
-		case <-time.After(time.Second):
 		}
 	}
 }

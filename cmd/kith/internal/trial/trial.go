@@ -21,6 +21,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/task"
 )
 
 // lastAppliedAnnotation is where kubectl apply records the last applied manifest. The next kubectl apply removes every
@@ -494,10 +495,7 @@ func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []strin
 		if len(late) == 0 || ctx.Err() != nil || !time.Now().Before(end) {
 			return late
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second):
-		}
+		task.Sleep(ctx, time.Second)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/task"
 )
 
 // readinessPollInterval is how often the readiness of pods and nodes is read during a trial.
@@ -95,10 +96,8 @@ func (t *trial) watchProblems(ctx context.Context, before readiness, since time.
 					report(sign)
 				}
 			}
-			select {
-			case <-ctx.Done():
+			if !task.Sleep(ctx, readinessPollInterval) {
 				return
-			case <-time.After(readinessPollInterval):
 			}
 		}
 	}()

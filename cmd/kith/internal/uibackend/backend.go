@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/internal/history"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/why"
+	"github.com/kithnet/kith/task"
 )
 
 // Backend supplies the web UI with data from a real cluster. It implements ui.Cluster, ui.NodeReporter,
@@ -181,7 +182,7 @@ func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func
 				warn(text)
 				before = text
 			}
-			sleep(ctx, cluster.RetryInterval)
+			task.Sleep(ctx, cluster.RetryInterval)
 			continue
 		}
 		before = ""
@@ -199,7 +200,7 @@ func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func
 // pollOpenConnections passes one record for each pair of workloads, port and direction with an open connection to take,
 // until ctx is done. It ignores errors, because the flow streams report the agents that do not respond.
 func (ba *Backend) pollOpenConnections(ctx context.Context, take func(flow.Record)) {
-	for running := true; running; running = sleep(ctx, openPollInterval) {
+	for running := true; running; running = task.Sleep(ctx, openPollInterval) {
 		traffic, _ := cluster.FlowSource{Only: cluster.FromAgents, SinceTime: time.Now()}.Read(ctx, ba.Client)
 		seen := map[string]bool{}
 		for _, r := range traffic.Records {
@@ -214,20 +215,10 @@ func (ba *Backend) pollOpenConnections(ctx context.Context, take func(flow.Recor
 
 // awaitNodeChange returns when the set of nodes differs from the nodes in current, or when ctx is done.
 func (ba *Backend) awaitNodeChange(ctx context.Context, current []cluster.Agent) {
-	for sleep(ctx, nodePollInterval) {
+	for task.Sleep(ctx, nodePollInterval) {
 		now, err := ba.Agents(ctx)
 		if err == nil && !slices.EqualFunc(now, current, func(a, b cluster.Agent) bool { return a.Node == b.Node }) {
 			return
 		}
-	}
-}
-
-// sleep waits for d. It returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
