@@ -42,7 +42,7 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"underlay.interface":       interfacePatternDecoder(&c.Underlay.Interface),
 		"underlay.cidrs":           cidrListDecoder(&c.Underlay.CIDRs),
 		"underlay.reaches":         routeTargetDecoder(&c.Underlay.Reaches),
-		"underlay.mtu":             mtuDecoder(&c.Underlay.MTU),
+		"underlay.mtu":             numberOrWordDecoder(&c.Underlay.MTU, "auto", minMTU, maxMTU),
 		"wireguard.port":           wireguardPortDecoder(&c.WireGuard.Port),
 		"wireguard.implementation": enumDecoder(&c.WireGuard.Implementation, ImplementationAuto, ImplementationKernel, ImplementationUserspace),
 		"wireguard.rotation":       rotationIntervalDecoder(&c.WireGuard.Rotation),
@@ -55,10 +55,10 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"metrics.pprof":            boolDecoder(&c.Metrics.Pprof),
 		"policy.maxElements":       elementLimitDecoder(&c.Policy.MaxElements),
 		"holdSigningKeys":          boolDecoder(&c.HoldSigningKeys),
-		"connections.newPerSecond": connectionRateDecoder(&c.Connections.NewPerSecond),
+		"connections.newPerSecond": numberOrWordDecoder(&c.Connections.NewPerSecond, "off", minNewConnsPerSecond, maxNewConnsPerSecond),
 		"flows.record":             enumDecoder(&c.Flows.Record, RecordAll, RecordDenied),
 		"flows.history":            boolDecoder(&c.Flows.History),
-		"flows.memoryMiB":          flowMemoryDecoder(&c.Flows.MemoryMiB),
+		"flows.memoryMiB":          numberOrWordDecoder(&c.Flows.MemoryMiB, "off", minFlowMemoryMiB, maxFlowMemoryMiB),
 		"flows.events":             boolDecoder(&c.Flows.Events),
 		"flows.exportFirewall":     boolDecoder(&c.Flows.ExportFirewall),
 		"flows.export":             enumDecoder(&c.Flows.Export, ExportOff, ExportDenied, ExportAll),
@@ -189,14 +189,14 @@ const (
 	maxNewConnsPerSecond = 1_000_000
 )
 
-func connectionRateDecoder(to *uint32) valueDecoder {
-	fix := fmt.Sprintf("use off, or a number from %d to %d", minNewConnsPerSecond, maxNewConnsPerSecond)
-	return scalarDecoder(to, fix, func(s string) (uint32, bool) {
-		if s == "off" {
+// numberOrWordDecoder returns a decoder for a number from low to high, or for a word that stands for zero.
+func numberOrWordDecoder[T int | uint32](to *T, word string, low, high int) valueDecoder {
+	return scalarDecoder(to, fmt.Sprintf("use %s, or a number from %d to %d", word, low, high), func(s string) (T, bool) {
+		if s == word {
 			return 0, true
 		}
-		n, err := strconv.ParseUint(s, 10, 32)
-		return uint32(n), err == nil && minNewConnsPerSecond <= n && n <= maxNewConnsPerSecond
+		n, err := strconv.Atoi(s)
+		return T(n), err == nil && low <= n && n <= high
 	})
 }
 
@@ -206,16 +206,6 @@ const (
 	minFlowMemoryMiB = 8
 	maxFlowMemoryMiB = 1024
 )
-
-func flowMemoryDecoder(to *int) valueDecoder {
-	return scalarDecoder(to, fmt.Sprintf("use off, or a number from %d to %d", minFlowMemoryMiB, maxFlowMemoryMiB), func(s string) (int, bool) {
-		if s == "off" {
-			return 0, true
-		}
-		n, err := strconv.Atoi(s)
-		return n, err == nil && n >= minFlowMemoryMiB && n <= maxFlowMemoryMiB
-	})
-}
 
 // wireguardPortDecoder accepts a port up to 65534, because the second WireGuard device uses the next port.
 func wireguardPortDecoder(to *uint16) valueDecoder {
@@ -243,17 +233,6 @@ func reopenDelayDecoder(to *time.Duration) valueDecoder {
 	return scalarDecoder(to, "use a duration from 30s to 24h, such as 10m", func(s string) (time.Duration, bool) {
 		d, err := time.ParseDuration(s)
 		return d, err == nil && d >= 30*time.Second && d <= 24*time.Hour
-	})
-}
-
-func mtuDecoder(to *int) valueDecoder {
-	fix := fmt.Sprintf("use auto, or a number from %d to %d", minMTU, maxMTU)
-	return scalarDecoder(to, fix, func(s string) (int, bool) {
-		if s == "auto" {
-			return 0, true
-		}
-		n, err := strconv.Atoi(s)
-		return n, err == nil && n >= minMTU && n <= maxMTU
 	})
 }
 
@@ -327,21 +306,12 @@ func parsePrefix(s string) (netip.Prefix, bool) {
 // ipListDecoder returns a decoder for a list of IPs, which it sorts and deduplicates.
 func ipListDecoder(to *[]netip.Addr) valueDecoder {
 	const fix = "use a list of addresses such as [192.0.2.53, 2001:db8::53]"
+	decode := listDecoder(to, fix, func(a *netip.Addr) valueDecoder { return scalarDecoder(a, fix, parseAddress) })
 	return func(node *yaml.Node) *valueError {
-		if node.Kind != yaml.SequenceNode {
-			return &valueError{node.Line, "is " + describeNode(node), fix}
-		}
-		var list []netip.Addr
-		for _, item := range node.Content {
-			var a netip.Addr
-			if problem := scalarDecoder(&a, fix, parseAddress)(item); problem != nil {
-				return problem
-			}
-			list = append(list, a)
-		}
-		slices.SortFunc(list, netip.Addr.Compare)
-		*to = slices.Compact(list)
-		return nil
+		problem := decode(node)
+		slices.SortFunc(*to, netip.Addr.Compare)
+		*to = slices.Compact(*to)
+		return problem
 	}
 }
 

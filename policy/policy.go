@@ -95,6 +95,24 @@ func (p Policy) In(d Direction) *Rules {
 	return p.Ingress
 }
 
+// AllRules returns the policy's ingress rules, followed by its egress rules.
+func (p Policy) AllRules() (all Rules) {
+	for _, rules := range []*Rules{p.Ingress, p.Egress} {
+		if rules != nil {
+			all = append(all, *rules...)
+		}
+	}
+	return all
+}
+
+// AllPeers returns the peers of all of the policy's rules.
+func (p Policy) AllPeers() (all []Peer) {
+	for _, rule := range p.AllRules() {
+		all = append(all, rule.Peers...)
+	}
+	return all
+}
+
 // Direction is the side of a connection on which a policy is evaluated: the destination (Ingress) or the source
 // (Egress).
 type Direction uint8

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // Candidate is what a node knows about a Node that an object lists.
@@ -157,7 +159,7 @@ func PathOf(o Object, gateway string, candidates map[string]Candidate, podCIDRs 
 func (p Path) explainMissing(o Object, missing []netip.Addr, candidates map[string]Candidate) string {
 	text := fmt.Sprintf("gateway %s has none of the addresses %v on an interface", p.Gateway, missing)
 	if len(p.Sources) > 0 {
-		text += ", so only " + familyName(p.Sources[0].BitLen()) + " traffic passes"
+		text += ", so only " + phrase.Family(p.Sources[0]) + " traffic passes"
 	}
 	holders := filter(o.Nodes, func(node string) bool {
 		return candidates[node].Health != Down && o.SourceLike(missing[0], candidates[node].Addresses).IsValid()

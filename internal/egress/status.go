@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/internal/conditions"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // The condition types of an EgressGateway.
@@ -100,17 +101,10 @@ func acceptedCondition(r Rules, o Object, p Path) metav1.Condition {
 	}
 	for _, cidr := range slices.Compact([]int{0, len(o.Destinations) - 1}) {
 		if like := o.Destinations[cidr].Addr(); !o.SourceLike(like, o.Addresses).IsValid() {
-			return trueCondition(ConditionAccepted, fmt.Sprintf("%s; traffic to its %s destinations is dropped, because it lists no such address", message, familyName(like.BitLen())))
+			return trueCondition(ConditionAccepted, fmt.Sprintf("%s; traffic to its %s destinations is dropped, because it lists no such address", message, phrase.Family(like)))
 		}
 	}
 	return trueCondition(ConditionAccepted, message)
-}
-
-func familyName(bits int) string {
-	if bits == 32 {
-		return "IPv4"
-	}
-	return "IPv6"
 }
 
 func enforcedCondition(o Object, r conditions.Rollout) metav1.Condition {

@@ -5,6 +5,7 @@ package phrase
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 )
 
@@ -61,4 +62,12 @@ func joinFirst[T any](items []T, separator string, limit int) string {
 		texts[i] = fmt.Sprint(items[i])
 	}
 	return strings.Join(texts, separator)
+}
+
+// Family returns "IPv4" or "IPv6", the name of an IP's family.
+func Family(a netip.Addr) string {
+	if a.Is4() {
+		return "IPv4"
+	}
+	return "IPv6"
 }

@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -112,7 +111,7 @@ func (e *flowEvaluator) selectorsByKey() map[string][]labels.Selector {
 	e.selectorCache = map[string][]labels.Selector{}
 	for _, p := range e.cluster.Policies {
 		selectors := []labels.Selector{p.Subject}
-		for _, peer := range peersOf(p) {
+		for _, peer := range p.AllPeers() {
 			selectors = append(selectors, peer.Pods)
 		}
 		for _, selector := range selectors {
@@ -126,18 +125,6 @@ func (e *flowEvaluator) selectorsByKey() map[string][]labels.Selector {
 		}
 	}
 	return e.selectorCache
-}
-
-func peersOf(p policy.Policy) (all []policy.Peer) {
-	for _, rules := range []*policy.Rules{p.Ingress, p.Egress} {
-		if rules == nil {
-			continue
-		}
-		for _, r := range *rules {
-			all = append(all, r.Peers...)
-		}
-	}
-	return all
 }
 
 // addressVariants returns parties, which are the variants of one party, followed by copies with other IPs. It adds an
@@ -183,7 +170,7 @@ func blockPrefixes(parties []flow.Party, evaluators []*flowEvaluator) (all []net
 		}
 		slices.Sort(indexes)
 		for _, i := range slices.Compact(indexes) {
-			for _, peer := range peersOf(e.cluster.Policies[i]) {
+			for _, peer := range e.cluster.Policies[i].AllPeers() {
 				if peer.Block != nil {
 					all = append(append(all, peer.Block.CIDR), peer.Block.Except...)
 				}

@@ -108,11 +108,7 @@ func distinctBlocks(policies []policy.Policy) []policy.Block {
 func allRules(policies []policy.Policy) []policy.Rule {
 	var out []policy.Rule
 	for _, p := range policies {
-		for _, in := range []*policy.Rules{p.Ingress, p.Egress} {
-			if in != nil {
-				out = append(out, *in...)
-			}
-		}
+		out = append(out, p.AllRules()...)
 	}
 	return out
 }

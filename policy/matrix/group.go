@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // Group is a set of endpoints with the same namespace and labels that no policy distinguishes.
@@ -31,7 +32,7 @@ func (m *Matrix) Groups(ends, others []End) []Group {
 		}
 		for _, a := range e.Addresses {
 			s := m.lookupAddr(a)
-			key += " " + familyName(a) + strconv.Itoa(s.classID)
+			key += " " + phrase.Family(a) + strconv.Itoa(s.classID)
 			if withNodes {
 				key += "@" + strconv.Itoa(s.nodeIndex)
 			}

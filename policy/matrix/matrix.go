@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -151,7 +152,7 @@ func (m *Matrix) Between(from, to *End, p Port) []Cell {
 		return cells[:min(1, len(cells))]
 	}
 	for i := range cells {
-		cells[i].Family = familyName(cells[i].Flow.Source)
+		cells[i].Family = phrase.Family(cells[i].Flow.Source)
 	}
 	return cells
 }
@@ -189,13 +190,6 @@ func firstOfFamily(all []netip.Addr, other netip.Addr) (netip.Addr, bool) {
 		return netip.Addr{}, false
 	}
 	return all[i], true
-}
-
-func familyName(a netip.Addr) string {
-	if a.Is4() {
-		return "IPv4"
-	}
-	return "IPv6"
 }
 
 func (m *Matrix) newCell(from, to *End, f policy.Flow) Cell {

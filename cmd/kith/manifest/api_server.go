@@ -82,20 +82,13 @@ func (o *objectSet) misspelledReservedKeys() (found []string) {
 
 // peerLabelKeys returns the keys in the pod selectors of the policy's peers.
 func peerLabelKeys(p policy.Policy) (keys []string) {
-	for _, rules := range []*policy.Rules{p.Ingress, p.Egress} {
-		if rules == nil {
+	for _, peer := range p.AllPeers() {
+		if peer.Pods == nil {
 			continue
 		}
-		for _, rule := range *rules {
-			for _, peer := range rule.Peers {
-				if peer.Pods == nil {
-					continue
-				}
-				requirements, _ := peer.Pods.Requirements()
-				for _, requirement := range requirements {
-					keys = append(keys, requirement.Key())
-				}
-			}
+		requirements, _ := peer.Pods.Requirements()
+		for _, requirement := range requirements {
+			keys = append(keys, requirement.Key())
 		}
 	}
 	return keys

@@ -16,20 +16,13 @@ func (pc *policyComponent) provideNodeLabels(p *policy.Policy) {
 }
 
 func nodeLabelKeys(p policy.Policy) (keys []string) {
-	for _, rules := range []*policy.Rules{p.Ingress, p.Egress} {
-		if rules == nil {
+	for _, peer := range p.AllPeers() {
+		if peer.Nodes == nil {
 			continue
 		}
-		for _, rule := range *rules {
-			for _, peer := range rule.Peers {
-				if peer.Nodes == nil {
-					continue
-				}
-				requirements, _ := peer.Nodes.Requirements() // none if the selector matches nothing
-				for _, r := range requirements {
-					keys = append(keys, r.Key())
-				}
-			}
+		requirements, _ := peer.Nodes.Requirements() // none if the selector matches nothing
+		for _, requirement := range requirements {
+			keys = append(keys, requirement.Key())
 		}
 	}
 	return keys

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -113,7 +114,7 @@ func (p *parser) externalPeers(r *ciliumRule, f field, cidrs, except []netip.Pre
 		excluded := slices.Concat(except, p.Pods, p.Nodes)
 		switch insideNodes := fmt.Sprintf("%s is inside --node-cidr", cidr); {
 		case !hasFamilyOf(p.Pods, cidr):
-			p.addNote(fmt.Sprintf("--pod-cidr and --node-cidr have no %[1]s range, so the %[1]s CIDRs in the output would also match pods and nodes that have %[1]s addresses", familyName(cidr)))
+			p.addNote(fmt.Sprintf("--pod-cidr and --node-cidr have no %[1]s range, so the %[1]s CIDRs in the output would also match pods and nodes that have %[1]s addresses", phrase.Family(cidr.Addr())))
 		case isInside(cidr, p.Pods):
 			f.warn(fmt.Sprintf("%s is inside --pod-cidr, and is omitted, because Cilium's CIDR rules do not match pods", cidr))
 		case !isInside(cidr, p.Nodes):

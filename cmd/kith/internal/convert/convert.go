@@ -209,10 +209,3 @@ func includesPolicyFamily(policies []*inputObject, family string) bool {
 func hasFamilyOf(ranges []netip.Prefix, cidr netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is4() == cidr.Addr().Is4() })
 }
-
-func familyName(cidr netip.Prefix) string {
-	if cidr.Addr().Is4() {
-		return "IPv4"
-	}
-	return "IPv6"
-}

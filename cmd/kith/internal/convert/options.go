@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -36,7 +37,7 @@ func (o Options) validate() error {
 			has, lacks = lacks, has
 		}
 		if hasFamilyOf(o.Pods, family) != hasFamilyOf(o.Nodes, family) {
-			return fmt.Errorf("%s has an %s range, but %s has none: list the same IP families in both", has, familyName(family), lacks)
+			return fmt.Errorf("%s has an %s range, but %s has none: list the same IP families in both", has, phrase.Family(family.Addr()), lacks)
 		}
 	}
 	return nil

@@ -159,11 +159,7 @@ func singlePorts(c policy.Cluster) []matrix.Port {
 func portRanges(c policy.Cluster) []policy.Port {
 	var rules policy.Rules
 	for _, p := range c.Policies {
-		for _, list := range []*policy.Rules{p.Ingress, p.Egress} {
-			if list != nil {
-				rules = append(rules, *list...)
-			}
-		}
+		rules = append(rules, p.AllRules()...)
 	}
 	ranges := map[policy.Port]bool{}
 	for _, r := range rules {
