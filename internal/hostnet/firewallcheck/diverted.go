@@ -23,20 +23,16 @@ func (p *planner) untrackedTraffic(firewalls *netwalk.Firewalls) (found []agenta
 		{unix.IPPROTO_TCP, netip.AddrPortFrom(p.outside, httpsPort)},
 	} {
 		if rule, ok := firewalls.FindNotrack(connection(l.protocol, p.pod, p.internet, l.Port())); ok {
-			found = append(found, untrackedProblem(rule.String(), l.portName()))
+			found = append(found, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodePodTrafficDiverted,
+				Detail: rule.String() + " exempts the pods' connections to " + l.portName() + " from conntrack",
+				Effect: "These connections fail if they use a Service or leave the cluster, because NAT needs conntrack.",
+				Remedy: "Delete the rule, or limit it to the node's own server, as with -m addrtype --dst-type LOCAL. " +
+					"Delete any rule that exempts incoming replies from that port.",
+			}))
 		}
 	}
 	return found
-}
-
-func untrackedProblem(place, port string) agentapi.Problem {
-	return problems.WithDefaults(agentapi.Problem{
-		Code:   agentapi.CodePodTrafficDiverted,
-		Detail: place + " exempts the pods' connections to " + port + " from conntrack",
-		Effect: "These connections fail if they use a Service or leave the cluster, because NAT needs conntrack.",
-		Remedy: "Delete the rule, or limit it to the node's own server, as with -m addrtype --dst-type LOCAL. " +
-			"Delete any rule that exempts incoming replies from that port.",
-	})
 }
 
 // proxiedTraffic reports the rules that may pass any connection of a pod to a transparent proxy. Such a connection

@@ -96,7 +96,7 @@ func (e *ruleEval) evalRule() (verdict, error) {
 }
 
 func (e *ruleEval) evalExpression(x nfnetlink.Expression) {
-	if e.kernel.evaluatesSamples && isReversePathCheck(x) {
+	if e.kernel.evaluatesSamples && e.assumeReversePath == nil && isReversePathCheck(x) {
 		e.registers, e.uncertain = registers{}, true
 		return
 	}

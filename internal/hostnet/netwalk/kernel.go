@@ -26,18 +26,6 @@ type kernelReader struct {
 	routes            cache[routeQuery, route]
 }
 
-func openKernelReader(familyAddr netip.Addr) (*kernelReader, error) {
-	k, err := openNftablesReader(0, familyAddr)
-	if err != nil {
-		return nil, err
-	}
-	if k.legacyTableByHook, err = legacyTablesByHook(k.family); err != nil {
-		k.close()
-		return nil, fmt.Errorf("read iptables-legacy tables: %w", err)
-	}
-	return k, nil
-}
-
 // openNftablesReader returns a kernelReader that knows nothing of iptables-legacy.
 func openNftablesReader(namespace int, familyAddr netip.Addr) (k *kernelReader, err error) {
 	k = &kernelReader{family: familyOf(familyAddr)}

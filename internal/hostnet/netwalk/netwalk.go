@@ -51,11 +51,15 @@ const maxRuleEvaluations = 1_000_000
 
 // Walk follows the handshake of a connection through the network namespace of the calling thread.
 func Walk(c Connection) []agentapi.Check {
-	k, err := openKernelReader(c.Source)
+	k, err := openNftablesReader(0, c.Source)
 	if err != nil {
 		return []agentapi.Check{checkFromError(err)}
 	}
 	defer k.close()
+	k.legacyTableByHook, err = legacyTablesByHook(k.family)
+	if err != nil {
+		return []agentapi.Check{checkFromError(fmt.Errorf("read iptables-legacy tables: %w", err))}
+	}
 	var (
 		options          alternatives
 		passed           []agentapi.Check

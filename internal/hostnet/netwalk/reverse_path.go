@@ -2,7 +2,6 @@ package netwalk
 
 import (
 	"fmt"
-	"math"
 	"net/netip"
 	"slices"
 
@@ -107,25 +106,19 @@ type ReversePathChecks struct {
 // FindChecks searches the firewalls of the calling thread's network namespace. The result does not depend on Kith's
 // routes and rules, which need not exist yet.
 func (s ReversePathSample) FindChecks() (found ReversePathChecks, err error) {
-	k, err := openNftablesReader(0, s.Source)
-	if err == nil {
-		defer k.close()
-		err = k.addLegacyFilters()
-	}
+	f, err := OpenFirewalls(s.Source)
 	if err != nil {
 		return found, fmt.Errorf("search for reverse path checks: %w", err)
 	}
-	tunnel, err := k.linkByName(meshDevices[0])
-	if err != nil {
-		tunnel = link{index: math.MaxInt32, name: meshDevices[0]}
-	}
-	arrivals := []link{tunnel}
+	defer f.Close()
+	k := f.kernel
+	arrivals := []link{f.linkOrStandIn(meshDevices[0])}
 	t := tuple{netip.AddrPortFrom(s.Source, clientPort), netip.AddrPortFrom(s.Destination, clientPort)}
 	if r, err := k.lookupRoute(routeQuery{tuple: tuple{destination: t.source}, mark: underlayMark}); err == nil && !s.TunnelOnly {
 		arrivals = append(arrivals, r.link)
 	}
 	for _, c := range slices.Concat(k.chainsByHook[unix.NF_INET_PRE_ROUTING], k.chainsByHook[unix.NF_INET_LOCAL_IN], k.chainsByHook[unix.NF_INET_FORWARD]) {
-		if c.isNAT || c.marksArrivals() || isServiceChain(c.nftObject) {
+		if c.isNAT || c.marksArrivals() {
 			continue
 		}
 		for _, in := range arrivals {

@@ -79,32 +79,43 @@ func (c baseChain) runsBeforeConntrack() bool {
 // readBaseChains reads the base chains of all active tables. It skips Kith's own tables, except for kith_hostports
 // and the chains that mark packets for reverse path checks or reserve ports.
 func (k *kernelReader) readBaseChains() error {
-	everything := func(*netlink.AttributeEncoder) {}
-	tables, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
-	if err != nil {
-		return err
-	}
-	active := map[nftObject]bool{}
-	for _, m := range tables {
-		t := nftObject{family: m.Header[0], table: m.Text(unix.NFTA_TABLE_NAME)}
-		ours := t.family == unix.NFPROTO_INET && (t.table == "kith" || strings.HasPrefix(t.table, "kith_")) && t.table != "kith_hostports"
-		applies := t.family == k.family || t.family == unix.NFPROTO_INET || t.family == unix.NFPROTO_NETDEV
-		active[t] = applies && !ours && m.Uint32(unix.NFTA_TABLE_FLAGS)&unix.NFT_TABLE_F_DORMANT == 0
-	}
-	chains, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETCHAIN, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
+	tables, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, func(*netlink.AttributeEncoder) {})
 	if err != nil {
 		return err
 	}
 	k.chainsByHook = map[uint32][]baseChain{}
-	for _, m := range chains {
-		t := nftObject{family: m.Header[0], table: m.Text(unix.NFTA_CHAIN_TABLE)}
-		name := t.inSameTable(m.Text(unix.NFTA_CHAIN_NAME))
-		wanted := active[t] || name.marksArrivals() || name.reservesPorts()
-		if wanted && m.Has(unix.NFTA_CHAIN_HOOK) {
-			k.addBaseChain(parseBaseChain(t, m.Attributes))
+	var byFamily cache[uint8, []baseChain]
+	for _, m := range tables {
+		family, table := m.Header[0], m.Text(unix.NFTA_TABLE_NAME)
+		applies := family == k.family || family == unix.NFPROTO_INET || family == unix.NFPROTO_NETDEV
+		if !applies || m.Uint32(unix.NFTA_TABLE_FLAGS)&unix.NFT_TABLE_F_DORMANT != 0 {
+			continue
+		}
+		chains, err := byFamily.get(family, k.listBaseChains)
+		if err != nil {
+			return err
+		}
+		hasKithName := table == "kith" || strings.HasPrefix(table, "kith_")
+		ours := family == unix.NFPROTO_INET && hasKithName && table != "kith_hostports"
+		for _, c := range chains {
+			wanted := !ours || c.marksArrivals() || c.reservesPorts()
+			if c.table == table && wanted {
+				k.addBaseChain(c)
+			}
 		}
 	}
 	return nil
+}
+
+// listBaseChains lists one table family. That is slow, because the kernel also sends kube-proxy's chain for each endpoint.
+func (k *kernelReader) listBaseChains(family uint8) (chains []baseChain, err error) {
+	messages, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETCHAIN, netlink.Dump, family, func(*netlink.AttributeEncoder) {})
+	for _, m := range messages {
+		if m.Has(unix.NFTA_CHAIN_HOOK) {
+			chains = append(chains, parseBaseChain(family, m.Attributes))
+		}
+	}
+	return chains, err
 }
 
 // addBaseChain inserts a chain before older chains of equal priority, which is the kernel's order.
@@ -118,10 +129,11 @@ func (o nftObject) reservesPorts() bool {
 	return o.family == unix.NFPROTO_INET && o.table == "kith" && (o.name == "reserved_prerouting" || o.name == "reserved_output")
 }
 
-func parseBaseChain(table nftObject, a nfnetlink.Attributes) baseChain {
+func parseBaseChain(family uint8, a nfnetlink.Attributes) baseChain {
 	hook := a.Nested(unix.NFTA_CHAIN_HOOK)
 	c := baseChain{
-		nftObject: table.inSameTable(a.Text(unix.NFTA_CHAIN_NAME)), isNAT: a.Text(unix.NFTA_CHAIN_TYPE) == "nat", policyDrop: a.Uint32(unix.NFTA_CHAIN_POLICY) == verdictDrop,
+		nftObject: nftObject{family, a.Text(unix.NFTA_CHAIN_TABLE), a.Text(unix.NFTA_CHAIN_NAME)},
+		isNAT:     a.Text(unix.NFTA_CHAIN_TYPE) == "nat", policyDrop: a.Uint32(unix.NFTA_CHAIN_POLICY) == verdictDrop,
 		hook: hook.Uint32(unix.NFTA_HOOK_HOOKNUM), priority: int32(hook.Uint32(unix.NFTA_HOOK_PRIORITY)),
 	}
 	if c.family == unix.NFPROTO_NETDEV {
