@@ -32,48 +32,12 @@ type Restriction struct {
 	Ports    []uint16
 }
 
-// digest must never change its computation, because users keep the result in their manifests.
-func (r Restriction) digest() string {
-	return shortHash(selectorTerms(r.Selector), ipSet(r.From).Prefixes(), r.Ports)
-}
-
-// maxHashedEntries limits the work of findSubset. It covers every subset of 11 entries, and one addition among 180.
-const maxHashedEntries = 1 << 15
-
-// findSubset returns the restriction that has the given digest, and from which r differs only by added sources and
-// ports. It tries the fewest additions first, and returns nil if it finds none.
-func (r Restriction) findSubset(digest string) *Restriction {
-	type candidate struct {
-		Restriction
-		removable int // how many of the first entries may still be removed, counting sources before ports
-	}
-	entries := len(r.From) + len(r.Ports)
-	queue := []candidate{{r, entries}}
-	for next := 0; next < len(queue); next++ {
-		c := queue[next]
-		if len(c.From) > 0 && c.digest() == digest {
-			return &c.Restriction
-		}
-		for i := c.removable - 1; i >= 0 && len(queue)*entries < maxHashedEntries; i-- {
-			smaller := candidate{c.Restriction, i}
-			if port := i - len(r.From); port >= 0 {
-				smaller.Ports = slices.Concat(c.Ports[:port], c.Ports[port+1:])
-			} else {
-				smaller.From = slices.Concat(c.From[:i], c.From[i+1:])
-			}
-			queue = append(queue, smaller)
-		}
-	}
-	return nil
-}
-
 // Confirmed reports whether the confirmation is for the object's current restriction.
 func (m Management) Confirmed() bool { return m.Digest != "" && m.Confirmation == m.Digest }
 
 // Lists reports whether the restriction admits a client.
 func (m Management) Lists(client netip.Addr) bool {
-	from, _ := m.withKept()
-	return anyContains(from, client)
+	return anyContains(m.From, client) || m.Kept != nil && anyContains(m.Kept.From, client)
 }
 
 // withKept returns the sources and ports of m together with those of m.Kept.
@@ -96,8 +60,7 @@ func (m Management) onNode(nodeLabels labels.Set) Management {
 // restricts reports whether the object closes the management ports to unlisted sources.
 func (o Object) restricts() bool {
 	m := o.Management
-	validTrial := m.Digest != "" && o.InTrial
-	return m.Confirmed() || validTrial || m.Kept != nil
+	return m.Confirmed() || m.Digest != "" && o.InTrial || m.Kept != nil
 }
 
 // HasLostList reports whether the object was edited after its confirmation, and the confirmed list is unknown. It then
@@ -147,23 +110,20 @@ const confirmedField = "confirmed"
 // field.
 func (o Object) StatusFields() map[string]any {
 	m := o.Management
-	confirmed := m.Kept
 	switch {
 	case !m.Requested || m.Confirmation == "":
 		return map[string]any{confirmedField: nil}
-	case m.Confirmed():
-		confirmed = o.Restriction()
-	case confirmed == nil:
+	case !m.Confirmed():
 		return nil
 	}
 	from, ports := []any{}, []any{}
-	for _, cidr := range confirmed.From {
+	for _, cidr := range m.From {
 		from = append(from, cidr.String())
 	}
-	for _, port := range confirmed.Ports {
+	for _, port := range m.Ports {
 		ports = append(ports, int64(port))
 	}
-	return map[string]any{confirmedField: map[string]any{"nodeSelector": strings.Join(selectorTerms(confirmed.Selector), ","), "from": from, "ports": ports}}
+	return map[string]any{confirmedField: map[string]any{"nodeSelector": strings.Join(selectorTerms(o.Selector), ","), "from": from, "ports": ports}}
 }
 
 // parseConfirmed returns the restriction that StatusFields has stored in u, or nil.

@@ -2,7 +2,6 @@ package nodefirewall_test
 
 import (
 	"net/netip"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -52,25 +51,6 @@ func TestEditAdmitsOnlyTheConfirmedAndTheNewList(t *testing.T) {
 			if got := f.Decide(nodefirewall.Connection{Client: netip.MustParseAddr(address), Protocol: identity.TCP, Dialed: ssh, Server: ssh}).Allowed; got != strings.Contains(tt.admitted, client) {
 				t.Errorf("%s: got %t for the client %q, want only %q admitted", name, got, client, tt.admitted)
 			}
-		}
-	}
-}
-
-func TestRecreatedObjectRestrictsIfItsListExtendsTheConfirmedOne(t *testing.T) {
-	confirmed := firewalltest.Confirmed(firewalltest.Object(t, "a", "management: {from: [10.1.0.0/16, 10.3.0.0/16], ports: [2222]}"))
-	for spec, want := range map[string]bool{
-		"management: {from: [10.1.0.0/16, 10.3.0.0/16, 10.9.0.0/16], ports: [2222]}":                  true,
-		"management: {from: [10.0.0.0/16, 10.1.0.0/16, 10.2.0.0/16, 10.3.0.0/16], ports: [23, 2222]}": true,
-		"management: {from: [10.1.0.0/16, 10.9.0.0/16], ports: [2222]}":                               false,
-		"management: {from: [10.1.0.0/16, 10.3.0.0/16, 10.9.0.0/16]}":                                 false,
-		"management: {from: [" + strings.Repeat("10.9.0.0/16, ", 1000) + "]}":                         false,
-	} {
-		o := firewalltest.Object(t, "a", spec, "management-confirmed="+confirmed.Management.Digest)
-		if got := !allows(22, o); got != want || o.AwaitsConfirmation() == want {
-			t.Errorf("%.100s: got restricted %t and awaiting confirmation %t, want restricted %t", spec, got, o.AwaitsConfirmation(), want)
-		}
-		if want && !reflect.DeepEqual(o.StatusFields(), confirmed.StatusFields()) {
-			t.Errorf("%s: got the status %v, want %v", spec, o.StatusFields(), confirmed.StatusFields())
 		}
 	}
 }

@@ -43,7 +43,8 @@ func Parse(u *unstructured.Unstructured) Object {
 		p.parseManagement(spec["management"])
 	}
 	if p.Management.Requested && len(p.Errors) == 0 {
-		p.Management.Digest = p.Restriction().digest()
+		// The computation of this digest must never change, because users keep the digest in their manifests.
+		p.Management.Digest = shortHash(selectorTerms(p.Selector), ipSet(p.Management.From).Prefixes(), p.Management.Ports)
 	}
 	p.parseRules(restoreNullLists(spec["ingress"], u.GetAnnotations()[LastAppliedAnnotation]))
 	if !selectorIsValid {
@@ -52,9 +53,6 @@ func Parse(u *unstructured.Unstructured) Object {
 	p.parseAnnotations(u.GetAnnotations())
 	if p.HasLostList() {
 		p.Management.Kept = parseConfirmed(u)
-	}
-	if p.HasLostList() && p.Management.Digest != "" { // a recreated object has no status
-		p.Management.Kept = p.Restriction().findSubset(p.Management.Confirmation)
 	}
 	return p.Object
 }

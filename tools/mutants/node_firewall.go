@@ -6,7 +6,7 @@ func nodeFirewallMutants() []mutant {
 	return []mutant{
 		{
 			name: "an edit of a confirmed list opens the ports", file: "internal/nodefirewall/management.go",
-			right: "validTrial || m.Kept != nil", wrong: "validTrial",
+			right: " && o.InTrial || m.Kept != nil", wrong: " && o.InTrial",
 			pkg: "./internal/nodefirewall", test: "TestEditAdmitsOnlyTheConfirmedAndTheNewList",
 		},
 		{
