@@ -45,7 +45,7 @@ func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi
 	everywhere := netip.PrefixFrom(p.outside, 0).Masked()
 	for _, pods := range netwalk.PodRanges(cidrs, p.outside) {
 		for _, in := range append([]string{podInterface}, compile.Devices[:]...) {
-			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}) {
+			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, p.outside) {
 				found = appendNew(found, problems.WithDefaults(agentapi.Problem{
 					Code:   agentapi.CodePodTrafficDiverted,
 					Detail: rule.String() + " can pass the pods' connections to a transparent proxy on the node",

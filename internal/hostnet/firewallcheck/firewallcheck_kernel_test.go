@@ -307,6 +307,10 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 	chain := func(rules string) string {
 		return "nft 'table ip mine { chain proxy { " + proxy + "; }; chain c { type filter hook prerouting priority -150; " + rules + "; }; }'"
 	}
+	const redirect = " -w -t nat -A PREROUTING -p tcp -j REDIRECT --to-ports 1 "
+	natChain := func(rules string) string {
+		return "nft 'table ip mine { chain c { type nat hook prerouting priority -100; " + rules + "; }; }'"
+	}
 	for _, tt := range []struct {
 		name, script string
 		reported     bool
@@ -323,6 +327,12 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 		{"load balancer", chain("numgen inc mod 2 vmap { 0 : accept, 1 : goto proxy }"), true},
 		{"from the tunnel", chain("iifname kith1 " + proxy), true},
 		{"legacy", legacy + "-d 198.51.100.0/25 --dport 5432", true},
+		{"redirect", natChain("ip daddr { 10.0.0.0/8, 192.168.0.0/16 } return; meta l4proto tcp redirect to :1"), true},
+		{"redirect of one port", "iptables-nft" + redirect + "--dport 443", true},
+		{"legacy redirect", "iptables-legacy" + redirect, true},
+		{"redirect of a node's port", natChain("ip daddr 192.0.2.1 tcp dport 80 redirect to :1; fib daddr type local tcp dport 81 redirect to :1"), false},
+		{"redirect on the uplink", "iptables-nft" + redirect + "-i eth0", false},
+		{"legacy redirect of a node's port", "iptables-legacy" + redirect + "-m addrtype --dst-type LOCAL", false},
 		{"exempt interfaces", chain(`iifname "kith*" return; ` + proxy), false},
 		{"exempt range", chain("ip saddr { 10.0.0.0/8, 172.16.0.0/12 } accept; " + proxy), false},
 		{"other clients", chain("ip saddr 192.168.0.0/16 jump proxy; iifname { eth0, eth1 } jump proxy"), false},

@@ -1,13 +1,13 @@
 package firewallcheck
 
 import (
-	"fmt"
 	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/hostnet/netwalk"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 )
 
@@ -19,12 +19,8 @@ func (p *planner) serviceRuleProblems(firewalls *netwalk.Firewalls) []agentapi.P
 	if !p.self.mesh.IsValid() || !slices.ContainsFunc(p.host.listeners, isKubeProxy) || firewalls.HasServiceRules() {
 		return nil
 	}
-	family := "IPv4"
-	if p.outside.Is6() {
-		family = "IPv6"
-	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
-		Code: agentapi.CodeServiceRulesDeleted, Detail: fmt.Sprintf("kube-proxy runs, but the node lacks its NAT rules for %s", family),
+		Code: agentapi.CodeServiceRulesDeleted, Detail: "kube-proxy runs, but the node lacks its NAT rules for " + phrase.Family(p.outside),
 	})}
 }
 

@@ -72,9 +72,9 @@ func (l legacyLayout) split(table cStruct) (entries []legacyEntry, err error) {
 	return entries, nil
 }
 
-// addLegacyFilters adds the chains of the iptables-legacy tables that can drop packets.
-func (k *kernelReader) addLegacyFilters() error {
-	tables, err := readLegacyTables(k.family, "nat")
+// addLegacyTables adds the chains of iptables-legacy. kube-proxy's Service chains stay empty, because no check reads them.
+func (k *kernelReader) addLegacyTables() error {
+	tables, err := readLegacyTables(k.family)
 	if err != nil {
 		return err
 	}
@@ -107,15 +107,15 @@ func (k *kernelReader) addLegacyTable(t legacyTable) error {
 		}
 	}
 	chain := nftObject{family: k.family, table: legacyTablePrefix + t.name}
-	priority := map[string]int32{"raw": -300, "mangle": -150, "security": 50}[t.name]
+	priority := map[string]int32{"raw": -300, "mangle": -150, "nat": -100, "security": 50}[t.name]
 	for _, e := range entries {
 		if name, starts := chainAt[e.offset]; starts {
 			chain.name = name
 			k.rulesByChain[chain] = nil
 		}
 		if hook, isPolicy := hookOfPolicy[e.offset]; isPolicy {
-			k.addBaseChain(baseChain{nftObject: chain, hook: hook, priority: priority, policyDrop: e.verdict() == legacyDropVerdict})
-		} else if extensionName(e.target) != "ERROR" {
+			k.addBaseChain(baseChain{nftObject: chain, hook: hook, priority: priority, isNAT: t.name == "nat", policyDrop: e.verdict() == legacyDropVerdict})
+		} else if extensionName(e.target) != "ERROR" && !isServiceChain(chain) {
 			r := nfnetlink.Rule{Handle: uint64(len(k.rulesByChain[chain]) + 1), Expressions: layout.expressions(e, chainAt)}
 			k.rulesByChain[chain] = append(k.rulesByChain[chain], Rule{r, chain})
 		}

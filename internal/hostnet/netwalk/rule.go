@@ -50,8 +50,11 @@ func isCondition(x nfnetlink.Expression) bool {
 
 func (r Rule) isUnconditional() bool { return !slices.ContainsFunc(r.Expressions, isCondition) }
 
-func (r Rule) isTransparentProxy() bool {
-	return slices.ContainsFunc(r.Expressions, func(x nfnetlink.Expression) bool { return x.Name == "tproxy" || isExtension(x, "TPROXY") })
+// hasStatement returns a function that reports whether a rule has an nftables expression, or the same iptables target.
+func hasStatement(expression, target string) func(Rule) bool {
+	return func(r Rule) bool {
+		return slices.ContainsFunc(r.Expressions, func(x nfnetlink.Expression) bool { return x.Name == expression || isExtension(x, target) })
+	}
 }
 
 // action returns the verdict for the packets that match. A reject counts as a drop.

@@ -65,7 +65,7 @@ func OpenFirewalls(familyAddr netip.Addr) (*Firewalls, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.kernel.addLegacyFilters(); err != nil {
+	if err := f.kernel.addLegacyTables(); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("read iptables-legacy tables: %w", err)
 	}

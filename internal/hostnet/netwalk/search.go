@@ -39,9 +39,13 @@ func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Pref
 	return ranges
 }
 
-// FindProxies returns the TPROXY rules that may apply to some of t.
-func (f *Firewalls) FindProxies(t Traffic) []Rule {
-	s := search{Firewalls: f, wanted: Rule.isTransparentProxy, follows: matchesUnknown}
+// FindProxies returns the TPROXY rules that may apply to some of t, and the REDIRECT rules that may apply to its
+// connections to a sample host on the internet. A REDIRECT for other destinations usually just forwards a node's port.
+func (f *Firewalls) FindProxies(t Traffic, internet netip.Addr) []Rule {
+	s := search{Firewalls: f, wanted: hasStatement("tproxy", "TPROXY"), follows: matchesUnknown, includesNAT: true}
+	s.inHooks(t, unix.NF_INET_PRE_ROUTING)
+	s.wanted = hasStatement("redir", "REDIRECT")
+	t.To = netip.PrefixFrom(internet, internet.BitLen())
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
 
@@ -73,8 +77,9 @@ const (
 // highest value in every field. A condition then compares its constant with the interval between those values.
 type search struct {
 	*Firewalls
-	wanted  func(Rule) bool
-	follows coverage // rules with a lower coverage are ignored
+	wanted      func(Rule) bool
+	follows     coverage // rules with a lower coverage are ignored
+	includesNAT bool
 
 	base      baseChain
 	low, high walk
@@ -85,7 +90,7 @@ type search struct {
 func (s *search) inHooks(t Traffic, hooks ...uint32) []Rule {
 	for _, hook := range hooks {
 		for _, c := range s.kernel.chainsByHook[hook] {
-			if !c.isNAT {
+			if s.includesNAT || !c.isNAT {
 				s.inBaseChain(t, c, s.rulesOf(c.nftObject))
 			}
 		}

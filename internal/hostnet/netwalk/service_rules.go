@@ -1,7 +1,6 @@
 package netwalk
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 
@@ -15,16 +14,13 @@ func (f *Firewalls) HasServiceRules() bool {
 		if !c.isNAT {
 			continue
 		}
-		rules, err := f.kernel.readRules(c.nftObject)
+		rules, err := f.kernel.rulesByChain.get(c.nftObject, f.kernel.readRules)
 		f.err = cmp.Or(f.err, err)
 		if slices.ContainsFunc(rules, func(r Rule) bool { return c.table == "kube-proxy" || r.action().chain == "KUBE-SERVICES" }) {
 			return true
 		}
 	}
-	// iptables-legacy stores a jump as an offset, so the rule is recognized by kube-proxy's comment.
-	table, err := LegacyNATTable(f.kernel.family)
-	f.err = cmp.Or(f.err, err)
-	return bytes.Contains(table, []byte("kubernetes service portals"))
+	return false
 }
 
 // LegacyNATTable returns the nat table of iptables-legacy in the kernel's binary format, or nil if there is none.
