@@ -227,6 +227,7 @@ func TestDiffFindsManifestsInARevisionByTheirContent(t *testing.T) {
 	for _, name := range []string{"app/deploy/a.yaml", "app/deploy/more/extra", "app/deploy/README.md"} {
 		writeFileAndParents(t, name, labPolicy("a", ""))
 	}
+	writeFileAndParents(t, "app/deploy/utf16", "\xff\xfe"+strings.Join(strings.Split(labPolicy("a", ""), ""), "\x00")+"\x00")
 	writeFileAndParents(t, "app/values/a.yaml", "a: 1")
 	commitWorkingDirectory(t)
 	t.Chdir("app")

@@ -186,7 +186,8 @@ func (r *revision) extractTree(ctx context.Context) error {
 
 // filesWithObjects returns the files of a directory in the revision that contain the word apiVersion.
 func (r *revision) filesWithObjects(ctx context.Context) (map[string]bool, error) {
-	list, err := runGit(ctx, nil, "grep", "-lz", "--no-color", "--no-recurse-submodules", "--full-name", "apiVersion", r.name, "--", ":/")
+	word := strings.Join(strings.Split("apiVersion", ""), "[^a-z]?") // UTF-16 has a zero byte between the letters
+	list, err := runGit(ctx, nil, "grep", "-lzE", "--no-color", "--no-recurse-submodules", "--full-name", word, r.name, "--", ":/")
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 { // no match
 		return nil, nil
 	}
