@@ -22,6 +22,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/task"
 )
 
 // Watcher is a subscription to rtnetlink multicast groups.
@@ -102,10 +104,7 @@ func (w *Watcher) Run(ctx context.Context, relevant func(Message) bool) error {
 		case !anyRelevant(buf[:n], control[:controlLen], relevant):
 			continue
 		}
-		select {
-		case w.changed <- struct{}{}:
-		default:
-		}
+		task.Wake(w.changed)
 	}
 }
 

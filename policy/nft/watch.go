@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/task"
 )
 
 // portIDOffset is the offset of nlmsg_pid in a netlink header. In a notification, it identifies the socket that made
@@ -51,10 +52,7 @@ func (t *Table) Watch(ctx context.Context) <-chan struct{} {
 			if !lost && !concernsTable(messages, t.nftTable.Name) {
 				continue
 			}
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
+			task.Wake(changed)
 		}
 	}()
 	return changed

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"net/netip"
@@ -13,6 +12,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/internal/nodefirewall"
 	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
 	firewallkernel "github.com/kithnet/kith/internal/nodefirewall/kernel"
@@ -146,9 +146,6 @@ func (fc *firewallComponent) exposureHandler() http.Handler {
 				return l.Address.Port() == reserved.Port && strings.EqualFold(l.Protocol, reserved.Protocol)
 			})
 		}
-		w.Header().Set("Content-Type", "application/json")
-		if err := json.NewEncoder(w).Encode(e); err != nil {
-			fc.log.Debug("failed to send the exposure response", "error", err)
-		}
+		inspect.WriteJSON(w, e, fc.log)
 	})
 }

@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -113,10 +112,7 @@ func (mc *meshComponent) rotateHandler() http.Handler {
 			http.Error(w, err.Error()+"; check that the state directory is writable and has free space", http.StatusServiceUnavailable)
 			return
 		}
-		w.Header().Set("Content-Type", "application/json")
-		if err := json.NewEncoder(w).Encode(agentapi.Rotation{Generation: generation}); err != nil {
-			mc.log.Debug("failed to send the key rotation response", "error", err)
-		}
+		inspect.WriteJSON(w, agentapi.Rotation{Generation: generation}, mc.log)
 	})
 }
 

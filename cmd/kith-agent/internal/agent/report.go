@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"net/http"
 	"os"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/statuslease"
 	"github.com/kithnet/kith/cni"
@@ -51,12 +51,9 @@ func (a *agent) notReadyReasons() []string {
 
 func (a *agent) statusHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
 		report := a.report(r.Context())
 		report.Guard = a.metrics.Guard()
-		if err := json.NewEncoder(w).Encode(report); err != nil {
-			a.log.Debug("failed to send the status response", "error", err)
-		}
+		inspect.WriteJSON(w, report, a.log)
 	})
 }
 

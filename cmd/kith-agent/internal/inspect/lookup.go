@@ -47,10 +47,7 @@ func (r Resolver) Handler(log *slog.Logger) http.Handler {
 			result = agentapi.LookupResult{Outcome: agentapi.LookupInconclusive, Detail: err.Error()}
 		}
 		log.Info("DNS lookup for kith why", "source", l.Sources[0], "name", l.Name, "outcome", result.Outcome)
-		w.Header().Set("Content-Type", "application/json")
-		if err := json.NewEncoder(w).Encode(result); err != nil {
-			log.Debug("failed to send response", "error", err)
-		}
+		WriteJSON(w, result, log)
 	})
 }
 
