@@ -42,14 +42,15 @@ func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi
 	for _, n := range p.Nodes {
 		cidrs = append(cidrs, n.PodCIDRs...)
 	}
+	isLocal := func(ip netip.Addr) bool { return p.host.linkIndexOf[ip] != 0 }
 	everywhere := netip.PrefixFrom(p.outside, 0).Masked()
 	for _, pods := range netwalk.PodRanges(cidrs, p.outside) {
 		for _, in := range append([]string{podInterface}, compile.Devices[:]...) {
-			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, p.outside) {
+			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, p.outside, isLocal) {
 				found = appendNew(found, problems.WithDefaults(agentapi.Problem{
 					Code:   agentapi.CodePodTrafficDiverted,
 					Detail: rule.String() + " can pass the pods' connections to a transparent proxy on the node",
-					Effect: "NetworkPolicies and EgressGateways do not apply to these connections.",
+					Effect: "These connections fail, or bypass NetworkPolicies and EgressGateways.",
 					Remedy: "Exempt the interfaces kith* from that rule.",
 				}))
 			}

@@ -50,11 +50,9 @@ func isCondition(x nfnetlink.Expression) bool {
 
 func (r Rule) isUnconditional() bool { return !slices.ContainsFunc(r.Expressions, isCondition) }
 
-// hasStatement returns a function that reports whether a rule has an nftables expression, or the same iptables target.
-func hasStatement(expression, target string) func(Rule) bool {
-	return func(r Rule) bool {
-		return slices.ContainsFunc(r.Expressions, func(x nfnetlink.Expression) bool { return x.Name == expression || isExtension(x, target) })
-	}
+// hasStatement reports whether the rule has an nftables expression, or the equivalent iptables target.
+func (r Rule) hasStatement(expression, target string) bool {
+	return slices.ContainsFunc(r.Expressions, func(x nfnetlink.Expression) bool { return x.Name == expression || isExtension(x, target) })
 }
 
 // action returns the verdict for the packets that match. A reject counts as a drop.

@@ -39,12 +39,16 @@ func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Pref
 	return ranges
 }
 
-// FindProxies returns the TPROXY rules that may apply to some of t, and the REDIRECT rules that may apply to its
-// connections to a sample host on the internet. A REDIRECT for other destinations usually just forwards a node's port.
-func (f *Firewalls) FindProxies(t Traffic, internet netip.Addr) []Rule {
-	s := search{Firewalls: f, wanted: hasStatement("tproxy", "TPROXY"), follows: matchesUnknown, includesNAT: true}
+// FindProxies returns the TPROXY rules that may apply to some of t, and the NAT rules that may translate a sample host
+// on the internet to an address of the node. Such NAT for other destinations usually just forwards a node's port.
+func (f *Firewalls) FindProxies(t Traffic, internet netip.Addr, isLocal func(netip.Addr) bool) []Rule {
+	s := search{Firewalls: f, follows: matchesUnknown, includesNAT: true}
+	s.wanted = func(r Rule) bool { return r.hasStatement("tproxy", "TPROXY") }
 	s.inHooks(t, unix.NF_INET_PRE_ROUTING)
-	s.wanted = hasStatement("redir", "REDIRECT")
+	s.wanted = func(r Rule) bool {
+		_, v := s.match(r)
+		return r.hasStatement("redir", "REDIRECT") || isLocal(v.dnatTarget.Addr())
+	}
 	t.To = netip.PrefixFrom(internet, internet.BitLen())
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
