@@ -60,7 +60,7 @@ func (k ConnectionCheck) IsStale(c Connection) bool {
 	if contains(k.Internal, c.Server) || slices.Contains(k.NodeIPs, c.Server) {
 		return false
 	}
-	local := anyContains(k.PodCIDRs, c.Client)
+	local := AnyContains(k.PodCIDRs, c.Client)
 	o, selected := k.ObjectFor(c.Client, c.Server)
 	switch gateway := k.Gateways[o.Name]; {
 	case local && k.lostRemoteGateway(c):
@@ -72,11 +72,12 @@ func (k ConnectionCheck) IsStale(c Connection) bool {
 	case !local || !k.WasSelected(c.Client, c.Server):
 		return false
 	case c.Source == c.Client:
-		return !anyContains(k.NoMasquerade, c.Server)
+		return !AnyContains(k.NoMasquerade, c.Server)
 	}
 	return slices.Contains(k.FormerAddresses, c.Source) && !contains(k.Internal, c.Source)
 }
 
-func anyContains(prefixes []netip.Prefix, addr netip.Addr) bool {
+// AnyContains reports whether one of the prefixes contains addr.
+func AnyContains(prefixes []netip.Prefix, addr netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
 }

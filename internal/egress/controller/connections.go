@@ -146,7 +146,7 @@ func (c *Controller) recordConnectionsBeforeSwitch(nodes []overlay.Node) {
 		return
 	}
 	state, own, open := c.state(), c.podCIDRs(nodes), map[egress.Connection]bool{}
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(state.Selected)), func(pod netip.Addr) bool { return anyContains(own, pod) }) {
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(state.Selected)), func(pod netip.Addr) bool { return egress.AnyContains(own, pod) }) {
 		return
 	}
 	err := c.DeleteConnections(func(connection egress.Connection) bool {

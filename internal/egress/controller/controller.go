@@ -320,7 +320,7 @@ func (c *Controller) setCommitted(state egress.State) {
 	if before := c.committed; before != nil {
 		local := egress.State{Rules: before.Rules, Selected: map[netip.Addr][]int{}}
 		for pod, objects := range before.Selected {
-			if anyContains(own, pod) {
+			if egress.AnyContains(own, pod) {
 				local.Selected[pod] = objects
 			}
 		}
@@ -354,7 +354,3 @@ func (c *Controller) self(nodes []overlay.Node) overlay.Node {
 }
 
 func (c *Controller) podCIDRs(nodes []overlay.Node) []netip.Prefix { return c.self(nodes).PodCIDRs }
-
-func anyContains(prefixes []netip.Prefix, addr netip.Addr) bool {
-	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
-}
