@@ -75,7 +75,7 @@ func TestInspectReportsFaultsInDestinationPod(t *testing.T) {
 		runInTestNode(t, tt.script, func(n Node) {
 			p := agentapi.Passage{Listening: new(false)}
 			n.Inspect(t.Context(), newFlow("10.1.0.1", tt.to, unix.IPPROTO_TCP, 80), &p)
-			if got := fmt.Sprint(p.Checks); !strings.Contains(got, tt.want) || strings.Contains(got, "diverted") != (p.Listening == nil) {
+			if got := describeChecks(p.Checks); !strings.Contains(got, tt.want) || strings.Contains(got, "diverted") != (p.Listening == nil) {
 				t.Errorf("%q: got %s, listening %v; want %q", tt.script, got, p.Listening, tt.want)
 			}
 		})
@@ -101,7 +101,7 @@ func TestInspectReportsNodeWithoutSourceAddress(t *testing.T) {
 				}
 				var p agentapi.Passage
 				n.Inspect(t.Context(), newFlow(tt.pod, tt.host, unix.IPPROTO_TCP, 443), &p)
-				if got := fmt.Sprint(p.Checks); strings.Contains(got, "route failed n1 has no address") != step.wantReported {
+				if got := describeChecks(p.Checks); strings.Contains(got, "route failed n1 has no address") != step.wantReported {
 					t.Errorf("after %q: got %s; want a missing address to be reported: %v", step.script, got, step.wantReported)
 				}
 			}
@@ -163,4 +163,12 @@ func TestProbeHandlerLimitsConcurrentProbes(t *testing.T) {
 	}
 	close(release)
 	group.Wait()
+}
+
+// describeChecks returns a line with the kind, result and detail of each check.
+func describeChecks(checks []agentapi.Check) (text string) {
+	for _, c := range checks {
+		text += fmt.Sprintln(c.Kind, c.Result, c.Detail)
+	}
+	return text
 }
