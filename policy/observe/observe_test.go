@@ -177,8 +177,7 @@ func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 		for i := range 10 * maxDeniedPerBatch {
 			flood = append(flood, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", i+1)))
 		}
-		k.sendDenied(flood...)
-		k <- func(take func([]flow.Sight, uint64)) { take(nil, 7) }
+		k <- func(take func([]flow.Sight, uint64)) { take(flood, 7) }
 		time.Sleep(time.Second)
 		got := strings.Split(readRecordsAsText(t, o, flow.Query{}), "\n")
 		if len(got) != maxDeniedPerBatch+2 || !strings.HasPrefix(got[maxDeniedPerBatch+1], fmt.Sprintf("two: %d records of denied traffic are missing: the limit", 9*maxDeniedPerBatch)) || !strings.HasPrefix(got[maxDeniedPerBatch], "two: 7 records of denied traffic are missing: the agent") {
