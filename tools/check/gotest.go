@@ -111,9 +111,7 @@ func (r runner) runGoTest(ctx context.Context, g goTest) error {
 			return err
 		}
 	}
-	// The timers of a synctest bubble share one context of the race detector, which crashes if two threads run timers at
-	// once (https://go.dev/issue/78156). The detector does not need parallel threads to find a race.
-	return r.run(ctx, command{args: slices.Concat(args, []string{"-race", "-cpu=1"}, packages), env: []string{"CGO_ENABLED=1"}})
+	return r.run(ctx, command{args: slices.Concat(args, []string{"-race"}, packages), env: []string{"CGO_ENABLED=1"}})
 }
 
 // concurrentPackages returns those of the root module's packages that import context or sync.
