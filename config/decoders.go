@@ -189,7 +189,7 @@ const (
 	maxNewConnsPerSecond = 1_000_000
 )
 
-// numberOrWordDecoder returns a decoder for a number from low to high, or for a word that stands for zero.
+// numberOrWordDecoder returns a decoder for a number from low to high. It decodes word, such as "off", as zero.
 func numberOrWordDecoder[T int | uint32](to *T, word string, low, high int) valueDecoder {
 	return scalarDecoder(to, fmt.Sprintf("use %s, or a number from %d to %d", word, low, high), func(s string) (T, bool) {
 		if s == word {

@@ -87,7 +87,8 @@ func Open(namespace int, prefix string) (*Keeper, error) {
 	return &Keeper{namespaceFD: namespace, ifacePrefix: prefix, conn: conn, notifications: events}, nil
 }
 
-// SetNetworks sets the cluster's pod CIDRs. If they have changed, it makes Run scan again.
+// SetNetworks sets the cluster's pod CIDRs. If they have changed, it makes Run scan again. The Keeper reports no
+// rule of an IP family until it has a CIDR of that family.
 func (k *Keeper) SetNetworks(networks []netip.Prefix) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

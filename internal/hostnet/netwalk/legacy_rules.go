@@ -194,7 +194,7 @@ func (l legacyLayout) headerConditions(h cStruct) (all []nfnetlink.Expression) {
 	if protocol := h.u16(l.protocolAt); protocol != 0 {
 		compare(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, []byte{byte(protocol)}, []byte{0xff}, invertProtocol)
 	}
-	if h.u8(l.flagsAt)&l.fragmentFlag != 0 { // no simulated packet is a fragment, so one offset stands for all
+	if h.u8(l.flagsAt)&l.fragmentFlag != 0 { // no simulated packet is a fragment, so any nonzero offset gives the same result
 		compare(ipHeader(6, 2), []byte{0, 1}, []byte{0x1f, 0xff}, invertFragment)
 	}
 	return all

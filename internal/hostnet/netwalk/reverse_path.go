@@ -87,7 +87,7 @@ func (e *ruleEval) reversePath(c reversePathCheck) (back link, known bool) {
 	return link{}, r.link.isMeshDevice() || p.in.isMeshDevice()
 }
 
-// ReversePathSample stands for the traffic of one feature in one IP family.
+// ReversePathSample is a sample of the traffic of one feature in one IP family.
 type ReversePathSample struct {
 	Source, Destination netip.Addr
 	// TunnelOnly is set if packets from Source never arrive outside the tunnel.

@@ -47,8 +47,8 @@ func (d *Drop) IsCertain() bool { return d != nil && !d.Uncertain }
 // maxSampleRuns limits the combinations of unknown conditions that are tried for one Sample.
 const maxSampleRuns = 64
 
-// Firewalls evaluates samples against the filter chains of nftables and iptables-legacy, for one IP family. It reads
-// each chain once. Unlike Walk, it ignores routes, reverse path checks, NAT chains and kube-proxy's Service rules.
+// Firewalls evaluates samples against the chains of nftables and iptables-legacy, for one IP family. It reads
+// each chain once. Unlike Walk, it applies no NAT, and ignores routes, reverse path checks and kube-proxy's Service rules.
 //
 // A chain that cannot be read seems to accept everything, so results are valid only if Err returns nil afterward.
 type Firewalls struct {

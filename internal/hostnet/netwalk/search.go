@@ -17,7 +17,7 @@ import (
 // Traffic is the set of new, forwarded connections between two ranges of IPs, with any ports.
 type Traffic struct {
 	From, To netip.Prefix
-	// In and Out are interface names, in which a final * stands for any suffix.
+	// In and Out are interface names, in which a final * matches any suffix.
 	In, Out string
 }
 
