@@ -91,3 +91,23 @@ func TestExpressionsUnknownToLibraryAreNotSkipped(t *testing.T) {
 		})
 	}
 }
+
+func TestRulesAreReportedWithoutSetNetworks(t *testing.T) {
+	for program, network := range map[string]string{"iptables": "10.0.0.0/8", "ip6tables": "fd00::/8"} {
+		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+		l.run(restore(program, "-A FORWARD -p udp -j DROP"))
+		l.run(program + " -t raw -A PREROUTING -s " + network + " -j DROP; " + program + " -t mangle -A FORWARD -i kith+ -p tcp -j DROP")
+		k := l.newKeeper()
+		defer k.notifications.Close()
+		must(t, k.Keep())
+		got := k.Problems()
+		if len(got) != 2 || !strings.Contains(got[0], "filter FORWARD") || !strings.Contains(got[1], "mangle FORWARD") {
+			t.Errorf("%s: got %q, want the rules of the filter and mangle tables", program, got)
+		}
+		k.SetNetworks(nil)
+		must(t, k.Keep())
+		if got := k.Problems(); len(got) > 0 {
+			t.Errorf("%s: got %q without pod CIDRs, want no problem", program, got)
+		}
+	}
+}

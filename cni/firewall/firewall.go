@@ -84,11 +84,13 @@ func Open(namespace int, prefix string) (*Keeper, error) {
 	if err := errors.Join(events.SetReadBuffer(1<<20), events.JoinGroup(unix.NFNLGRP_NFTABLES)); err != nil {
 		return nil, errors.Join(fmt.Errorf("subscribe to nftables notifications: %w", err), events.Close())
 	}
-	return &Keeper{namespaceFD: namespace, ifacePrefix: prefix, conn: conn, notifications: events}, nil
+	// These addresses are reserved as placeholders (RFC 7600 and RFC 9780), so rules are unlikely to name them.
+	placeholders := []netip.Prefix{netip.MustParsePrefix("192.0.0.8/32"), netip.MustParsePrefix("100:0:0:1::/64")}
+	return &Keeper{namespaceFD: namespace, ifacePrefix: prefix, conn: conn, notifications: events, podCIDRs: placeholders}, nil
 }
 
-// SetNetworks sets the cluster's pod CIDRs. If they have changed, it makes Run scan again. The Keeper reports no
-// rule of an IP family until it has a CIDR of that family.
+// SetNetworks sets the cluster's pod CIDRs. If they have changed, it makes Run scan again. Before the first
+// call, the Keeper assumes that no rule names a pod's IP. After it, the Keeper reports only the IP families of networks.
 func (k *Keeper) SetNetworks(networks []netip.Prefix) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

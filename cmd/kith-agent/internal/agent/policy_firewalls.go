@@ -56,6 +56,7 @@ func (f *hostFirewallManager) open(cfg config.Config) (err error) {
 		// The WireGuard ports are included because a hub relays one tunnel inside another.
 		TunnelPorts: []uint16{cfg.Probe.Port, cfg.Announce.Port, cfg.WireGuard.Port, cfg.WireGuard.Port + 1},
 	}
+	f.keeper.SetNetworks(nil) // a rule that exempts pods cannot be recognized until the Nodes are known
 	f.reversePath.SearchBeforeNodesAreKnown()
 	return nil
 }
