@@ -153,6 +153,16 @@ func TestAnnouncementIsDeliveredOverIPv6(t *testing.T) {
 	awaitHint(t, hints, 0)
 }
 
+func TestSocketBindsToAnUnassignedIP(t *testing.T) {
+	for _, ip := range []string{"192.0.2.77", "2001:db8::77"} {
+		s, err := listen(netip.AddrPortFrom(mustParseAddr(ip), 0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.conn.Close()
+	}
+}
+
 // TestOverdueRetransmissionsAreSkipped checks that sendDue keeps the future transmissions of a hint and drops all
 // overdue ones.
 func TestOverdueRetransmissionsAreSkipped(t *testing.T) {

@@ -23,7 +23,8 @@ type socket struct {
 func listen(address netip.AddrPort) (*socket, error) {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var failed error
-		err := raw.Control(func(fd uintptr) { failed = enableFreebind(int(fd), address.Addr()) })
+		// IP_FREEBIND also applies to IPv6 sockets.
+		err := raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
 		return errors.Join(err, failed)
 	}}
 	conn, err := config.ListenPacket(context.Background(), "udp", address.String())
@@ -31,13 +32,6 @@ func listen(address netip.AddrPort) (*socket, error) {
 		return nil, fmt.Errorf("listen for pod IP announcements on %s: %w", address, err)
 	}
 	return &socket{conn: conn.(*net.UDPConn), address: address.Addr()}, nil
-}
-
-func enableFreebind(fd int, address netip.Addr) error {
-	if address.Is6() {
-		return unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_FREEBIND, 1)
-	}
-	return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_FREEBIND, 1)
 }
 
 // restrictToDevices attaches a BPF filter that accepts only packets that arrive on the given interfaces. Checking the
