@@ -60,10 +60,8 @@ func HasLegacyChain(table, chain string) (bool, error) {
 		if err != nil {
 			return false, fmt.Errorf("read iptables-legacy: %w", err)
 		}
-		for _, t := range tables {
-			if t.name == table && bytes.Contains(t.entries, header) {
-				return true, nil
-			}
+		if slices.ContainsFunc(tables, func(t legacyTable) bool { return t.name == table && bytes.Contains(t.entries, header) }) {
+			return true, nil
 		}
 	}
 	return false, nil
@@ -96,18 +94,28 @@ func readLegacyTables(family uint8, except ...string) (tables []legacyTable, err
 		if slices.Contains(except, name) {
 			continue
 		}
+		t, err := readLegacyTable(fd, level, name)
+		if err != nil {
+			return nil, fmt.Errorf("table %s: %w", name, err)
+		}
+		tables = append(tables, t)
+	}
+	return tables, nil
+}
+
+func readLegacyTable(fd, level int, name string) (legacyTable, error) {
+	for {
 		info := cStruct(zeroPadded([]byte(name), getinfoSize))
 		if err := getsockopt(fd, level, sockoptGetInfo, info); err != nil {
-			return nil, fmt.Errorf("table %s: %w", name, err)
+			return legacyTable{}, err
 		}
 		entries := cStruct(zeroPadded([]byte(name), offsetEntries+int(info.u32(offsetTableSize))))
 		copy(entries[tableNameSize:], info[offsetTableSize:])
-		if err := getsockopt(fd, level, sockoptGetEntries, entries); err != nil {
-			return nil, fmt.Errorf("table %s: %w", name, err)
+		err := getsockopt(fd, level, sockoptGetEntries, entries)
+		if !errors.Is(err, unix.EAGAIN) { // EAGAIN means that the table was replaced between the two calls
+			return legacyTable{name, info, entries}, err
 		}
-		tables = append(tables, legacyTable{name, info, entries})
 	}
-	return tables, nil
 }
 
 // getsockopt calls getsockopt(2) with a buffer that is both input and output, which no wrapper in x/sys supports.

@@ -5,6 +5,7 @@ package netwalk
 import (
 	"net"
 	"net/netip"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -59,4 +60,26 @@ func TestLegacyRulesAreEvaluatedLikeTheKernel(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestLegacyTableIsReadWhileItChanges replaces the nat table repeatedly, as kube-proxy does.
+func TestLegacyTableIsReadWhileItChanges(t *testing.T) {
+	kithtest.RequireLegacyIPTables(t)
+	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+		writer := exec.Command("iptables-legacy-restore", "-w", "--noflush")
+		writer.Stdin = strings.NewReader(strings.Repeat("*nat\n"+strings.Repeat("-A PREROUTING\n", 20)+"COMMIT\n", 100))
+		if err := writer.Start(); err != nil {
+			t.Fatal(err)
+		}
+		done := make(chan error, 1)
+		go func() { done <- writer.Wait() }()
+		for len(done) == 0 && !t.Failed() {
+			if _, err := LegacyNATTable(unix.AF_INET); err != nil {
+				t.Error(err)
+			}
+		}
+		if err := <-done; err != nil {
+			t.Errorf("iptables-legacy-restore: %v", err)
+		}
+	})
 }
