@@ -2,6 +2,7 @@ package firewallcheck
 
 import (
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -42,11 +43,17 @@ func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi
 	for _, n := range p.Nodes {
 		cidrs = append(cidrs, n.PodCIDRs...)
 	}
-	isLocal := func(ip netip.Addr) bool { return p.host.linkIndexOf[ip] != 0 }
+	listed := slices.Concat(p.self.ips, localNode(p.Network).Stated)
+	dockerResolver := netip.MustParseAddr("127.0.0.11") // kind publishes it to the pods with DNAT
+	isLocal := func(ip netip.Addr) bool {
+		onLoopback := ip.IsLoopback() && ip != dockerResolver
+		onInterface := p.linkIndexOf[ip] != 0 && p.interfaceOf(ip) != "kube-ipvs0" // that interface has the Services' IPs
+		return onLoopback || onInterface || slices.Contains(listed, ip)
+	}
 	everywhere := netip.PrefixFrom(p.outside, 0).Masked()
 	for _, pods := range netwalk.PodRanges(cidrs, p.outside) {
 		for _, in := range append([]string{podInterface}, compile.Devices[:]...) {
-			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, p.outside, isLocal) {
+			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, isLocal) {
 				found = appendNew(found, problems.WithDefaults(agentapi.Problem{
 					Code:   agentapi.CodePodTrafficDiverted,
 					Detail: rule.String() + " can pass the pods' connections to a transparent proxy on the node",

@@ -308,6 +308,7 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 		return "nft 'table ip mine { chain proxy { " + proxy + "; }; chain c { type filter hook prerouting priority -150; " + rules + "; }; }'"
 	}
 	const redirect = " -w -t nat -A PREROUTING -p tcp -j REDIRECT --to-ports 1 "
+	const dnat = " -w -t nat -A PREROUTING -p tcp -j DNAT --to "
 	natChain := func(rules string) string {
 		return "nft 'table ip mine { chain c { type nat hook prerouting priority -100; " + rules + "; }; }'"
 	}
@@ -332,6 +333,23 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 		{"legacy redirect", "iptables-legacy" + redirect, true},
 		{"DNAT to the node", natChain("tcp dport { 80, 443 } dnat to 192.0.2.1:3128"), true},
 		{"legacy DNAT to the node", "iptables-legacy -w -t nat -A PREROUTING -p tcp --dport 80 -j DNAT --to 192.0.2.1:3128", true},
+		{"DNAT to a loopback address", natChain("tcp dport 80 dnat to 127.0.0.2:3128"), true},
+		{"DNAT by a map", natChain("dnat ip to tcp dport map { 80 : 192.0.2.1 . 3128 }"), true},
+		{"DNAT of one destination", natChain("ip daddr 198.51.100.7 dnat to 192.0.2.1"), true},
+		{"DNAT of a set", natChain("ip daddr { 198.51.100.7, 203.0.113.0/24 } dnat to 192.0.2.1"), true},
+		{"DNAT of the node's network", "iptables-nft" + dnat + "192.0.2.1 -d 192.0.2.0/25", true},
+		{"DNAT of an IPv6 network", "ip6tables-nft" + dnat + "fd01::1 -d 2001:db8::/32", true},
+		{"legacy DNAT of a network that starts at the node", "ip a add 192.0.2.0/31 dev eth0; iptables-legacy" + dnat + "192.0.2.1 -d 192.0.2.0/31", true},
+		{"legacy DNAT of a node's port", "ip6tables-legacy" + dnat + "fd01::1 -d fd01::1", false},
+		{"DNAT of the node's public IP", "iptables-nft" + dnat + "192.0.2.1 -d 203.0.113.1", false},
+		{"DNAT of a link-local service", "iptables-nft" + dnat + "192.0.2.1:8181 -d 169.254.0.9 -i kith+", false},
+		{"DNAT to Docker's resolver", "iptables-nft" + dnat + "127.0.0.11:4053 -d 192.0.2.254 --dport 53", false},
+		{"DNAT to an IPVS Service", "ip link add kube-ipvs0 type veth; ip a add 10.96.0.10/32 dev kube-ipvs0; iptables-nft" + dnat + "10.96.0.10", false},
+		{"Service in iptables", "iptables -t nat -N KUBE-SERVICES; iptables -t nat -A PREROUTING -j KUBE-SERVICES; " +
+			"iptables -t nat -A KUBE-SERVICES -d 10.96.0.1 -j DNAT --to 192.0.2.1", false},
+		{"Service in nftables", strings.Replace(natChain("ip daddr 10.96.0.1 dnat to 192.0.2.1"), "mine", "kube-proxy", 1), false},
+		{"hostPorts", natChain("meta l4proto tcp dnat to 10.244.1.7 : tcp dport map { 81 : 32600 }; dnat ip to tcp dport map { 80 : 10.244.1.7 . 80 }"), false},
+		{"reserved ports", natChain("ip daddr { 192.0.2.1, 192.0.2.2 } udp dport 51820 dnat ip to ip daddr"), false},
 		{"DNAT to another host", natChain("udp dport 53 dnat to 192.0.2.53"), false},
 		{"DNAT of a node's port", natChain("fib daddr type local tcp dport 80 dnat to 192.0.2.1:8080"), false},
 		{"redirect of a node's port", natChain("ip daddr 192.0.2.1 tcp dport 80 redirect to :1; fib daddr type local tcp dport 81 redirect to :1"), false},
@@ -350,6 +368,7 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 			}
 			c := clusterOf(2)
 			c.Egress.Objects = nil
+			c.Nodes[0].Stated = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
 			onNode(t, func() {
 				shell(t, tt.script)
 				if tt.reported {

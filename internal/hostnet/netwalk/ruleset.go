@@ -213,8 +213,8 @@ func (k *kernelReader) getElement(set nftObject, element func(*netlink.Attribute
 	return messages[0].Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).Nested(unix.NFTA_LIST_ELEM), nil
 }
 
-// targetsOfMap returns the chains to which a verdict map leads.
-func (f *Firewalls) targetsOfMap(set nftObject) (chains []nftObject) {
+// valuesOfMap returns the verdict or data of each element of a map.
+func (f *Firewalls) valuesOfMap(set nftObject) (values []nfnetlink.Attributes) {
 	messages, err := nfnetlink.NftablesRequest(f.kernel.netfilterConn, unix.NFT_MSG_GETSETELEM, netlink.Dump, set.family, func(e *netlink.AttributeEncoder) {
 		e.String(unix.NFTA_SET_ELEM_LIST_TABLE, set.table)
 		e.String(unix.NFTA_SET_ELEM_LIST_SET, set.name)
@@ -222,9 +222,8 @@ func (f *Firewalls) targetsOfMap(set nftObject) (chains []nftObject) {
 	f.err = cmp.Or(f.err, err)
 	for _, m := range messages {
 		for element := range m.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All() {
-			v := parseVerdict(nfnetlink.Attributes(element.Value).Nested(unix.NFTA_SET_ELEM_DATA))
-			chains = append(chains, set.inSameTable(v.chain))
+			values = append(values, nfnetlink.Attributes(element.Value).Nested(unix.NFTA_SET_ELEM_DATA))
 		}
 	}
-	return chains
+	return values
 }

@@ -39,18 +39,32 @@ func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Pref
 	return ranges
 }
 
-// FindProxies returns the TPROXY rules that may apply to some of t, and the NAT rules that may translate a sample host
-// on the internet to an address of the node. Such NAT for other destinations usually just forwards a node's port.
-func (f *Firewalls) FindProxies(t Traffic, internet netip.Addr, isLocal func(netip.Addr) bool) []Rule {
+// FindProxies returns the TPROXY rules, and the NAT rules that lead to the node, that may apply to some of t. It omits
+// NAT of one IP of the node, which forwards a port, and of one link-local IP, with which a node serves cloud metadata.
+func (f *Firewalls) FindProxies(t Traffic, isLocal func(netip.Addr) bool) []Rule {
 	s := search{Firewalls: f, follows: matchesUnknown, includesNAT: true}
 	s.wanted = func(r Rule) bool { return r.hasStatement("tproxy", "TPROXY") }
 	s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 	s.wanted = func(r Rule) bool {
-		_, v := s.match(r)
-		return r.hasStatement("redir", "REDIRECT") || isLocal(v.dnatTarget.Addr())
+		return r.hasStatement("redir", "REDIRECT") || slices.ContainsFunc(s.dnatTargets(r), isLocal)
 	}
-	t.To = netip.PrefixFrom(internet, internet.BitLen())
+	s.omitsDestination = func(ip netip.Addr) bool { return isLocal(ip) || ip.IsLinkLocalUnicast() }
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
+}
+
+// dnatTargets returns the IPs to which a rule may translate a destination.
+func (s *search) dnatTargets(r Rule) (targets []netip.Addr) {
+	for _, x := range r.Expressions {
+		if x.Name == "lookup" && x.Has(unix.NFTA_LOOKUP_DREG) && r.hasStatement("nat", "DNAT") {
+			for _, value := range s.valuesOfMap(r.chain.inSameTable(x.Text(unix.NFTA_LOOKUP_SET))) {
+				data := value.Bytes(unix.NFTA_DATA_VALUE) // an IP, a port, or both
+				ip, _ := netip.AddrFromSlice(data[:min(len(data), s.low.packet.destination.Addr().BitLen()/8)])
+				targets = append(targets, ip)
+			}
+		}
+	}
+	_, v := s.match(r)
+	return append(targets, v.dnatTarget.Addr())
 }
 
 // FindDrops returns the rules that are known to single out some of t and drop it.
@@ -81,9 +95,10 @@ const (
 // highest value in every field. A condition then compares its constant with the interval between those values.
 type search struct {
 	*Firewalls
-	wanted      func(Rule) bool
-	follows     coverage // rules with a lower coverage are ignored
-	includesNAT bool
+	wanted           func(Rule) bool
+	follows          coverage // rules with a lower coverage are ignored
+	includesNAT      bool
+	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
 
 	base      baseChain
 	low, high walk
@@ -193,7 +208,13 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 	atBounds := combine(low.test(x), high.test(x))
 	switch x.Name {
 	case "cmp":
-		return matchInterval(atBounds, low, high, x.Uint32(unix.NFTA_CMP_SREG), x.DataValue(unix.NFTA_CMP_DATA))
+		register, constant := x.Uint32(unix.NFTA_CMP_SREG), x.DataValue(unix.NFTA_CMP_DATA)
+		ip, _ := netip.AddrFromSlice(constant)
+		isWholeDestination := bytes.Equal(high.registers.load(register, len(constant)), high.packet.destination.Addr().AsSlice())
+		if isWholeDestination && s.omitsDestination != nil && s.omitsDestination(ip) {
+			return atBounds
+		}
+		return matchInterval(atBounds, low, high, register, constant)
 	case "range":
 		return matchInterval(atBounds, low, high, x.Uint32(unix.NFTA_RANGE_SREG), x.DataValue(unix.NFTA_RANGE_FROM_DATA))
 	case "lookup":
@@ -264,8 +285,8 @@ func (s *search) matchSet(atBounds coverage, low, high *ruleEval, x nfnetlink.Ex
 	case !isMap && len(from.key) == portSize:
 		return matchesSome
 	case isMap && x.Uint32(unix.NFTA_LOOKUP_DREG) == unix.NFT_REG_VERDICT && s.follows == matchesUnknown:
-		for _, chain := range s.targetsOfMap(from.set) {
-			s.inChain(chain)
+		for _, value := range s.valuesOfMap(from.set) {
+			s.inChain(from.set.inSameTable(parseVerdict(value).chain))
 		}
 		low.verdict.code = unix.NFT_RETURN // an element may also return
 	}
