@@ -273,29 +273,27 @@ func isCleanAbsDir(s string) bool {
 	return path.IsAbs(s) && s != "/" && path.Clean(s) == s && !strings.ContainsRune(s, 0)
 }
 
-// cidrListDecoder returns a decoder for a list of CIDRs. It sorts and deduplicates them, because their order has no
-// meaning.
+// setDecoder is like listDecoder for a list whose order has no meaning. It sorts and deduplicates the items.
+func setDecoder[T comparable](to *[]T, fix string, compare func(a, b T) int, item func(*T) valueDecoder) valueDecoder {
+	return func(node *yaml.Node) *valueError {
+		problem := listDecoder(to, fix, item)(node)
+		slices.SortFunc(*to, compare)
+		*to = slices.Compact(*to)
+		return problem
+	}
+}
+
 func cidrListDecoder(to *[]netip.Prefix) valueDecoder {
 	const fix = "use a list of CIDRs such as [192.0.2.0/24, 2001:db8::/32]"
-	return func(node *yaml.Node) *valueError {
-		if node.Kind != yaml.SequenceNode {
-			return &valueError{node.Line, "is " + describeNode(node), fix}
-		}
-		var list []netip.Prefix
-		for _, item := range node.Content {
-			var p netip.Prefix
-			if problem := scalarDecoder(&p, fix, parsePrefix)(item); problem != nil {
-				return problem
-			}
-			if p != p.Masked() {
+	return setDecoder(to, fix, netip.Prefix.Compare, func(p *netip.Prefix) valueDecoder {
+		return func(item *yaml.Node) *valueError {
+			problem := scalarDecoder(p, fix, parsePrefix)(item)
+			if problem == nil && *p != p.Masked() {
 				return &valueError{item.Line, fmt.Sprintf("%s has host bits set", p), "use " + p.Masked().String()}
 			}
-			list = append(list, p)
+			return problem
 		}
-		slices.SortFunc(list, netip.Prefix.Compare)
-		*to = slices.Compact(list)
-		return nil
-	}
+	})
 }
 
 func parsePrefix(s string) (netip.Prefix, bool) {
@@ -306,13 +304,7 @@ func parsePrefix(s string) (netip.Prefix, bool) {
 // ipListDecoder returns a decoder for a list of IPs, which it sorts and deduplicates.
 func ipListDecoder(to *[]netip.Addr) valueDecoder {
 	const fix = "use a list of addresses such as [192.0.2.53, 2001:db8::53]"
-	decode := listDecoder(to, fix, func(a *netip.Addr) valueDecoder { return scalarDecoder(a, fix, parseAddress) })
-	return func(node *yaml.Node) *valueError {
-		problem := decode(node)
-		slices.SortFunc(*to, netip.Addr.Compare)
-		*to = slices.Compact(*to)
-		return problem
-	}
+	return setDecoder(to, fix, netip.Addr.Compare, func(a *netip.Addr) valueDecoder { return scalarDecoder(a, fix, parseAddress) })
 }
 
 func parseAddress(s string) (netip.Addr, bool) {

@@ -23,15 +23,15 @@ func (h History) Coverage(now time.Time) Coverage {
 	if h.Since.IsZero() {
 		return Coverage{Since: now, Until: now}
 	}
-	c := Coverage{Since: earlier(later(h.Since, now.Add(-Retention)), now), Stale: now.After(h.NextCheck)}
-	c.Until = earlier(later(h.CompleteUntil, c.Since), now)
+	c := Coverage{Since: Earlier(Later(h.Since, now.Add(-Retention)), now), Stale: now.After(h.NextCheck)}
+	c.Until = Earlier(Later(h.CompleteUntil, c.Since), now)
 	for _, g := range h.Gaps {
 		g.Ongoing = g.Until.After(now) || g.Cause == CauseNotReporting && !g.Until.Before(h.CompleteUntil)
 		if g.Ongoing {
 			g.Until = now
 		}
 		if g.Until.After(c.Since) || g.Ongoing {
-			g.From = earlier(later(g.From, c.Since), g.Until)
+			g.From = Earlier(Later(g.From, c.Since), g.Until)
 			c.Gaps = append(c.Gaps, g)
 		}
 	}

@@ -92,7 +92,7 @@ func joinOverlapping(all []Gap) (joined []Gap) {
 		switch {
 		case slices.ContainsFunc(joined[:ofAllNodes], func(wide Gap) bool { return wide.Contains(g) }):
 		case last >= 0 && joined[last].Node == g.Node && joined[last].Cause == g.Cause && !g.From.After(joined[last].Until):
-			joined[last].Until = later(joined[last].Until, g.Until)
+			joined[last].Until = Later(joined[last].Until, g.Until)
 		default:
 			joined = append(joined, g)
 			if g.Node == "" {
@@ -116,7 +116,7 @@ func joinClosest(all []Gap) []Gap {
 			best = i
 		}
 	}
-	all[best].Until = later(all[best].Until, all[best+1].Until)
+	all[best].Until = Later(all[best].Until, all[best+1].Until)
 	if all[best].Node != all[best+1].Node {
 		all[best].Node = ""
 	}
@@ -125,15 +125,16 @@ func joinClosest(all []Gap) []Gap {
 
 func wholeSeconds(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
 
-func later(a, b time.Time) time.Time {
+// Later returns the later of two times.
+func Later(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b
 	}
 	return a
 }
 
-// earlier returns the earlier of two times, and ignores one that is zero.
-func earlier(a, b time.Time) time.Time {
+// Earlier returns the earlier of two times, and ignores one that is zero.
+func Earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}

@@ -102,7 +102,7 @@ func randomHistory(r *rand.Rand, entries, gaps int) History {
 			Verdict: []Verdict{Allowed, Denied}[r.IntN(2)], Answered: r.IntN(2) == 0, Unanswered: true, Repeated: r.IntN(2) == 0, LongLived: true,
 			FirstSeen: randomTime(),
 		}
-		e.LastSeen = later(e.FirstSeen, randomTime())
+		e.LastSeen = Later(e.FirstSeen, randomTime())
 		if entries < 100 {
 			e.Peer, e.Services = Endpoint{Kind: KindExternal, Name: Many}, []string{fmt.Sprint("shop/s", r.IntN(6))}
 			for range 6 {

@@ -19,9 +19,9 @@ const (
 // limits. It does not modify its arguments.
 func Merge(a, b History, now time.Time) History {
 	out := History{
-		Since:         wholeSeconds(earlier(a.Since, b.Since)),
-		CompleteUntil: wholeSeconds(later(a.CompleteUntil, b.CompleteUntil)),
-		NextCheck:     wholeSeconds(later(a.NextCheck, b.NextCheck)),
+		Since:         wholeSeconds(Earlier(a.Since, b.Since)),
+		CompleteUntil: wholeSeconds(Later(a.CompleteUntil, b.CompleteUntil)),
+		NextCheck:     wholeSeconds(Later(a.NextCheck, b.NextCheck)),
 		Namespaces:    mergeNamespaces(a.Namespaces, b.Namespaces),
 		Compressed:    a.Compressed || b.Compressed,
 	}
@@ -55,7 +55,7 @@ func (e Entry) Merge(other Entry) Entry {
 	}
 	e.Answered, e.Unanswered = e.Answered || other.Answered, e.Unanswered || other.Unanswered
 	e.Repeated, e.LongLived = e.Repeated || other.Repeated, e.LongLived || other.LongLived
-	e.FirstSeen, e.LastSeen = wholeSeconds(earlier(e.FirstSeen, other.FirstSeen)), wholeSeconds(later(e.LastSeen, other.LastSeen))
+	e.FirstSeen, e.LastSeen = wholeSeconds(Earlier(e.FirstSeen, other.FirstSeen)), wholeSeconds(Later(e.LastSeen, other.LastSeen))
 	return e
 }
 

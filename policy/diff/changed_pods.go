@@ -69,10 +69,8 @@ func (p changedPod) differsAsPeerOf(q policy.Policy) bool {
 	isRenumbered := func(port policy.Port) bool {
 		return !slices.Equal(identity.PortNumbers(before.Ports, port.Protocol, port.Name), identity.PortNumbers(after.Ports, port.Protocol, port.Name))
 	}
-	for _, rules := range []*policy.Rules{q.Ingress, q.Egress} {
-		if rules != nil && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return slices.ContainsFunc(r.Peers, selectsOneVersion) }) {
-			return true
-		}
+	if slices.ContainsFunc(q.AllPeers(), selectsOneVersion) {
+		return true
 	}
 	return q.Egress != nil && slices.ContainsFunc(*q.Egress, func(r policy.Rule) bool { return slices.ContainsFunc(r.Ports, isRenumbered) })
 }

@@ -71,7 +71,7 @@ func (r *Recorder) checkNamespacesOn(node string) {
 	}
 	for _, name := range r.placements.on(node, r.Now().Add(-maxLag)) {
 		if s := r.coordinator.checks[name]; s != nil && s.failures == 0 {
-			s.due = earliest(s.due, r.Now())
+			s.due = history.Earlier(s.due, r.Now())
 		}
 	}
 }
@@ -185,17 +185,17 @@ func (r *Recorder) verify(name string, stored Object) verification {
 		var firstPod time.Time
 		for _, at := range r.placements.byNamespace[name] {
 			from, _ := at.period(now)
-			firstPod = earliest(firstPod, from)
+			firstPod = history.Earlier(firstPod, from)
 		}
 		if firstPod.IsZero() {
 			return verification{interval: r.checkInterval()} // a namespace gets an object with its first pod
 		}
-		h = newHistory(latest(firstPod, r.started), now)
+		h = newHistory(history.Later(firstPod, r.started), now)
 	}
-	from := latest(h.Since, h.CompleteUntil)
+	from := history.Later(h.Since, h.CompleteUntil)
 	if from.After(now.Add(maxLag)) {
 		// The stored times are in the future, so a node with a wrong clock wrote them. Verification starts over.
-		h.Since, h.CompleteUntil = earliest(h.Since, now.Add(-minCheckInterval)), time.Time{}
+		h.Since, h.CompleteUntil = history.Earlier(h.Since, now.Add(-minCheckInterval)), time.Time{}
 		h.NextCheck, from = h.Since, h.Since
 	}
 	check := nodeCheck{nameHash: hash32(name), objectID: objectIDOf(stored), from: from, until: now.Add(-pipelineDelay), now: now}
@@ -211,7 +211,7 @@ func (r *Recorder) verify(name string, stored Object) verification {
 	}
 	gaps := append(check.gaps, r.unobservedGap(from, h.NextCheck)...)
 	for i := range gaps {
-		gaps[i].Until = earliest(gaps[i].Until, until)
+		gaps[i].Until = history.Earlier(gaps[i].Until, until)
 	}
 	v.gaps = slices.DeleteFunc(gaps, func(g history.Gap) bool { return !g.Until.After(g.From) })
 	v.history, v.changed = h, true
@@ -225,7 +225,7 @@ func (r *Recorder) verify(name string, stored Object) verification {
 // nil unless pods may have run unrecorded and ended in that period. nextCheck is the history's NextCheck.
 func (r *Recorder) unobservedGap(from, nextCheck time.Time) []history.Gap {
 	now, c := r.Now(), &r.coordinator
-	observedSince := latest(r.started, time.Unix(int64(r.placements.prunedUntil), 0)).Truncate(time.Second)
+	observedSince := history.Later(r.started, time.Unix(int64(r.placements.prunedUntil), 0)).Truncate(time.Second)
 	doesNotReport := func(node string) bool { return c.nodes[node] == nil || c.nodes[node].silent }
 	if observedSince.After(nextCheck) || r.downtime > maxUnnoticedDowntime ||
 		now.Sub(c.collectingSince) > reportTimeout && slices.ContainsFunc(c.liveNodes, doesNotReport) {

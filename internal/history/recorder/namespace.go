@@ -149,9 +149,9 @@ func (r *Recorder) noteLabels(n *namespaceState, name string, labels map[string]
 // markPending schedules a sync for something that happened at the given time.
 func (r *Recorder) markPending(n *namespaceState, at time.Time) {
 	if n.pendingSince.IsZero() {
-		n.due = latest(n.due, latest(r.Now().Add(rand.N(maxSyncJitter)), n.lastSync.Add(minSyncInterval)))
+		n.due = history.Later(n.due, history.Later(r.Now().Add(rand.N(maxSyncJitter)), n.lastSync.Add(minSyncInterval)))
 	}
-	n.pendingSince = earliest(n.pendingSince, at)
+	n.pendingSince = history.Earlier(n.pendingSince, at)
 }
 
 // extendGap records that something was lost just now. While losses continue, each extension doubles the gap in

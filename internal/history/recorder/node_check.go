@@ -21,7 +21,7 @@ type nodeCheck struct {
 func (k *nodeCheck) run(c *coordinator, placed map[unique.Handle[string]]placement) {
 	for node, at := range placed {
 		if from, until := at.period(k.now); until.After(k.from) {
-			k.checkNode(c, node.Value(), latest(from, k.from), until)
+			k.checkNode(c, node.Value(), history.Later(from, k.from), until)
 		}
 	}
 	// A node without a known placement also holds back until, if its report lists the namespace. It may have unstored
@@ -29,7 +29,7 @@ func (k *nodeCheck) run(c *coordinator, placed map[unique.Handle[string]]placeme
 	for node, p := range c.nodes {
 		if stored, _, listed := p.latest.progress(k.nameHash); listed && !p.silent && k.now.Sub(stored) < maxLag {
 			if _, wasChecked := placed[unique.Make(node)]; !wasChecked {
-				k.until = earliest(k.until, stored)
+				k.until = history.Earlier(k.until, stored)
 			}
 		}
 	}
@@ -53,15 +53,15 @@ func (k *nodeCheck) checkNode(c *coordinator, node string, from, until time.Time
 	started := time.UnixMilli(p.latest.Started)
 	if until.Before(started) {
 		storedBefore, _, _ := p.beforeRestart.progress(k.nameHash)
-		k.addGap(node, latest(from, storedBefore), until)
+		k.addGap(node, history.Later(from, storedBefore), until)
 	}
 	isCatchingUp := isReporting && (k.now.Sub(stored) < maxLag || k.now.Sub(started).Abs() < maxLag)
 	switch {
 	case !stored.Before(until):
 	case isCatchingUp, k.now.Before(c.patientUntil), !isReporting && k.now.Sub(c.collectingSince) <= reportTimeout:
-		k.until = earliest(k.until, latest(from, stored))
+		k.until = history.Earlier(k.until, history.Later(from, stored))
 	default:
-		k.addGap(node, latest(from, stored), until)
+		k.addGap(node, history.Later(from, stored), until)
 	}
 }
 

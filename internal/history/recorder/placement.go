@@ -6,6 +6,7 @@ import (
 	"unique"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/history"
 )
 
 // placements tracks which nodes run, or recently ran, the pods of each namespace. It is compact, because every agent
@@ -69,7 +70,7 @@ func (r *Recorder) PodsChanged(c identity.PodChange) {
 		p.add(key, podLocation{unique.Make(pod.Namespace), unique.Make(pod.Node)}, from)
 		if pod.Node == r.Node && r.started.IsZero() && len(pod.Addresses) > 0 {
 			n := r.namespace(pod.Namespace)
-			n.unrecordedSince = earliest(n.unrecordedSince, pod.Created)
+			n.unrecordedSince = history.Earlier(n.unrecordedSince, pod.Created)
 		}
 	}
 }
@@ -146,19 +147,4 @@ func (p *placements) on(node string, since time.Time) (namespaces []string) {
 		}
 	}
 	return namespaces
-}
-
-// earliest returns the earlier of two times, and ignores one that is zero.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
-}
-
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kithnet/kith/internal/history"
 	"github.com/kithnet/kith/internal/peermessage"
 )
 
@@ -107,11 +108,11 @@ func (r *Recorder) ownReport() report {
 func (r *Recorder) storedUntil(now time.Time) map[string]time.Time {
 	all := map[string]time.Time{}
 	for name, n := range r.namespaces {
-		all[name] = earliest(now.Add(-pipelineDelay), earliest(n.pendingSince, n.syncingSince))
+		all[name] = history.Earlier(now.Add(-pipelineDelay), history.Earlier(n.pendingSince, n.syncingSince))
 	}
 	for _, e := range r.probation.entries {
 		if until, exists := all[e.Subject.Namespace]; exists {
-			all[e.Subject.Namespace] = earliest(until, e.FirstSeen)
+			all[e.Subject.Namespace] = history.Earlier(until, e.FirstSeen)
 		}
 	}
 	return all

@@ -62,7 +62,7 @@ func (r *Recorder) Start(progress []byte) {
 	r.downtime = r.started.Sub(saved.Saved)
 	for name, until := range saved.StoredUntil {
 		// The gap starts at least a second before now, even if the clock was set back.
-		r.namespace(name).unrecordedSince = earliest(until, r.started.Add(-time.Second))
+		r.namespace(name).unrecordedSince = history.Earlier(until, r.started.Add(-time.Second))
 	}
 	for name, n := range r.namespaces {
 		if until := r.started.Truncate(time.Second); !n.unrecordedSince.IsZero() && n.unrecordedSince.Before(until) {

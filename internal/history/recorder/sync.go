@@ -72,7 +72,7 @@ func (r *Recorder) sync(ctx context.Context, name string) {
 		r.mu.Unlock()
 		return
 	}
-	job := syncJob{since: latest(n.since, r.started), entries: map[string]localEntry{}, labels: maps.Clone(n.labels), gaps: n.gaps}
+	job := syncJob{since: history.Later(n.since, r.started), entries: map[string]localEntry{}, labels: maps.Clone(n.labels), gaps: n.gaps}
 	for key, e := range n.entries {
 		job.entries[key] = *e
 	}
@@ -84,7 +84,7 @@ func (r *Recorder) sync(ctx context.Context, name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
-		n.pendingSince, n.syncingSince = earliest(n.pendingSince, n.syncingSince), time.Time{}
+		n.pendingSince, n.syncingSince = history.Earlier(n.pendingSince, n.syncingSince), time.Time{}
 		r.retryLater(ctx, name, &n.schedule, err)
 		return
 	}
@@ -235,7 +235,7 @@ func (j *syncJob) asUpdate(stored history.History, byKey map[string]history.Entr
 
 // newHistory returns an empty history for a namespace that has been observed since the given time.
 func newHistory(since, now time.Time) history.History {
-	return history.History{Since: latest(since, now.Add(-maxBackdating)).Truncate(time.Second), NextCheck: now.Add(minCheckInterval + maxLag)}
+	return history.History{Since: history.Later(since, now.Add(-maxBackdating)).Truncate(time.Second), NextCheck: now.Add(minCheckInterval + maxLag)}
 }
 
 func indexEntries(entries []history.Entry) map[string]history.Entry {

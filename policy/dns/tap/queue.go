@@ -72,12 +72,8 @@ func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
 	if a.held {
 		q.held = append(q.held, w)
 	}
-	q.signalReady()
-	return true
-}
-
-func (q *fairQueue) signalReady() {
 	task.Wake(q.ready)
+	return true
 }
 
 // closeWhenEmpty closes done once the queue is empty and its last response is inspected.
@@ -85,7 +81,7 @@ func (q *fairQueue) closeWhenEmpty(done chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.emptyWaiters = append(q.emptyWaiters, done)
-	q.signalReady()
+	task.Wake(q.ready)
 }
 
 func (q *fairQueue) queueOf(namespace string) *namespaceQueue {

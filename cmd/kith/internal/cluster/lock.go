@@ -115,14 +115,12 @@ func describeHolder(lease *coordinationv1.Lease) string {
 // hold renews the Lease until ctx is canceled, and then deletes it. It returns ErrLockLost if it was taken over.
 func (l commandLock) hold(ctx context.Context, own *coordinationv1.Lease) error {
 	for {
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, lockRenewInterval) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockExpiry)
 			defer cancel()
 			// The error is ignored, because a Lease that remains expires after lockExpiry.
 			_ = l.leases.Delete(ctx, LockLease, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &own.UID}})
 			return nil
-		case <-time.After(lockRenewInterval):
 		}
 		lease, err := l.leases.Get(ctx, LockLease, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) || err == nil && lease.UID != own.UID {

@@ -256,7 +256,5 @@ func (a *tierAssigner) checkSharedTiers(sources []*inputObject) {
 }
 
 func hasAction(p policy.Policy, action policy.Action) bool {
-	return slices.ContainsFunc([]*policy.Rules{p.Ingress, p.Egress}, func(rules *policy.Rules) bool {
-		return rules != nil && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return r.Action == action })
-	})
+	return slices.ContainsFunc(p.AllRules(), func(r policy.Rule) bool { return r.Action == action })
 }

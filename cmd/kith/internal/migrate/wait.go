@@ -13,6 +13,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/task"
 )
 
 // nodeCheckInterval is how often whileReachable reads the Node.
@@ -35,12 +36,7 @@ func (m Migrator) whileReachable(ctx context.Context, node string, run func(cont
 	watched, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
-		for {
-			select {
-			case <-watched.Done():
-				return
-			case <-time.After(nodeCheckInterval):
-			}
+		for task.Sleep(watched, nodeCheckInterval) {
 			// Ignore other errors: the requests of run report an outage of the API server.
 			if n, err := m.API.CoreV1().Nodes().Get(watched, node, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 				cancel(errors.New("its Node has been deleted"))

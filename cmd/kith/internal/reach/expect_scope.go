@@ -157,15 +157,13 @@ func singlePorts(c policy.Cluster) []matrix.Port {
 
 // portRanges returns the distinct ranges of several ports in the policies.
 func portRanges(c policy.Cluster) []policy.Port {
-	var rules policy.Rules
-	for _, p := range c.Policies {
-		rules = append(rules, p.AllRules()...)
-	}
 	ranges := map[policy.Port]bool{}
-	for _, r := range rules {
-		for _, p := range r.Ports {
-			if p.First < p.Last {
-				ranges[p] = true
+	for _, p := range c.Policies {
+		for _, r := range p.AllRules() {
+			for _, port := range r.Ports {
+				if port.First < port.Last {
+					ranges[port] = true
+				}
 			}
 		}
 	}
