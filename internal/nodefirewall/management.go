@@ -37,7 +37,8 @@ func (m Management) Confirmed() bool { return m.Digest != "" && m.Confirmation =
 
 // Lists reports whether the restriction admits a client.
 func (m Management) Lists(client netip.Addr) bool {
-	return anyContains(m.From, client) || m.Kept != nil && anyContains(m.Kept.From, client)
+	wasListed := m.Kept != nil && anyContains(m.Kept.From, client)
+	return wasListed || anyContains(m.From, client)
 }
 
 // withKept returns the sources and ports of m together with those of m.Kept.
@@ -60,7 +61,8 @@ func (m Management) onNode(nodeLabels labels.Set) Management {
 // restricts reports whether the object closes the management ports to unlisted sources.
 func (o Object) restricts() bool {
 	m := o.Management
-	return m.Confirmed() || m.Digest != "" && o.InTrial || m.Kept != nil
+	listInTrial := m.Digest != "" && o.InTrial
+	return m.Confirmed() || listInTrial || m.Kept != nil
 }
 
 // HasLostList reports whether the object was edited after its confirmation, and the confirmed list is unknown. It then

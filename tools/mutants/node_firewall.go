@@ -6,7 +6,7 @@ func nodeFirewallMutants() []mutant {
 	return []mutant{
 		{
 			name: "an edit of a confirmed list opens the ports", file: "internal/nodefirewall/management.go",
-			right: " && o.InTrial || m.Kept != nil", wrong: " && o.InTrial",
+			right: " || listInTrial || m.Kept != nil", wrong: " || listInTrial",
 			pkg: "./internal/nodefirewall", test: "TestEditAdmitsOnlyTheConfirmedAndTheNewList",
 		},
 		{
