@@ -41,13 +41,18 @@ while true; do read uptime _ </proc/uptime; echo "` + marker + `$id $uptime" >/d
 	senderUnit = "[Unit]\nDefaultDependencies=no\nBefore=network.service\n[Service]\nExecStart=/bin/bash /etc/sender.sh\n[Install]\nWantedBy=multi-user.target\n"
 
 	// answerCounters count whatever the scanned node sends, so that a late answer, a reset or an ICMP error counts too.
+	// The sets identify each unwanted answer, and their expiry tells when it arrived. An ICMP error is identified by the
+	// ports of the probe that it quotes.
 	answerCounters = `table ip scan {
 	counter allowed {}
 	counter denied {}
+	set answers { typeof meta l4proto . th sport . th dport; flags dynamic; timeout 10h; }
+	set quoted_ports { typeof @th,224,32; flags dynamic; timeout 10h; }
 	chain input {
 		type filter hook input priority 0;
 		ip saddr %[1]s tcp sport 80 counter name allowed accept
-		ip saddr %[1]s counter name denied
+		ip saddr %[1]s counter name denied add @answers { meta l4proto . th sport . th dport }
+		ip saddr %[1]s ip protocol icmp add @quoted_ports { @th,224,32 }
 	}
 }`
 )
@@ -109,8 +114,10 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 		t.Errorf("got readable markers after the node rejoined, want none: %v", readable)
 	}
 	denied := c.answers("denied")
-	if t.Logf("%d probes, %d answers from the allowed port, %d from denied ports", probes.Load(), c.answers("allowed"), denied); denied > 0 {
-		t.Error("want no answer from a denied port")
+	t.Logf("%d probes, %d answers from the allowed port, %d from denied ports", probes.Load(), c.answers("allowed"), denied)
+	if denied > 0 {
+		table, err := c.OutsideRun(t.Context(), "nft", "list table ip scan")
+		t.Errorf("want no answer from a denied port; the scanner's table at %s (%v):\n%s", time.Now().UTC().Format(time.TimeOnly), err, table)
 	}
 }
 
