@@ -43,6 +43,9 @@ while true; do read uptime _ </proc/uptime; echo "` + marker + `$id $uptime" >/d
 	// answerCounters count whatever the scanned node sends, so that a late answer, a reset or an ICMP error counts too.
 	// The sets identify each unwanted answer, and their expiry tells when it arrived. An ICMP error is identified by the
 	// ports of the probe that it quotes.
+	//
+	// An ICMP redirect does not count, because it comes from no port. While Linux adds the first routing rule of a boot,
+	// it briefly routes the node's own IP like a neighbor's (fib_unmerge in net/ipv4/fib_frontend.c).
 	answerCounters = `table ip scan {
 	counter allowed {}
 	counter denied {}
@@ -50,6 +53,7 @@ while true; do read uptime _ </proc/uptime; echo "` + marker + `$id $uptime" >/d
 	set quoted_ports { typeof @th,224,32; flags dynamic; timeout 10h; }
 	chain input {
 		type filter hook input priority 0;
+		icmp type redirect drop
 		ip saddr %[1]s tcp sport 80 counter name allowed accept
 		ip saddr %[1]s counter name denied add @answers { meta l4proto . th sport . th dport }
 		ip saddr %[1]s ip protocol icmp add @quoted_ports { @th,224,32 }
