@@ -27,16 +27,21 @@ const (
 // guardChains is the format string for the body of guardTable. Its arguments are the lifetime in seconds and the rules
 // for exempt sources. The output chain runs after DNAT. ICMPv6 types 133 to 137 are neighbor discovery. Replies to an
 // unencrypted request are accepted only for TCP, because a forged UDP request could make the node's own datagrams look
-// like replies.
+// like replies. An exempt source port is not enough, because the kernel may give it to any client until the agent
+// reserves it. The packet must be TCP that opens no connection, or start with one of WireGuard's message types.
 const guardChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]fs; }
 	set peers6 { type ipv6_addr; flags timeout; timeout %.0[1]fs; }
 	set same_site4 { type ipv4_addr; }
 	set same_site6 { type ipv6_addr; }
 	set exempt { type inet_proto . inet_service; }
 	set site_exempt { type inet_proto . inet_service; }
+	chain from_exempt_port {
+		tcp flags & (syn | ack) != syn accept
+		meta l4proto 17 @th,64,8 1-4 @th,72,24 0 accept
+	}
 	chain to_same_site {
 		meta l4proto . th dport @site_exempt accept
-		meta l4proto . th sport @site_exempt accept
+		meta l4proto . th sport @site_exempt jump from_exempt_port
 	}
 	chain to_peer {
 		oifname "lo" accept
@@ -44,7 +49,7 @@ const guardChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]
 		icmpv6 type 133-137 accept
 		meta l4proto 6 ct direction reply accept
 		meta l4proto . th dport @exempt accept
-		meta l4proto . th sport @exempt accept
+		meta l4proto . th sport @exempt jump from_exempt_port
 		ip daddr @same_site4 jump to_same_site
 		ip6 daddr @same_site6 jump to_same_site
 %[2]s		meta l4proto { 1, 6, 17, 58, 132 } counter drop

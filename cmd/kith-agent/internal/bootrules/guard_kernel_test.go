@@ -53,14 +53,33 @@ func (n testNode) run(stdin, program string, args ...string) {
 
 func (n testNode) load(script string) { n.run(script, cmp.Or(os.Getenv("KITH_NFT"), "nft"), "-f", "-") }
 
-// sends reports whether a datagram leaves. The kernel returns EPERM for one that the output hook drops.
-func (n testNode) sends(from, to string) bool {
+// sends reports whether a datagram of text leaves.
+func (n testNode) sends(from, to string) bool { return n.sendsPayload(from, to, "cleartext") }
+
+// sendsPayload reports whether a datagram leaves. The kernel returns EPERM for one that the output hook drops.
+func (n testNode) sendsPayload(from, to, payload string) bool {
 	var conn net.PacketConn
 	var err error
 	kithtest.Inside(n.t, n.ns, func() { conn, err = net.ListenPacket("udp", from) })
 	must(n.t, err)
 	defer conn.Close()
-	if _, err = conn.WriteTo([]byte{0}, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to))); !errors.Is(err, syscall.EPERM) {
+	if _, err = conn.WriteTo([]byte(payload), net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to))); !errors.Is(err, syscall.EPERM) {
+		must(n.t, err)
+	}
+	return err == nil
+}
+
+// sendsFromSSHPort reports whether a TCP segment from port 22 to a peer's port 9 leaves.
+func (n testNode) sendsFromSSHPort(flags byte) bool {
+	var conn net.Conn
+	var err error
+	kithtest.Inside(n.t, n.ns, func() { conn, err = net.Dial("ip4:tcp", "192.0.2.2") })
+	must(n.t, err)
+	defer conn.Close()
+	const headerWords = 5
+	header := [4 * headerWords]byte{1: 22, 3: 9, 12: headerWords << 4, 13: flags}
+	_, err = conn.Write(header[:])
+	if !errors.Is(err, syscall.EPERM) {
 		must(n.t, err)
 	}
 	return err == nil
@@ -101,13 +120,28 @@ func TestBootGuardDropsOnlyUnencryptedTrafficToPeers(t *testing.T) {
 		{"gossip", "192.0.2.1:9", "192.0.2.2:7950", true},
 		{"gossip over IPv6", "[2001:db8::1]:9", "[2001:db8::2]:7950", true},
 		{"WireGuard", "192.0.2.1:9", "192.0.2.3:51820", true},
-		{"WireGuard to a NAT's port", "192.0.2.1:51820", "192.0.2.3:9", true},
+		{"client with WireGuard's port", "192.0.2.1:51820", "192.0.2.3:9", false},
+		{"client with the gossip port", "192.0.2.1:7950", "192.0.2.2:9", false},
 		{"tunnel", "192.0.2.1:9", "192.0.2.4:53", true},
 		{"virtual IP", "192.0.2.100:9", "192.0.2.2:53", true},
 		{"other host", "192.0.2.1:9", "192.0.2.9:53", true},
 	} {
 		if got := n.sends(tt.from, tt.to); got != tt.want {
 			t.Errorf("%s: got sent %t, want %t", tt.name, got, tt.want)
+		}
+	}
+	for _, messageType := range []string{"\x01", "\x02", "\x03", "\x04"} {
+		if !n.sendsPayload("192.0.2.1:51820", "192.0.2.3:9", messageType+"\x00\x00\x00data") {
+			t.Errorf("the WireGuard message %q to a NAT's port was dropped", messageType)
+		}
+	}
+	if n.sendsPayload("192.0.2.1:51820", "192.0.2.3:123", "\x23\x00\x00\x00data") {
+		t.Error("an NTP request from WireGuard's port was sent")
+	}
+	const syn, rst, ack = 0x02, 0x04, 0x10
+	for flags, want := range map[byte]bool{syn: false, syn | ack: true, ack: true, rst: true} {
+		if got := n.sendsFromSSHPort(flags); got != want {
+			t.Errorf("TCP flags %#x from an exempt port: got sent %t, want %t", flags, got, want)
 		}
 	}
 }
