@@ -361,7 +361,7 @@ func TestClientsGetNoExemptSourcePort(t *testing.T) {
 		got, _ = os.ReadFile(reserved)
 		return err
 	}))
-	if want := "6443,7000-8000,10250,30000\n"; string(got) != want {
+	if want := "6443,7000-8000,10250,30000,51820-51821\n"; string(got) != want {
 		t.Errorf("got the reserved ports %q, want %q", got, want)
 	}
 	readable := l.startPlaintextCounter()
