@@ -91,12 +91,6 @@ type Endpoint struct {
 	Aliases []string `json:"aliases,omitempty"`
 }
 
-// Omits reports whether the endpoint's pods may have had a label with this key whose value was not recorded.
-func (e Endpoint) Omits(key string) bool {
-	_, recorded := e.Labels[key]
-	return !recorded && (slices.Contains(e.OmittedLabels, key) || slices.Contains(e.OmittedLabels, Many))
-}
-
 // String returns a name such as shop/Deployment/web, Domain/example.org or APIServer.
 func (e Endpoint) String() string {
 	switch {

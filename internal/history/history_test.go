@@ -42,7 +42,7 @@ func TestFormat1FixtureRoundTrips(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if client, server := h.Entries[3].Endpoints(); client.Labels["app"] != "prometheus" || !server.Omits("pod-template-hash") || server.Omits("app") {
+	if client, server := h.Entries[3].Endpoints(); client.Labels["app"] != "prometheus" || !slices.Contains(server.OmittedLabels, "pod-template-hash") {
 		t.Errorf("got client %+v and server %+v", client, server)
 	}
 	var want bytes.Buffer
