@@ -231,6 +231,7 @@ func TestNodesFollowRotationDuringLaneCheck(t *testing.T) {
 const expiryLimit = 3 * time.Second
 
 func TestTrafficLeavesLaneWhenItsSessionExpires(t *testing.T) {
+	const needsExpiryTimer = 4
 	forSeeds(t, 4, []topology{"nn", "H p"}, func(s *simulation) {
 		s.runToSteadyState()
 		n, start := s.nodes[0], s.now
@@ -247,7 +248,7 @@ func TestTrafficLeavesLaneWhenItsSessionExpires(t *testing.T) {
 		}
 		s.verifyRecovery(recoveryLimit)
 		s.verifyNoLossAfter(lastLoss + expiryLimit)
-	})
+	}, needsExpiryTimer)
 }
 
 func TestTrafficLeavesStalledLaneToOldAgent(t *testing.T) {
