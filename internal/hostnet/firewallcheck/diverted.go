@@ -39,10 +39,6 @@ func (p *planner) untrackedTraffic(firewalls *netwalk.Firewalls) (found []agenta
 // proxiedTraffic reports the rules that may pass any connection of a pod to a transparent proxy. Such a connection
 // ends on the node, and so bypasses the policies. A rule therefore counts unless it is known to exclude the pods.
 func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi.Problem) {
-	var cidrs []netip.Prefix
-	for _, n := range p.Nodes {
-		cidrs = append(cidrs, n.PodCIDRs...)
-	}
 	listed := slices.Concat(p.self.ips, p.LocalNode().Stated)
 	dockerResolver := netip.MustParseAddr("127.0.0.11") // kind publishes it to the pods with DNAT
 	isLocal := func(ip netip.Addr) bool {
@@ -51,9 +47,11 @@ func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi
 		return onLoopback || onInterface || slices.Contains(listed, ip)
 	}
 	everywhere := netip.PrefixFrom(p.outside, 0).Masked()
-	for _, pods := range netwalk.PodRanges(cidrs, p.outside) {
+	proxies := map[string]bool{}
+	for _, pods := range netwalk.PodRanges(p.PodCIDRs(), p.outside) {
 		for _, in := range append([]string{podInterface}, compile.Devices[:]...) {
 			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, isLocal) {
+				proxies[rule.String()] = true
 				found = appendNew(found, problems.WithDefaults(agentapi.Problem{
 					Code:   agentapi.CodePodTrafficDiverted,
 					Detail: rule.String() + " can pass the pods' connections to a transparent proxy on the node",
@@ -63,16 +61,13 @@ func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi
 			}
 		}
 	}
-	if len(found) > 0 {
-		return found // a proxy's NAT rule would also count as a port forward
-	}
-	return p.faultyPortForwards(firewalls)
+	return append(found, p.faultyPortForwards(firewalls, func(r netwalk.Rule) bool { return proxies[r.String()] })...)
 }
 
 // faultyPortForwards warns of the port forwards that work for other hosts, but break connections of the node's pods.
-func (p *planner) faultyPortForwards(firewalls *netwalk.Firewalls) (found []agentapi.Problem) {
+func (p *planner) faultyPortForwards(firewalls *netwalk.Firewalls, isProxy func(netwalk.Rule) bool) (found []agentapi.Problem) {
 	warn := func(rules []netwalk.Rule, fault string) {
-		for _, rule := range rules {
+		for _, rule := range slices.DeleteFunc(rules, isProxy) { // a proxy's NAT rule is already reported as an error
 			found = appendNew(found, problems.WithDefaults(agentapi.Problem{
 				Code: agentapi.CodePodTrafficDiverted, Cause: agentapi.CauseLimitedEffect, Detail: rule.String() + " " + fault,
 				Remedy: "To forward a port of the node, use DNAT with -m addrtype --dst-type LOCAL, or with fib daddr type local. In firewalld, use a rich rule with a destination address.",

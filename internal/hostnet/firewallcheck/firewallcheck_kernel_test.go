@@ -351,6 +351,15 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 		{"intervals of the node's IPs", namedSet + "nft add element mine s '{ 192.0.2.1, 203.0.113.1 }'; " + natChain("ip daddr @s redirect"), noAddress},
 		{"other hosts exempt", natChain("ip daddr != { 192.0.2.1, 203.0.113.1 } return; redirect"), noAddress},
 		{"map of the node's ports", natChain("dnat ip to ip daddr . tcp dport map { 203.0.113.1 . 80 : 192.0.2.1 . 8080 }"), ""},
+		{"port before the node's IP", natChain("dnat ip to tcp dport . ip daddr map { 80 . 192.0.2.1 : 192.0.2.1 . 8080 }"), ""},
+		{"port before another host", natChain("tcp dport . ip daddr { 80 . 192.0.2.1, 81 . 198.51.100.7 } dnat to 192.0.2.1"), proxied},
+		{"port before an interval", natChain("tcp dport . ip daddr { 80-90 . 192.0.2.1-192.0.2.9 } dnat to 192.0.2.1"), proxied},
+		{"pod before another host", natChain("ip saddr . ip daddr { 10.244.1.127 . 198.51.100.7 } dnat to 192.0.2.1"), proxied},
+		{"interface before another host", natChain("iifname . ip daddr { kith12345678 . 198.51.100.7 } dnat to 192.0.2.1"), proxied},
+		{"DNAT of one port of a set of the node's IPs", natChain("ip daddr { 192.0.2.1, 203.0.113.1 } tcp dport 80 dnat to 192.0.2.1:8080"), ""},
+		{"set with the loopback network", natChain("ip daddr { 127.0.0.0/8, 192.0.2.1 } tcp dport 80 dnat to 192.0.2.1:8080"), ""},
+		{"interval beyond the loopback network", natChain("ip daddr { 127.0.0.0-128.0.0.9, 192.0.2.1 } dnat to 192.0.2.1"), proxied},
+		{"the manual's port forward", "iptables-nft" + dnat + ":8080 --dport 80 -m addrtype --dst-type LOCAL", ""},
 		{"legacy DNAT of a node's port", "ip6tables-legacy" + dnat + "fd01::1 -d fd01::1", ""},
 		{"DNAT of the node's public IP", "iptables-nft" + dnat + "192.0.2.1 -d 203.0.113.1", ""},
 		{"DNAT of a link-local service", "iptables-nft" + dnat + "192.0.2.1:8181 -d 169.254.0.9 -i kith+", ""},
@@ -406,6 +415,17 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestProxyDoesNotHideFaultyPortForward(t *testing.T) {
+	const rule = "iptables -t nat -A PREROUTING -p tcp "
+	onNode(t, func() {
+		shell(t, rule+"--dport 80 -j REDIRECT --to-ports 3128; "+rule+"--dport 443 -j DNAT --to 172.17.0.2")
+		found := expect(t, clusterOf(2), "transparent proxy", "any destination")
+		if len(found) != 2 {
+			t.Errorf("got %v, want one problem for each rule", found)
+		}
+	})
 }
 
 func TestRuleThatDropsWireGuardIsNamed(t *testing.T) {

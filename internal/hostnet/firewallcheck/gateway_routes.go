@@ -53,10 +53,7 @@ func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 
 // sampleDestinations returns the sample host on the internet if o covers it, and otherwise one IP of each destination.
 func (p *planner) sampleDestinations(o egress.Object) (samples []netip.Addr) {
-	covers := func(cidrs []netip.Prefix, ip netip.Addr) bool {
-		return slices.ContainsFunc(cidrs, func(cidr netip.Prefix) bool { return cidr.Contains(ip) })
-	}
-	if covers(o.Destinations, p.outside) {
+	if egress.AnyContains(o.Destinations, p.outside) {
 		return []netip.Addr{p.outside}
 	}
 	for _, cidr := range o.Destinations {
@@ -64,7 +61,7 @@ func (p *planner) sampleDestinations(o egress.Object) (samples []netip.Addr) {
 		if !cidr.IsSingleIP() {
 			ip = ip.Next()
 		}
-		if len(samples) < maxSampledDestinations && p.inFamily(ip) && !covers(p.Egress.Internal, ip) {
+		if len(samples) < maxSampledDestinations && p.inFamily(ip) && !egress.AnyContains(p.Egress.Internal, ip) {
 			samples = append(samples, ip)
 		}
 	}

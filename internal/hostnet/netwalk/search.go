@@ -44,11 +44,12 @@ func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Pref
 func (f *Firewalls) FindProxies(t Traffic, isLocal func(netip.Addr) bool) []Rule {
 	s := search{Firewalls: f, follows: matchesUnknown, includesNAT: true}
 	s.wanted = func(r Rule) bool { return r.hasStatement("tproxy", "TPROXY") }
-	s.inHooks(t, unix.NF_INET_PRE_ROUTING)
+	tproxies := s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 	s.wanted = func(r Rule) bool { return r.isRedirect() || slices.ContainsFunc(s.dnatTargets(r), isLocal) }
 	s.omitsDestination = func(ip netip.Addr) bool { return isLocal(ip) || ip.IsLinkLocalUnicast() }
-	// Listing a large set takes seconds, so a copy of the search first checks whether any NAT rule is suspect.
-	s.listsSets = len(new(s).inHooks(t, unix.NF_INET_PRE_ROUTING)) > len(s.found)
+	// Listing a large set takes seconds, so a first pass checks whether any NAT rule is suspect.
+	s.listsSets = len(s.inHooks(t, unix.NF_INET_PRE_ROUTING)) > len(tproxies)
+	s.found = tproxies
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
 
@@ -313,11 +314,12 @@ func (s *search) matchSet(atBounds coverage, low, high *ruleEval, x nfnetlink.Ex
 	return matchesUnknown
 }
 
-// omitsAllElements reports whether a lookup starts with the destination, and its set has only omitted destinations.
+// omitsAllElements reports whether a lookup's key has the destination, and its set has only omitted destinations.
 // An empty set does not qualify, because a proxy may fill it at any time. Filter chains' sets can be too large to read.
 func (s *search) omitsAllElements(highest elementKey) bool {
 	destination := s.high.packet.destination.Addr().AsSlice()
-	if !s.listsSets || !s.base.isNAT || !strings.HasPrefix(highest.key, string(destination)) {
+	offset := strings.Index(highest.key, string(destination))
+	if !s.listsSets || !s.base.isNAT || offset < 0 || offset%wordSize != 0 { // each field starts at a word
 		return false
 	}
 	elements := s.elementsOf(highest.set)
@@ -325,11 +327,15 @@ func (s *search) omitsAllElements(highest elementKey) bool {
 		key := zeroPadded(element.Nested(unix.NFTA_SET_ELEM_KEY).Bytes(unix.NFTA_DATA_VALUE), len(highest.key))
 		// The element may be an interval or a catch-all without a key, so look up its first IP that is not omitted.
 		const longestInterval = 256
-		ip, _ := netip.AddrFromSlice(key[:len(destination)])
+		ip, _ := netip.AddrFromSlice(key[offset:][:len(destination)])
+		if ip.Is4() && ip.IsLoopback() {
+			ip = netip.MustParseAddr("128.0.0.0") // a pod's packets to 127.0.0.0/8 never leave the pod
+		}
 		for i := 0; i < longestInterval && s.omitsDestination(ip); i++ {
 			ip = ip.Next()
 		}
-		other, err := s.kernel.setElements.get(elementKey{highest.set, string(ip.AsSlice()) + string(key[len(destination):])}, s.kernel.readElement)
+		copy(key[offset:], ip.AsSlice())
+		other, err := s.kernel.setElements.get(elementKey{highest.set, string(key)}, s.kernel.readElement)
 		if other != nil || err != nil {
 			return false
 		}

@@ -66,10 +66,7 @@ func (f *hostFirewallManager) setNetwork(n compile.Network) {
 	if f.keeper == nil {
 		return
 	}
-	var all []netip.Prefix
-	for _, node := range n.Nodes {
-		all = append(all, node.PodCIDRs...)
-	}
+	all := firewallcheck.Cluster{Network: n}.PodCIDRs()
 	slices.SortFunc(all, netip.Prefix.Compare)
 	f.keeper.SetNetworks(all)
 	f.mu.Lock()
