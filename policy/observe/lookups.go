@@ -22,6 +22,7 @@ func (o *Observer) awaitSocketNotices(events []flow.Sight, pause func()) []flow.
 	return slices.DeleteFunc(events, func(s flow.Sight) bool { return o.isLookup(s.Connection) })
 }
 
+// mayHaveNotice reports whether the event is an inbound connection from a port that agents use for lookups and probes.
 func mayHaveNotice(s flow.Sight) bool {
 	return s.End == flow.Ingress && s.Source.Port() >= flow.FirstProbePort
 }

@@ -358,6 +358,7 @@ func (o *Observer) recordLoop(ctx context.Context) {
 }
 
 // processBatch converts all queued events to records. It reports whether it must run again even without new events.
+// It may call pause, which waits for the time between two batches, and returns at once if it is called again.
 func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 	backlogs := o.backlogs()
 	batches, parts := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
