@@ -157,6 +157,8 @@ func (l *lab) setSysctls(p *labHost, value string, keys ...string) {
 
 func (l *lab) enableForwarding() {
 	l.setSysctls(l.router, "1", "ipv4/ip_forward", "ipv6/conf/all/forwarding")
+	// The request makes the kernel load the conntrack module, without which the timeouts' sysctls do not exist.
+	must(l, "flush connections", l.router.handle.ConntrackTableFlush(netlink.ConntrackTable))
 	// On a slow machine, an idle UDP connection would expire during a test, and its next reply would open a new one.
 	l.setSysctls(l.router, "3600", "netfilter/nf_conntrack_udp_timeout", "netfilter/nf_conntrack_udp_timeout_stream")
 	for _, p := range []*labHost{l.router, l.outside, l.mesh} {
