@@ -356,9 +356,15 @@ func (c *testCluster) closeNodeSockets(n *node) {
 }
 
 func (c *testCluster) powerCycle(n *node) error {
-	before, err := c.processes(n, agentProgram)
+	pids, err := c.processes(n, agentProgram)
 	if err != nil {
 		return err
+	}
+	// A process or thread that starts during the boot can reuse the agent's PID. An os.Process holds a pidfd instead.
+	var agents []*os.Process
+	for _, pid := range pids {
+		agent, _ := os.FindProcess(pid) // never fails on Linux
+		agents = append(agents, agent)
 	}
 	c.closeNodeSockets(n)
 	c.rebootMu.Lock()
@@ -367,7 +373,7 @@ func (c *testCluster) powerCycle(n *node) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(before, func(pid int) bool { return unix.Kill(pid, 0) == nil }) {
+	if slices.ContainsFunc(agents, func(p *os.Process) bool { return p.Signal(unix.Signal(0)) == nil }) {
 		return errors.New("the agent survived the reboot")
 	}
 	return c.prepareHost(n)
