@@ -101,6 +101,12 @@ func (t *Table) owner(a netip.Addr) *podRecord {
 	return nil
 }
 
+// Released reports whether the stored hint for an IP says that it was released, and no pod has it since.
+func (t *Table) Released(a netip.Addr) bool {
+	w, known := t.hintByAddress[a]
+	return known && !w.settled && w.pod == Pin{} && t.Lookup(a) == nil
+}
+
 // DropHints is ExpireHints for a table whose pods are current.
 func (t *Table) DropHints(now time.Time) { t.ExpireHints(now, now) }
 

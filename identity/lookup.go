@@ -227,6 +227,20 @@ func (t *Table) markPodChanged(k PodKey) {
 	t.markAddressesChanged(t.localIPsByPod[k])
 }
 
+func (t *Table) markRelabeled(r *podRecord) {
+	if len(r.addresses)+len(t.localIPsByPod[r.key()]) > 0 {
+		t.changes.Relabeled = true
+	}
+}
+
+func (t *Table) markOrphaned(r *podRecord) {
+	for _, a := range r.addresses {
+		if t.owner(a) == r {
+			t.changes.Orphaned = append(t.changes.Orphaned, a)
+		}
+	}
+}
+
 func (t *Table) markAddressesChanged(as []netip.Addr) {
 	for _, a := range as {
 		t.changes.Addresses[a] = struct{}{}

@@ -90,6 +90,8 @@ type Changes struct {
 	Renumbered map[*Identity]struct{}  // excludes identities in Appeared and Gone
 	Pods       map[PodKey]struct{}     // pods that were added, deleted or changed
 	Addresses  map[netip.Addr]struct{} // IPs whose identity may have changed
+	Relabeled  bool                    // a pod with an IP, or its namespace, got other labels
+	Orphaned   []netip.Addr            // IPs that a pod still had when it was deleted
 }
 
 // NewTable returns an empty Table.
@@ -128,6 +130,11 @@ func (t *Table) PutPod(p Pod) {
 	before := t.StatusIPs(Pin{p.Key(), p.UID})
 	t.addToEntry(r, e)
 	if old != nil {
+		if old.uid != r.uid {
+			t.markOrphaned(old)
+		} else if old.entry != e {
+			t.markRelabeled(old)
+		}
 		t.releaseAddresses(old)
 		t.removeFromEntry(old)
 	}
@@ -152,6 +159,7 @@ func (t *Table) DeletePod(k PodKey) {
 	if r == nil {
 		return
 	}
+	t.markOrphaned(r)
 	t.releaseAddresses(r)
 	delete(t.pods, k)
 	t.removeFromEntry(r)
@@ -226,6 +234,7 @@ func (t *Table) relabelNamespace(s *namespaceState, labels Labels) {
 		n.pods = e.pods
 		for _, r := range n.pods {
 			r.entry = n
+			t.markRelabeled(r)
 			t.markPodChanged(r.key())
 			t.markAddressesChanged(r.addresses)
 		}

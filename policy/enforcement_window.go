@@ -9,6 +9,9 @@ const (
 	UntilKey = "kith.network/enforce-until"
 )
 
+// TrialKey is the annotation that marks the objects that kith policy apply has created or suspended.
+const TrialKey = "kith.network/trial"
+
 // maxUnixSeconds is the latest time that an enforcement window can specify (in the year 2242). The kernel compares
 // times as 64-bit nanosecond counts, which a much later time would overflow.
 const maxUnixSeconds = 1 << 33

@@ -49,6 +49,7 @@ type Policy struct {
 	Ingress, Egress *Rules
 	Mode            Mode
 	Term            Term
+	OnTrial         bool      // kith policy apply has set Term
 	Created         time.Time // creation time of a NetworkPolicy; zero if it is not in a cluster yet
 }
 

@@ -13,6 +13,12 @@ const (
 	statusOffload   = 1 << 14
 )
 
+// Flags of one direction of a TCP entry (linux/netfilter/nf_conntrack_tcp.h).
+const (
+	TCPClosedFirst    = 0x04 // IP_CT_TCP_FLAG_CLOSE_INIT
+	TCPUnacknowledged = 0x10 // IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED
+)
+
 // Tuple is one direction of a connection. A protocol without ports has port 0.
 type Tuple struct {
 	Protocol            uint8
@@ -31,6 +37,7 @@ type Entry struct {
 	SeenReply       bool
 	Offloaded       bool // offloaded to a flowtable
 	TCPState        uint8
+	TCPFlags        [2]uint8 // of the original and the reply direction
 	Timeout         time.Duration
 	Packets, Bytes  uint64 // sum of both directions
 }
@@ -53,13 +60,29 @@ func ParseEntry(attributes Attributes) Entry {
 		case nl.CTA_TIMEOUT:
 			e.Timeout = time.Duration(decodeBigEndian(a.Value)) * time.Second
 		case nl.CTA_PROTOINFO:
-			e.TCPState = uint8(Attributes(a.Value).Nested(nl.CTA_PROTOINFO_TCP).Uint32(nl.CTA_PROTOINFO_TCP_STATE))
+			e.parseTCP(Attributes(a.Value).Nested(nl.CTA_PROTOINFO_TCP))
 		case nl.CTA_COUNTERS_ORIG, nl.CTA_COUNTERS_REPLY:
 			e.Packets += Attributes(a.Value).Uint64(nl.CTA_COUNTERS_PACKETS)
 			e.Bytes += Attributes(a.Value).Uint64(nl.CTA_COUNTERS_BYTES)
 		}
 	}
 	return e
+}
+
+func (e *Entry) parseTCP(attributes Attributes) {
+	for a := range attributes.All() {
+		if len(a.Value) == 0 {
+			continue
+		}
+		switch a.Type {
+		case nl.CTA_PROTOINFO_TCP_STATE:
+			e.TCPState = a.Value[0]
+		case nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL:
+			e.TCPFlags[0] = a.Value[0]
+		case nl.CTA_PROTOINFO_TCP_FLAGS_REPLY:
+			e.TCPFlags[1] = a.Value[0]
+		}
+	}
 }
 
 // ParseMark returns the mark in the attributes of a conntrack entry.

@@ -27,7 +27,7 @@ const (
 	// ConfirmedAnnotation makes a management restriction permanent while its value is [Management.Digest].
 	ConfirmedAnnotation = "kith.network/management-confirmed"
 	// TrialAnnotation marks the objects that kith policy apply has created or suspended.
-	TrialAnnotation = "kith.network/trial"
+	TrialAnnotation = policy.TrialKey
 	// TrialSuffix is appended to the name of a suspended object to form the name of its new version.
 	TrialSuffix = "-trial"
 	// LastAppliedAnnotation is where kubectl apply records the manifest.

@@ -26,6 +26,8 @@ type Compiler struct {
 	limits      *rateLimitWriter
 	pathMTUs    *pathMTUWriter
 	desired     *desiredRuleset
+
+	revocations, committedRevocations Revocations // of the next Commit, and of the last one
 }
 
 // nameHashFunc hashes the canonical description of a chain or set. The result becomes part of the object's name.
@@ -63,6 +65,7 @@ func newCompilerWithHash(hash nameHashFunc) *Compiler {
 // the chains select.
 func (c *Compiler) recompute() {
 	identityChanges, policyChanges := c.identities.TakeChanges(), c.policies.takeChanges()
+	c.noteRevocations(identityChanges, len(policyChanges))
 	c.sets.recomputeIdentities(identityChanges)
 
 	stale := c.chains.staleChains(policyChanges)
@@ -93,5 +96,10 @@ func (c *Compiler) Ruleset() ruleset.Ruleset {
 // Commit returns the transaction that turns the ruleset of the previous Commit into the current one.
 func (c *Compiler) Commit() ruleset.Transaction {
 	c.recompute()
-	return c.desired.commit()
+	t := c.desired.commit()
+	if t.Empty() {
+		c.revocations = Revocations{}
+	}
+	c.committedRevocations, c.revocations = c.revocations, Revocations{}
+	return t
 }

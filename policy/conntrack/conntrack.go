@@ -31,7 +31,7 @@ type Name struct {
 	Attributes string // raw netlink attributes of the original tuple, zone and entry ID
 }
 
-// Connection holds the fields of a conntrack entry that eviction depends on.
+// Connection holds the fields of a conntrack entry that eviction and resets depend on.
 type Connection struct {
 	// Opener is the client: the original source IP. Answerer is the server after DNAT: the reply source IP.
 	Opener, Answerer netip.Addr
@@ -49,6 +49,12 @@ type Connection struct {
 	TranslatedSource netip.Addr
 	// Client and Dialed are the two ends as the client sees them.
 	Client, Dialed netip.AddrPort
+	// Server and SeenClient are the two ends as the server sees them.
+	Server, SeenClient netip.AddrPort
+	// ClientClosedFirst and ServerClosedFirst tell which end of a TCP connection sent the first FIN.
+	ClientClosedFirst, ServerClosedFirst bool
+	// Unacknowledged is true if either end has sent TCP data or a FIN that the other end has not acknowledged.
+	Unacknowledged bool
 }
 
 // IsOpenTCP reports whether the client may be waiting for data on a TCP connection.

@@ -46,7 +46,9 @@ type Options struct {
 	Written func() // called after each write attempt
 	// Applied is called with the elapsed time after each write that changed something or failed.
 	Applied func(time.Duration, error)
-	Names   Names
+	// Committed is called after each write attempt, with the ways in which it may have denied open connections.
+	Committed func(compile.Revocations)
+	Names     Names
 	// NamesOfAllPods makes Names inspect the DNS responses of pods without FQDN rules too.
 	NamesOfAllPods bool
 	// Offload is never called.
@@ -270,10 +272,12 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 	start := time.Now()
 	e.updateClock(start)
 	transaction, lost := e.compiler.Commit(), createdDNSSets
+	revocations := e.compiler.Revocations()
 	var err error
 	if e.needResync {
 		lost = matchAllSets
 		transaction, err = e.diffAgainstKernel(ctx, transaction)
+		revocations.Rules = revocations.Rules || !transaction.Empty()
 	}
 	if err == nil {
 		transaction = e.fastPath.suspendIfNeeded(transaction)
@@ -288,6 +292,9 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 	e.recordWrite(transaction, start, err)
 	if e.options.Applied != nil && (err != nil || !transaction.Empty()) && ctx.Err() == nil {
 		e.options.Applied(time.Since(start), err)
+	}
+	if e.options.Committed != nil {
+		e.options.Committed(revocations)
 	}
 	if e.options.Written != nil {
 		e.options.Written()

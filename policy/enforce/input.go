@@ -123,6 +123,9 @@ func (in *Input) Applied(ctx context.Context) error {
 	return in.enforcer.Await(ctx, func(*compile.Compiler) { passed = in.barrier.checkpoint() }, func(*compile.Compiler) bool { return passed() })
 }
 
+// LabelsWait reports whether a label change of a pod or of its namespace is deferred.
+func (in *Input) LabelsWait(pod identity.PodKey) bool { return in.barrier.hasDeferred(pod) }
+
 // Hint queues another node's announcement of pod IPs, and returns immediately.
 func (in *Input) Hint(h identity.Hint) { in.hints.add(h) }
 

@@ -79,9 +79,10 @@ func (w *ClusterWatch) translate(u *unstructured.Unstructured) Change {
 		w.lastDecoded[u.GetName()] = decodedPolicy{u.GetUID(), p}
 	case known && before.uid == u.GetUID():
 		// keep the new mode and enforcement window: they come from annotations, which can always be decoded
-		mode, term := p.Mode, p.Term
+		annotated := p
 		p, problems = before.policy, decodeProblems
-		p.Mode, p.Term = mode, term
+		p.Mode, p.Term = annotated.Mode, annotated.Term
+		p.OnTrial = annotated.OnTrial
 		for i := range problems {
 			problems[i].Message += ": the previous version of the policy remains in effect"
 		}

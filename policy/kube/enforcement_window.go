@@ -28,7 +28,7 @@ func relevantAnnotations(all map[string]string) map[string]string {
 	if mode, present := identity.ModeOf(all); present {
 		keep(identity.ModeKey, mode)
 	}
-	for _, key := range []string{policy.FromKey, policy.UntilKey} {
+	for _, key := range []string{policy.FromKey, policy.UntilKey, policy.TrialKey} {
 		if text, present := all[key]; present {
 			keep(key, strings.Clone(text[:min(len(text), maxTimestampBytes)]))
 		}

@@ -62,6 +62,7 @@ func translate(np *networkingv1.NetworkPolicy, selectors *selectorCache) (policy
 		allowNothing(p.Ingress, p.Egress)
 	}
 	p.Mode, p.Term = t.parseMode(np.Annotations), t.parseEnforcementWindow(np.Annotations)
+	p.OnTrial = np.Annotations[policy.TrialKey] != ""
 	p.Created = np.CreationTimestamp.UTC()
 	return p, t.problems
 }

@@ -52,6 +52,7 @@ func TranslateCluster(cnp *policyv1alpha2.ClusterNetworkPolicy) (policy.Policy, 
 		makeDenyOnly(p.Egress)
 	}
 	p.Mode, p.Term = t.parseMode(cnp.Annotations), t.parseEnforcementWindow(cnp.Annotations)
+	p.OnTrial = cnp.Annotations[policy.TrialKey] != ""
 	return p, t.problems
 }
 

@@ -20,6 +20,11 @@ func parse(msg []byte) (conntrack.Connection, func() conntrack.Name, bool) {
 		Class: conntrack.Class{Protocol: e.Original.Protocol, State: e.TCPState, Answered: e.SeenReply},
 
 		TranslatedSource: e.Reply.Destination.Addr(), Client: e.Original.Source, Dialed: e.Original.Destination,
+		Server: e.Reply.Source, SeenClient: e.Reply.Destination,
+
+		ClientClosedFirst: e.TCPFlags[0]&nfnetlink.TCPClosedFirst != 0,
+		ServerClosedFirst: e.TCPFlags[1]&nfnetlink.TCPClosedFirst != 0,
+		Unacknowledged:    (e.TCPFlags[0]|e.TCPFlags[1])&nfnetlink.TCPUnacknowledged != 0,
 	}
 	if e.Original.Destination != e.Reply.Source {
 		c.RedirectedFrom = e.Original.Destination

@@ -55,6 +55,7 @@ func TestParseDecodesConntrackEntry(t *testing.T) {
 		Class: conntrack.Class{Protocol: 6, State: 3, Answered: true}, Answered: true, Rest: 90 * time.Second,
 		RedirectedFrom: netip.MustParseAddrPort("10.96.0.1:80"), TranslatedSource: netip.MustParseAddr("10.0.0.5"),
 		Client: netip.MustParseAddrPort("10.0.0.5:258"), Dialed: netip.MustParseAddrPort("10.96.0.1:80"),
+		Server: netip.MustParseAddrPort("10.0.0.9:258"), SeenClient: netip.MustParseAddrPort("10.0.0.5:80"),
 	}
 	if !ok || got != want {
 		t.Errorf("got %+v, %t, want %+v", got, ok, want)

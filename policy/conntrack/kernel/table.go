@@ -113,6 +113,11 @@ const (
 // DeleteOf deletes all entries whose client or server is one of addresses. If it returns nil, none remain, unless new
 // packets have created more.
 func (t Table) DeleteOf(addresses []netip.Addr) error {
+	return t.TakeOf(addresses, func(conntrack.Connection) {})
+}
+
+// TakeOf is like DeleteOf, and also calls taken for each entry before it is deleted.
+func (t Table) TakeOf(addresses []netip.Addr, taken func(conntrack.Connection)) error {
 	toDelete := map[netip.Addr]bool{}
 	for _, a := range addresses {
 		toDelete[a.Unmap()] = true
@@ -121,8 +126,15 @@ func (t Table) DeleteOf(addresses []netip.Addr) error {
 	if count, _, err := t.Fill(); err == nil && count < (len(requests)-1)*dumpOverheadEntries {
 		requests = []*nl.NetlinkRequest{dumpAllRequest()}
 	}
+	take := func(c conntrack.Connection) bool {
+		matches := toDelete[c.Opener] || toDelete[c.Answerer]
+		if matches {
+			taken(c)
+		}
+		return matches
+	}
 	for _, req := range requests {
-		if err := t.deleteMatching(req, func(c conntrack.Connection) bool { return toDelete[c.Opener] || toDelete[c.Answerer] }); err != nil {
+		if err := t.deleteMatching(req, take); err != nil {
 			return err
 		}
 	}
@@ -148,7 +160,7 @@ func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Con
 	for {
 		var names []conntrack.Name
 		err := dump(req, func(c conntrack.Connection, name func() conntrack.Name) {
-			if matches(c) && len(names) < maxDeleteBatch {
+			if len(names) < maxDeleteBatch && matches(c) {
 				names = append(names, name())
 			}
 		})

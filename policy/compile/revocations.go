@@ -1,0 +1,43 @@
+package compile
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+)
+
+// Revocations describes how a Commit may have denied open connections. Pods that only start and stop cause none.
+type Revocations struct {
+	// Rules is true if a policy, a label or a node has changed the ruleset.
+	Rules bool
+	// Orphaned has the IPs of other nodes' pods that were deleted from the API server before their node released the IPs.
+	Orphaned []netip.Addr
+}
+
+// Revocations returns the revocations of the last Commit.
+func (c *Compiler) Revocations() Revocations { return c.committedRevocations }
+
+// noteRevocations adds the pending changes to the revocations of the next Commit.
+func (c *Compiler) noteRevocations(changes identity.Changes, changedPolicies int) {
+	if changedPolicies > 0 || changes.Relabeled || c.network.dirty {
+		c.revocations.Rules = true
+	}
+	for _, a := range changes.Orphaned {
+		if !slices.ContainsFunc(c.network.current.LocalNode().PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) {
+			c.revocations.Orphaned = append(c.revocations.Orphaned, a)
+		}
+	}
+}
+
+// AttachedIPs returns the IPs of the local pods. The value tells whether a policy applies to the pod.
+func (c *Compiler) AttachedIPs() map[netip.Addr]bool {
+	all := make(map[netip.Addr]bool, len(c.attachments.interfacesByIP))
+	for a, interfaces := range c.attachments.interfacesByIP {
+		all[a] = c.attachments.byInterface[interfaces[0]].holdsNowOrLater(hasAnyPolicy)
+	}
+	return all
+}
+
+// Released reports whether another node has recently announced that it has freed a pod IP, which is still free.
+func (c *Compiler) Released(a netip.Addr) bool { return c.identities.Released(a) }
