@@ -34,7 +34,7 @@ type Config struct {
 	// HoldSigningKeys makes the agent trust only the first signing key that it sees for a node, until that Node object
 	// is deleted.
 	HoldSigningKeys bool
-	// Connections limits each pod's use of the node's conntrack table.
+	// Connections limits each pod's use of the node's conntrack table, and sets how connections end.
 	Connections Connections
 	// Flows configures flow recording.
 	Flows Flows
@@ -141,11 +141,14 @@ type Policy struct {
 	IgnoreTenantAudit bool
 }
 
-// Connections limits each pod's use of the node's conntrack table.
+// Connections limits each pod's use of the node's conntrack table, and sets how connections end.
 type Connections struct {
 	// NewPerSecond limits the new connections per second of one pod. Zero means that pods are not limited unless the
 	// conntrack table runs short of space.
 	NewPerSecond uint32
+	// ResetAfter is how long policies must deny an open TCP connection before its ends are reset. Zero turns that off, and
+	// also the resets for deleted pods.
+	ResetAfter time.Duration
 }
 
 // Flows configures the recording of connections and denied packets.
@@ -218,19 +221,20 @@ const DefaultPath = "/etc/kith/kith.yaml"
 // Default returns the configuration that an empty file yields.
 func Default() Config {
 	return Config{
-		LogLevel:   slog.LevelInfo,
-		Underlay:   Underlay{Family: FamilyAuto},
-		WireGuard:  WireGuard{Port: 51820, Implementation: ImplementationAuto, Rotation: 7 * 24 * time.Hour, PresharedKeys: true},
-		Gossip:     Gossip{Port: 7950},
-		Probe:      Probe{Port: 7947},
-		Announce:   Announce{Port: 7948},
-		Health:     Health{Port: 7949},
-		Policy:     Policy{MaxElements: 65536, Offload: true, ConntrackMarkMask: 0xfe000000, ReopenManagementAfter: 10 * time.Minute},
-		Flows:      Flows{Record: RecordAll, Events: true, Export: ExportOff, MemoryMiB: 16},
-		Masquerade: true,
-		CNI:        CNI{BinDir: "/opt/cni/bin", ConfDir: "/etc/cni/net.d"},
-		StateDir:   "/var/lib/kith",
-		RunDir:     "/run/kith",
+		LogLevel:    slog.LevelInfo,
+		Underlay:    Underlay{Family: FamilyAuto},
+		WireGuard:   WireGuard{Port: 51820, Implementation: ImplementationAuto, Rotation: 7 * 24 * time.Hour, PresharedKeys: true},
+		Gossip:      Gossip{Port: 7950},
+		Probe:       Probe{Port: 7947},
+		Announce:    Announce{Port: 7948},
+		Health:      Health{Port: 7949},
+		Policy:      Policy{MaxElements: 65536, Offload: true, ConntrackMarkMask: 0xfe000000, ReopenManagementAfter: 10 * time.Minute},
+		Connections: Connections{ResetAfter: 30 * time.Second},
+		Flows:       Flows{Record: RecordAll, Events: true, Export: ExportOff, MemoryMiB: 16},
+		Masquerade:  true,
+		CNI:         CNI{BinDir: "/opt/cni/bin", ConfDir: "/etc/cni/net.d"},
+		StateDir:    "/var/lib/kith",
+		RunDir:      "/run/kith",
 
 		HoldSigningKeys: true,
 		// The ports of SSH, etcd, the API server and RKE2's supervisor.

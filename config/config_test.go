@@ -52,6 +52,7 @@ policy:
 holdSigningKeys: false
 connections:
   newPerSecond: 500
+  resetAfter: 2m
 flows: {memoryMiB: "off", record: denied, events: false}
 masquerade: false
 nonMasqueradeCIDRs:
@@ -82,7 +83,7 @@ func TestParseAppliesValuesOverDefaults(t *testing.T) {
 		Health:      Health{Port: 4504},
 		Metrics:     Metrics{Address: netip.MustParseAddrPort("192.0.2.1:4505"), Pprof: true},
 		Policy:      Policy{MaxElements: 9000, DirectDigests: true, IgnoreTenantAudit: true, ReopenManagementAfter: time.Hour, ConntrackMarkMask: 0x00ff0000, NameServers: []netip.Addr{netip.MustParseAddr("192.0.2.53"), netip.MustParseAddr("2001:db8::53")}},
-		Connections: Connections{NewPerSecond: 500},
+		Connections: Connections{NewPerSecond: 500, ResetAfter: 2 * time.Minute},
 		Flows:       Flows{Record: RecordDenied, Export: ExportOff},
 		Masquerade:  false,
 		NonMasqueradeCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"),
@@ -146,6 +147,7 @@ func TestInvalidConfigErrorIncludesLineAndKey(t *testing.T) {
 			`kith.yaml:5: gossip.port: "http" is not valid`}},
 		{"port too large", "gossip:\n  port: 65536\n", []string{`kith.yaml:2: gossip.port: "65536"`}},
 		{"element limit too small", "policy: {maxElements: 8191}", []string{`kith.yaml:1: policy.maxElements: "8191" is not valid: use a number from 8192 to 1048576`}},
+		{"reset without a delay", "connections: {resetAfter: 0s}", []string{`kith.yaml:1: connections.resetAfter: "0s" is not valid: use off, or a duration from 1s to 1h`}},
 		{"rate too small", "connections: {newPerSecond: 0}", []string{`kith.yaml:1: connections.newPerSecond: "0" is not valid: use off, or a number from 10 to 1000000`}},
 		{"export without records", "flows: {memoryMiB: off, export: denied}", []string{"kith.yaml:1: flows.export: has no records to export, because flows.memoryMiB is off"}},
 		{"export of unrecorded flows", "flows: {record: denied, export: all}", []string{"kith.yaml:1: flows.export: is all, but flows.record is denied"}},

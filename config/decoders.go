@@ -56,6 +56,7 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"policy.maxElements":       elementLimitDecoder(&c.Policy.MaxElements),
 		"holdSigningKeys":          boolDecoder(&c.HoldSigningKeys),
 		"connections.newPerSecond": numberOrWordDecoder(&c.Connections.NewPerSecond, "off", minNewConnsPerSecond, maxNewConnsPerSecond),
+		"connections.resetAfter":   resetDelayDecoder(&c.Connections.ResetAfter),
 		"flows.record":             enumDecoder(&c.Flows.Record, RecordAll, RecordDenied),
 		"flows.history":            boolDecoder(&c.Flows.History),
 		"flows.memoryMiB":          numberOrWordDecoder(&c.Flows.MemoryMiB, "off", minFlowMemoryMiB, maxFlowMemoryMiB),
@@ -226,6 +227,16 @@ func rotationIntervalDecoder(to *time.Duration) valueDecoder {
 		}
 		d, err := time.ParseDuration(s)
 		return d, err == nil && d >= minRotationInterval
+	})
+}
+
+func resetDelayDecoder(to *time.Duration) valueDecoder {
+	return scalarDecoder(to, "use off, or a duration from 1s to 1h, such as 30s", func(s string) (time.Duration, bool) {
+		if s == "off" {
+			return 0, true
+		}
+		d, err := time.ParseDuration(s)
+		return d, err == nil && d >= time.Second && d <= time.Hour
 	})
 }
 

@@ -63,6 +63,8 @@ var (
 	flowsExportedDesc   = newDesc("kith_flows_exported_total", "Flow records written to the export.")
 	flowsExportLostDesc = newDesc("kith_flows_export_lost_total", "Flow records missing from the export.")
 
+	connectionResetsDesc = newDesc("kith_connection_resets_total", "Ends of TCP connections that the node has reset.", "cause")
+
 	gatewayAvailableDesc = newDesc("kith_egress_gateway_available", "1 if the node reaches a gateway that has an address of the EgressGateway.", "name")
 	gatewayPodsDesc      = newDesc("kith_egress_gateway_pods", "Pods of the node that the EgressGateway selects.", "name")
 	gatewaySwitchesDesc  = newDesc("kith_egress_gateway_switches_total", "Times that the node changed its gateway for the EgressGateway.", "name")
@@ -146,6 +148,11 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	c.drops.collect(s)
 	if c.options.FlowOutputs != nil {
 		s.emitFlowOutputs(c.options.FlowOutputs())
+	}
+	if c.options.Resets != nil {
+		for cause, count := range c.options.Resets() {
+			s.counter(connectionResetsDesc, float64(count), cause)
+		}
 	}
 }
 

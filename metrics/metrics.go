@@ -46,6 +46,8 @@ type Options struct {
 	Drops func() ([]ruleset.Counted, error)
 	// FlowOutputs, if set, returns the totals of Events and of the flow export.
 	FlowOutputs func() FlowOutputs
+	// Resets, if set, returns the number of TCP connection ends that the agent has reset, by cause.
+	Resets func() map[string]uint64
 }
 
 // FlowOutputs counts what the agent has made of its flow records since it started.

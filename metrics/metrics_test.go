@@ -64,6 +64,7 @@ func testOptions(report func() agentapi.Report, counted ...ruleset.Counted) Opti
 		FlowOutputs: func() FlowOutputs {
 			return FlowOutputs{EventsCreated: 4, EventsLimited: 3, EventsFailed: 2, Exported: 90, ExportLost: 1}
 		},
+		Resets:      func() map[string]uint64 { return map[string]uint64{"denied": 2, "pod-deleted": 5} },
 		Connections: func() (int, int, error) { return 100, 262144, nil },
 		Drops: func() ([]ruleset.Counted, error) {
 			if first {

@@ -63,8 +63,8 @@ func TestChartRendersWithValuesOfEarlierReleases(t *testing.T) {
 // TestUnquotedOffIsRenderedAsString covers a YAML 1.1 pitfall: Helm parses off as false, which the agent would reject.
 func TestUnquotedOffIsRenderedAsString(t *testing.T) {
 	text := renderManifest(t, parseValues(t, `config: {masquerade: off, wireguard: {rotation: off}, metrics: {address: off},
-  connections: {newPerSecond: off}, flows: {memoryMiB: off}}`))
-	for _, want := range []string{`masquerade: false`, `rotation: "off"`, `address: "off"`, `newPerSecond: "off"`, `memoryMiB: "off"`} {
+  connections: {newPerSecond: off, resetAfter: off}, flows: {memoryMiB: off}}`))
+	for _, want := range []string{`masquerade: false`, `rotation: "off"`, `address: "off"`, `newPerSecond: "off"`, `resetAfter: "off"`, `memoryMiB: "off"`} {
 		if !strings.Contains(text, " "+want+"\n") {
 			t.Errorf("the configuration lacks %s", want)
 		}

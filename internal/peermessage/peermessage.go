@@ -31,6 +31,10 @@ const (
 	EgressQuery Kind = "egress-query-1 "
 	// EgressFailures has the current value of the sender's annotation kith.network/egress-failures.
 	EgressFailures Kind = "egress-failures-1 "
+	// ResetNotice asks a node to reset the ends of some connections of the sender's pods.
+	ResetNotice Kind = "reset-notice-1 "
+	// ResetReceipt repeats the parts of a ResetNotice that its receiver has taken over.
+	ResetReceipt Kind = "reset-receipt-1 "
 )
 
 // Encode returns the message with the given body.
@@ -38,7 +42,7 @@ func (k Kind) Encode(body []byte) []byte { return append([]byte(k), body...) }
 
 // Decode returns the kind and the body of a message.
 func Decode(message []byte) (Kind, []byte) {
-	for _, kind := range []Kind{EnforcementReport, HistoryReport, HistoryReload, ProbeSocket, AddressProof, EgressQuery, EgressFailures} {
+	for _, kind := range []Kind{EnforcementReport, HistoryReport, HistoryReload, ProbeSocket, AddressProof, EgressQuery, EgressFailures, ResetNotice, ResetReceipt} {
 		if body, ok := bytes.CutPrefix(message, []byte(kind)); ok {
 			return kind, body
 		}

@@ -184,6 +184,10 @@ var packageRules = map[string]packageRule{
 	"internal/hostnet/netwalk":       {shared: true, imports: []string{"agentapi", "internal/nfnetlink", "internal/nldump", "internal/supernet"}},
 	"internal/hostnet/firewallcheck": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "overlay", "policy", "policy/compile"}},
 
+	"internal/reset":            {pure: true, imports: []string{"identity", "policy", "policy/conntrack"}},
+	"internal/reset/controller": {controller: true, imports: []string{"cni", "identity", "internal/peermessage", "internal/reset", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "policy/ruleset/sim"}},
+	"internal/reset/kernel":     {imports: []string{"cni", "internal/hostnet/netwalk", "internal/reset", "internal/sockdiag", "internal/tcpprobe", "overlay", "policy/compile"}},
+
 	// The firewall's table uses the nftables and NFLOG clients of the policy table.
 	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "internal/tcpprobe", "policy/flow", "policy/ruleset"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},
 	// The recorder implements observe.Sink, and uses its types.

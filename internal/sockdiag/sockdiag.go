@@ -2,8 +2,8 @@
 // the kernel lacks the module tcp_diag or udp_diag, the package reads /proc/net instead. That is not the first choice,
 // because /proc/net cannot select a port and omits a socket's interface.
 //
-// The package reads the netlink socket itself, because the netlink libraries cannot stop a dump early, and a pod
-// decides how many sockets it has.
+// The package reads a dump itself, because the netlink libraries cannot stop one early, and a pod decides how many
+// sockets it has. It can also find and abort a single TCP connection.
 package sockdiag
 
 import (

@@ -17,8 +17,18 @@ type Connection struct{ Local, Remote netip.AddrPort }
 
 // Nudge makes the remote end of a local socket send an ACK, if that end still exists.
 func Nudge(c Connection) (err error) {
+	// The sequence numbers are unknown. One of these segments has both numbers in the past, which is the only kind that
+	// conntrack translates and other stateful firewalls pass.
+	for i := range uint32(4) {
+		err = errors.Join(err, sendRouted(segment{from: c.Local, to: c.Remote, seq: i << 31, ack: i >> 1 << 31, flags: flagACK}))
+	}
+	return err
+}
+
+// sendRouted sends a segment through this host's routes and netfilter. Its source need not be one of the host's IPs.
+func sendRouted(s segment) (err error) {
 	family := unix.AF_INET
-	if c.Local.Addr().Is6() {
+	if s.from.Addr().Is6() {
 		family = unix.AF_INET6
 	}
 	fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
@@ -26,16 +36,11 @@ func Nudge(c Connection) (err error) {
 		return fmt.Errorf("open a raw socket: %w", err)
 	}
 	defer func() { err = errors.Join(err, unix.Close(fd)) }()
-	if err := unix.Bind(fd, sockaddr(c.Local.Addr())); err != nil { // for routing rules that select by source
-		return fmt.Errorf("bind to %s: %w", c.Local.Addr(), err)
+	// Binding lets routing rules select by source.
+	if err := unix.Bind(fd, sockaddr(s.from.Addr())); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+		return fmt.Errorf("bind to %s: %w", s.from.Addr(), err)
 	}
-	// The sequence numbers are unknown. One of these segments has both numbers in the past, which is the only kind that
-	// conntrack translates and other stateful firewalls pass.
-	for i := range uint32(4) {
-		s := segment{from: c.Local, to: c.Remote, seq: i << 31, ack: i >> 1 << 31, flags: flagACK}
-		err = errors.Join(err, unix.Sendto(fd, s.packet(), unix.MSG_DONTWAIT, sockaddr(c.Remote.Addr())))
-	}
-	return err
+	return unix.Sendto(fd, s.packet(), unix.MSG_DONTWAIT, sockaddr(s.to.Addr()))
 }
 
 func sockaddr(a netip.Addr) unix.Sockaddr {

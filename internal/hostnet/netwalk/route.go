@@ -70,7 +70,12 @@ func (k *kernelReader) routeTo(a netip.Addr) (route, error) {
 // Outgoing returns the interface through which the current network namespace sends a locally generated packet from
 // sourcePort to the given destination.
 func Outgoing(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, error) {
-	r, err := outgoingRoute(protocol, sourcePort, to)
+	return OutgoingMarked(protocol, sourcePort, to, 0)
+}
+
+// OutgoingMarked is like Outgoing, for a packet with a mark.
+func OutgoingMarked(protocol uint8, sourcePort uint16, to netip.AddrPort, mark uint32) (string, error) {
+	r, err := outgoingRoute(protocol, sourcePort, to, mark)
 	return r.link.name, err
 }
 
@@ -79,14 +84,14 @@ func IsUnroutable(err error) bool {
 	return err != nil && checkFromError(err).Result == agentapi.CheckFailed
 }
 
-func outgoingRoute(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {
+func outgoingRoute(protocol uint8, sourcePort uint16, to netip.AddrPort, mark uint32) (route, error) {
 	k := &kernelReader{family: familyOf(to.Addr())}
 	var err error
 	if k.routeConn, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
 		return route{}, fmt.Errorf("open routing socket: %w", err)
 	}
 	defer k.routeConn.Close()
-	return k.routeFromPort(protocol, sourcePort, to)
+	return k.lookupRoute(routeQuery{tuple: tuple{netip.AddrPortFrom(netip.Addr{}, sourcePort), to}, protocol: protocol, mark: mark})
 }
 
 func (k *kernelReader) routeFromPort(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {

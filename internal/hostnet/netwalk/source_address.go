@@ -13,14 +13,14 @@ import (
 
 // SourceOf returns the source IP that the kernel chooses for a local socket's connection, or the zero value.
 func SourceOf(protocol uint8, sourcePort uint16, to netip.AddrPort) netip.Addr {
-	r, _ := outgoingRoute(protocol, sourcePort, to)
+	r, _ := outgoingRoute(protocol, sourcePort, to, 0)
 	return r.source
 }
 
 // MasqueradedSourceOf is like SourceOf for a masqueraded connection. In IPv4, that ignores the route's preferred source
 // (inet_select_addr in net/ipv4/devinet.c).
 func MasqueradedSourceOf(protocol uint8, sourcePort uint16, to netip.AddrPort) netip.Addr {
-	r, err := outgoingRoute(protocol, sourcePort, to)
+	r, err := outgoingRoute(protocol, sourcePort, to, 0)
 	if err != nil || to.Addr().Is6() {
 		return r.source
 	}

@@ -183,6 +183,7 @@ func (a *agent) wireComponents() {
 	a.metrics = metrics.New(metrics.Options{
 		Log: a.log, Pprof: a.cfg.Metrics.Pprof, Report: a.report, AwaitStartup: a.awaitStartup,
 		Addresses: a.pods.ipam.Usage, Connections: conntrack.Fill, Drops: nft.NewTally().Read, FlowOutputs: a.policy.flowOutputs.counts,
+		Resets: func() map[string]uint64 { return a.policy.resets.Counts() },
 	})
 	a.policy.wire(policyDeps{
 		metrics:         a.metrics,
@@ -193,6 +194,8 @@ func (a *agent) wireComponents() {
 		validatedNodes:  a.mesh.validatedNodes,
 		conditionWriter: a.mesh.leader,
 		liveNodes:       a.mesh.liveNodes,
+		tunnelPeerFor:   a.mesh.tunnelPeerFor,
+		watches:         &a.inputs.monitor,
 		sendToNode:      a.mesh.sendToNode,
 		sendToNodeOfPod: a.mesh.sendToNodeOfPod,
 		sendToAllNodes:  a.mesh.sendToAllNodes,
@@ -233,6 +236,7 @@ func (a *agent) wireOptionalComponents(conntrack kernel.Table) {
 		probes:         a.mesh.probePaths,
 		sendToNode:     a.mesh.sendToNode,
 		attachments:    a.pods.ipam.List,
+		resetEnds:      a.policy.resets.Reset,
 		propagateNodes: a.propagateNodes,
 		reportChanged:  a.policy.appliedPolicies.Republish,
 	}

@@ -79,6 +79,16 @@ func (t *inputTracker) diagnostics() []agentapi.Problem {
 	return inputProblems(t.monitor.States(), t.monitor.IsStale)
 }
 
+// watchState returns the state of the named watch, or the zero State before that watch runs.
+func watchState(watches *apiwatch.Monitor, name string) apiwatch.State {
+	for _, s := range watches.States() {
+		if s.Name == name {
+			return s
+		}
+	}
+	return apiwatch.State{}
+}
+
 // inputProblems returns a problem for each missing CRD, and one for all inputs that are stale in the same way.
 func inputProblems(states []apiwatch.State, isStale func(apiwatch.State) bool) (all []agentapi.Problem) {
 	var stale, auxiliary, unwatched []apiwatch.State

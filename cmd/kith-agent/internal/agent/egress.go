@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
@@ -22,7 +21,8 @@ import (
 	"github.com/kithnet/kith/internal/linkwatch"
 	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/internal/problems"
-	"github.com/kithnet/kith/internal/tcpprobe"
+	"github.com/kithnet/kith/internal/reset"
+	resetcontroller "github.com/kithnet/kith/internal/reset/controller"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
@@ -55,6 +55,7 @@ type egressDeps struct {
 	clusterRanges  func() []netip.Prefix
 	probes         func() []path.Path
 	attachments    func() []cni.Attachment
+	resetEnds      func(reset.Cause, []reset.End)
 	propagateNodes func()
 	reportChanged  func()
 	sendToNode     func(node string, message []byte)
@@ -124,31 +125,29 @@ func (ec *egressComponent) committedState(ctx context.Context, known uint64) (st
 	return state, version, ok && err == nil
 }
 
-// deleteConnections deletes the matching conntrack entries, and resets the local pods' TCP connections among them. A
-// client that only reads would otherwise wait forever.
+// deleteConnections deletes the matching conntrack entries, and resets the TCP connections among them. An end that only
+// reads would otherwise wait forever. The local pods' ends are reset whatever connections.resetAfter says.
 func (ec *egressComponent) deleteConnections(match func(egress.Connection) bool) error {
-	byClient := map[netip.Addr][]tcpprobe.Connection{}
+	pods := ec.attachments()
+	isLocalPod := func(a netip.Addr) bool {
+		return slices.ContainsFunc(pods, func(p cni.Attachment) bool { return slices.Contains(p.Addresses, a) })
+	}
+	var clients, servers []reset.End
 	err := ec.conntrack.DeleteMatching(func(c conntrack.Connection) bool {
-		matches := match(egress.Connection{Client: c.Opener, Server: c.Answerer, Source: c.TranslatedSource, ClientPort: c.Client.Port(), ServerPort: c.Dialed.Port()})
-		if matches && c.IsOpenTCP() {
-			byClient[c.Opener] = append(byClient[c.Opener], tcpprobe.Connection{Local: c.Client, Remote: c.Dialed})
+		if !match(egress.Connection{Client: c.Opener, Server: c.Answerer, Source: c.TranslatedSource, ClientPort: c.Client.Port(), ServerPort: c.Dialed.Port()}) {
+			return false
 		}
-		return matches
-	})
-	const maxConcurrentPods = 16
-	var resets errgroup.Group
-	resets.SetLimit(maxConcurrentPods)
-	for _, pod := range ec.attachments() {
-		for _, addr := range pod.Addresses {
-			if all := byClient[addr]; len(all) > 0 {
-				resets.Go(func() error { return tcpprobe.Reset(pod.HostInterface, pod.PodMAC, all) })
+		for _, e := range reset.WaitingEnds(c) {
+			switch {
+			case e.IsClient && isLocalPod(c.Opener) && len(clients) <= resetcontroller.MaxEnds:
+				clients = append(clients, e)
+			case !e.IsClient && ec.resetsConnections() && len(servers) <= resetcontroller.MaxEnds:
+				servers = append(servers, e)
 			}
 		}
-	}
-	// A failed reset must not cause a retry, which would find only the connections that have replaced the deleted ones.
-	if err := resets.Wait(); err != nil {
-		ec.log.Warn("failed to reset connections that changed their egress gateway; they may hang", "error", err)
-	}
+		return true
+	})
+	ec.resetEnds(reset.GatewayChanged, append(clients, servers...))
 	return err
 }
 

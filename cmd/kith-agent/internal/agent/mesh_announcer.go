@@ -61,7 +61,7 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 			needPeerUpdate = true
 		case <-task.Beat(interval):
 			needPeerUpdate = lastErrText != ""
-			mc.input.ExpireHints(time.Now(), mc.podWatchState().Confirmed)
+			mc.input.ExpireHints(time.Now(), watchState(mc.watches, apiwatch.Pods).Confirmed)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 func (mc *meshComponent) verifyPodIPs(ctx context.Context) {
 	read := func(use func(identity.Assignments)) { mc.readAssignments(ctx, use) }
 	mc.announcer.Verify(ctx, read, func() bool {
-		pods := mc.podWatchState()
+		pods := watchState(mc.watches, apiwatch.Pods)
 		return pods.Err != nil || mc.watches.IsStale(pods)
 	})
 }
@@ -80,16 +80,6 @@ func (mc *meshComponent) readAssignments(ctx context.Context, use func(identity.
 	if mc.enforcer.Completed() {
 		_ = mc.enforcer.Ask(ctx, func(c *compile.Compiler) { use(c.Assignments()) }) // fails only when ctx is done
 	}
-}
-
-// podWatchState returns the state of the watch of all pods, or the zero State before that watch runs.
-func (mc *meshComponent) podWatchState() apiwatch.State {
-	for _, s := range mc.watches.States() {
-		if s.Name == apiwatch.Pods {
-			return s
-		}
-	}
-	return apiwatch.State{}
 }
 
 // nodesWithoutSession returns the nodes that have no WireGuard session, according to the prober. Announcements skip
@@ -115,6 +105,24 @@ func announcerPeers(mesh overlay.Mesh) []announce.Node {
 	return out
 }
 
+// tunnelPeerFor returns the node to which the tunnel carries a destination, or "". As in WireGuard, the longest allowed
+// prefix wins.
+func (mc *meshComponent) tunnelPeerFor(destination netip.Addr) (node string) {
+	m := mc.joined.Get()
+	if m == nil {
+		return ""
+	}
+	longest := -1
+	for _, p := range m.engine.State().Mesh.Lanes[0].Peers {
+		for _, allowed := range p.AllowedIPs {
+			if allowed.Bits() > longest && allowed.Contains(destination) {
+				node, longest = p.Name, allowed.Bits()
+			}
+		}
+	}
+	return node
+}
+
 // sendToNode sends a message to another agent through the tunnel. It does nothing if there is no tunnel to that node.
 func (mc *meshComponent) sendToNode(node string, message []byte) {
 	m := mc.joined.Get()
@@ -129,7 +137,7 @@ func (mc *meshComponent) sendToNode(node string, message []byte) {
 	mesh.Lanes[0].Peers = mesh.Lanes[0].Peers[i : i+1] // PodCIDRs copies the CIDRs of every peer
 	if cidrs := mesh.PodCIDRs()[node]; len(cidrs) > 0 {
 		if err := mc.announcer.Tell(cidrs[0].Addr(), message); err != nil {
-			mc.log.Debug("failed to send the digest of the ClusterNetworkPolicies", "node", node, "error", err)
+			mc.log.Debug("failed to send a message to another agent", "node", node, "error", err)
 		}
 	}
 }

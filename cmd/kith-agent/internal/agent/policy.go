@@ -14,11 +14,13 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
 	identitykube "github.com/kithnet/kith/identity/kube"
+	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/internal/conditions/exchange"
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	"github.com/kithnet/kith/internal/history/recorder"
 	"github.com/kithnet/kith/internal/peermessage"
+	resetcontroller "github.com/kithnet/kith/internal/reset/controller"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/overlay/engine"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
@@ -62,6 +64,8 @@ type policyComponent struct {
 	selfCheck        *selfcheck.Checker
 	conntrackLimiter *limiter.Limiter
 	digestExchange   *exchange.Exchange
+	resets           *resetcontroller.Sender
+	denialWatcher    *resetcontroller.Watcher
 
 	flowOutputs  flowOutputs
 	probeSockets inspect.ProbeSockets
@@ -82,6 +86,8 @@ type policyDeps struct {
 	validatedNodes  *engine.Nodes
 	conditionWriter func() string // returns the node whose agent writes status conditions
 	liveNodes       func() []string
+	tunnelPeerFor   func(destination netip.Addr) string
+	watches         *apiwatch.Monitor
 	sendToNode      func(node string, message []byte)
 	sendToNodeOfPod func(pod netip.Addr, message []byte)
 	onEgressMessage func(from string, kind peermessage.Kind, body []byte)
@@ -135,14 +141,15 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.fqdnTracker = pc.newFQDNTracker()
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
 		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker, NamesOfAllPods: pc.canRecordAllNames(),
-		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(),
+		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(), Committed: pc.onCommitted,
 	})
 	pc.flowRecorder, pc.selfCheck = pc.newFlowRecorder()
 	pc.wireFlowOutputs()
 	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
 	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return len(pc.validatedNodes.List()) })
 	pc.input.OrderAfterEgressGateways(pc.egressWatch)
-	pc.conntrackLimiter = limiter.New(pc.log, pc.conntrack, conntrackLimitRules{pc.enforcer}, pc.attachments)
+	pc.wireResets()
+	pc.conntrackLimiter = limiter.New(pc.log, pc.limiterTable(), conntrackLimitRules{pc.enforcer}, pc.attachments)
 	pc.digestExchange = &exchange.Exchange{
 		Node: pc.node, Nodes: pc.nodeWatch, Mode: digestMode(pc.cfg.Policy), Writer: pc.conditionWriter, Send: pc.sendToNode,
 		ClusterSize: func() int { return len(pc.validatedNodes.List()) },
@@ -152,19 +159,21 @@ func (pc *policyComponent) wire(deps policyDeps) {
 // tasks returns the component's long-lived tasks by name, except for the enforcer, which must stop after all others.
 func (pc *policyComponent) tasks() map[string]task.Func {
 	return map[string]task.Func{
-		"watch identities":       pc.identityWatch.Run,
-		"watch policies":         pc.policyWatch.Run,
-		"watch cluster policies": pc.clusterPolicyWatch.Run,
-		"watch DNS servers":      pc.dnsServerWatch.Run,
-		"watch the API server":   pc.apiServerWatch.Run,
-		"order changes":          pc.input.Run,
-		"track DNS names":        pc.fqdnTracker.Run,
-		"limit conntrack usage":  pc.limitConnections,
-		"keep firewalls open":    pc.keepFirewallsOpen,
-		"check other firewalls":  pc.checkFirewalls,
-		"record flows":           pc.flowRecorder.Run,
-		"record history":         pc.recordHistory,
-		"check the kernel":       pc.selfCheck.Run,
+		"watch identities":        pc.identityWatch.Run,
+		"watch policies":          pc.policyWatch.Run,
+		"watch cluster policies":  pc.clusterPolicyWatch.Run,
+		"watch DNS servers":       pc.dnsServerWatch.Run,
+		"watch the API server":    pc.apiServerWatch.Run,
+		"order changes":           pc.input.Run,
+		"track DNS names":         pc.fqdnTracker.Run,
+		"limit conntrack usage":   pc.limitConnections,
+		"find denied connections": pc.denialWatcher.Run,
+		"reset connections":       pc.sendResets,
+		"keep firewalls open":     pc.keepFirewallsOpen,
+		"check other firewalls":   pc.checkFirewalls,
+		"record flows":            pc.flowRecorder.Run,
+		"record history":          pc.recordHistory,
+		"check the kernel":        pc.selfCheck.Run,
 	}
 }
 
@@ -206,6 +215,10 @@ func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 		pc.addressProofs.Receive(from.Name, body)
 	case peermessage.EgressQuery, peermessage.EgressFailures:
 		pc.onEgressMessage(from.Name, kind, body)
+	case peermessage.ResetNotice, peermessage.ResetReceipt:
+		if pc.resetsConnections() {
+			pc.resets.Receive(resetcontroller.Peer{Name: from.Name, PodCIDRs: from.CIDRs}, kind, body)
+		}
 	case peermessage.EnforcementReport:
 		pc.digestExchange.Receive(from.Name, body)
 	case peermessage.HistoryReport, peermessage.HistoryReload:

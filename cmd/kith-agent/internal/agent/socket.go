@@ -21,7 +21,7 @@ import (
 func (a *agent) serveSocket(ctx context.Context) error {
 	deps := cni.Deps{
 		Addresses: a.pods.ipam, Records: a.pods.ipam, Links: a.pods.links,
-		Gate: a.policy.newGate(a.mesh.announcer), MTU: a.mesh.podMTU, Connections: a.policy.conntrackLimiter,
+		Gate: watchedGate{a.policy.newGate(a.mesh.announcer), a.policy.denialWatcher}, MTU: a.mesh.podMTU, Connections: a.policy.conntrackLimiter,
 		ReservedPorts: ReservedPorts(a.cfg), AdoptMAC: a.pods.podRepairer.AdoptMAC,
 		Ready: func(context.Context) error {
 			if reasons := a.notReadyReasons(); len(reasons) > 0 {

@@ -84,12 +84,15 @@
   # enforced, and `kith policy apply` refuses NetworkPolicies (docs/policy/safeguards.md).
   #tenantAudit: true
 
-# Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
-# limited when the table is 80% full.
+# How the pods' connections start and end. Regardless of these settings, the pods with the most conntrack entries are
+# limited when the node's table is 80% full.
 #connections:
   # Maximum rate and burst of new connections per pod: `off`, or 10 to 1000000 per second. Excess packets are dropped, so
   # clients wait and retry.
   #newPerSecond: off
+  # Reset both ends of an open TCP connection once policies have denied it for this long: `1s` to `1h`, or `off`. With `off`, such
+  # connections and those of deleted pods are dropped silently (docs/concepts/connection-resets.md).
+  #resetAfter: 30s
 
 # Flow records for `kith flows`.
 #flows:

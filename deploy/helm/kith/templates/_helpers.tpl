@@ -68,7 +68,7 @@ kith-system
 {{- end -}}
 {{- /* Helm reads YAML 1.1, in which an unquoted off is false. */ -}}
 {{- $config := deepCopy .Values.config -}}
-{{- range list "wireguard.rotation" "metrics.address" "connections.newPerSecond" "flows.memoryMiB" "flows.export" -}}
+{{- range list "wireguard.rotation" "metrics.address" "connections.newPerSecond" "connections.resetAfter" "flows.memoryMiB" "flows.export" -}}
 {{- $path := splitList "." . -}}
 {{- $section := get $config (first $path) | default dict -}}
 {{- if kindIs "bool" (get $section (last $path)) }}{{ $_ := set $section (last $path) "off" }}{{ end -}}

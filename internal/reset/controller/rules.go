@@ -1,0 +1,171 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/reset"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/policy/ruleset/sim"
+)
+
+// flowsPerQuery limits how long one query keeps the enforcer from writing.
+const flowsPerQuery = 256
+
+var errNotEnforcing = errors.New("the policies are not in the kernel")
+
+// Enforcer gives access to the policies in the kernel. enforce.Enforcer implements it.
+type Enforcer interface {
+	Ask(context.Context, func(*compile.Compiler)) error
+	Written() (transactions uint64, enforcing bool)
+}
+
+// Rules evaluates open connections against the policies in the kernel.
+type Rules struct {
+	Enforcer Enforcer
+	// LabelsWait reports whether a label change of a pod or its namespace is not applied yet.
+	LabelsWait func(identity.PodKey) bool
+	// OwnIPs returns the IPs of the node's interfaces.
+	OwnIPs func() ([]netip.Addr, error)
+	// Look calls its argument with the kernel's nftables table, which has the IPs of domain rules.
+	Look func(func(sim.Table) error) error
+}
+
+// finding is the verdict for a flow, with the pods that it depends on.
+type finding struct {
+	verdict reset.Verdict
+	pods    []identity.PodKey
+}
+
+func (r Rules) ask(ctx context.Context, question func(*compile.Compiler)) error {
+	var enforcing bool
+	err := r.Enforcer.Ask(ctx, func(c *compile.Compiler) {
+		if _, enforcing = r.Enforcer.Written(); enforcing {
+			question(c)
+		}
+	})
+	if err == nil && !enforcing {
+		return errNotEnforcing
+	}
+	return err
+}
+
+// evaluation holds the findings of one pass over many connections.
+type evaluation struct {
+	Rules
+	ownIPs   map[netip.Addr]bool
+	findings map[policy.Flow]finding
+}
+
+func (r Rules) newEvaluation() (*evaluation, error) {
+	e := &evaluation{r, map[netip.Addr]bool{}, map[policy.Flow]finding{}}
+	own, err := r.OwnIPs()
+	for _, a := range own {
+		e.ownIPs[a] = true
+	}
+	return e, err
+}
+
+// judge updates the findings of at most flowsPerQuery connections.
+func (e *evaluation) judge(ctx context.Context, all []*denial) error {
+	const maxCachedFlows = 16 * flowsPerQuery
+	if len(e.findings) > maxCachedFlows {
+		clear(e.findings)
+	}
+	views := map[policy.Flow]*reset.View{}
+	for _, d := range all {
+		if _, known := e.findings[d.flow]; !known {
+			views[d.flow] = nil
+		}
+	}
+	if len(views) > 0 {
+		if err := e.readViews(ctx, views); err != nil {
+			return err
+		}
+	}
+	for f, v := range views {
+		e.findings[f] = finding{v.Judge(f), podKeys(v.Pods)}
+	}
+	for _, d := range all {
+		d.finding = e.findings[d.flow]
+	}
+	return nil
+}
+
+// readViews fills in the view of each flow.
+func (e *evaluation) readViews(ctx context.Context, views map[policy.Flow]*reset.View) error {
+	var listeners map[netip.Addr]compile.Listener
+	err := e.ask(ctx, func(c *compile.Compiler) {
+		attached := c.AttachedIPs()
+		listeners = c.Listeners()
+		for f := range views {
+			part := c.Part(f.Source, f.Destination)
+			views[f] = &reset.View{
+				Cluster: part, AttachedIPs: attached, OwnIPs: e.ownIPs, Now: time.Now(),
+				IsReleased: c.Released(f.Source) || c.Released(f.Destination), LabelsWait: slices.ContainsFunc(podKeys(part.Pods), e.LabelsWait),
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	var byDomain []policy.Flow // the flows that only a domain rule may allow
+	for f, v := range views {
+		if _, hasDomains := listeners[f.Source]; hasDomains && v.Judge(f) != reset.Allowed {
+			byDomain = append(byDomain, f)
+		}
+	}
+	if len(byDomain) == 0 {
+		return nil
+	}
+	return e.Look(func(t sim.Table) error {
+		// Look repeats the call after any write. Each call continues the work, so that it ends under steady change.
+		for ; len(byDomain) > 0; byDomain = byDomain[1:] {
+			f := byDomain[0]
+			if err := addAnswers(views[f], t, listeners[f.Source], f.Destination); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// addAnswers gives a view a DNS answer for each of the client's domains whose sets allow its connections to server.
+func addAnswers(v *reset.View, t sim.Table, client compile.Listener, server netip.Addr) error {
+	for _, domain := range slices.Concat(client.Domains, client.NamespaceDomains) {
+		for _, answered := range client.Lessons(domain, server) {
+			found, err := hasAny(t, compile.OpenConnectionElement(answered), answered)
+			if err != nil {
+				return err
+			}
+			if found && len(v.Pods) > 0 {
+				v.Answers = append(v.Answers, policy.Answer{Pod: v.Pods[0].Key(), Name: domain, Address: server})
+			}
+		}
+	}
+	return nil
+}
+
+func hasAny(t sim.Table, elements ...ruleset.ElementChange) (bool, error) {
+	for _, e := range elements {
+		if set, exists := t.Set(e.Set); exists {
+			if _, found, err := t.Find(set, e.Key.Low); found || err != nil {
+				return found, err
+			}
+		}
+	}
+	return false, nil
+}
+
+func podKeys(pods []identity.Pod) (keys []identity.PodKey) {
+	for _, p := range pods {
+		keys = append(keys, p.Key())
+	}
+	return keys
+}

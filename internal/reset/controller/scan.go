@@ -1,0 +1,116 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/internal/reset"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/conntrack"
+)
+
+const (
+	// scanDelay lets the changes of one kubectl apply share a scan. The scan cannot wait for Watcher.Delay, because
+	// conntrack soon forgets a connection whose FIN or RST was dropped.
+	scanDelay = time.Second
+	// A scan is followed by a pause of scanPauseFactor times its duration, up to maxScanPause.
+	scanPauseFactor = 20
+	maxScanPause    = 20 * time.Second
+)
+
+// nextScan returns when the next scan is due, or the zero time.
+func (w *Watcher) nextScan() time.Time {
+	at := w.scanAt
+	for _, due := range w.orphans {
+		at = earlier(at, due)
+	}
+	if !at.IsZero() && at.Before(w.scanPausedUntil) {
+		return w.scanPausedUntil
+	}
+	return at
+}
+
+// scanIfDue dumps the conntrack table if a revocation requires that, and records the denied connections.
+func (w *Watcher) scanIfDue(ctx context.Context) error {
+	start := time.Now()
+	if at := w.nextScan(); at.IsZero() || at.After(start) {
+		return nil
+	}
+	var subjects map[netip.Addr]bool
+	abandoned := map[netip.Addr]bool{} // the orphaned IPs that no DEL has followed, as on a dead node
+	err := w.Rules.ask(ctx, func(c *compile.Compiler) {
+		subjects = c.AttachedIPs()
+		for a, due := range w.orphans {
+			if !due.After(start) && !c.Released(a) && len(c.Part(a).Pods) == 0 {
+				abandoned[a] = true
+			}
+		}
+	})
+	hasSubjects := slices.Contains(slices.Collect(maps.Values(subjects)), true)
+	if hasSubjects && (!w.scanAt.IsZero() || len(abandoned) > 0) {
+		err = w.scan(ctx, subjects, abandoned)
+		w.scanPausedUntil = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
+	}
+	if err != nil && !errors.Is(err, conntrack.ErrAbsent) { // the conntrack limiter reports an absent table
+		return err
+	}
+	w.scanAt = time.Time{}
+	maps.DeleteFunc(w.orphans, func(_ netip.Addr, due time.Time) bool { return !due.After(start) })
+	return nil
+}
+
+func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]bool) error {
+	e, err := w.Rules.newEvaluation()
+	var batch []*denial
+	var overflows bool
+	flush := func() {
+		if err == nil {
+			err = e.judge(ctx, batch)
+		}
+		for _, d := range batch {
+			if err == nil && d.verdict != reset.Allowed {
+				overflows = !w.record(d) || overflows
+			}
+		}
+		batch = batch[:0]
+	}
+	dumpErr := w.Conntrack.Each(func(c conntrack.Connection, name func() conntrack.Name) {
+		if !subjects[c.Opener] && !subjects[c.Answerer] {
+			return
+		}
+		f := reset.FlowOf(c)
+		if known, isKnown := e.findings[f]; isKnown && known.verdict == reset.Allowed {
+			return
+		}
+		if ends := reset.WaitingEnds(c); len(ends) > 0 {
+			batch = append(batch, &denial{name: name(), flow: f, ends: ends, isAbandoned: abandoned[c.Opener] || abandoned[c.Answerer]})
+		}
+		if len(batch) == flowsPerQuery {
+			flush()
+		}
+	})
+	flush()
+	if overflows {
+		w.Log.Warn("too many open TCP connections are denied; some are not reset and may hang", "limit", maxDenials)
+	}
+	return cmp.Or(err, dumpErr)
+}
+
+// record adds a connection that a scan has found. It returns false if there is no room.
+func (w *Watcher) record(d *denial) bool {
+	if old := w.denials[d.name]; old != nil {
+		d.due = old.due
+		d.isAbandoned = d.isAbandoned || old.isAbandoned
+	} else if len(w.denials) >= maxDenials {
+		return false
+	}
+	d.seen = time.Now()
+	w.denials[d.name] = d
+	w.schedule(d)
+	return true
+}

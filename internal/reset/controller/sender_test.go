@@ -1,0 +1,174 @@
+package controller
+
+import (
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/peermessage"
+	"github.com/kithnet/kith/internal/reset"
+	"github.com/kithnet/kith/kithtest"
+)
+
+// sendingNode is a Sender with a fake network, in which the ends on silentPort never answer.
+type sendingNode struct {
+	*Sender
+	table             fakeConntrack
+	roundTrip         time.Duration
+	veth              atomic.Value // of the pod with localIP
+	probes, open, out atomic.Int32 // probes, open probers and messages
+
+	resetMu sync.Mutex
+	resets  []reset.Socket
+}
+
+const silentPort = 9
+
+var otherNode = Peer{"n2", kithtest.Prefixes("10.244.2.0/24")}
+
+type fakeProber struct {
+	node    *sendingNode
+	answers chan reset.Answer
+	closed  chan struct{}
+}
+
+func (p fakeProber) Listen([]reset.Socket) error { return nil }
+func (p fakeProber) Close() error                { p.node.open.Add(-1); close(p.closed); return nil }
+
+func (p fakeProber) Probe(e reset.End, _ *cni.Attachment) (reset.Outcome, error) {
+	if p.node.probes.Add(1); e.Local.Port() != silentPort {
+		time.AfterFunc(p.node.roundTrip, func() { p.answers <- reset.Answer{Socket: e.Socket, IsOpen: true} })
+	}
+	return reset.Probed, nil
+}
+
+func (p fakeProber) Read() (reset.Answer, error) {
+	select {
+	case a := <-p.answers:
+		return a, nil
+	case <-p.closed:
+		return reset.Answer{}, net.ErrClosed
+	}
+}
+
+func (p fakeProber) Reset(a reset.Answer, _ *cni.Attachment) error {
+	p.node.resetMu.Lock()
+	defer p.node.resetMu.Unlock()
+	p.node.resets = append(p.node.resets, a.Socket)
+	return nil
+}
+
+func withSender(t *testing.T, roundTrip time.Duration, test func(*testing.T, *sendingNode)) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &sendingNode{roundTrip: roundTrip}
+		n.veth.Store("first")
+		n.Sender = NewSender(SenderOptions{
+			Log: slog.New(slog.DiscardHandler), Conntrack: &n.table,
+			OpenProber: func() (Prober, error) {
+				n.open.Add(1)
+				return fakeProber{n, make(chan reset.Answer, 100), make(chan struct{})}, nil
+			},
+			Attachments: func() []cni.Attachment {
+				return []cni.Attachment{{HostInterface: n.veth.Load().(string), Addresses: []netip.Addr{localIP}}}
+			},
+			NextNode:   func(_, to netip.Addr) string { return map[netip.Addr]string{remoteIP: otherNode.Name}[to] },
+			SendToNode: func(string, []byte) { n.out.Add(1) },
+		})
+		go n.Run(t.Context())
+		test(t, n)
+		time.Sleep(time.Minute)
+		if got := n.open.Load(); got != 0 {
+			t.Errorf("got %d open probers after the work, want none", got)
+		}
+	})
+}
+
+func (n *sendingNode) expectAfter(t *testing.T, wait time.Duration, want ...reset.Socket) {
+	t.Helper()
+	time.Sleep(wait)
+	n.resetMu.Lock()
+	defer n.resetMu.Unlock()
+	if !slices.Equal(n.resets, want) {
+		t.Fatalf("got resets of %v, want %v", n.resets, want)
+	}
+}
+
+func (n *sendingNode) receive(from Peer, kind peermessage.Kind, e reset.End) {
+	n.Receive(from, kind, reset.EncodeNotices([]reset.Notice{{End: e}})[0])
+}
+
+func TestLateAnswerCountsDespiteSilentEnds(t *testing.T) {
+	withSender(t, 8*time.Second, func(t *testing.T, n *sendingNode) {
+		var ends []reset.End
+		for port := range uint16(10 * attemptsPerRound) {
+			ends = append(ends, reset.End{Socket: reset.Socket{Local: netip.AddrPortFrom(outsideIP, silentPort), Remote: netip.AddrPortFrom(localIP, port)}})
+		}
+		slow := reset.Server(established(localIP, outsideIP))
+		n.Reset(reset.PodDeleted, append(ends, slow))
+		n.expectAfter(t, 9*time.Second, slow.Socket)
+		if got := n.Counts()["pod-deleted"]; got != 1 {
+			t.Errorf("got a count of %d, want 1", got)
+		}
+	})
+}
+
+func TestReusedAddressesAreNotReset(t *testing.T) {
+	old := established(localIP, outsideIP)
+	for name, reuse := range map[string]func(*sendingNode){
+		"port":   func(n *sendingNode) { n.table.set(old) },
+		"pod IP": func(n *sendingNode) { n.veth.Store("second") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSender(t, time.Second, func(t *testing.T, n *sendingNode) {
+				n.Reset(reset.PodDeleted, []reset.End{reset.Server(old)})
+				time.Sleep(100 * time.Millisecond)
+				reuse(n)
+				n.expectAfter(t, time.Minute)
+				if got := n.probes.Load(); got != 1 {
+					t.Errorf("got %d probes, want only the first", got)
+				}
+			})
+		})
+	}
+	withSender(t, 100*time.Millisecond, func(t *testing.T, n *sendingNode) {
+		n.Reset(reset.PodDeleted, []reset.End{reset.Server(old)})
+		time.Sleep(50 * time.Millisecond) // between the probe and its answer
+		n.table.set(old)
+		n.expectAfter(t, time.Minute)
+	})
+}
+
+func TestEndIsProbedUnlessItsNodeSendsAReceipt(t *testing.T) {
+	end := reset.Server(established(localIP, remoteIP))
+	for from, want := range map[string][]reset.Socket{otherNode.Name: nil, "n3": {end.Socket}} {
+		withSender(t, time.Millisecond, func(t *testing.T, n *sendingNode) {
+			n.Reset(reset.PodDeleted, []reset.End{end})
+			time.Sleep(time.Second)
+			n.receive(Peer{Name: from}, peermessage.ResetReceipt, end)
+			n.expectAfter(t, 2*time.Second, want...)
+		})
+	}
+}
+
+func TestNoticeEndsOnlyConnectionsOfItsSender(t *testing.T) {
+	withSender(t, time.Millisecond, func(t *testing.T, n *sendingNode) {
+		onTheWire := established(localIP, remoteIP)
+		throughService := onTheWire
+		throughService.Dialed = netip.MustParseAddrPort("10.96.0.7:443")
+		n.table.set(throughService)
+		n.receive(Peer{"n3", kithtest.Prefixes("10.244.3.0/24")}, peermessage.ResetNotice, reset.Client(onTheWire))
+		n.expectAfter(t, time.Second)
+		n.receive(otherNode, peermessage.ResetNotice, reset.Client(onTheWire))
+		n.expectAfter(t, time.Second, reset.Client(throughService).Socket)
+		if got := n.out.Load(); got != 1 {
+			t.Errorf("got %d receipts, want 1", got)
+		}
+	})
+}

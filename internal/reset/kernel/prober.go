@@ -1,0 +1,135 @@
+// Package kernel sends probes and resets to the ends of connections, in the network namespace of the calling thread.
+//
+// Invariants:
+//   - A segment bypasses netfilter only on a pod's veth or into the tunnel. All others pass the node's guards.
+//   - Outside the tunnel, a segment has a pod's IP as its source only if the pod's own packets are not masqueraded.
+//
+// Out of scope: which ends to reset, and retries (package controller).
+package kernel
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/hostnet/netwalk"
+	"github.com/kithnet/kith/internal/reset"
+	"github.com/kithnet/kith/internal/sockdiag"
+	"github.com/kithnet/kith/internal/tcpprobe"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+// Prober chooses the path to each end, and sends segments on it.
+type Prober struct {
+	segments               *tcpprobe.Prober
+	podCIDRs, noMasquerade []netip.Prefix
+}
+
+// Open returns a Prober for a node with the given pod CIDRs. Its pods keep their IPs toward noMasquerade.
+func Open(podCIDRs, noMasquerade []netip.Prefix) (*Prober, error) {
+	segments, err := tcpprobe.Open()
+	return &Prober{segments, podCIDRs, noMasquerade}, err
+}
+
+// Close closes the Prober, and makes Read return an error.
+func (p *Prober) Close() error { return p.segments.Close() }
+
+// Listen selects the ends whose answers Read must return.
+func (p *Prober) Listen(all []reset.Socket) error {
+	connections := make([]tcpprobe.Connection, len(all))
+	for i, s := range all {
+		connections[i] = tcpprobe.Connection(s)
+	}
+	return p.segments.Listen(connections)
+}
+
+// Read waits for the next answer. It may run concurrently with the other methods, on any thread.
+func (p *Prober) Read() (reset.Answer, error) {
+	a, err := p.segments.Read()
+	return reset.Answer{Socket: reset.Socket(a.Connection), IsOpen: a.IsOpen, IsNew: a.IsNew, Next: a.Next}, err
+}
+
+// Probe asks an end for its sequence number. pod is the local pod that has the end, or nil.
+func (p *Prober) Probe(e reset.End, pod *cni.Attachment) (reset.Outcome, error) {
+	path, err := p.pathTo(e.Socket, pod)
+	switch {
+	case errors.Is(err, errOwnSocket):
+		if existed, err := sockdiag.AbortTCP(e.Local, e.Remote); !existed {
+			return reset.Unreachable, err
+		}
+		return reset.Aborted, nil
+	case errors.Is(err, errNoPath):
+		return reset.Unreachable, nil
+	case err != nil:
+		return reset.Probed, err
+	case e.IsClient:
+		return reset.Probed, ignoreLoss(p.segments.ProbeClient(path, tcpprobe.Connection(e.Socket)))
+	}
+	return reset.Probed, ignoreLoss(p.segments.ProbeServer(path, tcpprobe.Connection(e.Socket)))
+}
+
+// ignoreLoss returns nil for the errors of a packet that a firewall, a full queue or a vanishing interface has dropped.
+func ignoreLoss(err error) error {
+	if errno, _ := errors.AsType[unix.Errno](err); slices.Contains([]unix.Errno{unix.EPERM, unix.ENOBUFS, unix.EAGAIN, unix.ENETDOWN, unix.ENXIO, unix.ENOKEY}, errno) {
+		return nil
+	}
+	return err
+}
+
+// Reset resets the end that has sent an answer. pod is as for Probe.
+func (p *Prober) Reset(a reset.Answer, pod *cni.Attachment) error {
+	path, err := p.pathTo(a.Socket, pod)
+	if err != nil {
+		return err
+	}
+	return p.segments.Reset(path, tcpprobe.Connection(a.Socket), a.Next)
+}
+
+var (
+	// No probe can reach a socket of this node, because the guard drops a pod's IP on the loopback interface.
+	errOwnSocket = errors.New("the socket belongs to this node")
+	errNoPath    = errors.New("the connection's path no longer exists")
+)
+
+func (p *Prober) pathTo(s reset.Socket, pod *cni.Attachment) (tcpprobe.Path, error) {
+	if pod != nil {
+		return pathOnLink(pod.HostInterface, pod.PodMAC)
+	}
+	// A pod keeps its IP on the way to an egress gateway, whose routes need the mark.
+	var mark uint32
+	isFromPod := reset.Contains(p.podCIDRs, s.Remote.Addr())
+	if isFromPod {
+		mark = overlay.EgressMark
+	}
+	link, err := netwalk.OutgoingMarked(unix.IPPROTO_TCP, s.Remote.Port(), s.Local, mark)
+	switch {
+	case netwalk.IsUnroutable(err):
+		return tcpprobe.Path{}, errNoPath
+	case err != nil:
+		return tcpprobe.Path{}, err
+	case link == "lo":
+		return tcpprobe.Path{}, errOwnSocket
+	case isFromPod && slices.Contains(compile.Devices[:], link):
+		return pathOnLink(link, cni.MAC{})
+	case reset.Contains(p.podCIDRs, s.Local.Addr()), isFromPod && !reset.Contains(p.noMasquerade, s.Local.Addr()):
+		return tcpprobe.Path{}, errNoPath
+	}
+	return tcpprobe.Path{}, nil
+}
+
+func pathOnLink(name string, receiver cni.MAC) (tcpprobe.Path, error) {
+	link, err := netlink.LinkByName(name)
+	if _, isDeleted := errors.AsType[netlink.LinkNotFoundError](err); isDeleted {
+		return tcpprobe.Path{}, errNoPath
+	}
+	if err != nil {
+		return tcpprobe.Path{}, fmt.Errorf("find %s: %w", name, err)
+	}
+	return tcpprobe.Path{Link: link.Attrs().Index, MAC: receiver}, nil
+}
