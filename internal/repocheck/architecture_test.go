@@ -60,7 +60,7 @@ var packageRules = map[string]packageRule{
 	"policy/flow/stream":              {imports: []string{"policy/flow"}},
 	"policy/observe":                  {controller: true, imports: []string{"agentapi", "identity", "internal/egress", "internal/problems", "policy", "policy/compile", "policy/flow"}},
 	"policy/selfcheck":                {controller: true, imports: []string{"agentapi", "identity", "internal/problems", "policy", "policy/compile", "policy/flow", "policy/ruleset"}},
-	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy", "policy/compile", "policy/dns", "policy/flow", "policy/ruleset"}},
+	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy", "policy/compile", "policy/conntrack", "policy/dns", "policy/flow", "policy/ruleset"}},
 	"policy/random":                   {imports: []string{"identity", "policy"}},
 	"policy/internal/datapathtest":    {},                                                // has only tests
 	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it

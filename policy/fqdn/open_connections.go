@@ -4,24 +4,25 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/task"
 )
 
 // The kernel records a domain's open connections in a set of limited size, which all namespaces share if the domain is
-// in a ClusterNetworkPolicy. The kernel adds only IPs that a pod has learned, so the set needs no polling. The tracker
+// in a ClusterNetworkPolicy. The kernel adds only IPs that a pod has learned, so its size needs no polling. The tracker
 // reads the set after every trimInterval new IPs, and trims each namespace to maxOpenPerNamespace elements. One
 // namespace can then have at most maxOpenPerNamespace + maxEntriesPerNamespace + trimInterval, well below
 // ruleset.LearnedSize.
 const (
 	maxOpenPerNamespace = 16384
 	trimInterval        = 8192
-	// trimBatch is the number of elements that are deleted at a time. DNS responses wait during each batch.
-	trimBatch = 1024
+	// maintenanceBatch is the number of elements that are deleted or renewed at a time. DNS responses wait during each
+	// batch.
+	maintenanceBatch = 1024
 )
 
 // SetReader is an optional extension of SetWriter. Without it, open connections are not limited per namespace.
@@ -43,24 +44,43 @@ func (t *Tracker) countNewIP(e ruleset.ElementChange) {
 	}
 }
 
-// trimWhenNeeded trims the shared sets of open connections until ctx is canceled.
-func (t *Tracker) trimWhenNeeded(ctx context.Context, reader SetReader) {
-	for needed := t.trimNeeded.Subscribe(); ; {
-		for _, set := range t.takeSetsToTrim() {
-			remaining, err := reader.Remaining(set)
-			if err != nil {
-				t.log.Error("failed to count the open connections of a domain", "error", err)
-			}
-			for batch := range slices.Chunk(t.excessConnections(remaining), trimBatch) {
-				t.mu.Lock()
-				t.forget(batch)
-				t.mu.Unlock()
-			}
-		}
+// maintainOpenConnections trims and renews the sets of open connections until ctx is canceled. One goroutine does both,
+// so that a renewal cannot bring back trimmed elements.
+func (t *Tracker) maintainOpenConnections(ctx context.Context, reader SetReader) {
+	trimNeeded := t.trimNeeded.Subscribe()
+	var firstPods <-chan struct{}
+	var renewalDue <-chan time.Time
+	if t.conntrack != nil {
+		firstPods = t.podAdded.Subscribe()
+	}
+	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-needed:
+		case <-trimNeeded:
+			t.trimSharedSets(reader)
+		case <-firstPods:
+			// The elements aged while no agent ran, so the first renewal cannot wait.
+			firstPods, renewalDue = nil, time.After(0)
+		case <-renewalDue:
+			renewalDue = time.After(renewInterval)
+			if err := task.IgnoreCanceled(ctx, t.renewIdleConnections(ctx, reader)); err != nil {
+				t.log.Warn("failed to renew the idle connections of domain rules; they end after an hour unless a retry succeeds", "error", err)
+			}
+		}
+	}
+}
+
+func (t *Tracker) trimSharedSets(reader SetReader) {
+	for _, set := range t.takeSetsToTrim() {
+		remaining, err := reader.Remaining(set)
+		if err != nil {
+			t.log.Error("failed to count the open connections of a domain", "error", err)
+		}
+		for batch := range slices.Chunk(t.excessConnections(remaining), maintenanceBatch) {
+			t.mu.Lock()
+			t.forget(batch)
+			t.mu.Unlock()
 		}
 	}
 }
@@ -78,15 +98,14 @@ func (t *Tracker) takeSetsToTrim() (sets []string) {
 }
 
 // excessConnections returns the elements of pods that no longer have domain rules, and the longest idle elements of
-// each namespace that has more than maxOpenPerNamespace.
+// each namespace that has more than maxOpenPerNamespace. A renewal counts as activity.
 func (t *Tracker) excessConnections(remaining map[ruleset.ElementChange]time.Duration) (excess []ruleset.ElementChange) {
 	t.mu.Lock()
 	pods := maps.Clone(t.monitoredPods)
 	t.mu.Unlock()
 	byNamespace := map[string][]ruleset.ElementChange{}
 	for e := range remaining {
-		podIP, _ := netip.AddrFromSlice([]byte(e.Key.Low[:len(e.Key.Low)/2]))
-		if pod, monitored := pods[podIP]; monitored {
+		if pod, monitored := pods[pairOf(e).pod]; monitored {
 			byNamespace[pod.Namespace] = append(byNamespace[pod.Namespace], e)
 		} else {
 			excess = append(excess, e)

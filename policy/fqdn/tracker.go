@@ -9,6 +9,8 @@
 //   - An IP stays allowed until the longest-lived record for it expires.
 //   - One pod's responses cannot crowd out those of other pods, nor one namespace's those of other namespaces.
 //   - With KeepAnswers, the next agent knows the pods' recent answers.
+//   - With KeepIdleConnections, an open connection stays allowed while its rule and its conntrack entry exist. It never
+//     extends the time in which the pod may open new connections.
 //   - A new pod inherits nothing from a previous pod with the same IP.
 //
 // Out of scope: intercepting and parsing responses (policy/dns/tap, policy/dns), and the rules that use the sets
@@ -61,6 +63,7 @@ type Tracker struct {
 	podAdded             task.Signal        // signaled when a pod becomes monitored
 	saveNeeded           task.Signal        // signals Run that unsaved has become true
 	save                 func([]byte) error // nil unless KeepAnswers was called
+	conntrack            ConntrackTable     // nil unless KeepIdleConnections was called
 
 	mu              sync.Mutex
 	monitoredPods   map[netip.Addr]compile.Listener
@@ -196,7 +199,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 	}
 	defer helpers.Wait()
 	if reader, ok := t.sets.(SetReader); ok {
-		helpers.Go(func() { t.trimWhenNeeded(ctx, reader) })
+		helpers.Go(func() { t.maintainOpenConnections(ctx, reader) })
 	}
 	for {
 		select {

@@ -142,7 +142,7 @@ const (
 const (
 	SetDNS4    = "dns4_" // IPs learned from DNS responses; an element expires with the DNS record's TTL
 	SetDNS6    = "dns6_"
-	SetActive4 = "active4_" // IPs with open connections, until ActiveFor after the last packet
+	SetActive4 = "active4_" // IPs with open connections, until ActiveFor after the last packet or renewal
 	SetActive6 = "active6_"
 )
 
