@@ -95,6 +95,14 @@ func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 	learns("the table was emptied")
 	change(func(c *compile.Compiler) { c.DeletePolicy(names("a.example").Key()) })
 	change(func(c *compile.Compiler) { c.PutPolicy(names("a.example")) })
+	select {
+	case got := <-p.learned:
+		if open := compile.OpenConnectionElement(answer); len(got) != 1 || got[open] != ruleset.ActiveFor {
+			t.Errorf("the domain was regained: learns %v, want %v", got, open)
+		}
+	case <-time.After(time.Minute):
+		t.Fatal("the domain was regained: nothing is learned")
+	}
 	learns("the sets were recreated")
 	change(func(c *compile.Compiler) { c.PutNamespace(identity.Namespace{Name: "other"}) })
 	change(func(*compile.Compiler) {})

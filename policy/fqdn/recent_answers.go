@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// maxRecentAnswers limits the answers that are stored for one pod, and the elements that replaying them adds.
+// maxRecentAnswers limits the answers that are stored for one pod, and the IPs that replaying them allows.
 const maxRecentAnswers = 256
 
 // recentAnswers holds a pod's latest DNS answers, whether or not a rule names them. It keeps expired answers too,
@@ -116,10 +116,10 @@ func (t *Tracker) replayPod(batch writeBatch, cache *podCache, gained compile.Li
 			}
 			if remaining > minRestoreLifetime {
 				t.learn(batch, cache, e, now, remaining)
-			} else {
-				t.countNewIP(e)
-				batch.timeouts[compile.OpenConnectionElement(e)] = ruleset.ActiveFor
 			}
+			// A valid answer needs this element too, because an idle connection sends no packet that would add it.
+			t.countNewIP(e)
+			batch.timeouts[compile.OpenConnectionElement(e)] = ruleset.ActiveFor
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // TestEarlierAnswersApplyToNewDomains follows a policy from audit mode, in which its pod has no domains, to
-// enforcement. A valid answer must allow new connections, and an expired one only open connections.
+// enforcement. Every answer must keep its open connections, and only a valid one may allow new connections.
 func TestEarlierAnswersApplyToNewDomains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sets, pod := sizeLimitedSets{}, compile.Listener{Interface: "kith0", Namespace: "a", Addresses: []netip.Addr{podIP(0)}}
@@ -35,7 +35,10 @@ func TestEarlierAnswersApplyToNewDomains(t *testing.T) {
 				got[name] = time.Until(until)
 			}
 		}
-		if d := cmp.Diff(map[string]time.Duration{"dns4_a/valid.example": 9 * time.Minute, "active4_a/expired.example": ruleset.ActiveFor}, got); d != "" {
+		want := map[string]time.Duration{
+			"dns4_a/valid.example": 9 * time.Minute, "active4_a/valid.example": ruleset.ActiveFor, "active4_a/expired.example": ruleset.ActiveFor,
+		}
+		if d := cmp.Diff(want, got); d != "" {
 			t.Errorf("timeouts by set (-want +got)\n%s", d)
 		}
 		resolveMany(t, l, podIP(0), manyRecords(0, 4*maxRecentAnswers))

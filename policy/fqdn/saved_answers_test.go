@@ -41,7 +41,10 @@ func restartedTracker(t *testing.T, previous string, sets SetWriter) *Tracker {
 // again, because the kernel may have them from a later answer.
 func TestSavedAnswersApplyToDomainsGainedAcrossRestart(t *testing.T) {
 	widened := podWithDomains("kith0", "expired.example", "future.example", "kept.example", "valid.example")
-	applied := map[string]time.Duration{"dns4_a/valid.example": 10 * time.Minute, "active4_a/expired.example": ruleset.ActiveFor, "dns4_a/future.example": maxTTL + ttlGrace}
+	applied := map[string]time.Duration{
+		"dns4_a/valid.example": 10 * time.Minute, "dns4_a/future.example": maxTTL + ttlGrace,
+		"active4_a/valid.example": ruleset.ActiveFor, "active4_a/future.example": ruleset.ActiveFor, "active4_a/expired.example": ruleset.ActiveFor,
+	}
 	for _, tt := range []struct {
 		name  string
 		steps []map[netip.Addr]compile.Listener

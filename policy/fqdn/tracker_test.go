@@ -325,8 +325,9 @@ func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 				l.Listen(dualStackMonitoredPod("a.example", "b.example", "c.example"))
 				old := []dns.Telling{record("a.example", 1, time.Minute), record("b.example", 2, 0), record("c.example", 3, time.Minute)}
 				l.handleResponse(t.Context(), pod, old)
-				if got := p.addedByTimeout[time.Hour]; got != c.wantLaterWrites || len(p.addedByTimeout) > 1 {
-					t.Errorf("after shorter records: got writes %v, want %d", p.addedByTimeout, c.wantLaterWrites)
+				want := c.wantLaterWrites + 1 // the regained domain also gets an element for open connections
+				if got := p.addedByTimeout[time.Hour]; got != want || len(p.addedByTimeout) > 1 {
+					t.Errorf("after shorter records: got writes %v, want %d", p.addedByTimeout, want)
 				}
 			})
 		})
