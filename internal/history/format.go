@@ -152,7 +152,7 @@ func (e Entry) Valid() bool {
 		(e.Direction == Egress || e.Direction == Ingress) && isVerdict(e.Verdict) && (e.Audit == "" || isVerdict(e.Audit)) &&
 		e.Protocol != "" && isPlain(e.Protocol) && isPlain(e.PortNames...) && isPlain(e.Services...) &&
 		isPlain(e.OtherDomains...) && e.NodePort.Addr().Zone()+e.ViaNode.Zone() == "" &&
-		len(e.PeerCIDRs) <= MaxPeerCIDRs && !slices.ContainsFunc(e.PeerCIDRs, func(p netip.Prefix) bool { return !p.IsValid() || p != p.Masked() }) &&
+		areValidCIDRs(e.PeerCIDRs) && areValidClientDays(e.ClientsByDay) &&
 		!e.FirstSeen.IsZero() && !e.LastSeen.Before(e.FirstSeen)
 }
 
@@ -160,6 +160,10 @@ func (e Endpoint) valid() bool {
 	return slices.Contains([]Kind{KindWorkload, KindNode, KindAPIServer, KindDomain, KindExternal, KindUnknown}, e.Kind) &&
 		(e.Kind == KindWorkload) == (e.Namespace != "") && !strings.Contains(e.Namespace+e.Name, "#") &&
 		isPlain(e.Name, e.Namespace) && isPlain(e.OmittedLabels...) && isPlain(e.Aliases...) && arePlainLabels(e.Labels)
+}
+
+func areValidCIDRs(all []netip.Prefix) bool {
+	return len(all) <= MaxPeerCIDRs && !slices.ContainsFunc(all, func(p netip.Prefix) bool { return !p.IsValid() || p != p.Masked() })
 }
 
 func arePlainLabels(labels map[string]string) bool {

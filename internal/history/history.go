@@ -153,6 +153,9 @@ type Entry struct {
 	// PeerCIDRs contain all IPs of a peer that is not a workload. They are single IPs until there are more than
 	// MaxPeerCIDRs, and are then widened, so they may also contain IPs that never were peers.
 	PeerCIDRs []netip.Prefix `json:"peerCIDRs,omitempty"`
+	// ClientsByDay dates the PeerCIDRs of external clients, so that a client expires although its port stays in use. If
+	// it is empty, all clients count as seen at LastSeen. Dropping it, as older agents do, only delays their expiry.
+	ClientsByDay []ClientDay `json:"clientsByDay,omitempty"`
 	// PortNames are the names that the server pod gave to Port, and Services the Services (namespace/name) through
 	// which it was reached. Both are sorted, and have at most MaxNames elements.
 	PortNames []string `json:"portNames,omitempty"`

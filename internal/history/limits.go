@@ -52,6 +52,12 @@ func (h *History) applyLimits() []Gap {
 			gaps = append(gaps, OverflowGap(e))
 		}
 	}
+	// The clients' days get only the space that remains, so that they never evict an entry or change the format.
+	for _, i := range order {
+		if fits[i] && !b.takeClientDays(h.Entries[i].ClientsByDay) {
+			h.Entries[i].ClientsByDay = nil
+		}
+	}
 	var kept []Entry
 	for i, e := range h.Entries {
 		if fits[i] {
@@ -104,7 +110,7 @@ func (u usage) fits(size int, limit usage, percent int) bool {
 	return u.entries < limit.entries*percent/100 && u.bytes+size <= (limit.bytes-reservedBytes)*percent/100
 }
 
-// take reserves the space for e, and reports whether there was enough.
+// take reserves the space for e without its ClientsByDay, and reports whether there was enough.
 func (b *budget) take(e Entry) bool {
 	size := entryOverhead + len(e.Protocol)
 	if e.DeniedByPeer {
@@ -138,6 +144,19 @@ func (b *budget) take(e Entry) bool {
 	for _, p := range []Endpoint{e.Subject, e.Peer} {
 		b.hasEndpoint[p.Key()], b.hasNamespace[p.Namespace] = true, true
 	}
+	return true
+}
+
+// takeClientDays reserves the space for an entry's ClientsByDay, and reports whether there was enough.
+func (b *budget) takeClientDays(days []ClientDay) bool {
+	if len(days) == 0 {
+		return true
+	}
+	size := len(`"clientsByDay":,`) + jsonSize(days)
+	if b.total.bytes+size > b.limit.bytes-reservedBytes {
+		return false
+	}
+	b.total.bytes += size
 	return true
 }
 

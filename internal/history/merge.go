@@ -31,7 +31,7 @@ func Merge(a, b History, now time.Time) History {
 	for _, e := range slices.Concat(a.Entries, b.Entries) {
 		if e.LastSeen.After(expiry) {
 			key := e.Key()
-			byKey[key] = e.Merge(byKey[key])
+			byKey[key] = e.WithoutClientsBefore(expiry).Merge(byKey[key])
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(byKey)) {
@@ -44,7 +44,7 @@ func Merge(a, b History, now time.Time) History {
 
 // Merge returns e with the observations of other, which must have the same Key or be zero.
 func (e Entry) Merge(other Entry) Entry {
-	e.PeerCIDRs = mergeCIDRs(slices.Concat(e.PeerCIDRs, other.PeerCIDRs))
+	clients := mergeClientDays(e.clientDays(), other.clientDays()) // before LastSeen changes
 	e.PortNames, e.Services = mergeNames(e.PortNames, other.PortNames, MaxNames), mergeNames(e.Services, other.Services, MaxNames)
 	e.OtherDomains = mergeNames(e.OtherDomains, other.OtherDomains, MaxOtherDomains)
 	if other.NodePort.Compare(e.NodePort) > 0 {
@@ -56,6 +56,11 @@ func (e Entry) Merge(other Entry) Entry {
 	e.Answered, e.Unanswered = e.Answered || other.Answered, e.Unanswered || other.Unanswered
 	e.Repeated, e.LongLived = e.Repeated || other.Repeated, e.LongLived || other.LongLived
 	e.FirstSeen, e.LastSeen = wholeSeconds(Earlier(e.FirstSeen, other.FirstSeen)), wholeSeconds(Later(e.LastSeen, other.LastSeen))
+	if e.hasExternalClients() {
+		e.setClients(clients)
+	} else {
+		e.PeerCIDRs, e.ClientsByDay = mergeCIDRs(slices.Concat(e.PeerCIDRs, other.PeerCIDRs)), nil
+	}
 	return e
 }
 

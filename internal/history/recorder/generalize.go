@@ -98,6 +98,7 @@ func (g *generalizer) generalize(e history.Entry) (history.Entry, bool) {
 	if g.exceeds(failureGroup(e), e.Key(), maxFailedEntries) {
 		e = asScan(e)
 		e.Peer, e.PeerCIDRs = history.Endpoint{Kind: history.KindUnknown}, nil
+		e.ClientsByDay = nil
 	}
 	return e, true
 }

@@ -123,11 +123,11 @@ func (r *Recorder) hasCapacity(n *namespaceState, e history.Entry) bool {
 
 func overflowCause(e history.Entry) history.Cause { return history.OverflowGap(e).Cause }
 
-// sameDetails reports whether two entries with one key differ only in their times.
+// sameDetails reports whether two entries with one key differ only in FirstSeen and LastSeen.
 func sameDetails(a, b history.Entry) bool {
 	return a.Answered == b.Answered && a.Unanswered == b.Unanswered && a.Repeated == b.Repeated && a.LongLived == b.LongLived &&
 		slices.Equal(a.PeerCIDRs, b.PeerCIDRs) && slices.Equal(a.PortNames, b.PortNames) && slices.Equal(a.Services, b.Services) &&
-		slices.Equal(a.OtherDomains, b.OtherDomains) && a.NodePort == b.NodePort && a.ViaNode == b.ViaNode
+		slices.Equal(a.OtherDomains, b.OtherDomains) && a.NodePort == b.NodePort && a.ViaNode == b.ViaNode && a.SameClients(b)
 }
 
 // noteLabels records the current labels of a namespace that the entries of n refer to.
@@ -196,11 +196,21 @@ func (r *Recorder) Expire() {
 		}
 		before := len(n.entries)
 		maps.DeleteFunc(n.entries, func(_ string, e *localEntry) bool { return isSynced && now.Sub(e.LastSeen) > idle })
+		if isSynced {
+			n.forgetClientsBefore(now.Add(-idle))
+		}
 		if len(n.entries) == before && len(n.labels) <= 2*before+1 {
 			continue
 		}
 		r.entryCount -= before - len(n.entries)
 		n.reindex(name)
+	}
+}
+
+// forgetClientsBefore removes the idle external clients from entries that other clients keep in use.
+func (n *namespaceState) forgetClientsBefore(t time.Time) {
+	for _, e := range n.entries {
+		e.Entry = e.WithoutClientsBefore(t)
 	}
 }
 
