@@ -29,16 +29,9 @@ const (
 )
 
 // applyLimits removes the entries that do not fit and the namespaces that no entry refers to, and returns the resulting
-// gaps. Entries that show real use are preferred, and then older ones, so that a flood of new entries evicts nothing.
-func (h *History) applyLimits() []Gap {
-	order := make([]int, len(h.Entries))
-	for i := range order {
-		order[i] = i
-	}
-	slices.SortStableFunc(order, func(i, j int) int {
-		a, b := h.Entries[i], h.Entries[j]
-		return cmp.Or(cmp.Compare(evictionRank(a), evictionRank(b)), a.FirstSeen.Compare(b.FirstSeen))
-	})
+// gaps.
+func (h *History) applyLimits(isDeleted func(namespace string) bool) []Gap {
+	order := orderByPriority(h.Entries, isDeleted)
 	b := newBudget(h.Namespaces, format1Limit())
 	h.Compressed = h.Compressed || slices.ContainsFunc(order, func(i int) bool { return h.Entries[i].Verdict == Allowed && !b.take(h.Entries[i]) })
 	if b = newBudget(h.Namespaces, format1Limit()); h.Compressed {
@@ -79,17 +72,54 @@ func OverflowGap(e Entry) Gap {
 	return g
 }
 
-// evictionRank is higher for entries that are dropped earlier.
-func evictionRank(e Entry) int {
-	switch {
-	case e.Verdict == Denied:
-		return 3
-	case e.Answered && (e.Repeated || e.LongLived):
-		return 0
-	case e.Answered || e.Repeated && !e.Scan:
-		return 1
+// orderByPriority returns the indexes of the entries, starting with the one that is evicted last. Within a rank, older
+// entries are preferred, so that a flood of new entries evicts nothing. Of deleted namespaces, the latest entries are
+// preferred instead, so that the resulting gap leaves the recent past complete.
+func orderByPriority(entries []Entry, isDeleted func(namespace string) bool) []int {
+	order, ranks := make([]int, len(entries)), make([]evictionRank, len(entries))
+	for i, e := range entries {
+		order[i], ranks[i] = i, rankOf(e, isDeleted)
 	}
-	return 2
+	slices.SortStableFunc(order, func(i, j int) int {
+		switch {
+		case ranks[i] != ranks[j]:
+			return cmp.Compare(ranks[i], ranks[j])
+		case ranks[i] == rankDeleted, ranks[i] == rankDeniedAndDeleted:
+			return entries[j].LastSeen.Compare(entries[i].LastSeen)
+		}
+		return entries[i].FirstSeen.Compare(entries[j].FirstSeen)
+	})
+	return order
+}
+
+// evictionRank is higher for entries that are dropped earlier. Denials rank last, because they must never cause a gap
+// in the allowed connections.
+type evictionRank int
+
+const (
+	rankRegularUse evictionRank = iota
+	rankSomeUse
+	rankAttempt
+	rankDeleted // the peer's namespace is deleted
+	rankDenied
+	rankDeniedAndDeleted
+)
+
+func rankOf(e Entry, isDeleted func(namespace string) bool) evictionRank {
+	peerIsDeleted := e.Peer.Kind == KindWorkload && isDeleted(e.Peer.Namespace)
+	switch {
+	case e.Verdict == Denied && peerIsDeleted:
+		return rankDeniedAndDeleted
+	case e.Verdict == Denied:
+		return rankDenied
+	case peerIsDeleted:
+		return rankDeleted
+	case e.Answered && (e.Repeated || e.LongLived):
+		return rankRegularUse
+	case e.Answered || e.Repeated && !e.Scan:
+		return rankSomeUse
+	}
+	return rankAttempt
 }
 
 // budget tracks the space that the entries of one object use. Endpoints and namespaces are stored only once.

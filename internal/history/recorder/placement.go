@@ -98,6 +98,13 @@ func (r *Recorder) NamespacesChanged(c identity.NamespaceChange) {
 	}
 }
 
+// isDeleted reports whether a namespace is gone or terminating. The caller must not hold r.mu.
+func (r *Recorder) isDeleted(namespace string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.placements.active[namespace]
+}
+
 func (p *placements) add(key uint64, at podLocation, from time.Time) {
 	name := at.namespace.Value()
 	if p.byNamespace[name] == nil {

@@ -79,7 +79,9 @@ func (r *Recorder) sync(ctx context.Context, name string) {
 	n.syncingSince, n.pendingSince = n.pendingSince, time.Time{}
 	r.mu.Unlock()
 
-	objectID, err := r.update(ctx, name, func(stored Object) (history.History, bool) { return job.mergeInto(stored.History, r.Now()) })
+	objectID, err := r.update(ctx, name, func(stored Object) (history.History, bool) {
+		return job.mergeInto(stored.History, r.Now(), r.isDeleted)
+	})
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -156,7 +158,7 @@ func (r *Recorder) retryLater(ctx context.Context, namespace string, s *schedule
 }
 
 // mergeInto returns stored with the job's entries and gaps, and reports whether the result is worth writing.
-func (j *syncJob) mergeInto(stored history.History, now time.Time) (history.History, bool) {
+func (j *syncJob) mergeInto(stored history.History, now time.Time, isDeleted func(namespace string) bool) (history.History, bool) {
 	isNew := stored.Since.IsZero()
 	if isNew {
 		stored = newHistory(j.since, now)
@@ -167,7 +169,7 @@ func (j *syncJob) mergeInto(stored history.History, now time.Time) (history.Hist
 	// The first addsTo is an optimization: it skips the merge if nothing is new. The second one prevents a write if all
 	// that is new has expired or did not fit.
 	if isNew || addsTo(stored, before, update) {
-		if merged := history.Merge(stored, update, now); isNew || addsTo(stored, before, merged) {
+		if merged := history.MergeEvictingDeleted(stored, update, now, isDeleted); isNew || addsTo(stored, before, merged) {
 			stored, after, changed = merged, indexEntries(merged.Entries), true
 		}
 	}
