@@ -9,6 +9,10 @@ import (
 // MaxGaps limits the gaps of one history. Further gaps are joined with their neighbors, never dropped.
 const MaxGaps = 64
 
+// maxBriefGap is the longest downtime of an agent that is a brief restart. A restarted agent records the connections
+// that are still open, so it misses only those that both started and ended meanwhile.
+const maxBriefGap = 2 * time.Minute
+
 // Cause is the reason for a Gap.
 type Cause string
 
@@ -56,12 +60,31 @@ type Gap struct {
 	From  time.Time `json:"from"`
 	// Until may be in the future: an agent that keeps losing events extends its gap in advance, to save writes.
 	Until time.Time `json:"until"`
+	// BriefRestarts marks a gap of CauseAgentDown that joins several brief restarts, between which the agents recorded.
+	// Such a gap has no Node. Older versions ignore and drop the mark, and then take the gap for one long downtime.
+	BriefRestarts bool `json:"briefRestarts,omitempty"`
 	// Ongoing reports that the gap is not known to have ended. Only History.Coverage sets it.
 	Ongoing bool `json:"-"`
 }
 
+// IsBrief reports whether the gap consists only of brief, graceful restarts that have ended.
+func (g Gap) IsBrief() bool {
+	return g.Cause == CauseAgentDown && !g.Ongoing && (g.BriefRestarts || g.Until.Sub(g.From) <= maxBriefGap)
+}
+
+// Description returns the reason for the gap as a clause for messages.
+func (g Gap) Description() string {
+	if g.BriefRestarts {
+		return "agents restarted several times, each time for at most two minutes"
+	}
+	return g.Cause.Description()
+}
+
 // Contains reports whether g makes other redundant.
 func (g Gap) Contains(other Gap) bool {
+	if g.BriefRestarts && !other.IsBrief() {
+		return false
+	}
 	return g.Cause == other.Cause && (g.Node == "" || g.Node == other.Node) && !other.From.Before(g.From) && !other.Until.After(g.Until)
 }
 
@@ -73,25 +96,37 @@ func MergeGaps(gaps ...[]Gap) []Gap {
 	}
 	all = joinOverlapping(all)
 	for len(all) > MaxGaps {
-		all = joinOverlapping(joinClosest(all))
+		all = joinOverlapping(joinOnePair(all))
 	}
 	slices.SortFunc(all, func(a, b Gap) int {
-		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.Cause, b.Cause), cmp.Compare(a.Node, b.Node))
+		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.Cause, b.Cause), compareSeries(a, b))
 	})
 	return all
 }
 
-// joinOverlapping joins the overlapping gaps of each node and cause, and drops those that a gap of all nodes contains.
+// compareSeries orders gaps by node and cause, with joined restarts first. A series is the gaps that compare as equal.
+func compareSeries(a, b Gap) int {
+	order := cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Cause, b.Cause))
+	switch {
+	case order != 0 || a.BriefRestarts == b.BriefRestarts:
+		return order
+	case a.BriefRestarts:
+		return -1
+	}
+	return 1
+}
+
+// joinOverlapping joins the overlapping gaps of each series, and drops those that a gap of all nodes contains.
 func joinOverlapping(all []Gap) (joined []Gap) {
 	slices.SortFunc(all, func(a, b Gap) int {
-		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Cause, b.Cause), a.From.Compare(b.From))
+		return cmp.Or(compareSeries(a, b), a.From.Compare(b.From))
 	})
 	ofAllNodes := 0 // counts the gaps without a node, which sort first
 	for _, g := range all {
 		last := len(joined) - 1
 		switch {
 		case slices.ContainsFunc(joined[:ofAllNodes], func(wide Gap) bool { return wide.Contains(g) }):
-		case last >= 0 && joined[last].Node == g.Node && joined[last].Cause == g.Cause && !g.From.After(joined[last].Until):
+		case last >= 0 && compareSeries(joined[last], g) == 0 && !g.From.After(joined[last].Until):
 			joined[last].Until = Later(joined[last].Until, g.Until)
 		default:
 			joined = append(joined, g)
@@ -103,8 +138,18 @@ func joinOverlapping(all []Gap) (joined []Gap) {
 	return joined
 }
 
-// joinClosest joins the two gaps of equal cause that have the least time between them. There must be more gaps than
-// causes.
+// joinOnePair returns one gap fewer. It joins brief restarts first, and only with each other, so that restarts never
+// create or lengthen a gap that makes a result inconclusive.
+func joinOnePair(all []Gap) []Gap {
+	brief := slices.DeleteFunc(slices.Clone(all), func(g Gap) bool { return !g.IsBrief() })
+	others := slices.DeleteFunc(all, Gap.IsBrief)
+	if len(brief) > 1 {
+		return append(others, joinClosest(brief)...)
+	}
+	return append(joinClosest(others), brief...)
+}
+
+// joinClosest joins the two gaps of equal cause that have the least time between them. Two such gaps must exist.
 func joinClosest(all []Gap) []Gap {
 	slices.SortFunc(all, func(a, b Gap) int {
 		return cmp.Or(cmp.Compare(a.Cause, b.Cause), a.From.Compare(b.From), cmp.Compare(a.Node, b.Node))
@@ -116,8 +161,9 @@ func joinClosest(all []Gap) []Gap {
 			best = i
 		}
 	}
+	all[best].BriefRestarts = all[best].IsBrief() && all[best+1].IsBrief()
 	all[best].Until = Later(all[best].Until, all[best+1].Until)
-	if all[best].Node != all[best+1].Node {
+	if all[best].BriefRestarts || all[best].Node != all[best+1].Node {
 		all[best].Node = ""
 	}
 	return slices.Delete(all, best+1, best+2)
