@@ -191,10 +191,10 @@ var gossipProblems = []Entry{
 		Remedy:  "Check that its agent is running, and that firewalls allow the gossip port (by default TCP and UDP 7950).",
 	},
 	{
-		Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning,
-		Meaning: "A node's gossip exceeded [a limit](gossip.md#dropped-gossip-traffic).",
+		Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning, Retention: 5 * time.Minute,
+		Meaning: "A node's gossip exceeded [a limit](gossip.md#dropped-gossip-traffic) in the last five minutes.",
 		Effect:  "Updates from it may be delayed.",
-		Remedy:  "Check which process on that node sends to the gossip port.",
+		Remedy:  "If this persists, check which process on that node sends to the gossip port. It is expected after the reporting node was paused.",
 	},
 	{
 		Code: agentapi.CodeGossipKeyWanted, Severity: agentapi.SeverityWarning,

@@ -201,6 +201,11 @@ func (g *Gossip) Undecryptable() uint64 { return g.logWriter.undecryptableCount(
 // Dropped returns the counts of traffic dropped before verification, by source IP and cause.
 func (g *Gossip) Dropped() []Dropped { return g.limiter.dropCounts() }
 
+// DroppedWithin is like Dropped, but returns only the counts of members' IPs that have grown within the last period.
+func (g *Gossip) DroppedWithin(period time.Duration) []Dropped {
+	return g.limiter.recentDropCounts(period)
+}
+
 // Forget removes a dead member whose Node was deleted. It does nothing if the member is alive.
 func (g *Gossip) Forget(name string) { g.roster.forget(name) }
 

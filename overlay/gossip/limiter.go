@@ -69,6 +69,7 @@ type sourceState struct {
 	openStreams, maxOpenStreams int
 	bufferedBytes, bufferLimit  int // bytes buffered by this source's open streams, and their limit
 	dropped                     map[Cause]uint64
+	lastDropped                 map[Cause]time.Time
 	lastLogged                  time.Time
 }
 
@@ -78,7 +79,7 @@ func newLimiter(knows func(netip.Addr) bool, log *slog.Logger) *limiter {
 		sources: map[netip.Addr]*sourceState{}, unattributedDrops: map[Cause]uint64{},
 		unknownHosts: &sourceState{
 			packetBudget: claim.Budget{Burst: 4096, PerSecond: 2048}, streamBudget: claim.Budget{Burst: 256, PerSecond: 64},
-			maxOpenStreams: 32, bufferLimit: maxStreamBytes / 2, dropped: map[Cause]uint64{},
+			maxOpenStreams: 32, bufferLimit: maxStreamBytes / 2, dropped: map[Cause]uint64{}, lastDropped: map[Cause]time.Time{},
 		},
 	}
 }
@@ -86,7 +87,7 @@ func newLimiter(knows func(netip.Addr) bool, log *slog.Logger) *limiter {
 func newSourceState() *sourceState {
 	return &sourceState{
 		packetBudget: claim.Budget{Burst: 512, PerSecond: 256}, streamBudget: claim.Budget{Burst: 64, PerSecond: 16},
-		maxOpenStreams: 16, bufferLimit: maxStreamBytes, dropped: map[Cause]uint64{},
+		maxOpenStreams: 16, bufferLimit: maxStreamBytes, dropped: map[Cause]uint64{}, lastDropped: map[Cause]time.Time{},
 	}
 }
 
@@ -145,8 +146,10 @@ func (l *limiter) pruneSources() {
 }
 
 func (l *limiter) countSourceDrop(s *sourceState, from netip.Addr, cause Cause) {
+	now := l.now()
 	s.dropped[cause]++
-	if now := l.now(); now.Sub(s.lastLogged) >= dropLogInterval {
+	s.lastDropped[cause] = now
+	if now.Sub(s.lastLogged) >= dropLogInterval {
 		s.lastLogged = now
 		l.log.Warn("dropped gossip that exceeds a limit", "from", from, "cause", cause, "count", s.dropped[cause])
 	}
@@ -188,6 +191,16 @@ func (l *limiter) dropCounts() []Dropped {
 		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.Cause, b.Cause))
 	})
 	return out
+}
+
+func (l *limiter) recentDropCounts(period time.Duration) []Dropped {
+	all := l.dropCounts()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(all, func(d Dropped) bool {
+		s := l.sources[d.From]
+		return s == nil || l.now().Sub(s.lastDropped[d.Cause]) >= period
+	})
 }
 
 // streamQuota tracks one open stream's use of its source's limits.

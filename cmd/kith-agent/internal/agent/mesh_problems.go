@@ -68,7 +68,8 @@ func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) 
 			Remedy: "Restore the address, or remove it from the Node, for example with the kubelet's --node-ip.",
 		}))
 	}
-	for _, d := range gossipDropsByNode(nodes, m.gossip.Dropped()) {
+	recentDrops := m.gossip.DroppedWithin(problems.Of(agentapi.CodeGossipDropped).Retention)
+	for _, d := range gossipDropsByNode(nodes, recentDrops) {
 		if d.Node != "" {
 			out = append(out, problems.WithDefaults(agentapi.Problem{
 				Code:   agentapi.CodeGossipDropped,
