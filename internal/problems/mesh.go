@@ -234,8 +234,8 @@ var gossipProblems = []Entry{
 		Remedy:  "Check the agent's log for errors from the API server.",
 	},
 	{
-		Code: agentapi.CodeClaimRejected, Severity: agentapi.SeverityWarning,
-		Meaning: "A node's claims failed verification.",
+		Code: agentapi.CodeClaimRejected, Severity: agentapi.SeverityWarning, Retention: time.Hour,
+		Meaning: "A node's claims failed verification in the last hour.",
 		Effect:  "They did not change the mesh.",
 		Remedy:  `Search the agent's log for "claim rejected".`,
 		Advice:  "Look up [the cause](gossip.md#rejected-claims).",

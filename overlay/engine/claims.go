@@ -27,6 +27,8 @@ type Claims struct {
 	nodeCount int
 	// time of the last log line per node and cause; Detail is empty in the map keys
 	lastLogged map[claim.Rejection]time.Time
+	// time of the last rejection that is a problem, with keys like those of lastLogged
+	lastRejected map[claim.Rejection]time.Time
 }
 
 const (
@@ -38,7 +40,7 @@ const (
 func NewClaims(log *slog.Logger, gossipPort uint16) *Claims {
 	return &Claims{
 		log: log, now: time.Now,
-		store: claim.NewStore(gossipPort), lastLogged: map[claim.Rejection]time.Time{},
+		store: claim.NewStore(gossipPort), lastLogged: map[claim.Rejection]time.Time{}, lastRejected: map[claim.Rejection]time.Time{},
 	}
 }
 
@@ -56,7 +58,7 @@ func (c *Claims) Verify(h claim.Heard) error {
 	}
 	var r claim.Rejection
 	if errors.As(err, &r) {
-		c.logRejection(r)
+		c.noteRejection(r)
 	}
 	return err
 }
@@ -67,7 +69,7 @@ func (c *Claims) Conflict(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.store.Reject(r)
-	c.logRejection(r)
+	c.noteRejection(r)
 }
 
 // SetNodes updates the store with the current list of Nodes, and returns the verified claim of each node that has one.
@@ -77,7 +79,7 @@ func (c *Claims) SetNodes(nodes []overlay.Node) []claim.Claim {
 	c.nodeCount = len(nodes)
 	before := c.store.Revision()
 	for _, r := range c.store.SetNodes(overlay.Claimants(nodes)) {
-		c.logRejection(r)
+		c.noteRejection(r)
 	}
 	if c.store.Revision() != before {
 		c.changed.Notify() // the validation of pod CIDRs and node IPs depends on the claims, and must run again
@@ -132,8 +134,12 @@ func (c *Claims) Rejected() []claim.Rejections {
 	return c.store.Rejected()
 }
 
-func (c *Claims) logRejection(r claim.Rejection) {
+// noteRejection records the time of a rejection for Diagnostics, and logs the rejection.
+func (c *Claims) noteRejection(r claim.Rejection) {
 	now, key := c.now(), claim.Rejection{Node: r.Node, Cause: r.Cause}
+	if !r.Cause.Stale() {
+		c.lastRejected[key] = now
+	}
 	if r.Cause == claim.UnknownNode {
 		key.Node = "" // the sender chooses the name, so all unknown names share one rate limit
 	}

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"time"
 
@@ -47,7 +48,7 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 }
 
 // Diagnostics returns a problem for each signing key change that no administrator has accepted, and for each node whose
-// claims (signed key advertisements) were rejected for a reason other than being outdated.
+// claims (signed key advertisements) were recently rejected for a reason other than being outdated.
 func (c *Claims) Diagnostics() []agentapi.Problem {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,8 +56,10 @@ func (c *Claims) Diagnostics() []agentapi.Problem {
 	for _, change := range c.store.KeyChanges() {
 		out = append(out, keyChangeProblem(change))
 	}
+	retention := problems.Of(agentapi.CodeClaimRejected).Retention
+	maps.DeleteFunc(c.lastRejected, func(_ claim.Rejection, at time.Time) bool { return c.now().Sub(at) >= retention })
 	for _, r := range c.store.Unresolved() {
-		if r.Cause.Stale() {
+		if _, isRecent := c.lastRejected[claim.Rejection{Node: r.Node, Cause: r.Cause}]; !isRecent {
 			continue
 		}
 		p := problems.WithDefaults(agentapi.Problem{

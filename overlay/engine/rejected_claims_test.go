@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
@@ -36,6 +37,30 @@ func TestClaimRejectedEndsWithItsCause(t *testing.T) {
 		}
 		if claims.SetNodes(nodes); len(claims.Diagnostics()) != 0 || len(claims.Rejected()) != 2 {
 			t.Errorf("%s: got %v and the counters %v, want no problem and both counters", remedy, claims.Diagnostics(), claims.Rejected())
+		}
+	}
+}
+
+func TestClaimRejectedEndsAnHourAfterTheLastRejection(t *testing.T) {
+	own := newTestOwnClaim(t, disk.Folder(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
+	_, signed := own.Current()
+	for name, heard := range map[string]claim.Heard{
+		"wrong address":    {Name: "n1", Address: netip.MustParseAddrPort("192.0.2.2:7946"), Record: signed},
+		"oversized record": {Name: "stranger", Record: make([]byte, 1000)},
+	} {
+		claims, now := NewClaims(slog.New(slog.DiscardHandler), 7946), time.Now()
+		claims.now = func() time.Time { return now }
+		claims.SetNodes([]overlay.Node{{Name: "n1", UID: "u1", SigningKey: own.SigningKey().String()}})
+		for range 2 {
+			if claims.Verify(heard) == nil {
+				t.Fatalf("%s: got no error, want a rejection", name)
+			}
+			if now = now.Add(59 * time.Minute); len(claims.Diagnostics()) != 1 {
+				t.Errorf("%s: got %v after 59 minutes, want one problem", name, claims.Diagnostics())
+			}
+		}
+		if now = now.Add(time.Minute); len(claims.Diagnostics()) != 0 || len(claims.Rejected()) != 1 {
+			t.Errorf("%s: got %v and the counters %v, want no problem and one counter", name, claims.Diagnostics(), claims.Rejected())
 		}
 	}
 }
