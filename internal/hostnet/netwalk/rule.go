@@ -59,6 +59,7 @@ func (r Rule) hasStatement(expression, target string) bool {
 
 func (r Rule) isRedirect() bool { return slices.ContainsFunc(r.Expressions, isRedirect) }
 func (r Rule) isDNAT() bool     { return r.hasStatement("nat", "DNAT") }
+func (r Rule) isTPROXY() bool   { return r.hasStatement("tproxy", "TPROXY") }
 
 // action returns the verdict for the packets that match. A reject counts as a drop.
 func (r Rule) action() verdict {

@@ -39,20 +39,6 @@ func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Pref
 	return ranges
 }
 
-// FindProxies returns the TPROXY rules, and the NAT rules that lead to the node, that may apply to some of t. It omits
-// NAT of the node's IPs, which forwards a port, and of single link-local IPs, with which a node serves cloud metadata.
-func (f *Firewalls) FindProxies(t Traffic, isLocal func(netip.Addr) bool) []Rule {
-	s := search{Firewalls: f, follows: matchesUnknown, includesNAT: true}
-	s.wanted = func(r Rule) bool { return r.hasStatement("tproxy", "TPROXY") }
-	tproxies := s.inHooks(t, unix.NF_INET_PRE_ROUTING)
-	s.wanted = func(r Rule) bool { return r.isRedirect() || slices.ContainsFunc(s.dnatTargets(r), isLocal) }
-	s.omitsDestination = func(ip netip.Addr) bool { return isLocal(ip) || ip.IsLinkLocalUnicast() }
-	// Listing a large set takes seconds, so a first pass checks whether any NAT rule is suspect.
-	s.listsSets = len(s.inHooks(t, unix.NF_INET_PRE_ROUTING)) > len(tproxies)
-	s.found = tproxies
-	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
-}
-
 // FindRedirects returns the REDIRECT rules that are known to apply to some of t, whose destination is an IP of the node.
 func (f *Firewalls) FindRedirects(t Traffic) []Rule {
 	s := search{Firewalls: f, wanted: Rule.isRedirect, follows: matchesSome, includesNAT: true, nodeIP: t.To.Addr()}
@@ -64,21 +50,6 @@ func (f *Firewalls) FindDNAT(t Traffic) []Rule {
 	s := search{Firewalls: f, follows: matchesSome, includesNAT: true}
 	s.wanted = func(r Rule) bool { return r.isDNAT() && !r.chain.reservesPorts() }
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
-}
-
-// dnatTargets returns the IPs to which a rule may translate a destination.
-func (s *search) dnatTargets(r Rule) (targets []netip.Addr) {
-	for _, x := range r.Expressions {
-		if x.Name == "lookup" && x.Has(unix.NFTA_LOOKUP_DREG) && r.isDNAT() {
-			for _, element := range s.elementsOf(r.chain.inSameTable(x.Text(unix.NFTA_LOOKUP_SET))) {
-				data := element.Nested(unix.NFTA_SET_ELEM_DATA).Bytes(unix.NFTA_DATA_VALUE) // an IP, a port, or both
-				ip, _ := netip.AddrFromSlice(data[:min(len(data), s.low.packet.destination.Addr().BitLen()/8)])
-				targets = append(targets, ip)
-			}
-		}
-	}
-	_, v := s.match(r)
-	return append(targets, v.dnatTarget.Addr())
 }
 
 // FindDrops returns the rules that are known to single out some of t and drop it.
@@ -114,7 +85,7 @@ type search struct {
 	includesNAT      bool
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
-	listsSets        bool                  // omitsDestination also applies to the elements of sets
+	natPass
 
 	base      baseChain
 	low, high walk
