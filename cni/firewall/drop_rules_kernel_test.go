@@ -26,6 +26,7 @@ func TestRulesThatDropPodTrafficAreReported(t *testing.T) {
 		{"in another chain", forwardChain("jump more") + "\nnft add rule inet mine more ip saddr 10.244.1.5 drop", "inet mine more"},
 		{"at another hook", "nft add table ip raw; nft 'add chain ip raw p { type filter hook prerouting priority -300; }'; nft add rule ip raw p ip daddr 10.244.1.6 drop", "ip raw p"},
 		{"by iptables", "iptables -A FORWARD -d 10.244.1.6 -p tcp --dport 80 -j DROP", "ip filter FORWARD"},
+		{"chain that is named like Docker's", "iptables -N DOCKER_X; iptables -A FORWARD -j DOCKER_X; iptables -A DOCKER_X -d 10.244.1.6 -j DROP", "DOCKER_X"},
 		{"non-pod addresses", forwardChain("ip daddr 192.0.2.0/24 drop; ip6 saddr fd01::/64 drop"), ""},
 		{"another interface", forwardChain("iifname docker0 drop; iif lo drop"), ""},
 		{"all but another interface", forwardChain("oifname != docker0 tcp dport 80 drop"), "handle 4"},

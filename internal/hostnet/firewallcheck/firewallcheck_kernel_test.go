@@ -301,6 +301,11 @@ func TestOutputRuleThatDropsServiceTrafficIsReported(t *testing.T) {
 	})
 }
 
+// inChain returns the commands that add a rule for TCP to a new chain, to which PREROUTING jumps.
+func inChain(table, name, rule string) string {
+	return fmt.Sprintf("iptables -t %[1]s -N %[2]s; iptables -t %[1]s -A PREROUTING -j %[2]s; iptables -t %[1]s -A %[2]s -p tcp %[3]s", table, name, rule)
+}
+
 // TestTransparentProxyForAnyPodTrafficIsAnError has no EgressGateway, because the proxy also bypasses policies.
 func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 	const proxy, legacy = "meta l4proto tcp tproxy to :1", "iptables-legacy -w -t mangle -A PREROUTING -p tcp -j TPROXY --on-port 1 "
@@ -328,6 +333,10 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 		{"verdict map", chain("tcp dport vmap { 22 : accept, 5432 : goto proxy }"), proxied},
 		{"load balancer", chain("numgen inc mod 2 vmap { 0 : accept, 1 : goto proxy }"), proxied},
 		{"from the tunnel", chain("iifname kith1 " + proxy), proxied},
+		{"chain that is named like Docker's", inChain("mangle", "DOCKER_PROXY", "-j TPROXY --on-port 1"), proxied},
+		{"NAT chain that is named like Docker's", inChain("nat", "DOCKER_PROXY", "-j REDIRECT"), proxied},
+		{"Cilium's DNS proxy", inChain("mangle", "CILIUM_PRE_mangle", "-m mark --mark 0x1000200 -j TPROXY --on-port 1"), ""},
+		{"kind's resolver", inChain("nat", "DOCKER_OUTPUT", "-d 192.0.2.254 --dport 53 -j DNAT --to 127.0.0.11:4053"), ""},
 		{"legacy", legacy + "-d 198.51.100.0/25 --dport 5432", proxied},
 		{"redirect", natChain("ip daddr { 10.0.0.0/8, 192.168.0.0/16 } return; meta l4proto tcp redirect to :1"), proxied},
 		{"redirect of one port", "iptables-nft" + redirect + "--dport 443", proxied},

@@ -61,7 +61,7 @@ func (f *Firewalls) FindDrops(t Traffic) []Rule {
 
 // FindPossibleDrops returns the rules that might drop some of t, if a forward chain consisted of the given rules.
 func (f *Firewalls) FindPossibleDrops(t Traffic, rules []Rule) []Rule {
-	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesUnknown}
+	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesUnknown, skipsGenerated: true}
 	s.inBaseChain(t, baseChain{hook: unix.NF_INET_FORWARD}, rules)
 	return s.found
 }
@@ -83,6 +83,7 @@ type search struct {
 	wanted           func(Rule) bool
 	follows          coverage // rules with a lower coverage are ignored
 	includesNAT      bool
+	skipsGenerated   bool                  // see isGeneratedChain
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
 	natPass
@@ -141,7 +142,7 @@ func (s *search) linkBounds(pattern string) (low, high link) {
 func (s *search) inChain(chain nftObject) bool {
 	if _, visited := s.mayReturn[chain]; !visited {
 		s.mayReturn[chain] = true // ends a loop, which chains that were read at different times can form
-		if !isGeneratedChain(chain.name) {
+		if !s.skipsChain(chain.name) {
 			s.mayReturn[chain] = s.inRules(s.rulesOf(chain))
 		}
 	}
@@ -156,7 +157,7 @@ func (s *search) inRules(rules []Rule) (mayReturn bool) {
 		}
 		continues := false
 		switch {
-		case s.wanted(r) && !isGeneratedChain(v.chain):
+		case s.wanted(r) && !s.skipsChain(v.chain):
 			s.found = append(s.found, r)
 		case !v.isFinal():
 			continues = true
@@ -322,10 +323,19 @@ func loadsUnboundedField(x nfnetlink.Expression) bool {
 	return x.Name == "meta" && slices.Contains([]uint32{unix.NFT_META_MARK, unix.NFT_META_LEN}, x.Uint32(unix.NFTA_META_KEY))
 }
 
+// skipsChain reports whether the search ignores a chain. Cilium's chain exists during a migration, and its TPROXY rules
+// match a mark that only Cilium's own pods get.
+func (s *search) skipsChain(name string) bool {
+	if strings.HasPrefix(name, "KUBE-") || name == "CILIUM_PRE_mangle" {
+		return true
+	}
+	return s.skipsGenerated && isGeneratedChain(name)
+}
+
 // isGeneratedChain reports whether a chain holds another program's default rules, and none of the administrator's.
 func isGeneratedChain(name string) bool {
 	prefixes := []string{
-		"DOCKER", "LIBVIRT_", "CNI-ISOLATION", "NETAVARK_", "ts-forward", "cali-", "CILIUM_", "KUBE-",
+		"DOCKER", "LIBVIRT_", "CNI-ISOLATION", "NETAVARK_", "ts-forward", "cali-", "CILIUM_",
 		"FORWARD_ZONES", "FORWARD_IN_ZONES", "FORWARD_OUT_ZONES", "FORWARD_POLICIES", "RFC3964_IPv4", // firewalld's iptables backend
 	}
 	return name != "DOCKER-USER" && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(name, p) })
