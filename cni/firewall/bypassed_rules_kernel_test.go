@@ -27,6 +27,10 @@ func restore(program, rules string) string {
 
 func TestBypassedDropRulesAreReported(t *testing.T) {
 	chain := func(name string) string { return "-N " + name + "; -A FORWARD -j " + name + "; -A " + name + " " }
+	drop := func(conditions ...string) string {
+		return "-A FORWARD " + strings.Join(conditions, " -j DROP; -A FORWARD ") + " -j DROP"
+	}
+	const state = "-m conntrack --ctstate "
 	for _, tt := range []struct {
 		name, rules string
 		count       int
@@ -40,6 +44,12 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 		{"new connections", "-A FORWARD -i eth0 -m conntrack --ctstate NEW,INVALID -j DROP", 1, ""},
 		{"Services", "-A FORWARD -m conntrack --ctstate DNAT -j DROP", 1, ""},
 		{"marks and ICMP", "-A FORWARD -m mark --mark 5 -j DROP; -A FORWARD -p icmp -j DROP", 2, ""},
+		{"rare protocols", drop("-p 4", "-p 41", "-p 112"), 3, ""},
+		{"ICMP types", drop("-p icmp --icmp-type 13", "-p icmp --icmp-type redirect"), 2, ""},
+		{"TCP flags", drop("-p tcp --tcp-flags SYN,FIN SYN,FIN", "-p tcp ! --syn "+state+"NEW"), 2, ""},
+		{"other states", drop(state+"ESTABLISHED", state+"RELATED", state+"UNTRACKED"), 3, ""},
+		{"fragments and address types", drop("-f", "-m addrtype --dst-type MULTICAST"), 2, ""},
+		{"one port on libvirt's bridge", drop("-o virbr0 -p tcp --dport 22"), 1, ""},
 		{"many rules", strings.Repeat("-A FORWARD -s 192.0.2.1 -j DROP; ", maxNamedRules+3), maxNamedRules, "and 3 more"},
 		{name: "other traffic", rules: "-A FORWARD -i eth0 -o eth1 -j DROP; -N lan; -A FORWARD -s 192.0.2.1 -j lan; -A lan -d 192.0.2.2 -j DROP"},
 		{name: "exempt pods", rules: "-A FORWARD ! -i kith+ ! -o kith+ -j DROP"},
@@ -47,7 +57,8 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 		{name: "Docker", rules: chain("DOCKER") + "! -i docker0 -o docker0 -j DROP; -A FORWARD -i docker0 -o docker0 -j DROP"},
 		{name: "ufw", rules: chain("ufw-before-forward") + "-m conntrack --ctstate INVALID -j DROP; " + chain("ufw-reject-forward") + "-j REJECT"},
 		{name: "kube-proxy", rules: chain("KUBE-SERVICES") + "-d 10.96.0.9 -j REJECT"},
-		{name: "libvirt", rules: chain("LIBVIRT_FWI") + "-o br7 -j REJECT"},
+		{name: "libvirt", rules: chain("LIBVIRT_FWI") + "-o br7 -j REJECT; -A FORWARD -o virbr0 -j REJECT; -A FORWARD -i virbr0 -j REJECT"},
+		{name: "accepted protocol", rules: "-A FORWARD -p 51 -j ACCEPT; -A FORWARD -p 51 -d 192.0.2.1 -j DROP"},
 		{name: "fail2ban", rules: "-N f2b-sshd; -A INPUT -p tcp --dport 22 -j f2b-sshd; -A f2b-sshd -s 192.0.2.1 -j REJECT"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

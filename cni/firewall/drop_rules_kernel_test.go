@@ -34,6 +34,7 @@ func TestRulesThatDropPodTrafficAreReported(t *testing.T) {
 		{"a range of IPs", forwardChain("ip daddr 10.244.1.6-10.244.1.9 drop"), "handle 4"},
 		{"a set of single pods", forwardChain("ip daddr { 10.244.1.6, 10.244.1.9 } drop"), ""},
 		{"a tunnel protocol", forwardChain("ip protocol gre drop"), "handle 4"},
+		{"a rare protocol", forwardChain("meta l4proto 41 drop"), "handle 4"},
 		{"after a load balancer", forwardChain("ct mark set numgen inc mod 2; udp dport 53 drop"), "handle 5"},
 		{"a mark", forwardChain("meta mark 5 drop"), ""},
 		{"invalid conntrack state", forwardChain("ct state invalid drop"), ""},

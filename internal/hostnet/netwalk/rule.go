@@ -82,12 +82,31 @@ func parseVerdict(data nfnetlink.Attributes) verdict {
 // AcceptsInterfaces reports whether r accepts all packets of the interfaces whose names start with prefix. key is
 // NFT_META_IIFNAME or NFT_META_OIFNAME.
 func (r Rule) AcceptsInterfaces(key uint32, prefix string) bool {
-	if len(r.Expressions) < 3 || r.action().code != verdictAccept || slices.ContainsFunc(r.Expressions[2:], isCondition) {
-		return false
+	name, ok := r.onlyInterface(key)
+	return ok && name == prefix && r.action().code == verdictAccept
+}
+
+// isolatesLibvirtBridge reports whether a drop rule is one of the two that old versions of libvirt add to FORWARD
+// itself for each bridge.
+func (r Rule) isolatesLibvirtBridge() bool {
+	in, _ := r.onlyInterface(unix.NFT_META_IIFNAME)
+	out, _ := r.onlyInterface(unix.NFT_META_OIFNAME)
+	return strings.HasPrefix(cmp.Or(in, out), "virbr")
+}
+
+// onlyInterface returns the interface name that r requires, if r has no other condition. A whole name ends with a zero
+// byte, and a prefix does not.
+func (r Rule) onlyInterface(key uint32) (name string, ok bool) {
+	if len(r.Expressions) < 3 || slices.ContainsFunc(r.Expressions[2:], isCondition) {
+		return "", false
 	}
 	load, compare := r.Expressions[0], r.Expressions[1]
+	loadsName := load.Name == "meta" && load.Uint32(unix.NFTA_META_KEY) == key
 	isEquality := compare.Name == "cmp" && compare.Uint32(unix.NFTA_CMP_OP) == unix.NFT_CMP_EQ
-	return load.Name == "meta" && load.Uint32(unix.NFTA_META_KEY) == key && isEquality && string(compare.DataValue(unix.NFTA_CMP_DATA)) == prefix
+	if !loadsName || !isEquality {
+		return "", false
+	}
+	return string(compare.DataValue(unix.NFTA_CMP_DATA)), true
 }
 
 // FilterChain returns the rules of a built-in chain in the filter table of iptables-nft. Only rules[:end] precede the

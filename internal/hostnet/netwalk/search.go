@@ -59,9 +59,11 @@ func (f *Firewalls) FindDrops(t Traffic) []Rule {
 	return slices.DeleteFunc(found, Rule.isUnconditional)
 }
 
-// FindPossibleDrops returns the rules that might drop some of t, if a forward chain consisted of the given rules.
+// FindPossibleDrops returns the administrator's rules that might drop any valid packet of t, if a forward chain
+// consisted of the given rules.
 func (f *Firewalls) FindPossibleDrops(t Traffic, rules []Rule) []Rule {
-	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesUnknown, skipsGenerated: true}
+	s := search{Firewalls: f, follows: matchesUnknown, skipsGenerated: true, coversAnyPacket: true}
+	s.wanted = func(r Rule) bool { return f.dropsAllMatches(r) && !r.isolatesLibvirtBridge() }
 	s.inBaseChain(t, baseChain{hook: unix.NF_INET_FORWARD}, rules)
 	return s.found
 }
@@ -84,11 +86,13 @@ type search struct {
 	follows          coverage // rules with a lower coverage are ignored
 	includesNAT      bool
 	skipsGenerated   bool                  // see isGeneratedChain
+	coversAnyPacket  bool                  // otherwise, the traffic has only the usual first packet of each connection
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
 	natPass
 
 	base      baseChain
+	protocols []uint8 // the common ones, and those that the visited rules name
 	low, high walk
 	mayReturn map[nftObject]bool // for the chains that have been visited
 	found     []Rule             // may repeat a rule
@@ -110,9 +114,13 @@ func (s *search) inBaseChain(t Traffic, c baseChain, rules []Rule) {
 	high := packet{tuple: tuple{lastAddrPort(t.From), lastAddrPort(t.To)}}
 	low.in, high.in = s.linkBounds(t.In)
 	low.out, high.out = s.linkBounds(t.Out)
+	if s.coversAnyPacket {
+		high.phase = phaseResponse // its conntrack state is established
+	}
 	s.base = c
-	for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, unix.IPPROTO_GRE, unix.IPPROTO_ESP, ICMPFor(t.From.Addr())} {
-		s.low, s.high = s.kernel.walkOf(protocol, low), s.kernel.walkOf(protocol, high)
+	s.protocols = []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, unix.IPPROTO_GRE, unix.IPPROTO_ESP, ICMPFor(t.From.Addr())}
+	for i := 0; i < len(s.protocols); i++ { // addProtocol extends the list
+		s.low, s.high = s.kernel.walkOf(s.protocols[i], low), s.kernel.walkOf(s.protocols[i], high)
 		// Some connections use a Service, so one of the packets has passed DNAT.
 		s.low.originalTuple.destination = netip.AddrPortFrom(t.To.Addr(), 1)
 		for _, end := range []netip.AddrPort{low.source, low.destination, high.source, high.destination} {
@@ -121,6 +129,19 @@ func (s *search) inBaseChain(t Traffic, c baseChain, rules []Rule) {
 		s.assumeAddressType(s.nodeIP, unix.RTN_LOCAL)
 		s.mayReturn = map[nftObject]bool{}
 		s.inRules(rules)
+	}
+}
+
+// addProtocol extends the search to the constant of a comparison, if the compared value is the packet's protocol. ICMP
+// of the other IP family is not added, because no pod sends it.
+func (s *search) addProtocol(value, constant []byte) {
+	if !bytes.Equal(value, []byte{s.low.Protocol}) {
+		return
+	}
+	protocol := constant[0]
+	isICMP := protocol == unix.IPPROTO_ICMP || protocol == unix.IPPROTO_ICMPV6
+	if !isICMP && !slices.Contains(s.protocols, protocol) {
+		s.protocols = append(s.protocols, protocol)
 	}
 }
 
@@ -198,6 +219,7 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 	switch x.Name {
 	case "cmp":
 		register, constant := x.Uint32(unix.NFTA_CMP_SREG), x.DataValue(unix.NFTA_CMP_DATA)
+		s.addProtocol(low.registers.load(register, len(constant)), constant)
 		ip, _ := netip.AddrFromSlice(constant)
 		isWholeDestination := bytes.Equal(high.registers.load(register, len(constant)), high.packet.destination.Addr().AsSlice())
 		if isWholeDestination && s.omitsDestination != nil && s.omitsDestination(ip) {
@@ -208,7 +230,14 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 		return matchInterval(atBounds, low, high, x.Uint32(unix.NFTA_RANGE_SREG), x.DataValue(unix.NFTA_RANGE_FROM_DATA))
 	case "lookup":
 		return s.matchSet(atBounds, low, high, x)
+	case "payload":
+		if s.coversAnyPacket && !s.loadsAddressOrProtocol(x) {
+			low.registers, high.registers = registers{}, registers{}
+		}
 	case "match":
+		if s.coversAnyPacket {
+			return matchAnyPacket(atBounds, x)
+		}
 		switch x.Text(unix.NFTA_MATCH_NAME) {
 		case "tcp":
 			if !low.matchTCPFlags(x.Bytes(unix.NFTA_MATCH_INFO)) {
@@ -228,6 +257,32 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 		low.registers, high.registers = registers{}, registers{}
 	}
 	return atBounds
+}
+
+// loadsAddressOrProtocol reports whether a payload expression loads one of those fields of the IP header.
+func (s *search) loadsAddressOrProtocol(x nfnetlink.Expression) bool {
+	protocolAt, addressesAt := uint32(9), uint32(12)
+	if s.kernel.family == unix.AF_INET6 {
+		protocolAt, addressesAt = 6, 8
+	}
+	offset := x.Uint32(unix.NFTA_PAYLOAD_OFFSET)
+	inIPHeader := x.Uint32(unix.NFTA_PAYLOAD_BASE) == unix.NFT_PAYLOAD_NETWORK_HEADER
+	return inIPHeader && (offset == protocolAt || offset >= addressesAt)
+}
+
+// matchAnyPacket returns the coverage of an iptables match for packets with any flags, type and state. It excludes only
+// the packets that ufw's default rules drop: those with the state INVALID, or with an IPv6 routing header.
+func matchAnyPacket(atBounds coverage, x nfnetlink.Expression) coverage {
+	switch x.Text(unix.NFTA_MATCH_NAME) {
+	case "comment", "rt":
+		return atBounds
+	case "conntrack":
+		const states = 150 // field offset in struct xt_conntrack_mtinfo3
+		if atBounds == matchesAll || cStruct(x.Bytes(unix.NFTA_MATCH_INFO)).u16(states) == stateInvalid {
+			return atBounds
+		}
+	}
+	return matchesUnknown
 }
 
 // test evaluates one expression as if all earlier conditions of the rule were true.
