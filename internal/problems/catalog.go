@@ -235,7 +235,7 @@ var podProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodePodTrafficDiverted, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseLimitedEffect,
-		Meaning: "Another firewall exempts the pods' connections from conntrack, or passes them to a transparent proxy. It is a warning for a port forward that breaks some of them.",
+		Meaning: "Another firewall exempts the pods' connections from conntrack, or passes them to a transparent proxy. It is a warning for a port forward that breaks some of them, and for a NAT rule that Kith cannot judge.",
 		Advice:  "[Correct the rule](../operations/firewalls.md#rules-that-divert-pod-traffic).",
 	},
 	{

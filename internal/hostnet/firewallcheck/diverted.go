@@ -38,6 +38,7 @@ func (p *planner) untrackedTraffic(firewalls *netwalk.Firewalls) (found []agenta
 
 // proxiedTraffic reports the rules that may pass any connection of a pod to a transparent proxy. Such a connection
 // ends on the node, and so bypasses the policies. A rule therefore counts unless it is known to exclude the pods.
+// A NAT rule that may just as well forward a port is only a warning.
 func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi.Problem) {
 	listed := slices.Concat(p.self.ips, p.LocalNode().Stated)
 	dockerResolver := netip.MustParseAddr("127.0.0.11") // kind publishes it to the pods with DNAT
@@ -47,27 +48,38 @@ func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi
 		return onLoopback || onInterface || slices.Contains(listed, ip)
 	}
 	everywhere := netip.PrefixFrom(p.outside, 0).Masked()
-	proxies := map[string]bool{}
+	ips := netwalk.NodeIPs{IsLocal: isLocal, MayFloat: p.isOnLink}
+	var proxies, undecided []netwalk.Rule
 	for _, pods := range netwalk.PodRanges(p.PodCIDRs(), p.outside) {
 		for _, in := range append([]string{podInterface}, compile.Devices[:]...) {
-			for _, rule := range firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, isLocal) {
-				proxies[rule.String()] = true
-				found = appendNew(found, problems.WithDefaults(agentapi.Problem{
-					Code:   agentapi.CodePodTrafficDiverted,
-					Detail: rule.String() + " can pass the pods' connections to a transparent proxy on the node",
-					Effect: "These connections fail, or bypass NetworkPolicies and EgressGateways.",
+			moreProxies, moreUndecided := firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, ips)
+			proxies, undecided = append(proxies, moreProxies...), append(undecided, moreUndecided...)
+		}
+	}
+	reported := map[string]bool{}
+	report := func(rules []netwalk.Rule, cause agentapi.Cause, finding, effect string) {
+		for _, rule := range rules {
+			if !reported[rule.String()] {
+				reported[rule.String()] = true
+				found = append(found, problems.WithDefaults(agentapi.Problem{
+					Code: agentapi.CodePodTrafficDiverted, Cause: cause, Detail: rule.String() + " " + finding, Effect: effect,
 					Remedy: "For a proxy, exempt the interfaces kith* from that rule and from any rule that marks its packets. For a port forward, use DNAT of local addresses only.",
 				}))
 			}
 		}
 	}
-	return append(found, p.faultyPortForwards(firewalls, func(r netwalk.Rule) bool { return proxies[r.String()] })...)
+	report(proxies, "", "can pass the pods' connections to a transparent proxy on the node",
+		"These connections fail, or bypass NetworkPolicies and EgressGateways.")
+	report(undecided, agentapi.CauseLimitedEffect,
+		"may be a port forward or a proxy: Kith cannot judge a condition such as an ipset, a mark or a floating IP",
+		"If the rule matches the pods' connections to other hosts, they fail, or bypass NetworkPolicies and EgressGateways.")
+	return append(found, p.faultyPortForwards(firewalls, func(r netwalk.Rule) bool { return reported[r.String()] })...)
 }
 
 // faultyPortForwards warns of the port forwards that work for other hosts, but break connections of the node's pods.
-func (p *planner) faultyPortForwards(firewalls *netwalk.Firewalls, isProxy func(netwalk.Rule) bool) (found []agentapi.Problem) {
+func (p *planner) faultyPortForwards(firewalls *netwalk.Firewalls, isReported func(netwalk.Rule) bool) (found []agentapi.Problem) {
 	warn := func(rules []netwalk.Rule, fault string) {
-		for _, rule := range slices.DeleteFunc(rules, isProxy) { // a proxy's NAT rule is already reported as an error
+		for _, rule := range slices.DeleteFunc(rules, isReported) {
 			found = appendNew(found, problems.WithDefaults(agentapi.Problem{
 				Code: agentapi.CodePodTrafficDiverted, Cause: agentapi.CauseLimitedEffect, Detail: rule.String() + " " + fault,
 				Remedy: "To forward a port of the node, use DNAT with -m addrtype --dst-type LOCAL, or with fib daddr type local. In firewalld, use a rich rule with a destination address.",

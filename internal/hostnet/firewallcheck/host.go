@@ -65,6 +65,11 @@ func (l listener) accepts(ip netip.Addr) bool {
 	return l.Addr() == ip || l.Addr().IsUnspecified() && (l.Addr().Is6() || ip.Is4())
 }
 
+// isOnLink reports whether ip is in the subnet of an interface, as a floating IP that moves by ARP or NDP is.
+func (h host) isOnLink(ip netip.Addr) bool {
+	return slices.ContainsFunc(h.addresses, func(a netlink.Addr) bool { return a.Contains(ip.AsSlice()) })
+}
+
 // interfaceOf returns the name of the interface that has ip, or "" if there is none.
 func (h host) interfaceOf(ip netip.Addr) string {
 	if link, err := netlink.LinkByIndex(h.linkIndexOf[ip]); err == nil {

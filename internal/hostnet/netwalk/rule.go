@@ -25,6 +25,9 @@ func (r Rule) String() string {
 	return fmt.Sprintf("the rule with handle %d in %s", r.Handle, r.chain.describeChain())
 }
 
+// Equal reports whether both values refer to the same rule in the kernel.
+func (r Rule) Equal(other Rule) bool { return r.Handle == other.Handle && r.chain == other.chain }
+
 // ListCommand returns the command that shows an nftables rule with its handle.
 func (r Rule) ListCommand() string { return "nft -a list chain " + r.chain.String() }
 

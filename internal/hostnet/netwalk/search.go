@@ -204,7 +204,11 @@ func (s *search) match(r Rule) (coverage, verdict) {
 	high.verdict = low.verdict
 	covered := matchesAll
 	for _, x := range r.Expressions {
-		covered = min(covered, s.matchExpression(x, &low, &high))
+		matched := s.matchExpression(x, &low, &high)
+		if matched == matchesUnknown && s.assumes != nil {
+			matched = s.assumes.decide(x)
+		}
+		covered = min(covered, matched)
 		if covered < s.follows || low.verdict.isFinal() {
 			break
 		}
@@ -222,7 +226,7 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 		s.addProtocol(low.registers.load(register, len(constant)), constant)
 		ip, _ := netip.AddrFromSlice(constant)
 		isWholeDestination := bytes.Equal(high.registers.load(register, len(constant)), high.packet.destination.Addr().AsSlice())
-		if isWholeDestination && s.omitsDestination != nil && s.omitsDestination(ip) {
+		if isWholeDestination && s.omitsSingleIP(ip) {
 			return atBounds
 		}
 		return matchInterval(atBounds, low, high, register, constant)
@@ -247,16 +251,23 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 		case "udp", "multiport":
 			return matchesSome
 		case "mark", "connmark":
-			return matchesUnknown
+			if s.assumes == nil {
+				return matchesUnknown
+			}
 		}
 	}
 	if isRedirect(x) || x.Name == "nat" {
 		return matchesAll // a walk may be unable to follow it, but it is not a condition
 	}
-	if loadsUnboundedField(x) {
+	if loadsUnboundedField(x) && s.assumes == nil {
 		low.registers, high.registers = registers{}, registers{}
 	}
 	return atBounds
+}
+
+// omitsSingleIP reports whether a destination that a rule names singly is outside the traffic.
+func (s *search) omitsSingleIP(ip netip.Addr) bool {
+	return s.assumesFloating(ip) || s.omitsDestination != nil && s.omitsDestination(ip)
 }
 
 // loadsAddressOrProtocol reports whether a payload expression loads one of those fields of the IP header.
@@ -349,16 +360,29 @@ func (s *search) omitsAllElements(highest elementKey) bool {
 	if !s.listsSets || !s.base.isNAT || offset < 0 || offset%wordSize != 0 { // each field starts at a word
 		return false
 	}
+	parse := func(element nfnetlink.Attributes) (key []byte, ip netip.Addr) {
+		key = zeroPadded(element.Nested(unix.NFTA_SET_ELEM_KEY).Bytes(unix.NFTA_DATA_VALUE), len(highest.key))
+		ip, _ = netip.AddrFromSlice(key[offset:][:len(destination)])
+		return key, ip
+	}
 	elements := s.elementsOf(highest.set)
+	isOmitted := func(ip netip.Addr) bool {
+		startsAtIP := func(element nfnetlink.Attributes) bool {
+			_, first := parse(element)
+			return first == ip
+		}
+		const maxFloatingElements = 64 // a larger set is no list of floating IPs, and would be slow to scan for each
+		mayFloat := len(elements) <= maxFloatingElements && s.assumesFloating(ip)
+		return s.omitsDestination(ip) || mayFloat && slices.ContainsFunc(elements, startsAtIP)
+	}
 	for _, element := range elements {
-		key := zeroPadded(element.Nested(unix.NFTA_SET_ELEM_KEY).Bytes(unix.NFTA_DATA_VALUE), len(highest.key))
 		// The element may be an interval or a catch-all without a key, so look up its first IP that is not omitted.
 		const longestInterval = 256
-		ip, _ := netip.AddrFromSlice(key[offset:][:len(destination)])
+		key, ip := parse(element)
 		if ip.Is4() && ip.IsLoopback() {
 			ip = netip.MustParseAddr("128.0.0.0") // a pod's packets to 127.0.0.0/8 never leave the pod
 		}
-		for i := 0; i < longestInterval && s.omitsDestination(ip); i++ {
+		for i := 0; i < longestInterval && isOmitted(ip); i++ {
 			ip = ip.Next()
 		}
 		copy(key[offset:], ip.AsSlice())

@@ -31,7 +31,8 @@ func TestFindProxiesListsNoSetNeedlessly(t *testing.T) {
 		}
 		defer f.Close()
 		pods := Traffic{From: netip.MustParsePrefix("10.244.0.0/16"), To: netip.MustParsePrefix("0.0.0.0/0"), In: "kith0"}
-		if found := f.FindProxies(pods, netip.Addr.IsLoopback); len(found) > 0 || f.Err() != nil {
+		proxies, undecided := f.FindProxies(pods, NodeIPs{IsLocal: netip.Addr.IsLoopback, MayFloat: netip.Addr.IsPrivate})
+		if found := append(proxies, undecided...); len(found) > 0 || f.Err() != nil {
 			t.Errorf("got the rules %v and the error %v, want neither", found, f.Err())
 		}
 		for set := range f.kernel.elementsBySet {
