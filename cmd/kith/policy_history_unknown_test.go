@@ -35,6 +35,11 @@ func TestRuleForTheInternetIsUndecidedUnlessGapsAreAllowed(t *testing.T) {
 	checkOutput(t, command+" --allow-gaps", exitReady, undecided)
 }
 
+func TestRuleForClientsThatTheHistoryMergedIsDecided(t *testing.T) {
+	h := historyOfWebClients(func(e *history.Entry) { e.PeerCIDRs = kithtest.Prefixes("0.0.0.0/0") })
+	checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, h), exitReady, "# the internet", "!Undecided")
+}
+
 func TestAllowGapsAcceptsAnUndecidedRuleAndPrintsIt(t *testing.T) {
 	h := historyOfWebClients(func(e *history.Entry) { e.PeerCIDRs = kithtest.Prefixes("198.51.100.1/32") })
 	checkOutput(t, "policy suggest shop --allow-gaps --kubeconfig "+startTenantCluster(t, h), exitReady, "Undecided: shop/web has few clients")

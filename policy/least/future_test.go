@@ -154,6 +154,17 @@ func TestPortWithClientsInManyNetworksIsPublic(t *testing.T) {
 		"20.0.2.7>shop/web:8443", "!99.1.1.1>shop/web:8443")
 }
 
+func TestOnlyAPortThatMayServePartnersIsUndecided(t *testing.T) {
+	spec := webAndDBSpec + "40.0.2.7 > shop/web:443 1\n"
+	for n := range 8 {
+		spec += fmt.Sprintf("%[1]d.0.2.7 > shop/web:443 1\n%[1]d.0.2.7 > shop/web:8443 1\n", 20+n)
+	}
+	s := newScenario(t, spec)
+	r := s.suggestWith(t, Question{})
+	checkUndecided(t, r, "several public networks at 8443/TCP;")
+	s.checkVerdicts(t, r, "99.1.1.1>shop/web:443", "99.1.1.1>shop/web:8443")
+}
+
 func TestDeniedConnectionsAreUndecidedUntilRulesAreRequested(t *testing.T) {
 	// After a change of its labels, the new pods of a Deployment are denied.
 	for name, newLabels := range map[string]string{"application": "app=frontend", "other label": "app=web part=b"} {

@@ -8,8 +8,12 @@ import (
 )
 
 // minPublicNetworks is the number of unrelated networks (IPv4 /16 or IPv6 /32) with clients from which a port is probably
-// public. No number proves that, because the clients may be partners or offices.
+// public. The clients may still be partners or offices.
 const minPublicNetworks = 4
+
+// maxPartnerNetworks is the number of such networks above which a port clearly is public. A traffic history keeps no
+// more networks apart, so a higher number would make the result depend on the source of the records.
+const maxPartnerNetworks = 8
 
 // privateIPv4Networks returns the ranges of RFC 1918 and RFC 6598, from which clusters take their pod and node IPs.
 func privateIPv4Networks() (all []netip.Prefix) {
@@ -34,9 +38,11 @@ func isPublic(a netip.Addr) bool {
 	return internetOf(a).Contains(a) && !isPrivate && !a.IsLinkLocalUnicast() && !a.IsLoopback()
 }
 
-// publicPorts returns the ports of s, by portText, whose clients are in so many networks that the port may be public.
-func (r *Result) publicPorts(s *workload) map[string]bool {
-	networks, public := map[string]map[netip.Prefix]bool{}, map[string]bool{}
+// publicPorts returns the ports of s, by portText, whose clients are in so many networks that the port probably is
+// public, and the subset that clearly is.
+func (r *Result) publicPorts(s *workload) (probably, clearly map[string]bool) {
+	probably, clearly = map[string]bool{}, map[string]bool{}
+	networks := map[string]map[netip.Prefix]bool{}
 	for _, t := range r.allowedTraffic {
 		if t.to.workload != s || t.peerKindFor(policy.Ingress) != publicClients {
 			continue
@@ -48,9 +54,10 @@ func (r *Result) publicPorts(s *workload) map[string]bool {
 		networks[port][network] = true
 		// A history merges clients into a CIDR of more than one network only if there are many of them.
 		isMerged := t.from.network.IsValid() && t.from.network.Bits() < network.Bits()
-		public[port] = public[port] || isMerged || len(networks[port]) >= minPublicNetworks
+		clearly[port] = clearly[port] || isMerged || len(networks[port]) > maxPartnerNetworks
+		probably[port] = clearly[port] || len(networks[port]) >= minPublicNetworks
 	}
-	return public
+	return probably, clearly
 }
 
 // internetRule returns a rule for all public IPs in the clients' families.

@@ -64,7 +64,8 @@ type peerPorts struct {
 // allow gets no rule. Peers of the same kind that need the same ports share a rule.
 func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rules {
 	var neededPeers []*peerPorts
-	isPublicPort := r.publicPorts(s)
+	isPublicPort, isClearlyPublic := r.publicPorts(s)
+	maybePartners := peerPorts{peerKind: internetClients}
 	for _, t := range r.allowedTraffic {
 		if t.subject(d).workload != s || !r.snapshot.needsRule(t, d) {
 			continue
@@ -72,6 +73,9 @@ func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rule
 		peer, kind := t.peer(d), t.peerKindFor(d)
 		if kind == publicClients && isPublicPort[t.portText()] {
 			peer, kind = endpoint{address: internetOf(peer.address).Addr()}, internetClients
+			if !isClearlyPublic[t.portText()] {
+				maybePartners.addPort(t)
+			}
 		}
 		n := slices.IndexFunc(neededPeers, func(n *peerPorts) bool { return n.endpoint == peer && n.peerKind == kind })
 		if n < 0 {
@@ -97,6 +101,11 @@ func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rule
 		}
 		rules = append(rules, r.buildRule(s, d, peerGroup))
 		neededPeers = rest
+	}
+	if len(maybePartners.ports) > 0 {
+		maybePartners.compactPorts()
+		r.addUndecided("%s has clients in several public networks at %s; the rule allows the whole internet, "+
+			"so list the clients' networks instead unless the port is public", s, portList(maybePartners.ports))
 	}
 	return rules
 }
@@ -177,8 +186,6 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 	case nodePeers:
 		return r.nodeRule(s, d, peerGroup)
 	case internetClients:
-		r.addUndecided("%s has clients in several public networks at %s; the rule allows the whole internet, "+
-			"so list the clients' networks instead unless the port is public", s, portList(first.ports))
 		return r.snapshot.internetRule(peerGroup)
 	case publicClients:
 		// A history merges IPs only if there are many. Many clients in few networks are no sample of the internet.

@@ -20,6 +20,13 @@ func suggestInvocations() []invocation {
 			until: v040, differences: []string{"exit 0 became 1"},
 			wrongResult: "The rule counted as complete, although records cannot tell four partners from a public port.",
 		}}},
+		{args: suggest + "shop/web --ingress --flows flows-public.json -o yaml", since: v010, corrections: []correction{{
+			until: v030, differences: []string{"lines"},
+			wrongResult: "A public port admitted only the clients that had been recorded.",
+		}, {
+			since: v050, until: v050, differences: []string{"exit 1 became 0"},
+			wrongResult: "A port with clients in many networks was undecided, as if they were a few partners.",
+		}}},
 		{args: suggest + "shop/none --flows flows.json", since: v010, isRefused: true},
 	}
 }
