@@ -27,6 +27,8 @@ type strictDecoder struct {
 	// These counters guard against YAML aliases that expand a small text enormously. aliasDepth is the number of
 	// aliases that enclose the current value, and aliasedValues counts the values decoded through any alias.
 	aliasDepth, aliasedValues int
+	// allowsPlaceholders makes the decoder skip a placeholder that stands for another type than a string.
+	allowsPlaceholders bool
 }
 
 // maxAliasedValues is the maximum number of values that an object's YAML aliases may expand to.
@@ -52,6 +54,9 @@ func (d *strictDecoder) decodeValue(field string, node *yaml.Node, to reflect.Va
 		}
 	}
 	if node.Tag == "!!null" {
+		return
+	}
+	if d.allowsPlaceholders && to.Kind() != reflect.String && placeholderPattern.MatchString(node.Value) {
 		return
 	}
 	if own, ok := to.Addr().Interface().(json.Unmarshaler); ok {

@@ -38,6 +38,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *objectSet) Manifests {
 	notes.addCount("pods without status.podIP, given placeholder IPs from --pod-cidr (ipBlock results may differ in the cluster)", assigned)
 	notes.addCount("skipped pods that have no IP yet", r.objects.dropPodsWithoutIP())
 	notes.addList("invalid objects stored in the cluster", r.notes.toleratedErrors)
+	notes.addList("objects with placeholders, whose values were not validated", slices.Sorted(slices.Values(r.notes.withPlaceholders)))
 	found := Manifests{Sources: r.objects.sources, Refused: r.objects.refused, Omissions: r.notes.omissions(), OmittedKinds: r.notes.omittedKinds()}
 	found.EgressGateways = r.objects.gateways
 	found.MaxElements = r.maxElements()

@@ -24,6 +24,11 @@ func mayBeKithKind(t metav1.TypeMeta) bool {
 // error, or listed as an omission.
 func (r *reader) readKithKind(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
 	isKnown := t.APIVersion == kinds.APIVersion && slices.Contains(kinds.Names(), t.Kind)
+	onlyValidates := !r.evaluatesFirewalls && r.unevaluated == nil
+	if isKnown && onlyValidates && containsPlaceholder(at.node) {
+		at.allowsPlaceholders = true
+		r.notes.withPlaceholders = append(r.notes.withPlaceholders, at.describe(t.Kind))
+	}
 	switch {
 	case !isKnown && r.evaluatesFirewalls:
 		// An unknown type is an error for this caller, because the object may be a mistyped NodeFirewall.
@@ -91,6 +96,9 @@ func (d *objectDecoder) decodeEgressGateway(at objectLocation) (parsed egress.Ob
 		e.checkSelector("spec.subject.namespaces", "namespaces", *s.Namespaces)
 	} else {
 		d.addFieldError(at, "spec.subject", "must have either namespaces or pods")
+	}
+	if at.allowsPlaceholders {
+		o.Spec = withoutPlaceholders(o.Spec, at.node)
 	}
 	parsed = egress.Parse(o.Spec)
 	parsed.Name, parsed.Created = o.Name, o.CreationTimestamp.Time

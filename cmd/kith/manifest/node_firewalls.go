@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"encoding/json"
+	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -44,6 +45,7 @@ func (d *objectDecoder) decodeNodeFirewall(at objectLocation, t metav1.TypeMeta)
 	delete(o.Annotations, nodefirewall.LastAppliedAnnotation)
 	u.SetAnnotations(o.Annotations)
 	f = NodeFirewall{nodefirewall.Parse(&u), u}
+	f.Errors = slices.DeleteFunc(f.Errors, func(e nodefirewall.FieldError) bool { return at.skipsValue(e.Field) })
 	const maxErrors = 20
 	for _, e := range f.Errors[:min(len(f.Errors), maxErrors)] {
 		d.addFieldError(at, e.Field, e.Message)

@@ -30,6 +30,7 @@ type inputNotes struct {
 	invalidEnforcementWindows []string
 	nullLabels                []string // labels without a value in the selectors of NetworkPolicies
 	toleratedErrors           []string // errors in objects that the API server has already accepted
+	withPlaceholders          []string // objects that are not evaluated, and have a value such as ${NAME}
 }
 
 func newInputNotes() *inputNotes {

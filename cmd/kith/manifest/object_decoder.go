@@ -35,7 +35,9 @@ func newObjectDecoder(defaultNamespace string, notes *inputNotes) *objectDecoder
 }
 
 func (d *objectDecoder) addFieldError(at objectLocation, field, problem string) {
-	d.addErrorAtLine(at, lineOf(at.node, field), field, problem)
+	if !at.skipsValue(field) {
+		d.addErrorAtLine(at, lineOf(at.node, field), field, problem)
+	}
 }
 
 func (d *objectDecoder) addErrorAtLine(at objectLocation, line int, field, problem string) {
@@ -62,7 +64,7 @@ func (d *objectDecoder) decodeObject(at *objectLocation, kind string, to metav1.
 	before := len(d.validationErrors)
 	at.name = kindAndName(at.node, kind)
 	strict := strictDecoder{
-		fieldCache: d.fieldCache, lenientFields: lenient,
+		fieldCache: d.fieldCache, lenientFields: lenient, allowsPlaceholders: at.allowsPlaceholders,
 		fail: func(line int, field, problem string) { d.addErrorAtLine(*at, line, field, problem) },
 		onUnknownField: func(line int, field string) {
 			field = kind + " " + withoutIndex(field)
@@ -151,7 +153,8 @@ func (d *objectDecoder) validateLabels(at objectLocation, labels map[string]stri
 	_, meta := childNode(at.node, "metadata")
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		problems := append(validation.IsQualifiedName(key), validation.IsValidLabelValue(labels[key])...)
-		if len(problems) == 0 {
+		isPlaceholder := at.allowsPlaceholders && placeholderPattern.MatchString(key+"="+labels[key])
+		if len(problems) == 0 || isPlaceholder {
 			continue
 		}
 		line := at.node.Line

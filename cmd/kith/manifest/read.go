@@ -26,6 +26,8 @@ type objectLocation struct {
 	node          *yaml.Node
 	lineOffset    int    // added to the node's line numbers to get lines of the file
 	name          string // the object's kind and name, once they are known
+
+	allowsPlaceholders bool // a value such as ${NAME} is no error, because the object is not evaluated
 }
 
 // reader reads documents, and passes each object to the method for its kind. Such a method decodes the object with

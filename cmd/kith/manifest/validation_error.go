@@ -53,19 +53,25 @@ var pathSegment = regexp.MustCompile(`[^.\[\]]+|\[\d+\]`)
 
 // lineOf returns the line of a field or, if it is absent, the line of its closest existing parent.
 func lineOf(node *yaml.Node, field string) int {
+	line, _ := closestField(node, field)
+	return line
+}
+
+// closestField returns the line and the value of a field or, if it is absent, of its closest existing parent.
+func closestField(node *yaml.Node, field string) (int, *yaml.Node) {
 	line := node.Line
 	for _, at := range pathSegment.FindAllStringIndex(field, -1) {
 		// First try the whole rest of the path as a single key, because a label key can contain dots.
 		key, value := childNode(node, field[at[0]:])
 		if value != nil {
-			return key.Line
+			return key.Line, value
 		}
 		if key, value = childNode(node, field[at[0]:at[1]]); value == nil {
 			break
 		}
 		node, line = value, key.Line
 	}
-	return line
+	return line, node
 }
 
 // childNode returns the key and value nodes for one path segment below node, or nil if there are none.

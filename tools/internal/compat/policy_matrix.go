@@ -16,6 +16,11 @@ func matrixInvocations() []invocation {
 			since: v040, until: v040, differences: []string{"lines"},
 			wrongResult: "The list ended with a comment, which scripts read as a cell.",
 		}}},
+		{args: matrix + "-f policy.yaml -f firewall-placeholder.yaml", corrections: refusedPlaceholder()},
+		{args: matrix + "-f policy.yaml -f firewall-invalid.yaml", isRefused: true, corrections: []correction{{
+			until: v040, differences: []string{"exit 0 became 2"},
+			wrongResult: "A NodeFirewall with an invalid CIDR was accepted.",
+		}}},
 		{args: matrix + "-f invalid.yaml -o json", isRefused: true},
 		{args: matrix + "-f policy.yaml --expect expected.txt -o json"},
 		{args: matrix + "-f policy.yaml -f admin.yaml --expect expected.txt -o json", corrections: []correction{{

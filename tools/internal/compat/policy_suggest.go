@@ -4,6 +4,7 @@ func suggestInvocations() []invocation {
 	const suggest = "policy suggest -f pods.yaml "
 	return []invocation{
 		{args: suggest + "shop/db --ingress --flows flows.json -o yaml", since: v010},
+		{args: suggest + "shop/db --ingress --flows flows.json -f firewall-placeholder.yaml -o yaml", since: v010, corrections: refusedPlaceholder()},
 		{args: suggest + "shop/web --egress --flows flows.json -o json", since: v010},
 		{args: suggest + "shop/web --ingress --flows flows.json -o yaml", since: v010, corrections: []correction{{
 			until: v030, differences: []string{"exit 0 became 1"},

@@ -1,0 +1,8 @@
+apiVersion: kith.network/v1alpha1
+kind: NodeFirewall
+metadata: {name: all}
+spec:
+  nodeSelector: {}
+  management:
+    from:
+    - ${ADMIN_CIDR}
