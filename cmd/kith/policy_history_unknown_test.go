@@ -75,3 +75,23 @@ func TestPortFilterFindsAServicesPortInTheHistory(t *testing.T) {
 	checkOutput(t, top+"80"+withoutServices, exitNotReady, "could not be read: shop/api, shop/web")
 	checkOutput(t, top+"8080"+withoutServices, exitReady, row, "!could not be read")
 }
+
+func TestPortFilterKnowsTheStandardServicesWithoutReadingThem(t *testing.T) {
+	for _, tt := range []struct {
+		service, port string
+		targetPort    uint16
+	}{
+		{"kube-system/kube-dns", "53", 53},
+		{"kube-system/kube-dns", "53", 1053},
+		{"kube-system/kube-dns", "9153", 9153},
+		{"kube-system/coredns", "53", 53},
+		{"default/kubernetes", "443", 6443},
+	} {
+		h := shopHistory()
+		h.Entries = h.Entries[:1]
+		h.Entries[0].Services, h.Entries[0].Port = []string{tt.service}, tt.targetPort
+		top := "flows top -n shop --verdict allowed --kubeconfig " + startTenantCluster(t, &h) + " --port "
+		checkOutput(t, top+"9999", exitReady, "!shop/Deployment/web", "!could not be read")
+		checkOutput(t, top+tt.port, exitReady, "shop/Deployment/web", "!could not be read")
+	}
+}

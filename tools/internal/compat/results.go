@@ -13,6 +13,8 @@ import (
 // invocation is a command line that a script may contain. It runs in testdata, without a cluster.
 type invocation struct {
 	args string
+	// asTeam gives the command the API server of serveTeamAPI.
+	asTeam bool
 	// since is the first release that has the command and its flags.
 	since release
 	// isRefused is true if the checkout must exit with exitUsage. Without it, a typing error would fail alike in all
@@ -35,7 +37,7 @@ type correction struct {
 const exitUsage = 2
 
 func allInvocations() []invocation {
-	return slices.Concat(matrixInvocations(), checkInvocations(), diffInvocations(), suggestInvocations(), convertInvocations())
+	return slices.Concat(matrixInvocations(), checkInvocations(), diffInvocations(), suggestInvocations(), convertInvocations(), topInvocations())
 }
 
 // result is what a script observes.
@@ -44,11 +46,14 @@ type result struct {
 	stdout, stderr string
 }
 
-func (in invocation) run(cli, inputs string) (result, error) {
+func (in invocation) run(cli, inputs, teamKubeconfig string) (result, error) {
 	var stdout, stderr strings.Builder
 	cmd := exec.Command(cli, strings.Fields(in.args)...)
 	cmd.Dir = inputs
 	cmd.Env = []string{"HOME=" + inputs, "TZ=UTC"} // hides the user's kubeconfig
+	if in.asTeam {
+		cmd.Args = append(cmd.Args, "--kubeconfig", teamKubeconfig)
+	}
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()
 	if _, hasExited := errors.AsType[*exec.ExitError](err); err != nil && !hasExited {
@@ -68,10 +73,16 @@ func compareResults(root string) error {
 	if err := buildCLI(root, current); err != nil {
 		return err
 	}
+	kubeconfig := filepath.Join(bin, "kubeconfig")
+	stop, err := serveTeamAPI(inputs, kubeconfig)
+	if err != nil {
+		return err
+	}
+	defer stop()
 	var errs []error
 	compared := 0
 	for _, in := range allInvocations() {
-		now, err := in.run(current, inputs)
+		now, err := in.run(current, inputs, kubeconfig)
 		if err != nil {
 			return err
 		}
@@ -83,7 +94,7 @@ func compareResults(root string) error {
 			if err != nil {
 				return err
 			}
-			before, err := in.run(cli, inputs)
+			before, err := in.run(cli, inputs, kubeconfig)
 			if err != nil {
 				return err
 			}
@@ -93,7 +104,7 @@ func compareResults(root string) error {
 	}
 	fmt.Printf("compared %d results of the releases since %s\n", compared, oldestComparedRelease())
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("restore these results, or name the wrong result in tools/internal/compat/policy_COMMAND.go:\n%w", err)
+		return fmt.Errorf("restore these results, or name the wrong result in the command's file in tools/internal/compat:\n%w", err)
 	}
 	return nil
 }

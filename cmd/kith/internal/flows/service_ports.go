@@ -18,19 +18,18 @@ import (
 // destination port. A traffic history stores only the names of Services. The result lists the Services that could not
 // be read, although they decide whether a record matches.
 func (v View) restoreServicePorts(ctx context.Context, k *cluster.Client, records []flow.Record) (unread []string) {
-	portsByService := map[string][]corev1.ServicePort{}
-	portsOf := func(service string) []corev1.ServicePort {
-		if ports, known := portsByService[service]; known {
-			return ports
+	services := map[string]*corev1.Service{} // nil for a Service that cannot be read
+	read := func(service string) *corev1.Service {
+		if object, known := services[service]; known {
+			return object
 		}
 		namespace, name, _ := strings.Cut(service, "/")
 		object, err := k.API.CoreV1().Services(namespace).Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
-			unread = append(unread, service)
-			object = &corev1.Service{}
+			object = nil
 		}
-		portsByService[service] = object.Spec.Ports
-		return object.Spec.Ports
+		services[service] = object
+		return object
 	}
 	for i, r := range records {
 		viaPort := r
@@ -39,13 +38,39 @@ func (v View) restoreServicePorts(ctx context.Context, k *cluster.Client, record
 			continue
 		}
 		for service := range strings.FieldsSeq(r.Summary.Services) {
-			if slices.ContainsFunc(portsOf(service), func(p corev1.ServicePort) bool { return forwards(p, viaPort) }) {
+			usesPort := false
+			if object := read(service); object != nil {
+				usesPort = slices.ContainsFunc(object.Spec.Ports, func(p corev1.ServicePort) bool { return forwards(p, viaPort) })
+			} else if port, known := standardPort(service, r.Destination.Port); known {
+				usesPort = port == v.Query.Port
+			} else {
+				unread = append(unread, service)
+			}
+			if usesPort {
 				records[i] = viaPort
 			}
 		}
 	}
 	slices.Sort(unread)
-	return unread
+	return slices.Compact(unread)
+}
+
+// standardPort returns the Service port that leads to targetPort, for the Services of the API server and of cluster DNS.
+// Most namespaces use these Services, but a namespace's users may not read them.
+func standardPort(service string, targetPort uint16) (port uint16, known bool) {
+	const kubeDNS = "kube-system/kube-dns"
+	const dnsPort, httpsPort, metricsPort = 53, 443, 9153
+	switch {
+	case service == "default/kubernetes":
+		return httpsPort, true
+	case service == kubeDNS && targetPort == metricsPort:
+		return metricsPort, true
+	case service == kubeDNS:
+		return dnsPort, true
+	case strings.HasPrefix(service, "kube-system/") && targetPort == dnsPort: // some distributions rename the Service
+		return dnsPort, true
+	}
+	return 0, false
 }
 
 // forwards reports whether p leads from the Service port of r to its destination port.
