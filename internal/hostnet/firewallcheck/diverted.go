@@ -48,7 +48,8 @@ func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi
 		return onLoopback || onInterface || slices.Contains(listed, ip)
 	}
 	everywhere := netip.PrefixFrom(p.outside, 0).Masked()
-	ips := netwalk.NodeIPs{IsLocal: isLocal, MayFloat: p.isOnLink}
+	mayFloat := func(ip netip.Addr) bool { return p.isOnLink(ip) || slices.Contains(p.SecondaryIPs, ip) }
+	ips := netwalk.NodeIPs{IsLocal: isLocal, MayFloat: mayFloat}
 	var proxies, undecided []netwalk.Rule
 	for _, pods := range netwalk.PodRanges(p.PodCIDRs(), p.outside) {
 		for _, in := range append([]string{podInterface}, compile.Devices[:]...) {

@@ -56,3 +56,13 @@ func TestNATRuleThatMayForwardAPortIsAWarning(t *testing.T) {
 		})
 	}
 }
+
+func TestForwardOfAnotherNodesRoutedFloatingIPIsAWarning(t *testing.T) {
+	onNode(t, func() {
+		c := clusterOf(2)
+		shell(t, "iptables -t nat -A PREROUTING -d 198.51.100.7 -j DNAT --to 192.0.2.1")
+		expect(t, c, "error PodTrafficDiverted")
+		c.SecondaryIPs = kithtest.Addrs("198.51.100.7")
+		expect(t, c, "warning PodTrafficDiverted", "cannot judge")
+	})
+}

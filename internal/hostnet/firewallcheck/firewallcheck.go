@@ -18,6 +18,7 @@ package firewallcheck
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -33,6 +34,8 @@ type Cluster struct {
 	compile.Network
 	// IsHub is set if this node relays traffic between sites.
 	IsHub bool
+	// SecondaryIPs are the IPs that any node has without listing them in its Node, such as floating IPs.
+	SecondaryIPs []netip.Addr
 }
 
 // Check returns the problems of the calling thread's network namespace.

@@ -142,6 +142,9 @@ func (pc *policyComponent) findDroppedTraffic() []agentapi.Problem {
 	pc.firewalls.mu.Unlock()
 	cluster.IsHub = cluster.Exceptions.Relay.IsValid() &&
 		slices.ContainsFunc(pc.validatedNodes.List(), func(n overlay.Node) bool { return n.Name == pc.node && n.Hub != "" })
+	for _, n := range pc.validatedNodes.List() {
+		cluster.SecondaryIPs = append(cluster.SecondaryIPs, n.Secondary...)
+	}
 	conflicts, searchErr := pc.followReversePathChecks(cluster.Network)
 	found, err := firewallcheck.Check(cluster)
 	if err := errors.Join(searchErr, err); err != nil {
