@@ -215,6 +215,12 @@ func TestGapsInHistoryDecideExitCodes(t *testing.T) {
 		want     string
 	}{
 		{"restart", withGap(history.CauseAgentDown, 9*time.Second), "", true, "Minor gap: shop on n1, for 9 s from"},
+		{"many restarts", func(h *history.History) {
+			for i := range 2 * history.MaxGaps {
+				from := h.Since.Add(time.Duration(i) * time.Hour)
+				h.Gaps = history.MergeGaps(h.Gaps, []history.Gap{{Node: "n1", Cause: history.CauseAgentDown, From: from, Until: from.Add(9 * time.Second)}})
+			}
+		}, "", true, "!incomplete"},
 		{"reboot", withGap(history.CauseAgentCrashed, 35*time.Second), "", false, "Flow records are incomplete: shop on n1, for 35 s"},
 		{"long downtime", withGap(history.CauseAgentDown, 3*time.Hour), "", false, "Flow records are incomplete: shop on n1, for 3 hours"},
 		{"sampling", withGap(history.CauseEventsLost, time.Second), "", false, "sampled or lost"},

@@ -32,10 +32,6 @@ const HistorySetting = "flows.history: true"
 // ErrNoHistory means that none of the requested namespaces has a traffic history that the user may read.
 var ErrNoHistory = errors.New("no traffic history")
 
-// maxBriefGap is the longest downtime of an agent that counts as a minor gap. A restarted agent records the connections
-// that are still open, so it misses only those that both started and ended meanwhile.
-const maxBriefGap = 2 * time.Minute
-
 // HistoryQuery selects entries of traffic histories.
 type HistoryQuery struct {
 	Namespaces []string  // empty for all, which needs cluster-wide access
@@ -195,8 +191,8 @@ func (c *Coverage) addHistoryCoverage(namespace string, covered history.Coverage
 			continue
 		}
 		gap := Gap{
-			Namespace: namespace, Node: g.Node, From: g.From, Reason: g.Cause.Description(), OnlyDenials: !g.Cause.AffectsAllowed(),
-			Minor: g.Cause == history.CauseAgentDown && !g.Ongoing && g.Until.Sub(g.From) <= maxBriefGap, unverified: g.Cause == history.CauseStopped && g.Ongoing,
+			Namespace: namespace, Node: g.Node, From: g.From, Reason: g.Description(), OnlyDenials: !g.Cause.AffectsAllowed(),
+			Minor: g.IsBrief(), unverified: g.Cause == history.CauseStopped && g.Ongoing,
 		}
 		if !g.Ongoing {
 			gap.Until = g.Until
