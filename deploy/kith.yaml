@@ -4443,12 +4443,15 @@ data:
       # enforced, and `kith policy apply` refuses NetworkPolicies (docs/policy/safeguards.md).
       #tenantAudit: true
 
-    # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
-    # limited when the table is 80% full.
+    # How the pods' connections start and end. Regardless of these settings, the pods with the most conntrack entries are
+    # limited when the node's table is 80% full.
     #connections:
       # Maximum rate and burst of new connections per pod: `off`, or 10 to 1000000 per second. Excess packets are dropped, so
       # clients wait and retry.
       #newPerSecond: off
+      # Reset both ends of an open TCP connection once policies have denied it for this long: `1s` to `1h`, or `off`. With `off`, such
+      # connections and those of deleted pods are dropped silently (docs/concepts/connection-resets.md).
+      #resetAfter: 30s
 
     # Flow records for `kith flows`.
     #flows:
@@ -4553,7 +4556,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: 4e5d8c6adfacc5bc9b6731c7c9ced17050cffe1ea7916c520e4144bdb33e3a0d
+        checksum/config: 4d16a47fa344b3412ef8d72763ccc0d8814d556c5c33526e470028906054fc88
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4648,7 +4651,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: 4e5d8c6adfacc5bc9b6731c7c9ced17050cffe1ea7916c520e4144bdb33e3a0d
+        checksum/config: 4d16a47fa344b3412ef8d72763ccc0d8814d556c5c33526e470028906054fc88
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
