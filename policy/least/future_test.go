@@ -248,3 +248,26 @@ func TestNameThatNoRuleCanHoldIsUndecided(t *testing.T) {
 	}
 	checkUndecided(t, s.suggestWith(t, Question{}), "allow a parent domain with kith.network/subdomains-of")
 }
+
+// A history merges nine clients of a VPN in 100.64.0.0/10 into 100.0.0.0/8.
+func TestMergedPrivateClientsDoNotProveAPublicPort(t *testing.T) {
+	for _, tt := range []struct {
+		cidr                 string
+		isUndecided, hasNote bool
+	}{{"100.0.0.0/8", true, true}, {"172.0.0.0/8", true, true}, {"20.0.0.0/8", false, false}, {"0.0.0.0/0", false, true}} {
+		s := newScenario(t, webAndDBSpec+"20.0.2.7 > shop/web:443 9\n")
+		cidrs := kithtest.Prefixes(tt.cidr)
+		for i, record := range s.records {
+			if record.Source.Who == nil {
+				s.records[i].Source = flow.Party{Address: cidrs[0].Addr(), Summary: &flow.PartySummary{Name: "*", CIDRs: cidrs}}
+			}
+		}
+		r := s.suggestWith(t, Question{})
+		if got := len(r.Undecided) > 0; got != tt.isUndecided {
+			t.Errorf("%s: got the undecided rules %q, want one: %t", tt.cidr, r.Undecided, tt.isUndecided)
+		}
+		if got := strings.Contains(fmt.Sprint(r.Notes), "denies private IPs"); got != tt.hasNote {
+			t.Errorf("%s: got the notes %q, want one on private IPs: %t", tt.cidr, r.Notes, tt.hasNote)
+		}
+	}
+}

@@ -23,6 +23,10 @@ func privateIPv4Networks() (all []netip.Prefix) {
 	return all
 }
 
+func hasPrivateIPs(cidr netip.Prefix) bool {
+	return slices.ContainsFunc(privateIPv4Networks(), cidr.Overlaps)
+}
+
 // internetOf returns the CIDR that contains all public IPs in the family of a. For IPv6, that is the range from which
 // IANA allocates global unicast addresses.
 func internetOf(a netip.Addr) netip.Prefix {
@@ -54,8 +58,10 @@ func (r *Result) publicPorts(s *workload) (probably, clearly map[string]bool) {
 		networks[port][network] = true
 		// A history merges clients into a CIDR of more than one network only if there are many of them.
 		isMerged := t.from.network.IsValid() && t.from.network.Bits() < network.Bits()
-		clearly[port] = clearly[port] || isMerged || len(networks[port]) > maxPartnerNetworks
-		probably[port] = clearly[port] || len(networks[port]) >= minPublicNetworks
+		// The clients of one private range, such as 100.64.0.0/10, are merged into the /8 around that range.
+		mayAllBePrivate := t.from.network.Bits() > 0 && hasPrivateIPs(t.from.network)
+		clearly[port] = clearly[port] || isMerged && !mayAllBePrivate || len(networks[port]) > maxPartnerNetworks
+		probably[port] = probably[port] || isMerged || len(networks[port]) >= minPublicNetworks
 	}
 	return probably, clearly
 }

@@ -66,12 +66,14 @@ func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rule
 	var neededPeers []*peerPorts
 	isPublicPort, isClearlyPublic := r.publicPorts(s)
 	maybePartners := peerPorts{peerKind: internetClients}
+	mayDenyPrivateClients := false
 	for _, t := range r.allowedTraffic {
 		if t.subject(d).workload != s || !r.snapshot.needsRule(t, d) {
 			continue
 		}
 		peer, kind := t.peer(d), t.peerKindFor(d)
 		if kind == publicClients && isPublicPort[t.portText()] {
+			mayDenyPrivateClients = mayDenyPrivateClients || hasPrivateIPs(peer.network)
 			peer, kind = endpoint{address: internetOf(peer.address).Addr()}, internetClients
 			if !isClearlyPublic[t.portText()] {
 				maybePartners.addPort(t)
@@ -101,6 +103,9 @@ func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rule
 		}
 		rules = append(rules, r.buildRule(s, d, peerGroup))
 		neededPeers = rest
+	}
+	if mayDenyPrivateClients {
+		r.addNote("%s may have private clients that the history merged with public IPs; the rule for the internet denies private IPs, so add their networks", s)
 	}
 	if len(maybePartners.ports) > 0 {
 		maybePartners.compactPorts()
