@@ -2,6 +2,7 @@ package history
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 )
@@ -138,19 +139,23 @@ func joinOverlapping(all []Gap) (joined []Gap) {
 	return joined
 }
 
-// joinOnePair returns one gap fewer. It joins brief restarts first, and only with each other, so that restarts never
-// create or lengthen a gap that makes a result inconclusive.
+// joinOnePair returns one gap fewer. It joins brief restarts only with each other, so that restarts never create a gap
+// that makes a result inconclusive. Restarts go first, unless the other gaps are more numerous and as close, because
+// older versions take joined restarts for one outage.
 func joinOnePair(all []Gap) []Gap {
 	brief := slices.DeleteFunc(slices.Clone(all), func(g Gap) bool { return !g.IsBrief() })
 	others := slices.DeleteFunc(all, Gap.IsBrief)
-	if len(brief) > 1 {
+	_, briefDistance := closestPair(brief)
+	_, otherDistance := closestPair(others)
+	if len(brief) >= len(others) || briefDistance < otherDistance {
 		return append(others, joinClosest(brief)...)
 	}
 	return append(joinClosest(others), brief...)
 }
 
-// joinClosest joins the two gaps of equal cause that have the least time between them. Two such gaps must exist.
-func joinClosest(all []Gap) []Gap {
+// closestPair sorts all, and finds the two neighbors of equal cause that have the least time between them. Without such
+// a pair, that time is the longest Duration.
+func closestPair(all []Gap) (first int, between time.Duration) {
 	slices.SortFunc(all, func(a, b Gap) int {
 		return cmp.Or(cmp.Compare(a.Cause, b.Cause), a.From.Compare(b.From), cmp.Compare(a.Node, b.Node))
 	})
@@ -161,6 +166,15 @@ func joinClosest(all []Gap) []Gap {
 			best = i
 		}
 	}
+	if best < 0 {
+		return best, math.MaxInt64
+	}
+	return best, distance(best)
+}
+
+// joinClosest joins the closestPair, which must exist.
+func joinClosest(all []Gap) []Gap {
+	best, _ := closestPair(all)
 	all[best].BriefRestarts = all[best].IsBrief() && all[best+1].IsBrief()
 	all[best].Until = Later(all[best].Until, all[best+1].Until)
 	if all[best].BriefRestarts || all[best].Node != all[best+1].Node {

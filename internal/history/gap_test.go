@@ -50,3 +50,19 @@ func TestRestartsWithoutAPauseAreOneOutage(t *testing.T) {
 		t.Errorf("got %+v, want one gap that is not brief", got)
 	}
 }
+
+// Older versions take joined restarts for one outage, which would span ten days here.
+func TestDistantRestartsStayApartAmongManyOtherGaps(t *testing.T) {
+	gapAt := func(cause Cause, after time.Duration) Gap {
+		return Gap{Node: "node-1", Cause: cause, From: testTime().Add(after), Until: testTime().Add(after + time.Minute)}
+	}
+	restarts := []Gap{gapAt(CauseAgentDown, 0), gapAt(CauseAgentDown, 10*day)}
+	var losses []Gap
+	for i := range time.Duration(MaxGaps) {
+		losses = append(losses, gapAt(CauseDenialsLost, i*time.Hour))
+	}
+	got := slices.DeleteFunc(MergeGaps(restarts, losses), func(g Gap) bool { return g.Cause != CauseAgentDown })
+	if want := MergeGaps(restarts); !slices.Equal(got, want) {
+		t.Errorf("got the restarts %+v, want %+v", got, want)
+	}
+}
