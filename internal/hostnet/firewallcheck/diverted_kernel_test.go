@@ -37,6 +37,7 @@ func TestNATRuleThatMayForwardAPortIsAWarning(t *testing.T) {
 		{"all but a floating IP", rule + "! -d 192.0.2.200" + toNode, proxy},
 		{"ipset that limits only local pods", rule + "-i kith-+ -m set ! --match-set s dst -j RETURN; " + rule + toNode, proxy},
 		{"set with the node's network", nft("ip daddr { 127.0.0.1, 192.0.2.0/24 }"), proxy},
+		{"Service IP with IPVS", "ip link add kube-ipvs0 type bridge; ip addr add 10.96.0.10/32 dev kube-ipvs0; " + rule + "-d 10.96.0.10" + toNode, proxy},
 		{"TPROXY", "iptables -t mangle -A PREROUTING -p tcp -m set --match-set s dst -j TPROXY --on-port 1", proxy},
 		{"the remedy", rule + "-m set --match-set s dst -m addrtype --dst-type LOCAL" + toNode, nil},
 	} {

@@ -66,8 +66,9 @@ func (l listener) accepts(ip netip.Addr) bool {
 }
 
 // isOnLink reports whether ip is in the subnet of an interface, as a floating IP that moves by ARP or NDP is.
+// An address that equals ip does not count, because kube-ipvs0 has every Service's IP.
 func (h host) isOnLink(ip netip.Addr) bool {
-	return slices.ContainsFunc(h.addresses, func(a netlink.Addr) bool { return a.Contains(ip.AsSlice()) })
+	return slices.ContainsFunc(h.addresses, func(a netlink.Addr) bool { return a.Contains(ip.AsSlice()) && !a.IP.Equal(ip.AsSlice()) })
 }
 
 // interfaceOf returns the name of the interface that has ip, or "" if there is none.
