@@ -37,7 +37,7 @@ func TestWarningBecomesAnErrorOnlyWithoutProgress(t *testing.T) {
 	}
 }
 
-// lastingWarnings has every code that can stay a warning, by the reason for which that warning loses no protection.
+// lastingWarnings has every code that can stay a warning, by the reason for which that warning is not an error.
 var lastingWarnings = map[string]string{
 	"the fault drops traffic or fails closed": `PodInterfaceConfigured PodNetworkContended HostPortReserved HostPortsNotRestored
 		FirewallDropsPodTraffic FirewallDropsNodeTraffic ReversePathConflict RouteCheckFailed PodCIDRRefused PodCIDRCoversLocalServer
@@ -48,7 +48,8 @@ var lastingWarnings = map[string]string{
 	"traffic stays encrypted with the current keys": "LaneStalled GossipMemberDown GossipDropped GossipKeyWanted KeyRotationWaiting ClaimNotPublished",
 	"the agent has repaired the fault":              "StateDamaged PolicyTableModified KernelDisagrees",
 	"the object applies as it is written":           "EgressGatewayUnused EgressGatewayOrderedByAge EgressDestinationIgnored NodeFirewallUnused",
-	"the case that loses protection is an error":    "InputStale CRDMissing EgressGatewayBypassed PodTrafficDiverted",
+	"the case that loses protection is an error":    "InputStale CRDMissing EgressGatewayBypassed",
+	"a loss is possible; a known one is an error":   "PodTrafficDiverted",
 	"the node has never had this protection":        "MigrationUnencrypted NodeBehind",
 	"the rule may not be meant for Kith's traffic":  "FirewallRuleBypassed",
 	"only reports and load are affected":            "ProblemsOmitted Unclassified DirectDigestsRecommended FlowRecordingFailed FlowExportStalled HistoryWriteFailed",
