@@ -71,6 +71,10 @@ type Deps struct {
 	Links       Links
 	Gate        Gate
 	Connections Connections
+	// EndsConnectionsFirst, if not nil, reports whether to call Connections.End before the veth is deleted. End then also
+	// sees the entries that are masqueraded toward the pod, which the kernel deletes with the veth. It must return false
+	// unless a closed Gate keeps packets from creating entries.
+	EndsConnectionsFirst func() bool
 	// ReservedPorts lists the ports that ADD rejects as host ports.
 	ReservedPorts ReservedPorts
 	// Ready returns the reason why the agent cannot serve an ADD now, or nil.
@@ -167,24 +171,34 @@ func attach(ctx context.Context, d Deps, a Attachment, open func(Attachment) err
 	return nil
 }
 
-// detach deletes an attachment. It first blocks the pod's traffic, then deletes the veth, and then the conntrack
-// entries, which no packet can recreate by then. It deletes the record and frees the IPs only if all of that succeeds,
-// so that the next pod with those IPs inherits no state.
+// detach deletes an attachment. It first blocks the pod's traffic, and then deletes the veth and the conntrack entries,
+// which no packet can recreate by then. It deletes the record and frees the IPs only if all of that succeeds, so that
+// the next pod with those IPs inherits no state.
 func detach(ctx context.Context, d Deps, a Attachment) error {
 	var errs []error
+	endConnections := func() {
+		if len(errs) > 0 || len(a.Addresses) == 0 {
+			return
+		}
+		if err := d.Connections.End(ctx, a.Addresses); err != nil {
+			errs = append(errs, fmt.Errorf("delete conntrack entries of %s: %w", a.Key, err))
+		}
+	}
+	endsFirst := d.EndsConnectionsFirst != nil && d.EndsConnectionsFirst()
 	if err := d.Gate.Close(ctx, a); err != nil {
 		errs = append(errs, fmt.Errorf("close %s: %w", a.Key, err))
+	}
+	if endsFirst {
+		endConnections()
 	}
 	if err := d.Links.Delete(ctx, a.HostInterface); err != nil {
 		errs = append(errs, fmt.Errorf("delete link of %s: %w", a.Key, err))
 	}
+	if !endsFirst {
+		endConnections()
+	}
 	if len(errs) > 0 {
 		return errors.Join(errs...)
-	}
-	if len(a.Addresses) > 0 {
-		if err := d.Connections.End(ctx, a.Addresses); err != nil {
-			return fmt.Errorf("delete conntrack entries of %s: %w", a.Key, err)
-		}
 	}
 	if err := d.Addresses.Release(a.Key); err != nil {
 		return fmt.Errorf("release addresses of %s: %w", a.Key, err)

@@ -85,6 +85,8 @@ func startCrashAgent(t *testing.T, stateDir string, killer *agentKiller) crashAg
 		Addresses: pods.ipam, Records: pods.ipam, Links: pods.links, Gate: enforce.NewGate(input, cluster),
 		Connections: limiter.New(env.log, kernel.New("/proc/sys"), conntrackLimitRules{pods.enforcer}, pods.ipam.List),
 		Ready:       func(context.Context) error { return nil }, MTU: func() int { return 1420 },
+
+		EndsConnectionsFirst: pods.enforcer.Completed,
 	}}
 	a.stop = sync.OnceFunc(func() {
 		cancel()

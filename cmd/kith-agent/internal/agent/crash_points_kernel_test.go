@@ -207,6 +207,8 @@ func (k *agentKiller) wrap(d cni.Deps) cni.Deps {
 		Addresses: w, Records: w, Gate: w, Connections: w, Links: killingLinks(w),
 		Ready: func(ctx context.Context) error { defer k.around("Ready")(); return d.Ready(ctx) },
 		MTU:   func() int { defer k.around("MTU")(); return d.MTU() },
+
+		EndsConnectionsFirst: d.EndsConnectionsFirst, // changes nothing, so it needs no crash points
 	}
 }
 

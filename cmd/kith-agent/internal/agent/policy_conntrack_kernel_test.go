@@ -214,7 +214,8 @@ func (l *podLab) cniRequest(name string) cni.Request {
 func (l *podLab) cniDeps(number byte) cni.Deps {
 	h := fixedIPAM{l, number}
 	return cni.Deps{
-		Addresses: h, Records: h, Links: veth.New("/proc/sys"), Gate: l, Connections: l.conntrackCleaner,
+		EndsConnectionsFirst: func() bool { return true },
+		Addresses:            h, Records: h, Links: veth.New("/proc/sys"), Gate: l, Connections: l.conntrackCleaner,
 		Ready: func(context.Context) error { return nil }, MTU: func() int { return 1420 },
 	}
 }

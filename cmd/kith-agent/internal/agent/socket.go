@@ -23,6 +23,8 @@ func (a *agent) serveSocket(ctx context.Context) error {
 		Addresses: a.pods.ipam, Records: a.pods.ipam, Links: a.pods.links,
 		Gate: watchedGate{a.policy.newGate(a.mesh.announcer), a.policy.denialWatcher}, MTU: a.mesh.podMTU, Connections: a.policy.conntrackLimiter,
 		ReservedPorts: ReservedPorts(a.cfg), AdoptMAC: a.pods.podRepairer.AdoptMAC,
+		// Until the watches have synced, closing the gate blocks nothing.
+		EndsConnectionsFirst: func() bool { return a.resetsConnections() && a.policy.enforcer.Completed() },
 		Ready: func(context.Context) error {
 			if reasons := a.notReadyReasons(); len(reasons) > 0 {
 				return fmt.Errorf("%w: %s", cni.ErrUnavailable, strings.Join(reasons, "; "))
