@@ -90,11 +90,12 @@ func WaitingEnds(c conntrack.Connection) []End {
 	return []End{Client(c), Server(c)}
 }
 
-// IsWorking reports whether packets have passed in both directions of a TCP entry. Probes and their answers create no
-// such entry. After the entry of an ended connection was deleted, it therefore means that another connection has the
-// same addresses.
-func IsWorking(c conntrack.Connection) bool {
-	return c.Offloaded || c.Answered && stateSynReceived <= c.Class.State && c.Class.State <= stateTimeWait
+// IsReusedBy reports whether another connection has the end's addresses. c is their conntrack entry, after that of the
+// ended connection was deleted. Probes and their answers create no entry with packets in both directions. The ended
+// connection's last packets may create one with swapped roles.
+func (e End) IsReusedBy(c conntrack.Connection) bool {
+	isWorking := c.Offloaded || c.Answered && stateSynReceived <= c.Class.State && c.Class.State <= stateTimeWait
+	return isWorking && (e == Client(c) || e == Server(c))
 }
 
 // FlowOf returns the flow by which policies decide a TCP entry.

@@ -20,8 +20,10 @@ const (
 // job is an end that waits for its reset.
 type job struct {
 	reset.Notice
-	peerVeth string // of the local pod that had the end's remote IP when the job was queued, if any
-	notified string // the node that was last sent the notice, if any
+	peerVeth string       // of the local pod that had the end's remote IP when the job was queued, if any
+	notified string       // the node that was last sent the notice, if any
+	answer   reset.Answer // to the probe, once resets is positive
+	resets   int          // the RSTs that were sent
 	attempts int
 	due      time.Time
 }

@@ -59,7 +59,7 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 	if err != nil && !errors.Is(err, conntrack.ErrAbsent) { // the conntrack limiter reports an absent table
 		return err
 	}
-	w.scanAt = time.Time{}
+	w.scanAt, w.hasScanned = time.Time{}, true
 	maps.DeleteFunc(w.orphans, func(_ netip.Addr, due time.Time) bool { return !due.After(start) })
 	return nil
 }
@@ -103,14 +103,22 @@ func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]b
 
 // record adds a connection that a scan has found. It returns false if there is no room.
 func (w *Watcher) record(d *denial) bool {
+	w.mu.Lock()
+	since := w.revoked
+	w.mu.Unlock()
+	d.mayBeGone = d.verdict == reset.PeerReleased || d.lacksPeer() && !w.hasScanned
 	if old := w.denials[d.name]; old != nil {
-		d.due = old.due
+		since = time.Now()
+		d.due, d.mayBeGone = old.due, old.mayBeGone
 		d.isAbandoned = d.isAbandoned || old.isAbandoned
 	} else if len(w.denials) >= maxDenials {
 		return false
 	}
 	d.seen = time.Now()
+	if w.scanAt.IsZero() { // no revocation has caused this scan
+		since = d.seen
+	}
 	w.denials[d.name] = d
-	w.schedule(d)
+	w.schedule(d, since)
 	return true
 }

@@ -24,6 +24,9 @@ const (
 	roundInterval    = 10 * time.Millisecond
 )
 
+// resetCopies is how often a RST is sent, unless a veth carries it. Nothing acknowledges a RST, so a loss goes unnoticed.
+const resetCopies = 3
+
 type (
 	// Conntrack reads and deletes the node's conntrack entries.
 	Conntrack interface {
@@ -147,6 +150,7 @@ func (s *Sender) Run(ctx context.Context) error {
 		case a := <-answers:
 			s.onAnswer(a)
 		case <-alarm(s.queue.next(), nextRound):
+			s.drainResponses()
 			s.runRound()
 			nextRound = time.Now().Add(roundInterval)
 		}
@@ -188,10 +192,13 @@ func (s *Sender) runRound() {
 	for _, j := range s.queue.takeDue(time.Now(), attemptsPerRound) {
 		switch {
 		case j.attempts > maxAttempts:
-			s.summary.unanswered++
-			s.finish(j)
+			if s.finish(j); j.resets == 0 {
+				s.summary.unanswered++
+			}
 		case s.isSuperseded(j):
 			s.finish(j)
+		case j.resets > 0:
+			s.sendReset(j, j.answer)
 		default:
 			wanted = append(wanted, j)
 		}
@@ -209,7 +216,7 @@ func (s *Sender) isSuperseded(j *job) bool {
 	}
 	entry, _, err := s.Conntrack.FindTCP(j.Local, j.Remote)
 	s.noteError(err)
-	return err != nil || reset.IsWorking(entry)
+	return err != nil || j.IsReusedBy(entry)
 }
 
 func (s *Sender) probe(jobs []*job) error {
@@ -236,19 +243,39 @@ func (s *Sender) probe(jobs []*job) error {
 }
 
 func (s *Sender) onAnswer(a reset.Answer) {
-	if !s.session.probed[a.Socket] {
-		return
+	switch j := s.queue.jobs[a.Socket]; {
+	case !s.session.probed[a.Socket]:
+	case a.IsNew || a.IsOpen && !s.isSuperseded(j):
+		s.sendReset(j, a)
+	default:
+		s.finish(j)
 	}
-	j := s.queue.jobs[a.Socket]
-	if a.IsNew || a.IsOpen && !s.isSuperseded(j) {
-		if s.session.Reset(a, s.pods[a.Local.Addr()]) != nil {
-			return // the next probe reports a lasting error
-		}
-		if a.IsOpen {
-			s.count(j)
+}
+
+func (s *Sender) sendReset(j *job, a reset.Answer) {
+	pod := s.pods[j.Local.Addr()]
+	if s.session.Reset(a, pod) != nil {
+		return // the next probe reports a lasting error
+	}
+	if a.IsOpen && j.resets == 0 {
+		s.count(j)
+	}
+	j.answer, j.resets = a, j.resets+1
+	if pod != nil || a.IsNew || j.resets == resetCopies {
+		s.finish(j)
+	}
+}
+
+// drainResponses handles the queued answers and messages, so that a starved node retries nothing that has succeeded.
+func (s *Sender) drainResponses() {
+	for range len(s.messages) {
+		s.onMessage(<-s.messages)
+	}
+	if s.session != nil {
+		for range len(s.session.answers) {
+			s.onAnswer(<-s.session.answers)
 		}
 	}
-	s.finish(j)
 }
 
 func (s *Sender) openSession() error {
@@ -259,7 +286,7 @@ func (s *Sender) openSession() error {
 	if err != nil {
 		return err
 	}
-	s.session = &session{prober, map[reset.Socket]bool{}, make(chan reset.Answer, attemptsPerRound), make(chan struct{})}
+	s.session = &session{prober, map[reset.Socket]bool{}, make(chan reset.Answer, 4*attemptsPerRound), make(chan struct{})}
 	go s.session.readAnswers()
 	return nil
 }

@@ -95,7 +95,7 @@ func (n *sendingNode) expectAfter(t *testing.T, wait time.Duration, want ...rese
 	time.Sleep(wait)
 	n.resetMu.Lock()
 	defer n.resetMu.Unlock()
-	if !slices.Equal(n.resets, want) {
+	if !slices.Equal(slices.Compact(slices.Clone(n.resets)), want) {
 		t.Fatalf("got resets of %v, want %v", n.resets, want)
 	}
 }

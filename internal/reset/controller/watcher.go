@@ -23,6 +23,9 @@ const (
 	// maxUndecided is how long a connection is remembered while its denial may end by itself. The change that makes
 	// the denial last causes another scan.
 	maxUndecided = time.Hour
+	// minUnknownDelay is the least time that a pod IP gets to regain an identity, if the node did not see its pod's
+	// deletion. It covers several renewals of a new pod's announcement.
+	minUnknownDelay = time.Minute
 	// A step is followed by a pause of stepPauseFactor times its duration, between these limits.
 	stepPauseFactor            = 10
 	minStepPause, maxStepPause = 200 * time.Millisecond, 2 * time.Second
@@ -38,9 +41,11 @@ type WatcherOptions struct {
 	// CatchUp returns nil once the kernel has everything that the API server had, at the time of the call, about the
 	// given pods and their policies.
 	CatchUp func(context.Context, []identity.PodKey) error
-	// IsProxied reports whether a transparent proxy on this node has taken the place of a server. Such a connection works
-	// although the policies deny it.
-	IsProxied func(server reset.Socket) bool
+	// PodsConfirmed returns the last time at which the node is known to have had all pods.
+	PodsConfirmed func() time.Time
+	// IsProxied reports whether a socket of this node has taken the place of an end, as a transparent proxy's does. Such a
+	// connection works although the policies deny it.
+	IsProxied func(reset.Socket) bool
 	Reset     func(reset.Cause, []reset.End)
 }
 
@@ -49,14 +54,16 @@ type Watcher struct {
 	WatcherOptions
 	wakeup chan struct{}
 
-	mu     sync.Mutex
-	events events
-	isIdle bool // there are no denials, so only a revocation matters
+	mu      sync.Mutex
+	events  events
+	revoked time.Time // when the last revocation was written
+	isIdle  bool      // there are no denials, so only a revocation matters
 
 	// Only the goroutine of Run uses the fields below.
 	denials                 map[conntrack.Name]*denial
 	orphans                 map[netip.Addr]time.Time // when to look for the connections of each orphaned IP
 	scanAt, scanPausedUntil time.Time
+	hasScanned              bool // the first scan is done, or was not needed
 	needsReview             bool
 	confirming              chan confirmation // nil unless CatchUp is running
 	confirmPausedUntil      time.Time
@@ -76,6 +83,7 @@ type denial struct {
 	flow        policy.Flow
 	ends        []reset.End
 	isAbandoned bool      // the peer's pod was deleted at least Watcher.Delay ago
+	mayBeGone   bool      // the peer had no identity when it was found, and its deletion may have gone unseen
 	seen        time.Time // when a scan last found the entry
 	due         time.Time // when to end the connection; zero while its denial may end by itself
 }
@@ -99,7 +107,9 @@ func (w *Watcher) Committed(r compile.Revocations) {
 		return
 	}
 	w.events.written = true
-	w.events.Rules = w.events.Rules || r.Rules
+	if r.Rules {
+		w.events.Rules, w.revoked = true, time.Now()
+	}
 	w.events.Orphaned = append(w.events.Orphaned, r.Orphaned...)
 	task.Wake(w.wakeup)
 }
@@ -162,7 +172,7 @@ func (w *Watcher) step(ctx context.Context, confirmed time.Time) error {
 		return err
 	}
 	w.startConfirmation(ctx)
-	return w.end(reset.PodDeleted, func(d *denial) bool { return d.verdict == reset.PeerReleased })
+	return w.end(reset.PodDeleted, func(d *denial) bool { return d.verdict == reset.PeerReleased && !d.mayBeGone })
 }
 
 // takeEvents schedules the work for the recent events, and returns the IPs of the pods that are being deleted.
@@ -201,21 +211,27 @@ func (w *Watcher) review(ctx context.Context, confirmed time.Time) error {
 				return err
 			}
 			for _, d := range batch {
-				w.schedule(d)
+				w.schedule(d, time.Now())
 			}
 		}
 	}
 	w.needsReview = false
 	return errors.Join(
-		w.end(reset.PodDeleted, func(d *denial) bool { return d.isDue(confirmed) && d.isAbandoned }),
+		w.end(reset.PodDeleted, func(d *denial) bool { return d.isDue(confirmed) && d.lacksPeer() }),
 		w.end(reset.PolicyDenied, func(d *denial) bool { return d.isDue(confirmed) }))
 }
 
-// schedule starts or stops the delay of a connection, according to its verdict.
-func (w *Watcher) schedule(d *denial) {
+// schedule starts or stops the delay of a connection, according to the verdict that it has had since a time.
+func (w *Watcher) schedule(d *denial, since time.Time) {
 	switch {
 	case d.verdict == reset.Denied:
-		d.due = earlier(d.due, time.Now().Add(w.Delay))
+		d.due = earlier(d.due, since.Add(w.Delay))
+	case d.lacksPeer() && d.mayBeGone:
+		d.due = earlier(d.due, since.Add(max(w.Delay, minUnknownDelay)))
+		// CatchUp cannot ask for an unknown pod, so the watch of all pods must be current.
+		if d.isDue(time.Now()) && time.Since(w.PodsConfirmed()) > minUnknownDelay {
+			d.due = time.Now().Add(minUnknownDelay)
+		}
 	case d.verdict == reset.PeerUnknown && d.isAbandoned:
 		d.due = earlier(d.due, time.Now())
 	case d.verdict == reset.Allowed || time.Since(d.seen) > maxUndecided:
@@ -223,6 +239,10 @@ func (w *Watcher) schedule(d *denial) {
 	default:
 		d.due = time.Time{}
 	}
+}
+
+func (d *denial) lacksPeer() bool {
+	return d.verdict == reset.PeerUnknown || d.verdict == reset.PeerReleased
 }
 
 func (d *denial) isDue(at time.Time) bool { return !d.due.IsZero() && !d.due.After(at) }
@@ -246,10 +266,11 @@ func (w *Watcher) startConfirmation(ctx context.Context) {
 	}
 	pods := map[identity.PodKey]bool{}
 	for _, d := range w.denials {
-		if d.isDue(now) {
-			for _, pod := range d.pods {
-				pods[pod] = true
-			}
+		if !d.isDue(now) {
+			continue
+		}
+		for _, pod := range d.pods {
+			pods[pod] = true
 		}
 	}
 	result := make(chan confirmation, 1)
@@ -277,7 +298,7 @@ func (w *Watcher) end(cause reset.Cause, matches func(*denial) bool) error {
 			continue
 		}
 		delete(w.denials, name)
-		if !slices.ContainsFunc(d.ends, func(e reset.End) bool { return !e.IsClient && w.IsProxied(e.Socket) }) {
+		if !slices.ContainsFunc(d.ends, func(e reset.End) bool { return w.IsProxied(e.Socket) }) {
 			names = append(names, name)
 			ends = append(ends, d.ends...)
 		}

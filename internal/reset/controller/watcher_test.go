@@ -93,6 +93,7 @@ type watchedNode struct {
 	*Watcher
 	table                                     fakeConntrack
 	labelsWait, apiDown, writeFails, hasProxy atomic.Bool
+	podsStale                                 atomic.Bool
 	resetEnds                                 atomic.Int32
 
 	compilerMu sync.Mutex
@@ -114,6 +115,12 @@ func admitting(app string) policy.Policy {
 }
 
 func startWatchedNode(t *testing.T) *watchedNode {
+	n := startWithPeer(t, webPod("web", remoteIP))
+	time.Sleep(time.Minute)
+	return n
+}
+
+func startWithPeer(t *testing.T, peer identity.Pod) *watchedNode {
 	n := &watchedNode{compiler: compile.NewCompiler()}
 	n.Watcher = NewWatcher(WatcherOptions{
 		Log: slog.New(slog.DiscardHandler), Delay: testDelay, Conntrack: &n.table, CatchUp: n.catchUp,
@@ -121,8 +128,9 @@ func startWatchedNode(t *testing.T) *watchedNode {
 			Enforcer: n, Look: n.look, LabelsWait: func(identity.PodKey) bool { return n.labelsWait.Load() },
 			OwnIPs: func() ([]netip.Addr, error) { return []netip.Addr{unlistedIP}, nil },
 		},
-		IsProxied: func(reset.Socket) bool { return n.hasProxy.Load() },
-		Reset:     func(_ reset.Cause, ends []reset.End) { n.resetEnds.Add(int32(len(ends))) },
+		PodsConfirmed: func() time.Time { return map[bool]time.Time{false: time.Now()}[n.podsStale.Load()] },
+		IsProxied:     func(reset.Socket) bool { return n.hasProxy.Load() },
+		Reset:         func(_ reset.Cause, ends []reset.End) { n.resetEnds.Add(int32(len(ends))) },
 	})
 	go n.Run(t.Context())
 	n.table.set(established(remoteIP, localIP))
@@ -133,10 +141,9 @@ func startWatchedNode(t *testing.T) *watchedNode {
 		c.PutNamespace(identity.Namespace{Name: "shop"})
 		c.PutPod(identity.Pod{Namespace: "shop", Name: "db", UID: "db"})
 		c.PutAttachment(compile.Attachment{Pod: identity.PodKey{Namespace: "shop", Name: "db"}, Interface: "kith-0000000001", Addresses: []netip.Addr{localIP}})
-		c.PutPod(webPod("web", remoteIP))
+		c.PutPod(peer)
 		c.PutPolicy(admitting("web"))
 	})
-	time.Sleep(time.Minute)
 	return n
 }
 

@@ -29,12 +29,13 @@ import (
 type Prober struct {
 	segments               *tcpprobe.Prober
 	podCIDRs, noMasquerade []netip.Prefix
+	linkIndexes            map[string]int // cached until the next call of Listen
 }
 
 // Open returns a Prober for a node with the given pod CIDRs. Its pods keep their IPs toward noMasquerade.
 func Open(podCIDRs, noMasquerade []netip.Prefix) (*Prober, error) {
 	segments, err := tcpprobe.Open()
-	return &Prober{segments, podCIDRs, noMasquerade}, err
+	return &Prober{segments, podCIDRs, noMasquerade, map[string]int{}}, err
 }
 
 // Close closes the Prober, and makes Read return an error.
@@ -42,6 +43,7 @@ func (p *Prober) Close() error { return p.segments.Close() }
 
 // Listen selects the ends whose answers Read must return.
 func (p *Prober) Listen(all []reset.Socket) error {
+	clear(p.linkIndexes)
 	connections := make([]tcpprobe.Connection, len(all))
 	for i, s := range all {
 		connections[i] = tcpprobe.Connection(s)
@@ -99,7 +101,7 @@ var (
 
 func (p *Prober) pathTo(s reset.Socket, pod *cni.Attachment) (tcpprobe.Path, error) {
 	if pod != nil {
-		return pathOnLink(pod.HostInterface, pod.PodMAC)
+		return p.pathOnLink(pod.HostInterface, pod.PodMAC)
 	}
 	// A pod keeps its IP on the way to an egress gateway, whose routes need the mark.
 	var mark uint32
@@ -116,14 +118,17 @@ func (p *Prober) pathTo(s reset.Socket, pod *cni.Attachment) (tcpprobe.Path, err
 	case link == "lo":
 		return tcpprobe.Path{}, errOwnSocket
 	case isFromPod && slices.Contains(compile.Devices[:], link):
-		return pathOnLink(link, cni.MAC{})
+		return p.pathOnLink(link, cni.MAC{})
 	case reset.Contains(p.podCIDRs, s.Local.Addr()), isFromPod && !reset.Contains(p.noMasquerade, s.Local.Addr()):
 		return tcpprobe.Path{}, errNoPath
 	}
 	return tcpprobe.Path{}, nil
 }
 
-func pathOnLink(name string, receiver cni.MAC) (tcpprobe.Path, error) {
+func (p *Prober) pathOnLink(name string, receiver cni.MAC) (tcpprobe.Path, error) {
+	if index, known := p.linkIndexes[name]; known {
+		return tcpprobe.Path{Link: index, MAC: receiver}, nil
+	}
 	link, err := netlink.LinkByName(name)
 	if _, isDeleted := errors.AsType[netlink.LinkNotFoundError](err); isDeleted {
 		return tcpprobe.Path{}, errNoPath
@@ -131,5 +136,6 @@ func pathOnLink(name string, receiver cni.MAC) (tcpprobe.Path, error) {
 	if err != nil {
 		return tcpprobe.Path{}, fmt.Errorf("find %s: %w", name, err)
 	}
+	p.linkIndexes[name] = link.Attrs().Index
 	return tcpprobe.Path{Link: link.Attrs().Index, MAC: receiver}, nil
 }

@@ -47,6 +47,7 @@ func (pc *policyComponent) wireResets() {
 		Log: pc.log, Delay: pc.cfg.Connections.ResetAfter, Conntrack: pc.conntrack,
 		Rules:   resetcontroller.Rules{Enforcer: pc.enforcer, LabelsWait: pc.input.LabelsWait, OwnIPs: pc.conntrack.Own, Look: withKernelTable},
 		CatchUp: pc.catchUpPods, IsProxied: isProxied, Reset: pc.resets.Reset,
+		PodsConfirmed: pc.podsConfirmed,
 	})
 }
 
@@ -65,10 +66,14 @@ func (pc *policyComponent) onCommitted(r compile.Revocations) {
 	}
 }
 
-// isProxied reports whether a socket of this node has taken the place of a server whose IP the node does not have.
-func isProxied(server reset.Socket) bool {
-	exists, _ := sockdiag.HasTCP(server.Local, server.Remote) // without sock_diag, assume the common case
-	return exists && !netwalk.HasAddress(server.Local.Addr())
+// isProxied reports whether a socket of this node has taken the place of an end whose IP no interface has.
+func isProxied(end reset.Socket) bool {
+	exists, _ := sockdiag.HasTCP(end.Local, end.Remote) // without sock_diag, assume the common case
+	return exists && !netwalk.HasAddress(end.Local.Addr())
+}
+
+func (pc *policyComponent) podsConfirmed() time.Time {
+	return watchState(pc.watches, apiwatch.Pods).Confirmed
 }
 
 // maxPodQueries limits the pods that catchUpPods queries one by one, because a new policy may affect all nodes at once.
@@ -79,7 +84,7 @@ const maxPodQueries = 64
 func (pc *policyComponent) catchUpPods(ctx context.Context, pods []identity.PodKey) error {
 	if len(pods) > maxPodQueries {
 		// The watch confirms its state once in each period.
-		for start := time.Now(); watchState(pc.watches, apiwatch.Pods).Confirmed.Before(start); {
+		for start := time.Now(); pc.podsConfirmed().Before(start); {
 			if !task.Sleep(ctx, time.Second) {
 				return ctx.Err()
 			}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/conntrack/kernel"
 )
 
 func TestPeersOfDeletedPodAreReset(t *testing.T) {
@@ -62,13 +61,9 @@ func TestPeerThatHasAllDataIsNotReset(t *testing.T) {
 	_, err := io.WriteString(job, "result")
 	mustDo(t, "write", err)
 	mustDo(t, "close", job.CloseWrite())
-	l.waitUntil("the FIN is acknowledged", func() (acknowledged bool) {
-		mustDo(t, "find the entry", l.near.do(func() error {
-			entry, _, err := kernel.Table{}.FindTCP(netip.MustParseAddrPort(job.LocalAddr().String()), netip.MustParseAddrPort(job.RemoteAddr().String()))
-			acknowledged = entry.ClientClosedFirst && !entry.Unacknowledged
-			return err
-		}))
-		return acknowledged
+	l.waitUntil("the FIN is acknowledged", func() bool {
+		entry, _ := l.entryOf(l.near, job)
+		return entry.ClientClosedFirst && !entry.Unacknowledged
 	})
 	l.detach(l.near.attachment)
 	l.requireReset(hung)

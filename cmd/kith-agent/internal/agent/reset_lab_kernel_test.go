@@ -76,7 +76,7 @@ func (l resetLab) start(n, other *resetNode) {
 		},
 	})
 	n.watcher = resetcontroller.NewWatcher(resetcontroller.WatcherOptions{
-		Log: log, Delay: time.Second, Conntrack: table, IsProxied: isProxied, Reset: n.sender.Reset,
+		Log: log, Delay: time.Second, Conntrack: table, IsProxied: isProxied, Reset: n.sender.Reset, PodsConfirmed: time.Now,
 		Rules:   resetcontroller.Rules{Enforcer: n.enforcer, LabelsWait: func(identity.PodKey) bool { return false }, OwnIPs: table.Own, Look: withKernelTable},
 		CatchUp: func(context.Context, []identity.PodKey) error { return nil },
 	})
@@ -123,14 +123,14 @@ func (l resetLab) allowOnly(n *resetNode, port uint16) {
 // detach does the steps of CNI DEL on the near node. The pod's sockets stay open, so they send nothing.
 func (l resetLab) detach(pod cni.Attachment) {
 	n, table := l.near, kernel.New("/proc/sys")
-	deleteOf := resettingTable{table, n.sender}.DeleteOf
-	if n.isOff.Load() {
-		deleteOf = table.DeleteOf
-	}
 	n.watcher.Deleting(pod.Addresses)
 	l.change(n, func(c *compile.Compiler) { c.DeleteAttachment(pod.HostInterface) })
+	deleteVeth := func() error { return veth.New("/proc/sys").Delete(l.Context(), pod.HostInterface) }
 	mustDo(l, "delete the pod", n.do(func() error {
-		return errors.Join(veth.New("/proc/sys").Delete(l.Context(), pod.HostInterface), deleteOf(pod.Addresses))
+		if n.isOff.Load() {
+			return errors.Join(deleteVeth(), table.DeleteOf(pod.Addresses))
+		}
+		return errors.Join(resettingTable{table, n.sender}.DeleteOf(pod.Addresses), deleteVeth())
 	}))
 }
 
