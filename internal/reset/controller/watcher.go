@@ -226,14 +226,14 @@ func (w *Watcher) schedule(d *denial, since time.Time) {
 	switch {
 	case d.verdict == reset.Denied:
 		d.due = earlier(d.due, since.Add(w.Delay))
+	case d.verdict == reset.PeerUnknown && d.isAbandoned:
+		d.due = earlier(d.due, time.Now())
 	case d.lacksPeer() && d.mayBeGone:
 		d.due = earlier(d.due, since.Add(max(w.Delay, minUnknownDelay)))
 		// CatchUp cannot ask for an unknown pod, so the watch of all pods must be current.
 		if d.isDue(time.Now()) && time.Since(w.PodsConfirmed()) > minUnknownDelay {
 			d.due = time.Now().Add(minUnknownDelay)
 		}
-	case d.verdict == reset.PeerUnknown && d.isAbandoned:
-		d.due = earlier(d.due, time.Now())
 	case d.verdict == reset.Allowed || time.Since(d.seen) > maxUndecided:
 		delete(w.denials, d.name)
 	default:
