@@ -128,8 +128,9 @@ func startUnderTraffic(t *testing.T, topology topology, plans map[int]faultPlan)
 	}
 	l.sandboxes = newSandboxLog(logs)
 	addFlows(l.traffic, l.nodes)
+	addHeldConnections(l.traffic, l.nodes)
 	l.configureHostFirewalls(plans)
-	fixture.Must(t, l.cluster.InstallKith(l.ctx, "encryptNodes: true", "wireguard: {implementation: "+*wireGuardFlag+"}"))
+	fixture.Must(t, l.cluster.InstallKith(l.ctx, "encryptNodes: true", shortestResetDelay, "wireguard: {implementation: "+*wireGuardFlag+"}"))
 	l.startEgressGateway(started)
 	fixture.Must(t, runUntilError(l.addInboundFlows, l.startEndpoints, l.startTraffic))
 	return l
@@ -166,13 +167,15 @@ func (c *testCluster) startTraffic() error {
 					return fmt.Errorf("%s does not arrive", f)
 				}
 			}
-			return c.traffic.requireReplies(time.Time{})
+			return errors.Join(c.traffic.requireReplies(time.Time{}), c.traffic.requireHeldOpen(allowed), c.traffic.requireHeldOpen(denied))
 		})
 	}, c.applyStep(renderPolicies(c.nodes)), c.startFirewall)
 	if err != nil {
 		return err
 	}
 	return runUntilError(c.awaitDeniedFlowsStop, func() error {
+		return c.await("the denied connections are reset", c.traffic.requireDeniedResets)
+	}, func() error {
 		return c.awaitEvery(cliInterval, "the mesh is healthy and encrypts node traffic", func() error {
 			run := c.runStatus()
 			if run.exitCode != 0 || !run.decode().All(func(r fixture.AgentStatus) bool { return encryptsNodeTraffic(r, len(c.nodes)-1) }) {

@@ -23,7 +23,11 @@ func TestEachInvariantDetectsOnlyItsOwnViolation(t *testing.T) {
 		return []statusRun{{interval: span(second, second+1), exitCode: exitCode}}
 	}
 	cut, rebooted := faults("line-outage", second, 0, 50), faults("reboot", second, 0, 10)
-	const none, delivered, readable, late, unreported, stale, foreign, lost, unenforced, lateRestore = -1, 0, 1, 2, 3, 4, 5, 6, 7, 8
+	const none, delivered, readable, late, unreported, stale, foreign, lost, unenforced, lateRestore, wrongReset = -1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9
+	reset := func(v verdict, during []faultRecord) roundHistory {
+		held := &heldConnection{verdict: v, from: second.trustedPod, to: third.trustedPod}
+		return roundHistory{faults: during, resets: []connectionReset{{connection: held, at: at(5)}}}
+	}
 	ignoredUntil := func(until int, runs []statusRun, alerts ...string) roundHistory {
 		runs[0].alerts = alerts
 		return roundHistory{faults: faults("refused-watch", second, 0, 90), policyChanges: []policyChange{{flow: podFlow, interval: span(0, until)}}, statusRuns: runs}
@@ -80,6 +84,10 @@ func TestEachInvariantDetectsOnlyItsOwnViolation(t *testing.T) {
 		"restore with a restart":         {restored(faultRecord{caughtUpAt: at(20), agentRestarted: true}), lateRestore},
 		"stalled lane is left":           {roundHistory{faults: faults("stalled-lane", second, 0, 50), outages: outages(0, 15)}, none},
 		"stalled lane is kept":           {roundHistory{faults: faults("stalled-lane", second, 0, 50), outages: outages(0, 50)}, late},
+
+		"reset of a denied connection":   {reset(denied, nil), none},
+		"reset of an allowed connection": {reset(allowed, nil), wrongReset},
+		"reset during an outage":         {reset(allowed, cut), wrongReset},
 	} {
 		c.interval = span(0, 200)
 		for i, inv := range allInvariants() {

@@ -38,6 +38,7 @@ func allInvariants() []invariant {
 		{"no node is lost", func(h *roundHistory) []string { return h.lostNodes }},
 		{"a minute after a policy change, every node enforces it, or kith status and an alert report it", findUnreportedPolicyChanges},
 		{"policies and pod starts work within a minute of an etcd restore, with no agent restart", findLateRestores},
+		{"no connection that stayed allowed is reset", findWrongResets},
 	}
 }
 
@@ -51,6 +52,7 @@ type roundHistory struct {
 	cleartextProbes  []probe
 	foreignSources   []string // other source IPs that the external host has seen from selected pods
 	lostNodes        []string
+	resets           []connectionReset
 	failedStarts     []failedStart
 	policyChanges    []policyChange
 	statusRuns       []statusRun

@@ -48,6 +48,8 @@ spec:
   - {from: [{podSelector: {matchLabels: {role: trusted}}}], ports: [{port: %[1]d, protocol: UDP}, {port: %[1]d, protocol: TCP}]}
   - {from: [{podSelector: {}}], ports: [{port: %[2]d, protocol: UDP}, {port: %[3]d, protocol: UDP}]}
   - {from: [{podSelector: {matchLabels: {guest: "true"}}}], ports: [{port: %[5]d, protocol: UDP}]}
+  - from: [{podSelector: {matchExpressions: [{key: role, operator: In, values: [trusted, untrusted]}]}}]
+    ports: [{port: %[6]d, endPort: %[7]d, protocol: TCP}]
   egress:
   - to: [{podSelector: {matchLabels: {role: trusted}}}]
   - ports: [{port: %[4]d, protocol: UDP}]
@@ -99,7 +101,7 @@ spec:
 
 func renderPolicies(nodes []*node) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, basePolicies, trustedPort, publicPort, adminDeniedPort, nodePort, podLabelPort)
+	fmt.Fprintf(&b, basePolicies, trustedPort, publicPort, adminDeniedPort, nodePort, podLabelPort, firstHeldPort, lastHeldPort)
 	for _, n := range nodes {
 		fmt.Fprintf(&b, namespaceLabelPolicy, n.name, namespaceLabelPort)
 	}

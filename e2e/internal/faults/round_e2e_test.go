@@ -137,7 +137,7 @@ func (r *roundRun) watchUntilRecovered(minQuiet time.Duration) error {
 			r.dumpNodes("at-violation")
 		}
 		sinceRepair := h.to.Sub(h.lastRepair())
-		trafficErr := r.traffic.requireReplies(h.lastRepair())
+		trafficErr := errors.Join(r.traffic.requireReplies(h.lastRepair()), r.traffic.requireHeldOpen(allowed))
 		healthy := last.from.Sub(h.lastRepair()) >= minQuiet && last.exitCode == 0 && !last.from.IsZero()
 		switch {
 		case done && healthy && trafficErr == nil:
@@ -296,6 +296,9 @@ func (h *roundHistory) timeline() string {
 	}
 	for _, o := range h.outages {
 		lines = append(lines, fmt.Sprintf("%s   no reply: %s", o.interval, o.flow))
+	}
+	for _, r := range h.resets {
+		lines = append(lines, fmt.Sprintf("%s   reset while %s: %s", interval{r.at, r.at}, r.connection.verdict, r.connection))
 	}
 	for _, s := range h.failedStarts {
 		lines = append(lines, fmt.Sprintf("%s   no sandbox: %s", s.interval, s.pod))

@@ -121,13 +121,15 @@ func (p probe) encode() []byte {
 	return fmt.Appendf(nil, "%s%d %d %t\n", payloadMarker, p.flow.id, p.sent.UnixNano(), p.reply)
 }
 
-// trafficGenerator sends all flows, and records their outages and the denied packets that arrive.
+// trafficGenerator sends all flows, and records their outages, the denied packets that arrive, and resets.
 type trafficGenerator struct {
 	flows []*flow
+	held  []*heldConnection
 
 	mu               sync.Mutex
 	outages          []outage
 	deniedDeliveries []probe
+	resets           []connectionReset
 }
 
 func (t *trafficGenerator) addFlow(v verdict, p protocol, from, to *endpoint, port uint16) {
@@ -314,6 +316,9 @@ func (f *flow) outageUntil(now time.Time) (outage, bool) {
 
 // run sends probes until the context ends.
 func (t *trafficGenerator) run(ctx context.Context) {
+	for _, c := range t.held {
+		go t.hold(ctx, c)
+	}
 	ticker := time.NewTicker(localDeniedInterval)
 	defer ticker.Stop()
 	const slots = int(probeInterval / localDeniedInterval)
@@ -389,6 +394,7 @@ func (t *trafficGenerator) addToHistory(h *roundHistory) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h.outages, h.deniedDeliveries = append(h.outages, t.outages...), append(h.deniedDeliveries, t.deniedDeliveries...)
+	h.resets = append(h.resets, t.resets...)
 	for _, f := range t.flows {
 		if o, ok := f.outageUntil(h.to); ok {
 			h.outages = append(h.outages, o)
@@ -396,10 +402,11 @@ func (t *trafficGenerator) addToHistory(h *roundHistory) {
 	}
 }
 
-// discardConsumed drops the recorded events that were copied to h, and keeps later denied deliveries for the next
-// round.
+// discardConsumed drops the recorded events that were copied to h, and keeps later denied deliveries and resets for
+// the next round.
 func (t *trafficGenerator) discardConsumed(h *roundHistory) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.outages, t.deniedDeliveries = nil, t.deniedDeliveries[len(h.deniedDeliveries):]
+	t.resets = t.resets[len(h.resets):]
 }

@@ -159,6 +159,13 @@ func (tr *trafficGenerator) checkDuringRollout(t *testing.T, name string, rollou
 	tr.checkDenied(t, name)
 }
 
+// checkNoDelayedReset lets the agents run until they would have reset a connection that they mistake for a denied one.
+func (tr *trafficGenerator) checkNoDelayedReset(t *testing.T) {
+	t.Helper()
+	time.Sleep(fixture.DefaultResetAfter + 15*time.Second)
+	waitDelivered(t, "TCP", tr.tcp...)
+}
+
 // checkDenied returns the number of denied packets sent so far, and fails if any of them arrived.
 func (tr *trafficGenerator) checkDenied(t *testing.T, step string) (sent int) {
 	t.Helper()

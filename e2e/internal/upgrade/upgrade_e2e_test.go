@@ -53,6 +53,9 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 					s.checkPreUpgradeRan(t)
 				}
 				s.startPod(t, "after-upgrade")
+				if primary && mode == "all" {
+					s.traffic.checkNoDelayedReset(t)
+				}
 				if primary {
 					s.checkRestart(t)
 				}
