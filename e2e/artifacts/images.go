@@ -15,6 +15,7 @@ import (
 //   - kubernetes and etcd, for clusters whose control plane runs in containers
 //   - netpol and kube-router, which package peers compares with Kith
 //   - flannel, for the migration tests
+//   - tcpend, for the tests of how connections end
 func (b *Builder) Image(ctx context.Context, name string) (string, error) {
 	if usePrebuilt() {
 		return b.prebuiltPath(prebuiltImages, name+".tar")
@@ -29,7 +30,7 @@ func (b *Builder) Image(ctx context.Context, name string) (string, error) {
 
 func (b *Builder) imageLocked(ctx context.Context, name string) (string, error) {
 	describe, ok := map[string]func(context.Context) (image.Image, error){
-		"pause": b.pauseImage, "coredns": b.corednsImage, "agnhost": b.agnhostImage,
+		"pause": b.pauseImage, "coredns": b.corednsImage, "agnhost": b.agnhostImage, "tcpend": b.tcpEndImage,
 		"busybox": b.busyboxImage, "flows": b.flowsImage, "conformance": b.conformanceImage, "kubernetes": b.kubernetesImage, "etcd": b.etcdImage,
 		"netpol": b.netpolImage, "kube-router": b.kubeRouterImage, "flannel": b.flannelImage, "network-specs": b.networkSpecsImage,
 	}[name]
@@ -70,6 +71,12 @@ func (b *Builder) flowsImage(ctx context.Context) (image.Image, error) {
 	flows, err := b.programLocked(ctx, "flows")
 	return image.Image{Names: []string{FlowsImage}, Entrypoint: []string{"/flows"},
 		Files: []image.File{{Path: "/flows", Source: flows}}}, err
+}
+
+func (b *Builder) tcpEndImage(ctx context.Context) (image.Image, error) {
+	program, err := b.programLocked(ctx, "tcpend")
+	return image.Image{Names: []string{TCPEndImage}, Entrypoint: []string{"/tcpend"},
+		Files: []image.File{{Path: "/tcpend", Source: program}}}, err
 }
 
 func (b *Builder) kubernetesImage(ctx context.Context) (image.Image, error) {

@@ -88,6 +88,7 @@ func programSpecs() map[string]programSpec {
 		"webload":                 {localDir: "cmd/webload", pkg: "."},
 		"csiplugin":               {localDir: "cmd/csiplugin", pkg: "."},
 		"flows":                   {localDir: "cmd/flows", pkg: "."},
+		"tcpend":                  {localDir: "cmd/tcpend", pkg: ".", inputDirs: []string{"internal/ends/tcpend"}},
 		"node":                    {localDir: "cmd/node", pkg: ".", inputDirs: []string{"node"}},
 	}
 }

@@ -38,6 +38,7 @@ const (
 	BusyboxImage     = "registry.k8s.io/e2e-test-images/busybox:1.37.0-1"
 	FlannelImage     = "docker.io/kithnet/e2e-flannel:local"
 	FlowsImage       = "docker.io/kithnet/e2e-flows:local"
+	TCPEndImage      = "docker.io/kithnet/e2e-tcpend:local"
 
 	KubeNetworkPoliciesImage = "registry.k8s.io/networking/kube-network-policies:" + KubeNetworkPoliciesVersion
 	KubeRouterImage          = "docker.io/cloudnativelabs/kube-router:" + KubeRouterVersion

@@ -24,9 +24,9 @@ const fullPlan = `lint vuln compat:full workflows unit chart ui kernel mutants m
 	installer:full preflight rollout uninstall upgrade:full node-encryption site-status sites:full egress firewall tenants
 	sig-network conformance netpol:full features cluster:full ` + aloneStages
 
-// aloneStages lists the stages that run with no other stage. faults:full and migrate measure outages, which other load
-// would distort, and release rebuilds the shared binaries with another version.
-const aloneStages = "faults:full migrate release"
+// aloneStages lists the stages that run with no other stage. ends, faults:full and migrate measure delays, which other
+// load would distort, and release rebuilds the shared binaries with another version.
+const aloneStages = "ends faults:full migrate release"
 
 // stage is a group of tests that can run on its own. It has either a run function or tests. A subject that make test and
 // make test-extended share has a stage for each part.
@@ -112,6 +112,7 @@ func e2eStages() []stage {
 		e2eStage("conformance", "the ClusterNetworkPolicy conformance suite", "./internal/conformance"),
 		e2eStage("sig-network", "Kubernetes' networking specs, with and without node encryption", "./internal/signetwork"),
 		e2eStage("faults", "seeded random faults", "./internal/faults"),
+		e2eStage("ends", "what applications see when a pod ends or a policy denies its connections, with Kith and on a plain routed network", "./internal/ends"),
 		e2eStage("ipv6", "an IPv6-only cluster", "./internal/ipv6"),
 		e2eStage("reregister", "a Node that registers again with another pod CIDR", "./internal/reregister"),
 		e2eStage("inputs", "kith status under churn, with stale agents, without a CRD and without the API server's ClusterIP; a slow API server", "./internal/inputs"),

@@ -11,12 +11,16 @@ import (
 
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/internal/echo"
+	"github.com/kithnet/kith/e2e/internal/ends"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/neighbor"
 )
 
 // externalPort is the port of the echo server on the external host.
 const externalPort = 9000
+
+// resetAfter replaces the default of connections.resetAfter, for which CI has no time.
+const resetAfter = 3 * time.Second
 
 // TestFeaturesWorkAfterMigrationFromFlannel uses one dual-stack cluster of two nodes. The migration and kith config
 // run outside the subtests, so that -run can select any subtest alone.
@@ -25,7 +29,7 @@ func TestFeaturesWorkAfterMigrationFromFlannel(t *testing.T) {
 	addExternalDomains(c)
 	c.InstallFlannel()
 	c.Step("preflight", checkPreflight)
-	migrate(c, "flows: {history: true}")
+	migrate(c, fmt.Sprintf("flows: {history: true}\nconnections: {resetAfter: %s}", resetAfter))
 
 	servers := echo.On(c)
 	servers.StartServers()
@@ -43,6 +47,7 @@ func TestFeaturesWorkAfterMigrationFromFlannel(t *testing.T) {
 	}
 	c.Step("API server and domain peers", checkTenantDenials)
 	c.Step("denial Events", checkDenialEvents)
+	c.Step("ended connections", checkEndedConnections)
 	c.Step("stale inputs", checkStaleInputs)
 	c.Step("history and suggest", checkHistory)
 	c.AwaitKith("status", 0)
@@ -124,6 +129,12 @@ func checkFirewalld(c *echo.Cluster) {
 	c.AwaitPaths(paths)
 	c.AwaitKith("status", 0)
 	c.Must(firewalld.Stop())
+}
+
+// checkEndedConnections runs a selection of the stage ends, which also checks the delays.
+func checkEndedConnections(c *fixture.Cluster) {
+	ends.LoadImage(c)
+	ends.Scenario{Events: []ends.Event{ends.Nothing, ends.SlowForceDeletion, ends.Denial}, Node: 1, ResetAfter: resetAfter, Untimed: true}.Run(c)
 }
 
 func tcpPath(clientNetns string, ip netip.Addr, port int) echo.Path {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/guest"
+	"github.com/kithnet/kith/e2e/internal/ends"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/matrix"
 )
@@ -22,6 +23,7 @@ func TestKithWorksWithIPVSOnOldestKernel(t *testing.T) {
 	spec.GuestProxy = cluster.IPVS
 	c := fixture.StartForInstaller(t, spec)
 	c.Poller = fixture.Poller{Timeout: 15 * time.Minute, Interval: 3 * time.Second}
+	ends.LoadImage(c)
 	// Keep CoreDNS off the emulated CPU.
 	c.MustKubectl("-n", "kube-system", "patch", "deployment/coredns", "-p",
 		"spec: {strategy: {type: Recreate, rollingUpdate: null}, template: {spec: {nodeSelector: {kubernetes.io/hostname: "+c.NodeName(0)+"}}}}")
@@ -36,7 +38,7 @@ func TestKithWorksWithIPVSOnOldestKernel(t *testing.T) {
 		t.Fatalf("%s runs Linux %s, want %s", w.name, got, guest.OldestSeries)
 	}
 
-	matrix.Run(c, matrix.Row{Guest: w.name, Check: w.checkIPVSCarriedTraffic, Disturb: w.reboot})
+	matrix.Run(c, matrix.Row{Guest: w.name, Check: w.checkIPVSCarriedTraffic, Disturb: w.reboot, Finally: w.checkEndedConnections})
 	left := w.run(c, "nft list tables && ip -br link && ip -4 rule && ip -6 rule && ip route show table all")
 	if strings.Contains(left, "kith") || strings.Contains(left, "proto 75") {
 		t.Errorf("the uninstall left tables, interfaces or routes of Kith on %s:\n%s", w.name, left)
@@ -80,6 +82,17 @@ func (w worker) reboot(c *fixture.Cluster) {
 	bootID := w.nodeInfo(c, "bootID")
 	w.run(c, "(sleep 2; systemctl --no-block start reboot.target) &")
 	w.awaitBootAfter(c, bootID)
+}
+
+// checkEndedConnections ends connections that pass IPVS and kernel WireGuard, first on the affected pod's node and then
+// on its peer's. It omits similar events, because each pod is expensive on an emulated CPU.
+func (w worker) checkEndedConnections(c *fixture.Cluster) {
+	fixture.CheckContains(c.T, w.run(c, "ip -br link show type wireguard"), "kith0")
+	c.MustApply(`{apiVersion: kith.network/v1alpha1, kind: NodeFirewall, metadata: {name: node-ports},
+  spec: {nodeSelector: {}, ingress: [{ports: [{port: 30000, endPort: 32767}]}]}}`)
+	events := []ends.Event{ends.Nothing, ends.SlowForceDeletion, ends.Uninstall, ends.Denial}
+	c.Step("connections of the guest's pods end", ends.Scenario{Events: events, Node: 1, Gateway: true, Untimed: true}.Run)
+	c.Step("connections of the other node's pods end", ends.Scenario{Events: events, Node: 0, Gateway: true, Untimed: true}.Run)
 }
 
 // checkIPVSCarriedTraffic checks that IPVS has forwarded connections, and that no other mode has rules.

@@ -1,0 +1,158 @@
+// Package ends checks what applications see when a pod ends, or a policy denies its open TCP connections.
+//
+// Each event strikes its own pod, the subject, so that all events of a Scenario share their waiting time. A subject has
+// connections in both directions with peers on its own node (near), on the other node (far) and outside the cluster.
+// The applications are the containers' main processes, and the test reaches them with kubectl attach. A node may
+// therefore run in a QEMU guest.
+package ends
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/e2e/internal/ends/tcpend"
+	"github.com/kithnet/kith/e2e/internal/fixture"
+)
+
+const (
+	// deletionLimit is how long after CNI DEL a peer may learn that its connection has ended.
+	deletionLimit = 5 * time.Second
+	// denialLimit is how long after connections.resetAfter a denied connection may be reset.
+	denialLimit = 10 * time.Second
+	// patience is how long the test waits beyond a limit, to tell a late reset from none.
+	patience = 30 * time.Second
+)
+
+// Scenario is a set of events, and the traits of the cluster that they occur in.
+type Scenario struct {
+	Events []Event
+	// Node is the subjects' node: 0 or 1.
+	Node int
+	// ResetAfter is the agents' connections.resetAfter, if that is not the default.
+	ResetAfter time.Duration
+	// Gateway adds connections that leave through the far node as an egress gateway.
+	Gateway bool
+	// Untimed checks how connections end, but not when. It is for an emulated or busy CPU.
+	Untimed bool
+	// WithoutKith expects the behavior of a plain routed network, where a reader that is behind hangs.
+	WithoutKith bool
+}
+
+// run is a Scenario in progress.
+type run struct {
+	Scenario
+	*fixture.Cluster
+	namespace string
+	processes map[string]*process
+	subjects  []*subject
+	commands  sync.WaitGroup // runs of the CLI
+}
+
+// subject is the pod that one event strikes.
+type subject struct {
+	eventSpec
+	*process
+	connections []connection
+	// struck is the time before the event's first API request.
+	struck time.Time
+	// effective is the time of CNI DEL, or from which a policy was seen to deny connections. For other events it is the
+	// time after the last API request.
+	effective time.Time
+}
+
+// LoadImage loads the application's image into the nodes.
+func LoadImage(c *fixture.Cluster) { c.LoadImage("tcpend") }
+
+// Run stages the events on the first two nodes, and checks every end of every connection. It needs LoadImage, and a
+// subtest of its own, at the end of which it removes its objects.
+func (s Scenario) Run(c *fixture.Cluster) {
+	r := s.newRun(c)
+	defer r.commands.Wait()
+	r.startProcesses()
+	r.openConnections()
+	for _, subject := range r.subjects {
+		subject.struck = time.Now()
+		subject.strike(r, subject)
+		subject.effective = cmp.Or(subject.effective, time.Now())
+	}
+	for _, subject := range r.subjects {
+		if subject.want == peerLearns {
+			subject.effective = r.awaitVethRemoval(subject.vethIndex)
+		}
+	}
+	r.awaitEnds()
+	r.commands.Wait()
+	r.pingSurvivors()
+	for _, subject := range r.subjects {
+		r.judge(subject)
+	}
+}
+
+func (s Scenario) newRun(c *fixture.Cluster) *run {
+	s.ResetAfter = cmp.Or(s.ResetAfter, fixture.DefaultResetAfter)
+	r := &run{Scenario: s, Cluster: c.For(c.T), namespace: fmt.Sprint("ends-", time.Now().Unix()), processes: map[string]*process{}}
+	r.Poller.Interval = 100 * time.Millisecond
+	for _, spec := range eventSpecs() {
+		if slices.Contains(s.Events, spec.event) {
+			r.subjects = append(r.subjects, &subject{eventSpec: spec})
+		}
+	}
+	return r
+}
+
+func (r *run) kubectl(args ...string) string {
+	r.T.Helper()
+	return r.MustKubectl(append([]string{"-n", r.namespace}, args...)...)
+}
+
+// awaitVethRemoval returns when the near node lost a pod's veth, which is the time of the pod's CNI DEL.
+func (r *run) awaitVethRemoval(index string) time.Time {
+	node := r.processes[nearNode]
+	r.Poller.Require(r.T, func() error { return node.require(tcpend.LinkRemoved, index) })
+	removal, _ := node.find(tcpend.LinkRemoved, index)
+	return removal.At
+}
+
+// awaitEnds waits until the connections that must end have ended, and a wrong reset of the others would have occurred.
+// It leaves failures to judge.
+func (r *run) awaitEnds() {
+	for _, s := range r.subjects {
+		_, latest := r.window(s)
+		if s.want == survives && s.event != Nothing || r.WithoutKith && s.floods {
+			time.Sleep(time.Until(latest))
+		}
+		r.awaitReports(s, tcpend.Ended, latest.Add(patience), peerLearns, bothReset)
+	}
+}
+
+// pingSurvivors tells the silent connections that work from those that hang.
+func (r *run) pingSurvivors() {
+	for _, s := range r.subjects {
+		for _, e := range s.ends() {
+			if e.want == survives {
+				e.process.send(r.Cluster, tcpend.Command{Verb: tcpend.Ping, Name: e.name})
+			}
+		}
+	}
+	// After a denial, TCP's next retransmission can take as long as the denial did.
+	deadline := time.Now().Add(r.trialLength() + patience)
+	for _, s := range r.subjects {
+		r.awaitReports(s, tcpend.Answered, deadline, survives)
+	}
+}
+
+// awaitReports waits until the subject's ends that have one of the wanted outcomes have reported o, or until the
+// deadline.
+func (r *run) awaitReports(s *subject, o tcpend.Observation, deadline time.Time, wanted ...outcome) {
+	isPending := func(e end) bool {
+		_, reported := e.process.find(o, e.name)
+		_, ended := e.process.find(tcpend.Ended, e.name)
+		return slices.Contains(wanted, e.want) && !reported && !ended
+	}
+	for slices.ContainsFunc(s.ends(), isPending) && time.Now().Before(deadline) {
+		time.Sleep(r.Poller.Interval)
+	}
+}

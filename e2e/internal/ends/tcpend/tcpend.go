@@ -1,0 +1,192 @@
+package tcpend
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	ping, pong, filler = '?', '!', '.'
+	dialTimeout        = 2 * time.Second
+)
+
+type application struct {
+	// connections maps names to net.Conns. It also keeps the garbage collector from closing those that have ended.
+	connections sync.Map
+
+	mu      sync.Mutex
+	reports *json.Encoder
+}
+
+// Run listens on Port and executes commands, until a command fails or the input ends.
+func Run(commands io.Reader, reports io.Writer) error {
+	a := &application{reports: json.NewEncoder(reports)}
+	config := net.ListenConfig{KeepAlive: -1}
+	config.SetMultipathTCP(false)
+	listener, err := config.Listen(context.Background(), "tcp", fmt.Sprint(":", Port))
+	if err != nil {
+		return err
+	}
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			go a.serve(conn)
+		}
+	}()
+	for decoder := json.NewDecoder(commands); ; {
+		var c Command
+		if err := decoder.Decode(&c); err != nil {
+			return fmt.Errorf("read a command: %w", err)
+		}
+		if err := a.execute(c); err != nil {
+			return fmt.Errorf("%s: %w", c.Verb, err)
+		}
+	}
+}
+
+func (a *application) execute(c Command) error {
+	switch c.Verb {
+	case Greet:
+		index, _ := os.ReadFile("/sys/class/net/eth0/iflink") // only a pod needs to have the file
+		a.report(Ready, c.Name, strings.TrimSpace(string(index)))
+	case Open:
+		go a.open(c)
+	case Try:
+		go a.try(c)
+	case Ping:
+		if conn, ok := a.connections.Load(c.Name); ok {
+			_, _ = conn.(net.Conn).Write([]byte{ping}) // the connection's reader reports a failure
+		}
+	case WatchLinks:
+		return a.watchLinks()
+	}
+	return nil
+}
+
+func (a *application) report(o Observation, name, detail string) {
+	r := Report{Observation: o, Name: name, Detail: detail, At: time.Now()}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_ = a.reports.Encode(r) // fails only once the test has ended
+}
+
+func (a *application) watchLinks() error {
+	updates := make(chan netlink.LinkUpdate)
+	go func() {
+		for u := range updates {
+			if u.Header.Type == unix.RTM_DELLINK {
+				a.report(LinkRemoved, fmt.Sprint(u.Index), "")
+			}
+		}
+	}()
+	return netlink.LinkSubscribe(updates, nil)
+}
+
+func (a *application) try(c Command) {
+	conn, err := net.DialTimeout("tcp", c.Address, dialTimeout)
+	if err != nil {
+		a.report(Blocked, c.Name, err.Error())
+		return
+	}
+	_ = conn.Close()
+	a.report(Connects, c.Name, "")
+}
+
+// open connects, and passes the command on to the server as the first line.
+func (a *application) open(c Command) {
+	for dialer := (net.Dialer{KeepAlive: -1, Timeout: dialTimeout}); ; dialer.Timeout += time.Second {
+		conn, err := dialer.Dial("tcp", c.Address)
+		if err == nil && json.NewEncoder(conn).Encode(c) == nil {
+			a.hold(c.Name, conn, c.Client)
+			return
+		}
+		time.Sleep(500 * time.Millisecond)
+	}
+}
+
+func (a *application) serve(conn net.Conn) {
+	var c Command
+	if line, err := bufio.NewReader(conn).ReadBytes('\n'); err != nil || json.Unmarshal(line, &c) != nil {
+		_ = conn.Close() // the client has only tried to connect
+		return
+	}
+	a.hold(c.Name, conn, c.Server)
+}
+
+// hold uses a connection until it ends. One goroutine both reads and writes, because the kernel reports a reset only to
+// the first call that follows it.
+func (a *application) hold(name string, conn net.Conn, b Behavior) {
+	a.connections.Store(name, conn)
+	a.report(Opened, name, conn.RemoteAddr().(*net.TCPAddr).IP.String())
+	var err error
+	for err == nil {
+		switch b {
+		case Floods:
+			_, err = conn.Write(make([]byte, 64<<10))
+		case ReadsSlowly:
+			err = readSlowly(conn.(*net.TCPConn))
+		case Writes:
+			_ = conn.SetReadDeadline(time.Now().Add(time.Second))
+			if err = a.answerPings(name, conn); errors.Is(err, os.ErrDeadlineExceeded) {
+				_, err = conn.Write([]byte{filler})
+			}
+		default:
+			err = a.answerPings(name, conn)
+		}
+	}
+	switch {
+	case errors.Is(err, io.EOF):
+		a.report(Ended, name, Closed)
+	case errors.Is(err, unix.ECONNRESET), errors.Is(err, unix.EPIPE):
+		a.report(Ended, name, Reset)
+	default:
+		a.report(Ended, name, err.Error())
+	}
+}
+
+// answerPings reads until an error occurs.
+func (a *application) answerPings(name string, conn net.Conn) error {
+	for received := make([]byte, 1); ; {
+		if _, err := conn.Read(received); err != nil {
+			return err
+		}
+		switch received[0] {
+		case pong:
+			a.report(Answered, name, "")
+		case ping:
+			if _, err := conn.Write([]byte{pong}); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// readSlowly reads one piece. Like an event loop, it first checks for a pending error, which read would return only
+// after the whole receive buffer.
+func readSlowly(conn *net.TCPConn) error {
+	time.Sleep(250 * time.Millisecond)
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var pending int
+	if err := raw.Control(func(fd uintptr) { pending, _ = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_ERROR) }); err != nil {
+		return err
+	}
+	if pending != 0 {
+		return unix.Errno(pending)
+	}
+	_, err = conn.Read(make([]byte, 1000))
+	return err
+}
