@@ -33,8 +33,8 @@ endpoints: [{addresses: [%[3]q]}]
 // checkIdleDomainConnectionSurvives checks that a connection outlives both its DNS answer and the hour for which the
 // kernel remembers it, and that it allows no new connection.
 //
-// To save the hour, the test shortens the timeout of the connection's set element. It then restarts the agent, which
-// renews such elements at its start and otherwise only every few minutes.
+// To save the hour, the test shortens the timeout of the connection's set element during a restart of the agents. An
+// agent renews such elements at its start and otherwise only every few minutes.
 func checkIdleDomainConnectionSurvives(c *fixture.Cluster) {
 	// restOfHour leaves time for the restart, and for a wrong reset.
 	const restOfHour = fixture.DefaultResetAfter + 15*time.Second
@@ -58,11 +58,14 @@ func checkIdleDomainConnectionSurvives(c *fixture.Cluster) {
 		client.awaitBlocked(c, ip) // the answer has expired
 	}
 
+	// A running agent owns its table.
+	c.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", "spec: {template: {spec: {nodeSelector: {none: none}}}}")
+	c.KubectlWithTimeout("-n", "kith-system", "wait", "--for=delete", "pods", "-l", "app.kubernetes.io/name=kith")
 	for family, version := range ipVersions {
 		c.RunOnNode(1, fmt.Sprintf("nft 'delete element inet kith %s { %s . %s }; add element inet kith %[1]s { %s . %s timeout %s }'",
 			fmt.Sprintf("active%d_%s/%s", version, r.namespace, domains[family]), client.ips[family], servers[family], restOfHour))
 	}
-	c.Must(c.Kill(c.NodeName(1), "kith-agent"))
+	c.MustKubectl("-n", "kith-system", "rollout", "undo", "daemonset/kith")
 	time.Sleep(restOfHour + time.Second)
 
 	for family, domain := range domains {

@@ -181,7 +181,12 @@ func readSlowly(conn *net.TCPConn) error {
 		return err
 	}
 	var pending int
-	if err := raw.Control(func(fd uintptr) { pending, _ = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_ERROR) }); err != nil {
+	if err := raw.Control(func(fd uintptr) {
+		// Poll first, because SO_ERROR also returns ICMP errors that do not end the connection.
+		if failed, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd)}}, 0); failed > 0 {
+			pending, _ = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_ERROR)
+		}
+	}); err != nil {
 		return err
 	}
 	if pending != 0 {
