@@ -54,6 +54,8 @@ func (r *run) observe(s *subject, e end) (seen string, ok bool) {
 	report, ended := e.process.find(tcpend.Ended, e.name)
 	_, answered := e.process.find(tcpend.Answered, e.name)
 	earliest, latest := r.window(s)
+	// An agent destroys the sockets of its own node, instead of sending them a reset.
+	onNode := e.process.name == nearNode || e.process.name == farNode
 	switch {
 	case !ended && answered:
 		return "works", e.want == survives
@@ -63,7 +65,7 @@ func (r *run) observe(s *subject, e end) (seen string, ok bool) {
 		return report.Detail + " too early", false
 	case !r.Untimed && report.At.After(latest):
 		return report.Detail + " too late", false
-	case report.Detail == tcpend.Reset:
+	case report.Detail == tcpend.Reset, onNode && report.Detail == tcpend.Aborted:
 		return report.Detail, e.want == peerLearns || e.want == bothReset
 	}
 	return report.Detail, report.Detail == tcpend.Closed && e.want == peerLearns

@@ -45,7 +45,7 @@ type Observation string
 const (
 	Ready       Observation = "ready"
 	Opened      Observation = "opened" // the detail is the other end's IP
-	Ended       Observation = "ended"  // the detail is Closed, Reset, or the text of another error
+	Ended       Observation = "ended"  // the detail is Closed, Reset, Aborted, or the text of another error
 	Connects    Observation = "connects"
 	Blocked     Observation = "blocked"
 	Answered    Observation = "answered"
@@ -53,7 +53,7 @@ const (
 )
 
 // The usual details of Ended.
-const Closed, Reset = "closed", "reset"
+const Closed, Reset, Aborted = "closed", "reset", "aborted"
 
 // Report is something that an end has seen.
 type Report struct {

@@ -150,6 +150,8 @@ func (a *application) hold(name string, conn net.Conn, b Behavior) {
 		a.report(Ended, name, Closed)
 	case errors.Is(err, unix.ECONNRESET), errors.Is(err, unix.EPIPE):
 		a.report(Ended, name, Reset)
+	case errors.Is(err, unix.ECONNABORTED):
+		a.report(Ended, name, Aborted)
 	default:
 		a.report(Ended, name, err.Error())
 	}
