@@ -42,7 +42,13 @@ func TestApplicationsLearnOfEndedConnections(t *testing.T) {
 		const resetAfter = 15 * time.Second
 		c.ReconfigureAgents(fmt.Sprintf("encryptNodes: true\nconnections: {resetAfter: %s}", resetAfter))
 		c.AwaitKith("status", 0, "2 of 2 also encrypt traffic to node IPs")
-		runWithCapture(c, Scenario{Events: append(EventsWithoutPolicies(), EventsWithPolicies()...), Node: 1, ResetAfter: resetAfter, Gateway: true})
+		run := func(events []Event) func(*fixture.Cluster) {
+			return func(c *fixture.Cluster) {
+				runWithCapture(c, Scenario{Events: events, Node: 1, ResetAfter: resetAfter, Gateway: true})
+			}
+		}
+		c.Step("without policies", run(EventsWithoutPolicies()))
+		c.Step("with policies", run(EventsWithPolicies()))
 	})
 	c.Step("idle under a domain rule", checkIdleDomainConnectionSurvives)
 	c.Must(c.CheckNoDisagreement(t.Context(), ""))

@@ -90,7 +90,7 @@ func (r *run) manifests(w workload) (all string) {
 	// Without a CPU request, a busy node would starve the application, which would then see its resets late.
 	pod := fmt.Sprintf(`metadata: {name: %s, namespace: %s, labels: {app: %[1]s, access: granted, isolated: "%[3]t"}},
   spec: {nodeName: %s, hostNetwork: %t, automountServiceAccountToken: false, terminationGracePeriodSeconds: %d,
-    containers: [{name: tcpend, image: %q, args: ["-exit-delay=%s"], stdin: true, resources: {requests: {cpu: 50m}}}]}`,
+    containers: [{name: tcpend, image: %q, args: ["-exit-delay=%s"], stdin: true, resources: {requests: {cpu: 10m}}}]}`,
 		w.app, r.namespace, w.isolated, r.NodeName(w.node), w.hostNetwork, gracePeriod, artifacts.TCPEndImage, w.exitDelay)
 	if Event(w.app) == Replacement {
 		return all + r.object("apps/v1", "StatefulSet", w.app, fmt.Sprintf("selector: {matchLabels: {app: %s}}, template: {%s}", w.app, pod))

@@ -15,7 +15,7 @@ type Behavior string
 
 const (
 	Reads       Behavior = "reads"
-	Writes      Behavior = "writes"       // a byte per second
+	Writes      Behavior = "writes"       // a byte every two seconds
 	Floods      Behavior = "floods"       // keeps the send buffer full
 	ReadsSlowly Behavior = "reads slowly" // 4 KB per second
 )

@@ -20,6 +20,8 @@ import (
 const (
 	ping, pong, filler = '?', '!', '.'
 	dialTimeout        = 2 * time.Second
+	// All connections write at the same multiples of writeInterval, so that wireguard-go can batch their packets.
+	writeInterval = 2 * time.Second
 )
 
 type application struct {
@@ -137,7 +139,7 @@ func (a *application) hold(name string, conn net.Conn, b Behavior) {
 		case ReadsSlowly:
 			err = readSlowly(conn.(*net.TCPConn))
 		case Writes:
-			_ = conn.SetReadDeadline(time.Now().Add(time.Second))
+			_ = conn.SetReadDeadline(time.Now().Truncate(writeInterval).Add(writeInterval))
 			if err = a.answerPings(name, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 				_, err = conn.Write([]byte{filler})
 			}
