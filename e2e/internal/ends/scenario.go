@@ -124,6 +124,9 @@ func (r *run) awaitEnds() {
 		if s.want == survives && s.event != Nothing || r.WithoutKith && s.floods {
 			time.Sleep(time.Until(latest))
 		}
+		if r.Untimed {
+			latest = latest.Add(time.Minute)
+		}
 		r.awaitReports(s, tcpend.Ended, latest.Add(patience), peerLearns, bothReset)
 	}
 }
