@@ -8,6 +8,7 @@ import (
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/reset"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/conntrack"
 )
 
 func TestPeerOfPodThatWasDeletedBeforeARestartIsReset(t *testing.T) {
@@ -83,4 +84,19 @@ func TestBriefDenialOfReusedIPIsNotReset(t *testing.T) {
 		n.putPod(next)
 		n.expectAfter(t, time.Minute, 0)
 	})
+}
+
+// The node's own socket has received a FIN, so it is not a waiting end, but it may still send data.
+func TestHalfClosedConnectionOfTheNodeIsNotReset(t *testing.T) {
+	halfClose := func(n *watchedNode, c conntrack.Connection) {
+		const stateCloseWait = 5
+		c.Class.State, c.ClientClosedFirst, c.ServerClosedFirst = stateCloseWait, c.Opener == localIP, c.Answerer == localIP
+		n.IsProxied = func(s reset.Socket) bool { return s.Local.Addr() == outsideIP }
+		n.table.set(c)
+		n.deny()
+	}
+	forEachEvent(t, map[string]func(*watchedNode){
+		"transparent proxy": func(n *watchedNode) { halfClose(n, established(localIP, outsideIP)) },
+		"local route":       func(n *watchedNode) { halfClose(n, established(outsideIP, localIP)) },
+	}, func(t *testing.T, n *watchedNode) { n.expectAfter(t, 10*time.Minute, 0) })
 }

@@ -88,7 +88,8 @@ func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]b
 			return
 		}
 		if ends := reset.WaitingEnds(c); len(ends) > 0 {
-			batch = append(batch, &denial{name: name(), flow: f, ends: ends, isAbandoned: abandoned[c.Opener] || abandoned[c.Answerer]})
+			sockets := [2]reset.Socket{reset.Client(c).Socket, reset.Server(c).Socket}
+			batch = append(batch, &denial{name: name(), flow: f, sockets: sockets, ends: ends, isAbandoned: abandoned[c.Opener] || abandoned[c.Answerer]})
 		}
 		if len(batch) == flowsPerQuery {
 			flush()

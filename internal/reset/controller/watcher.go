@@ -81,11 +81,12 @@ type denial struct {
 	finding
 	name        conntrack.Name
 	flow        policy.Flow
-	ends        []reset.End
-	isAbandoned bool      // the peer's pod was deleted at least Watcher.Delay ago
-	mayBeGone   bool      // the peer had no identity when it was found, and its deletion may have gone unseen
-	seen        time.Time // when a scan last found the entry
-	due         time.Time // when to end the connection; zero while its denial may end by itself
+	sockets     [2]reset.Socket // of both ends
+	ends        []reset.End     // the ends that wait
+	isAbandoned bool            // the peer's pod was deleted at least Watcher.Delay ago
+	mayBeGone   bool            // the peer had no identity when it was found, and its deletion may have gone unseen
+	seen        time.Time       // when a scan last found the entry
+	due         time.Time       // when to end the connection; zero while its denial may end by itself
 }
 
 // confirmation is the result of CatchUp for the denials that were due at a time.
@@ -298,7 +299,7 @@ func (w *Watcher) end(cause reset.Cause, matches func(*denial) bool) error {
 			continue
 		}
 		delete(w.denials, name)
-		if !slices.ContainsFunc(d.ends, func(e reset.End) bool { return w.IsProxied(e.Socket) }) {
+		if !slices.ContainsFunc(d.sockets[:], w.IsProxied) {
 			names = append(names, name)
 			ends = append(ends, d.ends...)
 		}
