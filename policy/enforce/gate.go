@@ -109,6 +109,7 @@ func (g gate) catchUp(ctx context.Context, pod identity.PodKey) error {
 
 // Close returns once the attachment's traffic is blocked. Before the watches have synced it returns immediately,
 // because the caller deletes the veth next, and waiting for the API server would only delay that.
+// cni.Deps.EndsConnectionsFirst must therefore be false until then.
 func (g gate) Close(ctx context.Context, a cni.Attachment) error {
 	deleteAttachment := func(c *compile.Compiler) { c.DeleteAttachment(a.HostInterface) }
 	if !g.enforcer.Completed() {
