@@ -25,7 +25,7 @@ const (
 	hostNode, guestNode = "dist-n1", "dist-n2"
 
 	// emulatedCPUPatch adapts the agent's DaemonSet to the slow emulated CPU: it removes the liveness probe, so that
-	// the kubelet does not kill the agent, and raises the CPU request. Kith's own configuration stays the default.
+	// the kubelet does not kill the agent, and raises the CPU request.
 	emulatedCPUPatch = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
 
 	serverPolicy = `
@@ -141,7 +141,10 @@ func startWithGuestWorker(t *testing.T) testCluster {
 	l.MustKubectl("cordon", guestNode) // keeps CoreDNS off the emulated CPU
 	l.Must(l.MoveToGuest(ctx, guestNode, kernel))
 	fixture.RaiseEmulatorPriority(t, l.Members[1].Process.PID)
-	l.MustKubectl("apply", "-f", l.DeployFile("kith.yaml"))
+	manifest, err := os.ReadFile(l.DeployFile("kith.yaml"))
+	l.Must(err)
+	// The test's connections must resume after a denial, which can outlast the default delay on a slow guest.
+	l.MustApply(strings.Replace(string(manifest), "#encryptNodes: false", "connections: {resetAfter: 10m}", 1))
 	l.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
 	l.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=15m")
 	release := l.MustKubectl("get", "node", guestNode, "-o", "jsonpath={.status.nodeInfo.kernelVersion}")
