@@ -26,8 +26,7 @@ type Compiler struct {
 	limits      *rateLimitWriter
 	pathMTUs    *pathMTUWriter
 	desired     *desiredRuleset
-
-	revocations, committedRevocations Revocations // of the next Commit, and of the last one
+	revocations *revocationLog
 }
 
 // nameHashFunc hashes the canonical description of a chain or set. The result becomes part of the object's name.
@@ -56,6 +55,7 @@ func newCompilerWithHash(hash nameHashFunc) *Compiler {
 	c.gatewayPods = &gatewayPodWriter{identities: c.identities, attachments: c.attachments, desired: c.desired}
 	c.limits = &rateLimitWriter{attachments: c.attachments, desired: c.desired}
 	c.pathMTUs = &pathMTUWriter{desired: c.desired}
+	c.revocations = &revocationLog{}
 	c.desired.putFixedObjects()
 	return c
 }
@@ -97,9 +97,6 @@ func (c *Compiler) Ruleset() ruleset.Ruleset {
 func (c *Compiler) Commit() ruleset.Transaction {
 	c.recompute()
 	t := c.desired.commit()
-	if t.Empty() {
-		c.revocations = Revocations{}
-	}
-	c.committedRevocations, c.revocations = c.revocations, Revocations{}
+	c.revocations.commit(t)
 	return t
 }

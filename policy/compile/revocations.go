@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // Revocations describes how a Commit may have denied open connections. Pods that only start and stop cause none.
@@ -15,17 +16,27 @@ type Revocations struct {
 	Orphaned []netip.Addr
 }
 
+// revocationLog holds the revocations of the next Commit, and of the last one.
+type revocationLog struct{ pending, committed Revocations }
+
+func (l *revocationLog) commit(t ruleset.Transaction) {
+	if t.Empty() {
+		l.pending = Revocations{}
+	}
+	l.committed, l.pending = l.pending, Revocations{}
+}
+
 // Revocations returns the revocations of the last Commit.
-func (c *Compiler) Revocations() Revocations { return c.committedRevocations }
+func (c *Compiler) Revocations() Revocations { return c.revocations.committed }
 
 // noteRevocations adds the pending changes to the revocations of the next Commit.
 func (c *Compiler) noteRevocations(changes identity.Changes, changedPolicies int) {
 	if changedPolicies > 0 || changes.Relabeled || c.network.dirty {
-		c.revocations.Rules = true
+		c.revocations.pending.Rules = true
 	}
 	for _, a := range changes.Orphaned {
 		if !slices.ContainsFunc(c.network.current.LocalNode().PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) {
-			c.revocations.Orphaned = append(c.revocations.Orphaned, a)
+			c.revocations.pending.Orphaned = append(c.revocations.pending.Orphaned, a)
 		}
 	}
 }
