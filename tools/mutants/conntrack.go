@@ -7,7 +7,7 @@ func conntrackLimitMutants() []mutant {
 	return []mutant{
 		{
 			name: "DEL does not delete the pod's conntrack entries", file: "cni/operations.go",
-			right: "if len(a.Addresses) > 0 {\n\t\tif err := d.Connections.End", wrong: "if false {\n\t\tif err := d.Connections.End",
+			right: "if len(errs) > 0 || len(a.Addresses) == 0 {", wrong: "if true {",
 			pkg: "./cni", test: "TestDelDeletesConntrackEntriesBeforeFreeingIPs",
 		},
 		{
