@@ -51,10 +51,10 @@ func (pc *policyComponent) wireResets() {
 	})
 }
 
-// sendResets runs the sender once the node's pod CIDRs are known. The DELs that were made while no agent ran may queue
-// resets before that.
+// sendResets runs the sender after the first write of the rules, when the node's pod CIDRs are known. The DELs that were
+// made while no agent ran may queue resets before that.
 func (pc *policyComponent) sendResets(ctx context.Context) error {
-	if pc.input.Applied(ctx) != nil {
+	if pc.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) != nil {
 		return nil // the agent is stopping
 	}
 	return pc.resets.Run(ctx)
