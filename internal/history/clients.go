@@ -41,7 +41,7 @@ func (e Entry) hasExternalClients() bool {
 
 func (e Entry) lastDay() time.Time { return e.LastSeen.UTC().Truncate(day) }
 
-// clientDays returns ClientsByDay, or the single day that an empty ClientsByDay stands for.
+// clientDays returns ClientsByDay. If that is empty, all of the entry's clients belong to a single day.
 func (e Entry) clientDays() []ClientDay {
 	switch {
 	case !e.hasExternalClients():

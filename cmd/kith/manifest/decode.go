@@ -27,7 +27,7 @@ type strictDecoder struct {
 	// These counters guard against YAML aliases that expand a small text enormously. aliasDepth is the number of
 	// aliases that enclose the current value, and aliasedValues counts the values decoded through any alias.
 	aliasDepth, aliasedValues int
-	// allowsPlaceholders makes the decoder skip a placeholder that stands for another type than a string.
+	// allowsPlaceholders makes the decoder skip a placeholder in a field that is not a string.
 	allowsPlaceholders bool
 }
 

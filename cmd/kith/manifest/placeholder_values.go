@@ -46,7 +46,7 @@ func withoutPlaceholders(spec egress.Spec, object *yaml.Node) egress.Spec {
 		if !containsPlaceholder(valueAt(object, "spec", field)) {
 			return values
 		}
-		if len(values) == 0 { // the placeholder stands for the whole list
+		if len(values) == 0 { // the whole list is one placeholder
 			return standIns
 		}
 		for i, value := range values {
