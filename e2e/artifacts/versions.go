@@ -23,7 +23,7 @@ const (
 
 	// Versions of the policy engines that package peers compares with Kith.
 	KubeNetworkPoliciesVersion = "v0.8.0"
-	KubeRouterVersion          = "v2.1.0"
+	KubeRouterVersion          = "v2.10.0"
 )
 
 // condaKubernetesVersions returns the older Kubernetes releases, which come from conda-forge.
