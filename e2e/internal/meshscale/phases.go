@@ -198,6 +198,7 @@ func (m *mesh) measureEvent(ctx context.Context, e event) error {
 	m.results.add(e.name+": all agents settled (s)", settled.Seconds())
 	m.results.add(e.name+": agent's CPU (ms)", 1000*used.agentCPU)
 	m.results.add(e.name+": wireguard-go's CPU (ms)", 1000*used.wireGuardCPU)
+	m.results.add(e.name+": CPU of both, per peer (ms)", 1000*(used.agentCPU+used.wireGuardCPU)/float64(len(m.nodes)-1))
 	m.results.add(e.name+": received (kB)", used.bytes/1000)
 	return nil
 }
