@@ -78,10 +78,8 @@ bench: go root ## Run the benchmarks (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./policy/internal/datapathtest ./cmd/kith-agent/internal/agent ./internal/nodefirewall/kernel
 	@go -C e2e test -run '^$$' -bench '$(BENCH)' -tags e2e -timeout 60m ./bench/...
 
-bench-instructions: go root ## Count the instructions of traffic between two nodes, in QEMU with kernel WireGuard (KERNEL=6.12)
-	@go test -c -tags kernel -ldflags '-s -w' -o build/agent.test ./cmd/kith-agent/internal/agent
-	@KITH_GUEST_KERNEL=$(KERNEL) go -C e2e run ./cmd/guest -count -timeout 60m -tool nft -file /etc/protocols=/etc/protocols \
-		-file testdata=../cmd/kith-agent/internal/agent/testdata ../build/agent.test -test.run '^$$' -test.bench CrossNode -test.benchtime 3x
+bench-instructions: go root ## Count the instructions of traffic between two nodes with Kith, flannel and kube-router, in QEMU (KERNEL=6.12)
+	@go -C e2e run ./cmd/instructions -kernel $(KERNEL)
 
 bench-cross-node: go root ## Time traffic between two nodes against bare WireGuard (RELEASE=6f7a5da8 adds that release)
 	@go -C e2e run ./cmd/crossnode -release '$(RELEASE)'

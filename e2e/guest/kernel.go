@@ -50,6 +50,12 @@ func Fetch(ctx context.Context, b *artifacts.Builder) (Kernel, error) {
 
 // FetchSeries is like Fetch, but ignores KernelEnv.
 func FetchSeries(ctx context.Context, b *artifacts.Builder, series string) (Kernel, error) {
+	return FetchWithModules(ctx, b, series, nil)
+}
+
+// FetchWithModules is like FetchSeries, and makes a Job's guest load additional modules at boot.
+func FetchWithModules(ctx context.Context, b *artifacts.Builder, series string, additional []string) (Kernel, error) {
+	modules := slices.Concat(preloadedModules, additional)
 	if err := b.EnsurePackages(ctx, "qemu-system-x86", "xz-utils", "kmod", "e2fsprogs", "netbase"); err != nil {
 		return Kernel{}, err
 	}
@@ -62,14 +68,14 @@ func FetchSeries(ctx context.Context, b *artifacts.Builder, series string) (Kern
 		return fetchFromSuite(ctx, b, debian.Suite{Release: release, Architecture: ARM64}, nil)
 	case OldestSeries:
 		// Later kernels have these expressions in nf_tables itself.
-		modules := slices.Concat(preloadedModules, []string{"nft_counter", "nft_objref"})
+		modules = append(modules, "nft_counter", "nft_objref")
 		return fetchFromSuite(ctx, b, debian.Suite{Release: "bullseye", Architecture: "amd64"}, modules)
 	}
 	name, err := kernelPackage(ctx, series)
 	if err != nil {
 		return Kernel{}, err
 	}
-	return Kernel{Package: name, architecture: "amd64"}.fetch(ctx, b, preloadedModules, func(dir string) error { return debian.Unpack(ctx, name, dir) })
+	return Kernel{Package: name, architecture: "amd64"}.fetch(ctx, b, modules, func(dir string) error { return debian.Unpack(ctx, name, dir) })
 }
 
 // fetchFromSuite fetches the cloud kernel of another release or architecture. A cached kernel is never updated, because

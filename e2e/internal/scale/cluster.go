@@ -14,6 +14,9 @@ import (
 
 	"github.com/vishvananda/netns"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/kithnet/kith/e2e/artifacts"
 )
@@ -52,6 +55,20 @@ func StartCluster(ctx context.Context, o ClusterOptions) (*Cluster, error) {
 		return nil, err
 	}
 	return &Cluster{b}, b.startControlPlane(ctx)
+}
+
+// Client returns an administrator's client.
+func (c *Cluster) Client() kubernetes.Interface { return c.bench.client }
+
+// WriteKubeconfig writes an administrator's kubeconfig.
+func (c *Cluster) WriteKubeconfig(path string) error {
+	const name = "admin"
+	return clientcmd.WriteToFile(clientcmdapi.Config{
+		Clusters:       map[string]*clientcmdapi.Cluster{name: {Server: c.bench.config.Host, CertificateAuthority: c.bench.config.CAFile}},
+		AuthInfos:      map[string]*clientcmdapi.AuthInfo{name: {Token: c.bench.config.BearerToken}},
+		Contexts:       map[string]*clientcmdapi.Context{name: {Cluster: name, AuthInfo: name}},
+		CurrentContext: name,
+	}, path)
 }
 
 // Node is a node of a Cluster. Its interface eth0 is the peer of Port, a port of Bridge.

@@ -4,17 +4,22 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/veth"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/nodefirewall"
@@ -34,31 +39,34 @@ import (
 // includes the CPU time of unrelated processes.
 func BenchmarkCrossNode(b *testing.B) {
 	for family, name := range []string{"IPv4", "IPv6"} {
-		b.Run(name, func(b *testing.B) {
-			sides := map[string]crossNodeLab{}
-			for _, side := range []string{"baseline", "default", "encrypted"} {
-				sides[side] = newCrossNodeLab(b, family)
-			}
-			sides["default"].enforcePolicies(nil)
-			sides["encrypted"].encryptNodesBehindFirewall()
-			costs := map[[2]string][]float64{}
-			for b.Loop() {
-				for _, w := range workloads() {
-					for side, l := range sides {
-						key := [2]string{side, w.name}
-						costs[key] = append(costs[key], l.measure(w))
-					}
-				}
-			}
-			for key, all := range costs {
-				if side, kind := key[0], key[1]; side == "baseline" {
-					b.ReportMetric(medianValue(all), "baseline-"+kind+"-ns")
-				} else {
-					b.ReportMetric(medianValue(all)/medianValue(costs[[2]string{"baseline", kind}]), side+"-"+kind+"-ratio")
-				}
-			}
-		})
+		compareWithBaseline(b, name+"/default", family, func(l crossNodeLab) { l.enforce(l.isolatedPods(), nil) })
+		compareWithBaseline(b, name+"/encrypted", family, crossNodeLab.encryptNodesBehindFirewall)
 	}
+	compareWithBaseline(b, "IPv4/jumbo", 0, func(l crossNodeLab) {
+		l.useJumboFrames()
+		l.enforce(l.isolatedPods(), nil)
+	})
+}
+
+// compareWithBaseline runs a sub-benchmark with two labs, of which configure changes one. For each workload, it reports
+// the ratio of the labs' median costs.
+func compareWithBaseline(b *testing.B, name string, family int, configure func(crossNodeLab)) {
+	b.Run(name, func(b *testing.B) {
+		baseline, side := newCrossNodeLab(b, family), newCrossNodeLab(b, family)
+		configure(side)
+		baselineCosts, costs := map[string][]float64{}, map[string][]float64{}
+		for b.Loop() {
+			for _, w := range workloads() {
+				baselineCosts[w.name] = append(baselineCosts[w.name], baseline.measure(w))
+				costs[w.name] = append(costs[w.name], side.measure(w))
+			}
+		}
+		b.ReportMetric(0, "ns/op")
+		for kind := range costs {
+			b.ReportMetric(medianValue(baselineCosts[kind]), "baseline-"+kind+"-ns")
+			b.ReportMetric(medianValue(costs[kind])/medianValue(baselineCosts[kind]), kind+"-ratio")
+		}
+	})
 }
 
 // crossNodeLab is two nodes with a tunnel and kube-proxy's table.
@@ -68,11 +76,7 @@ func newCrossNodeLab(b *testing.B, family int) crossNodeLab {
 	tunnel := newTunnelLabOver(b, wireGuardMode(b), family)
 	l := crossNodeLab{nodeLab{tunnel, tunnel.nodes[0], tunnel.nodes[1]}}
 	for _, n := range l.nodes {
-		mustDo(b, "load kube-proxy's table", n.do(func() error {
-			load := exec.Command("nft", "-f", fmt.Sprintf("testdata/kube-proxy%d.nft", []int{4, 6}[family]))
-			load.Stderr = os.Stderr
-			return load.Run()
-		}))
+		l.runOn(n, "", "nft", "-f", fmt.Sprintf("testdata/kube-proxy%d.nft", []int{4, 6}[family]))
 	}
 	l.measure(workloads()[0]) // completes the handshake and neighbor discovery
 	return l
@@ -80,6 +84,38 @@ func newCrossNodeLab(b *testing.B, family int) crossNodeLab {
 
 func (l crossNodeLab) measure(w workload) float64 {
 	return w.measure(l, l.client.pod, l.server.pod, l.server.attachment.Addresses[l.family])
+}
+
+// runOn runs a program in a node's network namespace.
+func (l crossNodeLab) runOn(n *tunnelNode, stdin, program string, args ...string) {
+	cmd := exec.Command(program, args...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), os.Stderr
+	mustDo(l, cmd.String(), n.do(cmd.Run))
+}
+
+// replacePod replaces a node's pod with one that has the given attachment.
+func (l crossNodeLab) replacePod(n *tunnelNode, a cni.Attachment) {
+	old := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: n.attachment.HostInterface}}
+	a.Netns = n.pod.path
+	n.attachment = a
+	mustDo(l, "replace the pod", n.do(func() error {
+		return errors.Join(netlink.LinkDel(old), veth.New("/proc/sys").Create(l.Context(), a, func() error { return nil }))
+	}))
+}
+
+// useJumboFrames raises the underlay's MTU to 9000, and the MTUs of the tunnel and the pods with it.
+func (l crossNodeLab) useJumboFrames() {
+	const mtu = 9000
+	for _, n := range l.nodes {
+		underlay := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}
+		mustDo(l, "raise the MTU", n.do(func() error { return netlink.LinkSetMTU(underlay, mtu) }))
+		local := l.localSettings(n)
+		local.UnderlayMTU, local.Routing = mtu, nil
+		l.applyMesh(n, local, nil)
+		pod := n.attachment
+		pod.MTU += mtu - tunnelUnderlayMTU
+		l.replacePod(n, pod)
+	}
 }
 
 // encryptNodesBehindFirewall enforces the policies with encryptNodes, and adds a NodeFirewall.
@@ -105,22 +141,38 @@ func (l crossNodeLab) encryptNodesBehindFirewall() {
 		mustDo(l, "read the firewall's table", err)
 		mustDo(l, "load the firewall's table", table.Apply(l.Context(), ruleset.Diff(empty, rules)))
 	}
-	l.enforcePolicies(func(n *tunnelNode, x *compile.Exceptions) {
+	l.enforce(l.isolatedPods(), func(n *tunnelNode, x *compile.Exceptions) {
 		addNodeTrafficExceptions(x, settings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
 		x.NodeGuard.Labels = true
 	})
 }
 
-// enforcePolicies runs an enforcer on each node until it has isolated the pod and resumed the fast path.
-func (l crossNodeLab) enforcePolicies(addExceptions func(*tunnelNode, *compile.Exceptions)) {
+// crossNodeObjects has the pods and policies of one namespace.
+type crossNodeObjects struct {
+	pods        []identity.Pod
+	policies    []policy.Policy
+	attachments map[string][]compile.Attachment // by node
+}
+
+// isolatedPods returns the lab's two pods, and a policy that allows only loadPort between them.
+func (l crossNodeLab) isolatedPods() crossNodeObjects {
 	rules := policy.Rules{{
 		Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.SelectorFromSet(labels.Set{"app": "tunnel"})}},
 		Ports: []policy.Port{{Protocol: identity.TCP, First: loadPort, Last: loadPort}, {Protocol: identity.UDP, First: loadPort, Last: loadPort}},
 	}}
-	var pods []identity.Pod
-	for _, n := range l.nodes {
-		pods = append(pods, tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...))
+	objects := crossNodeObjects{
+		policies:    []policy.Policy{{Namespace: tunnelPodNamespace, Name: "load", Subject: labels.Everything(), Ingress: &rules, Egress: &rules}},
+		attachments: map[string][]compile.Attachment{},
 	}
+	for _, n := range l.nodes {
+		objects.pods = append(objects.pods, tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...))
+		objects.attachments[n.apiNode.Name] = []compile.Attachment{enforce.Attachment(n.attachment)}
+	}
+	return objects
+}
+
+// enforce runs an enforcer on each node until it has isolated the pods and resumed the fast path.
+func (l crossNodeLab) enforce(objects crossNodeObjects, addExceptions func(*tunnelNode, *compile.Exceptions)) {
 	for _, n := range l.nodes {
 		network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
 		network.Ports = compile.Ports{Gossip: 7950, WireGuard: 51820, Probe: 7951, Announce: 7952}
@@ -130,19 +182,33 @@ func (l crossNodeLab) enforcePolicies(addExceptions func(*tunnelNode, *compile.E
 		l.enforceOn(n, func(c *compile.Compiler) {
 			c.SetNetwork(network)
 			c.SetRate(100_000)
-			c.ReplaceNamespaces([]identity.Namespace{{Name: tunnelPodNamespace}})
-			c.ReplacePods(pods)
-			c.ReplacePolicies([]policy.Policy{{Namespace: tunnelPodNamespace, Name: "load", Subject: labels.Everything(), Ingress: &rules, Egress: &rules}})
-			c.ReplaceAttachments([]compile.Attachment{enforce.Attachment(n.attachment)})
+			c.ReplaceNamespaces([]identity.Namespace{{Name: objects.pods[0].Namespace}})
+			c.ReplacePods(objects.pods)
+			c.ReplacePolicies(objects.policies)
+			c.ReplaceAttachments(objects.attachments[n.apiNode.Name])
 		})
 	}
-	mustDo(l, "check that the pods are isolated", l.client.pod.do(func() error {
-		closed := netip.AddrPortFrom(l.server.attachment.Addresses[l.family], loadPort+1)
-		if _, err := net.DialTimeout("tcp", closed.String(), time.Second); !os.IsTimeout(err) {
-			return fmt.Errorf("connection to another port: got %v, want a timeout", err)
-		}
-		return nil
+	if err := l.connectToOtherPort(); !os.IsTimeout(err) {
+		l.Fatalf("connection to another port: got %v, want a timeout", err)
+	}
+}
+
+// connectToOtherPort connects from the client to a listening port of the server that no policy allows.
+func (l crossNodeLab) connectToOtherPort() error {
+	address := netip.AddrPortFrom(l.server.attachment.Addresses[l.family], loadPort+1).String()
+	var listener net.Listener
+	mustDo(l, "listen", l.server.pod.do(func() (err error) {
+		listener, err = net.Listen("tcp", address)
+		return err
 	}))
+	defer listener.Close()
+	return l.client.pod.do(func() error {
+		conn, err := net.DialTimeout("tcp", address, time.Second)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
 }
 
 func (l crossNodeLab) enforceOn(n *tunnelNode, input func(*compile.Compiler)) {

@@ -1,0 +1,105 @@
+//go:build kernel
+
+package agent
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/kithnet/kith/cni"
+	identitykube "github.com/kithnet/kith/identity/kube"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/enforce"
+	policykube "github.com/kithnet/kith/policy/kube"
+)
+
+// rivalScenario is a cluster's objects, and the rules that flannel and kube-router generated for them. Package
+// e2e/internal/instructions writes it, and describes its fields.
+type rivalScenario struct {
+	Pods     []*corev1.Pod
+	Policies []*networkingv1.NetworkPolicy
+	Nodes    [2]struct{ Flannel, KubeRouter, IPSets, MiddlePodIP string }
+}
+
+// BenchmarkCrossNodeRivals is like BenchmarkCrossNode over IPv4, but compares Kith with flannel and kube-router. All
+// sides have the same tunnel, pods and policies, so only their rules differ.
+func BenchmarkCrossNodeRivals(b *testing.B) {
+	path := os.Getenv("KITH_BENCH_SCENARIOS")
+	if path == "" {
+		b.Skip("NOT MEASURED: make bench-instructions generates the rules of flannel and kube-router")
+	}
+	data, err := os.ReadFile(path)
+	mustDo(b, "read the scenarios", err)
+	var scenarios []rivalScenario
+	mustDo(b, "decode the scenarios", json.Unmarshal(data, &scenarios))
+	for _, s := range scenarios {
+		size := fmt.Sprintf("pods=%d", len(s.Pods)/len(s.Nodes))
+		compareWithBaseline(b, size+"/flannel", 0, s.loadFlannel)
+		compareWithBaseline(b, size+"/kube-router", 0, s.loadKubeRouter)
+		compareWithBaseline(b, size+"/kith", 0, s.loadKith)
+	}
+}
+
+func (s rivalScenario) loadFlannel(l crossNodeLab) {
+	s.attachMiddlePods(l)
+	for i, n := range l.nodes {
+		l.runOn(n, s.Nodes[i].Flannel, "iptables-nft-restore")
+	}
+	mustDo(l, "connect to another port without policies", l.connectToOtherPort())
+}
+
+func (s rivalScenario) loadKubeRouter(l crossNodeLab) {
+	s.attachMiddlePods(l)
+	for i, n := range l.nodes {
+		l.runOn(n, s.Nodes[i].IPSets, "ipset", "restore")
+		l.runOn(n, s.Nodes[i].KubeRouter, "iptables-nft-restore")
+	}
+	if err := l.connectToOtherPort(); !isRefused(err) {
+		l.Fatalf("connection to another port: got %v, want a refusal", err)
+	}
+}
+
+func (s rivalScenario) loadKith(l crossNodeLab) {
+	s.attachMiddlePods(l)
+	objects := crossNodeObjects{attachments: map[string][]compile.Attachment{}}
+	for _, p := range s.Pods {
+		pod, err := identitykube.Pod(p)
+		mustDo(l, "convert a pod", err)
+		objects.pods = append(objects.pods, pod)
+		objects.attachments[p.Spec.NodeName] = append(objects.attachments[p.Spec.NodeName], enforce.Attachment(attachmentOfPod(p)))
+	}
+	for _, p := range s.Policies {
+		translated, problems := policykube.Translate(p)
+		if len(problems) > 0 {
+			l.Fatalf("translate policy %s: %v", p.Name, problems)
+		}
+		objects.policies = append(objects.policies, translated)
+	}
+	l.enforce(objects, nil)
+}
+
+// attachMiddlePods gives the measured pods an interface. The other pods exist only in the rules.
+func (s rivalScenario) attachMiddlePods(l crossNodeLab) {
+	for i, n := range l.nodes {
+		for _, p := range s.Pods {
+			if p.Status.PodIP == s.Nodes[i].MiddlePodIP {
+				l.replacePod(n, attachmentOfPod(p))
+			}
+		}
+	}
+}
+
+func attachmentOfPod(p *corev1.Pod) cni.Attachment {
+	a := cni.NewAttachment(cni.Request{
+		Key: cni.Key{ContainerID: p.Name, IfName: "eth0"}, Config: cni.NetConf{Name: "kith"},
+		Pod: cni.Pod{Namespace: p.Namespace, Name: p.Name, UID: string(p.UID)},
+	}, tunnelUnderlayMTU-60)
+	a.Addresses = kithtest.Addrs(p.Status.PodIP)
+	return a
+}
