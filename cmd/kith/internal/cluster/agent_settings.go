@@ -50,7 +50,8 @@ func (c *Client) ReadAgentSettings(ctx context.Context, s *Snapshot, namespaces 
 				ignored, assumption = true, "to be false, because of a recent Event "+string(agentapi.CodeAuditIgnored)
 			}
 		}
-		s.Unchecked = append(s.Unchecked, fmt.Sprintf("the setting policy.tenantAudit, which is assumed %s (%v)", assumption, err))
+		note := fmt.Sprintf("the setting policy.tenantAudit, which is assumed %s (%v)", assumption, err)
+		s.markUnread(NewResource("", "configmaps"), note)
 	}
 	if limit := settings.ElementLimit(); ignored || limit > 0 {
 		s.agentConfig = fmt.Appendf(nil, settingsFormat, !ignored, limit)

@@ -58,7 +58,7 @@ func (c *Client) Declarations(ctx context.Context, fallback ...string) (d Declar
 		return d, err
 	}
 	var forbidden []string
-	if s.lacks("ClusterNetworkPolicies") {
+	if s.lacks(ClusterNetworkPolicies("")) {
 		forbidden = append(forbidden, "ClusterNetworkPolicies (which can override any finding)")
 	}
 	resources = append(resources, Services, NewResource("", "configmaps"), NewResource("", "serviceaccounts"))
@@ -86,7 +86,7 @@ func (c *Client) Declarations(ctx context.Context, fallback ...string) (d Declar
 		}
 		parts = append(parts, strings.NewReader("\n"), bytes.NewReader(lists[i]))
 	}
-	if !s.HasAllPods() || s.lacks("NetworkPolicies in other namespaces") || slices.Contains(usedFallback, true) {
+	if !s.HasAllPods() || s.lacks(NetworkPolicies) || slices.Contains(usedFallback, true) {
 		forbidden = slices.Insert(forbidden, 0, "objects outside namespace "+strings.Join(fallback, ", "))
 	}
 	if d.LacksForeignPolicies {

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"net/netip"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -15,7 +14,7 @@ import (
 // WithPeerNamespaces returns known, which holds the Namespaces of s, plus the other namespaces that t refers to. It
 // adds none if the user may read all Namespaces, because a namespace that s lacks has then been deleted.
 func (t Traffic) WithPeerNamespaces(s Snapshot, known []identity.Namespace) []identity.Namespace {
-	if !s.lacks("labels of other namespaces") {
+	if !s.lacks(Namespaces) {
 		return known
 	}
 	all, isKnown := slices.Clone(known), map[string]bool{"": true}
@@ -36,27 +35,35 @@ func (t Traffic) WithPeerNamespaces(s Snapshot, known []identity.Namespace) []id
 // Unchecked names what an evaluation of t must leave out because the user may not read it. The records themselves
 // describe the peers, so pods, nodes and the API server's endpoints are not needed.
 func (t Traffic) Unchecked(s Snapshot) (texts []string) {
-	if s.lacks("ClusterNetworkPolicies") {
+	if s.lacks(ClusterNetworkPolicies("")) {
 		texts = append(texts, "ClusterNetworkPolicies, which can override any verdict")
 	}
-	if s.lacks("NetworkPolicies in other namespaces") {
+	if s.lacks(NetworkPolicies) {
 		texts = append(texts, "NetworkPolicies in other namespaces, which can deny a connection at its other end")
 	}
-	if s.lacks("labels of other namespaces") && t.Uses(FromHistory) {
+	if s.lacks(Namespaces) && t.Uses(FromHistory) {
 		texts = append(texts, "the current labels of other namespaces (the recorded ones are used)")
-	} else if s.lacks("labels of other namespaces") {
+	} else if s.lacks(Namespaces) {
 		texts = append(texts, "the labels of other namespaces")
 	}
 	return texts
 }
 
 // HasAllPods reports whether the snapshot has the pods of every namespace.
-func (s Snapshot) HasAllPods() bool { return !s.lacks("pods in other namespaces") }
+func (s Snapshot) HasAllPods() bool { return !s.lacks(Pods) }
 
-// lacks reports whether an entry of s.Unchecked starts with the given description.
-func (s Snapshot) lacks(description string) bool {
-	return slices.ContainsFunc(s.Unchecked, func(text string) bool { return strings.HasPrefix(text, description) })
+// LacksMoreThanPolicies reports whether the user may not read a resource other than the two kinds of network policy.
+func (s Snapshot) LacksMoreThanPolicies() bool {
+	for _, r := range s.unread {
+		if r != NetworkPolicies.GroupResource() && r != ClusterNetworkPolicies("").GroupResource() {
+			return true
+		}
+	}
+	return false
 }
+
+// lacks reports whether the user may not list r cluster-wide. It ignores the API version of r.
+func (s Snapshot) lacks(r Resource) bool { return slices.Contains(s.unread, r.GroupResource()) }
 
 // HostIPs returns the IPs of the nodes on which the snapshot's pods run, by namespace. It reads the pods' status,
 // because a user of one namespace may not read the Nodes.

@@ -11,6 +11,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/kithnet/kith/internal/apiendpoints"
 )
@@ -24,8 +25,16 @@ type Snapshot struct {
 	APIServerSlice []byte
 	// Unchecked describes each resource that the user may not read, with the missing permission.
 	Unchecked []string
+	// unread has the resources that Unchecked describes. Decisions use unread, so that wording cannot affect them.
+	unread []schema.GroupResource
 	// agentConfig is a ConfigMap with the settings that affect verdicts. It is nil if they have their defaults.
 	agentConfig []byte
+}
+
+// markUnread records that the snapshot lacks some or all objects of r.
+func (s *Snapshot) markUnread(r Resource, description string) {
+	s.unread = append(s.unread, r.GroupResource())
+	s.Unchecked = append(s.Unchecked, description)
 }
 
 // Manifests returns the objects on which policies depend, as input for manifest.Live.
@@ -99,7 +108,11 @@ func (c *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []strin
 	s.APIServerSlice, sliceErr = c.APIServerSlice(ctx)
 	group.Wait()
 	errs = append(errs, sliceErr)
-	s.Unchecked = slices.DeleteFunc(notes, func(note string) bool { return note == "" })
+	for i, note := range notes {
+		if note != "" {
+			s.markUnread(parts[i].resource, note)
+		}
+	}
 	for _, err := range errs {
 		if err != nil && !apierrors.IsForbidden(err) {
 			return err

@@ -67,3 +67,13 @@ func TestSnapshotErrorMentionsMissingPermissions(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyUnreadPoliciesLeaveOtherResourcesComplete(t *testing.T) {
+	for r, want := range map[Resource]bool{NetworkPolicies: false, ClusterNetworkPolicies("v1beta1"): false, Pods: true, Nodes: true} {
+		var s Snapshot
+		s.markUnread(r, "any wording")
+		if got := s.LacksMoreThanPolicies(); got != want {
+			t.Errorf("without %s: got LacksMoreThanPolicies %t, want %t", r, got, want)
+		}
+	}
+}

@@ -42,14 +42,20 @@ func ReadCluster(ctx context.Context, k *cluster.Client, source cluster.FlowSour
 	if err != nil {
 		return Input{}, err
 	}
-	in.Cluster.Namespaces, in.unchecked = in.Traffic.WithPeerNamespaces(snapshot, in.Cluster.Namespaces), in.Traffic.Unchecked(snapshot)
+	in.noteMissingAccess(snapshot, source.Namespaces)
+	err = in.readIdleWorkloads(ctx, k, source.Namespaces)
+	return in, err
+}
+
+// noteMissingAccess records what the snapshot lacks outside the readable namespaces.
+func (in *Input) noteMissingAccess(snapshot cluster.Snapshot, readable []string) {
+	in.Cluster.Namespaces = in.Traffic.WithPeerNamespaces(snapshot, in.Cluster.Namespaces)
+	in.unchecked = in.Traffic.Unchecked(snapshot)
 	for _, n := range in.Cluster.Namespaces {
-		if !snapshot.HasAllPods() && !slices.Contains(source.Namespaces, n.Name) {
+		if !snapshot.HasAllPods() && !slices.Contains(readable, n.Name) {
 			in.partialNamespaces = append(in.partialNamespaces, n.Name)
 		}
 	}
-	err = in.readIdleWorkloads(ctx, k, source.Namespaces)
-	return in, err
 }
 
 // ReadTraffic reads the connections of source.Namespaces for the given objects. k may be nil if source.File is set.

@@ -50,9 +50,7 @@ func BuildModel(s cluster.Snapshot) (w why.World, err error) {
 			}
 		}
 	}
-	w.Gaps = why.Gaps{Unchecked: s.Unchecked, Addresses: slices.ContainsFunc(s.Unchecked, func(text string) bool {
-		return !strings.Contains(text, "NetworkPolicies")
-	})}
+	w.Gaps = why.Gaps{Unchecked: s.Unchecked, Addresses: s.LacksMoreThanPolicies()}
 	if s.Nodes == nil {
 		w.Cluster.Nodes = nodesFromPods(pods.Items)
 	}
