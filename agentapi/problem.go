@@ -56,6 +56,14 @@ type Problem struct {
 	Remedy string `json:"remedy,omitempty"`
 }
 
+// NodeName returns the name of the node in Object. It returns "" and false if Object is not a node.
+func (p Problem) NodeName() (string, bool) {
+	if name, isNode := strings.CutPrefix(p.Object, "node "); isNode {
+		return name, true
+	}
+	return "", false
+}
+
 // String returns the problem as it appears in Report.Problems: "object: detail. Effect. Remedy."
 func (p Problem) String() string {
 	text := p.Detail

@@ -3,7 +3,6 @@ package agentapi
 import (
 	"cmp"
 	"slices"
-	"strings"
 )
 
 // MaxSummaryPeers limits how many unhealthy peers a summarized report lists, and how many problems about other nodes it
@@ -110,7 +109,7 @@ func (r Report) Summarize() Report {
 	if len(r.Diagnostics) > 0 {
 		counts := map[Problem]int{}
 		r.Diagnostics = filterCopy(r.Diagnostics, func(p Problem) bool {
-			node, aboutNode := strings.CutPrefix(p.Object, "node ")
+			node, aboutNode := p.NodeName()
 			if !aboutNode || slices.Contains(listed, node) {
 				return true
 			}

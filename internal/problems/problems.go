@@ -5,7 +5,6 @@ package problems
 
 import (
 	"cmp"
-	"strings"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
@@ -108,7 +107,7 @@ func AfterGrace(lasted time.Duration, p agentapi.Problem) []agentapi.Problem {
 // ScopeOf returns the scope of p. All agents observe a warning about another node, but an error may affect only one
 // pair of nodes.
 func ScopeOf(p agentapi.Problem) Scope {
-	if p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ") {
+	if _, isNode := p.NodeName(); isNode && p.Severity == agentapi.SeverityWarning {
 		return ClusterScope
 	}
 	return Of(p.Code).Scope

@@ -53,7 +53,8 @@ func (r agentResponses) tunnelHop(from, to string, ping agentapi.Check) Station 
 		return s
 	}
 	if slices.ContainsFunc(report.Diagnostics, func(p agentapi.Problem) bool {
-		return p.Code == agentapi.CodeMigrationUnencrypted && p.Object == "node "+to
+		about, isNode := p.NodeName()
+		return p.Code == agentapi.CodeMigrationUnencrypted && isNode && about == to
 	}) {
 		s.Says = fmt.Sprintf("%s still uses the previous CNI plugin, whose network was not checked", to)
 		s.markUnclear(s.Says)
@@ -81,7 +82,7 @@ func (r agentResponses) tunnelHop(from, to string, ping agentapi.Check) Station 
 		s.addNote("%s", ping.Detail)
 	}
 	for _, problem := range report.Diagnostics {
-		if problem.Object == "node "+to {
+		if about, isNode := problem.NodeName(); isNode && about == to {
 			s.addNote("%s", problem)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
@@ -88,7 +87,8 @@ func withoutJoiningNodes(all []agentapi.Problem, agentStart time.Time, lookup fu
 		if p.Code != agentapi.CodeClaimMissing {
 			return false
 		}
-		node, _ := lookup(strings.TrimPrefix(p.Object, "node "))
+		name, _ := p.NodeName()
+		node, _ := lookup(name)
 		return min(time.Since(node.Created), time.Since(agentStart)) < joinGracePeriod
 	})
 }

@@ -145,8 +145,9 @@ func (i Installer) addReports(ctx context.Context, o *observation, nodes []strin
 // NodeFirewall, is unrelated unless a changed setting can cause it.
 func (i Installer) addErrors(o *observation, found []status.Problem) {
 	for _, p := range found {
+		about, _ := p.NodeName()
 		switch {
-		case p.Severity != agentapi.SeverityError || slices.Contains(o.unreachable, strings.TrimPrefix(p.Object, "node ")):
+		case p.Severity != agentapi.SeverityError || slices.Contains(o.unreachable, about):
 		case problems.IsNetworkError(p.Problem) || slices.ContainsFunc(i.changes, func(c Change) bool { return c.canCause(p.Code) }):
 			o.problems = append(o.problems, p)
 		default:

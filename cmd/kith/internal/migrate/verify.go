@@ -74,7 +74,7 @@ func (m Migrator) checkMeshHealthy(ctx context.Context, node string) error {
 // It also ignores errors that concern only protection, because stopping the migration would not correct those.
 func meshError(node string, reports []cluster.NodeStatus, unreachable []string) error {
 	for _, p := range status.New(reports, time.Now()).Problems {
-		about, isNode := strings.CutPrefix(p.Object, "node ")
+		about, isNode := p.NodeName()
 		if !problems.IsNetworkError(p.Problem) || isNode && slices.Contains(unreachable, about) {
 			continue
 		}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -73,10 +72,8 @@ func newCauseFinder(nodes []cluster.NodeStatus) *causeFinder {
 
 // peer returns the name of the node that the problem is about, or "" if it is not about a node.
 func (o observation) peer() string {
-	if name, ok := strings.CutPrefix(o.Object, "node "); ok {
-		return name
-	}
-	return ""
+	name, _ := o.NodeName()
+	return name
 }
 
 // isTunnelFailure reports whether the observation is that a peer's tunnel is down, for an unknown reason.

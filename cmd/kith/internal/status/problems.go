@@ -179,7 +179,10 @@ func unconfirmedTunnels(r *agentapi.Report, ready map[string]bool, found []agent
 			running = !slices.ContainsFunc(r.Members, func(m agentapi.Member) bool { return m.Node == peer && m.State != agentapi.Alive })
 		}
 		hasAnswered := slices.ContainsFunc(r.Ways, func(w agentapi.Way) bool { return w.Node == peer && w.RoundTrip > 0 })
-		hasError := slices.ContainsFunc(found, func(p agentapi.Problem) bool { return p.Object == "node "+peer && problems.IsNetworkError(p) })
+		hasError := slices.ContainsFunc(found, func(p agentapi.Problem) bool {
+			about, isNode := p.NodeName()
+			return isNode && about == peer && problems.IsNetworkError(p)
+		})
 		if running && !hasAnswered && !hasError {
 			all = append(all, problems.WithDefaults(agentapi.Problem{
 				Code: problems.CodeTunnelUnconfirmed, Object: "node " + peer, Detail: "it has not answered a probe through the WireGuard tunnel yet",
