@@ -106,12 +106,11 @@ func startLaggingPolicyWatch(t *testing.T, initialPolicy networkingv1.NetworkPol
 		return true, l.apiPolicies.DeepCopy(), nil
 	})
 	client.PrependWatchReactor("networkpolicies", func(kubetesting.Action) (bool, watch.Interface, error) { return true, l.watch, nil })
-	policies, err := policykube.New(client, l.metadataClient(), func(c policykube.Change) {
-		e.Put(c.Name, func(r *compile.Compiler) { r.PutPolicy(*c.Put) })
+	policies := policykube.NewBatched(client, l.metadataClient(), func(batch []policykube.Change) {
+		for _, c := range batch {
+			e.Put(c.Name, func(r *compile.Compiler) { r.PutPolicy(*c.Put) })
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	l.Input = NewInput(e.log, e, Sources{policies, upToDateSource{}, upToDateSource{}}, func() int { return 1 })
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup

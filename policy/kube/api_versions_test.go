@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"log/slog"
 	"strconv"
 	"sync"
 	"testing"
@@ -77,10 +76,7 @@ func followServedVersions(t *testing.T) {
 		return true, w, err
 	})
 	changes := make(chan Change, 100)
-	w, err := NewCluster(client, slog.New(slog.DiscardHandler), func(c Change) { changes <- c })
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := NewClusterBatched(client, sendTo(changes))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
@@ -139,10 +135,7 @@ func TestSetStatusUsesServedAPIVersion(t *testing.T) {
 			wrote = append(wrote, string(action.(clienttesting.PatchActionImpl).Patch))
 			return true, parseUnstructured(t, denyAllYAML), nil
 		})
-		w, err := NewCluster(client, slog.New(slog.DiscardHandler), func(Change) {})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := NewClusterBatched(client, func([]Change) {})
 		if err := w.SetStatus(t.Context(), Status{Name: "a", Version: "5"}); err != nil || len(wrote) != 1 {
 			t.Errorf("%s: got error %v and patches %q, want one patch", version, err, wrote)
 		}

@@ -35,6 +35,8 @@ type decodedPolicy struct {
 }
 
 // NewCluster is like NewClusterBatched, but calls sink for each change.
+//
+// Deprecated: Use NewClusterBatched. Applying part of a list can briefly allow traffic that a policy denies.
 func NewCluster(client dynamic.Interface, _ *slog.Logger, sink func(Change)) (*ClusterWatch, error) {
 	return NewClusterBatched(client, oneByOne(sink)), nil
 }

@@ -20,25 +20,25 @@ import (
 // other fields keep their meaning.
 func TestUndecodableFieldsFailClosed(t *testing.T) {
 	const (
-		head  = `metadata: {name: b}, spec: {tier: Baseline, priority: 7, subject: {pods: {podSelector: {matchLabels: {app: x}}}}`
-		rules = `ingress: [{name: one, action: Accept, from: [{namespaces: {}}]}, {action: Pass, from: [{namespaces: {}}]}, {action: Deny, from: [{namespaces: {}}]}]`
-		whole = "b on app=x\n"
-		all   = "b on everything\n"
-		hard  = "ingress: isolated, 3 rules\n  0: ; \n  1: Deny pods {everything} of namespaces {everything}; any port\n  2: Deny pods {everything} of namespaces {everything}; any port\n"
-		deny  = "ingress: isolated, 1 rules\n  0: Deny anybody; any port\n"
-		shut  = "ingress: isolated, 1 rules\n  0: Deny anybody; any port\negress: isolated, 1 rules\n  0: Deny anybody; any port\n"
-		open  = "egress: not isolated\n"
+		validHead            = `metadata: {name: b}, spec: {tier: Baseline, priority: 7, subject: {pods: {podSelector: {matchLabels: {app: x}}}}`
+		acceptPassDeny       = `ingress: [{name: one, action: Accept, from: [{namespaces: {}}]}, {action: Pass, from: [{namespaces: {}}]}, {action: Deny, from: [{namespaces: {}}]}]`
+		selectsAppX          = "b on app=x\n"
+		selectsAllPods       = "b on everything\n"
+		acceptsNothing       = "ingress: isolated, 3 rules\n  0: ; \n  1: Deny pods {everything} of namespaces {everything}; any port\n  2: Deny pods {everything} of namespaces {everything}; any port\n"
+		deniesIngress        = "ingress: isolated, 1 rules\n  0: Deny anybody; any port\n"
+		deniesBothDirections = "ingress: isolated, 1 rules\n  0: Deny anybody; any port\negress: isolated, 1 rules\n  0: Deny anybody; any port\n"
+		egressNotIsolated    = "egress: not isolated\n"
 	)
 	for _, tt := range []struct{ text, field, want string }{
-		{`{metadata: {name: b}, spec: {tier: Baseline, priority: five, subject: {pods: {podSelector: {matchLabels: {app: x}}}}, ` + rules + `}}`, "spec.priority", whole + hard + open},
-		{`{metadata: {name: b}, spec: {tier: [Baseline], priority: 7, subject: {pods: {podSelector: {matchLabels: {app: x}}}}, ` + rules + `}}`, "spec.tier", whole + hard + open},
-		{`{metadata: {name: b}, spec: {tier: Baseline, priority: 7, subject: {pods: {podSelector: {matchLabels: {app: 5}}}}, ` + rules + `}}`, "spec.subject", all + hard + open},
-		{`{` + head + `, ingress: [{action: Accept, from: [{namespaces: {}}], protocols: any}]}}`, "spec.ingress[0]", whole + "ingress: isolated, 1 rules\n  0: ; \n" + open},
-		{`{` + head + `, ingress: [{action: Pass, from: [{namespaces: {matchLabels: {a: 5}}}]}]}}`, "spec.ingress[0]", whole + deny + open},
-		{`{` + head + `, ingress: [{action: 5, from: [{namespaces: {}}]}]}}`, "spec.ingress[0]", whole + deny + open},
-		{`{` + head + `, ingress: [rule]}}`, "spec.ingress[0]", whole + deny + open},
-		{`{` + head + `, ingress: {action: Accept}}}`, "spec.ingress", whole + deny + open},
-		{`{metadata: {name: b}, spec: later}`, "spec", all + shut},
+		{`{metadata: {name: b}, spec: {tier: Baseline, priority: five, subject: {pods: {podSelector: {matchLabels: {app: x}}}}, ` + acceptPassDeny + `}}`, "spec.priority", selectsAppX + acceptsNothing + egressNotIsolated},
+		{`{metadata: {name: b}, spec: {tier: [Baseline], priority: 7, subject: {pods: {podSelector: {matchLabels: {app: x}}}}, ` + acceptPassDeny + `}}`, "spec.tier", selectsAppX + acceptsNothing + egressNotIsolated},
+		{`{metadata: {name: b}, spec: {tier: Baseline, priority: 7, subject: {pods: {podSelector: {matchLabels: {app: 5}}}}, ` + acceptPassDeny + `}}`, "spec.subject", selectsAllPods + acceptsNothing + egressNotIsolated},
+		{`{` + validHead + `, ingress: [{action: Accept, from: [{namespaces: {}}], protocols: any}]}}`, "spec.ingress[0]", selectsAppX + "ingress: isolated, 1 rules\n  0: ; \n" + egressNotIsolated},
+		{`{` + validHead + `, ingress: [{action: Pass, from: [{namespaces: {matchLabels: {a: 5}}}]}]}}`, "spec.ingress[0]", selectsAppX + deniesIngress + egressNotIsolated},
+		{`{` + validHead + `, ingress: [{action: 5, from: [{namespaces: {}}]}]}}`, "spec.ingress[0]", selectsAppX + deniesIngress + egressNotIsolated},
+		{`{` + validHead + `, ingress: [rule]}}`, "spec.ingress[0]", selectsAppX + deniesIngress + egressNotIsolated},
+		{`{` + validHead + `, ingress: {action: Accept}}}`, "spec.ingress", selectsAppX + deniesIngress + egressNotIsolated},
+		{`{metadata: {name: b}, spec: later}`, "spec", selectsAllPods + deniesBothDirections},
 	} {
 		t.Run(tt.field, func(t *testing.T) {
 			p, decodeProblems, problems := translateUnstructured(parseUnstructured(t, tt.text))

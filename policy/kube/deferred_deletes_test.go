@@ -26,10 +26,7 @@ func startWatchWithPolicy(t *testing.T, objects ...runtime.Object) (*fake.Client
 	np := parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}}}`)
 	client := fake.NewClientset(append(objects, np)...)
 	changes := make(chan Change, 10)
-	w, err := New(client, newFakeMetadataClient(), func(c Change) { changes <- c })
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := NewBatched(client, newFakeMetadataClient(), sendTo(changes))
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() { done <- w.Run(ctx) }()
@@ -152,10 +149,11 @@ func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
 // because a namespace may stay in the terminating state forever.
 func TestCatchUpDoesNotWaitForDeletionsInTerminatingNamespace(t *testing.T) {
 	client := fake.NewClientset(newNamespace(true))
-	w, err := New(client, newFakeMetadataClient(), func(c Change) { t.Errorf("unexpected change %+v", c) })
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := NewBatched(client, newFakeMetadataClient(), func(batch []Change) {
+		for _, c := range batch {
+			t.Errorf("unexpected change %+v", c)
+		}
+	})
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	done := make(chan struct{})
 	go func() { w.store.deletions.run(ctx); close(done) }()

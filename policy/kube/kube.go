@@ -51,6 +51,8 @@ type Watch struct {
 }
 
 // New is like NewBatched, but calls sink for each change.
+//
+// Deprecated: Use NewBatched. Applying part of a list can briefly remove a pod's isolation.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
 	return NewBatched(client, names, oneByOne(sink)), nil
 }

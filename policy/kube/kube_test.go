@@ -2,6 +2,7 @@ package kube
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,6 +13,11 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
+
+// sendTo returns a sink that sends each change of a batch to changes.
+func sendTo(changes chan<- Change) func([]Change) {
+	return oneByOne(func(c Change) { changes <- c })
+}
 
 func nextChange(t *testing.T, changes <-chan Change) Change {
 	t.Helper()
@@ -29,10 +35,7 @@ func TestWatchDeliversAddUpdateAndDelete(t *testing.T) {
 	np := parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}, ingress: [{ports: [{port: 2, endPort: 1}]}]}}`)
 	client := fake.NewClientset(np)
 	changes := make(chan Change, 10)
-	w, err := New(client, newFakeMetadataClient(), func(c Change) { changes <- c })
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := NewBatched(client, newFakeMetadataClient(), sendTo(changes))
 	if w.HasSynced() {
 		t.Error("synced before Run")
 	}
@@ -71,5 +74,26 @@ func TestWatchDeliversAddUpdateAndDelete(t *testing.T) {
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
+	}
+}
+
+func TestDeprecatedConstructorsDeliverEachChange(t *testing.T) {
+	var got []string
+	sink := func(c Change) { got = append(got, c.Name.String()) }
+	namespaced, err := New(fake.NewClientset(), newFakeMetadataClient(), sink)
+	if err != nil {
+		t.Fatal(err)
+	}
+	list := []any{parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}}`)}
+	if err := namespaced.store.Replace(list, "1"); err != nil {
+		t.Fatal(err)
+	}
+	clusterWide, err := NewCluster(v1alpha2Client(), nil, sink)
+	if err != nil {
+		t.Fatal(err)
+	}
+	clusterWide.handleChanges(nil, []string{"c", "d"})
+	if want := []string{"a/b", "c", "d"}; !slices.Equal(got, want) {
+		t.Errorf("got the changes %q, want %q", got, want)
 	}
 }

@@ -14,12 +14,11 @@ import (
 
 func TestRelistDeletesMissingPoliciesAfterAddingNewOnes(t *testing.T) {
 	var got []string
-	w, err := New(fake.NewClientset(), metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme()), func(c Change) {
-		got = append(got, fmt.Sprint(c.Name, " ", c.Put != nil))
+	w := NewBatched(fake.NewClientset(), metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme()), func(batch []Change) {
+		for _, c := range batch {
+			got = append(got, fmt.Sprint(c.Name, " ", c.Put != nil))
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	w.Stays, w.store.deletions.orderedDeletion = func(string) bool { return true }, true
 	for _, names := range [][]string{{"kept", "old"}, {"kept", "new"}, {"kept", "new"}} {
 		var list []any
