@@ -328,6 +328,8 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 }
 
 // Problems returns Diagnostics as text.
+//
+// Deprecated: Use Diagnostics.
 func (r *Repairer) Problems() []string { return agentapi.ProblemTexts(r.Diagnostics()) }
 
 // objectName returns the name of an attachment's veth in logs, problems and Repairer.history.

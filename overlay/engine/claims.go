@@ -110,6 +110,8 @@ func (c *Claims) Accept(all map[string]claim.Acceptance) {
 }
 
 // Problems describes each signing key change that no administrator has accepted, with the remedy.
+//
+// Deprecated: Use Diagnostics.
 func (c *Claims) Problems() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

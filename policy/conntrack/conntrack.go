@@ -58,6 +58,8 @@ type Connection struct {
 }
 
 // IsOpenTCP reports whether the client may be waiting for data on a TCP connection.
+//
+// Deprecated: Kith no longer uses this method. Read Class and Offloaded instead.
 func (c Connection) IsOpenTCP() bool {
 	const established, closeWait = 3, 5
 	return c.Class.Protocol == protocolTCP && (c.Offloaded || established <= c.Class.State && c.Class.State <= closeWait)

@@ -56,8 +56,8 @@ func (h *hintQueue) applyPending(c *compile.Compiler) {
 	}
 }
 
-// ExpireHints is DropHints for a pod watch that was last known to be current at podsAsOf. It keeps the announcements
-// that the watch may not have caught up with.
+// ExpireHints removes the announcements of pod IPs that have expired. It keeps the announcements that the pod watch,
+// which was last known to be current at podsAsOf, may not have caught up with.
 func (in *Input) ExpireHints(now, podsAsOf time.Time) { in.hints.dropExpired(now, podsAsOf) }
 
 // dropExpired queues an update that removes expired hints from the compiler. It does nothing if all hints were already

@@ -265,6 +265,8 @@ func (t *Tracker) recordUninspected(u dns.Unheard) {
 }
 
 // Problems returns Diagnostics as text.
+//
+// Deprecated: Use Diagnostics.
 func (t *Tracker) Problems() []string { return agentapi.ProblemTexts(t.Diagnostics()) }
 
 // Diagnostics reports recently used DNS servers that are not trusted, and pods that receive too many responses.

@@ -70,6 +70,8 @@ func Digest(objects []Object) string {
 // Conditions returns the status updates, sorted by name, for the objects whose conditions are out of date. digests maps
 // each node that runs an agent to the Digest of its applied policies. now is used as the transition time. All
 // agents are assumed to respond.
+//
+// Deprecated: The agent uses [AppliedPolicies.Conditions], which also handles agents that do not respond.
 func Conditions(objects []Object, digests map[string]string, now time.Time) []Status {
 	return outdatedStatuses(objects, liveNodesWith(digests), now)
 }

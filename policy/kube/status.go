@@ -145,6 +145,8 @@ type StatusWriter struct {
 // NewStatusWriter returns a StatusWriter that writes conditions by calling set. The function policies returns the
 // policies to update, and must return none while another node is responsible for writing conditions. The function nodes
 // returns the policy digest of each node.
+//
+// Deprecated: The agent uses [AppliedPolicies.Conditions], which also handles agents that do not respond.
 func NewStatusWriter(log *slog.Logger, policies func() []Object, nodes func() map[string]string, set func(context.Context, Status) error) *StatusWriter {
 	return &StatusWriter{log: log, listPolicies: policies, nodeDigests: nodes, setStatus: set}
 }

@@ -170,6 +170,8 @@ func (o *Observer) SetNetwork(n compile.Network) {
 func (o *Observer) Reports() bool { return o.Memory > 0 && o.checkKernelSupport() == nil }
 
 // Problems returns Diagnostics as text.
+//
+// Deprecated: Use Diagnostics.
 func (o *Observer) Problems() []string { return agentapi.ProblemTexts(o.Diagnostics()) }
 
 // Diagnostics returns the problems that prevent flows from being recorded.

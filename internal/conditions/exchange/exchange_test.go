@@ -135,6 +135,7 @@ func (f *fakeCluster) startAgent(i int, r publishMode) {
 		return a.applied.List()
 	}
 	publish, write := a.PublishEnforced, func(ctx context.Context) {
+		//lint:ignore SA1019 modeLegacy imitates the older agents, which used this writer.
 		kube.NewStatusWriter(log, policies, a.Enforced, f.setStatus).Run(ctx, a.applied.Changed(), nil)
 	}
 	if r != modeLegacy {

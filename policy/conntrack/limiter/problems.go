@@ -14,6 +14,8 @@ import (
 const maxPodsListed = 8
 
 // Problems returns Diagnostics as text.
+//
+// Deprecated: Use Diagnostics.
 func (l *Limiter) Problems() []string { return agentapi.ProblemTexts(l.Diagnostics()) }
 
 // Diagnostics returns the current problems: rate-limited pods, a nearly full table, and missing kernel features.

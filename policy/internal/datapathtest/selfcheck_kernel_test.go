@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/testscale"
@@ -204,12 +205,12 @@ func TestSelfCheckRaisesNoFalseAlarms(t *testing.T) {
 	}
 	time.Sleep(longTimeout)
 	if all := a.checker.State(); all.Disagreements > 0 {
-		t.Errorf("seed %d: %d disagreements: %s", seed, all.Disagreements, strings.Join(a.checker.Problems(), "\n"))
+		t.Errorf("seed %d: %d disagreements: %s", seed, all.Disagreements, strings.Join(agentapi.ProblemTexts(a.checker.Diagnostics()), "\n"))
 		for _, k := range all.Kept {
 			t.Log(k.Source, k.Destination, strings.Join(k.Inputs, "\n"))
 		}
 	}
-	if problems := a.enforcer.Problems(); len(problems) > 0 {
+	if problems := agentapi.ProblemTexts(a.enforcer.Diagnostics()); len(problems) > 0 {
 		t.Errorf("seed %d: %q", seed, problems)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/cni/repair"
@@ -231,7 +232,7 @@ func TestPodStatusIPOutsideItsNodeIsIgnored(t *testing.T) {
 					t.Error("a forged pod status claims the IP of a pod on another node")
 				}
 			})
-			problems := a.policy.input.Problems()
+			problems := agentapi.ProblemTexts(a.policy.input.Diagnostics())
 			if len(problems) != 3 || !strings.HasPrefix(problems[0], "pod a/liar: its status lists the IPs [10.244.2.5], but not all of them are in the pod CIDRs of node n1") {
 				t.Errorf("got problems %q, want three, the first about a/liar", problems)
 			}

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/veth"
 	"github.com/kithnet/kith/identity"
@@ -410,7 +411,7 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 					}))
 					// Wait until the kernel has processed the flood: either a datagram sent after the flood gets its
 					// reply, or the pod is already rate limited.
-					for end := time.Now().Add(generousTimeout); len(g.Problems()) == 0 && !getsReply(last, floodTarget, time.Second); {
+					for end := time.Now().Add(generousTimeout); len(g.Diagnostics()) == 0 && !getsReply(last, floodTarget, time.Second); {
 						if time.Now().After(end) {
 							t.Fatal("the flooding pod got no reply and was not limited")
 						}
@@ -427,7 +428,7 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 					return g.Step(now)
 				}))
 			}
-			if all := g.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod lab/flooder (") {
+			if all := agentapi.ProblemTexts(g.Diagnostics()); len(all) != 1 || !strings.HasPrefix(all[0], "pod lab/flooder (") {
 				t.Errorf("got problems %q, want one about the flooding pod", all)
 			}
 			left := map[netip.Addr]int{}
@@ -443,7 +444,7 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 				}
 				return g.Step(now.Add(time.Second))
 			}))
-			if all := g.Problems(); len(all) > 0 || len(s.compiler.Ruleset().Sets["opens4"].Elements) > 0 {
+			if all := agentapi.ProblemTexts(g.Diagnostics()); len(all) > 0 || len(s.compiler.Ruleset().Sets["opens4"].Elements) > 0 {
 				t.Errorf("after the flood: got problems %q, want no problems and no limits", all)
 			}
 		})

@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/testscale"
 )
 
@@ -154,7 +155,7 @@ func (s *apiSimulation) requireFlowFor(flow string, period time.Duration) {
 	s.Helper()
 	for start := time.Now(); time.Since(start) < period; time.Sleep(100 * time.Millisecond) {
 		if !slices.Contains(s.committedFlows(), flow) {
-			s.Fatalf("%s is cut after %v, with the problems %q", flow, time.Since(start), s.policy.input.Problems())
+			s.Fatalf("%s is cut after %v, with the problems %q", flow, time.Since(start), agentapi.ProblemTexts(s.policy.input.Diagnostics()))
 		}
 	}
 }

@@ -46,13 +46,8 @@ type Runner struct {
 	progress  progressPrinter
 }
 
-// New returns a Runner for Kith's namespace, or for kube-system if that namespace does not exist. The timeout applies
-// to each pod.
-func New(ctx context.Context, k *cluster.Client, image Image, timeout time.Duration) (*Runner, error) {
-	return NewWithProgress(ctx, k, image, timeout, nil)
-}
-
-// NewWithProgress is like New, but during a long wait the Runner tells out what it is waiting for.
+// NewWithProgress returns a Runner for Kith's namespace, or for kube-system if that namespace does not exist. The
+// timeout applies to each pod. During a long wait, the Runner tells out what it is waiting for.
 func NewWithProgress(ctx context.Context, k *cluster.Client, image Image, timeout time.Duration, out io.Writer) (*Runner, error) {
 	r := &Runner{client: k, image: image, namespace: k.Namespace, timeout: timeout, progress: progressPrinter{out: out}}
 	_, err := k.API.CoreV1().Namespaces().Get(ctx, r.namespace, metav1.GetOptions{})
