@@ -3,6 +3,8 @@ package egress
 import (
 	"net/netip"
 	"slices"
+
+	"github.com/kithnet/kith/internal/supernet"
 )
 
 // Connection is a conntrack entry. Server is the destination after DNAT, and Source is the client's IP after SNAT.
@@ -60,7 +62,7 @@ func (k ConnectionCheck) IsStale(c Connection) bool {
 	if contains(k.Internal, c.Server) || slices.Contains(k.NodeIPs, c.Server) {
 		return false
 	}
-	local := AnyContains(k.PodCIDRs, c.Client)
+	local := supernet.AnyContains(k.PodCIDRs, c.Client)
 	o, selected := k.ObjectFor(c.Client, c.Server)
 	switch gateway := k.Gateways[o.Name]; {
 	case local && k.lostRemoteGateway(c):
@@ -72,12 +74,7 @@ func (k ConnectionCheck) IsStale(c Connection) bool {
 	case !local || !k.WasSelected(c.Client, c.Server):
 		return false
 	case c.Source == c.Client:
-		return !AnyContains(k.NoMasquerade, c.Server)
+		return !supernet.AnyContains(k.NoMasquerade, c.Server)
 	}
 	return slices.Contains(k.FormerAddresses, c.Source) && !contains(k.Internal, c.Source)
-}
-
-// AnyContains reports whether one of the prefixes contains addr.
-func AnyContains(prefixes []netip.Prefix, addr netip.Addr) bool {
-	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
 }

@@ -137,7 +137,7 @@ var packageRules = map[string]packageRule{
 	"internal/nfnetlink":              {shared: true, imports: []string{"internal/nldump"}},
 	"policy/ruleset/walk":             {pure: true, imports: []string{"policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
 	"internal/nodetask":               {pure: true},
-	"internal/egress":                 {pure: true, imports: []string{"identity", "internal/conditions"}},
+	"internal/egress":                 {pure: true, imports: []string{"identity", "internal/conditions", "internal/supernet"}},
 	"internal/nodefirewall":           {pure: true, imports: []string{"agentapi", "identity", "internal/conditions", "overlay", "policy", "policy/flow", "policy/ruleset", "policy/ruleset/sim"}},
 	"internal/names":                  {pure: true},
 	"internal/history":                {pure: true, imports: []string{"internal/peercidrs"}},
@@ -162,7 +162,7 @@ var packageRules = map[string]packageRule{
 	"internal/configvalues":                 {pure: true},
 	"cmd/kith-agent/internal/installrecord": {imports: []string{"config", "internal/atomicfile", "internal/configvalues"}},
 	"internal/flowlog/denialevents":         {imports: []string{"cni", "internal/apiwatch", "policy/flow"}},
-	"internal/egress/controller":            {controller: true, imports: []string{"agentapi", "internal/conditions", "internal/conditions/writer", "internal/egress", "internal/problems", "overlay", "overlay/path"}},
+	"internal/egress/controller":            {controller: true, imports: []string{"agentapi", "internal/conditions", "internal/conditions/writer", "internal/egress", "internal/problems", "internal/supernet", "overlay", "overlay/path"}},
 	"internal/nodefirewall/firewalltest":    {imports: []string{"internal/nodefirewall", "kithtest"}},
 	"internal/nodefirewall/controller":      {controller: true, imports: []string{"agentapi", "internal/nodefirewall", "identity", "internal/conditions", "internal/conditions/writer", "internal/overlap", "internal/problems", "overlay", "policy/flow", "policy/ruleset"}},
 	"internal/nodefirewall/kube":            {imports: []string{"internal/nodefirewall", "internal/apiwatch", "internal/crdwatch"}},
@@ -186,11 +186,11 @@ var packageRules = map[string]packageRule{
 	"internal/egress/kube":                  {imports: []string{"internal/apiwatch", "internal/crdwatch", "internal/egress", "policy"}},
 
 	"internal/hostnet/netwalk":       {shared: true, imports: []string{"agentapi", "internal/nfnetlink", "internal/nldump", "internal/supernet"}},
-	"internal/hostnet/firewallcheck": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "overlay", "policy", "policy/compile"}},
+	"internal/hostnet/firewallcheck": {imports: []string{"agentapi", "internal/hostnet/netwalk", "cni", "internal/egress", "internal/nldump", "internal/problems", "internal/sockdiag", "internal/supernet", "overlay", "policy", "policy/compile"}},
 
-	"internal/reset":            {pure: true, imports: []string{"identity", "policy", "policy/conntrack"}},
-	"internal/reset/controller": {controller: true, imports: []string{"cni", "identity", "internal/peermessage", "internal/reset", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "policy/ruleset/sim"}},
-	"internal/reset/kernel":     {imports: []string{"cni", "internal/hostnet/netwalk", "internal/reset", "internal/sockdiag", "internal/tcpprobe", "overlay", "policy/compile"}},
+	"internal/reset":            {pure: true, imports: []string{"identity", "internal/supernet", "policy", "policy/conntrack"}},
+	"internal/reset/controller": {controller: true, imports: []string{"cni", "identity", "internal/peermessage", "internal/reset", "internal/supernet", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "policy/ruleset/sim"}},
+	"internal/reset/kernel":     {imports: []string{"cni", "internal/hostnet/netwalk", "internal/reset", "internal/sockdiag", "internal/supernet", "internal/tcpprobe", "overlay", "policy/compile"}},
 
 	// The firewall's table uses the nftables and NFLOG clients of the policy table.
 	"internal/nodefirewall/kernel": {imports: []string{"agentapi", "internal/nodefirewall", "internal/sockdiag", "internal/tcpprobe", "policy/flow", "policy/ruleset"}, exceptions: []string{"policy/flow/hear", "policy/nft"}},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -75,7 +76,7 @@ func (v View) isUnregistered(a netip.Addr) bool {
 	if _, isAttached := v.AttachedIPs[a]; !isAttached {
 		return false
 	}
-	return !v.hasPod(a) || !slices.ContainsFunc(v.Nodes, func(n policy.Node) bool { return Contains(n.PodCIDRs, a) })
+	return !v.hasPod(a) || !slices.ContainsFunc(v.Nodes, func(n policy.Node) bool { return supernet.AnyContains(n.PodCIDRs, a) })
 }
 
 func (v View) hasPod(a netip.Addr) bool {
@@ -83,7 +84,7 @@ func (v View) hasPod(a netip.Addr) bool {
 }
 
 func (v View) isUnknownPodIP(a netip.Addr) bool {
-	return !v.hasPod(a) && slices.ContainsFunc(v.Nodes, func(n policy.Node) bool { return Contains(n.PodCIDRs, a) && !slices.Contains(n.Mesh, a) })
+	return !v.hasPod(a) && slices.ContainsFunc(v.Nodes, func(n policy.Node) bool { return supernet.AnyContains(n.PodCIDRs, a) && !slices.Contains(n.Mesh, a) })
 }
 
 // hasTrial reports whether a policy of either pod will expire or return unless kith policy apply is confirmed.
@@ -91,9 +92,4 @@ func (v View) hasTrial() bool {
 	return slices.ContainsFunc(slices.Concat(v.Policies, v.Audited), func(p policy.Policy) bool {
 		return p.OnTrial && slices.ContainsFunc(p.Term.Ends(), v.Now.Before)
 	})
-}
-
-// Contains reports whether one of the prefixes contains a.
-func Contains(prefixes []netip.Prefix, a netip.Addr) bool {
-	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }

@@ -1,5 +1,5 @@
 // Package supernet finds one prefix that contains several. A single comparison with that prefix shows that an address
-// is in none of them, which saves a lookup for most packets.
+// is in none of them, which saves a lookup for most packets. AnyContains is the exact test.
 package supernet
 
 import (
@@ -38,4 +38,9 @@ func Widen(p netip.Prefix, avoid []netip.Addr) netip.Prefix {
 		return wide
 	}
 	return p
+}
+
+// AnyContains reports whether one of the prefixes contains addr.
+func AnyContains(prefixes []netip.Prefix, addr netip.Addr) bool {
+	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/task"
 )
@@ -146,7 +147,7 @@ func (c *Controller) recordConnectionsBeforeSwitch(nodes []overlay.Node) {
 		return
 	}
 	state, own, open := c.state(), c.podCIDRs(nodes), map[egress.Connection]bool{}
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(state.Selected)), func(pod netip.Addr) bool { return egress.AnyContains(own, pod) }) {
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(state.Selected)), func(pod netip.Addr) bool { return supernet.AnyContains(own, pod) }) {
 		return
 	}
 	err := c.DeleteConnections(func(connection egress.Connection) bool {

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/path"
 	"github.com/kithnet/kith/task"
@@ -320,7 +321,7 @@ func (c *Controller) setCommitted(state egress.State) {
 	if before := c.committed; before != nil {
 		local := egress.State{Rules: before.Rules, Selected: map[netip.Addr][]int{}}
 		for pod, objects := range before.Selected {
-			if egress.AnyContains(own, pod) {
+			if supernet.AnyContains(own, pod) {
 				local.Selected[pod] = objects
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/kithnet/kith/internal/conditions"
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -87,14 +88,14 @@ func (c *Controller) Addresses() ([]netip.Addr, bool) {
 // Use describes how traffic from a pod to a destination leaves, given the object that applies to it. For another node's
 // pod, this node is the gateway.
 func (c *Controller) Use(o egress.Object, pod, destination netip.Addr) agentapi.GatewayUse {
-	local := egress.AnyContains(c.podCIDRs(c.Nodes()), pod)
+	local := supernet.AnyContains(c.podCIDRs(c.Nodes()), pod)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p, known := c.paths[o.Name]
 	switch {
 	case !o.Accepted():
 		p = egress.Path{Failure: "it is rejected: " + o.Message}
-	case c.committed != nil && (!local || p.Gateway == c.Node) && egress.AnyContains(c.committed.MisroutedOf(o), destination):
+	case c.committed != nil && (!local || p.Gateway == c.Node) && supernet.AnyContains(c.committed.MisroutedOf(o), destination):
 		p = egress.Path{Gateway: c.Node, Failure: fmt.Sprintf("gateway %s drops it, because a routing rule gives its source IP another route than forwarded packets take", c.Node)}
 	case !local && c.committed != nil:
 		p = egress.Path{Gateway: c.Node, Sources: c.committed.Local}
@@ -131,7 +132,7 @@ func (c *Controller) Status() []agentapi.EgressGateway {
 	ips := make([][2]int, len(state.Objects)) // by IP family
 	for pod, objects := range state.Selected {
 		for _, i := range objects {
-			if egress.AnyContains(own, pod) {
+			if supernet.AnyContains(own, pod) {
 				ips[i][pod.BitLen()/128]++
 			}
 		}
@@ -233,7 +234,7 @@ func partialFailures(state egress.State, podCIDRs []netip.Prefix) (all []agentap
 		if len(o.Conflicts) > 0 {
 			var cause agentapi.Cause
 			for pod := range state.Selected {
-				if cause == "" && egress.AnyContains(podCIDRs, pod) && state.ConflictAffects(i, pod) {
+				if cause == "" && supernet.AnyContains(podCIDRs, pod) && state.ConflictAffects(i, pod) {
 					cause = agentapi.CauseTrafficLost
 				}
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/internal/supernet"
 )
 
 // maxSampledDestinations limits the route lookups for one EgressGateway and IP family.
@@ -53,7 +54,7 @@ func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 
 // sampleDestinations returns the sample host on the internet if o covers it, and otherwise one IP of each destination.
 func (p *planner) sampleDestinations(o egress.Object) (samples []netip.Addr) {
-	if egress.AnyContains(o.Destinations, p.outside) {
+	if supernet.AnyContains(o.Destinations, p.outside) {
 		return []netip.Addr{p.outside}
 	}
 	for _, cidr := range o.Destinations {
@@ -61,7 +62,7 @@ func (p *planner) sampleDestinations(o egress.Object) (samples []netip.Addr) {
 		if !cidr.IsSingleIP() {
 			ip = ip.Next()
 		}
-		if len(samples) < maxSampledDestinations && p.inFamily(ip) && !egress.AnyContains(p.Egress.Internal, ip) {
+		if len(samples) < maxSampledDestinations && p.inFamily(ip) && !supernet.AnyContains(p.Egress.Internal, ip) {
 			samples = append(samples, ip)
 		}
 	}

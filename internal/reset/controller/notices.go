@@ -5,6 +5,7 @@ import (
 
 	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/internal/reset"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
@@ -71,7 +72,7 @@ func (s *Sender) onMessage(m message) {
 	var accepted []reset.Notice
 	for _, n := range m.notices {
 		// A node can end only the connections of its own IPs, for which it could also forge a RST.
-		if reset.Contains(m.from.PodCIDRs, n.Remote.Addr()) && s.accept(n) {
+		if supernet.AnyContains(m.from.PodCIDRs, n.Remote.Addr()) && s.accept(n) {
 			accepted = append(accepted, n)
 		}
 	}

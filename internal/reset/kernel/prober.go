@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/internal/hostnet/netwalk"
 	"github.com/kithnet/kith/internal/reset"
 	"github.com/kithnet/kith/internal/sockdiag"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/internal/tcpprobe"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile"
@@ -105,7 +106,7 @@ func (p *Prober) pathTo(s reset.Socket, pod *cni.Attachment) (tcpprobe.Path, err
 	}
 	// A pod keeps its IP on the way to an egress gateway, whose routes need the mark.
 	var mark uint32
-	isFromPod := reset.Contains(p.podCIDRs, s.Remote.Addr())
+	isFromPod := supernet.AnyContains(p.podCIDRs, s.Remote.Addr())
 	if isFromPod {
 		mark = overlay.EgressMark
 	}
@@ -119,7 +120,7 @@ func (p *Prober) pathTo(s reset.Socket, pod *cni.Attachment) (tcpprobe.Path, err
 		return tcpprobe.Path{}, errOwnSocket
 	case isFromPod && slices.Contains(compile.Devices[:], link):
 		return p.pathOnLink(link, cni.MAC{})
-	case reset.Contains(p.podCIDRs, s.Local.Addr()), isFromPod && !reset.Contains(p.noMasquerade, s.Local.Addr()):
+	case supernet.AnyContains(p.podCIDRs, s.Local.Addr()), isFromPod && !supernet.AnyContains(p.noMasquerade, s.Local.Addr()):
 		return tcpprobe.Path{}, errNoPath
 	}
 	return tcpprobe.Path{}, nil

@@ -17,6 +17,7 @@ import (
 	resetcontroller "github.com/kithnet/kith/internal/reset/controller"
 	resetkernel "github.com/kithnet/kith/internal/reset/kernel"
 	"github.com/kithnet/kith/internal/sockdiag"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
@@ -37,7 +38,7 @@ func (pc *policyComponent) wireResets() {
 		Log: pc.log, Conntrack: pc.conntrack, Attachments: pc.attachments, SendToNode: pc.sendToNode,
 		OpenProber: func() (resetcontroller.Prober, error) { return resetkernel.Open(podCIDRs(), pc.noMasquerade()) },
 		NextNode: func(source, destination netip.Addr) string {
-			if !reset.Contains(podCIDRs(), source) {
+			if !supernet.AnyContains(podCIDRs(), source) {
 				return ""
 			}
 			return pc.tunnelPeerFor(destination)

@@ -22,9 +22,9 @@ import (
 	"github.com/kithnet/kith/cni/veth"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/peermessage"
-	"github.com/kithnet/kith/internal/reset"
 	resetcontroller "github.com/kithnet/kith/internal/reset/controller"
 	resetkernel "github.com/kithnet/kith/internal/reset/kernel"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
@@ -67,7 +67,7 @@ func (l resetLab) start(n, other *resetNode) {
 		Log: log, Conntrack: table, Attachments: func() []cni.Attachment { return []cni.Attachment{n.attachment} },
 		OpenProber: func() (resetcontroller.Prober, error) { return resetkernel.Open(n.apiNode.PodCIDRs, nil) },
 		NextNode: func(_, destination netip.Addr) string {
-			return map[bool]string{true: other.apiNode.Name}[reset.Contains(other.apiNode.PodCIDRs, destination)]
+			return map[bool]string{true: other.apiNode.Name}[supernet.AnyContains(other.apiNode.PodCIDRs, destination)]
 		},
 		SendToNode: func(_ string, message []byte) {
 			if kind, body := peermessage.Decode(message); !other.isOff.Load() {
