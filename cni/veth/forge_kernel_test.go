@@ -13,6 +13,8 @@ import (
 	"github.com/containernetworking/plugins/pkg/ns"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/checksum"
 )
 
 // TestForgedARPAndNDPDoNotChangeNeighborEntries makes a pod announce a false MAC address for four kinds of IP: its own,
@@ -94,18 +96,7 @@ func forgedAdvertisement(addr netip.Addr, from net.HardwareAddr) []byte {
 	const override = 0x20
 	message := slices.Concat([]byte{136, 0, 0, 0, override, 0, 0, 0}, addr.AsSlice(), []byte{2, 1}, unusedMAC)
 	pseudo := slices.Concat(addr.AsSlice(), allNodes.AsSlice(), []byte{0, 0, 0, byte(len(message)), 0, 0, 0, 58}, message)
-	binary.BigEndian.PutUint16(message[2:], internetChecksum(pseudo))
+	binary.BigEndian.PutUint16(message[2:], checksum.Of(pseudo))
 	header := slices.Concat([]byte{0x60, 0, 0, 0, 0, byte(len(message)), 58, 255}, addr.AsSlice(), allNodes.AsSlice())
 	return slices.Concat([]byte{0x33, 0x33, 0, 0, 0, 1}, from, []byte{0x86, 0xdd}, header, message)
-}
-
-func internetChecksum(b []byte) uint16 {
-	var sum uint32
-	for i := 0; i+1 < len(b); i += 2 {
-		sum += uint32(binary.BigEndian.Uint16(b[i:]))
-	}
-	for sum>>16 != 0 {
-		sum = sum&0xffff + sum>>16
-	}
-	return ^uint16(sum)
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/checksum"
 )
 
 // spoofedIPCount is the number of distinct unused IPs that each test sends packets from or to. It stays well below
@@ -198,7 +199,7 @@ func ndpFrame(kind byte, mac net.HardwareAddr, source netip.Addr) []byte {
 	}
 	message = slices.Concat(message, []byte{1, 1}, mac)
 	pseudo := slices.Concat(source.AsSlice(), allNodes.AsSlice(), []byte{0, 0, 0, byte(len(message)), 0, 0, 0, 58}, message)
-	binary.BigEndian.PutUint16(message[2:], internetChecksum(pseudo))
+	binary.BigEndian.PutUint16(message[2:], checksum.Of(pseudo))
 	header := slices.Concat([]byte{0x60, 0, 0, 0, 0, byte(len(message)), 58, 255}, source.AsSlice(), allNodes.AsSlice())
 	return slices.Concat([]byte{0x33, 0x33, 0, 0, 0, 1}, mac, []byte{0x86, 0xdd}, header, message)
 }

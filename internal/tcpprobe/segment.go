@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/checksum"
 )
 
 const (
@@ -34,23 +36,13 @@ func (s segment) packet() []byte {
 	tcp[12], tcp[13] = tcpHeaderLen/4<<4, s.flags
 	binary.BigEndian.PutUint16(tcp[14:], math.MaxUint16) // the window, which must not make the receiver stop sending
 	addresses := slices.Concat(s.from.Addr().AsSlice(), s.to.Addr().AsSlice())
-	binary.BigEndian.PutUint16(tcp[16:], checksum(slices.Concat(addresses, []byte{0, unix.IPPROTO_TCP, 0, tcpHeaderLen}, tcp)))
+	binary.BigEndian.PutUint16(tcp[16:], checksum.Of(slices.Concat(addresses, []byte{0, unix.IPPROTO_TCP, 0, tcpHeaderLen}, tcp)))
 	if s.from.Addr().Is6() {
 		return slices.Concat([]byte{6 << 4, 0, 0, 0, 0, tcpHeaderLen, unix.IPPROTO_TCP, hopLimit}, addresses, tcp)
 	}
 	ip := append([]byte{4<<4 | ipv4HeaderLen/4, 0, 0, ipv4HeaderLen + tcpHeaderLen, 0, 0, 0, 0, hopLimit, unix.IPPROTO_TCP, 0, 0}, addresses...)
-	binary.BigEndian.PutUint16(ip[10:], checksum(ip))
+	binary.BigEndian.PutUint16(ip[10:], checksum.Of(ip))
 	return append(ip, tcp...)
-}
-
-// checksum returns the Internet checksum (RFC 1071) of data, whose length must be even.
-func checksum(data []byte) uint16 {
-	var sum uint32
-	for word := range slices.Chunk(data, 2) {
-		sum += uint32(binary.BigEndian.Uint16(word))
-		sum = sum&math.MaxUint16 + sum>>16
-	}
-	return ^uint16(sum)
 }
 
 // parseSegment returns the TCP header of an IP packet, or false if the packet has none directly after its IP header.

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/checksum"
 	"github.com/kithnet/kith/overlay/path"
 )
 
@@ -55,12 +56,12 @@ func encodeUDP(from, to netip.AddrPort, payload []byte) []byte {
 	const udpHeaderBytes, hopLimit = 8, 64
 	addresses, length := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice()), uint16(udpHeaderBytes+len(payload))
 	udp := append(bigEndian(from.Port(), to.Port(), length, 0), payload...)
-	binary.BigEndian.PutUint16(udp[6:], checksum(slices.Concat(addresses, bigEndian(unix.IPPROTO_UDP, length), udp)))
+	binary.BigEndian.PutUint16(udp[6:], checksum.UDP(from.Addr(), to.Addr(), udp))
 	if to.Addr().Is6() {
 		return slices.Concat(bigEndian(6<<12, 0, length, unix.IPPROTO_UDP<<8|hopLimit), addresses, udp)
 	}
 	header := append(bigEndian(0x4500, uint16(ipv4UDPHeaderBytes+len(payload)), 0, 0, hopLimit<<8|unix.IPPROTO_UDP, 0), addresses...)
-	binary.BigEndian.PutUint16(header[10:], checksum(header))
+	binary.BigEndian.PutUint16(header[10:], checksum.Of(header))
 	return append(header, udp...)
 }
 
@@ -69,13 +70,4 @@ func bigEndian(words ...uint16) (b []byte) {
 		b = binary.BigEndian.AppendUint16(b, w)
 	}
 	return b
-}
-
-// checksum returns the Internet checksum (RFC 1071). It returns 0xffff in place of 0, which UDP reserves.
-func checksum(b []byte) uint16 {
-	var sum uint32
-	for i, x := range b {
-		sum += uint32(x) << (8 * (1 - i%2))
-	}
-	return ^uint16(sum % 0xffff)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/checksum"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/wireguard"
 )
@@ -235,20 +236,20 @@ func (e tooBigError) ethernetFrame(mac net.HardwareAddr, own, other netip.Addr) 
 	if own.Is4() {
 		icmp := binary.BigEndian.AppendUint32([]byte{3, 4, 0, 0}, uint32(e.mtu))
 		icmp = slices.Concat(icmp, ipv4Header(own, other, 17, 1460), udp)
-		binary.BigEndian.PutUint16(icmp[2:], checksum(icmp))
+		binary.BigEndian.PutUint16(icmp[2:], checksum.Of(icmp))
 		return slices.Concat(ether, []byte{8, 0}, ipv4Header(e.router, own, 1, len(icmp)), icmp)
 	}
 	icmp := binary.BigEndian.AppendUint32([]byte{2, 0, 0, 0}, uint32(e.mtu))
 	icmp = slices.Concat(icmp, ipv6Header(own, other, 17, 1460), udp)
 	pseudo := slices.Concat(e.router.AsSlice(), own.AsSlice(), []byte{0, 0, 0, byte(len(icmp)), 0, 0, 0, 58}, icmp)
-	binary.BigEndian.PutUint16(icmp[2:], checksum(pseudo))
+	binary.BigEndian.PutUint16(icmp[2:], checksum.Of(pseudo))
 	return slices.Concat(ether, []byte{0x86, 0xdd}, ipv6Header(e.router, own, 58, len(icmp)), icmp)
 }
 
 func ipv4Header(from, to netip.Addr, protocol byte, size int) []byte {
 	h := slices.Concat([]byte{0x45, 0, 0, 0, 0, 1, 0x40, 0, 64, protocol, 0, 0}, from.AsSlice(), to.AsSlice())
 	binary.BigEndian.PutUint16(h[2:], uint16(20+size))
-	binary.BigEndian.PutUint16(h[10:], checksum(h))
+	binary.BigEndian.PutUint16(h[10:], checksum.Of(h))
 	return h
 }
 
@@ -256,17 +257,6 @@ func ipv6Header(from, to netip.Addr, protocol byte, size int) []byte {
 	h := slices.Concat([]byte{0x60, 0, 0, 0, 0, 0, protocol, 64}, from.AsSlice(), to.AsSlice())
 	binary.BigEndian.PutUint16(h[4:], uint16(size))
 	return h
-}
-
-func checksum(b []byte) uint16 {
-	var sum uint32
-	for i := 0; i+1 < len(b); i += 2 {
-		sum += uint32(binary.BigEndian.Uint16(b[i:]))
-	}
-	for sum>>16 != 0 {
-		sum = sum&0xffff + sum>>16
-	}
-	return ^uint16(sum)
 }
 
 // tcpSegmentSize returns the maximum segment size of a new TCP connection from n to addr.

@@ -22,6 +22,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/kithnet/kith/internal/checksum"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/wireguard"
 )
@@ -197,19 +198,8 @@ func echoRequest(from, to netip.Addr) []byte {
 	binary.BigEndian.PutUint16(b[2:], whole)
 	copy(b[12:], from.AsSlice())
 	copy(b[16:], to.AsSlice())
-	binary.BigEndian.PutUint16(b[10:], internetChecksum(b[:head]))
+	binary.BigEndian.PutUint16(b[10:], checksum.Of(b[:head]))
 	b[head] = 8
-	binary.BigEndian.PutUint16(b[head+2:], internetChecksum(b[head:]))
+	binary.BigEndian.PutUint16(b[head+2:], checksum.Of(b[head:]))
 	return b
-}
-
-func internetChecksum(b []byte) uint16 {
-	var sum uint32
-	for i := 0; i < len(b); i += 2 {
-		sum += uint32(binary.BigEndian.Uint16(b[i:]))
-	}
-	for sum > 0xffff {
-		sum = sum>>16 + sum&0xffff
-	}
-	return ^uint16(sum)
 }

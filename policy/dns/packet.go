@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"net/netip"
+
+	"github.com/kithnet/kith/internal/checksum"
 )
 
 const (
@@ -91,23 +93,5 @@ func Sum(packet []byte) {
 		return
 	}
 	binary.BigEndian.PutUint16(s.transport[6:], 0)
-	sum := addToChecksum(addToChecksum(0, s.source.AsSlice()), s.destination.AsSlice())
-	sum = addToChecksum(sum+protocolUDP+uint32(length), s.transport[:length])
-	for sum > 0xffff {
-		sum = sum>>16 + sum&0xffff
-	}
-	if sum = ^sum & 0xffff; sum == 0 {
-		sum = 0xffff // in UDP, a zero checksum means that there is none (RFC 768)
-	}
-	binary.BigEndian.PutUint16(s.transport[6:], uint16(sum))
-}
-
-func addToChecksum(sum uint32, b []byte) uint32 {
-	for ; len(b) > 1; b = b[2:] {
-		sum += uint32(binary.BigEndian.Uint16(b))
-	}
-	if len(b) == 1 {
-		sum += uint32(b[0]) << 8
-	}
-	return sum
+	binary.BigEndian.PutUint16(s.transport[6:], checksum.UDP(s.source, s.destination, s.transport[:length]))
 }

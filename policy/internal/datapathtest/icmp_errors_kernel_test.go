@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/checksum"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 )
@@ -29,7 +30,7 @@ func icmpErrorPacket(from, to netip.Addr, quoted ipPacket, marker string) ipPack
 	if from.Is6() {
 		return p.withChecksum(2)
 	}
-	s := ^onesComplementSum(p.payload)
+	s := checksum.Of(p.payload)
 	p.payload[2], p.payload[3] = byte(s>>8), byte(s)
 	return p
 }

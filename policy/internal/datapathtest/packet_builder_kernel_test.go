@@ -7,6 +7,8 @@ import (
 	"hash/crc32"
 	"net"
 	"net/netip"
+
+	"github.com/kithnet/kith/internal/checksum"
 )
 
 // ipPacket is an IPv4 or IPv6 packet that a test builds field by field.
@@ -36,7 +38,7 @@ func (p ipPacket) marshal() []byte {
 	binary.BigEndian.PutUint16(b[2:], uint16(20+len(p.ipv4Options)+len(p.payload)))
 	binary.BigEndian.PutUint16(b[6:], p.flagsAndFragmentOffset)
 	b = append(append(append(b, p.source.AsSlice()...), p.destination.AsSlice()...), p.ipv4Options...)
-	binary.BigEndian.PutUint16(b[10:], ^onesComplementSum(b))
+	binary.BigEndian.PutUint16(b[10:], checksum.Of(b))
 	return append(b, p.payload...)
 }
 
@@ -69,22 +71,8 @@ func (p ipPacket) withChecksum(offset int) ipPacket {
 	pseudo := append(append([]byte{}, p.source.AsSlice()...), p.destination.AsSlice()...)
 	pseudo = binary.BigEndian.AppendUint32(pseudo, uint32(len(p.payload)))
 	pseudo = append(pseudo, 0, 0, 0, p.protocol)
-	binary.BigEndian.PutUint16(p.payload[offset:], ^onesComplementSum(append(pseudo, p.payload...)))
+	binary.BigEndian.PutUint16(p.payload[offset:], checksum.Of(append(pseudo, p.payload...)))
 	return p
-}
-
-func onesComplementSum(b []byte) uint16 {
-	var s uint32
-	for i := 0; i+1 < len(b); i += 2 {
-		s += uint32(binary.BigEndian.Uint16(b[i:]))
-	}
-	if len(b)%2 == 1 {
-		s += uint32(b[len(b)-1]) << 8
-	}
-	for s>>16 != 0 {
-		s = s&0xffff + s>>16
-	}
-	return uint16(s)
 }
 
 const (
@@ -129,7 +117,7 @@ func icmpMessage(f testFlow, typ byte, marker []byte) []byte {
 	if f.Source.Is6() {
 		return ipPacket{source: f.Source, destination: f.Destination, protocol: 58, payload: b}.withChecksum(2).payload
 	}
-	binary.BigEndian.PutUint16(b[2:], ^onesComplementSum(b))
+	binary.BigEndian.PutUint16(b[2:], checksum.Of(b))
 	return b
 }
 

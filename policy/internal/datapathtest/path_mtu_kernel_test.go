@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/checksum"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -33,7 +34,7 @@ func tooBigPacket(from, to netip.Addr, quoted ipPacket, mtu int) ipPacket {
 		return p.withChecksum(2)
 	}
 	p.payload[1] = 4
-	binary.BigEndian.PutUint16(p.payload[2:], ^onesComplementSum(p.payload))
+	binary.BigEndian.PutUint16(p.payload[2:], checksum.Of(p.payload))
 	return p
 }
 
@@ -243,7 +244,7 @@ func TestDontFragmentIsSetOnlyOnMTUProbes(t *testing.T) {
 		if frame == nil {
 			t.Fatalf("%s: nothing arrives", name)
 		}
-		if header := frame[14:34]; header[6]&0x40 != 0 != c.wantDF || ^onesComplementSum(header) != 0 {
+		if header := frame[14:34]; header[6]&0x40 != 0 != c.wantDF || checksum.Of(header) != 0 {
 			t.Errorf("%s: want DF %v and a valid checksum, got the header % x", name, c.wantDF, header)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/checksum"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
@@ -125,13 +126,13 @@ func (p *pathMTULab) tooBigFrame(to netip.Addr, size int) []byte {
 	if own.Is4() {
 		icmp := binary.BigEndian.AppendUint32([]byte{3, 4, 0, 0}, uint32(size))
 		icmp = slices.Concat(icmp, ipHeader(own, to, 17, 1480), udp)
-		binary.BigEndian.PutUint16(icmp[2:], internetChecksum(icmp))
+		binary.BigEndian.PutUint16(icmp[2:], checksum.Of(icmp))
 		return slices.Concat(ether, []byte{8, 0}, ipHeader(router, own, 1, len(icmp)), icmp)
 	}
 	icmp := binary.BigEndian.AppendUint32([]byte{2, 0, 0, 0}, uint32(size))
 	icmp = slices.Concat(icmp, ipHeader(own, to, 17, 1460), udp)
 	pseudo := slices.Concat(router.AsSlice(), own.AsSlice(), []byte{0, 0, 0, byte(len(icmp)), 0, 0, 0, 58}, icmp)
-	binary.BigEndian.PutUint16(icmp[2:], internetChecksum(pseudo))
+	binary.BigEndian.PutUint16(icmp[2:], checksum.Of(pseudo))
 	return slices.Concat(ether, []byte{0x86, 0xdd}, ipHeader(router, own, 58, len(icmp)), icmp)
 }
 
@@ -142,19 +143,8 @@ func ipHeader(from, to netip.Addr, protocol byte, size int) []byte {
 	}
 	h := slices.Concat([]byte{0x45, 0, 0, 0, 0, 1, 0x40, 0, 64, protocol, 0, 0}, from.AsSlice(), to.AsSlice())
 	binary.BigEndian.PutUint16(h[2:], uint16(20+size))
-	binary.BigEndian.PutUint16(h[10:], internetChecksum(h))
+	binary.BigEndian.PutUint16(h[10:], checksum.Of(h))
 	return h
-}
-
-func internetChecksum(b []byte) uint16 {
-	var sum uint32
-	for i := 0; i+1 < len(b); i += 2 {
-		sum += uint32(binary.BigEndian.Uint16(b[i:]))
-	}
-	for sum>>16 != 0 {
-		sum = sum&0xffff + sum>>16
-	}
-	return ^uint16(sum)
 }
 
 // injectFrame sends a raw Ethernet frame from the second node's end of the underlay link.

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/checksum"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/policy/compile"
@@ -308,7 +309,7 @@ func (l nodeLab) forgeCleartext(protocol int, from, to netip.AddrPort, header []
 	l.Helper()
 	packet := slices.Concat(binaryutil.BigEndian.PutUint16(from.Port()), binaryutil.BigEndian.PutUint16(to.Port()), header)
 	pseudo := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice(), []byte{0, byte(protocol), 0, byte(len(packet))}, packet)
-	copy(packet[map[int]int{unix.IPPROTO_TCP: 16, unix.IPPROTO_UDP: 6}[protocol]:], binaryutil.BigEndian.PutUint16(internetChecksum(pseudo)))
+	copy(packet[map[int]int{unix.IPPROTO_TCP: 16, unix.IPPROTO_UDP: 6}[protocol]:], binaryutil.BigEndian.PutUint16(checksum.Of(pseudo)))
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16()})
 	if to.Addr().Is4() {
 		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: to.Addr().As4()}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/checksum"
 )
 
 const (
@@ -56,7 +57,7 @@ func neighborProtocolFor(pod netip.Addr) neighborProtocol {
 			sender := request[8:24]
 			message := slices.Concat([]byte{typeNeighborAdvertisement, 0, 0, 0, routerSolicitedOverrideFlags, 0, 0, 0}, nextHop, []byte{2, 1}, mac[:])
 			size := byte(len(message))
-			binary.BigEndian.PutUint16(message[2:], checksum(slices.Concat(nextHop, sender, []byte{0, size, 0, unix.IPPROTO_ICMPV6}, message)))
+			binary.BigEndian.PutUint16(message[2:], checksum.Of(slices.Concat(nextHop, sender, []byte{0, size, 0, unix.IPPROTO_ICMPV6}, message)))
 			return slices.Concat([]byte{0x60, 0, 0, 0, 0, size, unix.IPPROTO_ICMPV6, 255}, nextHop, sender, message)
 		},
 	}
@@ -86,14 +87,4 @@ func (p neighborProtocol) socketFilter() []unix.SockFilter {
 		}
 	}
 	return append(program, unix.SockFilter{Code: unix.BPF_RET, K: maxCaptureBytes})
-}
-
-// checksum returns the Internet checksum of data, whose length must be even.
-func checksum(data []byte) uint16 {
-	var sum uint32
-	for word := range slices.Chunk(data, 2) {
-		sum += uint32(binary.BigEndian.Uint16(word))
-		sum = sum&0xffff + sum>>16
-	}
-	return ^uint16(sum)
 }
