@@ -10,6 +10,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
+	"go4.org/netipx"
 
 	"github.com/kithnet/kith/kithtest"
 )
@@ -73,7 +74,7 @@ func TestResultMatchesGoldenFiles(t *testing.T) {
 	a.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")}
 	prev := &types100.Result{
 		Interfaces: []*types100.Interface{{Name: "lo", Sandbox: a.Netns}},
-		IPs:        []*types100.IPConfig{{Interface: types100.Int(0), Address: ipNet(netip.MustParsePrefix("127.0.0.1/8"))}},
+		IPs:        []*types100.IPConfig{{Interface: types100.Int(0), Address: *netipx.PrefixIPNet(netip.MustParsePrefix("127.0.0.1/8"))}},
 	}
 	for name, result := range map[string]*types100.Result{"result": Result(a, nil), "result-chained": Result(a, prev)} {
 		got, err := json.MarshalIndent(result, "", "  ")

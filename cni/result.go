@@ -10,6 +10,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
+	"go4.org/netipx"
 )
 
 // Result returns the CNI result for the attachment, appended to a copy of prev if that is not nil.
@@ -26,8 +27,8 @@ func Result(a Attachment, prev *types100.Result) *types100.Result {
 	r.IPs, r.Routes = r.IPs[:len(r.IPs):len(r.IPs)], r.Routes[:len(r.Routes):len(r.Routes)]
 	for _, addr := range a.Addresses {
 		gw := net.IP(Gateway(addr).AsSlice())
-		r.IPs = append(r.IPs, &types100.IPConfig{Interface: types100.Int(pod), Address: ipNet(Single(addr)), Gateway: gw})
-		r.Routes = append(r.Routes, &types.Route{Dst: ipNet(defaultRoute(addr)), GW: gw})
+		r.IPs = append(r.IPs, &types100.IPConfig{Interface: types100.Int(pod), Address: *netipx.PrefixIPNet(Single(addr)), Gateway: gw})
+		r.Routes = append(r.Routes, &types.Route{Dst: *netipx.PrefixIPNet(defaultRoute(addr)), GW: gw})
 	}
 	return r
 }
@@ -49,10 +50,6 @@ func defaultRoute(addr netip.Addr) netip.Prefix {
 		return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	}
 	return netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-}
-
-func ipNet(p netip.Prefix) net.IPNet {
-	return net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
 // Check implements CNI CHECK. It compares the attachment's record with the request, the runtime's cached result and the

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
@@ -40,7 +41,7 @@ func (r replyRule) netlinkRule() *netlink.Rule {
 	rule := netlink.NewRule()
 	rule.Family, rule.Protocol = familyOf(r.podIP), replyRuleProtocol
 	rule.Priority, rule.Table = replyRulePriority, replyTable
-	rule.Src, rule.Dst = ipNet(cni.Single(r.podIP)), ipNet(r.subnet)
+	rule.Src, rule.Dst = netipx.PrefixIPNet(cni.Single(r.podIP)), netipx.PrefixIPNet(r.subnet)
 	return rule
 }
 

@@ -20,8 +20,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/netip"
 	"strings"
 	"time"
 
@@ -215,8 +213,4 @@ func (l *Links) SandboxExists(netns string) bool {
 	var notFound ns.NSPathNotExistErr
 	var other ns.NSPathNotNSErr
 	return !errors.As(err, &notFound) && !errors.As(err, &other)
-}
-
-func ipNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
@@ -216,13 +217,13 @@ func (l *lane) setPort(ctx context.Context, port uint16) error {
 }
 
 func unreachableRoute(cidr netip.Prefix) *netlink.Route {
-	return &netlink.Route{Dst: toIPNet(cidr), Type: unix.RTN_UNREACHABLE, Protocol: routeProtocol, Table: unix.RT_TABLE_MAIN}
+	return &netlink.Route{Dst: netipx.PrefixIPNet(cidr), Type: unix.RTN_UNREACHABLE, Protocol: routeProtocol, Table: unix.RT_TABLE_MAIN}
 }
 
 func deviceRoute(link netlink.Link, r overlay.Route) *netlink.Route {
 	route := &netlink.Route{
 		LinkIndex: link.Attrs().Index,
-		Dst:       toIPNet(r.CIDR),
+		Dst:       netipx.PrefixIPNet(r.CIDR),
 		Type:      unix.RTN_UNICAST,
 		Protocol:  routeProtocol,
 		Table:     cmp.Or(r.Table, unix.RT_TABLE_MAIN),

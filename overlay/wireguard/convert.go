@@ -3,6 +3,8 @@ package wireguard
 import (
 	"net"
 	"net/netip"
+
+	"go4.org/netipx"
 )
 
 func toPrefix(n net.IPNet) netip.Prefix {
@@ -19,19 +21,15 @@ func toPrefixes(nets []net.IPNet) []netip.Prefix {
 	return out
 }
 
-func toIPNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
-}
-
 func toIPNets(all []netip.Prefix) []net.IPNet {
 	out := make([]net.IPNet, 0, len(all))
 	for _, p := range all {
-		out = append(out, *toIPNet(p))
+		out = append(out, *netipx.PrefixIPNet(p))
 	}
 	return out
 }
 
-func hostIPNet(a netip.Addr) *net.IPNet { return toIPNet(netip.PrefixFrom(a, a.BitLen())) }
+func hostIPNet(a netip.Addr) *net.IPNet { return netipx.PrefixIPNet(netip.PrefixFrom(a, a.BitLen())) }
 
 func toAddrPort(u *net.UDPAddr) netip.AddrPort {
 	ap := u.AddrPort()

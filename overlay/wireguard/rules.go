@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/nldump"
@@ -43,10 +44,10 @@ func toNetlinkRule(r overlay.Rule) *netlink.Rule {
 		rule.Goto = r.Target()
 	}
 	if r.From.IsValid() {
-		rule.Src = toIPNet(r.From)
+		rule.Src = netipx.PrefixIPNet(r.From)
 	}
 	if r.To.IsValid() {
-		rule.Dst = toIPNet(r.To)
+		rule.Dst = netipx.PrefixIPNet(r.To)
 	}
 	if r.Mark != 0 {
 		rule.Mark, rule.Mask = r.Mark, new(uint32(math.MaxUint32))

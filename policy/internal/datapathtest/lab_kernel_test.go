@@ -13,6 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/identity"
@@ -195,19 +196,15 @@ func (l *lab) linkByName(p *labHost, name string) netlink.Link {
 
 func (l *lab) addAddress(p *labHost, link string, a netip.Prefix) {
 	l.Helper()
-	must(l, "add "+a.String(), p.handle.AddrAdd(l.linkByName(p, link), &netlink.Addr{IPNet: ipNet(a), Flags: unix.IFA_F_NODAD}))
+	must(l, "add "+a.String(), p.handle.AddrAdd(l.linkByName(p, link), &netlink.Addr{IPNet: netipx.PrefixIPNet(a), Flags: unix.IFA_F_NODAD}))
 }
 
 func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-func ipNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
-}
-
 // addRoute routes a prefix out of a link, through the gateway via unless that is the zero Addr.
 func (l *lab) addRoute(p *labHost, link string, to netip.Prefix, via netip.Addr) {
 	l.Helper()
-	r := &netlink.Route{LinkIndex: l.linkByName(p, link).Attrs().Index, Dst: ipNet(to), Scope: netlink.SCOPE_LINK}
+	r := &netlink.Route{LinkIndex: l.linkByName(p, link).Attrs().Index, Dst: netipx.PrefixIPNet(to), Scope: netlink.SCOPE_LINK}
 	if via.IsValid() {
 		r.Gw = via.AsSlice()
 		r.Flags = int(netlink.FLAG_ONLINK)

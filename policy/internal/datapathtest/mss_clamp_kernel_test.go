@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/identity"
@@ -42,7 +43,7 @@ func TestMSSIsClampedToRouteMTU(t *testing.T) {
 func (l *lab) setMeshRouteMTU(family, mtu int) {
 	l.Helper()
 	must(l, "set route's MTU", l.router.handle.RouteReplace(&netlink.Route{
-		LinkIndex: l.linkByName(l.router, compile.Devices[0]).Attrs().Index, Dst: ipNet(remotePodCIDRs[family]), Scope: netlink.SCOPE_LINK, MTU: mtu,
+		LinkIndex: l.linkByName(l.router, compile.Devices[0]).Attrs().Index, Dst: netipx.PrefixIPNet(remotePodCIDRs[family]), Scope: netlink.SCOPE_LINK, MTU: mtu,
 	}))
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/identity"
@@ -50,7 +51,7 @@ func TestTCPResetIsDeliveredAfterLongTransfer(t *testing.T) {
 	// remove the pods' IPs, so that their TCP stacks do not respond to the handcrafted segments
 	for _, p := range []*labHost{client, server} {
 		l.setSysctls(p, "0", "ipv4/ip_forward")
-		must(t, "remove the address", p.handle.AddrDel(l.linkByName(p, p.linkName), &netlink.Addr{IPNet: ipNet(hostPrefix(p.addresses[0]))}))
+		must(t, "remove the address", p.handle.AddrDel(l.linkByName(p, p.linkName), &netlink.Addr{IPNet: netipx.PrefixIPNet(hostPrefix(p.addresses[0]))}))
 	}
 	next := map[*labHost]uint32{client: 1000, server: 5000}
 	send := func(from, to *labHost, flags byte) {
