@@ -2,6 +2,7 @@ package repocheck
 
 import (
 	"go/ast"
+	"go/parser"
 	"go/token"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ const (
 	maxFunctionLines, maxTestFunctionLines = 60, 120
 	maxFileLines, maxTestFileLines         = 600, 800
 	maxMainFileLines                       = 150
+	maxFlatCaseStatements                  = 3
 	maxParameters                          = 5
 	maxInterfaceMethods                    = 5
 )
@@ -30,10 +32,67 @@ func TestFilesAndFunctionsAreWithinSizeLimits(t *testing.T) {
 		}
 		for _, decl := range f.syntax.Decls {
 			if fn, ok := decl.(*ast.FuncDecl); ok {
-				if n := f.codeLineCount(fn); n > function {
+				if n := f.functionLength(fn); n > function {
 					t.Errorf("%s: %s has %d lines of code, at most %d", f.position(fn), fn.Name.Name, n, function)
 				}
 			}
+		}
+	}
+}
+
+// functionLength returns the lines of code of a function. A flat switch counts as one line, because it reads as a table.
+func (f *goFile) functionLength(fn *ast.FuncDecl) int {
+	length := f.codeLineCount(fn)
+	ast.Inspect(fn, func(n ast.Node) bool {
+		if !isFlatSwitch(n) {
+			return true
+		}
+		length -= f.codeLineCount(n) - 1
+		return false
+	})
+	return length
+}
+
+// isFlatSwitch reports whether n is a switch whose cases are short, and contain no block other than a flat switch.
+func isFlatSwitch(n ast.Node) bool {
+	var body *ast.BlockStmt
+	switch n := n.(type) {
+	case *ast.SwitchStmt:
+		body = n.Body
+	case *ast.TypeSwitchStmt:
+		body = n.Body
+	default:
+		return false
+	}
+	flat := true
+	ast.Inspect(body, func(inner ast.Node) bool {
+		switch inner := inner.(type) {
+		case *ast.CaseClause:
+			flat = flat && len(inner.Body) <= maxFlatCaseStatements
+		case *ast.BlockStmt:
+			flat = flat && inner == body
+		}
+		return !isFlatSwitch(inner)
+	})
+	return flat
+}
+
+func TestOnlyAFlatSwitchCountsAsOneLine(t *testing.T) {
+	const flat, full = 3, 6
+	for statements, want := range map[string]int{
+		"a(); return":                       flat,
+		"switch y.(type) { case int: a() }": flat,
+		"a(); b(); c(); d()":                full,
+		"if y { a() }":                      full,
+		"switch y { case 1: for {} }":       full,
+	} {
+		f := goFile{fileSet: token.NewFileSet()}
+		syntax, err := parser.ParseFile(f.fileSet, "", "package p\nfunc f() {\nswitch x {\ncase 1:\n"+statements+"\n}\n}", 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := f.functionLength(syntax.Decls[0].(*ast.FuncDecl)); got != want {
+			t.Errorf("%s: got %d lines, want %d", statements, got, want)
 		}
 	}
 }
