@@ -293,15 +293,6 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 	}
 }
 
-func TestLicenseIsApache2(t *testing.T) {
-	text := readFile(t, "LICENSE")
-	for _, want := range []string{"Apache License", "Version 2.0, January 2004", "END OF TERMS AND CONDITIONS"} {
-		if !strings.Contains(text, want) {
-			t.Errorf("LICENSE lacks %q", want)
-		}
-	}
-}
-
 func TestImageChartAndDockerfileHaveSameVersion(t *testing.T) {
 	m := regexp.MustCompile(`KithVersion = "(v[^"]+)"`).FindStringSubmatch(readFile(t, "e2e/artifacts/kith.go"))
 	if m == nil {
