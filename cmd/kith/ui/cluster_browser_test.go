@@ -167,6 +167,9 @@ func (c *fakeCluster) Rehearse(_ context.Context, manifests string) (Rehearsal, 
 		{Title: "Would be allowed", Lines: []Line{
 			{Verdict: why.Passes, Says: "shop/search → data/postgres 5432/TCP: 9 times, last at 11:58:12", Below: []string{"ingress: ingress rule 0 of data/postgres; before: no rule of data/postgres allows it"}},
 		}},
+		{Title: "All changes, including those without recorded traffic", Collapsed: true, Lines: []Line{
+			{Verdict: why.Passes, Says: "data/postgres from shop/search: 5432/TCP (used 9 times)"},
+		}},
 	}}, nil
 }
 

@@ -82,6 +82,7 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.expect("workloads", `document.querySelectorAll(".item").length`, "18")
 	b.expect("denied lines", `document.querySelectorAll(".line.denied").length`, "3")
 	b.expect("lines that a policy in audit mode would deny", `document.querySelectorAll(".line.audited").length`, "1")
+	b.expect("a pod count has no cross", `/^\(\d+\)$/.test(document.querySelector(".item small:not(.ports)").textContent)`, "true")
 	b.checkLinesAvoidBoxes("shop")
 
 	b.pressKeys("/", "p", "o", "s", "t", "g", "r", "e", "s")
@@ -120,6 +121,10 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.expect("what would be denied", `document.querySelector("main.denied .audited tbody").textContent.includes("denied at ingress: no rule of shop/default-deny allows it")`, "true")
 	b.eval(`document.querySelector("main.denied .audited button").click()`)
 	b.await(`document.querySelectorAll("main.try section li").length === 3 && document.querySelector("#manifests").value.includes("for what shop/Deployment/api does: ingress")`)
+	const timesShown = `document.querySelector("main.try").innerText.split("9 times").length - 1`
+	b.expect("copies of a result", timesShown, "1")
+	b.eval(`document.querySelector("main.try summary").click()`)
+	b.expect("copies of a result after opening all changes", timesShown, "2")
 	b.pressKeys("3")
 	c.liveFlows <- allowedFlow(c.pastFlows[4].Source, c.pastFlows[4].Destination, 8081)
 	b.await(`document.querySelector("main.flows tbody tr").textContent.includes("8081")`)

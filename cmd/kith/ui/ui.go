@@ -170,6 +170,8 @@ type Rehearsal struct {
 type Part struct {
 	Title string `json:"title"`
 	Lines []Line `json:"lines"`
+	// Collapsed hides the lines until the user opens the section.
+	Collapsed bool `json:"collapsed,omitempty"`
 }
 
 // Server serves the web UI for one cluster.

@@ -80,7 +80,13 @@ func describeDryRun(r impact.Report) ui.Rehearsal {
 		}
 		changes = append(changes, line)
 	}
-	add("All changes, including those without recorded traffic", changes)
+	if len(changes) > 0 {
+		// A change with recorded traffic stays in the list, because it may cover more pods and ports than the records.
+		repeatsResults := len(r.Denied)+len(r.Allowed) > 0
+		out.Parts = append(out.Parts, ui.Part{
+			Title: "All changes, including those without recorded traffic", Lines: changes, Collapsed: repeatsResults,
+		})
+	}
 	out.Notes = slices.Concat(out.Notes, r.Coverage.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(r.Unchecked))
 	return out
 }

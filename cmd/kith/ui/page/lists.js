@@ -167,7 +167,9 @@ export function Try({ model, state, act }) {
       <p class="tools"><button disabled=${!state.manifests.trim()} aria-keyshortcuts="Control+Enter" onClick=${go}>Evaluate</button><span class="muted">Nothing is applied.${model.defaultNamespace && ` The default namespace is ${model.defaultNamespace}.`}</span></p></div>
     <div>${error && html`<p class="error" role="alert">${error}</p>`}
       ${!result && !error && html`<p class="muted" role="status">${state.rehearsal ? "Reading the recorded flows …" : "Enter policies to see their effect on the recorded flows."}</p>`}
-      ${result && html`<p class="verdict" role="status">${result.says}</p>${result.parts.map((p) => html`<section key=${p.title}><h3>${p.title}</h3>
-        <ul class="plain">${p.lines.map((l, i) => html`<li key=${i} class="line-of-text"><${Sign} of=${l.verdict} /><span>${l.says}${l.below?.map((b) => html`<small>${b}</small>`)}</span></li>`)}</ul></section>`)}
+      ${result && html`<p class="verdict" role="status">${result.says}</p>${result.parts.map((p) => {
+        const lines = html`<ul class="plain">${p.lines.map((l, i) => html`<li key=${i} class="line-of-text"><${Sign} of=${l.verdict} /><span>${l.says}${l.below?.map((b) => html`<small>${b}</small>`)}</span></li>`)}</ul>`;
+        return p.collapsed ? html`<details key=${p.title}><summary>${p.title} (${p.lines.length})</summary>${lines}</details>` : html`<section key=${p.title}><h3>${p.title}</h3>${lines}</section>`;
+      })}
         ${result.notes?.map((n) => html`<p class="note">${n}</p>`)}`}</div></div>`;
 }

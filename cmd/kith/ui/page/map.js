@@ -151,7 +151,7 @@ class Item extends Component {
   render({ item, at, ports, pods, denied, picked, near, tab, act }) {
     const words = [item.kind, item.name, "in", item.group, pods ? `, ${pods} ${pods === 1 ? "pod" : "pods"}` : "", ports && `, ports ${ports}`, denied ? `, ${denied} denied` : ""].filter(Boolean).join(" ").replaceAll(" ,", ",");
     return html`<button class="item ${denied ? "denied" : ""} ${near ? "near" : ""}" style=${box(at)} data-item=${item.key} aria-label=${words} title=${words} aria-pressed=${picked}
-      tabindex=${tab ? 0 : -1} onClick=${() => act.pick(item.key)}><span>${item.name}</span>${denied > 0 ? html`<b>✗${denied}</b>` : pods > 1 && html`<small>×${pods}</small>`}
+      tabindex=${tab ? 0 : -1} onClick=${() => act.pick(item.key)}><span>${item.name}</span>${denied > 0 ? html`<b>✗${denied}</b>` : pods > 1 && html`<small>(${pods})</small>`}
       ${ports && html`<small class="ports">${ports}</small>`}</button>`;
   }
 }
