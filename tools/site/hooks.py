@@ -60,8 +60,16 @@ def on_files(files: Files, config: Config) -> Files:
     return Files(sources + [file for file in files if not is_in_docs(file)])
 
 
+def search_weight(path: str) -> float:
+    """Ranks symptoms first, and the pages on internals and past versions last. Material 8.2 ignores the weight."""
+    if path == "docs/operations/troubleshooting.md":
+        return 3
+    return 0.2 if path.startswith(("docs/design/", "docs/invariants.md", "docs/reference/older-versions.md")) else 1
+
+
 def on_page_markdown(markdown: str, page: Page, config: Config, files: Files) -> str:
-    """Sends links to source files to GitHub, and adapts the lists."""
+    """Sends links to source files to GitHub, adapts the lists, and sets the page's weight in searches."""
+    page.meta["search"] = {"boost": search_weight(page.file.src_uri)}
 
     def link(match: re.Match[str]) -> str:
         path = resolve(page.file.src_uri, match[0])
