@@ -29,7 +29,7 @@ func TestExceptionsMatchGoldenAndAreRemovable(t *testing.T) {
 	plain := in.Network
 	in.Network.Exceptions = allExceptions()
 	c := CompilerOf(in)
-	checkGolden(t, "exceptions.nft", c.Ruleset().String())
+	checkGoldenRuleset(t, "exceptions", c.Ruleset())
 	c.SetNetwork(plain)
 	if d := cmp.Diff(Compile(coffeeCluster()).String(), c.Ruleset().String()); d != "" {
 		t.Errorf("after the exceptions were removed (-want +got):\n%s", d)

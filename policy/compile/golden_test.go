@@ -5,11 +5,13 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -17,6 +19,18 @@ import (
 func checkGolden(t *testing.T, name, got string) {
 	t.Helper()
 	kithtest.Golden(t, filepath.Join("testdata", name), got)
+}
+
+// checkGoldenRuleset compares got with testdata/NAME.delta, which has only the differences from none.nft. The base is
+// compiled instead of read, so that -update works in any order of the tests.
+func checkGoldenRuleset(t *testing.T, name string, got ruleset.Ruleset) {
+	t.Helper()
+	base, text := Compile(coffeeCluster()).String(), got.String()
+	difference := nfttest.Difference(base, text)
+	checkGolden(t, name+".delta", difference)
+	if diff := cmp.Diff(nfttest.Expand(base, difference), text); diff != "" {
+		t.Errorf("%s.delta cannot express the ruleset (-expanded +got):\n%s", name, diff)
+	}
 }
 
 // mustSelector parses a label selector. "*" selects everything.
@@ -116,7 +130,6 @@ func TestNetworkPoliciesMatchGoldenRulesets(t *testing.T) {
 		name     string
 		policies []policy.Policy
 	}{
-		{"none", nil},
 		{"deny-all", []policy.Policy{{Namespace: "coffee", Name: "deny-all", Subject: everyone, Ingress: isolatingRules()}}},
 		{"default-deny", []policy.Policy{{Namespace: "coffee", Name: "default-deny", Subject: everyone, Ingress: isolatingRules(), Egress: isolatingRules()}}},
 		{"api-allow", []policy.Policy{{
@@ -147,11 +160,12 @@ func TestNetworkPoliciesMatchGoldenRulesets(t *testing.T) {
 			Namespace: "coffee", Name: "allow-all", Subject: everyone, Ingress: isolatingRules(policy.Rule{AllPeers: true, AllPorts: true}),
 		}}},
 	}
+	t.Run("none", func(t *testing.T) { checkGolden(t, "none.nft", Compile(coffeeCluster()).String()) })
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			in := coffeeCluster()
 			in.Policies = tt.policies
-			checkGolden(t, tt.name+".nft", Compile(in).String())
+			checkGoldenRuleset(t, tt.name, Compile(in))
 		})
 	}
 }

@@ -46,7 +46,7 @@ func clusterWithNodeLabels() Input {
 func TestTieredPoliciesMatchGoldenRuleset(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = tieredPolicies(t)
-	checkGolden(t, "tiers.nft", Compile(in).String())
+	checkGoldenRuleset(t, "tiers", Compile(in))
 }
 
 // TestFQDNRulesMatchGoldenAndShareSets checks the rules for domain names against golden files. Two policies share the
@@ -63,7 +63,7 @@ func TestFQDNRulesMatchGoldenAndShareSets(t *testing.T) {
 	in.Policies = []policy.Policy{named("some-ports", 1, web, "api.example.com", "*.example.org"), named("all-ports", 2, nil, "*.example.org")}
 	c := CompilerOf(in)
 	c.Commit()
-	checkGolden(t, "domains.nft", c.Ruleset().String())
+	checkGoldenRuleset(t, "domains", c.Ruleset())
 	c.DeletePolicy(policy.Name{Name: "some-ports"})
 	checkGolden(t, "transaction/domains-policy-deleted.nft", c.Commit().String())
 	c.DeletePolicy(policy.Name{Name: "all-ports"})

@@ -3,7 +3,10 @@ package compile
 import (
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
 )
 
 // TestPodLifecycleMatchesGoldenTransactions checks the transaction of each step as a pod is attached, its policies
@@ -25,11 +28,15 @@ func TestPodLifecycleMatchesGoldenTransactions(t *testing.T) {
 	c.ReplaceNamespaces(in.Namespaces)
 	c.PutPod(in.Pods[0])
 	c.PutPod(pay)
+	start := c.Commit()
+	checkGoldenRuleset(t, "transaction/0-start", c.Ruleset())
+	if diff := cmp.Diff(ruleset.Diff(ruleset.Ruleset{}, c.Ruleset()).String(), start.String()); diff != "" {
+		t.Errorf("the first transaction does not create the whole ruleset (-want +got):\n%s", diff)
+	}
 	steps := []struct {
 		name  string
 		event inputEvent
 	}{
-		{"0-start", func(*Compiler) {}},
 		{"1-policy-without-subject", func(c *Compiler) { c.PutPolicy(first) }},
 		{"2-pod-attached", func(c *Compiler) { c.PutAttachment(veth) }},
 		{"3-policy-changed", func(c *Compiler) { c.PutPolicy(changed) }},

@@ -15,23 +15,28 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
+const goldenDir = "../compile/testdata"
+
 // TestGoldenRulesetsRoundTrip loads each of the compiler's golden files with the nft tool, copies the table to another
 // namespace with Read and Apply, and checks that the copy prints as the golden file.
 func TestGoldenRulesetsRoundTrip(t *testing.T) {
 	nfttest.RunNft(t, kithtest.NewNamespace(t), "", "--version")
-	files, err := filepath.Glob("../compile/testdata/*.nft")
+	files, err := filepath.Glob(goldenDir + "/*.delta")
 	must(t, "find golden files", err)
 	if len(files) == 0 {
 		t.Fatal("the compiler's golden files are not here")
 	}
+	names := []string{"none"}
 	for _, file := range files {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			golden, err := os.ReadFile(file)
-			must(t, "read", err)
+		names = append(names, strings.TrimSuffix(filepath.Base(file), ".delta"))
+	}
+	for _, name := range names {
+		t.Run(name, func(t *testing.T) {
+			golden := nfttest.GoldenRuleset(t, goldenDir, name)
 			byTool, byUs := kithtest.NewNamespace(t), kithtest.NewNamespace(t)
-			nfttest.RunNft(t, byTool, string(golden), "-f", "-")
+			nfttest.RunNft(t, byTool, golden, "-f", "-")
 			nfttest.Reconcile(t, openTable(t, byUs, withoutOwner()), nfttest.MustRead(t, openTable(t, byTool, withoutOwner())))
-			if diff := cmp.Diff(string(golden), readRulesetText(t, byUs)); diff != "" {
+			if diff := cmp.Diff(golden, readRulesetText(t, byUs)); diff != "" {
 				t.Errorf("copied table (-golden +got):\n%s", diff)
 			}
 			nfttest.ListAndReload(t, byUs)
@@ -45,19 +50,18 @@ func TestUpgradeRemovesOldSetNames(t *testing.T) {
 	nfttest.RunNft(t, kithtest.NewNamespace(t), "", "--version")
 	older, err := os.ReadFile("testdata/older.nft")
 	must(t, "read the older table", err)
-	golden, err := os.ReadFile("../compile/testdata/domains.nft")
-	must(t, "read the golden file", err)
+	golden := nfttest.GoldenRuleset(t, goldenDir, "domains")
 	ns, other := kithtest.NewNamespace(t), kithtest.NewNamespace(t)
 	nfttest.RunNft(t, ns, string(older), "-f", "-")
-	nfttest.RunNft(t, other, string(golden), "-f", "-")
+	nfttest.RunNft(t, other, golden, "-f", "-")
 	if readRulesetText(t, ns) == readRulesetText(t, other) {
 		t.Fatal("the older table equals the current one, so the test checks nothing")
 	}
 	nfttest.Reconcile(t, openTable(t, ns, withoutOwner()), nfttest.MustRead(t, openTable(t, other, withoutOwner())))
-	if diff := cmp.Diff(string(golden), readRulesetText(t, ns)); diff != "" {
+	if diff := cmp.Diff(golden, readRulesetText(t, ns)); diff != "" {
 		t.Errorf("table after the upgrade (-want +got):\n%s", diff)
 	}
-	if sets := strings.Count(nfttest.RunNft(t, ns, "", "list", "ruleset"), "\tset "); sets != strings.Count(string(golden), "\tset ") {
+	if sets := strings.Count(nfttest.RunNft(t, ns, "", "list", "ruleset"), "\tset "); sets != strings.Count(golden, "\tset ") {
 		t.Errorf("got %d sets, want as many as in the golden file", sets)
 	}
 }

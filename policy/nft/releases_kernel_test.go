@@ -17,11 +17,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// loadRulesetFile loads a file with the nft tool, and returns the resulting ruleset.
-func loadRulesetFile(t *testing.T, file string) ruleset.Ruleset {
+// loadGoldenRuleset loads one of the compiler's golden rulesets with the nft tool, and returns the resulting ruleset.
+func loadGoldenRuleset(t *testing.T, name string) ruleset.Ruleset {
 	t.Helper()
 	ns := kithtest.NewNamespace(t)
-	nfttest.RunNft(t, ns, "", "-f", file)
+	nfttest.RunNft(t, ns, nfttest.GoldenRuleset(t, goldenDir, name), "-f", "-")
 	return nfttest.MustRead(t, openTable(t, ns, withoutOwner()))
 }
 
@@ -29,7 +29,7 @@ func loadRulesetFile(t *testing.T, file string) ruleset.Ruleset {
 // table in place. Replacing the table would briefly remove its filter hooks, and would lose the IPs learned from DNS.
 // 6f7a5da8 has the table of 46d732a5.
 func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
-	current := loadRulesetFile(t, "../compile/testdata/domains.nft")
+	current := loadGoldenRuleset(t, "domains")
 	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5"} {
 		t.Run(release, func(t *testing.T) {
 			ns := kithtest.NewNamespace(t)
@@ -51,7 +51,7 @@ func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 func TestNftToolShowsCauseOfEveryDropRule(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	nfttest.RunNft(t, ns, "", "-f", "testdata/release-c242c0ec.nft")
-	nfttest.Reconcile(t, openTable(t, ns), loadRulesetFile(t, "../compile/testdata/exceptions.nft"))
+	nfttest.Reconcile(t, openTable(t, ns), loadGoldenRuleset(t, "exceptions"))
 	listing := nfttest.RunNft(t, ns, "", "list", "table", "inet", "kith")
 	for line := range strings.Lines(listing) {
 		if (strings.Contains(line, " drop") || strings.Contains(line, " reject")) && !strings.Contains(line, ` comment "`) {
@@ -86,7 +86,7 @@ func TestOldNftToolDoesNotCrashOnTable(t *testing.T) {
 	proved.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("192.0.2.2"), Size: 1500}, {Address: netip.MustParseAddr("2001:db8::2"), Size: 1400}})
 	all := []ruleset.Ruleset{proved.Ruleset(), fullRuleset()}
 	for _, name := range []string{"domains", "tiers", "ranges", "blocks", "named-port"} {
-		all = append(all, loadRulesetFile(t, "../compile/testdata/"+name+".nft"))
+		all = append(all, loadGoldenRuleset(t, name))
 	}
 	table := openTable(t, ns)
 	for _, want := range all {

@@ -1,5 +1,5 @@
-// Package nfttest has the helpers that the kernel tests of policy/nft and policy/internal/datapathtest share. Only
-// tests import it.
+// Package nfttest has the helpers that the tests of policy/compile, policy/nft and policy/internal/datapathtest share.
+// Only tests import it.
 //
 // Input: a test, and a table or a network namespace. Output: rulesets, and the output of the nft tool.
 //
