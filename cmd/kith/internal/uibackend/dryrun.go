@@ -82,7 +82,8 @@ func describeDryRun(r impact.Report) ui.Rehearsal {
 	}
 	if len(changes) > 0 {
 		// A change with recorded traffic stays in the list, because it may cover more pods and ports than the records.
-		repeatsResults := len(r.Denied)+len(r.Allowed) > 0
+		hasUnrecordedChange := slices.ContainsFunc(r.Changes, func(c impact.Change) bool { return c.Count == nil || *c.Count == 0 })
+		repeatsResults := len(r.Denied)+len(r.Allowed) > 0 && !hasUnrecordedChange
 		out.Parts = append(out.Parts, ui.Part{
 			Title: "All changes, including those without recorded traffic", Lines: changes, Collapsed: repeatsResults,
 		})

@@ -3,12 +3,14 @@ package uibackend
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/impact"
 )
 
-func TestDryRunCollapsesChangesOnlyAfterRecordedResults(t *testing.T) {
-	changes, recorded := []impact.Change{{}}, []impact.Connection{{}}
+func TestDryRunCollapsesChangesOnlyIfAllHaveRecordedResults(t *testing.T) {
+	used, unused := impact.Change{Count: new(uint64(1)), Last: new(time.Time)}, impact.Change{Count: new(uint64(0))}
+	changes, recorded := []impact.Change{used}, []impact.Connection{{}}
 	for _, tt := range []struct {
 		name   string
 		report impact.Report
@@ -16,7 +18,9 @@ func TestDryRunCollapsesChangesOnlyAfterRecordedResults(t *testing.T) {
 	}{
 		{"denied", impact.Report{Changes: changes, Denied: recorded}, []bool{false, true}},
 		{"allowed", impact.Report{Changes: changes, Allowed: recorded}, []bool{false, true}},
-		{"no recorded traffic", impact.Report{Changes: changes}, []bool{false}},
+		{"no recorded results", impact.Report{Changes: changes}, []bool{false}},
+		{"one change without traffic", impact.Report{Changes: []impact.Change{used, unused}, Allowed: recorded}, []bool{false, false}},
+		{"one change without a count", impact.Report{Changes: []impact.Change{used, {}}, Allowed: recorded}, []bool{false, false}},
 	} {
 		var got []bool
 		for _, part := range describeDryRun(tt.report).Parts {
