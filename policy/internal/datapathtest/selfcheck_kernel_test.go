@@ -121,6 +121,11 @@ func (l observedLab) flowRecords() (all []string) {
 	return all
 }
 
+// textsOf adapts a component's Diagnostics method for awaitMessage.
+func textsOf(diagnostics func() []agentapi.Problem) func() []string {
+	return func() []string { return agentapi.ProblemTexts(diagnostics()) }
+}
+
 // awaitMessage polls getMessages until one of the returned strings contains want. It calls beforePoll before each
 // attempt.
 func (l observedLab) awaitMessage(getMessages func() []string, want string, beforePoll func()) {
@@ -148,8 +153,8 @@ func TestSelfCheckRestoresMissingSetElement(t *testing.T) {
 		if !a.connects(f, longTimeout) {
 			t.Fatal("the pod is still isolated without its element")
 		}
-		a.awaitMessage(a.checker.Problems, "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.connects(f, shortTimeout) })
-		a.awaitMessage(a.enforcer.Problems, "of set "+set+" was deleted", func() {})
+		a.awaitMessage(textsOf(a.checker.Diagnostics), "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.connects(f, shortTimeout) })
+		a.awaitMessage(textsOf(a.enforcer.Diagnostics), "of set "+set+" was deleted", func() {})
 		a.waitUntil("the pod is closed again", func() bool { return !a.connects(f, shortTimeout) })
 	})
 }
@@ -168,7 +173,7 @@ func TestExternalChangesAreReportedAsProblems(t *testing.T) {
 		{"delete table inet kith", "the whole table was deleted"},
 	} {
 		nfttest.RunNft(t, a.router.ns, harm[0], "-f", "-")
-		a.awaitMessage(a.enforcer.Problems, harm[1], func() {})
+		a.awaitMessage(textsOf(a.enforcer.Diagnostics), harm[1], func() {})
 	}
 }
 

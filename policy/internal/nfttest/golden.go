@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// In a difference, these lines stand for lines of the same set or chain in the base ruleset.
+// In a difference, these lines abbreviate lines of the same set or chain in the base ruleset.
 const (
 	copyThrough = "\t\t... through " // the next lines, up to and including the quoted line
 	copyRest    = "\t\t...\n"        // all remaining lines
