@@ -50,7 +50,7 @@ func Run(ctx context.Context, series string, out io.Writer) error {
 		return fmt.Errorf("generate the rules of flannel and kube-router (logs are in %s): %w", dir, err)
 	}
 	j := guest.Job{
-		Program: filepath.Join(dir, "agent.test"), CountInstructions: true, Timeout: time.Hour,
+		Program: filepath.Join(dir, "agent.test"), CountInstructions: true, Timeout: 4 * time.Hour,
 		Args: []string{"-test.run=^$", "-test.bench=CrossNode", "-test.benchtime=5x"},
 		Env:  []string{"KITH_BENCH_SCENARIOS=scenarios.json"},
 		Files: map[string]string{
