@@ -37,7 +37,7 @@ func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 	checkSourceIPIsNodeIP(l, first, worker)
 	checkIPBlockVerdicts(l)
 	checkPrivilegedPort(l, worker, first, 830)
-	l.AwaitKith(toHost, fixture.AnyExitCode, "gets through", "Encrypted: no")
+	l.AwaitKith(toHost, 0, "gets through", "Encrypted: no")
 
 	streams := l.OpenStreams()
 	l.ReconfigureAgents("encryptNodes: true")
@@ -57,8 +57,8 @@ func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 	// One of the foreign rules makes Kith drop node traffic on purpose, rather than send it unencrypted. This call
 	// resets the recorded gaps, so that the pause does not count in the next measurement.
 	l.CheckStreamsSurvive("foreign routing rules", streams)
-	l.AwaitKith(toHost, fixture.AnyExitCode, "gets through", "Encrypted: yes")
-	l.AwaitKith(fmt.Sprintf("why default/pod-2 node/%s:6443", first.Name), fixture.AnyExitCode, "gets through", "Encrypted: no")
+	l.AwaitKith(toHost, 0, "gets through", "Encrypted: yes")
+	l.AwaitKith(fmt.Sprintf("why default/pod-2 node/%s:6443", first.Name), 0, "gets through", "Encrypted: no")
 	l.AwaitKith("status", fixture.AnyExitCode, "6 of 6 also encrypt traffic to node IPs")
 	l.CheckNoCleartext("during an agent restart", func() { l.ReconfigureAgents("encryptNodes: true") })
 	l.CheckStreamsSurvive("an agent restart", streams)
@@ -121,7 +121,7 @@ func checkOwnNodePortKeepsNodeIP(c *echo.Cluster, from, to *echo.Node) {
 			return nil
 		})
 	}
-	c.AwaitKith(fmt.Sprintf("why node/%s node/%[1]s:%d", from.Name, echo.PodNodePortBase+to.Index), fixture.AnyExitCode, "gets through")
+	c.AwaitKith(fmt.Sprintf("why node/%s node/%[1]s:%d", from.Name, echo.PodNodePortBase+to.Index), 0, "gets through")
 }
 
 // checkIPBlockVerdicts checks that a policy with an ipBlock for one node admits that node's clients to a hostPort and
