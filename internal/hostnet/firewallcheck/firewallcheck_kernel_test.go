@@ -404,6 +404,9 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 		{"legacy with exempt interfaces", legacy + "! -i kith+", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			if tt.name == "map with a catch-all" && kithtest.IsLinuxBefore(t, 5, 13) {
+				t.Skip("NOT CHECKED here: catch-all elements require Linux 5.13")
+			}
 			if strings.Contains(tt.script, "legacy") {
 				kithtest.RequireLegacyIPTables(t)
 			}
