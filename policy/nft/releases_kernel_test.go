@@ -20,6 +20,7 @@ import (
 // loadGoldenRuleset loads one of the compiler's golden rulesets with the nft tool, and returns the resulting ruleset.
 func loadGoldenRuleset(t *testing.T, name string) ruleset.Ruleset {
 	t.Helper()
+	nfttest.RequireNft(t) // a guest without the tool also lacks the golden files
 	ns := kithtest.NewNamespace(t)
 	nfttest.RunNft(t, ns, nfttest.GoldenRuleset(t, goldenDir, name), "-f", "-")
 	return nfttest.MustRead(t, openTable(t, ns, withoutOwner()))

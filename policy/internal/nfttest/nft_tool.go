@@ -16,16 +16,22 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// RunNft runs the nft tool in a network namespace, and returns its output. If the environment variable KITH_NFT is
-// "absent", the test is skipped. Any other value names the nft binary to use. The override exists because new kernels
-// reject the netlink messages that nft 1.0.6 generates from Kith's printed rules.
-func RunNft(t testing.TB, ns netns.NsHandle, stdin string, args ...string) string {
+// RequireNft returns the nft binary to use. If the environment variable KITH_NFT is "absent", the test is skipped. Any
+// other value names the binary. The override exists because new kernels reject the netlink messages that nft 1.0.6
+// generates from Kith's printed rules.
+func RequireNft(t testing.TB) string {
 	t.Helper()
 	program := cmp.Or(os.Getenv("KITH_NFT"), "nft")
 	if program == "absent" {
 		t.Skip("NOT CHECKED here: the test needs the nft tool, and KITH_NFT is absent")
 	}
-	return RunNftBinary(t, program, ns, stdin, args...)
+	return program
+}
+
+// RunNft runs the binary from [RequireNft] in a network namespace, and returns its output.
+func RunNft(t testing.TB, ns netns.NsHandle, stdin string, args ...string) string {
+	t.Helper()
+	return RunNftBinary(t, RequireNft(t), ns, stdin, args...)
 }
 
 // RunNftBinary runs the given nft binary in a namespace, and returns its output.
