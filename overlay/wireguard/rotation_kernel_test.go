@@ -202,10 +202,11 @@ func awaitGeneration(tb testing.TB, all []*rotatingAgent, generation uint32) {
 type udpStream struct {
 	sent, received atomic.Uint64
 	quit, done     chan struct{}
+	err            error // the error that stopped the sender; read it after stop
 }
 
-func newUDPStream(from, to *testNode) *udpStream {
-	tb := from.network.tb
+func newUDPStream(from *netnsThread, to *testNode) *udpStream {
+	tb := to.network.tb
 	tb.Helper()
 	s := &udpStream{quit: make(chan struct{}), done: make(chan struct{})}
 	var in, out *net.UDPConn
@@ -234,7 +235,7 @@ func newUDPStream(from, to *testNode) *udpStream {
 			s.received.Add(1)
 		}
 	}()
-	go s.send(out, from.network.mode)
+	go s.send(out, to.network.mode)
 	tb.Cleanup(func() { in.Close(); out.Close() })
 	return s
 }
@@ -262,7 +263,7 @@ func (s *udpStream) send(out *net.UDPConn, mode wireguard.Mode) {
 		behind := uint64(time.Since(start).Seconds()*packetRate(mode)) - s.sent.Load()
 		for range min(behind, 32, maxInFlight(mode)-s.inFlight()) {
 			binary.BigEndian.PutUint64(packet, s.sent.Add(1))
-			if _, err := out.Write(packet); err != nil {
+			if _, s.err = out.Write(packet); s.err != nil {
 				return
 			}
 		}
@@ -293,9 +294,12 @@ func TestKeyRotationBetweenDevicesLosesNoPackets(t *testing.T) {
 	awaitGeneration(t, all, claim.FirstGeneration)
 	var streams []*udpStream
 	for i, a := range all {
+		// The node forwards a pod's packet without interruption. A sender in the node's own namespace can be preempted
+		// after its route lookup, and loses the packet if the route or the peer is replaced meanwhile.
+		pod := a.addPod()
 		for j, b := range all {
 			if i != j {
-				streams = append(streams, newUDPStream(a.testNode, b.testNode))
+				streams = append(streams, newUDPStream(pod, b.testNode))
 			}
 		}
 	}
@@ -311,6 +315,9 @@ func TestKeyRotationBetweenDevicesLosesNoPackets(t *testing.T) {
 	var sent, lost uint64
 	for _, s := range streams {
 		n, gone := s.stop()
+		if s.err != nil {
+			t.Errorf("a stream stopped at packet %d: %v", n, s.err)
+		}
 		sent, lost = sent+n, lost+gone
 	}
 	t.Logf("%s: %d rotations in %s: %d packets, %d lost, %d unencrypted", l.mode, rotationCount, time.Since(start).Round(time.Millisecond), sent, lost, cleartext.Load())

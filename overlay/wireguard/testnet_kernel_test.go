@@ -4,6 +4,7 @@ package wireguard_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/kithtest"
@@ -204,6 +206,39 @@ func underlayAddr(family overlay.Family, number int) netip.Addr {
 
 // podAddr returns the IP of the simulated pod in cidr.
 func podAddr(cidr netip.Prefix) netip.Addr { return overlay.MeshAddress(cidr).Next() }
+
+// addPod returns a network namespace whose IPv4 traffic the node forwards. Call it at most once for a node.
+func (n *testNode) addPod() *netnsThread {
+	tb := n.network.tb
+	pod := newNetnsThread(tb)
+	link := netip.PrefixFrom(n.object.PodCIDRs[0].Addr(), 29)
+	gateway := netipx.PrefixLastIP(link).Prev()
+	n.writeSysctls("1", "ipv4/ip_forward")
+	n.do(func() {
+		attrs := netlink.NewLinkAttrs()
+		attrs.Name = "pod"
+		if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerNamespace: netlink.NsFd(pod.netnsFD)}); err != nil {
+			tb.Errorf("make the pod's veth: %v", err)
+		}
+		linkUp(tb, "pod")
+		addAddr(tb, "pod", netip.PrefixFrom(gateway, link.Bits()))
+	})
+	pod.do(func() {
+		linkUp(tb, "eth0")
+		addAddr(tb, "eth0", netip.PrefixFrom(gateway.Prev(), link.Bits()))
+		if err := netlink.RouteAdd(&netlink.Route{Gw: gateway.AsSlice()}); err != nil {
+			tb.Errorf("add the pod's default route: %v", err)
+		}
+	})
+	// The node's end of the veth pair drops packets until the kernel has processed the carrier change.
+	pod.do(func() {
+		_, err := net.DialTimeout("tcp", netip.AddrPortFrom(gateway, 1).String(), testTimeout)
+		if !errors.Is(err, unix.ECONNREFUSED) {
+			tb.Errorf("connect from the pod to a closed port of its node: got %v, want a refusal", err)
+		}
+	})
+	return pod
+}
 
 func (tn *testNetwork) connectToBridge(n *testNode, number int) {
 	tn.bridge.do(func() {

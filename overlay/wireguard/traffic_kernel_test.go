@@ -175,7 +175,7 @@ func TestPausedWireGuardGoLosesNoPackets(t *testing.T) {
 	l.reconcile()
 	mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
 	for _, stalled := range []*testNode{a, b} {
-		s := newUDPStream(a, b)
+		s := newUDPStream(a.netnsThread, b)
 		if err := stalled.process.Process.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
