@@ -278,6 +278,8 @@ func TestConnectionsToFloatingIPSurviveEnablingEncryption(t *testing.T) {
 //
 //kith:guest
 func TestForgedCleartextPacketCannotDivertConnectionFromTunnel(t *testing.T) {
+	// The rules treat this port as ephemeral. It is above ip_local_port_range, so Linux assigns it to no other socket.
+	const clientPort = 61000
 	l := newNodeLab(t)
 	l.applyRoutes(l.client)
 	readable := l.startPlaintextCounter()
@@ -296,8 +298,8 @@ func TestForgedCleartextPacketCannotDivertConnectionFromTunnel(t *testing.T) {
 			return func(text string) error { _, err := conn.WriteToUDPAddrPort([]byte(text), to); return err }
 		}
 
-		server, client := l.listenUDP(l.server.testNetns, at), l.dial(l.client.testNetns, "udp", 40000+family, at)
-		from := netip.AddrPortFrom(peer, uint16(40000+family))
+		server, client := l.listenUDP(l.server.testNetns, at), l.dial(l.client.testNetns, "udp", clientPort+family, at)
+		from := netip.AddrPortFrom(peer, uint16(clientPort+family))
 		l.connectAndEcho(l.client.testNetns, []netip.Addr{addr}, "handshake")
 		_, _ = io.WriteString(client, "subscribe")
 		l.readUntil(server, "subscribe")
@@ -305,18 +307,18 @@ func TestForgedCleartextPacketCannotDivertConnectionFromTunnel(t *testing.T) {
 		push("a datagram of a tunneled flow", sendTo(server, from), client)
 
 		// Forge a packet for a flow that the server's node is about to open, from an ephemeral port to a fixed port.
-		from, at = netip.AddrPortFrom(peer, 53), netip.AddrPortFrom(addr, 41000)
+		from, at = netip.AddrPortFrom(peer, 53), netip.AddrPortFrom(addr, clientPort)
 		resolver, socket := l.listenUDP(l.client.testNetns, from), l.listenUDP(l.server.testNetns, at)
 		l.forgeCleartext(unix.IPPROTO_UDP, from, at, datagram)
 		push("a query whose ports were guessed", sendTo(socket, from), resolver)
 
 		at = netip.AddrPortFrom(addr, 9000)
-		listener, stream := l.listenTCP(l.server.testNetns, at), l.dial(l.client.testNetns, "tcp", 42000+family, at)
+		listener, stream := l.listenTCP(l.server.testNetns, at), l.dial(l.client.testNetns, "tcp", clientPort+family, at)
 		accepted, err := listener.Accept()
 		mustDo(t, "accept", err)
 		t.Cleanup(func() { accepted.Close() })
 		mustDo(t, "flush conntrack", l.server.do(func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) }))
-		l.forgeCleartext(unix.IPPROTO_TCP, netip.AddrPortFrom(peer, uint16(42000+family)), at, syn)
+		l.forgeCleartext(unix.IPPROTO_TCP, netip.AddrPortFrom(peer, uint16(clientPort+family)), at, syn)
 		push("a segment after conntrack lost its connection", func(text string) error { _, err := io.WriteString(accepted, text); return err }, stream)
 	}
 }
