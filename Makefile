@@ -141,6 +141,7 @@ build: go ## Build the programs into bin/ (only the CLI on systems other than Li
 generate: go ## Regenerate the manifests and the reference pages
 	@go -C deploy/test test -count=1 -run IsTheChart . -update
 	@go test -count=1 ./internal/problems ./cmd/kith/internal/lint -update
+	@go test -count=1 -run TestReferencePageMatchesHelp ./cmd/kith -update
 
 go:
 	@go list -m >/dev/null || { echo "Kith needs Go 1.26.8 or newer in the PATH: https://go.dev/dl/ (under sudo, pass GO_DIR=DIRECTORY)" >&2; exit 1; }
