@@ -180,7 +180,12 @@ func TestPausedWireGuardGoLosesNoPackets(t *testing.T) {
 			t.Fatal(err)
 		}
 		for s.inFlight() < packets {
-			time.Sleep(time.Millisecond)
+			select {
+			case <-s.done:
+				_ = stalled.process.Process.Signal(syscall.SIGCONT)
+				t.Fatalf("send while %s is stalled: %v", stalled.object.Name, s.err)
+			case <-time.After(time.Millisecond):
+			}
 		}
 		if err := stalled.process.Process.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
