@@ -4385,7 +4385,7 @@ data:
       #port: 51820
       # WireGuard implementation: `auto` (the kernel's if available, otherwise wireguard-go), `kernel` or `userspace`.
       #implementation: auto
-      # Key rotation interval: at least `10m`, or `off` to rotate only with `kith mesh rotate`. Rotation drops no packets.
+      # Key rotation interval: at least `10m`, or `off` to rotate only with `kith mesh rotate`. Pods lose no packets.
       #rotation: 168h
       # Negotiate a post-quantum preshared key (ML-KEM-768) for each pair of nodes.
       #presharedKeys: true
@@ -4556,7 +4556,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: 4d16a47fa344b3412ef8d72763ccc0d8814d556c5c33526e470028906054fc88
+        checksum/config: a0de662d21cb81a35fe70a20e77f6bfac29dd4a3a930722c6668b44c4f3077dd
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4651,7 +4651,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: 4d16a47fa344b3412ef8d72763ccc0d8814d556c5c33526e470028906054fc88
+        checksum/config: a0de662d21cb81a35fe70a20e77f6bfac29dd4a3a930722c6668b44c4f3077dd
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

@@ -20,7 +20,7 @@ func (c console) meshRotateCommand(f *clusterFlags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate",
 		Short: "Rotate the WireGuard keys of all nodes",
-		Long: `Rotate the WireGuard keys of all nodes without packet loss. Each node has two WireGuard devices (lanes) and
+		Long: `Rotate the WireGuard keys of all nodes. Pods lose no packets. Each node has two WireGuard devices (lanes) and
 replaces the key of one at a time. Traffic moves to a new key after its handshake has completed.`,
 		Example: c.examples(
 			"mesh rotate",

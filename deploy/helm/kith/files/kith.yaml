@@ -26,7 +26,7 @@
   #port: 51820
   # WireGuard implementation: `auto` (the kernel's if available, otherwise wireguard-go), `kernel` or `userspace`.
   #implementation: auto
-  # Key rotation interval: at least `10m`, or `off` to rotate only with `kith mesh rotate`. Rotation drops no packets.
+  # Key rotation interval: at least `10m`, or `off` to rotate only with `kith mesh rotate`. Pods lose no packets.
   #rotation: 168h
   # Negotiate a post-quantum preshared key (ML-KEM-768) for each pair of nodes.
   #presharedKeys: true
