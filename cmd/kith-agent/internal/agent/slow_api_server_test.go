@@ -82,8 +82,13 @@ func (s *modelAPIServer) takeRequests() (counts map[requestKind]int) {
 	return counts
 }
 
+// write logs an event. The deletion of a missing object causes none, because an API server answers it with NotFound.
 func (s *modelAPIServer) write(kind watch.EventType, resource string, o *unstructured.Unstructured) {
 	s.do(func() {
+		sameName := func(stored *unstructured.Unstructured) bool { return stored.GetName() == o.GetName() }
+		if kind == watch.Deleted && !slices.ContainsFunc(s.objects(resource), sameName) {
+			return
+		}
 		stamp(o, resource, len(s.log)+1)
 		o.SetUID(types.UID(o.GetName()))
 		s.log = append(s.log, loggedEvent{kind, o, resource})
