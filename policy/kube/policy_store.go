@@ -58,6 +58,10 @@ func (s *forwardingStore) Delete(obj any) error {
 	if err != nil {
 		return err
 	}
+	// After an etcd restore, a policy can be deleted a second time. That must not postpone its deferred deletion.
+	if _, known := s.known[t.Value.Name]; !known {
+		return nil
+	}
 	delete(s.known, t.Value.Name)
 	s.deletions.forward([]Change{{Name: t.Value.Name}})
 	return nil
