@@ -151,7 +151,11 @@ func (b *labelBarrier) planQueries(changes map[objectKey]deferredChange) querySe
 	}
 	if len(policies) > maxPerNamespaceQueries && len(policies) > b.enforcer.Enforcement().Counts.Policies/policiesPerQuery {
 		queries.add("network policies", s.Policies.CatchUpAll)
-		clear(policies)
+		// A starting pod still needs the query for its own namespace, which may have been recreated.
+		maps.DeleteFunc(policies, func(n string, _ bool) bool {
+			_, starting := changes[objectKey{Namespace: n, Name: podStartKeyName}]
+			return !starting
+		})
 	}
 	for n := range policies {
 		queries.add("network policies of "+n, func(ctx context.Context) error { return s.Policies.CatchUpIn(ctx, n) })

@@ -139,6 +139,21 @@ func TestFailedADDLeavesLabelsToBarrier(t *testing.T) {
 	})
 }
 
+func TestADDQueriesItsOwnNamespaceBesideAClusterWideList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, log := startThrottledGate(t)
+		var names []string
+		for i := range maxPerNamespaceQueries {
+			names = append(names, fmt.Sprint("team", i))
+		}
+		g.barrier.deferPodChange("api", names...)
+		err := g.barrier.catchUpFor(t.Context(), identity.PodKey{Namespace: "shop", Name: "api"})
+		if got, want := log.take(), []string{"all", "all", "namespace shop", "policies shop"}; err != nil || !slices.Equal(got, want) {
+			t.Errorf("got the queries %q and error %v, want %q", got, err, want)
+		}
+	})
+}
+
 func TestManyPoliciesAreListedByNamespace(t *testing.T) {
 	const namespaces = maxPerNamespaceQueries + 2
 	for policies, want := range map[int]int{namespaces*policiesPerQuery - 1: 3, namespaces * policiesPerQuery: 2 + namespaces} {

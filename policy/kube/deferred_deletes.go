@@ -48,10 +48,10 @@ type deferredDeletes struct {
 
 // pendingDeletions holds the deferred deletions of one namespace.
 type pendingDeletions struct {
-	countByName map[string]uint64 // the value of deferredDeletes.count at each policy's deletion
-	checking    bool              // a goroutine is checking the namespace
-	added       chan struct{}     // receives after a deletion that the running queries may not cover
-	terminating bool
+	countByName  map[string]uint64  // the value of deferredDeletes.count at each policy's deletion
+	stopChecking context.CancelFunc // ends the goroutine that checks the namespace; nil until it has started
+	added        chan struct{}      // receives after a deletion that the running queries may not cover
+	terminating  bool
 }
 
 func newDeferredDeletes(client kubernetes.Interface, namespaceActive func(string) bool, sink func([]Change)) *deferredDeletes {
@@ -80,7 +80,7 @@ func (d *deferredDeletes) forward(changes []Change) {
 		d.count++
 		p := d.pending[n.Namespace]
 		p.countByName[n.Name] = d.count
-		if p.checking {
+		if p.stopChecking != nil {
 			task.Wake(p.added)
 		}
 	}
@@ -103,6 +103,23 @@ func (d *deferredDeletes) await(ctx context.Context, namespace string) error {
 		}
 	}
 	return nil
+}
+
+// recheck applies the deferred deletions of a namespace if it is no longer terminating. The watch in awaitGone may lag,
+// and the pods of a recreated namespace must not start under the old one's policies.
+func (d *deferredDeletes) recheck(ctx context.Context, namespace string) error {
+	d.mu.Lock()
+	p := d.pending[namespace]
+	terminating := p != nil && p.terminating
+	d.mu.Unlock()
+	if !terminating {
+		return nil
+	}
+	c, err := d.checkNamespace(ctx, namespace)
+	if err == nil && !c.terminating {
+		d.applyDeletions(namespace, p, c.count)
+	}
+	return err
 }
 
 func (d *deferredDeletes) currentCount() uint64 {
@@ -150,9 +167,10 @@ func (d *deferredDeletes) run(ctx context.Context) {
 		}
 		d.mu.Lock()
 		for namespace, p := range d.pending {
-			if !p.checking {
-				p.checking = true
-				workers.Go(func() { d.applyWhenNamespaceSafe(ctx, namespace, p.added) })
+			if p.stopChecking == nil {
+				var checkCtx context.Context
+				checkCtx, p.stopChecking = context.WithCancel(ctx)
+				workers.Go(func() { d.applyWhenNamespaceSafe(checkCtx, namespace, p) })
 			}
 		}
 		d.mu.Unlock()
@@ -161,8 +179,8 @@ func (d *deferredDeletes) run(ctx context.Context) {
 
 // applyWhenNamespaceSafe applies a namespace's deferred deletions once the namespace is known to be active or deleted.
 // It retries failed requests with backoff.
-func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace string, added <-chan struct{}) {
-	schedule := overlap.Schedule{MaxInterval: func() time.Duration { return unansweredCheckInterval }, Outdated: added}
+func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace string, p *pendingDeletions) {
+	schedule := overlap.Schedule{MaxInterval: func() time.Duration { return unansweredCheckInterval }, Outdated: p.added}
 	check := func(ctx context.Context) (namespaceCheck, error) { return d.checkNamespace(ctx, namespace) }
 	for backoff := (task.Backoff{}); ctx.Err() == nil; {
 		// A watch that has lasted is replaced at once, because the namespace may be created again at any time.
@@ -173,14 +191,14 @@ func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace 
 				return false
 			}
 			last = c
-			return c.terminating || d.applyDeletions(namespace, c.count)
+			return c.terminating || d.applyDeletions(namespace, p, c.count)
 		})
 		if !last.terminating {
 			return
 		}
-		d.markTerminating(namespace)
+		d.markTerminating(p)
 		if err := d.awaitGone(ctx, namespace, last.version); err == nil {
-			if d.applyDeletions(namespace, last.count) {
+			if d.applyDeletions(namespace, p, last.count) {
 				return
 			}
 			continue
@@ -192,18 +210,20 @@ func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace 
 	}
 }
 
-func (d *deferredDeletes) markTerminating(namespace string) {
+func (d *deferredDeletes) markTerminating(p *pendingDeletions) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.pending[namespace].terminating = true
+	p.terminating = true
 	d.changed.Notify()
 }
 
 // applyDeletions applies those of the first count deletions that are in namespace. It reports whether none is left.
-func (d *deferredDeletes) applyDeletions(namespace string, count uint64) (done bool) {
+func (d *deferredDeletes) applyDeletions(namespace string, p *pendingDeletions, count uint64) (done bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p := d.pending[namespace]
+	if d.pending[namespace] != p { // a concurrent check has applied them
+		return true
+	}
 	var changes []Change
 	for _, name := range p.namesUpTo(count) {
 		changes = append(changes, Change{Name: policy.Name{Namespace: namespace, Name: name}})
@@ -214,6 +234,7 @@ func (d *deferredDeletes) applyDeletions(namespace string, count uint64) (done b
 	done = len(p.countByName) == 0
 	if done {
 		delete(d.pending, namespace)
+		p.stopChecking()
 	}
 	d.changed.Notify()
 	return done

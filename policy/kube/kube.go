@@ -100,7 +100,10 @@ func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
 	if err := apiwatch.CatchUp(ctx, w.source, w.metadataClient.Namespace(namespace), apiwatch.Scope{Namespace: namespace}); err != nil {
 		return markBehind(err)
 	}
-	return w.store.deletions.await(ctx, namespace)
+	if err := w.store.deletions.await(ctx, namespace); err != nil {
+		return err
+	}
+	return w.store.deletions.recheck(ctx, namespace)
 }
 
 // AwaitDeletions blocks until the sink has received the deletions that the watch has seen so far, except those in
@@ -109,7 +112,8 @@ func (w *Watch) AwaitDeletions(ctx context.Context) error {
 	return w.store.deletions.await(ctx, metav1.NamespaceAll)
 }
 
-// CatchUpAll blocks until the sink has received the current version of every NetworkPolicy.
+// CatchUpAll blocks until the sink has received the current version of every NetworkPolicy. Unlike CatchUpIn, it does not
+// check whether a terminating namespace has been recreated.
 func (w *Watch) CatchUpAll(ctx context.Context) error { return w.CatchUpIn(ctx, metav1.NamespaceAll) }
 
 // markBehind adds policy.ErrBehind to the error of a catch-up that timed out.

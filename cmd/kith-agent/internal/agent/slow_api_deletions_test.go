@@ -1,8 +1,11 @@
 package agent
 
 import (
+	"fmt"
 	"testing"
 	"time"
+
+	"k8s.io/apimachinery/pkg/watch"
 )
 
 func TestDeferredDeletionDoesNotWaitForTheCheckOfAnEarlierOne(t *testing.T) {
@@ -55,5 +58,58 @@ func TestDeletionReachesThePolicyWatchOnce(t *testing.T) {
 			deleteTwice(s)
 			s.awaitCurrent(2 * time.Minute)
 		})
+	}
+}
+
+// An etcd restore brings the policy back without an event, so the resumed watch delivers a second deletion.
+func TestDeletionAfterRestoreDoesNotEndTheWaitForTheFirst(t *testing.T) {
+	simulateAPI(t, "10s", func(s *apiSimulation) {
+		s.release = "v1.34.0"
+		s.allow("p", 1, 0)
+		s.startAgent(time.Second)
+		s.answer(only(outcome{delayed: 10 * time.Second}, smallQuery, fullList))
+		var backup int
+		s.do(func() { backup = len(s.log) })
+		s.deletePolicy("p")
+		time.Sleep(time.Second)
+		s.dropWatches()
+		s.do(func() { clear(s.log[backup:]) })
+		s.deletePolicy("p")
+		s.awaitCurrent(time.Minute)
+	})
+}
+
+// The faults affect only the requests with which the agent awaits the end of the old namespace.
+func TestPodOfRecreatedNamespaceStartsWithoutTheOldPolicies(t *testing.T) {
+	for name, fault := range map[string]func(requestKind) outcome{
+		"late watch": only(outcome{delayed: 10 * time.Second}, watchRequest),
+		"lost watch": only(outcome{lost: true}, watchRequest),
+		"late query": only(outcome{delayed: 10 * time.Second}, smallQuery),
+	} {
+		for _, release := range simulatedReleases() {
+			simulateAPI(t, name+" "+release, func(s *apiSimulation) {
+				s.release = release
+				s.allow("old", 0, 0)
+				s.startAgent(time.Second)
+				s.change(watch.Modified, "namespaces", `{metadata: {name: shop, deletionTimestamp: "2000-01-01T00:00:00Z"}}`)
+				time.Sleep(5 * time.Second)
+				for _, pod := range []string{"client0", "client1", "client2", "server0", "server1"} {
+					s.change(watch.Deleted, "pods", fmt.Sprintf(`{metadata: {namespace: shop, name: %s}}`, pod))
+				}
+				s.answer(fault)
+				s.deletePolicy("old")
+				time.Sleep(time.Second)
+				s.answer(only(outcome{lost: true}, watchRequest))
+				s.change(watch.Deleted, "namespaces", `{metadata: {name: shop}}`)
+				s.change(watch.Added, "namespaces", `{metadata: {name: shop}}`)
+				s.allow("new", 2, 0)
+				s.putClient(0, 0)
+				s.putServer(2, 0)
+				s.startServer(2, 1)
+				s.awaitCurrent(time.Second)
+				s.deletePolicy("new")
+				s.awaitCurrent(time.Second)
+			})
+		}
 	}
 }
