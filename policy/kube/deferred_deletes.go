@@ -42,16 +42,19 @@ type deferredDeletes struct {
 
 	mu              sync.Mutex
 	orderedDeletion bool                         // the cluster deletes a namespace's pods before its policies
-	count           uint64                       // of all deferred deletions so far
+	count           uint64                       // of all deferred deletions and requested rechecks so far
 	pending         map[string]*pendingDeletions // by namespace
 }
 
 // pendingDeletions holds the deferred deletions of one namespace.
 type pendingDeletions struct {
-	countByName  map[string]uint64  // the value of deferredDeletes.count at each policy's deletion
-	stopChecking context.CancelFunc // ends the goroutine that checks the namespace; nil until it has started
-	added        chan struct{}      // receives after a deletion that the running queries may not cover
-	terminating  bool
+	countByName map[string]uint64 // the value of deferredDeletes.count at each policy's deletion
+	checking    bool              // a goroutine is checking the namespace
+	added       chan struct{}     // receives after a deletion that the running queries may not cover
+
+	terminatingAt uint64             // the count of the check that found the namespace terminating, or 0
+	recheckAt     uint64             // the count of the latest request for a recheck
+	stopWatching  context.CancelFunc // ends the watch of the terminating namespace; nil before the first one
 }
 
 func newDeferredDeletes(client kubernetes.Interface, namespaceActive func(string) bool, sink func([]Change)) *deferredDeletes {
@@ -80,7 +83,7 @@ func (d *deferredDeletes) forward(changes []Change) {
 		d.count++
 		p := d.pending[n.Namespace]
 		p.countByName[n.Name] = d.count
-		if p.stopChecking != nil {
+		if p.checking {
 			task.Wake(p.added)
 		}
 	}
@@ -92,10 +95,13 @@ func (d *deferredDeletes) forward(changes []Change) {
 
 // await returns once the deletions that are now deferred in namespace, which may be metav1.NamespaceAll, have been
 // applied. It does not wait for a terminating namespace, which may stay in that state forever.
+//
+// For a single namespace, only a new query can show that it is terminating. The watch in awaitGone may lag, and the pods
+// of a recreated namespace must not start under the old one's policies.
 func (d *deferredDeletes) await(ctx context.Context, namespace string) error {
 	changed := d.changed.Subscribe()
 	defer d.changed.Unsubscribe(changed)
-	for count := d.currentCount(); d.isChecking(namespace, count); {
+	for count := d.requestRecheck(namespace); d.isChecking(namespace, count); {
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -105,21 +111,18 @@ func (d *deferredDeletes) await(ctx context.Context, namespace string) error {
 	return nil
 }
 
-// recheck applies the deferred deletions of a namespace if it is no longer terminating. The watch in awaitGone may lag,
-// and the pods of a recreated namespace must not start under the old one's policies.
-func (d *deferredDeletes) recheck(ctx context.Context, namespace string) error {
+// requestRecheck causes a new query for a namespace that seems to be terminating. It returns the current count.
+func (d *deferredDeletes) requestRecheck(namespace string) uint64 {
 	d.mu.Lock()
-	p := d.pending[namespace]
-	terminating := p != nil && p.terminating
-	d.mu.Unlock()
-	if !terminating {
-		return nil
+	defer d.mu.Unlock()
+	if p := d.pending[namespace]; p != nil {
+		d.count++
+		p.recheckAt = d.count
+		if p.stopWatching != nil {
+			p.stopWatching()
+		}
 	}
-	c, err := d.checkNamespace(ctx, namespace)
-	if err == nil && !c.terminating {
-		d.applyDeletions(namespace, p, c.count)
-	}
-	return err
+	return d.count
 }
 
 func (d *deferredDeletes) currentCount() uint64 {
@@ -133,8 +136,8 @@ func (d *deferredDeletes) isChecking(namespace string, count uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for name, p := range d.pending {
-		matches := namespace == metav1.NamespaceAll || namespace == name
-		if matches && !p.terminating && len(p.namesUpTo(count)) > 0 {
+		unanswered := namespace == metav1.NamespaceAll && p.terminatingAt == 0 || namespace == name && p.terminatingAt < count
+		if unanswered && len(p.namesUpTo(count)) > 0 {
 			return true
 		}
 	}
@@ -167,10 +170,9 @@ func (d *deferredDeletes) run(ctx context.Context) {
 		}
 		d.mu.Lock()
 		for namespace, p := range d.pending {
-			if p.stopChecking == nil {
-				var checkCtx context.Context
-				checkCtx, p.stopChecking = context.WithCancel(ctx)
-				workers.Go(func() { d.applyWhenNamespaceSafe(checkCtx, namespace, p) })
+			if !p.checking {
+				p.checking = true
+				workers.Go(func() { d.applyWhenNamespaceSafe(ctx, namespace, p.added) })
 			}
 		}
 		d.mu.Unlock()
@@ -179,8 +181,8 @@ func (d *deferredDeletes) run(ctx context.Context) {
 
 // applyWhenNamespaceSafe applies a namespace's deferred deletions once the namespace is known to be active or deleted.
 // It retries failed requests with backoff.
-func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace string, p *pendingDeletions) {
-	schedule := overlap.Schedule{MaxInterval: func() time.Duration { return unansweredCheckInterval }, Outdated: p.added}
+func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace string, added <-chan struct{}) {
+	schedule := overlap.Schedule{MaxInterval: func() time.Duration { return unansweredCheckInterval }, Outdated: added}
 	check := func(ctx context.Context) (namespaceCheck, error) { return d.checkNamespace(ctx, namespace) }
 	for backoff := (task.Backoff{}); ctx.Err() == nil; {
 		// A watch that has lasted is replaced at once, because the namespace may be created again at any time.
@@ -191,50 +193,54 @@ func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace 
 				return false
 			}
 			last = c
-			return c.terminating || d.applyDeletions(namespace, p, c.count)
+			return c.terminating || d.applyDeletions(namespace, c.count)
 		})
 		if !last.terminating {
 			return
 		}
-		d.markTerminating(p)
-		if err := d.awaitGone(ctx, namespace, last.version); err == nil {
-			if d.applyDeletions(namespace, p, last.count) {
-				return
+		watchCtx, stopWatching := context.WithCancel(ctx)
+		d.markTerminating(namespace, last.count, stopWatching)
+		gone := d.awaitGone(watchCtx, namespace, last.version) == nil
+		if !gone {
+			select {
+			case <-watchCtx.Done():
+			case <-nextAttempt:
 			}
-			continue
 		}
-		select {
-		case <-ctx.Done():
-		case <-nextAttempt:
+		stopWatching()
+		if gone && d.applyDeletions(namespace, last.count) {
+			return
 		}
 	}
 }
 
-func (d *deferredDeletes) markTerminating(p *pendingDeletions) {
+// markTerminating records the result of a check. stopWatching is called as soon as a newer check is needed.
+func (d *deferredDeletes) markTerminating(namespace string, count uint64, stopWatching context.CancelFunc) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p.terminating = true
+	p := d.pending[namespace]
+	p.terminatingAt, p.stopWatching = count, stopWatching
+	if p.recheckAt > count {
+		stopWatching()
+	}
 	d.changed.Notify()
 }
 
 // applyDeletions applies those of the first count deletions that are in namespace. It reports whether none is left.
-func (d *deferredDeletes) applyDeletions(namespace string, p *pendingDeletions, count uint64) (done bool) {
+func (d *deferredDeletes) applyDeletions(namespace string, count uint64) (done bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.pending[namespace] != p { // a concurrent check has applied them
-		return true
-	}
+	p := d.pending[namespace]
 	var changes []Change
 	for _, name := range p.namesUpTo(count) {
 		changes = append(changes, Change{Name: policy.Name{Namespace: namespace, Name: name}})
 		delete(p.countByName, name)
 	}
 	d.sink(changes)
-	p.terminating = false
+	p.terminatingAt = 0
 	done = len(p.countByName) == 0
 	if done {
 		delete(d.pending, namespace)
-		p.stopChecking()
 	}
 	d.changed.Notify()
 	return done

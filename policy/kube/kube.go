@@ -100,10 +100,7 @@ func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
 	if err := apiwatch.CatchUp(ctx, w.source, w.metadataClient.Namespace(namespace), apiwatch.Scope{Namespace: namespace}); err != nil {
 		return markBehind(err)
 	}
-	if err := w.store.deletions.await(ctx, namespace); err != nil {
-		return err
-	}
-	return w.store.deletions.recheck(ctx, namespace)
+	return w.store.deletions.await(ctx, namespace)
 }
 
 // AwaitDeletions blocks until the sink has received the deletions that the watch has seen so far, except those in
