@@ -50,7 +50,7 @@ type deferredDeletes struct {
 type pendingDeletions struct {
 	countByName map[string]uint64 // the value of deferredDeletes.count at each policy's deletion
 	checking    bool              // a goroutine is checking the namespace
-	added       chan struct{}     // receives after a deletion that the running queries may not cover
+	added       chan struct{}     // receives after a deletion or a recheck request that the running queries may not cover
 
 	terminatingAt uint64             // the count of the check that found the namespace terminating, or 0
 	recheckAt     uint64             // the count of the latest request for a recheck
@@ -120,6 +120,7 @@ func (d *deferredDeletes) requestRecheck(namespace string) uint64 {
 		p.recheckAt = d.count
 		if p.stopWatching != nil {
 			p.stopWatching()
+			task.Wake(p.added)
 		}
 	}
 	return d.count
@@ -187,6 +188,10 @@ func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace 
 	for backoff := (task.Backoff{}); ctx.Err() == nil; {
 		// A watch that has lasted is replaced at once, because the namespace may be created again at any time.
 		nextAttempt := time.After(backoff.Next())
+		select {
+		case <-added: // the first query covers it
+		default:
+		}
 		var last namespaceCheck
 		overlap.Repeat(ctx, schedule, check, func(c namespaceCheck, err error) bool {
 			if err != nil {

@@ -134,13 +134,27 @@ func TestRechecksAreSharedAndKeepPoliciesUntilTheNamespaceIsGone(t *testing.T) {
 		}
 		calls.Wait()
 		time.Sleep(10 * time.Second)
-		if lists, deletions := s.lists.Load(), s.deletions.Load(); lists > 2 || deletions > 0 {
-			t.Errorf("got %d lists of the namespace and %d deletions, want at most 2 and none", lists, deletions)
+		if lists, deletions := s.lists.Load(), s.deletions.Load(); lists > 3 || deletions > 0 {
+			t.Errorf("got %d lists of the namespace and %d deletions, want at most 3 and none", lists, deletions)
 		}
 		s.reportGone()
 		synctest.Wait()
 		if got := s.deletions.Load(); got != 1 {
 			t.Errorf("got %d deletions after the namespace was gone, want 1", got)
+		}
+	})
+}
+
+func TestLaterRecheckOvertakesALostOne(t *testing.T) {
+	withTerminatingNamespace(t, func(t *testing.T, s *scriptedNamespace) {
+		for _, delay := range []time.Duration{time.Hour, 0} {
+			s.delay.Store(int64(delay))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			err := s.policies.CatchUpIn(ctx, "a")
+			cancel()
+			if want := delay > 0; (err != nil) != want {
+				t.Errorf("delay of %v: got %v, want an error: %t", delay, err, want)
+			}
 		}
 	})
 }
