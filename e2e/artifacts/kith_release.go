@@ -30,6 +30,7 @@ func Releases() []Release {
 		{Commit: "e1667523", Version: "v0.3.0", Modules: "e1667523"},
 		{Commit: "46d732a5", Version: "v0.4.0", Modules: "46d732a5"},
 		{Commit: "6f7a5da8", Version: "v0.5.0", Modules: "6f7a5da8"},
+		{Commit: "0dbba369", Version: "v0.6.0", Modules: "0dbba369"},
 	}
 }
 

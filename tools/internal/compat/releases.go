@@ -17,12 +17,13 @@ const (
 	v030
 	v040
 	v050
-	latestRelease = v050
+	v060
+	latestRelease = v060
 )
 
 // String returns the release's commit.
 func (r release) String() string {
-	return [...]string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5", "6f7a5da8"}[r]
+	return [...]string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5", "6f7a5da8", "0dbba369"}[r]
 }
 
 // oldestComparedRelease limits the CLIs that a short run must build.
