@@ -67,8 +67,8 @@ test-extended: go $(MACHINE_IF_NEEDED) ## Run the stages that CI runs after make
 test-full: go $(MACHINE_IF_NEEDED) ## Run every stage at full length, except those that have passed on this commit
 	@$(CHECK) -full $(STAGES)
 
-stages: go ## List the stages of make test-full
-	@go -C tools run ./check -full -list
+stages: go ## List the stages of make test-full, or STAGES, with the commit and duration of their last pass
+	@go -C tools run ./check -full -list $(STAGES)
 
 lint: go ## Run gofmt, vet, staticcheck and govulncheck
 	@$(CHECK) lint vuln

@@ -5,7 +5,7 @@
 // Without names it runs the stages of make test, with -extended those of make test-extended, and with -full all stages.
 // Every stage runs, also after a failure. It prints one line when it starts, and writes its output to
 // build/logs/STAGE.log. The output ends with a table of results and the failed assertions. -list prints the selected
-// stages instead of running them, and -tests limits the stages to the named tests.
+// stages with their last passes instead of running them, and -tests limits the stages to the named tests.
 //
 // Results are recorded per commit. Without names, -full skips the stages that have passed on the commit, so that an
 // interrupted run resumes.
@@ -61,15 +61,13 @@ func runStages(ctx context.Context, out io.Writer, args []string) error {
 	if err != nil {
 		return err
 	}
-	if *list {
-		for _, s := range plan {
-			printProgress(out, s.name, s.description)
-		}
-		return nil
-	}
 	root, err := repositoryRoot()
 	if err != nil {
 		return err
+	}
+	if *list {
+		listStages(out, root, plan)
+		return nil
 	}
 	r := runner{root: root, out: out, onlyTests: strings.Fields(*tests), resume: *full && flags.NArg() == 0}
 	if len(r.onlyTests) > 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -71,4 +72,35 @@ func (s *resultStore) passed(stage string) (stageResult, bool) {
 	duration, passed := strings.CutPrefix(strings.TrimSpace(string(text)), statusPassed+" ")
 	elapsed, parseErr := time.ParseDuration(duration)
 	return stageResult{name: stage, elapsed: elapsed}, passed && readErr == nil && parseErr == nil
+}
+
+// lastPass returns the commit and the duration of a stage's most recently recorded pass. The commit is empty if the
+// checkout has no such record.
+func lastPass(root, stage string) (commit string, elapsed time.Duration) {
+	commits, _ := os.ReadDir(filepath.Join(root, resultsDir)) // the directory is missing before the first run
+	var newest time.Time
+	for _, entry := range commits {
+		store := resultStore{root, entry.Name()}
+		result, passed := store.passed(stage)
+		if !passed {
+			continue
+		}
+		if info, err := os.Stat(store.path(stage)); err == nil && info.ModTime().After(newest) {
+			newest = info.ModTime()
+			commit, elapsed = store.commit, result.elapsed
+		}
+	}
+	return commit, elapsed
+}
+
+// listStages prints each stage's name, last pass and description. It prints no heading, because the workflow
+// test-full.yaml takes the first word of every line as a stage.
+func listStages(out io.Writer, root string, plan []stage) {
+	for _, s := range plan {
+		pass := "no recorded pass"
+		if commit, elapsed := lastPass(root, s.name); commit != "" {
+			pass = fmt.Sprintf("%.8s %8s", commit, elapsed)
+		}
+		printProgress(out, s.name, fmt.Sprintf("%-17s  %s", pass, s.description))
+	}
 }
