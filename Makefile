@@ -47,7 +47,7 @@ MACHINE_IF_NEEDED := $(if $(IS_ROOT),$(if $(STAGES),,check-machine))
 CHECK := $(RESTORE_OWNER) go -C tools run ./check -tests '$(TESTS)'
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
-.PHONY: help check-machine demo test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves manual pictures cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help check-machine demo precheck test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves manual pictures cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' Makefile
@@ -57,6 +57,9 @@ check-machine: go root ## Check that this machine can run a test cluster
 
 demo: check-machine ## Start a three-node cluster and demonstrate policies (KEEP=1 keeps the cluster)
 	@$(RESTORE_OWNER) echo "Compiling the demo"; GOGC=400 go -C e2e run ./cmd/demo
+
+precheck: go ## Run the cheap checks that CI starts with: linters, generated files, and whether the mutants apply
+	@$(CHECK) -precheck
 
 test: go $(MACHINE_IF_NEEDED) ## Run the quick tests, or some stages (STAGES="lint unit" TESTS=TestName)
 	@$(CHECK) $(STAGES)
@@ -70,7 +73,7 @@ test-full: go $(MACHINE_IF_NEEDED) ## Run every stage at full length, except tho
 stages: go ## List the stages of make test-full, or STAGES, with the commit and duration of their last pass
 	@go -C tools run ./check -full -list $(STAGES)
 
-lint: go ## Run gofmt, vet, staticcheck and govulncheck
+lint: go ## Run vet, govulncheck and the checks of make precheck
 	@$(CHECK) lint vuln
 
 bench: go root ## Run the benchmarks (BENCH=regexp)
@@ -137,7 +140,7 @@ publish: go ## Push the image and chart of build/release (REGISTRY=registry.exam
 build: go ## Build the programs into bin/ (only the CLI on systems other than Linux)
 	@go build -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ $(if $(filter linux,$(shell $(GO_ENV) GOOS)),./cmd/...,./cmd/kith)
 
-# The tests that write generated files have IsTheChart in their names.
+# The names of the tests that write generated files must match generatedFileTests in tools/check/plan.go.
 generate: go ## Regenerate the manifests and the reference pages
 	@go -C deploy/test test -count=1 -run IsTheChart . -update
 	@go test -count=1 ./internal/problems ./cmd/kith/internal/lint -update

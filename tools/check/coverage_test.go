@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -80,7 +81,7 @@ func stagesOf(plan []stage, f testFile, test string) []stage {
 }
 
 func TestCIRunsEveryPartOfItsStagesOnce(t *testing.T) {
-	ci := strings.Fields(quickPlan + " " + extendedPlan)
+	ci := strings.Fields(precheckPlan + " " + quickPlan + " " + extendedPlan)
 	var subjects []string
 	for _, s := range mustSelect(t, strings.Join(ci, " ")) {
 		subjects = append(subjects, s.subject())
@@ -88,6 +89,20 @@ func TestCIRunsEveryPartOfItsStagesOnce(t *testing.T) {
 	want := stageNames(mustSelect(t, strings.Join(subjects, " ")))
 	if slices.Sort(ci); !slices.Equal(ci, slices.Sorted(slices.Values(want))) {
 		t.Errorf("CI runs %q, want %q", ci, want)
+	}
+}
+
+func TestLaterCIStagesRepeatNoTestOfPrecheck(t *testing.T) {
+	precheck, later := mustSelect(t, precheckPlan), mustSelect(t, quickPlan+" "+extendedPlan)
+	for _, f := range mustFindTestFiles(t, os.DirFS("../..")) {
+		for _, test := range f.tests {
+			if len(stagesOf(precheck, f, test)) == 0 {
+				continue
+			}
+			if got := stageNames(stagesOf(later, f, test)); len(got) > 0 {
+				t.Errorf("got %s also in %q, want it only in make precheck", test, got)
+			}
+		}
 	}
 }
 
@@ -153,6 +168,8 @@ func TestCommandLineSelectsTheTestsOfMatchingFiles(t *testing.T) {
 		"-tags= -skip ^(TestSlow)$ ./a":        {exceptFiles: "slow*"},
 		"-tags=kernel -run ^(TestKernel)$ ./b": {tag: "kernel", onlyFiles: "*_kernel_test.go", exceptDirective: "quick"},
 		"-tags=kernel -run ^(TestQuick)$ ./b":  {tag: "kernel", onlyDirective: "quick"},
+		"-tags= -run ^(TestSlow)$ ./b":         {onlyNames: regexp.MustCompile("Slow")},
+		"-tags= -skip ^(TestSlow)$ ./a ./b":    {exceptNames: regexp.MustCompile("Slow")},
 		"-tags= -v -run ^(TestUnit)$ ./a":      {onlyTests: []string{"TestUnit"}},
 	} {
 		g.packages = []string{"./..."}

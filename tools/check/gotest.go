@@ -6,12 +6,13 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
 
-// goTest describes the tests that a stage runs in one module. It selects packages, files and directives instead of
-// test names, so that a new test runs without being listed.
+// goTest describes the tests that a stage runs in one module. It selects packages, files, directives and name
+// patterns, so that a new test runs without being listed.
 type goTest struct {
 	module string // the module's directory; empty for the root module
 	tag    string // build tag, if any
@@ -21,6 +22,8 @@ type goTest struct {
 	onlyFiles, exceptFiles string
 	// onlyDirective and exceptDirective optionally select tests by a comment above them, such as //kith:quick.
 	onlyDirective, exceptDirective string
+	// onlyNames and exceptNames optionally select tests by their names.
+	onlyNames, exceptNames *regexp.Regexp
 	// onlyTests lists the tests that the user has asked for, if any.
 	onlyTests []string
 	// race runs only the packages that import context or sync, with the race detector. The detector would needlessly
@@ -50,6 +53,10 @@ func (g goTest) runs(f testFile, test string) bool {
 		return false
 	case g.onlyDirective != "" && !f.hasDirective(test, g.onlyDirective):
 		return false
+	case g.onlyNames != nil && !g.onlyNames.MatchString(test):
+		return false
+	case g.exceptNames != nil && g.exceptNames.MatchString(test):
+		return false
 	}
 	return len(g.onlyTests) == 0 || slices.Contains(g.onlyTests, test)
 }
@@ -77,7 +84,7 @@ func (g goTest) commandLine(files []testFile) (args, packages []string) {
 	if len(g.onlyTests) > 0 {
 		args = append(args, "-v") // shows whether the test has skipped itself
 	}
-	if g.onlyFiles != "" || g.onlyDirective != "" || len(g.onlyTests) > 0 {
+	if g.onlyFiles != "" || g.onlyDirective != "" || g.onlyNames != nil || len(g.onlyTests) > 0 {
 		args = append(args, "-run", "^("+strings.Join(selected, "|")+")$")
 	} else if len(skipped) > 0 {
 		// -skip applies to every package, so it must not name a test that another package also declares.

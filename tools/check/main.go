@@ -1,8 +1,10 @@
-// Command check implements make test, make test-extended, make test-full and make lint.
+// Command check implements make precheck, make test, make test-extended, make test-full and make lint.
 //
-//	go run ./check [-extended | -full] [-list] [-tests NAMES] [STAGE[:OPTION]...]
+//	go run ./check [-precheck | -extended | -full] [-list] [-tests NAMES] [STAGE[:OPTION]...]
 //
-// Without names it runs the stages of make test, with -extended those of make test-extended, and with -full all stages.
+// Without names it runs the stages of make test, with -precheck those of make precheck, with -extended those of
+// make test-extended, and with -full all stages.
+//
 // Every stage runs, also after a failure. It prints one line when it starts, and writes its output to
 // build/logs/STAGE.log. The output ends with a table of results and the failed assertions. -list prints the selected
 // stages with their last passes instead of running them, and -tests limits the stages to the named tests.
@@ -40,6 +42,7 @@ func main() {
 
 func runStages(ctx context.Context, out io.Writer, args []string) error {
 	flags := flag.NewFlagSet("check", flag.ContinueOnError)
+	precheck := flags.Bool("precheck", false, "run the stages of make precheck")
 	extended := flags.Bool("extended", false, "run the stages of make test-extended")
 	full := flags.Bool("full", false, "run the stages of make test-full")
 	list := flags.Bool("list", false, "print the stages instead of running them")
@@ -52,6 +55,8 @@ func runStages(ctx context.Context, out io.Writer, args []string) error {
 	case len(names) > 0:
 	case *full:
 		names = strings.Fields(fullPlan)
+	case *precheck:
+		names = strings.Fields(precheckPlan)
 	case *extended:
 		names = strings.Fields(extendedPlan)
 	default:

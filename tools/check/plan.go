@@ -2,8 +2,18 @@ package main
 
 import (
 	"context"
+	"regexp"
 	"slices"
 	"strings"
+)
+
+// precheckPlan lists the stages of make precheck, the cheap checks that CI runs before make test.
+const precheckPlan = "lint:extended lint:generated lint:mutants"
+
+// These patterns match the unit tests that are parts of the lint stage. The other stages leave those tests out.
+var (
+	generatedFileTests = regexp.MustCompile(`IsTheChart|^TestReferencePage|^TestManualMatchesCatalog$`)
+	mutantListTests    = regexp.MustCompile(`^TestEveryMutantApplies`)
 )
 
 // quickPlan lists the stages of make test, which a newcomer runs. They must need no more than the demo's programs, and
@@ -14,7 +24,7 @@ import (
 const quickPlan = "unit:quick lint:quick kernel:quick smoke"
 
 // extendedPlan lists the stages of make test-extended, which CI runs after make test.
-const extendedPlan = `lint:extended compat unit:extended mesh-simulation chart manual ui guest kernel:extended
+const extendedPlan = `compat unit:extended mesh-simulation chart manual ui guest kernel:extended
 	kind runtime installer sites upgrade node faults netpol features cluster`
 
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
@@ -28,8 +38,8 @@ const fullPlan = `lint vuln compat:full workflows unit chart manual ui kernel mu
 // load would distort, and release rebuilds the shared binaries with another version.
 const aloneStages = "ends faults:full migrate release"
 
-// stage is a group of tests that can run on its own. It has either a run function or tests. A subject that make test and
-// make test-extended share has a stage for each part.
+// stage is a group of tests that can run on its own. It has either a run function or tests. A subject that several
+// of CI's plans share has a stage for each part.
 type stage struct {
 	name        string // the subject, followed by any part and options: "unit:quick", "guest:full"
 	description string
@@ -74,21 +84,29 @@ func hostStages() []stage {
 	return []stage{
 		{name: "lint:quick", description: "vet", run: runVet},
 		{name: "lint:extended", description: "gofmt, staticcheck, ESLint, tsc, and vet for the test modules", needs: npm(), run: runLinters},
+		{name: "lint:generated", description: "the files of make generate are current", tests: []goTest{
+			{packages: all, onlyNames: generatedFileTests},
+			{module: "deploy/test", packages: all, onlyNames: generatedFileTests, flags: uncached},
+		}},
+		{name: "lint:mutants", description: "every mutant applies to the source code", tests: []goTest{
+			{module: "tools", packages: all, onlyNames: mutantListTests, flags: uncached},
+		}},
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
 		{name: "compat", description: "the releases' public interface and offline results are intact", run: runCompatCheck},
 		{name: "unit:quick", description: "unit tests", tests: []goTest{
-			{packages: all, exceptFiles: simulationFiles},
+			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests},
 			{packages: []string{"./internal/repocheck"}, flags: uncached},
 		}},
 		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", needs: gcc(), tests: []goTest{
-			{packages: all, exceptFiles: simulationFiles, race: true},
-			{module: "tools", packages: all, flags: uncached}, {module: "e2e", packages: all, flags: uncached},
+			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, race: true},
+			{module: "tools", packages: all, exceptNames: mutantListTests, flags: uncached},
+			{module: "e2e", packages: all, flags: uncached},
 		}},
 		{name: "mesh-simulation", description: "a mesh with random faults on a virtual clock", tests: []goTest{
 			{packages: all, onlyFiles: simulationFiles, flags: []string{"-timeout=3h"}},
 		}},
 		{name: "chart", description: "the chart, the manifests and the alerts", prepare: prepareChartTests, tests: []goTest{
-			{module: "deploy/test", packages: all, flags: uncached},
+			{module: "deploy/test", packages: all, exceptNames: generatedFileTests, flags: uncached},
 		}},
 		manualStage(),
 		{name: "ui", description: "kith ui in Chromium", needs: chromium(), prepare: prepareBrowserTests, tests: []goTest{
