@@ -5,7 +5,7 @@
 // in a separate namespace, the underlay, which also connects this machine (for kubectl) and an external host.
 //
 // Invariants:
-//   - Down kills only recorded processes, and leaves nothing behind.
+//   - Down kills only recorded processes, and leaves nothing behind but the name's empty lock file.
 //   - Clusters with different names are isolated from each other.
 //   - No packet leaves a cluster through this machine, unless Spec.Open is set.
 //
@@ -84,6 +84,7 @@ type Cluster struct {
 	dir       string
 	progress  io.Writer
 	startTime time.Time
+	nameLock  *os.File // nil unless Up returned this Cluster
 }
 
 // Node is one node of a cluster.
@@ -112,6 +113,8 @@ func Open(dir, name string, progress io.Writer) (*Cluster, error) {
 
 // Up starts a cluster. On failure it leaves the partial cluster for inspection; call Down to remove it. If an HTTP proxy
 // is set, Up and Open add the node networks to this process's NO_PROXY.
+//
+// Up waits while another process owns a cluster of the same name. It fails if such a cluster has no owner.
 func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress io.Writer) (*Cluster, error) {
 	if spec.Proxy == "" {
 		spec.Proxy = spec.defaultProxy()
@@ -123,13 +126,7 @@ func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress 
 		return nil, err
 	}
 	c := &Cluster{Spec: spec, Set: set, dir: filepath.Join(dir, spec.Name), progress: progress, startTime: time.Now()}
-	if err := c.removeAbandoned(); err != nil {
-		return nil, err
-	}
-	if err := os.MkdirAll(c.imageDir(), 0o755); err != nil {
-		return nil, err
-	}
-	if err := c.save(); err != nil {
+	if err := c.claimName(ctx); err != nil {
 		return nil, err
 	}
 	for _, step := range []struct {

@@ -237,5 +237,6 @@ func (c *Cluster) Down() error {
 	if err := errors.Join(failed...); err != nil {
 		return fmt.Errorf("take %s down: %w", c.Name, err)
 	}
+	defer c.releaseName()
 	return os.RemoveAll(c.dir)
 }

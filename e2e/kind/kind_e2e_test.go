@@ -16,6 +16,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/basics"
+	lab "github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/kind"
 	"github.com/kithnet/kith/e2e/node"
@@ -94,6 +95,10 @@ func prepare(t *testing.T) *artifacts.Builder {
 	}
 	builder, err := artifacts.New(os.Stderr)
 	fixture.Must(t, err)
+	// Without the lock, a second run of this package would delete the first run's cluster.
+	lock, err := lab.LockName(t.Context(), filepath.Join(builder.Cache, "run"), clusterName, os.Stderr)
+	fixture.Must(t, err)
+	t.Cleanup(func() { lock.Close() })
 	down := func() {
 		if err := kind.Down(context.Background(), builder, clusterName); err != nil {
 			t.Errorf("take the cluster down: %v", err)
