@@ -52,6 +52,7 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 	})
 	checkSealed(t, cluster)
 	checkHostSysctls(t, sysctls)
+	checkStrictReversePathFilter(t, cluster)
 	followGuides(t, cluster)
 	t.Run("KubeProxyUsesIPTables", func(t *testing.T) { checkProxyMode(t, cluster) })
 	t.Run("FullSizePacketsPass", func(t *testing.T) { checkFullSizePackets(t, cluster) })
@@ -137,6 +138,17 @@ func checkHostSysctls(t *testing.T, before map[string]string) {
 	fixture.Must(t, err)
 	if diff := cmp.Diff(before, after); diff != "" {
 		t.Errorf("the nodes changed the host's sysctls (-want +got):\n%s", diff)
+	}
+}
+
+// checkStrictReversePathFilter checks that a node starts with the settings of kind's official image.
+func checkStrictReversePathFilter(t *testing.T, cluster *kind.Cluster) {
+	for _, scope := range []string{"all", "default"} {
+		got, err := cluster.Exec(t.Context(), clusterName+"-worker", "cat", "/proc/sys/net/ipv4/conf/"+scope+"/rp_filter")
+		fixture.Must(t, err)
+		if strings.TrimSpace(got) != "1" {
+			t.Errorf("net.ipv4.conf.%s.rp_filter: got %q, want 1", scope, got)
+		}
 	}
 }
 

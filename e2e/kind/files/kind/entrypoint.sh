@@ -35,4 +35,8 @@ echo "nameserver $gateway" >/etc/resolv.conf
 # kubeadm leaves this to the node's administrator.
 echo 1 >/proc/sys/net/ipv4/ip_forward
 
+# kind's official image filters reverse paths strictly (images/base/files/etc/sysctl.d/10-network-security.conf).
+echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter
+echo 1 >/proc/sys/net/ipv4/conf/default/rp_filter
+
 exec env container=docker /lib/systemd/systemd --unit=multi-user.target
