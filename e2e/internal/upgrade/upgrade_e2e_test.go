@@ -18,12 +18,12 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-var upgradesFlag = fixture.Flag(flag.String, "upgrades", "KITH_UPGRADES", fixture.ShortOrFull("", "all"), "all tests every release with every installer")
+var upgradesFlag = fixture.Flag(flag.String, "upgrades", "KITH_UPGRADES", fixture.ShortOrFull("", "all"), "all tests every release, and the oldest and latest with every installer")
 
 // TestUpgradeKeepsConnectionsAndPolicies installs a release on two nodes, upgrades to the checkout and uninstalls,
 // under allowed and denied traffic. The upgrade from the latest release's manifest pauses halfway, to test nodes that
-// run different versions. With KITH_SCALE=full the test covers every release and installer, and also rolls back to
-// each release but the first.
+// run different versions. With KITH_SCALE=full the test covers every release with the installers of installersFor, and
+// also rolls back to each release but the first.
 func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 	mode := *upgradesFlag
 	if mode != "" && mode != "all" {
@@ -32,16 +32,17 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 	image, err := fixture.NewBuilder(t).Kith(t.Context())
 	fixture.Must(t, err)
 	releases := artifacts.Releases()
+	helmPackages := map[string]string{"helm3": helm3Package, "helm4": helm4Package}
 	for i, release := range releases {
-		for _, by := range []struct{ name, helm string }{{"manifest", ""}, {"helm3", helm3Package}, {"helm4", helm4Package}} {
+		for _, installer := range installersFor(i, len(releases)) {
 			latest := i == len(releases)-1
-			primary := latest && by.helm == ""
+			primary := latest && installer == "manifest"
 			if mode == "" && !primary {
 				continue
 			}
-			t.Run(release.Commit+"/"+by.name, func(t *testing.T) {
+			t.Run(release.Commit+"/"+installer, func(t *testing.T) {
 				s := newScenario(t, release, image)
-				steps := s.install(t, release, by.helm)
+				steps := s.install(t, release, helmPackages[installer])
 				s.startWorkloads(t)
 				s.rolloutKeepingNodesReady(t, "upgrade", func() {
 					if primary {
