@@ -6,6 +6,7 @@ CNI   ?= kith
 STACK ?= ipv4
 PROXY ?=
 PROFILE ?=
+PROGRAMS ?= pinned
 TOPOLOGY ?= flat
 NAME  ?= lab
 OPEN  ?=
@@ -106,8 +107,8 @@ curves: go root ## Measure scaling with policies, pods and nodes, and update doc
 manual: go ## Build the manual as a searchable site, into build/site
 	@$(CHECK) manual
 
-cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|none STACK=ipv4|ipv6|dual PROXY=nftables|iptables TOPOLOGY=flat|nat PROFILE=k3s NAME=lab OPEN=1)
-	@$(LAB) up
+cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|none STACK=ipv4|ipv6|dual PROXY=nftables|iptables TOPOLOGY=flat|nat PROFILE=k3s PROGRAMS=pinned|demo NAME=lab OPEN=1)
+	@$(LAB) -programs=$(PROGRAMS) up
 
 cluster-down: go root ## Delete that cluster
 	@$(LAB) down

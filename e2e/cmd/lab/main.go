@@ -19,7 +19,7 @@ import (
 
 const usage = `usage: lab [flags] COMMAND [flags]
 
-  up                     bring the cluster up (-nodes, -cni, -stack, -proxy, -topology, -profile, -kubernetes, -datastore, -open)
+  up                     bring the cluster up (-nodes, -cni, -stack, -proxy, -topology, -profile, -programs, -kubernetes, -datastore, -open)
   down                   take it down
   kubeconfig             print the path of its kubeconfig
   kubectl ARGUMENTS      run the matching kubectl against it
@@ -67,6 +67,7 @@ func run(ctx context.Context, args []string) error {
 	profile := flags.String("profile", "", "k3s to imitate the processes, directories and add-ons of that distribution")
 	flags.StringVar(&l.spec.Variant.Kubernetes, "kubernetes", "", fmt.Sprintf("Kubernetes release: %s (default %s; older ones need micromamba)",
 		strings.Join(artifacts.KubernetesMinors(), ", "), artifacts.KubernetesVersion))
+	flags.StringVar(&l.programs, "programs", pinnedPrograms, "pinned to compile the tests' versions, or demo to prefer packaged programs, as the demo does")
 	datastore := flags.String("datastore", string(artifacts.Etcd), "etcd, or kine for SQLite with a compaction every ten seconds")
 	topology := flags.String("topology", string(cluster.Flat), "flat, or nat for hubs and sites behind NAT routers")
 	flags.BoolVar(&l.spec.Open, "open", false, "let packets for other networks reach this machine, which may forward them")
