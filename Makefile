@@ -48,7 +48,7 @@ MACHINE_IF_NEEDED := $(if $(IS_ROOT),$(if $(STAGES),,check-machine))
 CHECK := $(RESTORE_OWNER) go -C tools run ./check -tests '$(TESTS)'
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
-.PHONY: help check-machine demo precheck test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves manual pictures cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help check-machine demo precheck test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves manual pictures cluster-programs cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' Makefile
@@ -106,6 +106,10 @@ curves: go root ## Measure scaling with policies, pods and nodes, and update doc
 
 manual: go ## Build the manual as a searchable site, into build/site
 	@$(CHECK) manual
+
+cluster-programs: go root ## Compile the pinned programs of test clusters and Kubernetes' test suites into the cache
+	@$(LAB) artifacts
+	@$(LAB) artifacts netpol.test network.test ginkgo
 
 cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|none STACK=ipv4|ipv6|dual PROXY=nftables|iptables TOPOLOGY=flat|nat PROFILE=k3s PROGRAMS=pinned|demo NAME=lab OPEN=1)
 	@$(LAB) -programs=$(PROGRAMS) up

@@ -40,6 +40,15 @@ jobs:
       - run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           git config --global --add safe.directory "$GITHUB_WORKSPACE/.git"
+      # test-full.yaml has compiled these programs. The smoke stage must get its own, as the demo does on a new machine.
+      - uses: actions/download-artifact@v4
+        id: programs
+        if: inputs.stage && inputs.stage != 'smoke'
+        with:
+          name: programs
+          path: build
+      - run: tar -C "$KITH_CACHE" -xf build/programs.tar && rm build/programs.tar
+        if: steps.programs.outcome == 'success'
       - run: .ci/run
         if: ${{ !inputs.stage }}
       # .ci/run omits this stage, because its result changes with the date.
