@@ -112,8 +112,7 @@ func newClusterWithoutNodes(t *testing.T) *Cluster {
 	dir, set := isolateHost(t, artifacts.Rehearsal)
 	spec := Spec{Name: "nonodes", Stack: Dual, Owner: Self()}
 	c := &Cluster{Spec: spec, Set: set, dir: filepath.Join(dir, spec.Name), progress: t.Output()}
-	requireSuccess(t, c.removeAbandoned())
-	requireSuccess(t, os.MkdirAll(c.dir, 0o755))
+	requireSuccess(t, c.claimName(t.Context()))
 	t.Cleanup(func() { requireSuccess(t, c.Down()) })
 	return c
 }
