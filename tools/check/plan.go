@@ -32,7 +32,7 @@ const fullPlan = `lint vuln compat:full workflows unit chart manual ui kernel mu
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
 	smoke first-run neighbors multus versions ipvs kind runtime ipv6 reregister inputs safeguards k3s
 	installer:full preflight rollout uninstall upgrade:full node-encryption site-status sites:full egress firewall tenants policy-lint
-	why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
+	addons why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
 
 // aloneStages lists the stages that run with no other stage. ends, faults:full and migrate measure delays, which other
 // load would distort, and release rebuilds the shared binaries with another version.
@@ -146,6 +146,7 @@ func e2eStages() []stage {
 		e2eStage("firewall", "the node firewall: scans with both kube-proxy modes, lock-outs, the guide, secondary addresses, NAT and an upgrade", "./internal/firewall"),
 		e2eStage("tenants", "policies, history and previews with access to one namespace", "./internal/tenants"),
 		e2eStage("policy-lint", "the denials that kith policy lint predicts and its fixes, also read without Kith and by a tenant", "./internal/policylint"),
+		e2eStage("addons", "suggested policies for real MetalLB, Traefik, Prometheus and metrics-server, while pods and IPs move", "./internal/addons"),
 
 		e2eStage("first-run", "make test in a clean clone on Debian 13, with the newest Go, sudo, a proxy and a VPN", "./internal/firstrun"),
 		e2eStage("kind", "the quick start on a dual-stack kind cluster", "./kind/..."),

@@ -1,0 +1,201 @@
+//go:build e2e
+
+package addons
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+// traffic is what must work and what must be denied at one point of the test.
+type traffic struct {
+	clients  []int             // host numbers
+	pages    map[string]string // text that each URL must return
+	targets  map[string]int    // number of Prometheus' targets by job
+	unwanted []connection
+}
+
+// recordedTraffic returns the traffic from which the policies are suggested.
+func recordedTraffic() *traffic {
+	return &traffic{
+		clients: []int{recordedClient},
+		pages: map[string]string{
+			"https://shop.example.com/hostname":                              "web-",
+			"http://shop.example.com/dial?host=api&port=80&request=hostname": `"responses":["api-`,
+		},
+		targets: map[string]int{"kubelet": 3, "monitoring": 3, "metallb-system": 4, "traefik": 1, "shop": 1},
+	}
+}
+
+// get requests a URL from the external host, on a new connection to the load balancer IP.
+func get(c *fixture.Cluster, client int, url string) (string, error) {
+	return c.OutsideRun(c.T.Context(), "curl", "-fksS", "--noproxy", "*", "--max-time", "20", "--connect-timeout", "10",
+		"--interface", address(c, client), "--connect-to", "::"+address(c, loadBalancer)+":", url)
+}
+
+func (tr *traffic) checkPages(c *fixture.Cluster) error {
+	for _, client := range tr.clients {
+		for url, want := range tr.pages {
+			body, err := get(c, client, url)
+			if err != nil {
+				return err
+			}
+			if err := fixture.Contains(body, want); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkScrapes returns an error unless Prometheus has scraped every target after the given time.
+func (tr *traffic) checkScrapes(c *fixture.Cluster, after time.Time) error {
+	var response struct {
+		Data struct {
+			ActiveTargets []struct {
+				Labels               struct{ Job string }
+				ScrapeURL, LastError string
+				LastScrape           time.Time
+			}
+		}
+	}
+	body, err := get(c, recordedClient, "http://monitoring.example.com/api/v1/targets?state=active")
+	if err := errors.Join(err, json.Unmarshal([]byte(body), &response)); err != nil {
+		return err
+	}
+	got := map[string]int{}
+	for _, target := range response.Data.ActiveTargets {
+		if target.LastError != "" || target.LastScrape.Before(after) {
+			return fmt.Errorf("%s was last scraped at %s, with the error %q", target.ScrapeURL, target.LastScrape, target.LastError)
+		}
+		got[target.Labels.Job]++
+	}
+	if !maps.Equal(got, tr.targets) {
+		return fmt.Errorf("got the targets %v, want %v", got, tr.targets)
+	}
+	return nil
+}
+
+// checkMetricsAPI returns an error unless the aggregated API has a sample of every node from after the given time.
+func checkMetricsAPI(c *fixture.Cluster, after time.Time) error {
+	for _, node := range c.Members {
+		var sample struct{ Timestamp time.Time }
+		body, err := c.Kubectl(c.T.Context(), "get", "--request-timeout=20s", "--raw", "/apis/metrics.k8s.io/v1beta1/nodes/"+node.Name)
+		if err := errors.Join(err, json.Unmarshal([]byte(body), &sample)); err != nil {
+			return err
+		}
+		if sample.Timestamp.Before(after) {
+			return fmt.Errorf("got a sample of %s from %s, want one after %s", node.Name, sample.Timestamp, after)
+		}
+	}
+	return nil
+}
+
+// checkWebhook returns an error unless MetalLB's webhook rejects an invalid pool.
+func checkWebhook(c *fixture.Cluster) error {
+	return fixture.Contains(fmt.Sprint(c.Apply(c.T.Context(), addressPool("invalid"))), "denied the request")
+}
+
+// requireSettled waits until every add-on works. From then on, each wanted request must pass at its first attempt, and
+// each unwanted connection must time out.
+func (tr *traffic) requireSettled(c *fixture.Cluster) {
+	start := time.Now()
+	awaitRollouts(c)
+	c.Poller.Interval = 2 * time.Second
+	c.Await("the Ingresses answer", func() error { return tr.checkPages(c) })
+	c.Await("Prometheus scrapes all targets", func() error { return tr.checkScrapes(c, start) })
+	c.Await("the metrics API has new samples", func() error { return checkMetricsAPI(c, start) })
+	c.Await("the webhook answers", func() error { return checkWebhook(c) })
+	for range 5 {
+		c.Must(tr.checkPages(c))
+	}
+	for i, err := range dialAll(tr.unwanted) {
+		if !os.IsTimeout(err) {
+			c.T.Errorf("%s: got the error %v, want a timeout", tr.unwanted[i].name, err)
+		}
+	}
+}
+
+// sendDuring sends wanted requests and unwanted connections while an event runs. The requests may fail, because every
+// workload has one replica. No pod may connect, but a node that has rebooted has no firewall until its agent runs.
+func (tr *traffic) sendDuring(c *fixture.Cluster, event func()) {
+	ctx, cancel := context.WithCancel(c.T.Context())
+	var senders sync.WaitGroup
+	defer senders.Wait()
+	defer cancel()
+	senders.Go(func() {
+		var rounds, failed int
+		for ; ctx.Err() == nil; time.Sleep(time.Second) {
+			if rounds++; tr.checkPages(c) != nil {
+				failed++
+			}
+		}
+		c.T.Logf("%d of %d rounds of requests failed during the event", failed, rounds)
+	})
+	senders.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(time.Second) {
+			for i, err := range dialAll(tr.unwanted) {
+				if err == nil && tr.unwanted[i].netns != outsideNetns(c) {
+					c.T.Errorf("%s: connected during the event", tr.unwanted[i].name)
+				}
+			}
+		}
+	})
+	event()
+}
+
+// connection is a TCP connection from a network namespace to an IP and port.
+type connection struct{ name, netns, to string }
+
+func outsideNetns(c *fixture.Cluster) string { return fixture.NodeNetns(c.Name + "-out") }
+
+// dialAll tries the connections concurrently, and returns the result of each.
+func dialAll(connections []connection) []error {
+	results := make([]error, len(connections))
+	var dialers sync.WaitGroup
+	for i, attempt := range connections {
+		dialers.Go(func() {
+			results[i] = nsenter.Path(attempt.netns, func() error {
+				conn, err := net.DialTimeout("tcp", attempt.to, 2*time.Second)
+				if err != nil {
+					return err
+				}
+				return conn.Close()
+			})
+		})
+	}
+	dialers.Wait()
+	return results
+}
+
+// startStrangers starts two pods on the node that no event disturbs, and returns their unwanted connections. The pod
+// "stranger" may send anything, so that only the servers' policies deny it. The pod "isolated" has the default deny.
+func startStrangers(c *fixture.Cluster) []connection {
+	node := c.NodeName(0)
+	c.MustApply(`
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: stranger, namespace: default}
+spec: {podSelector: {matchLabels: {app: stranger}}, egress: [{}]}
+` + fixture.IdlePod("stranger", node) + fixture.IdlePod("isolated", node))
+	unwanted := []connection{{"isolated to node-exporter", c.PodNetns(node, "isolated"), c.Members[1].Addresses[0].String() + ":9100"}}
+	netns := c.PodNetns(node, "stranger")
+	for service, namespace := range map[string]string{
+		"traefik": "traefik", "web": "shop", "api": "shop", "prometheus-server": "monitoring",
+		"metrics-server": "kube-system", "metallb-webhook-service": "metallb-system",
+	} {
+		to := c.MustKubectl("-n", namespace, "get", "service", service, "-o", "jsonpath={.spec.clusterIP}:{.spec.ports[0].port}")
+		unwanted = append(unwanted, connection{"stranger to " + service, netns, to})
+	}
+	return unwanted
+}
