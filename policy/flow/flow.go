@@ -238,8 +238,11 @@ func Sort(all []Record) {
 	slices.SortStableFunc(all, func(a, b Record) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Node, b.Node)) })
 }
 
-// recordKey identifies a record for deduplication.
+// recordKey identifies a record for deduplication. Connections that start together, as those of client-go do, give a
+// first record and one for its repeats. Those two differ only in their count, or in which of them is marked as open.
 type recordKey struct {
+	count               uint64
+	isOpen              bool
 	unixNano            int64
 	node                string
 	direction           End
@@ -254,7 +257,7 @@ func Once(all []Record) iter.Seq[Record] {
 		seen := map[recordKey]bool{}
 		for _, r := range all {
 			key := recordKey{
-				r.Time.UnixNano(), r.Node, r.End, r.Protocol,
+				max(r.Count, 1), r.Open, r.Time.UnixNano(), r.Node, r.End, r.Protocol,
 				netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port),
 			}
 			if r.Lost > 0 || seen[key] {

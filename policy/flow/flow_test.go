@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -343,5 +344,15 @@ func TestLinesAndTotalsDistinguishIPFamilies(t *testing.T) {
 	got, _ := json.Marshal(totals.Most(0))
 	if strings.Count(string(got), `"protocol":"TCP"`) != 2 || strings.Count(string(got), `"ipv6":`) != 1 {
 		t.Errorf("got %s, want two totals, of which one has the field ipv6", got)
+	}
+}
+
+func TestOnceKeepsTheRepeatsOfSimultaneousConnections(t *testing.T) {
+	first := Record{Time: time.Unix(1, 0), Count: 1}
+	for _, repeats := range []Record{{Time: first.Time, Count: 3}, {Time: first.Time, Count: 1, Open: true}} {
+		want := []Record{first, repeats}
+		if got := slices.Collect(Once(slices.Repeat(want, 2))); !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
 	}
 }
