@@ -63,12 +63,18 @@ type FirewallDraft struct {
 
 	selector                                       *metav1.LabelSelector
 	loadBalancers, nodePorts, hostPorts, listeners portUsers
-	managementPorts                                []uint16
-	nodeAddresses                                  []string
+	// hostPods names the hostNetwork pods that declare each port, and metricsPorts the ports that they declare for metrics.
+	hostPods        portUsers
+	metricsPorts    map[exposedPort]bool
+	managementPorts []uint16
+	nodeAddresses   []string
 }
 
 func newFirewallDraft(selector *metav1.LabelSelector) *FirewallDraft {
-	return &FirewallDraft{selector: selector, loadBalancers: portUsers{}, nodePorts: portUsers{}, hostPorts: portUsers{}, listeners: portUsers{}}
+	return &FirewallDraft{
+		selector: selector, loadBalancers: portUsers{}, nodePorts: portUsers{}, hostPorts: portUsers{}, listeners: portUsers{},
+		hostPods: portUsers{}, metricsPorts: map[exposedPort]bool{},
+	}
 }
 
 // DraftFirewall reads the ports that the nodes with the given labels expose.
@@ -188,15 +194,19 @@ func (d *FirewallDraft) ownAddresses(s *corev1.Service) (all []netip.Prefix) {
 	return all
 }
 
-// addPod adds a pod's hostPorts. It skips a hostNetwork pod, because the node's sockets already include the ports on
-// which that pod listens.
+// addPod adds a pod's hostPorts. The ports of a hostNetwork pod only describe the node's sockets, which already include
+// those on which the pod listens.
 func (d *FirewallDraft) addPod(p *corev1.Pod) {
-	if p.Spec.HostNetwork || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
+	if p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
 		return
 	}
 	for _, container := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
 		for _, port := range container.Ports {
-			if ip, _ := netip.ParseAddr(port.HostIP); !ip.IsLoopback() {
+			if p.Spec.HostNetwork {
+				declared := portOf(port.ContainerPort, port.Protocol)
+				d.hostPods.add(declared, p.Namespace+"/"+p.Name)
+				d.metricsPorts[declared] = d.metricsPorts[declared] || strings.Contains(port.Name, "metrics") || port.Name == "monitoring"
+			} else if ip, _ := netip.ParseAddr(port.HostIP); !ip.IsLoopback() {
 				d.hostPorts.add(portOf(port.HostPort, port.Protocol), p.Namespace+"/"+p.Name)
 			}
 		}
@@ -218,12 +228,16 @@ func (d *FirewallDraft) protectedUse(p exposedPort) string {
 	case p.protocol == corev1.ProtocolUDP && firstEphemeralPort <= p.number && p.number <= lastEphemeralPort:
 		return "what is probably a client's socket; allow it if it is a VPN"
 	}
-	return map[int32]string{
+	program := map[int32]string{
 		111: "rpcbind", 2379: "etcd", 2380: "etcd", 2381: "etcd", 5355: "LLMNR", 7946: "memberlist", 9100: "node-exporter",
 		10248: "kubelet", 10249: "kube-proxy", 10250: "kubelet", 10255: "kubelet",
 		10256: "kube-proxy; a cloud's load balancer may use it for health checks",
 		10257: "kube-controller-manager", 10258: "cloud-controller-manager", 10259: "kube-scheduler",
 	}[p.number]
+	if program == "" && d.metricsPorts[portOf(p.number, p.protocol)] {
+		return "metrics"
+	}
+	return program
 }
 
 func (u portUsers) sorted() []exposedPort {
@@ -248,11 +262,17 @@ func (d *FirewallDraft) YAML() []byte {
 	}
 	fmt.Fprintf(&b, "apiVersion: %s\nkind: %s\nmetadata:\n  name: %s\n  annotations:\n    %s: audit\nexplicit: true\n%sspec:\n  nodeSelector: %s\n  ingress:\n",
 		nodefirewall.APIVersion, nodefirewall.Kind, name, identity.ModeKey, matchAll, selector)
+	listeners := maps.Clone(d.listeners)
+	for p, nodes := range d.listeners {
+		if pods := d.hostPods[p]; pods != nil {
+			listeners[p] = []string{output.Abbreviate(pods) + " on " + output.Abbreviate(nodes)}
+		}
+	}
 	var closed []string
 	for _, section := range []struct {
 		title string
 		ports portUsers
-	}{{"Load balancer and external IPs", d.loadBalancers}, {"NodePorts", d.nodePorts}, {"hostPorts", d.hostPorts}, {"Node processes and hostNetwork pods", d.listeners}} {
+	}{{"Load balancer and external IPs", d.loadBalancers}, {"NodePorts", d.nodePorts}, {"hostPorts", d.hostPorts}, {"Node processes and hostNetwork pods", listeners}} {
 		var scopes []scope
 		open := map[scope][]string{}
 		for _, p := range section.ports.sorted() {

@@ -48,3 +48,26 @@ func TestDraftKeepsSourceRangesAndNamesALoadBalancerOnPort22(t *testing.T) {
 		t.Errorf("got %v and\n%s\nwant the rules %s", err, d.YAML(), want)
 	}
 }
+
+func TestDraftNamesHostNetworkPodsAndLeavesTheirMetricsClosed(t *testing.T) {
+	selector, _ := parseNodeSelector("")
+	d, e := newFirewallDraft(selector), agentapi.Exposure{}
+	for _, address := range kithtest.AddrPorts("[::]:179", "[::]:7472", "[::]:9120") {
+		e.Listeners = append(e.Listeners, agentapi.Listener{Protocol: "TCP", Address: address})
+	}
+	d.addNode("n1", e)
+	speaker := corev1.Pod{Spec: corev1.PodSpec{HostNetwork: true, Containers: []corev1.Container{{Ports: []corev1.ContainerPort{
+		{Name: "bgp", ContainerPort: 179, HostPort: 179}, {Name: "monitoring", ContainerPort: 7472}, {Name: "metricshttps", ContainerPort: 9120},
+	}}}}}
+	speaker.Namespace, speaker.Name = "lb", "speaker"
+	d.addPod(&speaker)
+	for _, want := range []string{
+		"    - {port: 179, protocol: TCP} # lb/speaker on n1\n",
+		"# - {port: 7472, protocol: TCP} # lb/speaker on n1; a rule would expose metrics",
+		"# - {port: 9120, protocol: TCP} # lb/speaker on n1; a rule would expose metrics",
+	} {
+		if !bytes.Contains(d.YAML(), []byte(want)) {
+			t.Errorf("got\n%s\nwant %q", d.YAML(), want)
+		}
+	}
+}
