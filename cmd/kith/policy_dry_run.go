@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kithnet/kith/cmd/kith/internal/impact"
+	"github.com/kithnet/kith/cmd/kith/internal/lintreport"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
@@ -71,6 +72,7 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	for _, note := range r.Notes {
 		fmt.Fprintln(c.err, "note: "+note)
 	}
+	fmt.Fprint(c.err, lintreport.Text(r.Warnings))
 	if f.output.Structured() {
 		err = f.output.Write(c.out, r)
 	} else {

@@ -49,8 +49,9 @@ func TestPrivateClientsOfAPublicPortGetARule(t *testing.T) {
 		}
 		*e = e.Merge(history.Entry{})
 	})
-	checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, h), exitReady,
-		"# the internet", "cidr: 192.168.7.7/32", "cidr: 100.64.0.0/10", "!Undecided")
+	// The history would hold the same CIDRs for seven partners.
+	checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, h), exitDifferent,
+		"# the internet", "cidr: 192.168.7.7/32", "cidr: 100.64.0.0/10", "several public networks")
 }
 
 func TestAllowGapsAcceptsAnUndecidedRuleAndPrintsIt(t *testing.T) {

@@ -259,7 +259,7 @@ func lintCasesThatResembleMistakes() []lintCase {
 }
 
 func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
-	for _, tt := range slices.Concat(lintCases(), lintCasesWithMissingPods(), lintCasesThatResembleMistakes()) {
+	for _, tt := range slices.Concat(lintCases(), lintCasesWithMissingPods(), lintCasesThatResembleMistakes(), lintCasesWithAddOns()) {
 		t.Run(tt.name, func(t *testing.T) {
 			input := lintServer() + tt.input
 			found := lintFindings(t, input)
@@ -289,7 +289,7 @@ func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
 		})
 	}
 	for _, check := range lint.Checks() {
-		if !slices.ContainsFunc(lintCases(), func(c lintCase) bool { return c.want == check.Code }) {
+		if !slices.ContainsFunc(append(lintCases(), lintCasesWithAddOns()...), func(c lintCase) bool { return c.want == check.Code }) {
 			t.Errorf("%s has no case", check.Code)
 		}
 	}
@@ -311,7 +311,7 @@ func lintFindings(t *testing.T, input string) []lint.Finding {
 	if err := json.Unmarshal([]byte(stdout), &r); err != nil || code != min(len(r.Findings), 1) {
 		t.Fatalf("got exit code %d with %d findings: %v\n%s", code, len(r.Findings), err, stderr)
 	}
-	return r.Findings
+	return append(r.Findings, r.Warnings...)
 }
 
 func parseLintObjects(t *testing.T, input string) (all []unstructured.Unstructured) {

@@ -65,8 +65,8 @@ var packageRules = map[string]packageRule{
 	"policy/internal/datapathtest":    {},                                                // has only tests
 	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it
 	"policy/matrix":                   {pure: true, imports: []string{"identity", "policy"}},
-	"policy/least":                    {pure: true, imports: []string{"identity", "internal/peercidrs", "internal/peerkeys", "policy", "policy/flow"}},
-	"policy/why":                      {pure: true, imports: []string{"agentapi", "identity", "internal/names", "internal/oldagent", "internal/peerkeys", "policy", "policy/flow"}},
+	"policy/least":                    {pure: true, imports: []string{"identity", "internal/frontend", "internal/peercidrs", "internal/peerkeys", "internal/software", "internal/supernet", "policy", "policy/flow"}},
+	"policy/why":                      {pure: true, imports: []string{"agentapi", "identity", "internal/frontend", "internal/names", "internal/oldagent", "internal/peerkeys", "policy", "policy/flow"}},
 	"policy/passage":                  {imports: []string{"agentapi", "cni", "identity", "policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
 	"policy/compile":                  {pure: true, imports: []string{"identity", "internal/egress", "internal/supernet", "policy", "policy/compile/internal/base", "policy/compile/internal/rule", "policy/ruleset"}},
 	"policy/compile/internal/base":    {pure: true, imports: []string{"cni", "policy", "policy/compile/internal/rule", "policy/internal/fastpath", "policy/ruleset"}},
@@ -100,26 +100,26 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/connectivity/echo":      {},
 	"cmd/kith-echo":                   {imports: []string{"cmd/kith/connectivity/echo"}},
 	"cmd/kith/ui":                     {imports: []string{"agentapi", "policy/flow", "policy/why"}},
-	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/lint", "deploy", "identity", "identity/kube", "internal/apiendpoints", "internal/configvalues", "internal/egress", "internal/names", "internal/nodefirewall", "internal/peerkeys", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/matrix"}},
+	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/lint", "deploy", "identity", "identity/kube", "internal/apiendpoints", "internal/configvalues", "internal/egress", "internal/frontend", "internal/names", "internal/nodefirewall", "internal/peerkeys", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith-agent":                  {imports: []string{"cmd/kith-agent/internal/agent", "internal/flowlog/flowexport", "cmd/kith-agent/internal/host", "cmd/kith-agent/internal/installrecord", "cni/conflist", "config", "internal/nodetask"}},
 	"config":                          {imports: []string{"internal/configvalues"}},
 	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset"}},
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
 	"cmd/kith-wireguard":              {imports: []string{"overlay/wireguard", "overlay/wireguard/userspace", "config"}},
-	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/configvalues", "internal/history", "internal/nodefirewall", "internal/oldagent", "policy/flow", "policy/flow/stream"}},
+	"cmd/kith/internal/cluster":       {imports: []string{"agentapi", "cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/configvalues", "internal/frontend", "internal/history", "internal/nodefirewall", "internal/oldagent", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/conntest":      {imports: []string{"agentapi", "cmd/kith/connectivity", "cmd/kith/internal/cluster", "cmd/kith/internal/interrupt", "cmd/kith/internal/kinds", "cmd/kith/internal/nodepaths", "cmd/kith/internal/output", "cmd/kith/internal/trace", "internal/egress", "internal/nodefirewall", "policy/why"}},
 	"cmd/kith/internal/flows":         {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "internal/names", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/impact":        {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/input", "cmd/kith/internal/interrupt", "cmd/kith/internal/kinds", "cmd/kith/internal/lint", "cmd/kith/internal/lintreport", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/egress", "internal/names", "internal/nodefirewall", "policy", "policy/diff", "policy/flow", "policy/kube", "policy/matrix"}},
 	"cmd/kith/internal/input":         {imports: []string{"policy/flow"}},
 	"cmd/kith/internal/interrupt":     {},
 	"cmd/kith/internal/keys":          {imports: []string{"agentapi", "cmd/kith/internal/cluster", "internal/oldagent"}},
-	"cmd/kith/internal/lint":          {pure: true, imports: []string{"identity", "internal/peerkeys", "policy"}},
+	"cmd/kith/internal/lint":          {pure: true, imports: []string{"identity", "internal/frontend", "internal/peerkeys", "internal/software", "policy"}},
 	"cmd/kith/internal/lintreport":    {imports: []string{"cmd/kith/internal/lint", "cmd/kith/internal/output"}},
 	"cmd/kith/internal/lookup":        {imports: []string{"cmd/kith/internal/cluster", "internal/names", "internal/peerkeys", "policy/flow"}},
 	"cmd/kith/internal/output":        {imports: []string{"policy/flow"}},
 	"cmd/kith/internal/reach":         {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "policy", "policy/matrix"}},
 	"cmd/kith/internal/status":        {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "config", "internal/nodefirewall", "internal/oldagent", "internal/problems", "overlay", "overlay/kube", "policy"}},
-	"cmd/kith/internal/suggest":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "internal/nodefirewall", "internal/peerkeys", "policy", "policy/flow", "policy/least", "policy/why"}},
+	"cmd/kith/internal/suggest":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/lookup", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/names", "internal/nodefirewall", "internal/peerkeys", "internal/software", "policy", "policy/flow", "policy/least", "policy/matrix", "policy/why"}},
 	"cmd/kith/internal/sysdump":       {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/output", "cmd/kith/internal/status", "policy/flow", "policy/flow/stream"}},
 	"cmd/kith/internal/trace":         {imports: []string{"agentapi", "agentapi/client", "cmd/kith/internal/cluster", "cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/oldagent", "internal/peerkeys", "overlay", "policy", "policy/flow", "policy/flow/stream", "policy/why"}},
 	"cmd/kith/internal/trial":         {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/interrupt", "cmd/kith/internal/lint", "cmd/kith/internal/lintreport", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/configvalues", "internal/nodefirewall", "overlay", "policy", "policy/flow", "policy/kube"}},
@@ -133,6 +133,7 @@ var packageRules = map[string]packageRule{
 	"internal/linkwatch":              {shared: true},
 	"internal/checksum":               {pure: true},
 	"internal/supernet":               {pure: true},
+	"internal/software":               {pure: true},
 	"internal/peerkeys":               {pure: true},
 	"internal/paging":                 {shared: true},
 	"internal/nfnetlink":              {shared: true, imports: []string{"internal/nldump"}},
@@ -203,6 +204,9 @@ var packageRules = map[string]packageRule{
 	"internal/history/simulate": {imports: []string{"identity", "internal/history", "internal/peermessage", "policy", "policy/flow"}, exceptions: []string{"internal/history/...", "policy/observe"}},
 	// The released name GatewayWatch forwards to the egress gateway's edge.
 	"policy/kube": {imports: []string{"agentapi", "identity", "internal/apiendpoints", "internal/apiwatch", "internal/conditions", "internal/conditions/writer", "internal/crdwatch", "internal/egress", "internal/overlap", "internal/paging", "internal/peerkeys", "internal/problems", "policy"}, exceptions: []string{"internal/egress/kube"}},
+
+	// This package belongs to policy, but the CLI's lint uses it too, and cannot import a package under policy/internal.
+	"internal/frontend": {pure: true, imports: []string{"identity", "internal/peercidrs", "policy"}, exceptions: []string{"policy"}},
 }
 
 // impureImports lists the imports that a pure package must not have. An entry that ends in / includes its subpackages.

@@ -3,10 +3,13 @@ package least
 import (
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/frontend"
+	"github.com/kithnet/kith/internal/software"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -68,6 +71,9 @@ func newTrafficStats(all []*trafficGroup) trafficStats {
 	h := trafficStats{map[trafficKey]uint64{}, map[trafficKey]int{}}
 	for _, t := range all {
 		h.similarCount[t.generalize()] += t.count()
+		if t.mayBeForwarded() && !t.from.isExternal() {
+			h.similarCount[t.fromAnyNode()] += t.count()
+		}
 		if t.mayBePortScan() {
 			h.scannedPortCount[trafficKey{from: t.from, to: t.to}]++
 		}
@@ -97,6 +103,13 @@ func (k trafficKey) generalize() trafficKey {
 	return k
 }
 
+// fromAnyNode returns the key under which the connections of all nodes are counted, because a load balancer spreads its
+// clients over the nodes.
+func (k trafficKey) fromAnyNode() trafficKey {
+	k.from = anyNode(netip.IPv4Unspecified())
+	return k
+}
+
 // providerNetwork returns the IPv4 /16 or IPv6 /32 of a, whose hosts probably have one provider.
 func providerNetwork(a netip.Addr) netip.Prefix {
 	if a.Is6() {
@@ -108,11 +121,15 @@ func providerNetwork(a netip.Addr) netip.Prefix {
 // isExternal reports whether the endpoint is not a workload, a node or the API server.
 func (e endpoint) isExternal() bool { return e.workload == nil && e.node == "" && !e.apiServer }
 
+// wentUnanswered reports whether no connection of t has worked. Some UDP clients expect no reply.
+func (t *trafficGroup) wentUnanswered() bool {
+	return t.unanswered && !t.answered && !t.longLived && protocolOf(t.protocol) != identity.UDP
+}
+
 // anomalyReason returns a reason if t went unanswered or looks like a port scan, and otherwise "".
 func (s trafficStats) anomalyReason(t *trafficGroup) string {
 	switch {
-	// some UDP clients expect no reply
-	case t.unanswered && !t.answered && !t.longLived && protocolOf(t.protocol) != identity.UDP:
+	case t.wentUnanswered():
 		return "the destination did not respond"
 	case t.mayBePortScan() && s.scannedPortCount[trafficKey{from: t.from, to: t.to}] >= manyPortsThreshold:
 		return reasonPortScan
@@ -126,5 +143,24 @@ func (s trafficStats) oneOffReason(t *trafficGroup) string {
 	if s.similarCount[t.generalize()] > 1 || t.isRegular() || t.isDNS() || t.from.workload != nil && t.from.isJob() {
 		return ""
 	}
+	if t.mayBeForwarded() && s.similarCount[t.fromAnyNode()] > 1 {
+		return ""
+	}
 	return reasonOneOff
+}
+
+// isDeclared reports whether t is a proxy's connection to the backend of a route, or the API server's to a webhook. Both
+// clients pool their connections, so a single one may have carried all requests.
+func (cs *clusterSnapshot) isDeclared(t *trafficGroup) bool {
+	switch {
+	case t.from.apiServer && !t.mayComeFromAnyNode():
+		return true
+	case t.from.isExternal() || !slices.ContainsFunc(t.frontends, func(f frontend.Port) bool { return f.IsRouted }):
+		return false
+	case t.from.workload == nil:
+		return cs.hasProxyOnNodes
+	}
+	client := t.from.pods[0]
+	hasOutsideClients := slices.ContainsFunc(cs.frontends, func(f frontend.Port) bool { return f.IsExternal && f.NumberOn(client) != 0 })
+	return hasOutsideClients || software.IsIngressController(client.Labels) || software.HasWord(t.from.displayName(), "ingress", "gateway", "proxy")
 }

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -42,7 +43,7 @@ func (cs *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Pe
 			if isIPv4 {
 				all = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 			}
-			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: all, Except: cs.podRangeException(family)}})
+			peers = append(peers, policy.Peer{Block: cs.blockOutsidePods(all)})
 			wideningNotes = append(wideningNotes, fmt.Sprintf("%d addresses were seen: %s covers them", len(family), all))
 			continue
 		}
@@ -57,9 +58,10 @@ func (cs *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Pe
 	return peers, wideningNotes
 }
 
-// blockOutsidePods returns an ipBlock for network, without the pod range if that is known and lies within it.
+// blockOutsidePods returns an ipBlock for network, without the pod range if that lies within it. Pods are selected by
+// label instead.
 func (cs *clusterSnapshot) blockOutsidePods(network netip.Prefix) *policy.Block {
-	except := slices.DeleteFunc(cs.podRangeException([]netip.Addr{network.Addr()}), func(p netip.Prefix) bool {
+	except := slices.DeleteFunc(slices.Clone(cs.podRange), func(p netip.Prefix) bool {
 		return !network.Contains(p.Addr()) || p.Bits() <= network.Bits()
 	})
 	return &policy.Block{CIDR: network, Except: except}
@@ -102,24 +104,30 @@ func commonPrefix(a, b netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, 0).Masked()
 }
 
-// podRangeException returns the "except" list for a /0 ipBlock: one prefix that covers all pod CIDRs. Pods are excluded
-// because they are selected by label instead. It returns nil if the prefix contains any IP in seen.
-func (cs *clusterSnapshot) podRangeException(seen []netip.Addr) []netip.Prefix {
-	var whole netip.Prefix
-	for _, n := range cs.Nodes {
-		for _, c := range n.PodCIDRs {
-			switch {
-			case c.Addr().Is4() != seen[0].Is4():
-			case !whole.IsValid():
-				whole = c.Masked()
-			default:
-				both := commonPrefix(whole.Addr(), c.Addr())
-				whole = netip.PrefixFrom(both.Addr(), min(both.Bits(), whole.Bits(), c.Bits())).Masked()
+// findPodRange returns the networks of current and future pods: the given ones, and an estimate for the other pods.
+func (cs *clusterSnapshot) findPodRange(given []netip.Prefix, traffic []*trafficGroup) []netip.Prefix {
+	var outside []netip.Addr
+	c := cs.Cluster
+	c.Pods = slices.Clone(c.Pods)
+	for _, t := range traffic {
+		for _, e := range []endpoint{t.from, t.to} {
+			if e.isExternal() && t.unattributedReason == "" && t.count() > 0 && !t.wentUnanswered() {
+				outside = append(outside, e.address)
 			}
 		}
+		for _, s := range t.samples {
+			// Pods from manifests have placeholder IPs, so only the records may have real ones.
+			c.Pods = append(c.Pods, slices.DeleteFunc(slices.Clone(s.pods), isSummarized)...)
+		}
 	}
-	if !whole.IsValid() || slices.ContainsFunc(seen, whole.Contains) {
-		return nil
+	estimate := slices.DeleteFunc(frontend.EstimatePodRange(c, outside), func(p netip.Prefix) bool { return slices.ContainsFunc(given, p.Overlaps) })
+	for _, p := range given {
+		estimate = append(estimate, p.Masked())
 	}
-	return []netip.Prefix{whole}
+	return outermost(estimate)
+}
+
+// covers reports whether one of the networks contains all of p.
+func covers(networks []netip.Prefix, p netip.Prefix) bool {
+	return slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Overlaps(p) && n.Bits() <= p.Bits() })
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/kithnet/kith/internal/frontend"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -27,14 +29,15 @@ func (t *trafficGroup) mayComeFromAnyNode() bool {
 func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPorts) policy.Rule {
 	rule := policy.Rule{Ports: peerGroup[0].ports}
 	var recorded []netip.Prefix
+	var families []netip.Addr
 	for _, n := range peerGroup {
 		switch {
 		case n.apiServer:
 			rule.Peers = []policy.Peer{{APIServer: true}}
-		case n.network.IsValid():
-			recorded = append(recorded, n.network)
+		case n.address.IsUnspecified():
+			families = append(families, n.address)
 		default:
-			recorded = append(recorded, netip.PrefixFrom(n.address, n.address.BitLen()))
+			recorded, families = append(recorded, n.prefix()), append(families, n.address)
 		}
 	}
 	cidrs := r.snapshot.nodeCIDRs
@@ -44,7 +47,12 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 		rule.Name, cidrs = "the Kubernetes API, on nodes", nil
 	case len(cidrs) > 0:
 		rule.Name = "all nodes"
-	case len(recorded) == 0:
+		if missing := r.snapshot.nodesOutsideCIDRs(families); len(missing) > 0 {
+			rule.Name, cidrs = "the given networks, and the other nodes that are known today", slices.Concat(cidrs, missing)
+			r.addUndecided("%s %s on nodes at %s, and --node-cidr lacks the node IP %s; add its network, so that new nodes are covered",
+				s, relation, portList(rule.Ports), missing[0].Addr())
+		}
+	case len(families) == 0:
 		rule.Name = "the Kubernetes API server, or another client on its node"
 		r.addUndecided("%s has a client on the API server's node at %s, which may be the API server or a pod with hostNetwork; "+
 			"the rule allows no other node, unless you name the nodes' networks with --node-cidr", s, portList(rule.Ports))
@@ -53,7 +61,7 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 		r.addUndecided("%s %s on nodes at %s, and the Nodes were not read; the rule denies all other nodes, and with them "+
 			"a node port's clients there, unless you name the nodes' networks with --node-cidr", s, relation, portList(rule.Ports))
 	default:
-		rule.Name, cidrs = "the nodes that are known today", r.snapshot.nodeAddresses()
+		rule.Name, cidrs = "the nodes that are known today", append(r.snapshot.nodeAddresses(), r.snapshot.nodesOutsideCIDRs(families)...)
 		r.addUndecided("%s %s on nodes at %s, such as pods with hostNetwork; the rule lists only the nodes that are known today, "+
 			"unless you name the nodes' networks with --node-cidr", s, relation, portList(rule.Ports))
 	}
@@ -62,6 +70,46 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 	}
 	rule.Name = strings.TrimPrefix(peerGroup[0].rangeNote+"; "+rule.Name, "; ")
 	return rule
+}
+
+// anyNode returns an endpoint that represents every node in the IP family of like.
+func anyNode(like netip.Addr) endpoint {
+	return endpoint{node: "*", address: netip.PrefixFrom(like, 0).Masked().Addr()}
+}
+
+// nodesOutsideCIDRs returns the nodes' IPs that Question.NodeCIDRs lacks, in the families of the given IPs.
+func (cs *clusterSnapshot) nodesOutsideCIDRs(families []netip.Addr) (all []netip.Prefix) {
+	for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		if !slices.ContainsFunc(families, netip.PrefixFrom(family, 0).Contains) {
+			continue
+		}
+		for _, a := range frontend.NodeSources(cs.Nodes, family) {
+			if !supernet.AnyContains(cs.nodeCIDRs, a) {
+				all = append(all, netip.PrefixFrom(a, a.BitLen()))
+			}
+		}
+	}
+	return all
+}
+
+// hasSeveralNodes reports whether the cluster is known to have more than one node. Without the Nodes, it counts the
+// nodes that the pods and the records name.
+func hasSeveralNodes(q Question) bool {
+	if len(q.Cluster.Nodes) > 0 {
+		return len(q.Cluster.Nodes) > 1
+	}
+	names := map[string]bool{}
+	for _, p := range q.Cluster.Pods {
+		names[p.Node] = true
+	}
+	for _, r := range q.Records {
+		// An implied record has a node's IP in place of its name.
+		if names[r.Node] = true; r.Source.Who != nil && r.Source.Node != r.Source.Address.String() {
+			names[r.Source.Node] = true
+		}
+	}
+	delete(names, "")
+	return len(names) > 1
 }
 
 // nodeAddresses returns the IPs of the known nodes.

@@ -35,11 +35,26 @@ func isPublic(a netip.Addr) bool {
 	return internetOf(a).Contains(a) && !isPrivate && !a.IsLinkLocalUnicast() && !a.IsLoopback()
 }
 
-// publicPorts returns the ports of s, by portText, whose clients are in so many networks that the port probably is
-// public, and the subset that clearly is.
-func (r *Result) publicPorts(s *workload) (probably, clearly map[string]bool) {
-	probably, clearly = map[string]bool{}, map[string]bool{}
-	networks := map[string]map[netip.Prefix]bool{}
+// publicPortSet holds the ports of a workload, by portText, whose clients are in so many networks that the port probably
+// is public, and the subset that clearly is.
+type publicPortSet struct{ probably, clearly map[string]bool }
+
+// isUndecided reports whether t has a client on the internet, and the records cannot tell whether its port is public.
+func (p publicPortSet) isUndecided(t *trafficGroup) bool {
+	if t.peerKindFor(policy.Ingress) != publicClients || p.clearly[t.portText()] {
+		return false
+	}
+	return p.probably[t.portText()] || t.from.prefix().IsSingleIP()
+}
+
+func (r *Result) publicPorts(s *workload) publicPortSet {
+	ports := publicPortSet{map[string]bool{}, map[string]bool{}}
+	networks, hasPrivateClients := map[string]map[netip.Prefix]bool{}, map[string]bool{}
+	for _, t := range r.allTraffic {
+		if t.to.workload == s && t.count() > 0 && t.from.address.IsValid() && t.peerKindFor(policy.Ingress) == externalPeers {
+			hasPrivateClients[t.portText()] = true
+		}
+	}
 	for _, t := range r.allowedTraffic {
 		if t.to.workload != s || t.peerKindFor(policy.Ingress) != publicClients {
 			continue
@@ -48,15 +63,18 @@ func (r *Result) publicPorts(s *workload) (probably, clearly map[string]bool) {
 		if networks[port] == nil {
 			networks[port] = map[netip.Prefix]bool{}
 		}
-		networks[port][network] = true
-		// A history merges clients into a CIDR of more than one network only if there are many of them.
-		isMerged := t.from.network.IsValid() && t.from.network.Bits() < network.Bits()
+		isMerged := t.from.prefix().Bits() < network.Bits()
+		if !isMerged {
+			networks[port][network] = true
+		}
 		// Older agents merge the clients of one private range, such as 100.64.0.0/10, into the /8 around that range.
 		mayAllBePrivate := t.from.network.Bits() > 0 && hasPrivateIPs(t.from.network)
-		clearly[port] = clearly[port] || isMerged && !mayAllBePrivate || len(networks[port]) > maxPartnerNetworks
-		probably[port] = probably[port] || isMerged || len(networks[port]) >= minPublicNetworks
+		// A history merges networks when its list is full, but private clients take places in that list too.
+		provesMany := isMerged && !mayAllBePrivate && !hasPrivateClients[port]
+		ports.clearly[port] = ports.clearly[port] || provesMany || len(networks[port]) > maxPartnerNetworks
+		ports.probably[port] = ports.probably[port] || isMerged || len(networks[port]) >= minPublicNetworks
 	}
-	return probably, clearly
+	return ports
 }
 
 // internetRule returns a rule for all public IPs in the clients' families.

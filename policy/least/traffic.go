@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -45,6 +46,11 @@ func (e endpoint) displayName() string {
 	return e.address.String()
 }
 
+// prefix returns the endpoint's network, or else its single IP.
+func (e endpoint) prefix() netip.Prefix {
+	return cmp.Or(e.network, netip.PrefixFrom(e.address, e.address.BitLen()))
+}
+
 // trafficKey identifies connections that a policy cannot distinguish.
 type trafficKey struct {
 	from, to endpoint
@@ -77,6 +83,9 @@ type trafficGroup struct {
 	trafficKey
 	samples           map[sampleKey]flowSample // the connections that may get a rule
 	deniedSamples     map[sampleKey]flowSample // the others, which were denied when they were recorded
+	frontends         []frontend.Port          // the Services' ports that lead to the server's port
+	wasForwarded      bool                     // a node has masqueraded the external client
+	viaService        bool
 	viaWebhookService bool
 	deniedByPeer      bool // a denial at ingress comes from the client's history
 	// besideDomain is set for external IPs if the client also uses a domain on that port. The IPs then probably belong
@@ -127,6 +136,7 @@ func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 		if t == nil {
 			t = &trafficGroup{trafficKey: groupKey, samples: map[sampleKey]flowSample{}, deniedSamples: map[sampleKey]flowSample{}}
 			t.unattributedReason = cmp.Or(cs.attributionProblem(r.Source), cs.attributionProblem(r.Destination))
+			t.frontends = cs.frontendsOf(groupKey)
 			all[groupKey] = t
 		}
 		wasAllowed, samples := r.Verdict == flow.Allowed, t.samples
@@ -215,6 +225,8 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 		return
 	}
 	t.allowed[at] += count
+	t.viaService = t.viaService || r.Service.IsValid() || r.ServiceName != ""
+	t.wasForwarded = t.wasForwarded || r.ViaNode.IsValid()
 	t.viaWebhookService = t.viaWebhookService || strings.Contains(r.ServiceName, "webhook")
 	t.recordedDomain, t.domainExpired = cmp.Or(t.recordedDomain, r.Destination.Domain), t.domainExpired || r.Destination.DomainExpired
 	lasted := newest.Sub(r.Time) // if the record has no end event, assume that the connection is still open

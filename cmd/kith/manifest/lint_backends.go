@@ -34,6 +34,7 @@ func (o lintObject) backends(group string) (all []lint.Backend) {
 	}
 	for _, ref := range refs {
 		b := lint.Backend{Location: o.locate(ref.Line), Code: code, Namespace: cmp.Or(textAt(ref, "namespace"), o.Namespace), Service: textAt(ref, "name")}
+		b.Class = o.routeClass(group)
 		b.IsForTraefik = strings.HasPrefix(cmp.Or(textAt(o.at.node, "spec.ingressClassName"), group), "traefik")
 		if b.Port = portAt(ref, "port.number", "port.name", "port"); code == lint.WebhookDenied {
 			b.Port.First = cmp.Or(b.Port.First, 443)
@@ -43,6 +44,17 @@ func (o lintObject) backends(group string) (all []lint.Backend) {
 		}
 	}
 	return all
+}
+
+// routeClass returns lint.Backend.Class for a route.
+func (o lintObject) routeClass(group string) string {
+	switch node := o.at.node; {
+	case group == "networking.k8s.io":
+		return cmp.Or(textAt(node, "spec.ingressClassName"), labelsAt(node, "metadata.annotations")["kubernetes.io/ingress.class"])
+	case textAt(node, "spec.parentRefs.kind") != "Service":
+		return cmp.Or(textAt(node, "spec.parentRefs.name"), group)
+	}
+	return group
 }
 
 // gatewayDestinations returns the Services to which a VirtualService sends the traffic of a gateway.
@@ -62,7 +74,7 @@ func (o lintObject) gatewayDestinations() (all []lint.Backend) {
 			if len(routes) == 1 || cmp.Or(textAt(route, "weight"), "0") != "0" {
 				all = append(all, lint.Backend{
 					Location: o.locate(route.Line), Code: lint.RouteDenied, Namespace: cmp.Or(namespace, o.Namespace),
-					Service: name, Port: portAt(route, "destination.port.number"),
+					Class: "istio", Service: name, Port: portAt(route, "destination.port.number"),
 				})
 			}
 		}

@@ -62,6 +62,11 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 		in.ConfigMaps[o.Object] = o.settingAddresses(maps.Collect(entriesAt(at.node, "data")))
 	case group == "" && t.Kind == "ServiceAccount":
 		in.WithoutToken[o.Object] = isFalseAt(at.node, "automountServiceAccountToken")
+	case t.Kind == "IngressClass":
+		in.IngressClasses[o.Name] = textAt(at.node, "spec.controller")
+		if labelsAt(at.node, "metadata.annotations")["ingressclass.kubernetes.io/is-default-class"] == "true" {
+			in.IngressClasses[""] = in.IngressClasses[o.Name]
+		}
 	case t.Kind == "Endpoints" || t.Kind == "EndpointSlice":
 		service := lint.Object{Kind: "Service", Namespace: o.Namespace, Name: cmp.Or(labelsAt(at.node, "metadata.labels")["kubernetes.io/service-name"], o.Name)}
 		in.Endpoints[service] = append(in.Endpoints[service], o.endpoints()...)

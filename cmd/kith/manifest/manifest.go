@@ -34,6 +34,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
@@ -82,6 +83,8 @@ type Manifests struct {
 	// Services are the Services that have IPs, sorted by name. Policies never match a Service IP, because they are
 	// evaluated after DNAT.
 	Services []Service
+	// Frontends are the ports of the Services that have a selector.
+	Frontends []frontend.Port
 	// Catalog holds the objects that names on the command line can refer to.
 	Catalog names.Catalog
 	// Sources holds the manifest of each policy, if Source.Keep is set.

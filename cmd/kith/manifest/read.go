@@ -40,7 +40,8 @@ type reader struct {
 	// unevaluated is nil unless two versions are read for a comparison.
 	unevaluated *unevaluatedInput
 	// lint is nil without Source.Lint.
-	lint *lint.Input
+	lint      *lint.Input
+	frontends frontendSet
 
 	intercept          func(Object) bool   // see Source.Intercept
 	lintFileName       func(string) string // see Source.LintFileName
@@ -55,6 +56,7 @@ func newReader(s Source) *reader {
 	decoder.allowHostBits = s.AllowHostBits
 	return &reader{
 		decoder: decoder, objects: newObjectSet(), notes: notes, lint: newLintInput(s), lintFileName: s.LintFileName,
+		frontends: frontendSet{routed: map[portReference]bool{}},
 		intercept: s.Intercept, keepSources: s.Keep, evaluatesFirewalls: s.NodeFirewalls, givenMaxElements: s.MaxElements,
 	}
 }
@@ -160,6 +162,7 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	case t == (metav1.TypeMeta{APIVersion: "v1", Kind: "List"}) || isPolicyKind(strings.TrimSuffix(t.Kind, "List")) && strings.HasSuffix(t.Kind, "List"):
 		r.decoder.addFieldError(at, "items", "is missing")
 	default:
+		r.collectFrontends(at, t)
 		if r.lint != nil {
 			r.collectForLint(at, t)
 		}

@@ -138,7 +138,7 @@ func allMistakes(ips addresses) []mistake {
 // package lint.
 func TestEveryCodeThatPredictsADenialHasACase(t *testing.T) {
 	// A finding with one of these codes has neither a connection nor an edit.
-	got := []string{"LabelWithoutValue", "MisspelledPeerKey", "PriorityConflict"}
+	got := []string{"DependsOnReceivingNode", "LabelWithoutValue", "MisspelledPeerKey", "PriorityConflict"}
 	for _, m := range allMistakes(addresses{}) {
 		got = append(got, m.code)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -16,13 +17,10 @@ import (
 // declaringResources returns, by API group, what lint reads besides a Snapshot: the objects that declare connections,
 // and other plugins' policies. It must never include Secrets.
 func declaringResources() map[string][]string {
-	return map[string][]string{
+	all := map[string][]string{
 		"apps":                         {"deployments", "statefulsets", "daemonsets"},
 		"batch":                        {"cronjobs", "jobs"},
-		"networking.k8s.io":            {"ingresses"},
-		"gateway.networking.k8s.io":    {"httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes"},
-		"traefik.io":                   {"ingressroutes", "ingressroutetcps"},
-		"networking.istio.io":          {"virtualservices"},
+		"networking.k8s.io":            {"ingresses", "ingressclasses"},
 		"monitoring.coreos.com":        {"servicemonitors", "podmonitors"},
 		"admissionregistration.k8s.io": {"validatingwebhookconfigurations", "mutatingwebhookconfigurations"},
 		"apiregistration.k8s.io":       {"apiservices"},
@@ -36,6 +34,8 @@ func declaringResources() map[string][]string {
 		"networking.k8s.aws":           {"applicationnetworkpolicies", "clusternetworkpolicies"},
 		"networking.gke.io":            {"fqdnnetworkpolicies"},
 	}
+	maps.Copy(all, routeResources())
+	return all
 }
 
 // Declarations is the input of lint.

@@ -11,7 +11,14 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy/flow"
+)
+
+// The labels of the CLI's temporary pods. Package connectivity sets testRoleLabel.
+const (
+	NodeTaskLabel = "kith.network/node-task"
+	testRoleLabel = "kith.network/side"
 )
 
 // FlowSource selects recorded connections.
@@ -26,6 +33,9 @@ type FlowSource struct {
 	Namespaces []string
 	// Pods are the current pods whose connections matter. Coverage is judged for their nodes.
 	Pods []identity.Pod
+	// Frontends and Backends, the cluster's pods, show where the connections to NodePorts lead. They are optional.
+	Frontends []frontend.Port
+	Backends  []identity.Pod
 }
 
 // Start returns the time of the oldest record to use, or zero for no limit.
@@ -44,9 +54,18 @@ func (f FlowSource) Read(ctx context.Context, k *Client) (t Traffic, err error) 
 	} else {
 		t, err = f.readCluster(ctx, k, since)
 	}
+	t.Records = slices.DeleteFunc(t.Records, isOfTestPod)
 	inferDomains(t.Records)
+	t.Records = append(t.Records, f.viaOwnNode(t.Records)...)
 	t.Records = withImpliedRecords(t.Records)
 	return t, err
+}
+
+// isOfTestPod reports whether one end of r is a temporary pod of the CLI, such as those of kith install and kith test.
+func isOfTestPod(r flow.Record) bool {
+	return slices.ContainsFunc([]*flow.Who{r.Source.Who, r.Destination.Who}, func(who *flow.Who) bool {
+		return who != nil && who.Labels[NodeTaskLabel]+who.Labels[testRoleLabel] != ""
+	})
 }
 
 func (f FlowSource) readCluster(ctx context.Context, k *Client, since time.Time) (Traffic, error) {
@@ -69,6 +88,7 @@ func (f FlowSource) readCluster(ctx context.Context, k *Client, since time.Time)
 	case !since.IsZero() && !recent.Since.After(since) && len(recent.Gaps) == 0:
 		// The agents cover the whole period, and the history's imprecise times would add older connections.
 		recent.NamespaceLabels = stored.NamespaceLabels
+		recent.Records = MergeRecords(forwardedClients(stored.Records, recent.Records), recent.Records)
 		return recent, nil
 	}
 	return Traffic{

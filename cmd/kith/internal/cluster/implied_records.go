@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"cmp"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -93,6 +96,43 @@ func viaAnotherNode(r flow.Record) []flow.Record {
 	toNode.Destination, toNode.Destination.Port = nodeParty(r, r.Service.Addr()), r.Service.Port()
 	toNode.Service, toNode.ViaNodePort = netip.AddrPort{}, false
 	return []flow.Record{toNode, fromNode(r, r.Service.Addr())}
+}
+
+// viaOwnNode converts the pods' connections to node ports of other nodes. Once a client moves to the node that it dials,
+// that node translates the address, and the client connects to the Service's pods directly.
+func (f FlowSource) viaOwnNode(records []flow.Record) (implied []flow.Record) {
+	for _, r := range records {
+		isToNode := r.Destination.Who != nil && r.Destination.Pod == ""
+		if !isToNode || r.Source.QualifiedPodName() == "" || r.Verdict != flow.Allowed {
+			continue
+		}
+		for _, port := range f.Frontends {
+			if port.NodePort == r.Destination.Port && port.Target.Protocol.String() == r.Protocol {
+				implied = append(implied, withDistinctTimes(f.toBackends(r, port))...)
+			}
+		}
+	}
+	return implied
+}
+
+// toBackends returns a copy of r for one pod of each workload behind a Service's port.
+func (f FlowSource) toBackends(r flow.Record, port frontend.Port) (all []flow.Record) {
+	seen := map[string]bool{}
+	for _, p := range f.Backends {
+		number := port.NumberOn(p)
+		i := slices.IndexFunc(p.Addresses, func(a netip.Addr) bool { return a.Is4() == r.Source.Address.Is4() })
+		if number == 0 || i < 0 {
+			continue
+		}
+		who := flow.Who{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels, Workload: flow.Workload(p.Name, p.Labels), Node: p.Node}
+		if key := cmp.Or(who.Workload, p.Name); !seen[key] {
+			direct := r
+			direct.Service = netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)
+			direct.Destination = flow.Party{Address: p.Addresses[i], Port: number, Who: &who}
+			all, seen[key] = append(all, direct), true
+		}
+	}
+	return all
 }
 
 // fromNode returns r as its server sees it if a node with the given IP masquerades the client.

@@ -70,6 +70,21 @@ func MergeRecords(stored, recent []flow.Record) []flow.Record {
 	return all
 }
 
+// forwardedClients returns the history's outside clients of the ports that nodes have used in the recent records. Only
+// the history has the IP of a client that another node has forwarded.
+func forwardedClients(stored, recent []flow.Record) []flow.Record {
+	portOf := func(r flow.Record) connectionKind {
+		return connectionKind{server: partyKey(r.Destination), protocol: r.Protocol, port: r.Destination.Port}
+	}
+	isUsedByNode := map[connectionKind]bool{}
+	for _, r := range recent {
+		if r.Source.Who != nil && r.Source.Pod == "" {
+			isUsedByNode[portOf(r)] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(stored), func(r flow.Record) bool { return !r.ViaNode.IsValid() || !isUsedByNode[portOf(r)] })
+}
+
 // inferDomains gives a domain name to each egress record without one, if other records show that the same workload
 // resolved a name to its IP and used the same port. A record lacks the name if the pod resolved it while no agent
 // inspected its DNS responses. A long-lived connection gets no name, because a domain rule would cut it.

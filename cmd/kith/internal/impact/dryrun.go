@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
@@ -25,7 +26,7 @@ type Proposal struct {
 
 // readPolicies reads p.Apply. It refuses NodeFirewalls, whose effect a report without denials would hide.
 func (p Proposal) readPolicies() (manifest.Manifests, error) {
-	p.Apply.NodeFirewalls = true
+	p.Apply.NodeFirewalls, p.Apply.Lint = true, true
 	applied, err := manifest.Read(p.Apply)
 	if err == nil && len(applied.NodeFirewalls) > 0 {
 		err = fmt.Errorf("NodeFirewall %s cannot be evaluated, because connections to nodes are not recorded: leave it out, and apply it in audit mode", applied.NodeFirewalls[0].Name)
@@ -55,9 +56,7 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	if err != nil {
 		return Report{}, err
 	}
-	live := manifest.Live(snapshot.Manifests())
-	live.PodCIDRs = p.Apply.PodCIDRs
-	found, err := manifest.Read(live)
+	found, serviceNotes, err := p.readWithServices(ctx, k, snapshot, flows.Namespaces)
 	if err != nil {
 		return Report{}, err
 	}
@@ -67,7 +66,8 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	}
 	before := found.Cluster
 	affected, limitNotes := domainLimitEffects(before, after)
-	notes = append(notes, limitNotes...)
+	notes = slices.Concat(notes, limitNotes, serviceNotes)
+	flows.Frontends, flows.Backends = found.Frontends, before.Pods
 	flows.Pods = selectedPods(before, after, slices.Concat(changed, affected))
 	traffic, err := flows.Read(ctx, k)
 	if err != nil {
@@ -81,7 +81,24 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 		notes = append(notes, manifest.APIServerNotes(after)...)
 	}
 	r.Notes, r.OmittedKinds = append(notes, r.Notes...), applied.OmittedKinds
+	linted := found.Lint.WithPolicies(applied.Lint, time.Now())
+	linted.Cluster.Policies = after.Policies // without the deleted ones
+	r.Warnings = lint.WarningsOfChange(found.Lint, linted, changed)
 	return r, nil
+}
+
+// readWithServices parses a snapshot together with the cluster's Services. It returns a note if RBAC forbids those.
+func (p Proposal) readWithServices(ctx context.Context, k *cluster.Client, s cluster.Snapshot, namespaces []string) (found manifest.Manifests, notes []string, err error) {
+	live := manifest.Live(s.Manifests())
+	live.PodCIDRs, live.Lint = p.Apply.PodCIDRs, true
+	live.Listed, err = k.ListPermitted(ctx, cluster.Services, namespaces)
+	if apierrors.IsForbidden(err) {
+		notes = []string{fmt.Sprintf("not checked: whether a verdict depends on the node that receives an outside client (%v)", err)}
+	} else if err != nil && !apierrors.IsNotFound(err) {
+		return found, nil, err
+	}
+	found, err = manifest.Read(live)
+	return found, notes, err
 }
 
 // changedPolicies returns the names of the policies that the proposal applies or deletes.

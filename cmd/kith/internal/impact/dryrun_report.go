@@ -9,6 +9,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
+	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
@@ -25,6 +26,8 @@ type Report struct {
 	Unknown []Connection `json:"unsure,omitempty"`
 	Missing []string     `json:"missing,omitempty"` // the gaps in Coverage that are not minor, as text
 	Notes   []string     `json:"notes,omitempty"`   // warnings about the policies
+	// Warnings are those of lint. They do not change the exit code.
+	Warnings []lint.Finding `json:"warnings,omitempty"`
 
 	Coverage    cluster.Coverage `json:"coverage"`
 	UnusedRules []UnusedRule     `json:"unusedRules,omitempty"`

@@ -24,10 +24,11 @@ var (
 
 // checkBackends finds the backends that no possible client may reach.
 func (l *linter) checkBackends() {
-	hasMonitors := slices.ContainsFunc(l.Backends, func(b Backend) bool { return strings.HasSuffix(b.Object.Kind, "Monitor") })
-	l.hasScraper = hasMonitors || slices.ContainsFunc(l.names, scraperName.MatchString)
+	l.addOns = l.findAddOns()
+	l.hasMonitors = slices.ContainsFunc(l.Backends, func(b Backend) bool { return strings.HasSuffix(b.Object.Kind, "Monitor") })
+	l.hasScraper = l.hasMonitors || slices.ContainsFunc(l.names, scraperName.MatchString)
 	for _, b := range l.Backends {
-		if isOnlyPortName := b.Code == ScrapeDenied && b.Service != ""; isOnlyPortName && hasMonitors {
+		if isOnlyPortName := b.Code == ScrapeDenied && b.Service != ""; isOnlyPortName && l.hasMonitors {
 			continue // the monitors show which ports are scraped
 		}
 		if b.Pods != nil {
@@ -54,34 +55,47 @@ func (l *linter) checkBackends() {
 }
 
 func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []policy.Port) {
-	if b.Code == WebhookDenied && slices.ContainsFunc(servers, l.sharesNodeWithAPIServer) {
-		return
+	denied := l.deniedAtKnownClients(b, servers, ports)
+	if denied == nil {
+		denied = l.deniedToAnyClient(b, servers, ports)
 	}
-	denied := l.deniedSides(pod{cannotMatch: b.isForOtherClients}, servers, ports)
 	if denied == nil {
 		return
-	}
-	neighbors := l.possibleNeighbors(b)
-	if b.Code == ScrapeDenied && !l.hasScraper && l.knownScraper(denied[0].subject).Namespace == "" {
-		// A future scraper may run in this namespace, but will not have the labels of another client.
-		neighbors = append(neighbors, l.newPod(identity.Pod{Namespace: b.Namespace}, &Workload{}))
-	}
-	for _, neighbor := range neighbors {
-		if !b.IsLoadBalancer && !slices.ContainsFunc(servers, neighbor.isSame) && l.deniedSides(neighbor, servers, ports) == nil {
-			return
-		}
 	}
 	verb := map[Code]string{RouteDenied: "leads to", WebhookDenied: "calls", ScrapeDenied: "declares metrics on"}[b.Code]
 	if b.IsLoadBalancer {
 		verb = "has type LoadBalancer and"
-	} else if scraper := l.knownScraper(denied[0].subject); b.Code == ScrapeDenied && scraper.Namespace != "" {
-		denied[0].peer = scraper
 	}
 	message := fmt.Sprintf("%s port %s", verb, cmp.Or(b.Port.Name, fmt.Sprint(b.Port.First)))
 	if target != b.Object {
 		message += " of " + target.String()
 	}
 	l.addDenial(Finding{Code: b.Code, Location: b.Location, Message: message, key: message}, denied, target)
+}
+
+// deniedToAnyClient returns the servers' side of a connection if they admit no possible client of the backend.
+func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port) []side {
+	if b.Code == WebhookDenied && slices.ContainsFunc(servers, l.sharesNodeWithAPIServer) {
+		return nil
+	}
+	denied := l.deniedSides(pod{cannotMatch: b.isForOtherClients}, servers, ports)
+	if denied == nil {
+		return nil
+	}
+	neighbors, scraper := l.possibleNeighbors(b), l.knownScraper(denied[0].subject)
+	if b.Code == ScrapeDenied && !l.hasScraper && scraper.Namespace == "" {
+		// A future scraper may run in this namespace, but will not have the labels of another client.
+		neighbors = append(neighbors, l.newPod(identity.Pod{Namespace: b.Namespace}, &Workload{}))
+	}
+	for _, neighbor := range neighbors {
+		if !b.IsLoadBalancer && !slices.ContainsFunc(servers, neighbor.isSame) && l.deniedSides(neighbor, servers, ports) == nil {
+			return nil
+		}
+	}
+	if b.Code == ScrapeDenied && scraper.Namespace != "" {
+		denied[0].peer = scraper
+	}
+	return denied
 }
 
 // isForOtherClients reports whether the pods of a scope have another job than that of a backend's client.

@@ -21,7 +21,11 @@ const (
 	LabelWithoutValue   Code = "LabelWithoutValue"
 	MisspelledPeerKey   Code = "MisspelledPeerKey"
 	PriorityConflict    Code = "PriorityConflict"
+	DependsOnNode       Code = "DependsOnReceivingNode"
 )
+
+// IsWarning reports whether the findings with this code go to Report.Warnings.
+func (c Code) IsWarning() bool { return c == DependsOnNode }
 
 // Check documents a code, for SARIF and the reference page. Details is Markdown.
 type Check struct {
@@ -41,15 +45,17 @@ func Checks() []Check {
 				"A rule is exempt if the client may come from an operator and is not in the input, if the server seems to be gone, or if it admits a whole monitoring namespace."},
 		{ServicePortInRule, "A rule has a Service's port instead of the pod's.",
 			"Policies apply after the Service's port is translated, so a rule needs the `targetPort`."},
-		{RouteDenied, "An Ingress, a route or a load balancer leads to a port that no client outside its namespace may reach.",
+		{RouteDenied, "An Ingress, a route or a load balancer leads to a port that its controller, or any client outside its namespace, may not reach.",
 			"Routes are those of the Gateway API and Traefik, and Istio VirtualServices with a gateway. " +
 				"A pod of the same namespace counts as the client of an Ingress or a route if it has a role, or is named like a proxy. It needs both if it is itself behind such a route. " +
-				"For a VirtualService, it must be named or labeled like a gateway. A peer for monitoring does not count, nor does ingress-nginx for a route of Traefik."},
+				"For a VirtualService, it must be named or labeled like a gateway. A peer for monitoring does not count, nor does ingress-nginx for a route of Traefik. " +
+				"The controller's own egress is checked if the input has its pods or its policy. Lint knows the labels of Traefik, NGINX, HAProxy, Kong, APISIX, Istio and the pods of a Gateway, and matches them with the route's class."},
 		{WebhookDenied, "The API server may not reach an admission webhook or an APIService.",
 			"Any `ipBlock` counts as a possible source, and so does any other namespace that is not for monitoring, because the API server may connect through a proxy."},
 		{ScrapeDenied, "No scraper may reach a port that is declared for metrics.",
 			"A ServiceMonitor, a PodMonitor, a Service port with `metrics` in its name, or the annotations `prometheus.io/scrape` and `prometheus.io/port` declare the port. " +
-				"A port's name counts only if the input has no monitors. If the input has no sign of a scraper, a port that is open to its whole namespace is exempt."},
+				"A port's name counts only if the input has no monitors. If the input has no sign of a scraper, a port that is open to its whole namespace is exempt. " +
+				"The egress of Prometheus or vmagent is checked for the targets of monitors, or for annotated ports if there are no monitors."},
 		{APIServerDenied, "A ServiceAccount has a role, but none of its pods may reach the API server.",
 			"Without the EndpointSlice `default/kubernetes` in the input, any `ipBlock` with port 443, 6443, 8443 or 16443 counts as access. " +
 				"Only 6443 counts if another policy relies on that port or has the Service IPs of k3s. A Role that only reads ConfigMaps and Secrets is exempt. " +
@@ -58,7 +64,7 @@ func Checks() []Check {
 			"Policies apply after the Service's IP is translated. Without the Service `default/kubernetes` in the input, lint assumes its default IP in kubeadm, k3s or MicroK8s."},
 		{DNSDenied, "A pod uses names, but may not reach the cluster's DNS servers.",
 			"A pod uses names if its configuration has a host name, or if its egress rules allow a domain or other pods. " +
-				"A namespace-wide rule for other pods does not count where DNS is granted pod by pod. " +
+				"A namespace-wide rule for other pods does not count where DNS is granted pod by pod. No rule for other pods counts for an ingress controller or a scraper, because they dial pod IPs. " +
 				"A pod with its own name servers, or with a rule for another resolver, is exempt."},
 		{SelectorMatchesNone, "A selector matches no pod or namespace.",
 			"Lint reports it only where the input has all pods, and one of them has a similar name or labels. A workload without replicas counts as a pod. " +
@@ -73,5 +79,8 @@ func Checks() []Check {
 			"The peer selects pods by that label, instead of a domain or the API server."},
 		{PriorityConflict, "Two ClusterNetworkPolicies have the same tier and priority, and different actions for a pod.",
 			"The API leaves their order undefined. Kith sorts them by name."},
+		{DependsOnNode, "An outside client of a Service is allowed or denied depending on the node that receives it.",
+			"This is a warning, which does not change the exit code. With `externalTrafficPolicy: Cluster`, a policy sees the client's IP if the receiving node runs the pod, " +
+				"and otherwise that node's IP. The policies must admit either the nodes and all clients of the Service, or neither. A cluster with a single node is exempt."},
 	}
 }

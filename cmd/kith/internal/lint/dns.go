@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/software"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -124,6 +125,7 @@ func (l *linter) signOfNames(p pod) string {
 			case r.NamesDomains():
 				return "its egress rules name a domain"
 			case isGrantedByPod && owner.Subject.Empty() && !hasDNS(r):
+			case software.DialsPodIPs(p.Labels) && !hasDNS(r):
 			case slices.ContainsFunc(r.Peers, isNamed) && !slices.ContainsFunc(r.Peers, isOpenShiftAPIServer):
 				return "it is a client of other pods"
 			case slices.Contains(r.Ports, onePort(identity.TCP, dnsPort)):

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -21,7 +22,10 @@ type Input struct {
 	Workloads  []Workload
 	Services   []Service
 	Backends   []Backend
+	Frontends  []frontend.Port
 	ConfigMaps map[Object][]Address
+	// IngressClasses has the controller of each IngressClass. The default class also has the key "".
+	IngressClasses map[string]string
 	// Ignored has the value of IgnoreKey for each object with that annotation.
 	Ignored map[Object]string
 	// Generators lists, by namespace, the charts and custom resources that may create pods which the input lacks.
@@ -138,6 +142,8 @@ type Backend struct {
 	Namespace      string
 	IsLoadBalancer bool // the clients are outside the cluster
 	IsForTraefik   bool
+	// Class names the IngressClass, the Gateway or the API group of a route. It is empty for the default IngressClass.
+	Class string
 	// One of these fields is set. Port is a port of the pods or of the Services.
 	Service        string
 	Services, Pods labels.Selector

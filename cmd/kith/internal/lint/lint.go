@@ -32,6 +32,8 @@ const maxNames = 3
 // Report is the result of Run.
 type Report struct {
 	Findings []Finding `json:"findings"`
+	// Warnings do not change the exit code.
+	Warnings []Finding `json:"warnings,omitempty"`
 	Policies int       `json:"policies"` // the number of checked policies
 	Silenced int       `json:"silenced"` // the number of findings that IgnoreKey removed
 	// Unknown describes what could not be checked.
@@ -53,6 +55,8 @@ type Finding struct {
 	key string
 	// cause, if set, is equal for the findings that are reported as one.
 	cause string
+	// policies together cause a warning.
+	policies []policy.Name
 }
 
 // Connection is a connection that the policies deny.
@@ -97,6 +101,8 @@ type linter struct {
 	lacksPods     map[string]bool            // set if a policy refers to pods that may exist outside the input
 	unchecked     map[string][]string        // the names of other unknown things, by the text that introduces them
 	reported      map[string]bool            // by Connection.key
+	hasMonitors   bool                       // the input has a ServiceMonitor or a PodMonitor
+	addOns        []pod                      // the ingress controllers and scrapers
 	hasScraper    bool                       // the input has a monitor, or a namespace for monitoring
 }
 
@@ -115,6 +121,7 @@ func runChecks(in Input) Report {
 		}
 	}
 	l.checkPriorities()
+	l.checkReceivingNodes()
 	if !in.LacksForeignPolicies {
 		l.checkDNS()
 		l.checkAPIServer()
@@ -208,7 +215,11 @@ func (l *linter) add(f Finding, related ...Object) {
 			return
 		}
 	}
-	l.report.Findings = append(l.report.Findings, f)
+	if f.Code.IsWarning() {
+		l.report.Warnings = append(l.report.Warnings, f)
+	} else {
+		l.report.Findings = append(l.report.Findings, f)
+	}
 }
 
 func (l *linter) ignores(o Object, code Code) bool {

@@ -6,6 +6,7 @@ package lintreport
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -24,6 +25,7 @@ func Print(w io.Writer, r lint.Report, format output.Format) error {
 	if len(r.Unknown) > 0 {
 		unknown = output.OneLine("Unknown, and not checked: "+strings.Join(r.Unknown, "; ")) + "\n"
 	}
+	all := slices.Concat(r.Findings, r.Warnings)
 	var err error
 	switch format {
 	case output.JSON, output.YAML:
@@ -31,9 +33,9 @@ func Print(w io.Writer, r lint.Report, format output.Format) error {
 	case "sarif":
 		err = output.JSON.Write(w, sarif(r))
 	case "markdown":
-		_, err = fmt.Fprintf(w, "**Network policy lint.** %s\n%s%s", summary(r), Markdown(r.Findings, commentBudget), codeBlock(unknown))
+		_, err = fmt.Fprintf(w, "**Network policy lint.** %s\n%s%s", summary(r), Markdown(all, commentBudget), codeBlock(unknown))
 	default:
-		_, err = fmt.Fprintf(w, "%s%s\n%s", Text(r.Findings), summary(r), unknown)
+		_, err = fmt.Fprintf(w, "%s%s\n%s", Text(all), summary(r), unknown)
 	}
 	return err
 }
@@ -47,6 +49,9 @@ func summary(r lint.Report) string {
 		text += " in 1 policy"
 	} else {
 		text += fmt.Sprintf(" in %d policies", r.Policies)
+	}
+	if len(r.Warnings) > 0 {
+		text += ", and " + phrase.Count(len(r.Warnings), "warning")
 	}
 	if r.Silenced > 0 {
 		text += fmt.Sprintf(" (%d silenced)", r.Silenced)
@@ -98,6 +103,9 @@ func paragraph(f lint.Finding) string {
 	position := ""
 	if f.File != "" {
 		position = fmt.Sprintf("%s:%d: ", output.OneLine(f.File), f.Line)
+	}
+	if f.Code.IsWarning() {
+		position += "warning: "
 	}
 	return fmt.Sprintf("%s%s: %s", position, f.Code, body(f))
 }

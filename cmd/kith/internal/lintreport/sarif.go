@@ -3,6 +3,7 @@ package lintreport
 import (
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
@@ -19,7 +20,11 @@ func sarif(r lint.Report) object {
 			"help": object{"text": c.Details, "markdown": c.Details},
 		})
 	}
-	for _, f := range r.Findings {
+	for _, f := range slices.Concat(r.Findings, r.Warnings) {
+		level := "warning"
+		if f.Code.IsWarning() {
+			level = "note" // code scanning can be set to fail on the level of the findings
+		}
 		location := object{"logicalLocations": []object{{"fullyQualifiedName": f.Object.String(), "kind": "resource"}}}
 		if f.File != "" {
 			uri := url.URL{Path: filepath.ToSlash(filepath.Clean(f.File))}
@@ -28,7 +33,7 @@ func sarif(r lint.Report) object {
 			}
 			location["physicalLocation"] = object{"artifactLocation": object{"uri": uri.String()}, "region": object{"startLine": f.Line}}
 		}
-		results = append(results, object{"ruleId": f.Code, "level": "warning", "message": sarifMessage(body(f)), "locations": []object{location}})
+		results = append(results, object{"ruleId": f.Code, "level": level, "message": sarifMessage(body(f)), "locations": []object{location}})
 	}
 	for _, text := range r.Unknown {
 		notifications = append(notifications, object{"level": "note", "message": sarifMessage("Unknown, and not checked: " + text + "\n")})

@@ -23,7 +23,7 @@ import (
 
 const (
 	// Label marks the temporary pods. Its value is the name of the task.
-	Label         = "kith.network/node-task"
+	Label         = cluster.NodeTaskLabel
 	containerName = "task"
 	// maxPodLifetime is the pods' activeDeadlineSeconds, which stops a pod that a killed command left behind.
 	maxPodLifetime = time.Hour

@@ -3,7 +3,9 @@ package trial
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -42,7 +44,9 @@ func (o Options) printFindings(ctx context.Context, k *cluster.Client, files lin
 	for _, text := range declared.Unread {
 		fmt.Fprintln(o.Err, "note: lint did not check "+text)
 	}
-	if found := lint.Introduced(live.Lint, live.Lint.WithPolicies(files, time.Now())); len(found) > 0 {
+	after := live.Lint.WithPolicies(files, time.Now())
+	fmt.Fprint(o.Err, lintreport.Text(lint.WarningsOfChange(live.Lint, after, slices.Collect(maps.Keys(files.Policies)))))
+	if found := lint.Introduced(live.Lint, after); len(found) > 0 {
 		fmt.Fprintf(o.Out, "%s\n\n%s", lintreport.Introduction(found), lintreport.Text(found))
 	}
 }

@@ -62,7 +62,11 @@ func describeDryRun(r impact.Report) ui.Rehearsal {
 	add("Would be denied", describeConnections(why.Stops, r.Denied))
 	add("Would be allowed", describeConnections(why.Passes, r.Allowed))
 	add("Effect unknown", describeConnections(why.Unclear, r.Unknown))
-	var unused, changes []ui.Line
+	var warnings, unused, changes []ui.Line
+	for _, w := range r.Warnings {
+		warnings = append(warnings, ui.Line{Verdict: why.Unclear, Says: w.Object.String() + " " + w.Message, Below: []string{w.Advice}})
+	}
+	add("Warnings", warnings)
 	for _, rule := range r.UnusedRules {
 		unused = append(unused, ui.Line{Verdict: why.Unclear, Says: rule.String()})
 	}

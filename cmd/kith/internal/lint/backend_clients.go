@@ -1,0 +1,71 @@
+package lint
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/internal/software"
+	"github.com/kithnet/kith/policy"
+)
+
+// findAddOns returns the pods that may serve routes or scrape metrics. A policy for such pods gives a stand-in if the
+// input lacks the pods themselves.
+func (l *linter) findAddOns() (all []pod) {
+	isAddOn := func(labels map[string]string) bool {
+		return software.IsIngressController(labels) || software.MayScrape(labels)
+	}
+	for _, namespace := range l.names {
+		all = append(all, where(l.pods[namespace], func(p pod) bool {
+			return isAddOn(p.Labels) && !p.workload.Finished && !strings.HasSuffix(p.workload.Object.Kind, "Job")
+		})...)
+		for _, p := range l.policies[namespace] {
+			if required, exact := exactLabels(p.Subject); exact && isAddOn(required) && l.locate(p, "").File != "" {
+				all = append(all, where(l.possible(p), pod.isStandIn)...)
+			}
+		}
+	}
+	return all
+}
+
+// knownClients returns the pods of which one must reach a backend, the most likely one first.
+func (l *linter) knownClients(b Backend) []pod {
+	if b.Code == RouteDenied && !b.IsLoadBalancer {
+		class := b.Class
+		if b.Object.Kind == "Ingress" {
+			class = cmp.Or(l.IngressClasses[class], class)
+		}
+		return where(l.addOns, func(p pod) bool { return software.ServesClass(p.Labels, class) })
+	}
+	// A port's name makes no scraper connect, and an operator's Prometheus ignores annotations.
+	isTarget := strings.HasSuffix(b.Object.Kind, "Monitor") || b.Service == "" && !l.hasMonitors
+	scrapers := where(l.addOns, func(p pod) bool { return software.IsScraper(p.Labels) })
+	if b.Code != ScrapeDenied || !isTarget || len(scrapers) == 0 {
+		return nil
+	}
+	return append(scrapers, where(l.addOns, func(p pod) bool { return software.MayScrape(p.Labels) && !software.IsScraper(p.Labels) })...)
+}
+
+// deniedAtKnownClients returns the denied sides of the connection from a backend's controller or scraper, if that
+// client's egress is denied and no other such client may connect.
+func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.Port) (first []side) {
+	clients := l.knownClients(b)
+	if len(clients) == 0 && b.Code == RouteDenied && !b.IsLoadBalancer && l.isolatesEgressOutside(b.Namespace) {
+		l.addUnknown("the egress of the controller of", b.Object.String())
+	}
+	for _, client := range clients {
+		denied := l.deniedSides(client, servers, ports)
+		if denied == nil || l.mayBeFromChart(client) || slices.ContainsFunc(servers, client.isSame) {
+			return nil
+		}
+		if first == nil && denied[0].direction == policy.Egress {
+			first = denied
+		}
+	}
+	return first
+}
+
+// isolatesEgressOutside reports whether a policy restricts the egress of pods in another namespace.
+func (l *linter) isolatesEgressOutside(namespace string) bool {
+	return slices.ContainsFunc(l.Cluster.Policies, func(p policy.Policy) bool { return p.Egress != nil && p.Namespace != namespace })
+}

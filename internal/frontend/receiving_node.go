@@ -1,0 +1,203 @@
+package frontend
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"go4.org/netipx"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/peercidrs"
+	"github.com/kithnet/kith/internal/phrase"
+	"github.com/kithnet/kith/policy"
+)
+
+// Remedy says how to make a verdict independent of the receiving node.
+const Remedy = "set externalTrafficPolicy: Local and admit the clients, or admit the nodes and all clients of the Service, which loadBalancerSourceRanges can limit"
+
+// NodeDependence is a port on which an outside client's verdict depends on the node that receives the connection.
+type NodeDependence struct {
+	Port
+	Pod identity.Pod
+	// Policies isolate the pod. The first has a rule that admits nodes or outside clients to the port.
+	Policies []policy.Name
+	// Effect continues a sentence about the first policy.
+	Effect string
+}
+
+// NodeDependences returns the ports whose verdicts depend on the receiving node. It reads only NetworkPolicies, because
+// an ingress rule of a ClusterNetworkPolicy matches only pods.
+func NodeDependences(c policy.Cluster, ports []Port) (all []NodeDependence) {
+	if len(c.Nodes) == 1 || !slices.ContainsFunc(ports, Port.IsForwarded) {
+		return nil
+	}
+	podRange := EstimatePodRange(c, nil)
+	for _, port := range ports {
+		for _, pod := range c.Pods {
+			if !port.IsForwarded() || port.NumberOn(pod) == 0 {
+				continue
+			}
+			a := admission{Cluster: c, port: port, pod: pod, podRange: slices.Clip(podRange)}
+			a.addPolicies()
+			if effect := a.effect(); effect != "" {
+				all = append(all, NodeDependence{port, pod, a.isolating, effect})
+				break
+			}
+		}
+	}
+	return all
+}
+
+// admission collects the IPs that a pod's policies admit to one port.
+type admission struct {
+	policy.Cluster
+	port      Port
+	pod       identity.Pod
+	podRange  []netip.Prefix
+	isolating []policy.Name
+	admitted  netipx.IPSetBuilder
+}
+
+func (a *admission) addPolicies() {
+	var others []policy.Name
+	for _, p := range a.Policies {
+		if p.Tier != policy.NetworkPolicy || p.Ingress == nil || !p.Selects(a.pod.Namespace, nil, labels.Set(a.pod.Labels)) {
+			continue
+		}
+		var blocks []policy.Block
+		for _, rule := range *p.Ingress {
+			if rule.AllPorts || slices.ContainsFunc(rule.Ports, a.isTarget) {
+				blocks = append(blocks, a.blocksOf(rule)...)
+			}
+		}
+		for _, b := range blocks {
+			a.addBlock(b)
+		}
+		if len(blocks) > 0 {
+			a.isolating = append(a.isolating, p.Key())
+		} else {
+			others = append(others, p.Key())
+		}
+	}
+	a.isolating = append(a.isolating, others...)
+}
+
+func (a *admission) isTarget(p policy.Port) bool {
+	number := a.port.NumberOn(a.pod)
+	if p.Protocol != a.port.Target.Protocol {
+		return false
+	}
+	if p.Name != "" {
+		return slices.Contains(identity.PortNumbers(a.pod.Ports, p.Protocol, p.Name), number)
+	}
+	return p.First <= number && number <= p.Last
+}
+
+// blocksOf returns the IPs that a rule admits regardless of labels.
+func (a *admission) blocksOf(rule policy.Rule) (all []policy.Block) {
+	if rule.AllPeers {
+		return []policy.Block{{CIDR: netip.MustParsePrefix("0.0.0.0/0")}, {CIDR: netip.MustParsePrefix("::/0")}}
+	}
+	for _, peer := range rule.Peers {
+		if peer.Block != nil {
+			all = append(all, *peer.Block)
+		}
+	}
+	if rule.NamesAPIServer() {
+		for _, ip := range a.APIServerSources() {
+			all = append(all, policy.Block{CIDR: netip.PrefixFrom(ip, ip.BitLen())})
+		}
+	}
+	return all
+}
+
+func (a *admission) addBlock(b policy.Block) {
+	var block netipx.IPSetBuilder
+	block.AddPrefix(b.CIDR)
+	for _, except := range b.Except {
+		block.RemovePrefix(except)
+	}
+	a.admitted.AddSet(setOf(&block))
+	if len(b.Except) == 1 && a.mayBePodRange(b.Except[0]) {
+		a.podRange = append(a.podRange, b.Except[0])
+	}
+}
+
+// mayBePodRange reports whether the only exception of an ipBlock may be the real pod range, which its author knows
+// better than the estimate does.
+func (a *admission) mayBePodRange(except netip.Prefix) bool {
+	const longestIPv4Range, longestIPv6Range = 22, 62
+	isLarge := except.Bits() <= longestIPv4Range || except.Addr().Is6() && except.Bits() <= longestIPv6Range
+	return slices.ContainsFunc(a.podRange, except.Overlaps) || len(a.Nodes) == 0 && isLarge && hasPrivateIPs(except)
+}
+
+func hasPrivateIPs(p netip.Prefix) bool {
+	return p.Addr().IsPrivate() || slices.ContainsFunc(peercidrs.PrivateRanges(), p.Overlaps)
+}
+
+// outside returns the part of some networks that hosts outside the pod network can have, in the family of like.
+func (a *admission) outside(networks []netip.Prefix, like netip.Addr) *netipx.IPSetBuilder {
+	var b netipx.IPSetBuilder
+	for _, p := range networks {
+		if p.Addr().Is4() == like.Is4() {
+			b.AddPrefix(p)
+		}
+	}
+	for _, p := range a.podRange {
+		b.RemovePrefix(p)
+	}
+	for _, unrouted := range []string{"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3", "::/3", "fe00::/7"} {
+		b.RemovePrefix(netip.MustParsePrefix(unrouted))
+	}
+	return &b
+}
+
+// effect returns NodeDependence.Effect, or "" if the receiving node does not matter.
+func (a *admission) effect() string {
+	families := a.port.Families
+	if len(families) == 0 {
+		families = []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}
+	}
+	for _, family := range families {
+		if who, outcome := a.effectIn(family); who != "" {
+			return fmt.Sprintf("admits %s to %d/%s over %s, and Service %s has externalTrafficPolicy: Cluster, so %s",
+				who, a.port.NumberOn(a.pod), a.port.Target.Protocol, phrase.Family(family), a.port.Name(), outcome)
+		}
+	}
+	return ""
+}
+
+func (a *admission) effectIn(family netip.Addr) (who, outcome string) {
+	admitted, nodes := setOf(&a.admitted), NodeSources(a.Nodes, family)
+	deniedNodes := slices.DeleteFunc(slices.Clone(nodes), admitted.Contains)
+	clients := a.outside(a.port.Clients(family), family)
+	admitsClients := setOf(clients).Overlaps(admitted)
+	clients.RemoveSet(admitted)
+	deniesClients := len(setOf(clients).Ranges()) > 0
+	const onlyOwnNode = "a client passes only if the node that receives it runs the pod"
+	switch {
+	case len(a.Nodes) == 0:
+		networks := setOf(a.outside(admitted.Prefixes(), family)).Prefixes()
+		if len(networks) > 0 && deniesClients {
+			return "only some IPs", "the policy sees a client's IP only if the receiving node runs the pod, and otherwise that node's IP"
+		}
+		others := a.outside(networks, family)
+		others.RemoveSet(setOf(a.outside(a.port.Clients(family), family)))
+		mayAdmitNodes := len(setOf(others).Ranges()) > 0 || slices.ContainsFunc(networks, hasPrivateIPs)
+		if admitsClients && !mayAdmitNodes {
+			return "only the Service's source ranges", onlyOwnNode
+		}
+	case len(nodes) == 0: // the cluster lacks this family
+	case len(deniedNodes) == 0:
+		if deniesClients {
+			return "the nodes, but not all outside clients,", "the other clients pass unless the node that receives them runs the pod"
+		}
+	case len(deniedNodes) < len(nodes):
+		return "only some nodes", fmt.Sprintf("every client passes through those nodes, and none is forwarded by %s", deniedNodes[0])
+	case admitsClients:
+		return "outside clients, but no node,", onlyOwnNode
+	}
+	return "", ""
+}

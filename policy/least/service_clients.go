@@ -1,0 +1,177 @@
+package least
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/frontend"
+	"github.com/kithnet/kith/internal/supernet"
+	"github.com/kithnet/kith/policy"
+)
+
+// frontendsOf returns the ports of Services that lead to the server's port.
+func (cs *clusterSnapshot) frontendsOf(k trafficKey) (all []frontend.Port) {
+	if k.to.workload == nil || k.port == 0 {
+		return nil
+	}
+	for _, f := range cs.frontends {
+		if f.Namespace != k.to.namespace || f.Target.Protocol != protocolOf(k.protocol) {
+			continue
+		}
+		if slices.ContainsFunc(k.to.pods, func(p identity.Pod) bool { return f.NumberOn(cs.pods[p.Key()]) == k.port }) {
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+// mayBeForwarded reports whether t may be the outside clients of a Service that any node forwards to the server.
+func (t *trafficGroup) mayBeForwarded() bool {
+	isOutsideOrNode := t.from.workload == nil && t.peerKindFor(policy.Ingress) != apiServerPeers
+	return isOutsideOrNode && slices.ContainsFunc(t.frontends, frontend.Port.IsForwarded)
+}
+
+// acceptedClients returns the networks that the Services of t accept through any node.
+func (cs *clusterSnapshot) acceptedClients(t *trafficGroup) (all []netip.Prefix) {
+	for _, f := range t.frontends {
+		if !f.IsForwarded() {
+			continue
+		}
+		families := f.Families
+		if len(families) == 0 {
+			for _, s := range t.samples {
+				families = append(families, s.Source)
+			}
+		}
+		for _, family := range families {
+			all = append(all, f.Clients(family)...)
+		}
+	}
+	return outermost(all)
+}
+
+// isInSourceRanges reports whether a Service's source ranges state that the client of t is wanted.
+func (t *trafficGroup) isInSourceRanges() bool {
+	return slices.ContainsFunc(t.frontends, func(f frontend.Port) bool {
+		return f.IsForwarded() && covers(f.SourceRanges, t.from.prefix())
+	})
+}
+
+// addServiceClients adds the peers for the ports to which any node forwards outside clients, and returns the traffic
+// that those peers do not replace. Such a port must admit the nodes, and so admits every client through some node. It
+// therefore gets a rule for all clients, which passes them through the pod's own node too.
+func (r *Result) addServiceClients(needed *peerList, traffic []*trafficGroup, ports publicPortSet) (rest []*trafficGroup) {
+	isUndecided := map[string]bool{}
+	for _, t := range traffic {
+		if ports.isUndecided(t) && !t.isInSourceRanges() {
+			isUndecided[t.portText()] = true
+		}
+	}
+	for _, t := range traffic {
+		if !t.mayBeForwarded() || !r.snapshot.hasSeveralNodes {
+			rest = append(rest, t)
+			continue
+		}
+		clients := r.snapshot.acceptedClients(t)
+		for _, network := range clients {
+			if !isUndecided[t.portText()] && !covers(r.snapshot.podRange, network) {
+				needed.add(endpoint{address: network.Addr(), network: network}, serviceClients, t)
+			}
+			if isUndecided[t.portText()] || !r.snapshot.hasAllNodes(clients, network.Addr()) {
+				needed.add(anyNode(network.Addr()), nodePeers, t)
+			}
+		}
+		if isUndecided[t.portText()] || !r.snapshot.isAmongClients(t, clients) {
+			rest = append(rest, t)
+		}
+	}
+	return rest
+}
+
+// hasAllNodes reports whether a rule for the networks admits every current and future node in the family of like.
+func (cs *clusterSnapshot) hasAllNodes(networks []netip.Prefix, like netip.Addr) bool {
+	// A node without an IP in this family matches with its mesh IP, which the rule leaves out with the pod range.
+	isMeshIP := func(a netip.Addr) bool { return supernet.AnyContains(cs.podRange, a) }
+	return slices.Contains(networks, netip.PrefixFrom(like, 0).Masked()) && !slices.ContainsFunc(frontend.NodeSources(cs.Nodes, like), isMeshIP)
+}
+
+// isAmongClients reports whether a rule for the networks replaces a rule for the client of t.
+func (cs *clusterSnapshot) isAmongClients(t *trafficGroup, networks []netip.Prefix) bool {
+	for _, s := range t.samples {
+		if !t.from.isExternal() && !cs.hasAllNodes(networks, s.Source) {
+			return false
+		}
+		// Without the Nodes, nothing shows which node IP an ipBlock compares instead of a mesh IP.
+		if len(cs.Nodes) == 0 && supernet.AnyContains(cs.podRange, s.Source) {
+			return false
+		}
+	}
+	return !t.from.isExternal() || covers(networks, t.from.prefix())
+}
+
+// serviceClientsRule returns the rule for the networks that addServiceClients has added.
+func (r *Result) serviceClientsRule(s *workload, peerGroup []*peerPorts) policy.Rule {
+	rule := policy.Rule{Ports: peerGroup[0].ports}
+	clients, limits := "the loadBalancerSourceRanges", "To restrict the NodePort too, set externalTrafficPolicy: Local"
+	for _, p := range peerGroup {
+		rule.Peers = append(rule.Peers, policy.Peer{Block: r.snapshot.blockOutsidePods(p.network)})
+		if p.network.Bits() == 0 {
+			clients, limits = "all outside clients", "To restrict the port, set externalTrafficPolicy: Local or loadBalancerSourceRanges"
+		}
+	}
+	services := serviceNames(peerGroup, frontend.Port.IsForwarded)
+	rule.Name = fmt.Sprintf("%s of Service %s, because any node forwards them from its own IP.\n%s, and generate the policy again.", clients, services, limits)
+	r.addNote("%s admits %s at %s, because Service %s has externalTrafficPolicy: Cluster", s, clients, portList(rule.Ports), services)
+	return rule
+}
+
+// restrictionComment says under which condition a rule for some outside clients restricts a Service, or returns "".
+func (cs *clusterSnapshot) restrictionComment(peerGroup []*peerPorts) string {
+	forwarded := serviceNames(peerGroup, frontend.Port.IsForwarded)
+	local := serviceNames(peerGroup, func(f frontend.Port) bool { return f.IsExternal && f.IsLocal })
+	switch {
+	case forwarded != "" && cs.hasSeveralNodes:
+		return "\nOther clients pass through other nodes, unless Service " + forwarded + " gets externalTrafficPolicy: Local."
+	case forwarded != "":
+		return "\nThis restricts the clients only on a single node. With more nodes, Service " + forwarded + " needs externalTrafficPolicy: Local."
+	case local != "":
+		return "\nThis works only while Service " + local + " has externalTrafficPolicy: Local."
+	}
+	return ""
+}
+
+func serviceNames(peerGroup []*peerPorts, keep func(frontend.Port) bool) string {
+	var names []string
+	for _, p := range peerGroup {
+		for _, f := range p.frontends {
+			if keep(f) {
+				names = append(names, f.Service)
+			}
+		}
+	}
+	slices.Sort(names)
+	return joinNames(slices.Compact(names))
+}
+
+// noteNodeDependences reports the subjects' ports on which the receiving node decides, once the policies are added. Such
+// a port is undecided if the current policies deny a recorded client that passes through other nodes.
+func (r *Result) noteNodeDependences(subjects []*workload, added []policy.Policy) {
+	cs := r.snapshot
+	c := cs.Cluster
+	c.Policies = slices.Concat(c.Policies, added)
+	c.Pods = slices.DeleteFunc(slices.Clone(c.Pods), func(p identity.Pod) bool { return !slices.Contains(subjects, cs.workloadByPod[p.Key()]) })
+	for _, d := range frontend.NodeDependences(c, cs.frontends) {
+		isCutOffByMove := func(t *trafficGroup) bool {
+			isToPort := t.to.workload == cs.workloadByPod[d.Pod.Key()] && t.port == d.NumberOn(d.Pod)
+			isDeniedNow := t.count() > 0 && len(t.samples) == 0 // cannotAllowReason has deleted the samples
+			return isToPort && t.wasForwarded && isDeniedNow
+		}
+		if slices.ContainsFunc(r.allTraffic, isCutOffByMove) {
+			r.addUndecided("NetworkPolicy %s %s; if the recorded clients are wanted, generate their rule with --denied", d.Policies[0], d.Effect)
+		} else {
+			r.addNote("NetworkPolicy %s %s; %s", d.Policies[0], d.Effect, frontend.Remedy)
+		}
+	}
+}
