@@ -48,6 +48,8 @@ type Journey struct {
 	otherOwner        *Journey         // the trace through a Service, if a hostPort has the same IP and port
 	source            netip.Addr       // the source's IP; unset if the ends have no known IP family in common
 	otherFamily       *Journey         // the trace in the second IP family of dual-stack ends
+	entryNodes        []string         // the nodes that may receive the connection, if that is not known
+	entries           []Journey        // the traces through the first of entryNodes
 }
 
 // maxPaths limits the number of paths that are evaluated. The source and destination can each match many pods, and
@@ -104,7 +106,7 @@ func (w World) planFrom(j Journey, from []endpoint) (Journey, error) {
 			j.otherOwner = new(w.choosePath(j, others))
 		}
 	}
-	return w.choosePath(j, all), nil
+	return w.planEntryNodes(w.choosePath(j, all), all), nil
 }
 
 // OtherOwner returns another trace to try, if a hostPort and a Service have the destination's IP and port. The order of

@@ -50,8 +50,10 @@ type Result struct {
 	// Partial is true if the connection stops, but gets through to another pod or IP of the same destination.
 	Partial bool `json:"partial,omitempty"`
 	// Families has the verdict in each IP family that was traced. Stations describes the first.
-	Families   []FamilyResult `json:"families,omitempty"`
-	Encryption Encryption     `json:"encryption,omitempty"`
+	Families []FamilyResult `json:"families,omitempty"`
+	// EntryNodes has the verdict through each node that may receive an outside client, if the dialed IP is on no node.
+	EntryNodes []EntryResult `json:"entryNodes,omitempty"`
+	Encryption Encryption    `json:"encryption,omitempty"`
 	// EgressGateway is set if an EgressGateway selects the connection.
 	EgressGateway *agentapi.GatewayUse `json:"egressGateway,omitempty"`
 	Others        string               `json:"others,omitempty"`

@@ -28,10 +28,11 @@ const (
 type serviceAccess struct {
 	*Service
 	frontendType
-	port        ServicePort
-	address     netip.Addr // the IP that the user specified, if any
-	node        string     // the node of a NodePort or hostPort, or the one that has an external IP
-	usesPodPort bool       // the client uses a pod's own port, which a headless Service does not translate
+	port          ServicePort
+	address       netip.Addr // the IP that the user specified, if any
+	node          string     // the node of a NodePort or hostPort, or the one that has an external IP
+	isNodeAssumed bool       // the external IP is on no node, and node is one that may receive it
+	usesPodPort   bool       // the client uses a pod's own port, which a headless Service does not translate
 }
 
 // inferKind returns t with its Kind filled in, if the user gave a bare name. A pod of that name takes precedence over a

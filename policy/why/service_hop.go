@@ -33,6 +33,9 @@ func (c *connectionPath) serviceHop(h agentResponses) Station {
 	default:
 		s.Says = fmt.Sprintf("%s port %s → %s", c.service.Service, p, backend)
 	}
+	if c.service.isNodeAssumed {
+		s.addNote("these hops assume that %s receives the connection; whether the load balancer delivers it was not checked", c.dnatNode)
+	}
 	if c.ingressFlow.Source != c.from.address && c.to.node != "" {
 		s.addNote("after SNAT, policies see the node IP %s as the source", c.ingressFlow.Source)
 	}
@@ -43,7 +46,7 @@ func (c *connectionPath) serviceHop(h agentResponses) Station {
 		c.verifyDNATNode(&s, h)
 	}
 	if c.hasUnknownEntryNode() && s.Verdict != Stops {
-		effect := "pods see that node's address"
+		effect := "a pod's policies see the client's IP on that node, but the node's IP elsewhere"
 		if c.service.OuterNearOnly {
 			effect = "may change the client's IP and the port"
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -32,8 +33,9 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 	if c == nil || c.Allowed {
 		return nil, nil
 	}
-	if c.hasUnknownEntryNode() && !c.service.OuterNearOnly {
-		return nil, errors.New("the source that the pod sees depends on the load balancer: trace a NodePort")
+	mayEnterAnywhere := c.hasUnknownEntryNode() || c.service != nil && c.service.isNodeAssumed
+	if mayEnterAnywhere && !c.service.OuterNearOnly {
+		return nil, errors.New("the source that the pod sees depends on the load balancer: " + frontend.Remedy)
 	}
 	var all []Suggestion
 	for _, end := range []struct {

@@ -82,6 +82,8 @@ func Outcome(r why.Result) string {
 		text += partialSuffix
 	case r.Probe != nil && r.Probe.Outcome == agentapi.ProbeConnected:
 		text += ": a real connection succeeded"
+	case r.Verdict == why.Passes && len(r.EntryNodes) > 0:
+		text += " on every eligible node, if the load balancer delivers it"
 	case r.Verdict == why.Passes && endsOutside(r):
 		text = "leaves the cluster"
 	case r.Verdict == why.Unclear && allowedByPolicies(r):

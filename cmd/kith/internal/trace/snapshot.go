@@ -57,6 +57,11 @@ func BuildModel(s cluster.Snapshot) (w why.World, err error) {
 	w.Unfit, w.Secondary = map[string]string{}, map[netip.Addr][]string{}
 	for i, n := range nodes.Items {
 		w.Unfit[n.Name] = unhealthyConditions(&nodes.Items[i])
+		if slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
+		}) {
+			w.NotReady = append(w.NotReady, n.Name)
+		}
 		for _, a := range secondaryAddresses(n) {
 			w.Secondary[a] = append(w.Secondary[a], n.Name)
 		}

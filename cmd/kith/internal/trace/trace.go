@@ -92,8 +92,29 @@ func (r *Report) inEachFamily(update func(*Report)) {
 	r.Result = r.WithOtherFamily(other.Result)
 }
 
-// checkFamily sets the result by querying the agents along the planned path and its alternatives.
+// checkFamily sets the result of one IP family. It traces one receiving node at a time, because all those paths lead to
+// the same agents.
 func (r *Report) checkFamily(ctx context.Context) {
+	entries := slices.Clone(r.plannedPath.ThroughEachNode())
+	if len(entries) == 0 {
+		r.checkPlannedPath(ctx, maxCheckedDestinationPods)
+		return
+	}
+	results := make([]why.Result, len(entries))
+	for i := range entries {
+		through, maxPods := Report{plannedPath: entries[i], agents: r.agents}, maxCheckedDestinationPods
+		if i > 0 {
+			maxPods = 2 // the first trace has checked the pods, and a second path shows whether a failure is partial
+		}
+		through.checkPlannedPath(ctx, maxPods)
+		results[i], entries[i] = through.Result, through.plannedPath
+	}
+	result, shown := r.plannedPath.CompareNodes(results)
+	r.Result, r.plannedPath = result, entries[shown]
+}
+
+// checkPlannedPath sets the result by querying the agents along the planned path and its alternatives.
+func (r *Report) checkPlannedPath(ctx context.Context, maxPods int) {
 	r.Result, r.plannedPath = r.agents.checkPath(ctx, r.plannedPath)
 	if other, exists := r.plannedPath.OtherOwner(); exists && !r.IsTranslatedAsPlanned() {
 		if result, path := r.agents.checkPath(ctx, other); result.IsTranslatedAsPlanned() {
@@ -105,7 +126,7 @@ func (r *Report) checkFamily(ctx context.Context) {
 		others = slices.DeleteFunc(others, why.Journey.IsDenied) // only a path that works would change the result
 	}
 	if r.Verdict == why.Passes || r.Verdict == why.Stops && len(others) > 0 {
-		r.checkAlternativePaths(ctx, others)
+		r.checkAlternativePaths(ctx, others[:min(len(others), maxPods-1)])
 	}
 }
 
@@ -116,7 +137,7 @@ const maxCheckedDestinationPods = 8
 // checkAlternativePaths checks the paths to the other pods of the destination Service or workload. If one of them has a
 // worse result, that result replaces the report's.
 func (r *Report) checkAlternativePaths(ctx context.Context, others []why.Journey) {
-	results := make([]why.Result, min(len(others), maxCheckedDestinationPods-1))
+	results := make([]why.Result, len(others))
 	var group errgroup.Group
 	group.SetLimit(2) // an agent accepts only a few concurrent requests
 	for i := range results {

@@ -1,0 +1,54 @@
+package why
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+)
+
+func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
+	type changes = []func(*World)
+	onlyNodes, onlyClients := admitOnly("192.0.2.0/24"), admitOnly("203.0.113.0/24")
+	local := func(w *World) { w.Services[0].OuterNearOnly = true }
+	externalIP := func(w *World) { w.Services[0].IsLoadBalancer = false }
+	down := func(w *World) { w.NotReady = []string{"n-1"} }
+	excluded := func(w *World) { w.Cluster.Nodes[0].Labels = map[string]string{excludedFromLoadBalancers: ""} }
+	large := func(w *World) {
+		for i := range maxEntryNodes {
+			w.Cluster.Nodes = append(w.Cluster.Nodes, policy.Node{Name: fmt.Sprint("m-", i), Addresses: kithtest.Addrs(fmt.Sprint("192.0.2.", 10+i))})
+		}
+	}
+	for name, tt := range map[string]struct {
+		changes changes
+		want    Verdict
+		text    string
+	}{
+		"no policy":         {nil, Passes, "all eligible nodes agree: it passes through n-2, n-1"},
+		"closed":            {changes{admitOnly("198.51.100.0/24")}, Stops, "all eligible nodes agree: it stops through n-2, n-1"},
+		"only nodes":        {changes{onlyNodes}, Unclear, "depends on the node that receives it: it passes through n-1, and stops through n-2"},
+		"only clients":      {changes{onlyClients}, Unclear, "it passes through n-2, and stops through n-1"},
+		"Local":             {changes{onlyClients, local}, Passes, "it passes through n-2"},
+		"Local external IP": {changes{local, externalIP}, Unclear, "none of its pods is on n-1"},
+		"node is down":      {changes{onlyNodes, down}, Stops, "it stops through n-2"},
+		"node is excluded":  {changes{onlyClients, excluded}, Passes, "it passes through n-2"},
+		"many nodes":        {changes{admitOnly("198.51.100.0/24"), large}, Unclear, "only 32 of 34 eligible nodes"},
+	} {
+		w := dualStackCluster()
+		w.Secondary = nil
+		for _, change := range tt.changes {
+			change(&w)
+		}
+		j := mustPlan(t, w, "203.0.113.7", "192.0.2.100:80")
+		var results []Result
+		for _, through := range j.ThroughEachNode() {
+			results = append(results, arriveHealthy(through))
+		}
+		r, _ := j.CompareNodes(results)
+		if r.Verdict != tt.want || r.Families[0].Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
+			t.Errorf("%s: got %s\nwant %s, %q", name, resultText(r), tt.want, tt.text)
+		}
+	}
+}
