@@ -44,7 +44,10 @@ func TestFeaturesWorkAfterMigrationFromFlannel(t *testing.T) {
 	for _, feature := range []struct {
 		name  string
 		check func(*echo.Cluster)
-	}{{"node encryption", checkNodeEncryption}, {"egress gateway", checkEgressGateway}, {"node firewall", checkNodeFirewall}, {"firewalld", checkFirewalld}} {
+	}{
+		{"node encryption", checkNodeEncryption}, {"load balancer failover", checkFailover}, {"egress gateway", checkEgressGateway},
+		{"node firewall", checkNodeFirewall}, {"firewalld", checkFirewalld},
+	} {
 		c.Step(feature.name, func(c *fixture.Cluster) { feature.check(&echo.Cluster{Cluster: c, Servers: servers.Servers}) })
 	}
 	c.Step("API server and domain peers", checkTenantDenials)
