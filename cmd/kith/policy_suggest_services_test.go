@@ -53,7 +53,7 @@ func TestRuleForALoadBalancerFollowsItsService(t *testing.T) {
 	open := checkOutput(t, "policy suggest shop"+user, exitReady, "cidr: 0.0.0.0/0", "- 10.42.0.0/16", "# To restrict the port", "!172.16.0.9")
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, open, defaultDenySpec)+user, exitReady, "!warning", "!Rules that no")
 	checkOutput(t, "policy suggest shop --pod-cidr 10.32.0.0/12"+user, exitReady, "- 10.32.0.0/12", "!10.42.0.0/16")
-	checkOutput(t, suggest+tenantWithService(t, balancer, "", partner...), exitDifferent, "few clients on the internet", "# Other clients pass", "!cidr: 0.0.0.0/0")
+	checkOutput(t, suggest+tenantWithService(t, balancer, "", partner...), exitDifferent, "few clients on the internet", "# This applies only", "!cidr: 0.0.0.0/0")
 	checkOutput(t, suggest+tenantWithService(t, balancer+", loadBalancerSourceRanges: [198.51.100.0/24]", "", partner...), exitReady,
 		"cidr: 198.51.100.0/24", "cidr: 192.0.2.0/24", "!cidr: 0.0.0.0/0")
 	checkOutput(t, suggest+tenantWithService(t, balancer, "", lan[0]), exitReady, "172.16.0.9/32", "only on a single node", "!cidr: 0.0.0.0/0")
@@ -107,4 +107,32 @@ func TestClientOfAServiceGetsDNSWithoutARecordedQuery(t *testing.T) {
 	checkOutput(t, "policy suggest shop/web"+tenantWithService(t, "", "", pool, query), exitReady, "!kube-dns")
 	pool.Services = []string{"data/db"}
 	checkOutput(t, "policy suggest shop/web"+tenantWithService(t, "", "", pool, query), exitReady, "no query was recorded", "k8s-app: kube-dns")
+}
+
+func TestPortWithAListOfClientsIsNotOpenedToAll(t *testing.T) {
+	for _, client := range []string{"198.51.100.7/32", "172.16.0.9/32"} {
+		list := "{metadata: {namespace: shop, name: old}, spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: " + client + "}}]}]}}"
+		user := tenantWithService(t, "type: LoadBalancer", list, forwardedEntries(client)...)
+		checkOutput(t, "policy suggest shop --denied --node-cidr 192.0.2.0/24"+user, exitDifferent, "shop/old limits the clients", "!cidr: 0.0.0.0/0")
+	}
+}
+
+func TestRuleForAllClientsNeedsThePodRange(t *testing.T) {
+	user := tenantWithService(t, "type: LoadBalancer, ipFamilies: [IPv4, IPv6]", "", forwardedEntries("172.16.0.9/32")...)
+	checkOutput(t, "policy suggest shop"+user, exitDifferent, "their IPv6 range is unknown")
+	checkOutput(t, "policy suggest shop --pod-cidr fd00:42::/56 --node-cidr 10.42.200.0/24"+user, exitReady, "- fd00:42::/56", "- 10.42.0.0/17")
+}
+
+func TestDryRunWarnsOfAServiceInTheFiles(t *testing.T) {
+	service := lintObject("v1", "Service", "web", "spec: {type: NodePort, selector: {app: web}, ports: [{port: 8080}]}")
+	file := writeShopPolicies(t, service, "{podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 192.0.2.0/24}}]}]}")
+	checkOutput(t, "policy dry-run -f "+file+tenantWithService(t, "", "", forwardedEntries()[1]), exitReady, "warning: DependsOnReceivingNode")
+}
+
+func TestSingleConnectionToTheAPIServerGetsARuleUnlessItHasEnded(t *testing.T) {
+	record := `{"time":"2026-03-04T09:00:00Z","node":"n1","end":"egress","verdict":"allowed","protocol":"TCP",%s"destination":{"address":"192.0.2.10","port":6443,"apiServer":true},` +
+		`"source":{"address":"10.42.1.5","namespace":"shop","pod":"web-5d9f-x7"}}` + "\n"
+	ended, suggest := fmt.Sprintf(record, `"answered":true,`), "policy suggest shop --kubeconfig "+startTenantCluster(t, nil)+" --flows "
+	checkOutput(t, suggest+writeShopPolicies(t, ended), exitUsage, "only one connection")
+	checkOutput(t, suggest+writeShopPolicies(t, ended+fmt.Sprintf(record, "")), exitReady, "peer: api-server")
 }

@@ -149,10 +149,12 @@ func (s trafficStats) oneOffReason(t *trafficGroup) string {
 	return reasonOneOff
 }
 
-// isDeclared reports whether t is a proxy's connection to the backend of a route, or the API server's to a webhook. Both
-// clients pool their connections, so a single one may have carried all requests.
-func (cs *clusterSnapshot) isDeclared(t *trafficGroup) bool {
+// isPooled reports whether t is a proxy's connection to the backend of a route, the API server's to a webhook, or a
+// watch of the API server. Those clients pool their connections, so a single one may have carried all requests.
+func (cs *clusterSnapshot) isPooled(t *trafficGroup) bool {
 	switch {
+	case t.to.apiServer && t.from.workload != nil:
+		return slices.ContainsFunc(t.from.pods, func(p identity.Pod) bool { return cs.mayWatchAPI[p.Key()] })
 	case t.from.apiServer && !t.mayComeFromAnyNode():
 		return true
 	case t.from.isExternal() || !slices.ContainsFunc(t.frontends, func(f frontend.Port) bool { return f.IsRouted }):

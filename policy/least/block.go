@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy"
 )
@@ -108,7 +109,8 @@ func commonPrefix(a, b netip.Addr) netip.Prefix {
 func (cs *clusterSnapshot) findPodRange(given []netip.Prefix, traffic []*trafficGroup) []netip.Prefix {
 	var outside []netip.Addr
 	c := cs.Cluster
-	c.Pods = slices.Clone(c.Pods)
+	// A pod without a node has a placeholder IP, so only the records have its real ones.
+	c.Pods = slices.DeleteFunc(slices.Clone(c.Pods), func(p identity.Pod) bool { return p.Node == "" })
 	for _, t := range traffic {
 		for _, e := range []endpoint{t.from, t.to} {
 			if e.isExternal() && t.unattributedReason == "" && t.count() > 0 && !t.wentUnanswered() {
@@ -116,8 +118,13 @@ func (cs *clusterSnapshot) findPodRange(given []netip.Prefix, traffic []*traffic
 			}
 		}
 		for _, s := range t.samples {
-			// Pods from manifests have placeholder IPs, so only the records may have real ones.
 			c.Pods = append(c.Pods, slices.DeleteFunc(slices.Clone(s.pods), isSummarized)...)
+		}
+	}
+	widest := frontend.EstimatePodRange(c, nil)
+	for _, network := range cs.nodeCIDRs {
+		if covers(widest, network) {
+			outside = append(outside, network.Addr())
 		}
 	}
 	estimate := slices.DeleteFunc(frontend.EstimatePodRange(c, outside), func(p netip.Prefix) bool { return slices.ContainsFunc(given, p.Overlaps) })

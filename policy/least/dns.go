@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/software"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -17,7 +18,8 @@ func (r *Result) unrecordedDNSRule(s *workload) (rule policy.Rule, isNeeded bool
 		if t.isDNS() {
 			return rule, false
 		}
-		isNeeded = isNeeded || t.to.workload != nil && t.viaService
+		mayUseHeadlessName := len(t.frontends) > 0 && !software.DialsPodIPs(s.pods[0].Labels)
+		isNeeded = isNeeded || mayUseHeadlessName || t.to.workload != nil && t.viaService
 	}
 	i := slices.IndexFunc(r.snapshot.workloads, func(w *workload) bool {
 		return w.namespace == "kube-system" && w.pods[0].Labels["k8s-app"] == "kube-dns"

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/frontend"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/policy"
 )
@@ -62,32 +63,53 @@ func (t *trafficGroup) isInSourceRanges() bool {
 // addServiceClients adds the peers for the ports to which any node forwards outside clients, and returns the traffic
 // that those peers do not replace. Such a port must admit the nodes, and so admits every client through some node. It
 // therefore gets a rule for all clients, which passes them through the pod's own node too.
-func (r *Result) addServiceClients(needed *peerList, traffic []*trafficGroup, ports publicPortSet) (rest []*trafficGroup) {
-	isUndecided := map[string]bool{}
+func (r *Result) addServiceClients(s *workload, needed *peerList, traffic []*trafficGroup, public publicPortSet) (rest []*trafficGroup) {
+	cs, isRestricted := r.snapshot, r.restrictedPorts(s, traffic, public)
 	for _, t := range traffic {
-		if ports.isUndecided(t) && !t.isInSourceRanges() {
-			isUndecided[t.portText()] = true
-		}
-	}
-	for _, t := range traffic {
-		if !t.mayBeForwarded() || !r.snapshot.hasSeveralNodes {
+		if !t.mayBeForwarded() || isRestricted[t.portText()] || len(cs.Nodes) == 1 {
 			rest = append(rest, t)
 			continue
 		}
-		clients := r.snapshot.acceptedClients(t)
+		clients := cs.acceptedClients(t)
 		for _, network := range clients {
-			if !isUndecided[t.portText()] && !covers(r.snapshot.podRange, network) {
+			if cs.hasSeveralNodes && !covers(cs.podRange, network) {
 				needed.add(endpoint{address: network.Addr(), network: network}, serviceClients, t)
 			}
-			if isUndecided[t.portText()] || !r.snapshot.hasAllNodes(clients, network.Addr()) {
+			if !cs.hasSeveralNodes || !cs.hasAllNodes(clients, network.Addr()) {
 				needed.add(anyNode(network.Addr()), nodePeers, t)
 			}
 		}
-		if isUndecided[t.portText()] || !r.snapshot.isAmongClients(t, clients) {
+		if !cs.hasSeveralNodes || !cs.isAmongClients(t, clients) {
 			rest = append(rest, t)
 		}
 	}
 	return rest
+}
+
+// restrictedPorts returns the ports of s, by portText, that may be meant for only some outside clients. Either the
+// recorded clients may be partners, or a current policy lists the clients. needed is the traffic that needs a rule.
+func (r *Result) restrictedPorts(s *workload, needed []*trafficGroup, public publicPortSet) map[string]bool {
+	ports := map[string]bool{}
+	for _, t := range r.allowedTraffic {
+		if t.to.workload == s && public.isUndecided(t) && !t.isInSourceRanges() {
+			ports[t.portText()] = true
+		}
+	}
+	for _, t := range needed {
+		if !t.mayBeForwarded() || t.from.isExternal() {
+			continue
+		}
+		c := r.snapshot.Cluster
+		c.Pods = s.pods
+		for _, d := range frontend.NodeDependences(c, t.frontends) {
+			if len(d.SourceRanges) == 0 {
+				ports[t.portText()] = true
+				r.addUndecided("NetworkPolicy %s limits the clients of %s at %s, but the new rule for the nodes admits every client that they forward; "+
+					"set externalTrafficPolicy: Local on Service %s instead", d.Policies[0], s, t.portText(), d.Service)
+			}
+		}
+	}
+	return ports
 }
 
 // hasAllNodes reports whether a rule for the networks admits every current and future node in the family of like.
@@ -118,12 +140,15 @@ func (r *Result) serviceClientsRule(s *workload, peerGroup []*peerPorts) policy.
 	for _, p := range peerGroup {
 		rule.Peers = append(rule.Peers, policy.Peer{Block: r.snapshot.blockOutsidePods(p.network)})
 		if p.network.Bits() == 0 {
-			clients, limits = "all outside clients", "To restrict the port, set externalTrafficPolicy: Local or loadBalancerSourceRanges"
+			clients, limits = "all outside clients", "To restrict the port, set externalTrafficPolicy: Local, or loadBalancerSourceRanges if the load balancer is no proxy"
+			if !slices.ContainsFunc(r.snapshot.podRange, p.network.Overlaps) {
+				r.addUndecided("the rule for the outside clients of %s also admits all pods, because their %s range is unknown; name it with --pod-cidr", s, phrase.Family(p.address))
+			}
 		}
 	}
 	services := serviceNames(peerGroup, frontend.Port.IsForwarded)
-	rule.Name = fmt.Sprintf("%s of Service %s, because any node forwards them from its own IP.\n%s, and generate the policy again.", clients, services, limits)
-	r.addNote("%s admits %s at %s, because Service %s has externalTrafficPolicy: Cluster", s, clients, portList(rule.Ports), services)
+	rule.Name = fmt.Sprintf("%s of Service %s, because any node forwards them from its own IP.\n%s.\nThen generate the policy again.", clients, services, limits)
+	r.addNote("%s admits %s at %s, because Service %s has externalTrafficPolicy: Cluster, which hides the clients that a node forwards", s, clients, portList(rule.Ports), services)
 	return rule
 }
 
@@ -133,7 +158,7 @@ func (cs *clusterSnapshot) restrictionComment(peerGroup []*peerPorts) string {
 	local := serviceNames(peerGroup, func(f frontend.Port) bool { return f.IsExternal && f.IsLocal })
 	switch {
 	case forwarded != "" && cs.hasSeveralNodes:
-		return "\nOther clients pass through other nodes, unless Service " + forwarded + " gets externalTrafficPolicy: Local."
+		return "\nThis applies only on the pod's own node, unless Service " + forwarded + " gets externalTrafficPolicy: Local."
 	case forwarded != "":
 		return "\nThis restricts the clients only on a single node. With more nodes, Service " + forwarded + " needs externalTrafficPolicy: Local."
 	case local != "":
