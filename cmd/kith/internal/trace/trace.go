@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -92,6 +93,10 @@ func (r *Report) inEachFamily(update func(*Report)) {
 	r.Result = r.WithOtherFamily(other.Result)
 }
 
+// entryNodesTimeout is the time after which no third or later receiving node is traced. Each trace may wait for the
+// same unresponsive agent.
+const entryNodesTimeout = time.Minute
+
 // checkFamily sets the result of one IP family. It traces one receiving node at a time, because all those paths lead to
 // the same agents.
 func (r *Report) checkFamily(ctx context.Context) {
@@ -100,14 +105,15 @@ func (r *Report) checkFamily(ctx context.Context) {
 		r.checkPlannedPath(ctx, maxCheckedDestinationPods)
 		return
 	}
-	results := make([]why.Result, len(entries))
-	for i := range entries {
+	var results []why.Result
+	deadline := time.Now().Add(entryNodesTimeout)
+	for i := 0; i < len(entries) && (i < 2 || time.Now().Before(deadline)); i++ {
 		through, maxPods := Report{plannedPath: entries[i], agents: r.agents}, maxCheckedDestinationPods
 		if i > 0 {
 			maxPods = 2 // the first trace has checked the pods, and a second path shows whether a failure is partial
 		}
 		through.checkPlannedPath(ctx, maxPods)
-		results[i], entries[i] = through.Result, through.plannedPath
+		results, entries[i] = append(results, through.Result), through.plannedPath
 	}
 	result, shown := r.plannedPath.CompareNodes(results)
 	r.Result, r.plannedPath = result, entries[shown]
