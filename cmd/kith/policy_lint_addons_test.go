@@ -39,7 +39,11 @@ func lintCasesWithAddOns() []lintCase {
 	monitor := lintObject("monitoring.coreos.com/v1", "PodMonitor", "m", "spec: {selector: {matchLabels: {app: api}}, podMetricsEndpoints: [{port: main}]}")
 	class := lintObject("networking.k8s.io/v1", "IngressClass", "public", "spec: {controller: traefik.io/ingress-controller}")
 	metricsPort := lintObject("v1", "Service", "m", "spec: {selector: {app: api}, ports: [{name: metrics, port: 8080}]}")
+	annotated := lintObject("v1", "Service", "shop/m, annotations: {prometheus.io/scrape: 'true', prometheus.io/port: '8080'}", "spec: {selector: {app: api}}")
+	confined := lintPolicy("infra/own", "podSelector: {}, policyTypes: [Egress], egress: [{to: [{podSelector: {}}]}]")
 	return []lintCase{
+		{"scraper of one team", addOn("prometheus") + confined + annotated, ""},
+		{"controller that has a database", web + addOn("kong") + egress("kong", "web"), lint.DNSDenied},
 		{"controller without DNS", traefik, ""},
 		{"scraper without DNS", prometheus, ""},
 		{"controller's egress", traefik + ingress("traefik"), lint.RouteDenied},

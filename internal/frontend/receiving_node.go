@@ -15,7 +15,7 @@ import (
 )
 
 // Remedy says how to make a verdict independent of the receiving node.
-const Remedy = "set externalTrafficPolicy: Local and admit the clients, or admit the nodes and all clients of the Service, which loadBalancerSourceRanges can limit"
+const Remedy = "to restrict the clients, set externalTrafficPolicy: Local and admit their IPs; otherwise admit the nodes and all clients of the Service"
 
 // NodeDependence is a port on which an outside client's verdict depends on the node that receives the connection.
 type NodeDependence struct {

@@ -12,8 +12,9 @@ import (
 // controllerClasses maps the application name of a proxy that serves routes to a word in the names of its classes.
 func controllerClasses() [][2]string {
 	return [][2]string{
-		{"traefik", "traefik"}, {"ingress-nginx", "nginx"}, {"nginx-ingress", "nginx"}, {"haproxy-ingress", "haproxy"},
-		{"kubernetes-ingress", "haproxy"}, {"kong", "kong"}, {"apisix", "apisix"}, {"istio-ingressgateway", "istio"}, {"istio-ingress", "istio"},
+		{"traefik", "traefik"}, {"ingress-nginx", "nginx"}, {"nginx-ingress", "nginx"}, {"nginx-ingress-controller", "nginx"},
+		{"haproxy-ingress", "haproxy"}, {"kubernetes-ingress", "haproxy"}, {"kong", "kong"}, {"apisix", "apisix"},
+		{"istio-ingressgateway", "istio"}, {"istio-ingress", "istio"},
 	}
 }
 
@@ -79,7 +80,8 @@ func MayScrape(labels map[string]string) bool {
 	return IsScraper(labels) || isApplication(labels, collectorNames()...)
 }
 
-// DialsPodIPs reports whether a pod gets its servers' IPs from the API server, and so needs no DNS to reach them.
+// DialsPodIPs reports whether a pod gets its servers' IPs from the API server, and so needs no DNS to reach them. The
+// other proxies find their control plane or database by name.
 func DialsPodIPs(labels map[string]string) bool {
-	return IsIngressController(labels) || IsScraper(labels)
+	return IsScraper(labels) || slices.ContainsFunc([]string{"traefik", "nginx", "haproxy"}, func(class string) bool { return ServesClass(labels, class) })
 }

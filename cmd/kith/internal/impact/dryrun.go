@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -83,6 +84,9 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	r.Notes, r.OmittedKinds = append(notes, r.Notes...), applied.OmittedKinds
 	linted := found.Lint.WithPolicies(applied.Lint, time.Now())
 	linted.Cluster.Policies = after.Policies // without the deleted ones
+	linted.Frontends = append(slices.DeleteFunc(slices.Clone(found.Frontends), func(live frontend.Port) bool {
+		return slices.ContainsFunc(applied.Frontends, func(p frontend.Port) bool { return p.Name() == live.Name() })
+	}), applied.Frontends...)
 	r.Warnings = lint.WarningsOfChange(found.Lint, linted, changed)
 	return r, nil
 }

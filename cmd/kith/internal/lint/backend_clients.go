@@ -54,15 +54,32 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 		l.addUnknown("the egress of the controller of", b.Object.String())
 	}
 	for _, client := range clients {
+		isIsolated := len(side{direction: policy.Egress, subject: client}.isolating()) > 0
+		isOutsidePodNetwork := len(servers) == 0 || slices.ContainsFunc(servers, pod.isHostNetwork)
+		if isIsolated && isOutsidePodNetwork {
+			l.addUnknown("egress to nodes or outside hosts for", b.Object.String())
+		}
 		denied := l.deniedSides(client, servers, ports)
 		if denied == nil || l.mayBeFromChart(client) || slices.ContainsFunc(servers, client.isSame) {
 			return nil
 		}
-		if first == nil && denied[0].direction == policy.Egress {
+		if b.Code == ScrapeDenied && !l.hasMonitors && client.Namespace != b.Namespace && client.scrapesOnlyOwnNamespace() {
+			l.addUnknown("whether a scraper of another namespace reads the annotations of", b.Object.String())
+		} else if first == nil && denied[0].direction == policy.Egress {
 			first = denied
 		}
 	}
 	return first
+}
+
+// scrapesOnlyOwnNamespace reports whether a scraper has egress rules for pods, and all but those for DNS stay in its
+// namespace. It is then probably a team's own, which ignores the annotations of the rest of the cluster.
+func (p pod) scrapesOnlyOwnNamespace() bool {
+	var peers []policy.Peer
+	for _, r := range where(p.rules(policy.Egress), func(r policy.Rule) bool { return !hasDNS(r) }) {
+		peers = append(peers, where(r.Peers, policy.Peer.OfPods)...)
+	}
+	return len(peers) > 0 && !slices.ContainsFunc(peers, func(peer policy.Peer) bool { return !peer.OwnNamespace })
 }
 
 // isolatesEgressOutside reports whether a policy restricts the egress of pods in another namespace.

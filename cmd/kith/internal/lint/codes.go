@@ -55,7 +55,7 @@ func Checks() []Check {
 		{ScrapeDenied, "No scraper may reach a port that is declared for metrics.",
 			"A ServiceMonitor, a PodMonitor, a Service port with `metrics` in its name, or the annotations `prometheus.io/scrape` and `prometheus.io/port` declare the port. " +
 				"A port's name counts only if the input has no monitors. If the input has no sign of a scraper, a port that is open to its whole namespace is exempt. " +
-				"The egress of Prometheus or vmagent is checked for the targets of monitors, or for annotated ports if there are no monitors."},
+				"The egress of Prometheus or vmagent is checked for the targets of monitors, or for annotated ports if there are no monitors. Targets that are no pods or use `hostNetwork` are listed as unknown."},
 		{APIServerDenied, "A ServiceAccount has a role, but none of its pods may reach the API server.",
 			"Without the EndpointSlice `default/kubernetes` in the input, any `ipBlock` with port 443, 6443, 8443 or 16443 counts as access. " +
 				"Only 6443 counts if another policy relies on that port or has the Service IPs of k3s. A Role that only reads ConfigMaps and Secrets is exempt. " +
@@ -64,7 +64,7 @@ func Checks() []Check {
 			"Policies apply after the Service's IP is translated. Without the Service `default/kubernetes` in the input, lint assumes its default IP in kubeadm, k3s or MicroK8s."},
 		{DNSDenied, "A pod uses names, but may not reach the cluster's DNS servers.",
 			"A pod uses names if its configuration has a host name, or if its egress rules allow a domain or other pods. " +
-				"A namespace-wide rule for other pods does not count where DNS is granted pod by pod. No rule for other pods counts for an ingress controller or a scraper, because they dial pod IPs. " +
+				"A namespace-wide rule for other pods does not count where DNS is granted pod by pod. No rule for other pods counts for Traefik, an NGINX or HAProxy controller, or a scraper, because they dial pod IPs. " +
 				"A pod with its own name servers, or with a rule for another resolver, is exempt."},
 		{SelectorMatchesNone, "A selector matches no pod or namespace.",
 			"Lint reports it only where the input has all pods, and one of them has a similar name or labels. A workload without replicas counts as a pod. " +
