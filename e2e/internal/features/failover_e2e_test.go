@@ -64,6 +64,5 @@ func checkFailover(c *echo.Cluster) {
 	c.AwaitKith(why, 2, fmt.Sprintf("passes through %s, and stops through %s", c.NodeName(0), podNode))
 	const warning = "warning: DependsOnReceivingNode: NetworkPolicy default/site"
 	c.MustKith("policy lint -n default", 0, warning)
-	c.CLI.Stdin = "n\n"
-	c.MustKith("policy apply -f "+fixture.WriteTempFile(c.T, onlyNodes), 1, warning)
+	c.MustKith("policy apply -f "+fixture.WriteTempFile(c.T, onlyNodes), 0, "unchanged", warning)
 }
