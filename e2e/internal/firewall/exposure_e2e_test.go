@@ -139,8 +139,8 @@ func (c *testCluster) checkDiagnostics() {
 		for _, to := range []string{"node/" + c.NodeName(0) + ":30080", "node/" + c.NodeName(1) + ":8081", "node/" + c.NodeName(1) + ":10250"} {
 			c.MustKith(fmt.Sprintf("why %s %s", client, to), 1, "no rule of NodeFirewall web allows it")
 		}
-		// No node has the load balancer's IP, so the entry node is unknown.
-		c.MustKith(fmt.Sprintf("why %s %s", client, netip.AddrPortFrom(c.SpareAddresses(1)[family], 8443)), 2, "no rule of NodeFirewall web allows it")
+		// No node has the load balancer's IP, but every node's firewall denies the port.
+		c.MustKith(fmt.Sprintf("why %s %s", client, netip.AddrPortFrom(c.SpareAddresses(1)[family], 8443)), 1, "no rule of NodeFirewall web allows it", "all eligible nodes agree")
 	}
 	c.MustKith("flows --firewall --denied --port 30080", 0, "open connection", ":30080 UDP  denied at the node firewall", "via Service default/cluster")
 	c.MustKith("flows top --firewall --port 8443", 0, ":8443")
