@@ -109,8 +109,18 @@ func suggestionMutants() []mutant {
 		},
 		{
 			name: "a public port gets a rule for each client", file: "policy/least/rules.go",
-			right: "kind == publicClients && isPublicPort[t.portText()]", wrong: "len(isPublicPort) < 0",
+			right: "kind == publicClients && public.probably[t.portText()]", wrong: "false",
 			pkg: "./policy/least", test: "TestPortWithClientsInManyNetworksIsPublic",
+		},
+		{
+			name: "suggest ignores that nodes forward a Service's clients", file: "policy/least/service_clients.go",
+			right: "len(cs.Nodes) == 1", wrong: "true",
+			pkg: "./cmd/kith", test: "TestSuggestedPoliciesHoldUnderOtherPlacements",
+		},
+		{
+			name: "the pod range has no room for a new node", file: "internal/frontend/pod_range.go",
+			right: "min(bits, cidr.Bits())", wrong: "cidr.Bits()",
+			pkg: "./cmd/kith", test: "TestSuggestedPoliciesHoldUnderOtherPlacements",
 		},
 		{
 			name: "a declined trial keeps its policies", file: "cmd/kith/internal/trial/undo.go",
