@@ -5,8 +5,10 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/kithnet/kith/kithtest"
@@ -66,6 +68,44 @@ func TestRejoinLimitsFullExchanges(t *testing.T) {
 	got := exchanges.Load()
 	if limit := exchangeBurst + int64(exchangesPerInterval*time.Since(start)/a.config.Intervals.Rejoin); got > limit {
 		t.Errorf("got %d exchanges, want at most %d", got, limit)
+	}
+}
+
+func TestMembersSpreadTheirRejoinRounds(t *testing.T) {
+	const period = 5 * time.Second
+	newSeed := singleSeed("new", netip.MustParseAddrPort("192.0.2.1:7950"))
+	for name, tt := range map[string]struct {
+		members               int
+		seeds                 map[string][]netip.AddrPort
+		wantSpread, wantAllBy time.Duration
+	}{
+		"periodic":                  {250, nil, period / 2, period},
+		"new seed":                  {250, newSeed, period / 2, period},
+		"new seed in a small mesh":  {3, newSeed, 0, 2 * seedRoundSpacing},
+		"new seed of a lone member": {1, newSeed, 0, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start, waited := time.Now(), make([]time.Duration, tt.members)
+			var members sync.WaitGroup
+			for i := range waited {
+				r := newRoster("self", nil, nil)
+				for other := range tt.members {
+					r.entries[fmt.Sprint(other)] = memberEntry{alive: true}
+				}
+				r.setSeeds(tt.seeds)
+				members.Go(func() {
+					newRoundTimer(r, period).wait(t.Context(), period)
+					waited[i] = time.Since(start)
+				})
+			}
+			members.Wait()
+			if got := slices.Max(waited); got > tt.wantAllBy {
+				t.Errorf("%s: got the last round after %s, want at most %s", name, got, tt.wantAllBy)
+			}
+			if got := slices.Max(waited) - slices.Min(waited); got < tt.wantSpread {
+				t.Errorf("%s: got all rounds within %s, want at least %s", name, got, tt.wantSpread)
+			}
+		})
 	}
 }
 
