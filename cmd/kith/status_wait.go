@@ -20,8 +20,7 @@ import (
 const (
 	defaultStatusWait = 5 * time.Minute
 	// statusPollDelay spaces the polls of --wait, each of which queries every agent and lists all pods.
-	statusPollDelay        = 2 * time.Second
-	statusPollDelayPerNode = 20 * time.Millisecond
+	statusPollDelay = 2 * time.Second
 )
 
 // waitForStatus polls until the cluster is healthy and nothing is pending, and prints the last status.
@@ -52,7 +51,7 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 			return asExitFailure(fmt.Errorf("timed out after %s waiting for\n  %s", timeout, strings.Join(pending, "\n  ")))
 		}
 		progress.Waiting(pending...)
-		if !task.Sleep(ctx, max(statusPollDelay, time.Duration(len(all.Nodes))*statusPollDelayPerNode)) {
+		if !task.Sleep(ctx, max(statusPollDelay, cluster.QueryPause(len(all.Nodes)))) {
 			return asExitFailure(cluster.ErrInterrupted)
 		}
 	}

@@ -31,6 +31,11 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.Reports != nil {
+		if agents, err = c.Reports(ctx, Place{Nodes: nodes}.nodeNames()); err != nil {
+			return nil, err
+		}
+	}
 	own, err := c.createNamespace(ctx)
 	if err != nil {
 		return nil, err

@@ -238,3 +238,29 @@ func TestInterruptedRunLeavesNoNamespace(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTestedNodesAreAskedForReports(t *testing.T) {
+	f := newFakeCluster(t)
+	var asked []string
+	c := Cluster{
+		Core: f.CoreV1(), Networking: f.NetworkingV1(), Ask: f.fakeEchoClient,
+		Agents: func(context.Context) ([]Agent, error) { return []Agent{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}, nil },
+		Reports: func(ctx context.Context, nodes []string) ([]Agent, error) {
+			asked = append(asked, nodes...)
+			return f.agentReports(ctx)
+		},
+	}
+	var err error
+	f.test, err = Prepare(t.Context(), c, Options{Nodes: []string{"*2"}, Patience: time.Minute, Say: func(string) {}, Done: func(Result) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := f.test.Run(t.Context())
+	if err := errors.Join(err, f.test.Remove(t.Context())); err != nil || !r.Passed {
+		t.Errorf("got error %v and outcomes %q, want a pass", err, nonPassingOutcomes(r))
+	}
+	// The tunnel check compares the counters from before and after the traffic.
+	if want := []string{"n2", "n2"}; !slices.Equal(asked, want) {
+		t.Errorf("got requests to %q, want %q", asked, want)
+	}
+}

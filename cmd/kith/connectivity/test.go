@@ -25,8 +25,10 @@ type Cluster struct {
 	Networking networkingclient.NetworkingV1Interface
 	// Ask runs the kith-echo client in a pod, with the given standard input and output.
 	Ask func(ctx context.Context, namespace, pod string, questions io.Reader, replies io.Writer) error
-	// Agents returns the status report of every agent.
+	// Agents returns the status report of every agent. If Reports is set, only the node names are needed.
 	Agents func(context.Context) ([]Agent, error)
+	// Reports returns the status reports of the given nodes' agents. If it is nil, the reports come from Agents.
+	Reports func(ctx context.Context, nodes []string) ([]Agent, error)
 	// Why returns a one-line explanation of what blocks a connection, as `kith why` does, or "" if it finds no cause.
 	Why func(ctx context.Context, from, to string) string
 	// NodePaths runs the Nodes check, which connects the given nodes to each other. If it is nil, the check is omitted.
@@ -34,6 +36,14 @@ type Cluster struct {
 	// Objects runs the check Firewalls or Gateways on the given nodes. It returns no result if the cluster has no such
 	// object. If it is nil, both checks are omitted.
 	Objects func(ctx context.Context, check string, nodes []string) ([]Result, error)
+}
+
+// reportsOf returns the status reports of at least the given nodes.
+func (c Cluster) reportsOf(ctx context.Context, nodes []string) ([]Agent, error) {
+	if c.Reports == nil {
+		return c.Agents(ctx)
+	}
+	return c.Reports(ctx, nodes)
 }
 
 // Agent holds the status report of a node's agent, or the error that prevented reading it.
@@ -119,7 +129,7 @@ func (t *Test) runAll(ctx context.Context) error {
 		return err
 	}
 	if t.options.selectsAny(Tunnel) {
-		after, err := t.cluster.Agents(ctx)
+		after, err := t.cluster.reportsOf(ctx, t.topology.nodeNames())
 		if err != nil {
 			return err
 		}

@@ -13,8 +13,11 @@ import (
 func checkAgentsReady(agents []Agent, nodes []Node) Result {
 	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Says: phrase.Count(len(nodes), "node")}
 	for _, n := range nodes {
-		i := slices.IndexFunc(agents, func(a Agent) bool { return a.Node == n.Name })
-		switch a := agents[i]; {
+		a := Agent{Error: "the node no longer runs Kith"}
+		if i := slices.IndexFunc(agents, func(a Agent) bool { return a.Node == n.Name }); i >= 0 {
+			a = agents[i]
+		}
+		switch {
 		case a.Report == nil:
 			r.Failures = append(r.Failures, Failure{From: n.Name, Seen: a.Error})
 		case !a.Report.Ready:

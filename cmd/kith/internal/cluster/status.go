@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
@@ -61,17 +62,26 @@ const (
 // MaxFullReports is the largest number of agents for which Automatic selects full reports.
 const MaxFullReports = 32
 
-// Status returns the full report of every agent, through pods/exec. A node that does not respond is included, with its
-// Error set.
-func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) { return c.ExecReports(ctx, Full) }
+// QueryPause returns how long a command that polls must pause after it has queried the given number of agents. Each
+// query is a pods/exec through the API server.
+func QueryPause(agents int) time.Duration { return time.Duration(agents) * 20 * time.Millisecond }
 
-// ExecReports is like Reports for all nodes, but uses only pods/exec.
-func (c *Client) ExecReports(ctx context.Context, detail Detail) ([]NodeStatus, error) {
+// ExecReports is like Reports, but uses only pods/exec, and omits a named node that does not run Kith. A node that does
+// not respond is included, with its Error set.
+func (c *Client) ExecReports(ctx context.Context, detail Detail, only ...string) ([]NodeStatus, error) {
 	agents, err := c.Agents(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return collectReports(ctx, c, agents, detail), nil
+	return collectReports(ctx, c, agentsOn(agents, only), detail), nil
+}
+
+// agentsOn returns the agents of the named nodes, or all agents if no node is named.
+func agentsOn(agents []Agent, only []string) []Agent {
+	if len(only) == 0 {
+		return agents
+	}
+	return slices.DeleteFunc(agents, func(a Agent) bool { return !slices.Contains(only, a.Node) })
 }
 
 // Reports queries the agents of the named nodes, or of all nodes if none is named. An agent that pods/exec does not
@@ -86,7 +96,7 @@ func (c *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]
 			return nil, fmt.Errorf("node %s does not exist or does not run Kith", name)
 		}
 	}
-	agents = slices.DeleteFunc(agents, func(a Agent) bool { return len(only) > 0 && !slices.Contains(only, a.Node) })
+	agents = agentsOn(agents, only)
 	detail = detail.forAgents(len(agents))
 	nodes := queryEach(agents, func(a Agent) NodeStatus { return queryWithFallback(ctx, c, a, detail) })
 	c.addSandboxFailures(ctx, nodes)

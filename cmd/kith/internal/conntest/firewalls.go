@@ -34,7 +34,7 @@ func checkFirewalls(ctx context.Context, k *cluster.Client, nodes []string, r *c
 	if err != nil || len(objects) == 0 {
 		return cmp.Or(err, errNoObjects)
 	}
-	reports, err := reportsOf(ctx, k, nodes)
+	reports, err := k.ExecReports(ctx, cluster.Automatic, nodes...)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ func checkGateways(ctx context.Context, k *cluster.Client, nodes []string, r *co
 	if err != nil || len(objects) == 0 {
 		return cmp.Or(err, errNoObjects)
 	}
-	reports, err := reportsOf(ctx, k, nodes)
+	reports, err := k.ExecReports(ctx, cluster.Automatic, nodes...)
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package conntest
 import (
 	"context"
 	"errors"
-	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -38,10 +37,4 @@ func checkObjects(ctx context.Context, k *cluster.Client, check string, nodes, o
 		r.Next = ""
 	}
 	return []connectivity.Result{r}, nil
-}
-
-// reportsOf returns the status of the named nodes.
-func reportsOf(ctx context.Context, k *cluster.Client, nodes []string) ([]cluster.NodeStatus, error) {
-	all, err := k.ExecReports(ctx, cluster.Automatic)
-	return slices.DeleteFunc(all, func(n cluster.NodeStatus) bool { return !slices.Contains(nodes, n.Node) }), err
 }

@@ -22,8 +22,11 @@ func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connec
 	}
 	return runAndCleanUp(ctx, connectivity.Cluster{
 		Core: k.API.CoreV1(), Networking: k.API.NetworkingV1(),
-		Agents: func(ctx context.Context) ([]connectivity.Agent, error) { return agentReports(ctx, k) },
-		Why:    func(ctx context.Context, from, to string) string { return trace.ExplainFailure(ctx, k, from, to) },
+		Agents: func(ctx context.Context) ([]connectivity.Agent, error) { return agentNames(ctx, k) },
+		Reports: func(ctx context.Context, nodes []string) ([]connectivity.Agent, error) {
+			return agentReports(ctx, k, nodes)
+		},
+		Why: func(ctx context.Context, from, to string) string { return trace.ExplainFailure(ctx, k, from, to) },
 		NodePaths: func(ctx context.Context, nodes []string) (connectivity.Result, error) {
 			return checkNodePaths(ctx, k, nodes, o.Patience)
 		},
@@ -90,8 +93,17 @@ func agentImage(set *appsv1.DaemonSet) string {
 	return ""
 }
 
-func agentReports(ctx context.Context, k *cluster.Client) ([]connectivity.Agent, error) {
-	nodes, err := k.Status(ctx)
+func agentNames(ctx context.Context, k *cluster.Client) ([]connectivity.Agent, error) {
+	agents, err := k.Agents(ctx)
+	var all []connectivity.Agent
+	for _, a := range agents {
+		all = append(all, connectivity.Agent{Node: a.Node})
+	}
+	return all, err
+}
+
+func agentReports(ctx context.Context, k *cluster.Client, names []string) ([]connectivity.Agent, error) {
+	nodes, err := k.ExecReports(ctx, cluster.Full, names...)
 	var all []connectivity.Agent
 	for _, n := range nodes {
 		all = append(all, connectivity.Agent{Node: n.Node, Error: n.Error, Report: n.Report})

@@ -97,6 +97,7 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 			query = append(query, a.Node)
 		}
 	}
+	o.queriedAgents = len(query)
 	return o, i.addReports(ctx, &o, query)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/task"
 )
 
 // minSettleTime is the least time that ready agents get to set up their tunnels and start a pod.
@@ -24,6 +25,8 @@ type waitState struct {
 	gaps []status.Gap
 	// problems are the errors of kith status, which may explain the gaps.
 	problems []status.Problem
+	// queriedAgents is the number of agents that the poll asked for a report.
+	queriedAgents int
 }
 
 // settleTime is the timeout of waits that involve neither an image pull nor an agent's start. It is shorter than the
@@ -59,6 +62,7 @@ func (i Installer) await(ctx context.Context, poll func() (waitState, error)) er
 			return cluster.Permanent(errors.New(strings.TrimSpace(text.String())))
 		}
 		progress.Waiting(lines...)
+		task.Sleep(ctx, cluster.QueryPause(state.queriedAgents))
 		return errors.New("pending")
 	})
 }

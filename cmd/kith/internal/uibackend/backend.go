@@ -35,6 +35,7 @@ type Backend struct {
 	SelectNamespace bool
 
 	noLiveFlows string // why the agents cannot be queried, or empty if they can
+	reports     reportCache
 }
 
 // Inventory lists pods and policies, or those of DefaultNamespace if the user may not list all.
@@ -83,7 +84,7 @@ func buildInventory(name string, world why.World) ui.Inventory {
 
 // Mesh returns the status reports of all agents, and the problems found in them.
 func (ba *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
-	nodes, err := ba.Reports(ctx, cluster.Automatic)
+	nodes, err := ba.reports.get(ctx, func() ([]cluster.NodeStatus, error) { return ba.Reports(ctx, cluster.Automatic) })
 	if apierrors.IsForbidden(err) {
 		return ui.Mesh{Unavailable: fmt.Sprintf("you may not read the agents' status (%v).", err)}, nil
 	}
