@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/dynamic"
@@ -33,9 +32,8 @@ import (
 // that has seen some churn, because some collections keep their last value, or their unused slots.
 func TestCollectionsReturnToTheirSizeAfterChurn(t *testing.T) {
 	const few, many = 2, 6
-	const boundedCache = "kube.selectorCache.byEncoding"                  // is emptied when it reaches its limit
-	defer slog.SetLogLoggerLevel(slog.SetLogLoggerLevel(slog.LevelError)) // the fake watch of Nodes has no bookmarks
-	for _, release := range []string{"v1.34.0", "v1.36.0"} {              // before 1.35, the deletion of a policy is deferred
+	const boundedCache = "kube.selectorCache.byEncoding"     // is emptied when it reaches its limit
+	for _, release := range []string{"v1.34.0", "v1.36.0"} { // before 1.35, the deletion of a policy is deferred
 		baseline := sizesAfterChurn(t, release, few)
 		for field, got := range sizesAfterChurn(t, release, many) {
 			if got > baseline[field] && field != boundedCache {
@@ -52,7 +50,7 @@ func sizesAfterChurn(t *testing.T, release string, rounds int) (sizes map[string
 			c.runRound(10 + round)
 		}
 		time.Sleep(time.Hour + time.Minute) // the pod CIDR of a deleted Node stays blocked for an hour
-		synctest.Wait()
+		c.awaitIdleWatches()
 		if got := c.api.takeRequests()[fullList]; got > 0 {
 			t.Errorf("got %d full lists, want none, because a list can hide a leak", got)
 		}
@@ -64,14 +62,18 @@ func sizesAfterChurn(t *testing.T, release string, rounds int) (sizes map[string
 // churnCluster runs the agent of node n1, without its mesh and kernel.
 type churnCluster struct {
 	*testing.T
-	agent *agent
-	api   *modelAPIServer
-	gate  cni.Gate
+	agent   *agent
+	api     *modelAPIServer
+	monitor *apiwatch.Monitor
+	gate    cni.Gate
 }
 
 func startChurnCluster(t *testing.T, release string) *churnCluster {
-	a := newAgentWithNodes(t, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
-	c := &churnCluster{T: t, agent: a, api: &modelAPIServer{release: release, decide: always(outcome{}), requests: map[requestKind]int{}}}
+	api := newPromptAPIServer(release)
+	// A large cluster checks its watches rarely.
+	monitor := &apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 1000 }}
+	a := newAgentWatching(monitor.Observe(t.Context()), t, api, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
+	c := &churnCluster{T: t, agent: a, api: api, monitor: monitor}
 	c.write(watch.Added, churnObject{"namespaces", `{metadata: {name: permanent}}`})
 	c.write(watch.Added, churnObject{"networkpolicies", `{metadata: {namespace: permanent, name: permanent},
 		spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}}]}]}}`})
@@ -84,7 +86,6 @@ func startChurnCluster(t *testing.T, release string) *churnCluster {
 	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
 	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return 2 })
 	c.gate = enforce.NewGate(pc.input, silentAnnouncer{}, enforce.SourceFunc(pc.identityWatch.CatchUpPod))
-	monitor := &apiwatch.Monitor{Log: pc.log, Nodes: func() int { return 1000 }} // a large cluster checks its watches rarely
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	for _, run := range []task.Func{a.followNodes, pc.input.Run, pc.identityWatch.Run, pc.policyWatch.Run, pc.clusterPolicyWatch.Run} {
@@ -98,6 +99,18 @@ func startChurnCluster(t *testing.T, release string) *churnCluster {
 	c.must(pc.input.Complete(t.Context()))
 	c.api.takeRequests()
 	return c
+}
+
+// awaitIdleWatches returns at an instant at which no watch is being confirmed, because a confirmation holds a
+// subscription for a few seconds. The confirmations of one watch start at random times, over four minutes apart.
+func (c *churnCluster) awaitIdleWatches() {
+	mayBeConfirming := func(s apiwatch.State) bool { return time.Since(s.Confirmed) > 4*time.Minute }
+	for start := time.Now(); slices.ContainsFunc(c.monitor.States(), mayBeConfirming); time.Sleep(time.Second) {
+		if time.Since(start) > time.Hour {
+			c.Fatalf("got the watches %+v, want all confirmed", c.monitor.States())
+		}
+	}
+	synctest.Wait()
 }
 
 // RoundTrip limits a list to the requested namespace, which modelAPIServer ignores.
@@ -166,18 +179,15 @@ func (c *churnCluster) runRound(round int) {
 		}
 		c.must(c.agent.policy.awaitApplied(ctx))
 	}
-	nodes := c.agent.client.CoreV1().Nodes()
 	node := newAPINode(fmt.Sprint("n", round), int64(round), fmt.Sprint("192.0.2.", round), fmt.Sprintf("10.244.%d.0/24", round))
-	_, err := nodes.Create(ctx, node, metav1.CreateOptions{})
-	c.must(err)
+	c.api.writeNode(c.T, watch.Added, node)
 	apply(watch.Added, churnObjects(round, "first"))
 	server := serverAttachment(round)
 	server.Pod.Namespace, server.Addresses = fmt.Sprint("team", round), []netip.Addr{netip.AddrFrom4([4]byte{10, 244, 1, byte(round)})}
 	c.must(c.gate.Prepare(ctx, server.Pod)(server))
 
 	node.Labels = map[string]string{"pool": fmt.Sprint("pool", round)}
-	_, err = nodes.Update(ctx, node, metav1.UpdateOptions{})
-	c.must(err)
+	c.api.writeNode(c.T, watch.Modified, node)
 	objects := churnObjects(round, "second")
 	apply(watch.Modified, objects)
 	for _, format := range []string{"10.244.%d.5", "192.0.2.%d", "198.51.%d.0", "90%d"} {
@@ -191,5 +201,5 @@ func (c *churnCluster) runRound(round int) {
 		slices.Reverse(objects)
 	}
 	apply(watch.Deleted, objects)
-	c.must(nodes.Delete(ctx, node.Name, metav1.DeleteOptions{}))
+	c.api.writeNode(c.T, watch.Deleted, node)
 }

@@ -9,13 +9,18 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/manifest"
@@ -42,16 +47,30 @@ func newAPINode(name string, created int64, address string, cidrs ...string) *co
 	}
 }
 
-// newAgentWithNodes returns an agent for node n1 with only the parts that propagateNodes needs. Its fake API server has
-// the given Nodes.
+func (s *modelAPIServer) writeNode(t *testing.T, kind watch.EventType, node *corev1.Node) {
+	t.Helper()
+	object, err := runtime.DefaultUnstructuredConverter.ToUnstructured(node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.write(kind, "nodes", &unstructured.Unstructured{Object: object})
+}
+
+// newAgentWithNodes is newAgentWatching for Nodes that do not change.
 func newAgentWithNodes(t *testing.T, nodes ...*corev1.Node) *agent {
 	t.Helper()
-	client := fake.NewClientset()
+	return newAgentWatching(t.Context(), t, newPromptAPIServer("v1.36.0"), nodes...)
+}
+
+// newAgentWatching adds Nodes to api, and returns an agent for node n1 with only the parts that propagateNodes needs.
+// client-go's fake cannot replace api, because its events have no resource version. After a second list, apiwatch takes
+// such an event for one that the list has already delivered.
+func newAgentWatching(ctx context.Context, t *testing.T, api *modelAPIServer, nodes ...*corev1.Node) *agent {
+	t.Helper()
 	for _, n := range nodes {
-		if err := client.Tracker().Add(n); err != nil {
-			t.Fatal(err)
-		}
+		api.writeNode(t, watch.Added, n)
 	}
+	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://model.invalid", Transport: api, QPS: -1})
 	log := slog.New(slog.DiscardHandler)
 	live, err := overlaykube.New(client, "n1", log)
 	if err != nil {
@@ -75,7 +94,7 @@ func newAgentWithNodes(t *testing.T, nodes ...*corev1.Node) *agent {
 	a.mesh.reservedRanges = engine.NewBounds(log, "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil })
 	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12"), Servers: kithtest.Addrs("192.0.2.10")})
 	a.mesh.validatedNodes = engine.NewNodes(live, nil, a.mesh.reservedRanges.Get, a.mesh.claims)
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error)
 	go func() { done <- live.Run(ctx) }()
 	t.Cleanup(func() {
@@ -141,29 +160,26 @@ func routedCIDRs(m overlay.Mesh) (out []string) {
 
 // TestNewNodePodCIDRIsAddedToNftablesEvenIfAgentHasNotJoinedMesh checks that a new Node's pod CIDR is added to the
 // nftables sets even if this node has not joined the mesh, for example because the gossip key is missing.
+// A Node joins in every second of several watches, including the instants at which a watch is renewed.
 func TestNewNodePodCIDRIsAddedToNftablesEvenIfAgentHasNotJoinedMesh(t *testing.T) {
-	a := newAgentWithNodes(t, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error)
-	go func() { done <- a.followNodes(ctx) }()
-	n2 := newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24")
-	if err := a.client.(*fake.Clientset).Tracker().Add(n2); err != nil {
-		t.Fatal(err)
-	}
-	// The fake API server loses events between its list and its watch, so keep updating the Node.
-	for start := time.Now(); !strings.Contains(a.rulesetText(), "10.244.2.0-10.244.2.255"); time.Sleep(time.Millisecond) {
-		n2.Labels = map[string]string{"after": time.Since(start).String()}
-		if _, err := a.client.CoreV1().Nodes().Update(t.Context(), n2, metav1.UpdateOptions{}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		api := newPromptAPIServer("v1.36.0")
+		start := time.Now()
+		a := newAgentWatching(t.Context(), t, api, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
+		go func() {
+			if err := a.followNodes(t.Context()); err != nil {
+				t.Error(err)
+			}
+		}()
+		for i := 2; i < 100; i++ {
+			time.Sleep(time.Until(start.Add(time.Duration(i) * time.Second)))
+			api.writeNode(t, watch.Added, newAPINode(fmt.Sprint("n", i), int64(i), fmt.Sprint("192.0.2.", i), fmt.Sprintf("10.244.%d.0/24", i)))
+			synctest.Wait()
+			if got, want := a.rulesetText(), fmt.Sprintf("10.244.%[1]d.0-10.244.%[1]d.255", i); !strings.Contains(got, want) {
+				t.Fatalf("got the ruleset\n%s\nwant it to contain %s", got, want)
+			}
 		}
-		if time.Since(start) > time.Minute {
-			t.Fatalf("the new node's pod CIDR is not in the table:\n%s", a.rulesetText())
-		}
-	}
-	cancel()
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
+	})
 }
 
 // TestRejectedLocalPodCIDRIsNotUsed checks that a node whose own pod CIDR is rejected allocates no pod IPs from it, and

@@ -62,10 +62,15 @@ type loggedEvent struct {
 
 func modelKinds() map[string]metav1.TypeMeta {
 	return map[string]metav1.TypeMeta{
-		"pods": {APIVersion: "v1", Kind: "Pod"}, "namespaces": {APIVersion: "v1", Kind: "Namespace"},
+		"pods": {APIVersion: "v1", Kind: "Pod"}, "namespaces": {APIVersion: "v1", Kind: "Namespace"}, "nodes": {APIVersion: "v1", Kind: "Node"},
 		"networkpolicies":        {APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
 		"clusternetworkpolicies": {APIVersion: "policy.networking.k8s.io/v1alpha2", Kind: "ClusterNetworkPolicy"},
 	}
+}
+
+// newPromptAPIServer returns a server that answers every request at once.
+func newPromptAPIServer(release string) *modelAPIServer {
+	return &modelAPIServer{release: release, decide: always(outcome{}), requests: map[requestKind]int{}}
 }
 
 func (s *modelAPIServer) do(change func()) {
