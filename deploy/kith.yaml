@@ -4489,7 +4489,7 @@ data:
     # between sites is encrypted regardless (docs/concepts/node-encryption.md).
     #encryptNodes: false
 
-    # Save the node firewall, and with `encryptNodes` a guard against unencrypted traffic, for the next boot. Each node needs the
+    # Save the node firewall and a guard against unencrypted traffic for the next boot. Each node needs the
     # systemd unit that loads them (docs/operations/boot-protection.md).
     #bootProtection: false
 

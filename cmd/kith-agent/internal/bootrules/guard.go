@@ -16,20 +16,26 @@ import (
 )
 
 const (
-	// guardTable is the table of the boot guard, which drops unencrypted traffic to peers until the agent's own table
-	// does. boot.nft creates the table even without peers, because the table shows that the file was loaded.
+	// guardTable is the table of the boot guard, which drops unencrypted traffic to peers and pods until the agent's own
+	// table does. boot.nft creates the table even without either, because the table shows that the file was loaded.
 	guardTable = "kith_boot"
-	// guardLifetime is the time after which the peers in guardTable expire. Without it, a node that needs an API proxy,
-	// a DNS server or an NFS server on a peer would be locked out for good.
+	// guardLifetime is the time after which the peers and pod CIDRs in guardTable expire. Without it, a node that needs
+	// an API proxy, a DNS server or an NFS server at a guarded address would be locked out for good.
 	guardLifetime = 10 * time.Minute
 )
 
-// guardChains is the format string for the body of guardTable. Its arguments are the lifetime in seconds and the rules
+// Guard describes the traffic that must not leave a rebooted node unencrypted.
+type Guard struct {
+	Nodes compile.NodeGuard
+	Pods  PodGuard
+}
+
+// peerChains is the format string for the guard of node IPs. Its arguments are the lifetime in seconds and the rules
 // for exempt sources. The output chain runs after DNAT. ICMPv6 types 133 to 137 are neighbor discovery. Replies to an
 // unencrypted request are accepted only for TCP, because a forged UDP request could make the node's own datagrams look
 // like replies. An exempt source port is not enough, because the kernel may give it to any client until the agent
 // reserves it. The packet must be TCP that opens no connection, or start with one of WireGuard's message types.
-const guardChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]fs; }
+const peerChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]fs; }
 	set peers6 { type ipv6_addr; flags timeout; timeout %.0[1]fs; }
 	set same_site4 { type ipv4_addr; }
 	set same_site6 { type ipv6_addr; }
@@ -67,22 +73,24 @@ const guardChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]
 `
 
 // guardScript returns input for nft -f that creates guardTable.
-func guardScript(g compile.NodeGuard, lifetime time.Duration) string {
+func guardScript(g Guard, lifetime time.Duration) string {
 	script := fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\ntable inet %[1]s {\n", guardTable)
-	if len(g.Addresses) == 0 {
+	if len(g.Nodes.Addresses) == 0 && len(g.Pods.cidrs) == 0 {
 		return script + "}\n"
 	}
 	var exemptSources strings.Builder
-	for _, cidr := range g.ExemptSources {
+	for _, cidr := range g.Nodes.ExemptSources {
 		header := "ip6"
 		if cidr.Addr().Is4() {
 			header = "ip"
 		}
 		fmt.Fprintf(&exemptSources, "\t\t%s saddr %s accept\n", header, cidr.Masked())
 	}
-	return script + fmt.Sprintf(guardChains, lifetime.Seconds(), &exemptSources) + "}\n" +
-		addAddresses("peers", g.Addresses) + addAddresses("same_site", g.SameSite) +
-		addPorts("exempt", g.ExemptPorts) + addPorts("site_exempt", g.SiteExemptPorts)
+	// Agents of every release take a guard without peers for an expired one, so there is always a placeholder.
+	peers := append(slices.Clone(g.Nodes.Addresses), netip.IPv4Unspecified())
+	return script + fmt.Sprintf(peerChains, lifetime.Seconds(), &exemptSources) + g.Pods.chains(lifetime) + "}\n" +
+		addAddresses("peers", peers) + addAddresses("same_site", g.Nodes.SameSite) +
+		addPorts("exempt", g.Nodes.ExemptPorts) + addPorts("site_exempt", g.Nodes.SiteExemptPorts) + g.Pods.elements()
 }
 
 func addAddresses(setPrefix string, all []netip.Addr) string {

@@ -53,6 +53,13 @@ func (n testNode) run(stdin, program string, args ...string) {
 
 func (n testNode) load(script string) { n.run(script, cmp.Or(os.Getenv("KITH_NFT"), "nft"), "-f", "-") }
 
+func udpNetwork(ip netip.Addr) string {
+	if ip.Is4() {
+		return "udp4"
+	}
+	return "udp6"
+}
+
 // sends reports whether a datagram of text leaves.
 func (n testNode) sends(from, to string) bool { return n.sendsPayload(from, to, "cleartext") }
 
@@ -60,7 +67,7 @@ func (n testNode) sends(from, to string) bool { return n.sendsPayload(from, to, 
 func (n testNode) sendsPayload(from, to, payload string) bool {
 	var conn net.PacketConn
 	var err error
-	kithtest.Inside(n.t, n.ns, func() { conn, err = net.ListenPacket("udp", from) })
+	kithtest.Inside(n.t, n.ns, func() { conn, err = net.ListenPacket(udpNetwork(netip.MustParseAddrPort(to).Addr()), from) })
 	must(n.t, err)
 	defer conn.Close()
 	if _, err = conn.WriteTo([]byte(payload), net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to))); !errors.Is(err, syscall.EPERM) {
@@ -102,11 +109,11 @@ func (n testNode) expect(k *testKeeper, want string) {
 
 func TestBootGuardDropsOnlyUnencryptedTrafficToPeers(t *testing.T) {
 	n := newTestNode(t)
-	n.load(guardScript(compile.NodeGuard{
+	n.load(guardScript(Guard{Pods: defaultPodGuard(), Nodes: compile.NodeGuard{
 		Addresses: kithtest.Addrs("192.0.2.2", "192.0.2.3", "192.0.2.4", "2001:db8::2"), SameSite: kithtest.Addrs("192.0.2.2", "2001:db8::2"),
 		ExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: 51820}, {Protocol: 6, Port: 22}}, SiteExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: 7950}},
 		ExemptSources: kithtest.Prefixes("192.0.2.100/32", "2001:db8:1::/64"),
-	}, guardLifetime))
+	}}, guardLifetime))
 	n.load("table ip proxy { chain output { type nat hook output priority -100; ip daddr 192.0.2.50 dnat to 192.0.2.2; }; }")
 	for _, tt := range []struct {
 		name, from, to string
@@ -153,6 +160,27 @@ func TestOldNftToolLoadsBootGuard(t *testing.T) {
 	}
 	t.Setenv("KITH_NFT", old)
 	TestBootGuardDropsOnlyUnencryptedTrafficToPeers(t)
+	TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t)
+	TestBootGuardLeavesOnlyUnmigratedNodesToThePreviousPlugin(t)
+	TestPodGuardStaysUntilTheAgentEnforces(t)
+	TestPodGuardExpiresAndIsReported(t)
+}
+
+// The release 6f7a5da8 saves the same guard as 0dbba369.
+func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
+	for _, release := range []string{"46d732a5", "0dbba369"} {
+		n, saved := newRebootedNode(t, PodGuard{}), readFile("testdata/"+release+".nft")
+		n.load(saved)
+		k := n.startKeeper(t.TempDir())
+		must(t, updateFile(k.path(), saved))
+		k.guard = nil
+		n.expect(k, "Covered sends=false")
+		k.expectSaved(t, saved)
+		k.guard = &Guard{Pods: defaultPodGuard()}
+		n.expect(k, "Covered sends=true")
+		n.load(readFile(k.path()))
+		n.expectToPods(2, "dropped")
+	}
 }
 
 func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
@@ -178,7 +206,7 @@ func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
 func TestBootGuardExpiresAndIsReported(t *testing.T) {
 	n := newTestNode(t)
 	k := n.startKeeper(t.TempDir())
-	n.load(guardScript(compile.NodeGuard{}, time.Second))
+	n.load(guardScript(Guard{}, time.Second))
 	n.expect(k, "Covered sends=true")
 	n.load(guardScript(*k.guard, time.Second))
 	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends("192.0.2.1:9", "192.0.2.2:53") })

@@ -1,7 +1,7 @@
 // Package bootrules keeps the nftables rules that kith-boot.service loads before a node's network comes up.
 //
-// Input: the node firewall's permanent rules, and the peers whose traffic must use the tunnel. Output: the file
-// boot.nft, and whether such a file covered the current boot.
+// Input: the node firewall's permanent rules, and the peers and pod CIDRs whose traffic must use the tunnel. Output:
+// the file boot.nft, and whether such a file covered the current boot.
 //
 // Invariants:
 //   - The file is replaced atomically. Its path does not depend on the configuration, so one unit fits all clusters.
@@ -28,7 +28,6 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/atomicfile"
 	"github.com/kithnet/kith/internal/problems"
-	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/task"
 )
@@ -63,8 +62,9 @@ type Keeper struct {
 	Dir, RunDir string
 	// Firewall returns the firewall's part of the file, whether an object selects the node, and whether both are known.
 	Firewall func() (script string, inUse, known bool)
-	// Guard returns the traffic that is routed into the tunnel, and whether these routes are complete.
-	Guard func() (compile.NodeGuard, bool)
+	// Guard returns the traffic that is routed into the tunnel, and whether these routes are complete and the agent's
+	// own table guards the pod CIDRs.
+	Guard func() (Guard, bool)
 	// Changed must be notified when the result of Firewall or Guard may have changed.
 	Changed task.Signal
 
@@ -165,7 +165,7 @@ func (k *Keeper) endGuard(ctx context.Context) error {
 	if k.guardGone || !known {
 		return nil
 	}
-	if replaced, err := k.agentGuards(guard.Addresses); !replaced {
+	if replaced, err := k.agentGuards(guard.Nodes.Addresses); !replaced {
 		return err
 	}
 	recordErr := updateFile(path, bootID+string(coverage))

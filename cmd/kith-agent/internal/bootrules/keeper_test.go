@@ -26,13 +26,17 @@ func must(t *testing.T, err error) {
 type testKeeper struct {
 	Keeper
 	firewall *string
-	guard    *compile.NodeGuard
+	guard    *Guard
+}
+
+func guardOfPeer(ip string) *Guard {
+	return &Guard{Nodes: compile.NodeGuard{Addresses: kithtest.Addrs(ip)}}
 }
 
 func newTestKeeper(t *testing.T) *testKeeper {
 	k := &testKeeper{
 		Keeper:   Keeper{Log: slog.New(slog.DiscardHandler), Enabled: true, Dir: t.TempDir(), RunDir: t.TempDir(), guardGone: true},
-		firewall: new("# first\n"), guard: &compile.NodeGuard{Addresses: kithtest.Addrs("192.0.2.2")},
+		firewall: new("# first\n"), guard: guardOfPeer("192.0.2.2"),
 	}
 	k.Firewall = func() (string, bool, bool) {
 		if k.firewall == nil {
@@ -40,9 +44,9 @@ func newTestKeeper(t *testing.T) *testKeeper {
 		}
 		return *k.firewall, *k.firewall != "", true
 	}
-	k.Guard = func() (compile.NodeGuard, bool) {
+	k.Guard = func() (Guard, bool) {
 		if k.guard == nil {
-			return compile.NodeGuard{}, false
+			return Guard{}, false
 		}
 		return *k.guard, true
 	}
@@ -74,7 +78,7 @@ func TestEachPartKeepsItsRulesWhileItsInputIsUnknown(t *testing.T) {
 	k.expectSaved(t, "first", "192.0.2.2")
 	k.firewall, k.guard = new("# second\n"), nil
 	k.expectSaved(t, "second", "192.0.2.2")
-	k.firewall, k.guard = nil, &compile.NodeGuard{Addresses: kithtest.Addrs("192.0.2.3")}
+	k.firewall, k.guard = nil, guardOfPeer("192.0.2.3")
 	k.expectSaved(t, "second", "192.0.2.3")
 }
 

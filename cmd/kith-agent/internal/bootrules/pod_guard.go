@@ -1,0 +1,105 @@
+package bootrules
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"go4.org/netipx"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// PodGuard describes the pod traffic that must not follow a rebooted node's default route.
+type PodGuard struct {
+	cidrs []netip.Prefix // disjoint
+	// nextHops are the node IPs through which only another CNI plugin would route a pod CIDR.
+	nextHops []netip.Addr
+	// previousInterfaces belong to the plugin that a migration replaces.
+	previousInterfaces []string
+}
+
+// NewPodGuard returns the guard for nodes that overlay.Grant has validated. It covers the cluster's whole pod ranges
+// where possible, because nodes can join while this one is down.
+func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.Migration) PodGuard {
+	g := PodGuard{previousInterfaces: migration.Interfaces}
+	var guarded netipx.IPSetBuilder
+	var exempt []netip.Prefix
+	for _, podRange := range bounds.Within {
+		if bounds.Fits(podRange, nodes) { // a range with a node or a gateway in it probably has other hosts too
+			guarded.AddPrefix(podRange)
+		}
+	}
+	for _, n := range nodes {
+		for _, cidr := range n.PodCIDRs {
+			guarded.AddPrefix(cidr)
+		}
+		if migration.Pending(n) {
+			exempt = append(exempt, n.PodCIDRs...)
+		}
+		g.nextHops = append(g.nextHops, n.Addresses...)
+	}
+	for _, r := range bounds.Reserved {
+		exempt = append(exempt, r.Range)
+		if mayBeGateway := r.What != overlay.APIServer; mayBeGateway {
+			g.nextHops = slices.DeleteFunc(g.nextHops, r.Range.Contains)
+		}
+	}
+	for _, cidr := range exempt {
+		guarded.RemovePrefix(cidr)
+	}
+	set, _ := guarded.IPSet() // an error only names invalid prefixes, which the set omits
+	g.cidrs = set.Prefixes()
+	return g
+}
+
+// podChains is the format string for the part of guardTable that guards pod traffic. Its arguments are the lifetime in
+// seconds, and the rules for the previous plugin, which still routes the pod CIDRs of migrated nodes unencrypted.
+// The postrouting hook sees local and forwarded packets with their final route, after DNAT and IPVS.
+//
+// A TCP reply is for a host that only shares the pod range, such as an SSH client. The next hop reveals a route that
+// is meant for the destination. It is in a pod CIDR for an attached network or another plugin's overlay, and it is a
+// node for a plugin that routes directly. The first test needs Ethernet, because on a point-to-point link, even the
+// default route has the destination as its next hop.
+const podChains = `	set pods4 { type ipv4_addr; flags interval, timeout; timeout %.0[1]fs; }
+	set pods6 { type ipv6_addr; flags interval, timeout; timeout %.0[1]fs; }
+	set next_hops4 { type ipv4_addr; }
+	set next_hops6 { type ipv6_addr; }
+	chain to_pod {
+		oifname "lo" accept
+		oifname "kith*" accept
+		meta l4proto 6 ct direction reply accept
+%[2]s		meta oiftype ether rt ip nexthop @pods4 accept
+		meta oiftype ether rt ip6 nexthop @pods6 accept
+		rt ip nexthop @next_hops4 accept
+		rt ip6 nexthop @next_hops6 accept
+		counter drop
+	}
+	chain postrouting {
+		type filter hook postrouting priority 130; policy accept;
+		ip daddr @pods4 goto to_pod
+		ip6 daddr @pods6 goto to_pod
+	}
+`
+
+func (g PodGuard) chains(lifetime time.Duration) string {
+	var previousPlugin strings.Builder
+	for _, name := range g.previousInterfaces {
+		fmt.Fprintf(&previousPlugin, "\t\toifname %q counter drop\n", name)
+	}
+	return fmt.Sprintf(podChains, lifetime.Seconds(), &previousPlugin)
+}
+
+func (g PodGuard) elements() string {
+	var v4, v6 []string
+	for _, cidr := range g.cidrs {
+		if cidr.Addr().Is4() {
+			v4 = append(v4, cidr.String())
+		} else {
+			v6 = append(v6, fmt.Sprintf("%s/%d", cidr.Addr().StringExpanded(), cidr.Bits()))
+		}
+	}
+	return addElements("pods4", v4) + addElements("pods6", v6) + addAddresses("next_hops", g.nextHops)
+}

@@ -1,0 +1,158 @@
+//go:build kernel
+
+package bootrules
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
+)
+
+// newRebootedNode returns a node with default routes and a guard, without node encryption.
+func newRebootedNode(t *testing.T, g PodGuard) testNode {
+	n := newTestNode(t)
+	n.ip(`route add default via 192.0.2.254
+route add default via 2001:db8::fe
+link add other0 up type veth peer name other1
+link set other1 up`)
+	n.load(guardScript(Guard{Pods: g}, guardLifetime))
+	return n
+}
+
+func defaultPodGuard() PodGuard {
+	return NewPodGuard(testNodes(), overlay.Bounds{}, overlay.Migration{})
+}
+
+func (n testNode) ip(commands string) { n.run(commands+"\n", "ip", "-batch", "-") }
+
+// expectToPods sends to a pod of a node in both families. want is "sent" or "dropped".
+func (n testNode) expectToPods(node int, want string) {
+	n.t.Helper()
+	for _, format := range []string{"10.244.%d.5:53", "[fd00:%d::5]:53"} {
+		if to := fmt.Sprintf(format, node); n.sends(":9", to) != (want == "sent") {
+			n.t.Errorf("a datagram to %s was not %s", to, want)
+		}
+	}
+}
+
+func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
+	const routes = "route replace %s %s\nroute replace %s %s"
+	podRoutes := func(v4, v6 string) string { return fmt.Sprintf(routes, "10.244.2.0/24", v4, "fd00:2::/64", v6) }
+	defaultRoutes := func(v4, v6 string) string { return fmt.Sprintf(routes, "0.0.0.0/0", v4, "::/0", v6) }
+	bounds := overlay.Bounds{Reserved: append(reserve("gateway", "192.0.2.3", "2001:db8::3"), reserve(overlay.APIServer, "192.0.2.2")...)}
+	for _, tt := range []struct{ name, commands, want string }{
+		{"default route", "", "dropped"},
+		{"default route through a node", defaultRoutes("via 192.0.2.3", "via 2001:db8::3"), "dropped"},
+		{"point-to-point default route", "tuntap add wan0 mode tun\nlink set wan0 up\n" + defaultRoutes("dev wan0", "dev wan0"), "dropped"},
+		{"tunnel", "tuntap add kith1 mode tun\nlink set kith1 up\n" + podRoutes("dev kith1", "dev kith1"), "sent"},
+		{"overlapping network", "address add 10.244.2.1/24 dev eth0\naddress add fd00:2::1/64 dev eth0 nodad", "sent"},
+		{"plugin with an overlay", podRoutes("via 10.244.2.0 dev other0 onlink", "via fd00:2:: dev other0 onlink"), "sent"},
+		{"plugin with direct routes", podRoutes("via 192.0.2.2", "via 2001:db8::2"), "sent"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			n := newRebootedNode(t, NewPodGuard(testNodes(), bounds, overlay.Migration{}))
+			n.ip(tt.commands)
+			n.expectToPods(2, tt.want)
+			n.expectToPods(3, "dropped")
+			n.expectToPods(9, "sent")
+		})
+	}
+}
+
+func TestBootGuardLeavesOnlyUnmigratedNodesToThePreviousPlugin(t *testing.T) {
+	nodes := testNodes()
+	nodes[1].SigningKey = "migrated"
+	n := newRebootedNode(t, NewPodGuard(nodes, overlay.Bounds{Within: kithtest.Prefixes("10.244.0.0/16")},
+		overlay.Migration{Interfaces: []string{"other0"}, Nodes: []string{"n2", "n3"}}))
+	n.ip("route add 10.244.0.0/16 dev other0\nroute add fd00::/16 dev other0")
+	n.expectToPods(2, "dropped")
+	n.expectToPods(3, "sent")
+}
+
+// attachHost connects a namespace that has the node as its default gateway. Its IPs are 198.51.N.2 and 2001:db8:N::2.
+func (n testNode) attachHost(subnet int) testNode {
+	host := testNode{n.t, kithtest.NewNamespace(n.t)}
+	const configure = "address add 198.51.%[1]d.%[2]d/24 dev lan%[1]d\naddress add 2001:db8:%[1]d::%[2]d/64 dev lan%[1]d nodad\nlink set lan%[1]d up"
+	n.ip(fmt.Sprintf("link add lan%[1]d type veth peer name lan%[1]d netns /proc/%d/fd/%d", subnet, os.Getpid(), int(host.ns)))
+	n.ip(fmt.Sprintf(configure, subnet, 1))
+	host.ip(fmt.Sprintf(configure, subnet, 2))
+	host.ip(fmt.Sprintf("route add default via 198.51.%[1]d.1\nroute add default via 2001:db8:%[1]d::1", subnet))
+	return host
+}
+
+// attachGateway connects a default gateway that has the IPs of a pod of n2.
+func (n testNode) attachGateway() testNode {
+	gateway := n.attachHost(1)
+	gateway.ip("address add 10.244.2.5/32 dev lan1\naddress add fd00:2::5/128 dev lan1 nodad")
+	n.ip("route replace default via 198.51.1.2\nroute replace default via 2001:db8:1::2")
+	return gateway
+}
+
+func TestBootGuardDropsForwardedAndTranslatedPodTraffic(t *testing.T) {
+	for _, f := range []struct{ family, pod, service, control string }{
+		{"ip", "10.244.2.5", "10.96.0.10", "198.51.1.2"}, {"ip6", "fd00:2::5", "fd00:96::10", "2001:db8:1::2"},
+	} {
+		n := newRebootedNode(t, defaultPodGuard())
+		n.run("", "sysctl", "-q", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1")
+		gateway, client := n.attachGateway(), n.attachHost(2)
+		for _, hook := range []string{"prerouting", "output"} {
+			n.load(fmt.Sprintf("table %[1]s proxy { chain %[2]s { type nat hook %[2]s priority -100; %[1]s daddr %[3]s dnat to %[4]s; }; }", f.family, hook, f.service, f.pod))
+		}
+		var conn net.PacketConn
+		var err error
+		kithtest.Inside(t, gateway.ns, func() { conn, err = net.ListenPacket(udpNetwork(netip.MustParseAddr(f.pod)), ":53") })
+		must(t, err)
+		defer conn.Close()
+		must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
+		// The node sends first. For a forwarded packet, neighbor discovery would need a link-local IP, which is tentative.
+		for i, sender := range []testNode{n, client} {
+			for _, to := range []string{f.pod, f.service, f.control} {
+				sender.sendsPayload(":0", net.JoinHostPort(to, "53"), to)
+			}
+			payload := make([]byte, 64)
+			size, _, err := conn.ReadFrom(payload)
+			if got := string(payload[:size]); got != f.control {
+				t.Fatalf("sender %d: got the datagram to %q (%v), want only that to %s", i, got, err, f.control)
+			}
+		}
+	}
+}
+
+func TestBootGuardAnswersTCPClientInThePodRange(t *testing.T) {
+	n := newRebootedNode(t, defaultPodGuard())
+	var listener net.Listener
+	var conn net.Conn
+	var err error
+	kithtest.Inside(t, n.ns, func() { listener, err = net.Listen("tcp", ":22") })
+	must(t, err)
+	defer listener.Close()
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP("10.244.2.5")}, Timeout: time.Minute}
+	kithtest.Inside(t, n.attachGateway().ns, func() { conn, err = dialer.Dial("tcp", "198.51.1.1:22") })
+	must(t, err)
+	must(t, conn.Close())
+}
+
+func TestPodGuardStaysUntilTheAgentEnforces(t *testing.T) {
+	guard := Guard{Pods: NewPodGuard(thousandNodes(), overlay.Bounds{}, overlay.Migration{})}
+	n := newRebootedNode(t, guard.Pods)
+	k := n.startKeeper(t.TempDir())
+	k.guard = nil
+	n.expect(k, "Covered sends=true") // to a node
+	n.expectToPods(2, "dropped")
+	k.guard = &guard
+	n.expect(k, "Covered sends=true")
+	n.expectToPods(2, "sent")
+}
+
+func TestPodGuardExpiresAndIsReported(t *testing.T) {
+	n := newRebootedNode(t, PodGuard{})
+	n.load(guardScript(Guard{Pods: defaultPodGuard()}, time.Second))
+	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends(":9", "10.244.2.5:53") && n.sends(":9", "[fd00:2::5]:53") })
+	n.expect(n.startKeeper(t.TempDir()), "GuardExpired sends=true")
+}
