@@ -4556,7 +4556,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: a0de662d21cb81a35fe70a20e77f6bfac29dd4a3a930722c6668b44c4f3077dd
+        checksum/config: aa1c43657190f112fc3caf2c1733a80e37152c39b4f7d697263f134aeeada149
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4651,7 +4651,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: a0de662d21cb81a35fe70a20e77f6bfac29dd4a3a930722c6668b44c4f3077dd
+        checksum/config: aa1c43657190f112fc3caf2c1733a80e37152c39b4f7d697263f134aeeada149
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
