@@ -266,7 +266,7 @@ func TestSendReachesDeadMember(t *testing.T) {
 		func() { a.SetSeeds(nil); a.roster.updateMember(b.memberlist.LocalNode(), memberEntry{alive: false}) },
 	} {
 		known()
-		a.send(outgoingMessage{to: "b", message: []byte("message")})
+		a.send(outgoingMessage{to: "b", message: "message"})
 		kithtest.Eventually(t, "it arrives", func() bool { return len(b.Received()) == i+1 })
 	}
 }

@@ -210,7 +210,10 @@ func (g *Gossip) DroppedWithin(period time.Duration) []Dropped {
 func (g *Gossip) Forget(name string) { g.roster.forget(name) }
 
 // SetSeeds replaces the addresses to try for joining other members, keyed by member name.
-func (g *Gossip) SetSeeds(seeds map[string][]netip.AddrPort) { g.roster.setSeeds(seeds) }
+func (g *Gossip) SetSeeds(seeds map[string][]netip.AddrPort) {
+	g.outbox.resize(len(seeds))
+	g.roster.setSeeds(seeds)
+}
 
 // Addr returns this member's advertised address.
 func (g *Gossip) Addr() netip.AddrPort { return addrPort(g.memberlist.LocalNode()) }
