@@ -109,6 +109,9 @@ func (t *PathTracker) Track(ctx context.Context) error {
 	}
 	t.index.update(mesh, peers, t.Members(), t.now())
 	targets := t.index.probeTargets(t.Carrier, doubted)
+	for i := range targets {
+		targets[i].Quiet = mesh.QuietNodes[targets[i].Name]
+	}
 	t.pingSilentNodes(targets)
 	err = t.Prober.Follow(mesh.OwnAddresses(), targets)
 	now := time.Now()

@@ -22,6 +22,19 @@ func (l *Lanes) RequestRotation() (uint32, error) {
 	return l.Rotate(), nil
 }
 
+// requestRotationAfterRenumbering makes this node rotate even if the peer that is ahead disappears. The new number has
+// restarted the rotation interval without replacing a key. A request for a later generation is kept.
+func (l *Lanes) requestRotationAfterRenumbering(generation uint32) error {
+	l.mu.Lock()
+	requested := l.requestedGeneration
+	l.mu.Unlock()
+	if requested > generation {
+		return nil
+	}
+	_, err := l.RequestRotation()
+	return err
+}
+
 // Rotate is like [Lanes.RequestRotation], but does not store the request, so a restart can lose it.
 func (l *Lanes) Rotate() uint32 {
 	l.mu.Lock()

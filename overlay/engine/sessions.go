@@ -68,6 +68,10 @@ type pairHistory struct {
 	lanes     [claim.Lanes]laneHistory
 	trial     keylessHandshakeTrial
 	firstSeen time.Time
+
+	signingKey   claim.SigningKey // the peer's; a new key means that the peer was reinstalled
+	firstContact firstContact
+	reached      bool // see Lanes.hasReached
 }
 
 // observeSessions updates each peer's session history from seen, and sets the history field of each peerView. It
@@ -161,6 +165,9 @@ func (v peerView) lacksSession(lane int) bool {
 // that the next step must run soon.
 func sessionTimersPending(peerViews []peerView, now time.Time) bool {
 	for _, o := range peerViews {
+		if o.isNew() {
+			return true
+		}
 		for lane, h := range o.history.lanes {
 			waiting := o.lacksSession(lane) && !o.shouldInitiate(lane, now) || !h.movePendingSince.IsZero()
 			initiated := o.remoteSite && !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) < sessionEvidenceTTL

@@ -18,7 +18,7 @@ func (s *simulation) startAfterRotations(rotations uint32, nodes []*simNode) {
 
 func (s *simulation) randomAge() uint32 { return []uint32{2, 3, 52, 53}[s.random.IntN(4)] }
 
-// TestKeysRotateAfterScaleUp adds nodes that outnumber the old ones.
+// TestKeysRotateAfterScaleUp adds nodes that outnumber the old ones, and that have to catch up.
 func TestKeysRotateAfterScaleUp(t *testing.T) {
 	for name, apart := range map[string]time.Duration{"together": 0, "new nodes meet first": 30 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -26,6 +26,7 @@ func TestKeysRotateAfterScaleUp(t *testing.T) {
 				old, added := s.nodes[:len(s.nodes)/2], s.nodes[len(s.nodes)/2:]
 				s.startAfterRotations(s.randomAge(), old)
 				for _, n := range added {
+					n.joinsEagerly = true
 					s.inject(0, s.randomDuration(10*time.Second, 12*time.Second), n.reboot())
 					for _, peer := range old {
 						s.inject(0, apart, n.partition(peer))
@@ -42,16 +43,15 @@ func TestKeysRotateAfterScaleUp(t *testing.T) {
 	}
 }
 
-// TestRotationRequestSurvivesSkippedGenerations shows a node a peer that is far ahead, and removes that peer before the
+// TestSkippedGenerationsAreFollowedByRotation shows a node a peer that is far ahead, and removes that peer before the
 // node has caught up.
-func TestRotationRequestSurvivesSkippedGenerations(t *testing.T) {
+func TestSkippedGenerationsAreFollowedByRotation(t *testing.T) {
 	forSeeds(t, 1, []topology{"nn"}, func(s *simulation) {
 		old, added := s.nodes[0], s.nodes[1]
 		s.verifyRecovery(recoveryLimit)
 		keys := added.disk.keys
 		s.begin(old.agentRestart())
 		s.begin(added.lateWatch())
-		s.begin(added.keyRotation())
 		added.agent.known.claims[old.index].Generation += 52
 		added.agent.reconcile()
 		added.agent.known.claims[old.index] = claim.Claim{}

@@ -44,7 +44,9 @@ func newDestination(name, addr string) path.Destination {
 
 func TestProberRespondsOnlyToItsTargets(t *testing.T) {
 	a := startProber(t, mustParseAddr("127.30.0.1"), newDestination("b", "127.30.0.2"), newDestination("c", "127.30.0.3"))
-	startProber(t, mustParseAddr("127.30.0.2"), newDestination("a", "127.30.0.1"))
+	quiet := newDestination("a", "127.30.0.1")
+	quiet.Quiet = true // a target is answered even before it is probed
+	startProber(t, mustParseAddr("127.30.0.2"), quiet)
 	startProber(t, mustParseAddr("127.30.0.3"))
 	for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
 		paths := a.Paths()

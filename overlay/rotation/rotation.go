@@ -229,6 +229,11 @@ func (in Input) majorityGeneration() uint32 {
 			all = append(all, p.Generation)
 		}
 	}
+	return lowerMedian(all)
+}
+
+// lowerMedian sorts all, and returns the highest value that more than half of them have reached, or 0.
+func lowerMedian(all []uint32) uint32 {
 	if len(all) == 0 {
 		return 0
 	}
@@ -236,7 +241,18 @@ func (in Input) majorityGeneration() uint32 {
 	return all[(len(all)-1)/2]
 }
 
-// skipAheadIfFarBehind returns Relabel and a new generation number if this node is far behind, as when it is new or
+// StartGeneration returns the generation for the keys of a new node, given the generations of the other nodes. That is
+// the highest one that more than half of them have reached, so a minority cannot raise it. It ignores an implausible
+// result, because a new node does not know yet which nodes are alive.
+func StartGeneration(others []uint32, now time.Time) uint32 {
+	median := lowerMedian(slices.Clone(others))
+	if int64(median) > maxPlausibleGeneration(now) {
+		return claim.FirstGeneration
+	}
+	return max(median, claim.FirstGeneration)
+}
+
+// skipAheadIfFarBehind returns Relabel and a new generation number if this node is far behind, as
 // after an outage. The new number has the same parity as the old, so that the keys stay on their lanes. It is at least
 // two below the target generation, so that both lanes are still rekeyed before this node reaches the target.
 func (in Input) skipAheadIfFarBehind() (Action, uint32) {

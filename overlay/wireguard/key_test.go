@@ -65,6 +65,8 @@ func TestRenewedKeysArePersisted(t *testing.T) {
 		{ring.Renew, 4, [claim.Lanes]bool{true, false}},
 		{func() error { return ring.Label(8) }, 8, [claim.Lanes]bool{}},
 		{ring.Renew, 9, [claim.Lanes]bool{false, true}},
+		{func() error { return ring.Adopt(52) }, 52, [claim.Lanes]bool{}},
+		{ring.Renew, 53, [claim.Lanes]bool{false, true}},
 	} {
 		if err := step.do(); err != nil {
 			t.Fatal(err)

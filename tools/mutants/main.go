@@ -55,7 +55,7 @@ func allMutants() []mutant {
 		policySemanticsMutants(), manifestAndCNIConfigMutants(), policyBypassMutants(), claimForgeryMutants(),
 		hostFirewallMutants(),
 		claimReplayMutants(), signingKeyMutants(), admissionCheckMutants(), untrustedInputMutants(),
-		presharedKeyMutants(), addressConflictMutants(), reservedRangeMutants(), meshComputeMutants(),
+		presharedKeyMutants(), addressConflictMutants(), reservedRangeMutants(), meshComputeMutants(), meshJoinMutants(),
 		forgedICMPMTUMutants(), meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),
 		namespaceDeletionMutants(), setSizeAndHashMutants(), unknownPodMutants(), portDispatchAndPolicyLimitMutants(),
 		antiSpoofingMutants(), underlayLeakMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(),

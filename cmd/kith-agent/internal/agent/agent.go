@@ -196,7 +196,7 @@ func (a *agent) wireComponents() {
 		liveNodes:       a.mesh.liveNodes,
 		tunnelPeerFor:   a.mesh.tunnelPeerFor,
 		watches:         &a.inputs.monitor,
-		sendToNode:      a.mesh.sendToNode,
+		sendToNode:      a.mesh.sendUnlessQuiet,
 		sendToNodeOfPod: a.mesh.sendToNodeOfPod,
 		sendToAllNodes:  a.mesh.sendToAllNodes,
 		propagateNodes:  a.propagateNodes,
@@ -207,14 +207,14 @@ func (a *agent) wireComponents() {
 		traceFlows:      func(flows []policy.Flow) ([]agentapi.Passage, error) { return a.flowTracer().Pass(flows) },
 	})
 	a.mesh.wire(meshDeps{
-		enforcer:        a.policy.enforcer,
-		input:           a.policy.input,
-		watches:         &a.inputs.monitor,
-		onPeerMessage:   a.policy.onPeerMessage,
-		egress:          a.egress.controller,
-		strictFamilies:  a.policy.firewalls.reversePath.Families,
-		propagateNodes:  a.propagateNodes,
-		notReadyReasons: a.notReadyReasons,
+		enforcer:       a.policy.enforcer,
+		input:          a.policy.input,
+		watches:        &a.inputs.monitor,
+		onPeerMessage:  a.policy.onPeerMessage,
+		egress:         a.egress.controller,
+		strictFamilies: a.policy.firewalls.reversePath.Families,
+		propagateNodes: a.propagateNodes,
+		localObstacles: a.localObstacles,
 	})
 	a.pods.podDeps = podDeps{
 		enforcer:        a.policy.enforcer,

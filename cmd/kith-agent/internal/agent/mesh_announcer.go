@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -83,9 +84,11 @@ func (mc *meshComponent) readAssignments(ctx context.Context, use func(identity.
 }
 
 // nodesWithoutSession returns the nodes that have no WireGuard session, according to the prober. Announcements skip
-// these nodes: WireGuard would only queue the packets, and wireguard-go spends 64 KiB on each queued packet.
+// these nodes: WireGuard would only queue the packets, and wireguard-go spends 64 KiB on each queued packet. It also
+// returns the new nodes that wait for a preshared key, because a packet would start a session without one.
 func (m *joinedMesh) nodesWithoutSession() map[string]bool {
 	nodes := map[string]bool{}
+	maps.Copy(nodes, m.engine.State().Mesh.QuietNodes)
 	for _, p := range m.prober.Paths() {
 		if p.Withheld {
 			nodes[p.Node] = true
@@ -139,6 +142,14 @@ func (mc *meshComponent) sendToNode(node string, message []byte) {
 		if err := mc.announcer.Tell(cidrs[0].Addr(), message); err != nil {
 			mc.log.Debug("failed to send a message to another agent", "node", node, "error", err)
 		}
+	}
+}
+
+// sendUnlessQuiet is like sendToNode, but drops a message to a new node that waits for its preshared key. Every agent
+// reports to the leader, so a new leader would otherwise get a session without a key from each.
+func (mc *meshComponent) sendUnlessQuiet(node string, message []byte) {
+	if m := mc.joined.Get(); m != nil && !m.engine.State().Mesh.QuietNodes[node] {
+		mc.sendToNode(node, message)
 	}
 }
 

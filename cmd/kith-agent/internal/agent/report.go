@@ -23,6 +23,17 @@ import (
 // notReadyReasons returns why this node does not enforce policies or cannot start pods yet. It returns nil if the node
 // is ready.
 func (a *agent) notReadyReasons() []string {
+	if reasons := a.localObstacles(); len(reasons) > 0 {
+		return reasons
+	}
+	if reason := a.mesh.missingTunnels(); reason != "" {
+		return []string{reason}
+	}
+	return nil
+}
+
+// localObstacles returns why this node cannot accept traffic from the tunnel yet.
+func (a *agent) localObstacles() []string {
 	var reasons []string
 	if e := a.policy.enforcer.Enforcement(); !e.Enforcing {
 		reason := "policies are not loaded: waiting for the API server to list nodes, namespaces, pods and policies"

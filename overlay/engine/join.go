@@ -1,0 +1,83 @@
+package engine
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/rotation"
+)
+
+// NewKeys is the keyring of a node that has never signed a claim.
+type NewKeys interface {
+	Public() ([claim.Lanes]claim.Key, uint32)
+	Adopt(generation uint32) error
+}
+
+// AdoptGeneration gives a new node's keys the cluster's key generation. The node would otherwise catch up by rotating,
+// and each of its rotations would change the claim of every other node. claims are the verified claims of all Nodes.
+func AdoptGeneration(self string, keys NewKeys, claims []claim.Claim) error {
+	public, own := keys.Public()
+	var others []uint32
+	for _, c := range claims {
+		if c.Keys == public { // the node has lost only its claim, and its keys may be in use
+			return nil
+		}
+		if c.Node != self {
+			others = append(others, c.Generation)
+		}
+	}
+	if generation := rotation.StartGeneration(others, time.Now()); own == claim.FirstGeneration && generation > own {
+		return keys.Adopt(generation)
+	}
+	return nil
+}
+
+const (
+	// memberListWait is how long a new node waits for a peer that gossip does not report as alive. The first members
+	// that the node meets may be new too, and know no others.
+	memberListWait = 10 * time.Second
+	// firstSessionWait is how long a new node waits for sessions, in addition to the wait for preshared keys. The limit
+	// keeps one broken peer from taking every new node out of service.
+	firstSessionWait = 20 * time.Second
+)
+
+// joinProgress tracks a new node's wait for its first sessions. The zero value is that of a node that has joined.
+type joinProgress struct {
+	pending bool
+	started time.Time
+}
+
+// observeJoin returns the sorted names of the peers that a new node still waits for. Once it has returned none, it
+// always does, so no peer can take a running node out of service.
+func (l *Lanes) observeJoin(peerViews []peerView, sendingLanes map[string]int, now time.Time) (awaited []string) {
+	if !l.join.pending {
+		return nil
+	}
+	l.join.started = cmp.Or(l.join.started, now)
+	waited := now.Sub(l.join.started)
+	knowsDeadPeers := waited >= memberListWait && slices.ContainsFunc(peerViews, func(o peerView) bool { return o.isMember })
+	for _, o := range peerViews {
+		if (o.alive || !knowsDeadPeers) && !l.hasReached(o, sendingLanes[o.Name], now) {
+			awaited = append(awaited, o.Name)
+		}
+	}
+	slices.Sort(awaited)
+	if len(awaited) > 0 && waited >= l.keyWait(len(peerViews))+firstSessionWait {
+		l.log.Warn("starting pods although some nodes have no tunnel", "count", len(awaited), "nodes", awaited[:min(len(awaited), maxListedNodes)])
+		awaited = nil
+	}
+	l.join.pending = len(awaited) > 0
+	return awaited
+}
+
+// hasReached reports whether this node has had a usable tunnel to the peer. That needs a session on both lanes, because
+// the peer may send on either.
+func (l *Lanes) hasReached(o peerView, sending int, now time.Time) bool {
+	canSend := o.routeLane == sending && !l.preshared.lastValidHandshake(o, sending, now).IsZero()
+	if canSend && o.hasSession[1-sending] {
+		o.history.reached = true
+	}
+	return o.history.reached
+}
