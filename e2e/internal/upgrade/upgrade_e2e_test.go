@@ -83,10 +83,15 @@ type upgradeScenario struct {
 
 func newScenario(t *testing.T, release artifacts.Release, image string) *upgradeScenario {
 	t.Helper()
+	return newScenarioWithNodes(t, release, image, 2)
+}
+
+func newScenarioWithNodes(t *testing.T, release artifacts.Release, image string, nodes int) *upgradeScenario {
+	t.Helper()
 	old, err := fixture.NewBuilder(t).ReleaseImage(t.Context(), release)
 	fixture.Must(t, err)
 	// Use the Demo artifact set, which has the fewest images to import.
-	c := fixture.Up(t, cluster.Spec{Name: fixture.ClusterName("upgrade"), Nodes: 2}, artifacts.Demo).Cluster
+	c := fixture.Up(t, cluster.Spec{Name: fixture.ClusterName("upgrade"), Nodes: nodes}, artifacts.Demo).Cluster
 	t.Cleanup(func() {
 		if t.Failed() {
 			logCluster(t, c)
