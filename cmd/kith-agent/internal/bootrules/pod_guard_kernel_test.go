@@ -50,14 +50,18 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 		{"default route", "", "dropped"},
 		{"default route through a node", defaultRoutes("via 192.0.2.3", "via 2001:db8::3"), "dropped"},
 		{"point-to-point default route", "tuntap add wan0 mode tun\nlink set wan0 up\n" + defaultRoutes("dev wan0", "dev wan0"), "dropped"},
+		{"IPv6 next hop", "route replace 0.0.0.0/0 via inet6 fe80::1 dev eth0", "dropped"},
+		{"two IPv6 next hops", "route replace 0.0.0.0/0 nexthop via inet6 fe80::1 dev eth0 nexthop via inet6 fe80::2 dev other0", "dropped"},
 		{"tunnel", "tuntap add kith1 mode tun\nlink set kith1 up\n" + podRoutes("dev kith1", "dev kith1"), "sent"},
 		{"overlapping network", "address add 10.244.2.1/24 dev eth0\naddress add fd00:2::1/64 dev eth0 nodad", "sent"},
 		{"plugin with an overlay", podRoutes("via 10.244.2.0 dev other0 onlink", "via fd00:2:: dev other0 onlink"), "sent"},
 		{"plugin with direct routes", podRoutes("via 192.0.2.2", "via 2001:db8::2"), "sent"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			n := newRebootedNode(t, NewPodGuard(testNodes(), bounds, overlay.Migration{}))
+			n, guard := newRebootedNode(t, PodGuard{}), NewPodGuard(testNodes(), bounds, overlay.Migration{})
 			n.ip(tt.commands)
+			kithtest.Inside(t, n.ns, func() { guard.IPv4ViaIPv6 = RoutesIPv4ViaIPv6() })
+			n.load(guardScript(Guard{Pods: guard}, guardLifetime))
 			n.expectToPods(2, tt.want)
 			n.expectToPods(3, "dropped")
 			n.expectToPods(9, "sent")
