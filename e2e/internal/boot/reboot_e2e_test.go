@@ -32,10 +32,11 @@ const (
 	// emulatedCPUPatch keeps the kubelet from killing or starving a slow agent.
 	emulatedCPUPatch = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
 
-	// senderScript sends the boot's ID and the uptime to a peer. It waits by reading a FIFO, because starting a process
-	// is slow under emulation.
+	// senderScript sends the boot's ID and the uptime to a pod and to its node. It waits by reading a FIFO, because
+	// starting a process is slow under emulation.
 	senderScript = `mkfifo /run/pause; read id </proc/sys/kernel/random/boot_id
-while true; do read uptime _ </proc/uptime; echo "` + marker + `$id $uptime" >/dev/udp/%s/9000; read -t 0.1 <>/run/pause; done 2>/dev/null
+send() { read uptime _ </proc/uptime; echo "` + marker + `$id $uptime to the $1" >/dev/udp/$2/9000; }
+while true; do send pod %s; send node %s; read -t 0.1 <>/run/pause; done 2>/dev/null
 `
 	// senderUnit starts before the network does.
 	senderUnit = "[Unit]\nDefaultDependencies=no\nBefore=network.service\n[Service]\nExecStart=/bin/bash /etc/sender.sh\n[Install]\nWantedBy=multi-user.target\n"
@@ -61,26 +62,30 @@ while true; do read uptime _ </proc/uptime; echo "` + marker + `$id $uptime" >/d
 }`
 )
 
-// TestBootUnitProtectsARebootedNode boots a node twice under a port scan, while the node sends markers to its peer. In
-// the first boot, the agent takes over from the saved rules. In the second, the API server is unreachable until the
-// guard has expired.
+// TestBootUnitProtectsARebootedNode boots a node twice under a port scan, while the node sends markers to its peer and
+// to a pod there. In the first boot, the agent takes over from the saved rules. In the second, the API server is
+// unreachable until the guard has expired.
 func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	c := withBootProtection(fixture.Up(t, cluster.Spec{Name: "boot", Nodes: 2, Stack: cluster.IPv4}, artifacts.Tests))
 	c.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
 	c.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
 	c.awaitSavedRules(guestNode, "kith_firewall")
-	c.awaitSavedRules(guestNode, "peers4")
+	c.awaitSavedRules(guestNode, "same_site4 { "+c.Members[0].Addresses[0].String())
 	c.awaitCoverage("NotCovered", hostNode, guestNode)
-	probes, lastMarker := c.startScan(), c.receiveMarkers()
+	c.MustApply(fixture.IdlePod("sink", hostNode))
+	c.MustKubectl("wait", "--for=condition=Ready", "--timeout=10m", "pod/sink")
+	lastMarker, lastPodMarker := c.receiveMarkers(fixture.NodeNetns(hostNode)), c.receiveMarkers(c.RunningPodNetns(hostNode, "sink"))
+	probes := c.startScan()
 
 	var run func(command string) string
 	if readable := c.readableMarkers(func() {
-		run = c.bootGuest()
+		run = c.bootGuest(c.MustKubectl("get", "pod/sink", "-o", "jsonpath={.status.podIP}"))
 		c.awaitNewMarker(lastMarker, "")
 		c.awaitCoverage("Covered", hostNode)
 		c.awaitGuardDeleted(run)
+		c.awaitNewMarker(lastPodMarker, "")
 	}); len(readable) > 0 {
-		t.Errorf("got readable markers in the first boot, want none: %v", readable)
+		t.Fatalf("got %d readable markers in the first boot, want none: %.500s", len(readable), fmt.Sprint(readable))
 	}
 	// An administrator starts the unit on a running node, where it must only check the rules.
 	run("systemctl restart kith-boot && grep -qFf /proc/sys/kernel/random/boot_id /var/lib/kith-install/boot-checked && ! nft list tables | grep kith_boot")
@@ -93,8 +98,9 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	})
 	earliest := math.Inf(1)
 	for line := range readable {
-		id, text, _ := strings.Cut(line, " ")
-		uptime, err := strconv.ParseFloat(text, 64)
+		var id string
+		var uptime float64
+		_, err := fmt.Sscan(line, &id, &uptime)
 		if earliest = min(earliest, uptime); err != nil || id == firstBoot || uptime < guardSeconds {
 			t.Fatalf("got the readable marker %q, want none until %d s after the reboot", line, guardSeconds)
 		}
@@ -102,7 +108,7 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	if len(readable) == 0 {
 		t.Error("the search missed the markers that arrived after the guard had expired")
 	}
-	t.Logf("the first marker was readable at an uptime of %.0f s; the guard: %s", earliest, run("nft list chain inet kith_boot to_peer | grep drop"))
+	t.Logf("the first marker was readable at an uptime of %.0f s; the guard: %s", earliest, run("nft list table inet kith_boot | grep drop"))
 	before := c.answers("allowed")
 	c.Await("the allowed port answers without an agent", func() error {
 		if c.answers("allowed") == before {
@@ -114,7 +120,10 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	c.Must(c.ReturnAPI())
 	c.awaitGuardDeleted(run)
 	c.awaitCoverage("GuardExpired", hostNode)
-	if readable := c.readableMarkers(func() { c.awaitNewMarker(lastMarker, "") }); len(readable) > 0 {
+	if readable := c.readableMarkers(func() {
+		c.awaitNewMarker(lastMarker, "")
+		c.awaitNewMarker(lastPodMarker, "")
+	}); len(readable) > 0 {
 		t.Errorf("got readable markers after the node rejoined, want none: %v", readable)
 	}
 	denied := c.answers("denied")
@@ -126,7 +135,7 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 }
 
 // bootGuest moves the worker to a guest with the shipped unit, and returns a function that runs a command there.
-func (c testCluster) bootGuest() func(command string) string {
+func (c testCluster) bootGuest(podIP string) func(command string) string {
 	kernel, err := guest.Fetch(c.T.Context(), c.Builder)
 	c.Must(err)
 	unit, err := os.ReadFile(c.DeployFile("kith-boot.service"))
@@ -136,7 +145,7 @@ func (c testCluster) bootGuest() func(command string) string {
 		Files: map[string]string{
 			"etc/systemd/system/kith-boot.service": string(unit),
 			"etc/systemd/system/sender.service":    senderUnit,
-			"etc/sender.sh":                        fmt.Sprintf(senderScript, c.Members[0].Addresses[0]),
+			"etc/sender.sh":                        fmt.Sprintf(senderScript, podIP, c.Members[0].Addresses[0]),
 			// Debian's nftables.service flushes the ruleset. The delay makes that flush erase Kith's rules unless
 			// kith-boot.service is ordered after it.
 			"etc/systemd/system/nftables.service.d/slow.conf": "[Service]\nExecStartPre=/bin/sleep 10\n",
@@ -175,10 +184,10 @@ func (c testCluster) readableMarkers(do func()) map[string]int {
 	return found
 }
 
-// receiveMarkers returns a variable with the last marker that has arrived at the first node.
-func (c testCluster) receiveMarkers() *atomic.Pointer[string] {
+// receiveMarkers returns a variable with the last marker that has arrived in a network namespace.
+func (c testCluster) receiveMarkers(netns string) *atomic.Pointer[string] {
 	var conn net.PacketConn
-	c.Must(nsenter.Path("/run/netns/"+hostNode, func() (err error) {
+	c.Must(nsenter.Path(netns, func() (err error) {
 		conn, err = net.ListenPacket("udp4", ":9000")
 		return err
 	}))
