@@ -40,7 +40,7 @@ const (
 	memberListWait = 10 * time.Second
 	// firstSessionWait is how long a new node waits for sessions, in addition to the wait for preshared keys. The limit
 	// keeps one broken peer from taking every new node out of service.
-	firstSessionWait = 20 * time.Second
+	firstSessionWait = 15 * time.Second
 )
 
 // joinProgress tracks a new node's wait for its first sessions. The zero value is that of a node that has joined.
@@ -65,7 +65,7 @@ func (l *Lanes) observeJoin(peerViews []peerView, sendingLanes map[string]int, n
 	}
 	slices.Sort(awaited)
 	if len(awaited) > 0 && waited >= l.keyWait(len(peerViews))+firstSessionWait {
-		l.log.Warn("starting pods although some nodes have no tunnel", "count", len(awaited), "nodes", awaited[:min(len(awaited), maxListedNodes)])
+		l.log.Warn("no longer waiting for the tunnels to some nodes", "count", len(awaited), "nodes", awaited[:min(len(awaited), maxListedNodes)])
 		awaited = nil
 	}
 	l.join.pending = len(awaited) > 0
@@ -76,7 +76,9 @@ func (l *Lanes) observeJoin(peerViews []peerView, sendingLanes map[string]int, n
 // the peer may send on either.
 func (l *Lanes) hasReached(o peerView, sending int, now time.Time) bool {
 	canSend := o.routeLane == sending && !l.preshared.lastValidHandshake(o, sending, now).IsZero()
-	if canSend && o.hasSession[1-sending] {
+	// Between sites, the first sessions carry the negotiation, and are replaced when it ends.
+	isFinal := !o.inOtherSite || l.preshared.isNegotiatedAndSaved(o, 0) && l.preshared.isNegotiatedAndSaved(o, 1)
+	if canSend && isFinal && o.hasSession[1-sending] {
 		o.history.reached = true
 	}
 	return o.history.reached

@@ -2,9 +2,11 @@ package engine
 
 import (
 	"cmp"
+	"maps"
 	"time"
 
 	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/rotation"
 )
 
 // A preshared key cannot be installed on a lane (one of the two WireGuard devices) that carries traffic. If the first
@@ -16,10 +18,11 @@ import (
 // nodes need not agree on when the wait ends.
 
 const (
-	// firstKeyWait is how long a new peer's key may take in a small cluster. It covers two lost requests.
-	firstKeyWait = 10 * time.Second
+	// firstKeyWait is how long a new peer's key may take in a small cluster, which covers two lost requests. The first
+	// session may take as long again.
+	firstKeyWait = 15 * time.Second
 	// peersPerKeyWait is the number of peers that extend the wait by firstKeyWait. A new node negotiates with all of them.
-	peersPerKeyWait = 400
+	peersPerKeyWait = 600
 )
 
 func (l *Lanes) keyWait(peers int) time.Duration {
@@ -29,40 +32,66 @@ func (l *Lanes) keyWait(peers int) time.Duration {
 // firstContact is the state of a new peer before its first session. It is zero for all other peers.
 type firstContact struct {
 	since   time.Time
-	keyedAt time.Time // zero unless this node has the preshared key, and awaits the peer's handshake
+	keyedAt time.Time // when this node got the preshared key of the preferred lane, or zero
 }
 
 func (v peerView) isNew() bool { return !v.history.firstContact.since.IsZero() }
 
-// isOverdue reports whether the wait has ended. The handshake may take as long again as the key did, because that time
-// includes a few round trips.
-func (c firstContact) isOverdue(now time.Time, keyWait time.Duration) bool {
-	if c.keyedAt.IsZero() {
-		return now.Sub(c.since) >= keyWait
-	}
-	return now.Sub(c.keyedAt) >= c.keyedAt.Sub(c.since)
+// awaitsHandshake reports whether the peer still has time to initiate. It may take as long again as the key did, because
+// that time includes a few round trips.
+func (c firstContact) awaitsHandshake(now time.Time) bool {
+	return !c.keyedAt.IsZero() && now.Sub(c.keyedAt) < c.keyedAt.Sub(c.since)
 }
 
-// markNewPeers starts and ends the wait for each peer's first session. before has the histories of the previous step,
-// and is nil in the first step.
-func (l *Lanes) markNewPeers(before map[string]*pairHistory, peerViews []peerView, now time.Time) {
+func (c firstContact) isOverdue(now time.Time, keyWait time.Duration) bool {
+	return now.Sub(cmp.Or(c.keyedAt, c.since)) >= keyWait
+}
+
+// markNewPeers starts the wait for each peer whose signing key is new.
+func (l *Lanes) markNewPeers(peerViews []peerView, now time.Time) {
 	// The peers of a restarted node may still have its sessions, and only a handshake from this node replaces them.
-	restarted := before == nil && !l.join.pending
+	restarted := l.knownPeers == nil && !l.join.pending
+	if l.knownPeers == nil {
+		l.knownPeers = map[claim.SigningKey]time.Time{}
+	}
+	for _, o := range peerViews {
+		if _, known := l.knownPeers[o.claim.Signing]; !known && !restarted {
+			o.history.firstContact = firstContact{since: now}
+		}
+		l.knownPeers[o.claim.Signing] = now
+	}
+	// A deleted Node can register again, and still have its sessions and pods.
+	maps.DeleteFunc(l.knownPeers, func(_ claim.SigningKey, seen time.Time) bool { return now.Sub(seen) >= rotation.RejectAfterTime })
+}
+
+// updateNewPeers ends the waits that are over, and prepares the other new peers for their first session.
+func (l *Lanes) updateNewPeers(peerViews []peerView, now time.Time) {
 	for i := range peerViews {
 		o, h := &peerViews[i], peerViews[i].history
-		if h.signingKey != o.claim.Signing {
-			h.signingKey, h.firstContact = o.claim.Signing, firstContact{since: now}
+		if !o.isNew() {
+			continue
 		}
-		mustNotWait := restarted || o.inOtherSite // between sites, the negotiation itself needs a session
-		if mustNotWait || o.hasSession[0] || o.hasSession[1] || h.firstContact.isOverdue(now, l.keyWait(len(peerViews))) {
+		// Between sites, the negotiation itself needs a session.
+		needsSession := o.inOtherSite || l.hasWaitingPackets(*o)
+		if needsSession || o.hasSession[0] || o.hasSession[1] || h.firstContact.isOverdue(now, l.keyWait(len(peerViews))) {
 			h.firstContact = firstContact{}
 			continue
 		}
 		// The routes to a Node without a claim use the first lane. They have carried nothing, so they may move at once.
 		o.routeLane = -1
-		// The wait for the peer's handshake on the idle lane starts only when that lane is no longer quiet.
-		h.lanes[1-o.preferredLane()].noSessionSince = time.Time{}
+		// The wait for the peer's handshake on the idle lane starts only when that lane is no longer quiet. That wait
+		// is doubled, because the peer may stay quiet a little longer.
+		h.lanes[1-o.preferredLane()].noSessionSince = now.Add(secondInitiatorDelay)
 	}
+}
+
+// hasWaitingPackets reports whether traffic has made WireGuard initiate a handshake before the key has arrived. If that
+// happens on both nodes, their initiations can keep crossing, and only the idle lane gets a session. A node that only
+// responds sends fewer bytes than it receives, because a response is shorter than an initiation.
+func (l *Lanes) hasWaitingPackets(o peerView) bool {
+	lane := o.preferredLane()
+	h := &o.history.lanes[lane]
+	return h.sentBytes > h.receivedBytes && !l.preshared.isNegotiatedAndSaved(o, lane)
 }
 
 // selectQuietLanes returns the lanes on which this node starts no handshake with the peer yet. The idle lane waits for
@@ -71,13 +100,13 @@ func (l *Lanes) selectQuietLanes(o peerView, now time.Time) (quiet [claim.Lanes]
 	if !o.isNew() {
 		return quiet
 	}
-	preferred := o.preferredLane()
-	// The node with the lower name requests the key and installs it last, so that node initiates. On a slow link,
-	// initiations from both nodes would keep canceling each other.
-	awaitsPeer := o.Name < l.self && !l.preshared.savedKey(o, preferred).IsZero()
-	if c := &o.history.firstContact; awaitsPeer {
+	c, preferred := &o.history.firstContact, o.preferredLane()
+	if !l.preshared.savedKey(o, preferred).IsZero() {
 		c.keyedAt = cmp.Or(c.keyedAt, now)
 	}
+	// The node with the lower name requests the key and installs it last, so that node initiates. On a slow link,
+	// initiations from both nodes would keep canceling each other.
+	awaitsPeer := o.Name < l.self && c.awaitsHandshake(now)
 	quiet[preferred], quiet[1-preferred] = awaitsPeer || !l.preshared.isNegotiatedAndSaved(o, preferred), true
 	return quiet
 }

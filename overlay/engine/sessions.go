@@ -44,6 +44,7 @@ type laneHistory struct {
 	keyPair         preshared.Pair
 	observedAt      time.Time // when receivedBytes and deviceHandshake were last read from the device
 	receivedBytes   int64
+	sentBytes       int64
 	deviceHandshake time.Time
 
 	// last handshake, kept even if the peer is recreated; initially the creation time of this history
@@ -69,7 +70,6 @@ type pairHistory struct {
 	trial     keylessHandshakeTrial
 	firstSeen time.Time
 
-	signingKey   claim.SigningKey // the peer's; a new key means that the peer was reinstalled
 	firstContact firstContact
 	reached      bool // see Lanes.hasReached
 }
@@ -77,9 +77,10 @@ type pairHistory struct {
 // observeSessions updates each peer's session history from seen, and sets the history field of each peerView. It
 // returns all histories by node name.
 func observeSessions(before map[string]*pairHistory, seen Observation, peerViews []peerView) map[string]*pairHistory {
-	received := make(map[claim.Key]int64, len(seen.peerStatuses))
+	type counters struct{ received, sent int64 }
+	bytes := make(map[claim.Key]counters, len(seen.peerStatuses))
 	for _, s := range seen.peerStatuses {
-		received[s.Key] = s.ReceivedBytes
+		bytes[s.Key] = counters{s.ReceivedBytes, s.SentBytes}
 	}
 	all := make(map[string]*pairHistory, len(peerViews))
 	for i := range peerViews {
@@ -91,9 +92,10 @@ func observeSessions(before map[string]*pairHistory, seen Observation, peerViews
 		for lane, key := range o.presharedPeer.Keys {
 			h := &o.history.lanes[lane]
 			if pair := o.keyPair(lane); h.keyPair != pair || h.observedAt.IsZero() {
-				*h = laneHistory{keyPair: pair, observedAt: seen.now, receivedBytes: received[key], lastHandshake: seen.now}
+				*h = laneHistory{keyPair: pair, observedAt: seen.now, receivedBytes: bytes[key].received, lastHandshake: seen.now}
 			}
-			h.observe(seen.now, received[key], seen.lastHandshakes[key])
+			h.observe(seen.now, bytes[key].received, seen.lastHandshakes[key])
+			h.sentBytes = bytes[key].sent
 			if delivered := o.probe.Lanes[lane].Delivered; o.hasSession[lane] && delivered.After(h.lastActive) {
 				h.lastActive = delivered
 			}

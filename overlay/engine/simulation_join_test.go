@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/internal/testscale"
 )
 
 // readinessLimit is the longest time that a new node waits for its tunnels in a small cluster.
@@ -52,7 +54,7 @@ func (j simJoin) run(limit time.Duration) {
 	j.runUntil(limit, func() string {
 		for _, n := range j.added {
 			if !n.mayRunPods() {
-				return fmt.Sprintf("%s waits for %v", n.name, n.agent.laneSelector.Status().Awaited)
+				return n.name + " is not ready"
 			}
 		}
 		return ""
@@ -72,7 +74,7 @@ func TestJoinChangesNoOtherClaim(t *testing.T) {
 			forSeeds(t, 4, []topology{"nnnn", "nnnnn"}, func(s *simulation) {
 				j := s.prepareJoin(count)
 				start, before := s.now, j.oldEpochs()
-				j.run(firstKeyWait)
+				j.run(memberListWait)
 				s.runFor(recoveryLimit)
 				s.runUntil(0, s.describeUnconvergedPair)
 				s.verifyNoLossAfter(start)
@@ -82,6 +84,39 @@ func TestJoinChangesNoOtherClaim(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// TestJoinSurvivesEveryCrashAndMessageFault also requires that lost messages change no claim.
+func TestJoinSurvivesEveryCrashAndMessageFault(t *testing.T) {
+	var explore func(seed uint64, deviations []deviation)
+	explore = func(seed uint64, deviations []deviation) {
+		script := &simScript{remaining: deviations}
+		onlyLosses := !slices.ContainsFunc(deviations, func(d deviation) bool { return d.outcome != lostMessage })
+		failure := simulate(t, "nn", seed, nil, func(s *simulation) {
+			j := s.prepareJoin(1)
+			before := j.oldEpochs()
+			s.script = script
+			j.run(keyAgreementLimit)
+			s.runUntil(keyAgreementLimit, s.describeUnconvergedPair)
+			s.script = nil
+			s.runFor(recoveryLimit)
+			s.verifyRecovery(recoveryLimit)
+			if got := j.oldEpochs(); onlyLosses && !slices.Equal(got, before) {
+				s.fail("got the epochs %v on the old node, want %v", got, before)
+			}
+		})
+		if failure != "" {
+			t.Errorf("%v: %s", deviations, failure)
+		}
+		for _, d := range script.untried {
+			if len(deviations) == 0 || len(deviations) == 1 && onlyLosses && d.outcome == lostMessage {
+				explore(seed, append(slices.Clone(deviations), d))
+			}
+		}
+	}
+	for seed := range testscale.Seeds(t, 3) {
+		explore(seed, nil)
 	}
 }
 
@@ -126,6 +161,20 @@ func TestFirstPodOfNewNodeLosesNoPacket(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFirstPodReachesOtherSitesOverSlowLinks(t *testing.T) {
+	forSeeds(t, 4, []topology{"H pp s"}, func(s *simulation) {
+		j := s.prepareJoin(1)
+		for _, n := range s.nodes {
+			s.begin(n.latePackets(300*time.Millisecond, 600*time.Millisecond))
+		}
+		s.queueingLimit = 3 * time.Second // a relayed packet is delayed twice
+		start := s.now
+		j.run(readinessLimit)
+		s.runFor(recoveryLimit)
+		s.verifyNoLossAfter(start)
+	})
 }
 
 func TestNewNodeStartsPodsDespiteBrokenPeer(t *testing.T) {

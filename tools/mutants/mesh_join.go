@@ -26,7 +26,7 @@ func meshJoinMutants() []mutant {
 		},
 		{
 			name: "a rebooted node counts as a joining node", file: newPeers,
-			right: "before == nil && !l.join.pending", wrong: "false",
+			right: "l.knownPeers == nil && !l.join.pending", wrong: "false",
 			pkg: pkg, test: "TestRebootedNodeWaitsForNoPeer",
 		},
 	}

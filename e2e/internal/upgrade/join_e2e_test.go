@@ -83,6 +83,7 @@ func (s *joinScenario) join(t *testing.T, node cluster.Node) {
 	status := s.awaitStatus(t, node, func(s fixture.AgentStatus) bool { return s.Ready })
 	t.Logf("%s was ready after %.1f s", node.Name, time.Since(status.Started).Seconds())
 	pod := s.traffic.awaitPod(t, node.Name)
+	start := time.Now()
 	for _, other := range s.pods {
 		if !slices.ContainsFunc(status.Peers, func(p fixture.Peer) bool { return p.Node == other.Node && !p.LastHandshake.IsZero() }) {
 			t.Errorf("%s was ready before its first handshake with %s", node.Name, other.Node)
@@ -91,7 +92,7 @@ func (s *joinScenario) join(t *testing.T, node cluster.Node) {
 		s.traffic.startAllowedFlows(t, other, pod)
 	}
 	for _, f := range s.traffic.udp {
-		if !f.Count().Lost.IsZero() {
+		if f.Count().Lost.After(start) {
 			t.Errorf("%s lost its first packets", f)
 		}
 	}
