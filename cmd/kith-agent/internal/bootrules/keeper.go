@@ -22,6 +22,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -68,8 +69,9 @@ type Keeper struct {
 	// Changed must be notified when the result of Firewall or Guard may have changed.
 	Changed task.Signal
 
-	nftOptions []nft.Option
-	guardGone  bool
+	nftOptions    []nft.Option
+	guardGone     bool
+	hiddenGateway atomic.Bool
 
 	mu       sync.Mutex
 	coverage agentapi.BootCoverage // empty until the kernel has been inspected
@@ -129,6 +131,7 @@ func (k *Keeper) content() (text string, complete bool) {
 	guard, guardKnown := k.Guard()
 	firewall, _, firewallKnown := k.Firewall()
 	if guardKnown {
+		guard.Pods.hiddenGateway = k.hiddenGateway.Load()
 		guardPart = fileHeader + guardScript(guard, guardLifetime)
 	} else if !found {
 		guardPart = fileHeader

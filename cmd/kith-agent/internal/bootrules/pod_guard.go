@@ -7,17 +7,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vishvananda/netlink"
 	"go4.org/netipx"
 
-	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 
 // PodGuard describes the pod traffic that must not follow a rebooted node's default route.
 type PodGuard struct {
-	// IPv4ViaIPv6 is the result of RoutesIPv4ViaIPv6. If it is set, attached IPv4 networks are not exempt.
-	IPv4ViaIPv6 bool
+	// hiddenGateway ends the exemption of attached networks. See HasHiddenGateway.
+	hiddenGateway bool
 
 	cidrs []netip.Prefix // disjoint
 	// nextHops are the node IPs through which only another CNI plugin would route a pod CIDR.
@@ -60,15 +58,6 @@ func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.
 	return g
 }
 
-// RoutesIPv4ViaIPv6 reports whether an IPv4 route has an IPv6 next hop, as with unnumbered BGP. nftables cannot tell
-// such a route from an attached network (rt_nexthop in include/net/route.h). Unreadable routes count as such a route.
-func RoutesIPv4ViaIPv6() bool {
-	routes, err := nldump.RoutesOfAllTables(netlink.FAMILY_V4)
-	return err != nil || slices.ContainsFunc(routes, func(r netlink.Route) bool {
-		return r.Via != nil || slices.ContainsFunc(r.MultiPath, func(hop *netlink.NexthopInfo) bool { return hop.Via != nil })
-	})
-}
-
 // podChains is the format string for the part of guardTable that guards pod traffic. Its arguments are the lifetime in
 // seconds, and the rules that depend on the node.
 // The postrouting hook sees local and forwarded packets with their final route, after DNAT and IPVS.
@@ -85,8 +74,7 @@ const podChains = `	set pods4 { type ipv4_addr; flags interval, timeout; timeout
 		oifname "lo" accept
 		oifname "kith*" accept
 		meta l4proto 6 ct direction reply accept
-%[2]s		meta oiftype ether rt ip6 nexthop @pods6 accept
-		rt ip nexthop @next_hops4 accept
+%[2]s		rt ip nexthop @next_hops4 accept
 		rt ip6 nexthop @next_hops6 accept
 		counter drop
 	}
@@ -102,8 +90,9 @@ func (g PodGuard) chains(lifetime time.Duration) string {
 	for _, name := range g.previousInterfaces { // the previous plugin still routes the pod CIDRs of migrated nodes
 		fmt.Fprintf(&rules, "\t\toifname %q counter drop\n", name)
 	}
-	if !g.IPv4ViaIPv6 {
+	if !g.hiddenGateway {
 		rules.WriteString("\t\tmeta oiftype ether rt ip nexthop @pods4 accept\n")
+		rules.WriteString("\t\tmeta oiftype ether rt ip6 nexthop @pods6 accept\n")
 	}
 	return fmt.Sprintf(podChains, lifetime.Seconds(), &rules)
 }

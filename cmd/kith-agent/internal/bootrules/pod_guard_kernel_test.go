@@ -50,6 +50,8 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 		{"default route", "", "dropped"},
 		{"default route through a node", defaultRoutes("via 192.0.2.3", "via 2001:db8::3"), "dropped"},
 		{"point-to-point default route", "tuntap add wan0 mode tun\nlink set wan0 up\n" + defaultRoutes("dev wan0", "dev wan0"), "dropped"},
+		{"proxy ARP", defaultRoutes("dev eth0", "via 2001:db8::fe"), "dropped"},
+		{"proxy NDP", defaultRoutes("via 192.0.2.254", "dev eth0"), "dropped"},
 		{"IPv6 next hop", "route replace 0.0.0.0/0 via inet6 fe80::1 dev eth0", "dropped"},
 		{"two IPv6 next hops", "route replace 0.0.0.0/0 nexthop via inet6 fe80::1 dev eth0 nexthop via inet6 fe80::2 dev other0", "dropped"},
 		{"tunnel", "tuntap add kith1 mode tun\nlink set kith1 up\n" + podRoutes("dev kith1", "dev kith1"), "sent"},
@@ -60,8 +62,11 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			n, guard := newRebootedNode(t, PodGuard{}), NewPodGuard(testNodes(), bounds, overlay.Migration{})
 			n.ip(tt.commands)
-			kithtest.Inside(t, n.ns, func() { guard.IPv4ViaIPv6 = RoutesIPv4ViaIPv6() })
-			n.load(guardScript(Guard{Pods: guard}, guardLifetime))
+			k := newTestKeeper(t)
+			k.guard = &Guard{Pods: guard}
+			kithtest.Inside(t, n.ns, k.InspectRoutes)
+			k.reconcile(t.Context())
+			n.load(readFile(k.path()))
 			n.expectToPods(2, tt.want)
 			n.expectToPods(3, "dropped")
 			n.expectToPods(9, "sent")
