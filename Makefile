@@ -98,7 +98,7 @@ bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and
 bench-scale: go root ## Measure agents against a real API server with simulated nodes (SIZES=100,1000 SCALE_FLAGS=-h)
 	@go -C e2e run ./cmd/scale -nodes $(SIZES) $(SCALE_FLAGS)
 
-bench-mesh: go root ## Measure full meshes of real agents (MESH_FLAGS=-h)
+bench-mesh: go root ## Measure real agents in a full mesh or among simulated peers (MESH_FLAGS=-h)
 	@go -C e2e run ./cmd/meshscale $(MESH_FLAGS)
 
 curves: go root ## Measure scaling with policies, pods and nodes, and update docs/design/benchmarks.md

@@ -22,11 +22,18 @@ func runVet(ctx context.Context, r runner) error {
 // runLinters checks everything that runVet does not, except the main packages in e2e/upstream, for which it would have
 // to analyze all of Kubernetes.
 func runLinters(ctx context.Context, r runner) error {
+	// These files belong to no module, and are built against the root module.
+	simulatedPeers, err := filepath.Glob(filepath.Join(r.root, "e2e", "cmd", "simpeers", "*.go"))
+	if err != nil {
+		return err
+	}
 	commands := []command{
+		{args: append([]string{"go", "vet"}, simulatedPeers...)},
 		{dir: "tools", args: []string{"go", "vet", "./..."}},
 		{dir: "deploy/test", args: []string{"go", "vet", "./..."}},
 		{dir: "e2e", args: []string{"go", "vet", "-tags", "e2e", "./..."}},
 		{args: goToolArgs(r, "staticcheck", "-tags", rootTags, "./...")},
+		{args: goToolArgs(r, "staticcheck", simulatedPeers...)},
 		{dir: "e2e", args: goToolArgs(r, "staticcheck", "-tags", "e2e", "./...")},
 		{dir: "tools", args: goToolArgs(r, "staticcheck", "./...")},
 		{dir: "deploy/test", args: goToolArgs(r, "staticcheck", "./...")},

@@ -1,7 +1,8 @@
-// Command meshscale measures full meshes of real agents, and prints a Markdown table.
+// Command meshscale measures meshes of real agents, or one real agent among simulated peers, and prints a Markdown table.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -31,13 +32,19 @@ func run(ctx context.Context) error {
 		return meshscale.Inside(ctx, os.Args[2], os.Stdout)
 	}
 	var o meshscale.Options
-	sizes := flag.String("nodes", "6,12,25", "comma-separated mesh sizes; 50 nodes saturate two cores")
+	sizes := flag.String("nodes", "", "comma-separated mesh sizes; 50 real nodes saturate two cores (default 6,12,25, or 50,250 with -simulate)")
+	flag.BoolVar(&o.Simulate, "simulate", false, "measure one real agent among simulated peers, in an old cluster; the phases are idle, join and pods")
+	flag.StringVar(&o.Compare, "compare", "", "a `commit` to measure after the checkout, such as a release")
 	flag.DurationVar(&o.Limit, "timeout", 15*time.Minute, "time limit for each size")
 	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")
 	flag.StringVar(&o.Output, "output", "", "`directory` for logs and for profiles of the first agent; profiling adds CPU time")
 	flag.StringVar(&o.Phases, "phases", "", "regular expression that selects what follows the cold start: join, idle, rotation, partition")
 	flag.Parse()
-	for size := range strings.SplitSeq(*sizes, ",") {
+	defaultSizes := "6,12,25"
+	if o.Simulate {
+		defaultSizes = "50,250"
+	}
+	for size := range strings.SplitSeq(cmp.Or(*sizes, defaultSizes), ",") {
 		n, err := strconv.Atoi(size)
 		if err != nil {
 			return fmt.Errorf("parse -nodes: %w", err)

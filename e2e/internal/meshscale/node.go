@@ -72,10 +72,11 @@ func (n *node) status(ctx context.Context) (s status, err error) {
 type usage struct {
 	agentCPU, wireGuardCPU float64 // seconds
 	bytes, packets         float64
+	sentBytes              float64
 }
 
 func (u usage) minus(o usage) usage {
-	return usage{u.agentCPU - o.agentCPU, u.wireGuardCPU - o.wireGuardCPU, u.bytes - o.bytes, u.packets - o.packets}
+	return usage{u.agentCPU - o.agentCPU, u.wireGuardCPU - o.wireGuardCPU, u.bytes - o.bytes, u.packets - o.packets, u.sentBytes - o.sentBytes}
 }
 
 func meanUsage(nodes []*node) (mean usage, err error) {
@@ -91,6 +92,23 @@ func meanUsage(nodes []*node) (mean usage, err error) {
 		// The node receives what its bridge port sends.
 		mean.bytes += float64(port.Attrs().Statistics.TxBytes) / count
 		mean.packets += float64(port.Attrs().Statistics.TxPackets) / count
+		mean.sentBytes += float64(port.Attrs().Statistics.RxBytes) / count
 	}
 	return mean, nil
+}
+
+// tunnelPackets returns how many packets the node's WireGuard devices have sent, and dropped instead of sending.
+func (n *node) tunnelPackets() (sent, dropped uint64, err error) {
+	err = nsenter.Do(n.Netns, func() error {
+		for _, name := range []string{"kith0", "kith1"} {
+			link, err := netlink.LinkByName(name)
+			if err != nil {
+				return fmt.Errorf("read the counters of %s on %s: %w", name, n.Name, err)
+			}
+			sent += link.Attrs().Statistics.TxPackets
+			dropped += link.Attrs().Statistics.TxDropped
+		}
+		return nil
+	})
+	return sent, dropped, err
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -96,9 +97,13 @@ func (m *mesh) phaseOf(e event) func(context.Context) error {
 		if err := m.measureEvent(ctx, e); err != nil {
 			return fmt.Errorf("measure %q: %w", e.name, err)
 		}
-		fmt.Fprintf(os.Stderr, "  [%5.1fs] %s\n", time.Since(m.started).Seconds(), e.name)
+		m.logPhase(e.name)
 		return nil
 	}
+}
+
+func (m *mesh) logPhase(name string) {
+	fmt.Fprintf(os.Stderr, "  [%5.1fs] %s\n", time.Since(m.started).Seconds(), name)
 }
 
 func (m *mesh) addNodesUpTo(count int) func(context.Context) error {
@@ -165,7 +170,7 @@ func (m *mesh) moveHalfTo(bridge string) func(context.Context) error {
 // used until then.
 func (m *mesh) measureEvent(ctx context.Context, e event) error {
 	var triggered, connected, settled time.Duration
-	used, err := m.measureUsage(ctx, e.name, func() error {
+	used, err := m.measureUsage(ctx, e.name, m.nodes, func() error {
 		start := time.Now()
 		if err := e.trigger(ctx); err != nil {
 			return err
@@ -203,14 +208,14 @@ func (m *mesh) measureEvent(ctx context.Context, e event) error {
 	return nil
 }
 
-// awaitSettled waits for one agent after another, so that few status requests add to the measured CPU time.
+// awaitSettled waits for one agent after another, newest first, so that few status requests add to the measured CPU time.
 func (m *mesh) awaitSettled(ctx context.Context) error {
-	for _, n := range m.nodes {
+	for _, n := range slices.Backward(m.nodes) {
 		for {
 			s, err := n.status(ctx)
 			if err == nil {
 				m.results.WireGuard = s.Device.Kind
-				err = s.checkSettled(len(m.nodes), m.generation)
+				err = s.checkSettled(len(m.nodes)+m.Cluster.Simulated, m.generation)
 			}
 			if err == nil {
 				break
@@ -224,22 +229,26 @@ func (m *mesh) awaitSettled(ctx context.Context) error {
 }
 
 func (m *mesh) measureIdle(ctx context.Context) error {
-	used, err := m.measureUsage(ctx, "Idle", func() error { return sleep(ctx, idleTime) })
-	if err != nil {
-		return err
+	used, err := m.measureUsage(ctx, "Idle", m.nodes, func() error { return sleep(ctx, idleTime) })
+	if err == nil {
+		m.addIdleUsage(used, idleTime)
 	}
-	seconds := idleTime.Seconds()
+	return err
+}
+
+func (m *mesh) addIdleUsage(used usage, period time.Duration) {
+	seconds := period.Seconds()
 	m.results.add("Idle: agent's CPU (% of a core)", 100*used.agentCPU/seconds)
 	m.results.add("Idle: wireguard-go's CPU (% of a core)", 100*used.wireGuardCPU/seconds)
 	m.results.add("Idle: received (kB/s)", used.bytes/1000/seconds)
 	m.results.add("Idle: received (packets/s)", used.packets/seconds)
-	return nil
+	m.results.add("Idle: sent (kB/s)", used.sentBytes/1000/seconds)
 }
 
 // measureUsage runs work, and returns what the mean node used meanwhile. If profiles are wanted, it also saves a CPU
 // profile of the first agent for the first ten seconds.
-func (m *mesh) measureUsage(ctx context.Context, name string, work func() error) (usage, error) {
-	before, err := meanUsage(m.nodes)
+func (m *mesh) measureUsage(ctx context.Context, name string, nodes []*node, work func() error) (usage, error) {
+	before, err := meanUsage(nodes)
 	if err != nil {
 		return usage{}, err
 	}
@@ -250,7 +259,7 @@ func (m *mesh) measureUsage(ctx context.Context, name string, work func() error)
 	if err := work(); err != nil {
 		return usage{}, err
 	}
-	after, err := meanUsage(m.nodes)
+	after, err := meanUsage(nodes)
 	return after.minus(before), errors.Join(err, profile.Wait())
 }
 

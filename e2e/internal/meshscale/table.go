@@ -18,6 +18,7 @@ import (
 // column holds the results of one mesh size. All sizes record the same rows in the same order, up to a failure.
 type column struct {
 	Nodes     int
+	Commit    string // empty for the checkout
 	WireGuard string // the implementation that the agents report
 	Rows      []row
 }
@@ -29,7 +30,7 @@ type row struct {
 
 func (c *column) add(title string, value float64) { c.Rows = append(c.Rows, row{title, value}) }
 
-func writeTable(w io.Writer, columns []column) error {
+func (o Options) writeTable(w io.Writer, columns []column) error {
 	var system unix.Utsname
 	if err := unix.Uname(&system); err != nil {
 		return err
@@ -38,9 +39,16 @@ func writeTable(w io.Writer, columns []column) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "Measured on %s: Linux %s, %d cores of %s, Kubernetes %s, %s WireGuard.\n", time.Now().Format(time.DateOnly),
 		unix.ByteSliceToString(system.Release[:]), runtime.NumCPU(), scale.CPUModel(), artifacts.KubernetesVersion, longest.WireGuard)
-	text.WriteString("All nodes share these cores, with GOMAXPROCS=1. CPU time and traffic are the mean per node.\n\n|")
+	if o.Simulate {
+		text.WriteString("One agent is measured, and one joins. All other nodes are simulated on the same cores.\n\n|")
+	} else {
+		text.WriteString("All nodes share these cores, with GOMAXPROCS=1. CPU time and traffic are the mean per node.\n\n|")
+	}
 	for _, c := range columns {
 		fmt.Fprintf(&text, " | %d nodes", c.Nodes)
+		if c.Commit != "" {
+			text.WriteString(", " + c.Commit)
+		}
 	}
 	fmt.Fprintf(&text, " |\n| --- |%s\n", strings.Repeat(" ---: |", len(columns)))
 	for i, r := range longest.Rows {

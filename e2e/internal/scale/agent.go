@@ -45,8 +45,9 @@ type agent struct {
 // startNetwork creates the bridge between the API server and the agents, and a blackhole route for packets to the
 // simulated nodes.
 func (b *bench) startNetwork(ctx context.Context) error {
-	return runIPBatch(ctx, "link set lo up", "link add lan type bridge", "address add "+apiHost+"/24 dev lan", "link set lan up",
-		"route add blackhole default")
+	// A bridge without an address of its own takes the lowest one of its ports, so a new node could cut off the others.
+	return runIPBatch(ctx, "link set lo up", "link add lan address 02:00:00:00:01:00 type bridge", "address add "+apiHost+"/24 dev lan",
+		"link set lan up", "route add blackhole default")
 }
 
 // newAgent prepares a node and starts its kith-wireguard.

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netns"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
@@ -26,13 +28,14 @@ type Cluster struct{ bench *bench }
 
 // ClusterOptions configures StartCluster.
 type ClusterOptions struct {
-	Nodes    int    // the most nodes that will be added
-	Dir      string // scratch directory
-	Logs     string
-	Bin      string // directory of kith-agent and kith-wireguard
-	Agent    string // path of another kith-agent; may be empty
-	Set      artifacts.Set
-	Manifest string
+	Nodes     int    // the most nodes that will be added
+	Simulated int    // the number of further nodes, which StartSimulatedPeers adds
+	Dir       string // scratch directory
+	Logs      string
+	Bin       string // directory of kith-agent and kith-wireguard
+	Agent     string // path of another kith-agent; may be empty
+	Set       artifacts.Set
+	Manifest  string
 }
 
 // Bridge is the name of the bridge that connects the nodes and the API server.
@@ -44,14 +47,17 @@ func StartCluster(ctx context.Context, o ClusterOptions) (*Cluster, error) {
 	if os.Getpid() != 1 {
 		return nil, errors.New("start a cluster: this is not the first process of a new PID namespace")
 	}
+	b := &bench{startTime: time.Now(), job: job{
+		Options: Options{Agents: o.Nodes, Agent: o.Agent},
+		Nodes:   o.Nodes + o.Simulated, Dir: o.Dir, Logs: o.Logs, Bin: o.Bin, Set: o.Set, Manifest: o.Manifest,
+	}}
 	// A real control plane has cores of its own. At equal priority, dozens of nodes would starve the API server.
 	// With one thread each for Go code, the nodes also spend less of the shared cores on waking idle threads.
-	wrapper := []string{"nice", "-n", "15", "env", "GOMAXPROCS=1"}
-	b := &bench{startTime: time.Now(), nodeWrapper: wrapper, job: job{
-		Options: Options{Agents: o.Nodes, Agent: o.Agent},
-		Nodes:   o.Nodes, Dir: o.Dir, Logs: o.Logs, Bin: o.Bin, Set: o.Set, Manifest: o.Manifest,
-	}}
-	if err := b.startNetwork(ctx); err != nil {
+	b.nodeWrapper = []string{"nice", "-n", "15", "env", "GOMAXPROCS=1"}
+	if o.Simulated > 0 { // the few real nodes run as in production, with wireguard-go's heap limit
+		b.nodeWrapper = []string{"env", "-u", "GOMEMLIMIT"}
+	}
+	if err := errors.Join(b.startNetwork(ctx), b.mountNetnsDir()); err != nil {
 		return nil, err
 	}
 	return &Cluster{b}, b.startControlPlane(ctx)
@@ -77,6 +83,7 @@ type Node struct {
 	PodCIDR    netip.Prefix
 	Netns      netns.NsHandle
 	Socket     string // path of the agent's Unix socket
+	StateDir   string
 	agent      *agent
 }
 
@@ -92,19 +99,49 @@ func (c *Cluster) AddNode(ctx context.Context, index int) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.bench.agents = append(c.bench.agents, a)
 	return &Node{
 		Name: nodeName(index), Port: fmt.Sprintf("port%d", index), PodCIDR: netip.MustParsePrefix(podCIDR(index)),
-		Netns: a.netns, Socket: a.socketPath(), agent: a,
+		Netns: a.netns, Socket: a.socketPath(), StateDir: filepath.Join(a.dir, "state"), agent: a,
 	}, nil
 }
 
 // StartAgent starts the node's agent, and waits until it is ready.
 func (n *Node) StartAgent(ctx context.Context) error { return n.agent.run(ctx) }
 
-// CPUTime returns the CPU time of the node's agent, and of the worker process in which kith-wireguard runs wireguard-go.
+// StartPod creates a pod on the node, and runs CNI ADD. The nodes must have been added in the order of their indexes.
+func (n *Node) StartPod(ctx context.Context) error {
+	b, account := n.agent.bench, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "default"}}
+	_, err := b.client.CoreV1().ServiceAccounts(metav1.NamespaceDefault).Create(ctx, account, metav1.CreateOptions{})
+	if err == nil || apierrors.IsAlreadyExists(err) {
+		_, err = b.startPod(ctx, workload{metav1.NamespaceDefault, "app"}, n.agent.nodeIndex)
+	}
+	return err
+}
+
+// CPUTime returns the CPU time of the node's agent and of its wireguard-go.
 func (n *Node) CPUTime() (agent, wireGuard time.Duration, err error) {
+	return readProcesses(n, process.cpuTime)
+}
+
+// PeakMemory returns the peak resident memory of the node's agent and of its wireguard-go, in MiB.
+func (n *Node) PeakMemory() (agent, wireGuard float64, err error) {
+	return readProcesses(n, func(p process) (float64, error) { return p.memoryMiB("VmHWM") })
+}
+
+// ResetPeakMemory lowers the results of PeakMemory to the current usage. See proc_pid_clear_refs(5).
+func (n *Node) ResetPeakMemory() error {
+	_, _, err := readProcesses(n, func(p process) (float64, error) {
+		return 0, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.cmd.Process.Pid), []byte("5"), 0)
+	})
+	return err
+}
+
+// readProcesses calls read for the node's agent, and for the worker process in which kith-wireguard runs wireguard-go.
+// The result for a process that does not run is zero.
+func readProcesses[T time.Duration | float64](n *Node, read func(process) (T, error)) (agent, wireGuard T, err error) {
 	if n.agent.cmd != nil {
-		agent, err = n.agent.cpuTime()
+		agent, err = read(n.agent.process)
 	}
 	lists, errList := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", n.agent.wireGuard.cmd.Process.Pid))
 	if len(lists) == 0 {
@@ -115,8 +152,8 @@ func (n *Node) CPUTime() (agent, wireGuard time.Duration, err error) {
 		err = errors.Join(err, errRead)
 		for child := range strings.FieldsSeq(string(children)) {
 			pid, errParse := strconv.Atoi(child)
-			used, errCPU := process{&exec.Cmd{Path: "wireguard-go", Process: &os.Process{Pid: pid}}}.cpuTime()
-			wireGuard, err = wireGuard+used, errors.Join(err, errParse, errCPU)
+			used, errUsed := read(process{&exec.Cmd{Path: "wireguard-go", Process: &os.Process{Pid: pid}}})
+			wireGuard, err = wireGuard+used, errors.Join(err, errParse, errUsed)
 		}
 	}
 	return agent, wireGuard, err

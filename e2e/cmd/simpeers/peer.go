@@ -1,0 +1,170 @@
+//go:build ignore
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/disk"
+	"github.com/kithnet/kith/overlay/engine"
+	"github.com/kithnet/kith/overlay/gossip"
+	"github.com/kithnet/kith/overlay/kube"
+	"github.com/kithnet/kith/overlay/path"
+	"github.com/kithnet/kith/overlay/preshared"
+	"github.com/kithnet/kith/overlay/probe"
+	"github.com/kithnet/kith/overlay/wireguard"
+	"github.com/kithnet/kith/task"
+)
+
+const underlayMTU = 1500
+
+// peer wires the mesh of one simulated node, as cmd/kith-agent/internal/agent/mesh_join.go does for a real one.
+type peer struct {
+	cluster *cluster
+	node    overlay.Node
+	ip      netip.Addr
+	log     *slog.Logger
+
+	claims    *engine.Claims
+	self      *engine.Self
+	members   *memberView
+	tunnel    *tunnel
+	prober    *probe.Prober
+	lanes     *engine.Lanes
+	published overlay.Publication
+}
+
+// open loads the peer's state, and opens its sockets and devices.
+func (p *peer) open() error {
+	c, name := p.cluster, p.node.Name
+	state := disk.Folder(filepath.Join(c.stateDir, name))
+	keys, errKeys := wireguard.LoadKeys(state.File(wireguard.KeyFile))
+	signer, err := state.LoadSigner()
+	if err := errors.Join(errKeys, err); err != nil {
+		return err
+	}
+	p.claims = engine.NewClaims(p.log, c.config.Gossip.Port)
+	visible := append(slices.Clone(c.realNodes), name)
+	p.self = &engine.Self{
+		Log: p.log, Name: name, Port: c.config.WireGuard.Port, Interfaces: p, Claim: engine.NewOwnClaim(p.log, name, state, signer, keys.Prover),
+		Nodes: engine.NewNodes(c.nodes.newView(visible), nil, func() overlay.Bounds { return overlay.Bounds{} }, p.claims),
+	}
+	if err := p.self.Introduce(keys, p.ip); err != nil {
+		return err
+	}
+	if err := p.startGossip(visible); err != nil {
+		return err
+	}
+	p.prober = probe.New(c.config.Probe.Port, path.Defaults())
+	if p.tunnel, err = p.openTunnel(keys); err != nil {
+		return err
+	}
+	p.lanes = engine.NewLanes(engine.LanesOptions{
+		Log: p.log, Self: preshared.Self{Name: name, UID: p.node.UID, Sign: signer.Sign, Willing: true}, Keys: keys, Claim: p.self.Claim,
+		Peers: p.tunnel, Messages: p.members, Secrets: state, Port: c.config.WireGuard.Port, Probes: p.prober.Paths, Detour: p.prober,
+	})
+	return nil
+}
+
+func (p *peer) startGossip(visible []string) error {
+	keys, err := p.cluster.gossipKeys.Keys()
+	if err != nil {
+		return err
+	}
+	_, record := p.self.Claim.Current()
+	p.members = &memberView{visible: visible, hiddenSeeds: p.cluster.seeds}
+	p.members.Gossip, err = gossip.Start(gossip.Config{
+		Name: p.node.Name, Bind: p.cluster.seeds[p.node.Name][0], Keys: keys, Record: record, Verifier: p, Log: p.log,
+		// The peers delay each other on the shared cores. With the usual timeout, they would suspect each other, and the
+		// refutations would prolong the overload.
+		Intervals: gossip.Intervals{Probe: 30 * time.Second},
+	})
+	return err
+}
+
+func (p *peer) startEngine(ctx context.Context) {
+	c := p.cluster
+	var reconciled task.Signal
+	e := &engine.Engine{
+		Log: p.log, GossipPort: c.config.Gossip.Port, Nodes: p.self.Nodes, Members: p.members, Claims: p.claims, Device: p.tunnel,
+		Paths: p.prober, Lanes: p.lanes, Guard: func(context.Context) {},
+		Local: overlay.Local{
+			Name: p.node.Name, Devices: p.tunnel.names, ListenPort: c.config.WireGuard.Port,
+			Underlay: overlay.FamilyOf(p.ip), UnderlayMTU: underlayMTU, Keepalive: 10 * time.Second,
+		},
+		Changed: func() {
+			reconciled.Notify()
+			// The engine sees a small mesh, so add the pause that overlay/internal/pace gives to the whole one.
+			time.Sleep(min(time.Duration(len(c.peers))*4*time.Millisecond, 500*time.Millisecond))
+		},
+	}
+	tracker := &engine.PathTracker{
+		Log: p.log, Mesh: func() overlay.Mesh { return e.State().Mesh }, Members: p.members.Members, Peers: p.tunnel, Prober: p.prober,
+		Rules: noRules{}, Changed: reconciled.Subscribe(), Carrier: func(netip.AddrPort) (int, int, error) { return underlayMTU, underlayMTU, nil },
+	}
+	startTasks(ctx, p.members.update, p.lanes.Run, p.prober.Run, p.tunnel.Run, p.tunnel.inside(e.Run), p.tunnel.inside(tracker.Run),
+		func(ctx context.Context) error { return p.self.Publish(ctx, p) },
+		func(ctx context.Context) error { return p.self.Follow(ctx, p.ip, p.members, c.gossipKeys) })
+}
+
+// checkSettled returns nil if this peer sends with its current keys, has both preshared keys with the real node, and has
+// received that node's response to a probe through the tunnel.
+func (p *peer) checkSettled(node string) error {
+	s := p.lanes.Status()
+	switch {
+	case s.Settled != s.Generation:
+		return fmt.Errorf("it has key generation %d, and has settled in %d", s.Generation, s.Settled)
+	case s.Peers[node].Preshared != [claim.Lanes]engine.PresharedState{engine.PresharedAgreed, engine.PresharedAgreed}:
+		return fmt.Errorf("its preshared keys with %s are %q", node, s.Peers[node].Preshared)
+	case !slices.ContainsFunc(p.prober.Paths(), func(to path.Path) bool { return to.Node == node && !to.Responsive.IsZero() }):
+		return fmt.Errorf("%s has not responded to a probe", node)
+	}
+	return nil
+}
+
+// Verify implements gossip.Verifier. It accepts the other simulated peers without checking their signatures.
+func (p *peer) Verify(h claim.Heard) error {
+	if !p.cluster.isReal(h.Name) {
+		return nil
+	}
+	return p.claims.Verify(h)
+}
+
+// Conflict implements gossip.Verifier.
+func (p *peer) Conflict(name string) { p.claims.Conflict(name) }
+
+// Publish implements engine.Publisher without a watch of its own.
+func (p *peer) Publish(ctx context.Context, next overlay.Publication) error {
+	if reflect.DeepEqual(next, p.published) {
+		return nil
+	}
+	p.published = next
+	writer, err := kube.New(p.cluster.client, p.node.Name, p.log)
+	if err != nil {
+		return err
+	}
+	return writer.Publish(ctx, next)
+}
+
+// Addresses implements engine.Interfaces.
+func (p *peer) Addresses() ([]overlay.Placed, error) { return []overlay.Placed{{Addr: p.ip}}, nil }
+
+// SourceTo implements engine.Interfaces.
+func (p *peer) SourceTo(netip.Addr) (netip.Addr, error) { return p.ip, nil }
+
+// noRules implements engine.Rules for a node without nftables.
+type noRules struct{}
+
+func (noRules) Proved(context.Context) []engine.Proof                          { return nil }
+func (noRules) SetProved([]engine.Proof)                                       {}
+func (noRules) Contradictions([]engine.Proof) (map[engine.Proof]uint64, error) { return nil, nil }
