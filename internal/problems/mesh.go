@@ -81,7 +81,7 @@ var tunnelProblems = []Entry{
 		Code: agentapi.CodeNodeAddressRefused, Severity: agentapi.SeverityWarning,
 		Meaning: "A Node's address belongs to a pod, a Service or another node.",
 		Effect:  "Policies do not treat the address as that node's.",
-		Remedy:  "Check the Node's status.addresses and its kubelet's --node-ip.",
+		Remedy:  "Check the Node's status.addresses and its kubelet's --node-ip. If the address belonged to a machine that is gone, delete that Node.",
 	},
 	{
 		Code: agentapi.CodePeerEndpointUnusable, Severity: agentapi.SeverityWarning,
