@@ -54,6 +54,7 @@ type Announcer struct {
 	onHint  func(identity.Hint)
 	queue   chan outgoingHint
 	queries chan query
+	pacer   pacer // used only by Run
 	// Note is called for each note (opaque message) from another node, and must not retain the slice. It must be set
 	// before Follow is called.
 	Note func(sender Node, note []byte)

@@ -42,18 +42,10 @@ func earliestSendTime(waiting []outgoingHint) time.Time {
 
 // sendDue sends the hints that are due, and returns the hints that still have retransmissions left.
 func (a *Announcer) sendDue(waiting []outgoingHint) []outgoingHint {
-	now := time.Now()
-	var packets [][]byte
-	for i, s := range waiting {
-		if s.nextSendTime().After(now) {
-			continue
-		}
-		packets = append(packets, s.packet)
-		for len(waiting[i].remainingSends) > 0 && !waiting[i].nextSendTime().After(now) {
-			waiting[i].remainingSends = waiting[i].remainingSends[1:]
-		}
-	}
-	a.sendToAllNodes(packets)
+	a.mu.Lock()
+	peers := len(a.nodes)
+	a.mu.Unlock()
+	a.sendToAllNodes(a.pacer.takeDue(waiting, peers, time.Now()))
 	return slices.DeleteFunc(waiting, func(s outgoingHint) bool { return len(s.remainingSends) == 0 })
 }
 
