@@ -39,8 +39,9 @@ const (
 	// that the node meets may be new too, and know no others.
 	memberListWait = 10 * time.Second
 	// firstSessionWait is how long a new node waits for sessions, in addition to the wait for preshared keys. The limit
-	// keeps one broken peer from taking every new node out of service.
-	firstSessionWait = 15 * time.Second
+	// keeps one broken peer from taking every new node out of service. The sum exceeds keyFailureTimeout, after which
+	// a peer that cannot save its key is reached without one.
+	firstSessionWait = 20 * time.Second
 )
 
 // joinProgress tracks a new node's wait for its first sessions. The zero value is that of a node that has joined.

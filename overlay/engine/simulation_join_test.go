@@ -245,3 +245,16 @@ func TestRebootedNodeWaitsForNoPeer(t *testing.T) {
 		}
 	})
 }
+
+// A peer with a full disk derives keys that it cannot save. It must not install them later on the lane in use.
+func TestFreedDiskKeepsTrafficToNewNode(t *testing.T) {
+	forSeeds(t, 4, []topology{"nnn"}, func(s *simulation) {
+		j := s.prepareJoin(1)
+		s.inject(0, 50*time.Second, j.old[0].fullDisk())
+		start := s.now
+		j.run(readinessLimit)
+		s.runFor(80 * time.Second)
+		s.verifyNoLossAfter(start)
+		s.runUntil(keyAgreementLimit, s.describeUnconvergedPair)
+	})
+}

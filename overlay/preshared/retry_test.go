@@ -107,3 +107,16 @@ func TestResponseIsNotRepeatedForDiscardedKey(t *testing.T) {
 	b.Drop(b.peerInfoFor(a), 0)
 	slowLink{oneWay: 1}.negotiate(t, a, b)
 }
+
+// A restart makes a node forget its refusal, so the node answers a late copy of the refused request.
+func TestKeysMatchIfRestartedPeerAnswersRefusedRequest(t *testing.T) {
+	a, b := newTestNode("a"), newTestNode("b")
+	fromA, fromB := a.mustRequest(t, b, 0, testTime), b.mustRequest(t, a, 0, testTime.Add(time.Second))
+	b.mustReceive(t, a, a.mustReceive(t, b, fromB))
+	a.mustReceive(t, b, b.mustReceive(t, a, fromA))
+	a.Agreements = New(a.newSelf("a"), a.Secrets())
+	if _, err := b.Answer(a.mustReceive(t, b, fromB), b.peerInfoFor(a), testTime); err != nil {
+		t.Fatal(err)
+	}
+	checkSharedKey(t, a, b, 0)
+}

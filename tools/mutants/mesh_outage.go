@@ -116,7 +116,7 @@ func keyRecoveryMutants() []mutant {
 		},
 		{
 			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",
-			right: "ok && (q.message.sequence <= request.sequence || !q.refusedAt.IsZero()) {", wrong: "ok && q.message != nil {",
+			right: "ok && q.message.sequence <= request.sequence {", wrong: "ok && q.message != nil {",
 			pkg: "./overlay/preshared", test: "TestCrossedRequestsConvergeOnOneKey",
 		},
 	}
