@@ -234,3 +234,20 @@ func TestSuggestedPoliciesHoldUnderOtherPlacements(t *testing.T) {
 	}
 	t.Log("cases with exit code 0:", decided)
 }
+
+func TestDeniedClientOpensAPortToAllOnlyIfItAdmitsTheNodes(t *testing.T) {
+	p := placement{2, map[string]int{"server": 1, "client": 2, "bystander": 2}, 1}
+	s := placedService{kind: "type: LoadBalancer", clients: []serviceClient{{}}}
+	denied := s.connect(serviceClient{outside: netip.MustParseAddr("172.16.0.10")}, p, 1)[0]
+	denied.Time, denied.ViaNode = time.Unix(1e9, 0), netip.Addr{}
+	denied.Verdict, denied.Protocol = flow.Denied, "TCP"
+	denied.Count = 5
+	line, _ := json.Marshal(denied)
+	records := lintFile(t, "flows.json", s.record(p, 1)+string(line))
+	suggest := func(admitted string) string {
+		objects := s.manifests(p) + lintPolicy("old", "podSelector: {}, ingress: [{from: [{podSelector: {}}, {ipBlock: {cidr: "+admitted+"}}]}]")
+		return "policy suggest shop/server --ingress --denied -f " + lintFile(t, "all.yaml", objects) + " --flows " + records
+	}
+	checkOutput(t, suggest("172.16.0.9/32"), exitDifferent, "shop/old limits the clients", "cidr: 172.16.0.10/32", "!cidr: 0.0.0.0/0")
+	checkOutput(t, suggest("192.168.0.0/24"), exitReady, "cidr: 0.0.0.0/0")
+}

@@ -25,6 +25,8 @@ type NodeDependence struct {
 	Policies []policy.Name
 	// Effect continues a sentence about the first policy.
 	Effect string
+	// DeniesNodes is set if the policies deny a known node.
+	DeniesNodes bool
 }
 
 // NodeDependences returns the ports whose verdicts depend on the receiving node. It reads only NetworkPolicies, because
@@ -41,8 +43,8 @@ func NodeDependences(c policy.Cluster, ports []Port) (all []NodeDependence) {
 			}
 			a := admission{Cluster: c, port: port, pod: pod, podRange: slices.Clip(podRange)}
 			a.addPolicies()
-			if effect := a.effect(); effect != "" {
-				all = append(all, NodeDependence{port, pod, a.isolating, effect})
+			if effect, family := a.effect(); effect != "" {
+				all = append(all, NodeDependence{port, pod, a.isolating, effect, len(a.deniedNodes(family)) > 0})
 				break
 			}
 		}
@@ -154,8 +156,8 @@ func (a *admission) outside(networks []netip.Prefix, like netip.Addr) *netipx.IP
 	return &b
 }
 
-// effect returns NodeDependence.Effect, or "" if the receiving node does not matter.
-func (a *admission) effect() string {
+// effect returns NodeDependence.Effect and its IP family, or "" if the receiving node does not matter.
+func (a *admission) effect() (string, netip.Addr) {
 	families := a.port.Families
 	if len(families) == 0 {
 		families = []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}
@@ -163,15 +165,19 @@ func (a *admission) effect() string {
 	for _, family := range families {
 		if who, outcome := a.effectIn(family); who != "" {
 			return fmt.Sprintf("admits %s to %d/%s over %s, and Service %s has externalTrafficPolicy: Cluster, so %s",
-				who, a.port.NumberOn(a.pod), a.port.Target.Protocol, phrase.Family(family), a.port.Name(), outcome)
+				who, a.port.NumberOn(a.pod), a.port.Target.Protocol, phrase.Family(family), a.port.Name(), outcome), family
 		}
 	}
-	return ""
+	return "", netip.Addr{}
+}
+
+func (a *admission) deniedNodes(family netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(NodeSources(a.Nodes, family), setOf(&a.admitted).Contains)
 }
 
 func (a *admission) effectIn(family netip.Addr) (who, outcome string) {
 	admitted, nodes := setOf(&a.admitted), NodeSources(a.Nodes, family)
-	deniedNodes := slices.DeleteFunc(slices.Clone(nodes), admitted.Contains)
+	deniedNodes := a.deniedNodes(family)
 	clients := a.outside(a.port.Clients(family), family)
 	admitsClients := setOf(clients).Overlaps(admitted)
 	clients.RemoveSet(admitted)

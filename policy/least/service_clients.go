@@ -96,20 +96,33 @@ func (r *Result) restrictedPorts(s *workload, needed []*trafficGroup, public pub
 		}
 	}
 	for _, t := range needed {
-		if !t.mayBeForwarded() || t.from.isExternal() {
+		if !t.mayBeForwarded() {
 			continue
 		}
 		c := r.snapshot.Cluster
 		c.Pods = s.pods
 		for _, d := range frontend.NodeDependences(c, t.frontends) {
-			if len(d.SourceRanges) == 0 {
+			isOpenThroughNodes := t.from.isExternal() && r.admitsNodes(d, t, needed)
+			if len(d.SourceRanges) == 0 && !isOpenThroughNodes {
 				ports[t.portText()] = true
-				r.addUndecided("NetworkPolicy %s limits the clients of %s at %s, but the new rule for the nodes admits every client that they forward; "+
+				r.addUndecided("NetworkPolicy %s limits the clients of %s at %s, but a rule for the nodes admits every client that they forward; "+
 					"set externalTrafficPolicy: Local on Service %s instead", d.Policies[0], s, t.portText(), d.Service)
 			}
 		}
 	}
 	return ports
+}
+
+// admitsNodes reports whether the current policies admit the nodes to the port of t. Without the Nodes, only a node's
+// connection that needs no rule shows that.
+func (r *Result) admitsNodes(d frontend.NodeDependence, t *trafficGroup, needed []*trafficGroup) bool {
+	if len(r.snapshot.Nodes) > 0 {
+		return !d.DeniesNodes
+	}
+	return slices.ContainsFunc(r.allowedTraffic, func(other *trafficGroup) bool {
+		isFromNode := other.mayBeForwarded() && !other.from.isExternal()
+		return isFromNode && other.to == t.to && other.portText() == t.portText() && !slices.Contains(needed, other)
+	})
 }
 
 // hasAllNodes reports whether a rule for the networks admits every current and future node in the family of like.
