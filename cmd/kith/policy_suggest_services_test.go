@@ -136,3 +136,12 @@ func TestSingleConnectionToTheAPIServerGetsARuleUnlessItHasEnded(t *testing.T) {
 	checkOutput(t, suggest+writeShopPolicies(t, ended), exitUsage, "only one connection")
 	checkOutput(t, suggest+writeShopPolicies(t, ended+fmt.Sprintf(record, "")), exitReady, "peer: api-server")
 }
+
+func TestScanOfANodeDoesNotHideAConnectionToAService(t *testing.T) {
+	wanted := shopHistory().Entries[0]
+	wanted.Peer, wanted.Port = wanted.Subject, 8080
+	scan := forwardedEntries()[1]
+	scan.Direction, scan.Port = history.Egress, 0
+	scan.Scan = true
+	checkOutput(t, "policy suggest shop"+tenantWithService(t, "", "", wanted, scan), exitReady, "port: 8080", "!→ shop/web at many ports")
+}

@@ -107,7 +107,8 @@ func (f FlowSource) viaOwnNode(records []flow.Record) (implied []flow.Record) {
 			continue
 		}
 		for _, port := range f.Frontends {
-			if port.NodePort == r.Destination.Port && port.Target.Protocol.String() == r.Protocol {
+			isNodePort := port.NodePort != 0 && port.NodePort == r.Destination.Port // a history stores a scan with port 0
+			if isNodePort && port.Target.Protocol.String() == r.Protocol {
 				implied = append(implied, withDistinctTimes(f.toBackends(r, port))...)
 			}
 		}
