@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -144,4 +145,12 @@ func TestScanOfANodeDoesNotHideAConnectionToAService(t *testing.T) {
 	scan.Direction, scan.Port = history.Egress, 0
 	scan.Scan = true
 	checkOutput(t, "policy suggest shop"+tenantWithService(t, "", "", wanted, scan), exitReady, "port: 8080", "!→ shop/web at many ports")
+}
+
+func TestControllersSingleConnectionGetsARuleIfItsRouteIsUnknown(t *testing.T) {
+	p := placement{2, map[string]int{"server": 1, "client": 2, "bystander": 2}, 1}
+	s := placedService{kind: "type: ClusterIP", clients: []serviceClient{{}}}
+	once := strings.NewReplacer(`"count":5`, `"count":1`, "client", "traefik")
+	objects, records := lintFile(t, "all.yaml", once.Replace(s.manifests(p))), lintFile(t, "flows.json", once.Replace(s.record(p, 1)))
+	checkOutput(t, "policy suggest shop/server -f "+objects+" --flows "+records, exitReady, "app: traefik")
 }

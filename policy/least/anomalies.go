@@ -157,6 +157,8 @@ func (cs *clusterSnapshot) isPooled(t *trafficGroup) bool {
 		return slices.ContainsFunc(t.from.pods, func(p identity.Pod) bool { return cs.mayWatchAPI[p.Key()] })
 	case t.from.apiServer && !t.mayComeFromAnyNode():
 		return true
+	case t.from.workload != nil && software.IsIngressController(t.from.pods[0].Labels):
+		return len(t.frontends) > 0 // the user may be forbidden to list the route
 	case t.from.isExternal() || !slices.ContainsFunc(t.frontends, func(f frontend.Port) bool { return f.IsRouted }):
 		return false
 	case t.from.workload == nil:
@@ -164,5 +166,5 @@ func (cs *clusterSnapshot) isPooled(t *trafficGroup) bool {
 	}
 	client := t.from.pods[0]
 	hasOutsideClients := slices.ContainsFunc(cs.frontends, func(f frontend.Port) bool { return f.IsExternal && f.NumberOn(client) != 0 })
-	return hasOutsideClients || software.IsIngressController(client.Labels) || software.HasWord(t.from.displayName(), "ingress", "gateway", "proxy")
+	return hasOutsideClients || software.HasWord(t.from.displayName(), "ingress", "gateway", "proxy")
 }
