@@ -251,3 +251,13 @@ func TestDeniedClientOpensAPortToAllOnlyIfItAdmitsTheNodes(t *testing.T) {
 	checkOutput(t, suggest("172.16.0.9/32"), exitDifferent, "shop/old limits the clients", "cidr: 172.16.0.10/32", "!cidr: 0.0.0.0/0")
 	checkOutput(t, suggest("192.168.0.0/24"), exitReady, "cidr: 0.0.0.0/0")
 }
+
+func TestUnknownPodDoesNotShrinkThePodRangeWithoutNodes(t *testing.T) {
+	p := placement{2, map[string]int{"server": 1, "client": 2, "bystander": 2}, 1}
+	s := placedService{kind: "type: LoadBalancer"}
+	for _, ip := range []string{"172.16.0.9", "10.244.2.99"} {
+		s.clients = append(s.clients, serviceClient{outside: netip.MustParseAddr(ip)})
+	}
+	objects := lintFile(t, "all.yaml", strings.TrimPrefix(s.manifests(p), nodeManifests(p.nodes)))
+	checkOutput(t, "policy suggest shop/server -f "+objects+" --flows "+lintFile(t, "flows.json", s.record(p, 1)), exitReady, "- 10.244.0.0/16")
+}
