@@ -46,8 +46,19 @@ const (
 
 // joinProgress tracks a new node's wait for its first sessions. The zero value is that of a node that has joined.
 type joinProgress struct {
-	pending bool
-	started time.Time
+	pending      bool
+	started      time.Time
+	hasObstacles func() bool // may be nil
+}
+
+// waited returns the time since the node was first free of other obstacles. Until then, its peers may not have accepted
+// its signing key, and it does not advertise the support for sites that its tunnels to other sites need.
+func (j *joinProgress) waited(now time.Time) time.Duration {
+	if j.started.IsZero() && j.hasObstacles != nil && j.hasObstacles() {
+		return 0
+	}
+	j.started = cmp.Or(j.started, now)
+	return now.Sub(j.started)
 }
 
 // observeJoin returns the sorted names of the peers that a new node still waits for. Once it has returned none, it
@@ -56,8 +67,7 @@ func (l *Lanes) observeJoin(peerViews []peerView, sendingLanes map[string]int, n
 	if !l.join.pending {
 		return nil
 	}
-	l.join.started = cmp.Or(l.join.started, now)
-	waited := now.Sub(l.join.started)
+	waited := l.join.waited(now)
 	knowsDeadPeers := waited >= memberListWait && slices.ContainsFunc(peerViews, func(o peerView) bool { return o.isMember })
 	for _, o := range peerViews {
 		if (o.alive || !knowsDeadPeers) && !l.hasReached(o, sendingLanes[o.Name], now) {
