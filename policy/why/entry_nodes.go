@@ -48,6 +48,9 @@ func (w World) planEntryNodes(j Journey, all []connectionPath) Journey {
 	if !j.path.hasUnknownEntryNode() || j.path.dialsAddressBehindNAT() || w.Gaps.Addresses {
 		return j
 	}
+	if len(j.path.excludingSourceRanges()) > 0 { // kube-proxy drops the client on every node
+		return j
+	}
 	frontends := slices.CompactFunc(slices.Clone(all), func(a, b connectionPath) bool { return a.dialedAddr == b.dialedAddr })
 	j.entryNodes = w.eligibleNodes(j.path)
 	for _, node := range j.entryNodes[:min(len(j.entryNodes), maxEntryNodes)] {

@@ -52,3 +52,14 @@ func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 		}
 	}
 }
+
+// TestClientOutsideTheSourceRangesIsTracedOnce matters in a large cluster, where untraced nodes leave a verdict unknown.
+func TestClientOutsideTheSourceRangesIsTracedOnce(t *testing.T) {
+	w := dualStackCluster()
+	w.Secondary, w.Services[0].SourceRanges = nil, kithtest.Prefixes("198.51.100.0/24")
+	for client, want := range map[string]int{"203.0.113.7": 0, "198.51.100.7": 2} {
+		if got := len(mustPlan(t, w, client, "192.0.2.100:80").ThroughEachNode()); got != want {
+			t.Errorf("%s: got traces through %d nodes, want %d", client, got, want)
+		}
+	}
+}
