@@ -110,6 +110,16 @@ func TestClientOfAServiceGetsDNSWithoutARecordedQuery(t *testing.T) {
 	checkOutput(t, "policy suggest shop/web"+tenantWithService(t, "", "", pool, query), exitReady, "no query was recorded", "k8s-app: kube-dns")
 }
 
+func TestClusterDNSAdmitsPodsWithoutARecordedQuery(t *testing.T) {
+	p := placement{2, map[string]int{"server": 1, "client": 2, "bystander": 2}, 1}
+	s := placedService{kind: "type: ClusterIP", clients: []serviceClient{{}}}
+	serverIsDNS := strings.NewReplacer("shop", "kube-system", "app: server", "k8s-app: kube-dns", `"app":"server"`, `"k8s-app":"kube-dns"`)
+	objects, records := lintFile(t, "all.yaml", serverIsDNS.Replace(s.manifests(p))), lintFile(t, "flows.json", serverIsDNS.Replace(s.record(p, 1)))
+	policies := lintFile(t, "policies.yaml", checkOutput(t, "policy suggest kube-system -f "+objects+" --flows "+records, exitReady, "no query was recorded"))
+	checkOutput(t, "policy check -f "+objects+" -f "+policies+" --from kube-system/client --to kube-system/server --port 53/UDP", exitReady, "allow:")
+	checkOutput(t, "policy lint -f "+objects+" -f "+policies, exitReady)
+}
+
 func TestPortWithAListOfClientsIsNotOpenedToAll(t *testing.T) {
 	for _, client := range []string{"198.51.100.7/32", "172.16.0.9/32"} {
 		list := "{metadata: {namespace: shop, name: old}, spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: " + client + "}}]}]}}"
