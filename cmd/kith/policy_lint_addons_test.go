@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"strings"
+	"testing"
 
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 )
@@ -70,4 +71,20 @@ func lintCasesWithAddOns() []lintCase {
 		{"only clients with Local", two + balancer("externalTrafficPolicy: Local") + admit(partners), ""},
 		{"only clients on a single node", nodeManifests(1) + balancer("") + admit(partners), ""},
 	}
+}
+
+func TestLintNamesTheControllerThatABackendDenies(t *testing.T) {
+	traefik := strings.Replace(lintApp("traefik", ""), "namespace: shop", "namespace: infra", 1)
+	lintWith := func(controller, class, rule string) string {
+		route := lintObject("networking.k8s.io/v1", "Ingress", "site", "spec: {ingressClassName: '"+class+"', defaultBackend: {service: {name: api, port: {name: http}}}}")
+		return "policy lint -f " + lintFile(t, "all.yaml", lintServer()+controller+route+lintAPIIngress(rule))
+	}
+	const openRule, unknown = "if you know the client", "although it denies infra/traefik: Ingress shop/site"
+	checkOutput(t, lintWith(traefik, "traefik", ""), exitDifferent, "app: traefik", "!"+openRule, "!"+unknown)
+	checkOutput(t, lintWith(traefik, "", ""), exitDifferent, openRule)
+	checkOutput(t, lintWith(strings.Replace(traefik, "containers:", "hostNetwork: true, containers:", 1), "traefik", ""), exitDifferent, openRule)
+
+	const namespace = "{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: %s}}}]}"
+	checkOutput(t, lintWith(traefik, "traefik", fmt.Sprintf(namespace, "batch")), exitReady, unknown)
+	checkOutput(t, lintWith(traefik, "traefik", fmt.Sprintf(namespace, "infra")), exitReady, "!"+unknown)
 }

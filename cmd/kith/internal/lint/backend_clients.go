@@ -72,6 +72,26 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 	return first
 }
 
+// withController completes the result of deniedToAnyClient if the servers deny the only known controller of a route's
+// class. The fix then admits that controller instead of every client. If the servers admit other clients, one of those
+// may be a controller that the input lacks, so the route is unknown.
+func (l *linter) withController(b Backend, denied []side, servers []pod, ports []policy.Port) []side {
+	if b.Code != RouteDenied || b.Class == "" {
+		return denied
+	}
+	controllers := l.knownClients(b)
+	isIngress := func(s side) bool { return s.direction == policy.Ingress }
+	if len(controllers) != 1 || !slices.ContainsFunc(l.deniedSides(controllers[0], servers, ports), isIngress) {
+		return denied
+	}
+	if denied == nil {
+		l.addUnknown("whether a backend admits another controller, although it denies "+controllers[0].String()+":", b.Object.String())
+		return nil
+	}
+	denied[0].peer = controllers[0]
+	return denied
+}
+
 // scrapesOnlyOwnNamespace reports whether a scraper has egress rules for pods, and all but those for DNS stay in its
 // namespace. It is then probably a team's own, which ignores the annotations of the rest of the cluster.
 func (p pod) scrapesOnlyOwnNamespace() bool {

@@ -57,7 +57,7 @@ func (l *linter) checkBackends() {
 func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []policy.Port) {
 	denied := l.deniedAtKnownClients(b, servers, ports)
 	if denied == nil {
-		denied = l.deniedToAnyClient(b, servers, ports)
+		denied = l.withController(b, l.deniedToAnyClient(b, servers, ports), servers, ports)
 	}
 	if denied == nil {
 		return
