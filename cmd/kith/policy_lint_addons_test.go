@@ -88,3 +88,12 @@ func TestLintNamesTheControllerThatABackendDenies(t *testing.T) {
 	checkOutput(t, lintWith(traefik, "traefik", fmt.Sprintf(namespace, "batch")), exitReady, unknown)
 	checkOutput(t, lintWith(traefik, "traefik", fmt.Sprintf(namespace, "infra")), exitReady, "!"+unknown)
 }
+
+func TestLintNamesTheControllerOfTheDefaultClass(t *testing.T) {
+	traefik := strings.Replace(lintApp("traefik", ""), "namespace: shop", "namespace: infra", 1)
+	class := lintObject("networking.k8s.io/v1", "IngressClass", "infra/main, annotations: {ingressclass.kubernetes.io/is-default-class: 'true'}",
+		"spec: {controller: traefik.io/ingress-controller}")
+	route := lintObject("networking.k8s.io/v1", "Ingress", "site", "spec: {defaultBackend: {service: {name: api, port: {name: http}}}}")
+	all := lintFile(t, "all.yaml", lintServer()+traefik+class+route+lintAPIIngress(""))
+	checkOutput(t, "policy lint -f "+all, exitDifferent, "app: traefik", "!if you know the client")
+}

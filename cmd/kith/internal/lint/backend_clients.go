@@ -76,7 +76,8 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 // class. The fix then admits that controller instead of every client. If the servers admit other clients, one of those
 // may be a controller that the input lacks, so the route is unknown.
 func (l *linter) withController(b Backend, denied []side, servers []pod, ports []policy.Port) []side {
-	if b.Code != RouteDenied || b.Class == "" {
+	hasClass := b.Class != "" || b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
+	if b.Code != RouteDenied || !hasClass {
 		return denied
 	}
 	controllers := l.knownClients(b)
