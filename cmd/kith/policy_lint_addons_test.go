@@ -97,3 +97,13 @@ func TestLintNamesTheControllerOfTheDefaultClass(t *testing.T) {
 	all := lintFile(t, "all.yaml", lintServer()+traefik+class+route+lintAPIIngress(""))
 	checkOutput(t, "policy lint -f "+all, exitDifferent, "app: traefik", "!if you know the client")
 }
+
+func TestLintFixAdmitsEveryGatewayOfARoute(t *testing.T) {
+	gateway := lintObject("v1", "Pod", "infra/lan, labels: {gateway.networking.k8s.io/gateway-name: lan}", "spec: {containers: [{name: c}]}")
+	lintWith := func(parents string) string {
+		route := lintObject("gateway.networking.k8s.io/v1", "HTTPRoute", "site", "spec: {parentRefs: ["+parents+"], rules: [{backendRefs: [{name: api, port: 80}]}]}")
+		return "policy lint -f " + lintFile(t, "all.yaml", lintServer()+gateway+route+lintAPIIngress(""))
+	}
+	checkOutput(t, lintWith("{name: lan, sectionName: http}, {name: lan, sectionName: https}"), exitDifferent, "gateway-name: lan")
+	checkOutput(t, lintWith("{name: lan}, {name: public}"), exitDifferent, "if you know the client", "!gateway-name: lan")
+}

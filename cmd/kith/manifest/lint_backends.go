@@ -35,6 +35,7 @@ func (o lintObject) backends(group string) (all []lint.Backend) {
 	for _, ref := range refs {
 		b := lint.Backend{Location: o.locate(ref.Line), Code: code, Namespace: cmp.Or(textAt(ref, "namespace"), o.Namespace), Service: textAt(ref, "name")}
 		b.Class = o.routeClass(group)
+		b.HasOtherGateways = slices.ContainsFunc(nodesAt(o.at.node, "spec.parentRefs.name"), func(name *yaml.Node) bool { return name.Value != b.Class })
 		b.IsForTraefik = strings.HasPrefix(cmp.Or(textAt(o.at.node, "spec.ingressClassName"), group), "traefik")
 		if b.Port = portAt(ref, "port.number", "port.name", "port"); code == lint.WebhookDenied {
 			b.Port.First = cmp.Or(b.Port.First, 443)

@@ -77,7 +77,7 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 // may be a controller that the input lacks, so the route is unknown.
 func (l *linter) withController(b Backend, denied []side, servers []pod, ports []policy.Port) []side {
 	hasClass := b.Class != "" || b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
-	if b.Code != RouteDenied || !hasClass {
+	if b.Code != RouteDenied || !hasClass || b.HasOtherGateways {
 		return denied
 	}
 	controllers := l.knownClients(b)

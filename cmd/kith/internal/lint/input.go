@@ -144,6 +144,8 @@ type Backend struct {
 	IsForTraefik   bool
 	// Class names the IngressClass, the Gateway or the API group of a route. It is empty for the default IngressClass.
 	Class string
+	// HasOtherGateways is set if the route also belongs to a Gateway that Class does not name.
+	HasOtherGateways bool
 	// One of these fields is set. Port is a port of the pods or of the Services.
 	Service        string
 	Services, Pods labels.Selector
