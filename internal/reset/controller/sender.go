@@ -54,6 +54,8 @@ type SenderOptions struct {
 	// node's pod CIDRs.
 	NextNode   func(source, destination netip.Addr) string
 	SendToNode func(node string, message []byte)
+	// OnReset, if not nil, is called once for each end that this node resets. It must not block.
+	OnReset func(reset.Notice)
 }
 
 // Sender resets the ends of connections in the background.
@@ -312,6 +314,9 @@ func (s *Sender) closeSession() {
 func (s *Sender) count(j *job) {
 	s.counts[j.Cause].Add(1)
 	s.summary.reset++
+	if s.OnReset != nil {
+		s.OnReset(j.Notice)
+	}
 }
 
 func (s *Sender) noteError(err error) { s.summary.err = cmp.Or(s.summary.err, err) }
