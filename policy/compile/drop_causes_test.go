@@ -95,6 +95,9 @@ func TestEveryDropRuleHasCounterAndCauseComment(t *testing.T) {
 				}
 			}
 		}
+		if !fullKernel {
+			causes[UnassignedIP] = true // without a rule, the unreachable route answers
+		}
 		if d := cmp.Diff(slices.Sorted(slices.Values(Causes())), slices.Sorted(maps.Keys(causes))); d != "" {
 			t.Errorf("causes with drop rules (-want +got):\n%s", d)
 		}

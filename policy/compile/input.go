@@ -38,7 +38,7 @@ type Network struct {
 	Vacated      []netip.Prefix
 	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports
-	Resets       bool // the kernel can reject with a TCP RST; used for connections that lost their conntrack entry
+	Resets       bool // the kernel can reject with a TCP RST; used for lost conntrack entries and unassigned pod IPs
 	Reports      bool // packets that policies deny are logged to NFLOG
 	Exceptions   Exceptions
 	Egress       egress.Rules // the cluster's EgressGateways

@@ -21,6 +21,8 @@ type networkWriter struct {
 	exceptionLists []string // names of the shared lists that the exception rules currently use
 	// cannotSetSource is set if the kernel refuses ruleset.SourceToServer.
 	cannotSetSource bool
+	// cannotRejectUnroutable is set if the kernel refuses ruleset.Unroutable, or a reject before the route lookup.
+	cannotRejectUnroutable bool
 }
 
 // set replaces the Network, and marks the writer dirty only if the new value differs.
@@ -119,6 +121,7 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 		x.addOwnNodePortRules(f)
 		x.addPreviousPluginRules(f)
 		x.addDeletedNodeRule(f)
+		x.addUnassignedIPRules(f)
 	}
 	for _, f := range ipFamilies() {
 		x.addGuardShortcuts(f)

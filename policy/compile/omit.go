@@ -8,10 +8,11 @@ import (
 )
 
 // Omit removes the rules that use an optional expression which the kernel does not support. The optional expressions
-// are ruleset.KeepWhole, ruleset.ClampMSS and ruleset.SourceToServer, which modify headers but affect no verdict. Other
-// expressions in unsupported are ignored.
+// are ruleset.KeepWhole, ruleset.ClampMSS and ruleset.SourceToServer, which modify headers but affect no verdict, and
+// ruleset.Unroutable, which matches only packets that cannot be delivered. Other expressions in unsupported are ignored.
 func (c *Compiler) Omit(unsupported []ruleset.Expr) {
 	c.network.cannotSetSource = slices.Contains(unsupported, ruleset.Expr(ruleset.SourceToServer{Field: ruleset.IPSource}))
+	c.network.cannotRejectUnroutable = slices.Contains(unsupported, ruleset.Expr(ruleset.Unroutable{}))
 	refused := func(e ruleset.Expr) bool {
 		switch e.(type) {
 		case ruleset.KeepWhole, ruleset.ClampMSS:

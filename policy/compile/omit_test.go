@@ -13,9 +13,9 @@ import (
 func TestOnlyOptionalRulesCanBeOmitted(t *testing.T) {
 	c := CompilerOf(coffeeCluster())
 	want := slices.DeleteFunc(strings.Split(c.Ruleset().String(), "\n"), func(line string) bool {
-		return strings.Contains(line, "frag-off set") || strings.Contains(line, "maxseg size set")
+		return strings.Contains(line, "frag-off set") || strings.Contains(line, "maxseg size set") || strings.Contains(line, "fib daddr")
 	})
-	c.Omit([]ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}, ruleset.Counter{}})
+	c.Omit([]ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}, ruleset.Unroutable{}, ruleset.Counter{}})
 	c.SetNetwork(Network{})
 	c.Commit()
 	c.SetNetwork(coffeeCluster().Network)

@@ -44,6 +44,8 @@ func parseExpr(name string, b []byte) expr.Any {
 		return unmarshalExpr(&expr.Reject{}, b)
 	case "socket":
 		return unmarshalExpr(&expr.Socket{}, b)
+	case "fib":
+		return unmarshalExpr(&expr.Fib{}, b)
 	case "limit":
 		return unmarshalExpr(&expr.Limit{}, b)
 	case "log":

@@ -103,5 +103,8 @@ func (t *Table) Unsupported() []ruleset.Expr {
 			refused = append(refused, e)
 		}
 	}
+	if !rejectsBeforeRouting() || t.readSocket.runProbes(ruleProbe(nftables.Chain{Name: "optional"}, unroutableExprs()...)) != nil {
+		refused = append(refused, ruleset.Unroutable{})
+	}
 	return refused
 }

@@ -155,6 +155,7 @@ func addAllExprTypes(r ruleset.Ruleset) {
 		exprList{ruleset.ICMPType{Protocol: 58, Type: 2}, ruleset.Lookup{Fields: f{ruleset.QuotedDestination6}, Set: "proved6_1400"}, ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved6_1400"}},
 		exprList{ruleset.Counter{}, accept})
 	putChain(r, "reserved", &ruleset.Hook{Type: "nat", Name: "prerouting", Priority: -190},
+		exprList{ruleset.SYNFlag{}, ruleset.Unroutable{}, ruleset.Counter{}, ruleset.Reset{}},
 		exprList{ruleset.KeepDestination{Field: ruleset.IPDestination}}, exprList{ruleset.KeepDestination{Field: ruleset.IP6Destination}})
 	putChain(r, "nat", &ruleset.Hook{Type: "nat", Name: "postrouting", Priority: 100},
 		exprList{ruleset.Lookup{Fields: f{ruleset.OriginalDestination}, Set: "cluster4"}, accept},

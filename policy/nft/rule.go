@@ -137,6 +137,8 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.matchConnMark(e)
 	case ruleset.HasSocket:
 		w.add(loadSocketTransparent(), compareExpr(ruleset.Equal, "\x00"))
+	case ruleset.Unroutable:
+		w.add(unroutableExprs()...)
 	case ruleset.Before:
 		w.matchTimeBefore(e)
 	case ruleset.PriorityIsNone:

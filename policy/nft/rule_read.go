@@ -92,6 +92,9 @@ func (r *ruleReader) readExpr() ruleset.Expr {
 	case *expr.Socket:
 		r.skip(2)
 		return ruleset.HasSocket{}
+	case *expr.Fib:
+		r.skip(len(unroutableExprs()))
+		return ruleset.Unroutable{}
 	case *expr.Reject:
 		r.skip(1)
 		return ruleset.Reset{}

@@ -37,6 +37,8 @@ func (r Report) String() string {
 
 func (HasSocket) String() string { return "socket transparent 0" }
 
+func (Unroutable) String() string { return "fib daddr oif 0 fib daddr type != local" }
+
 func (d Direction) String() string {
 	if d.Of == Reply {
 		return "ct direction reply"

@@ -154,6 +154,9 @@ type (
 	// HasSocket matches received packets for which a local TCP or UDP socket exists, unless it belongs to a transparent
 	// proxy. The kernel rejects it in chains that the forward hook can reach.
 	HasSocket struct{}
+	// Unroutable matches packets whose destination is not an address of the node, and has no route or only an
+	// unreachable one (prerouting hook only).
+	Unroutable struct{}
 	// Direction matches packets in the original or the reply direction of their connection.
 	Direction struct{ Of CTDirection }
 	// Protocol matches the transport protocol number.
@@ -321,6 +324,7 @@ func (Translated) isExpr()      {}
 func (Unconfirmed) isExpr()     {}
 func (Beyond) isExpr()          {}
 func (HasSocket) isExpr()       {}
+func (Unroutable) isExpr()      {}
 func (Report) isExpr()          {}
 func (Direction) isExpr()       {}
 func (Protocol) isExpr()        {}

@@ -43,7 +43,7 @@ func antiSpoofingMutants() []mutant {
 		},
 		{
 			name: "packets to a closed veth are accepted", file: file,
-			right: "rule.RegularChain(chainToPod, []ruleset.Rule{rule.Drop(NotOpen)})", wrong: "rule.RegularChain(chainToPod, []ruleset.Rule{rule.Accept()})",
+			right: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Drop(NotOpen)})", wrong: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Accept()})",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
 		{

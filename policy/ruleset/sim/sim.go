@@ -7,7 +7,7 @@
 //   - Every expression of package ruleset has the same meaning as in the kernel. An expression does not match if the
 //     packet lacks the field that it reads, and neither does an Update whose set is full.
 //   - A simulation changes no set.
-//   - A packet in the state new is the first of its connection, and no packet exceeds a rate limit.
+//   - A packet in the state new is the first of its connection, no packet exceeds a rate limit, and each has a route.
 //
 // Out of scope: connection tracking and routing, so the caller specifies the conntrack state and the interfaces. Of
 // NAT, only changes of the source address are applied.
@@ -192,7 +192,7 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 		return pe.hasConntrackEntry() && !p.Conn.Translated, nil
 	case ruleset.Unconfirmed:
 		return pe.hasConntrackEntry() && p.Conn.State == ruleset.StateNew, nil
-	case ruleset.Beyond, ruleset.HasSocket:
+	case ruleset.Beyond, ruleset.HasSocket, ruleset.Unroutable:
 		return false, nil
 	case ruleset.Direction:
 		return pe.hasConntrackEntry() && p.Conn.Direction == e.Of, nil

@@ -30,7 +30,7 @@ const (
 	chainHostLostTCP        = "lost_own"     // TCP segments between this node and its pods whose conntrack entry was lost
 	chainFromPod            = "from_pod"     // anti-spoofing checks for packets from a pod's veth
 	ChainFromMesh           = "from_mesh"    // packets from the WireGuard devices
-	chainToPod              = "to_pod"       // drops packets for a pod's veth that is still or again blocked
+	ChainToPod              = "to_pod"       // drops packets for a pod's veth that is still or again blocked
 	chainClampMSS           = "clamp_mss"    // lowers the MSS of TCP handshakes to fit the route
 	chainDontFragment       = "set_df"       // sets the Don't Fragment flag on path MTU probes
 	ChainMeshNAT            = "mesh_nat"     // chooses the source IP of packets that enter the tunnel
@@ -66,7 +66,7 @@ const (
 func Chains() []ruleset.Chain {
 	return slices.Concat(
 		GuardAndNATChains(nil), PolicyPathChains(), NoConnectionChains(KernelFeatures{}),
-		dispatchChains(), reservedPortChains(), fastpath.Mask(0).Chains(fastpath.Suspended),
+		dispatchChains(), fastpath.Mask(0).Chains(fastpath.Suspended),
 		[]ruleset.Chain{
 			untrackedChain(), rateLimitChain(), fragmentedProbeChain(), masqueradeChain(),
 			rule.RegularChain(ruleset.MapProved4, nil), rule.RegularChain(ruleset.MapProved6, nil),
@@ -74,10 +74,10 @@ func Chains() []ruleset.Chain {
 	)
 }
 
-// GuardAndNATChains returns the anti-spoofing, anti-leak and mesh NAT chains: the fixed chains to which the compiler
+// GuardAndNATChains returns the anti-spoofing, anti-leak and NAT chains: the fixed chains to which the compiler
 // may prepend configured exceptions. mesh holds this node's mesh IPs.
 func GuardAndNATChains(mesh []netip.Addr) []ruleset.Chain {
-	return slices.Concat(guardChains(), meshPortChains(), icmpErrorChains(), []ruleset.Chain{meshNATChain(mesh)})
+	return slices.Concat(guardChains(), meshPortChains(), reservedPortChains(), icmpErrorChains(), []ruleset.Chain{meshNATChain(mesh)})
 }
 
 // PolicyPathChains returns the fixed chains that lead routed, local and IPVS traffic to the policies. They are the only

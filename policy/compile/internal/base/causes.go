@@ -13,6 +13,7 @@ const (
 	ComesInClear  = "comes-in-clear"
 	Untranslated  = "untranslated"
 	NodeDeleted   = "node-deleted"
+	Unassigned    = "unassigned"
 	Spoofed       = "spoofed"
 	LinkLocal     = "link-local"
 	NotOpen       = "not-open"
@@ -26,12 +27,13 @@ const (
 // causeOfChain maps the name of a fixed chain to the usual cause of its drops. CauseOf handles the chains that drop for
 // more than one cause.
 var causeOfChain = map[string]string{
-	"prerouting": ComesInClear, chainFromPod: Spoofed, ChainFromMesh: NotHere, "postrouting": LeavesInClear, chainToPod: NotOpen,
+	"prerouting": ComesInClear, chainFromPod: Spoofed, ChainFromMesh: NotHere, "postrouting": LeavesInClear, ChainToPod: NotOpen,
 	"forward_egress": LinkLocal, "forward_ingress": NotOpen, chainIPVSIngress: NotOpen,
 	chainIngressDispatch: NotOpen, ChainAdmitted: NotOpen, chainPodHostTraffic: NotOpen, chainIPVSEgress: NotOpen,
 	chainPodICMPErrors: ICMPError, ChainMeshErrors: ICMPError, chainExternalICMPErrors: ICMPError, ChainICMPErrorTypes: ICMPError, chainUntrackedICMPErrors: ICMPError,
 	chainMeshPortsForward: MeshPort, chainMeshPortsInput: MeshPort, ChainMeshOnly: MeshPort, chainFragmentedProbes: CutProbe,
 	chainHostNoConntrack: NoConnection, chainForwardNoConntrack: NoConnection, chainForwardLostTCP: NoConnection, chainHostLostTCP: NoConnection,
+	ChainReservedPrerouting: Unassigned,
 }
 
 // CauseOf returns the cause of a drop rule, given its chain and the sets that it looks up. It returns false unless the

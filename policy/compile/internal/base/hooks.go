@@ -64,7 +64,7 @@ func guardChains() []ruleset.Chain {
 			[]ruleset.Rule{rule.Accept(ruleset.ToEthernet{}, rule.InSet(ruleset.SetOpened, ruleset.OutInterface))},
 			perMeshDevice(func(device string) ruleset.Rule { return rule.Accept(rule.OutInterface(device)) }),
 			[]ruleset.Rule{
-				rule.Goto(chainToPod, rule.OutInterface(veths)),
+				rule.Goto(ChainToPod, rule.OutInterface(veths)),
 				rule.Accept(rule.OutInterface("lo")),
 				rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),
 				rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),
@@ -73,7 +73,7 @@ func guardChains() []ruleset.Chain {
 				rule.Drop(Untranslated, rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Destination, ruleset.SetNoMasq6)),
 			},
 		)),
-		rule.RegularChain(chainToPod, []ruleset.Rule{rule.Drop(NotOpen)}),
+		rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Drop(NotOpen)}),
 	}
 }
 

@@ -13,6 +13,9 @@ const (
 	ChainMeshOnly         = "mesh_only" // packets to this node from the mesh, allowed only from mesh IPs
 )
 
+// ChainReservedPrerouting is the NAT chain that sees the first packet of each received connection, before any DNAT.
+const ChainReservedPrerouting = "reserved_prerouting"
+
 // meshPortChains returns the chains that keep pods from reaching Kith's node-to-node ports, regardless of policy. After
 // masquerading, a pod's packets would appear to come from its node. The ports are also unreachable through a Service,
 // and inside the mesh only nodes may use them.
@@ -42,7 +45,7 @@ func reservedPortChains() []ruleset.Chain {
 		rule.New(rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination), reserved, ruleset.KeepDestination{Field: ruleset.IP6Destination}),
 	}
 	return []ruleset.Chain{
-		rule.BaseChain("reserved_prerouting", ruleset.Hook{Type: "nat", Name: "prerouting", Priority: priorityBeforeDNAT}, rules),
+		rule.BaseChain(ChainReservedPrerouting, ruleset.Hook{Type: "nat", Name: "prerouting", Priority: priorityBeforeDNAT}, rules),
 		rule.BaseChain("reserved_output", ruleset.Hook{Type: "nat", Name: "output", Priority: priorityBeforeDNAT}, rules),
 	}
 }
