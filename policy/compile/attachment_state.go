@@ -16,6 +16,7 @@ type attachmentState struct {
 	firstPass        podChains // the chains for the newest labels; empty unless pending labels affect the pod
 	sharedChainNames []string  // names of the reference-counted chains (tiers_…, timed_…) that the attachment uses
 	elements         []ruleset.ElementChange
+	closing          closingState
 }
 
 // podChains holds a pod's policy chains for one version of the labels.

@@ -195,16 +195,18 @@ func (m *attachmentManager) update() {
 	m.dirty, m.deleted = map[string]struct{}{}, nil
 }
 
-// installAttachment adds the chains and elements of an attachment that is not in the ruleset. It does nothing until the
-// pod and its namespace are known, so the interface stays blocked until then.
+// installAttachment adds the chains and elements of an attachment that is not in the ruleset. It does nothing while the
+// pod or its namespace is unknown, so the interface stays blocked unless the pod is closing.
 func (m *attachmentManager) installAttachment(a *attachmentState, pending pendingEffects) {
 	subject := m.identities.Match(a.Pod, a.UID)
-	if subject == nil {
+	switch {
+	case subject != nil:
+		a.podChains = m.chains.acquirePodChains(subject, confirmedLabels)
+		if pending.affect(subject) {
+			a.firstPass = m.chains.acquirePodChains(subject.Newest(), newestLabels)
+		}
+	case !a.closing.isClosing():
 		return
-	}
-	a.podChains = m.chains.acquirePodChains(subject, confirmedLabels)
-	if pending.affect(subject) {
-		a.firstPass = m.chains.acquirePodChains(subject.Newest(), newestLabels)
 	}
 	a.elements = m.attachmentElements(a)
 	for _, e := range a.elements {
@@ -245,6 +247,8 @@ func (m *attachmentManager) attachmentElements(a *attachmentState) []ruleset.Ele
 		})
 		if a.hasPolicy() {
 			es = append(es, m.entryChains.dispatchElements(a, addr)...)
+		} else if a.closing.isClosing() {
+			es = append(es, m.entryChains.closingElements(a, addr)...)
 		}
 		for _, other := range own {
 			if other.Is4() == addr.Is4() {

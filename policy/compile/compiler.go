@@ -3,6 +3,7 @@ package compile
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"time"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -27,6 +28,8 @@ type Compiler struct {
 	pathMTUs    *pathMTUWriter
 	desired     *desiredRuleset
 	revocations *revocationLog
+
+	closingPeriod time.Duration
 }
 
 // nameHashFunc hashes the canonical description of a chain or set. The result becomes part of the object's name.
@@ -70,6 +73,7 @@ func (c *Compiler) recompute() {
 
 	stale := c.chains.staleChains(policyChanges)
 	c.attachments.markAffected(identityChanges, policyChanges)
+	c.updateClosingPods()
 	if c.attachments.hasChanges() {
 		c.limits.markAttachmentsChanged()
 	}

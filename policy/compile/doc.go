@@ -39,7 +39,8 @@
 //   - rateLimitWriter and pathMTUWriter: the chains limit_… and proved4_…, with their elements.
 //
 // Invariants:
-//   - The ruleset does not depend on the order of events, and unchanged input yields an empty Transaction.
+//   - The ruleset does not depend on the order of events, and unchanged input yields an empty Transaction. The
+//     exception is a deleted pod's closing period; see SetClosingPeriod.
 //   - For every flow, the ruleset gives the same verdict as policy.Decide. While labels are pending, both versions of
 //     the labels must allow the flow. The tests of policy/ruleset/sim check this.
 //   - A pod's interface is not opened before its policy chains exist.

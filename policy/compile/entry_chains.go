@@ -32,10 +32,16 @@ func newEntryChainPool(desired *desiredRuleset, hash nameHashFunc) *entryChainPo
 
 // dispatchElements returns the elements that send the traffic of a pod IP to its entry chains.
 func (p *entryChainPool) dispatchElements(a *attachmentState, addr netip.Addr) []ruleset.ElementChange {
+	return elementsOfSubject(addr, func(d base.Dispatcher) string { return p.acquireEntryChain(a, d) })
+}
+
+// elementsOfSubject returns the elements that send each kind of a pod IP's traffic to the chain that entryChain names,
+// unless that name is empty.
+func elementsOfSubject(addr netip.Addr, entryChain func(base.Dispatcher) string) []ruleset.ElementChange {
 	key, family := ruleset.ExactKey(ruleset.AddrPart(addr)), byFamily(addr, 0, 1)
 	elements := []ruleset.ElementChange{{Set: byFamily(addr, ruleset.SetSubjects4, ruleset.SetSubjects6), Key: key}}
 	for _, d := range base.Dispatchers() {
-		if name := p.acquireEntryChain(a, d); name != "" {
+		if name := entryChain(d); name != "" {
 			elements = append(elements,
 				ruleset.ElementChange{Set: d.IsolatedSets[family], Key: key},
 				ruleset.ElementChange{Set: d.VerdictMaps[family], Key: key, Value: jumpVerdictValue(name)})

@@ -11,10 +11,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Opened reports whether the ruleset of the last Commit lets traffic pass on the named pod interface.
+// Opened reports whether the ruleset of the last Commit lets new connections pass on the named pod interface.
 func (c *Compiler) Opened(name string) bool {
 	_, ok := c.desired.ruleset.Sets[ruleset.SetOpened].Elements[ruleset.InterfaceKey(name)]
-	return ok
+	a := c.attachments.byInterface[name]
+	return ok && (a == nil || !a.closing.isClosing())
 }
 
 // Claimed reports whether the API server assigns any of the attachment's IPs to another pod.

@@ -59,11 +59,14 @@ type Options struct {
 	FastPath FastPath
 	// Unsupported lists the optional expressions that the kernel rejects. Rules that use them are omitted.
 	Unsupported []ruleset.Expr
+	// ClosingPeriod is passed to [compile.Compiler.SetClosingPeriod].
+	ClosingPeriod time.Duration
 }
 
 func (o Options) newCompiler() *compile.Compiler {
 	c := compile.NewCompiler()
 	c.Omit(o.Unsupported)
+	c.SetClosingPeriod(o.ClosingPeriod)
 	return c
 }
 
@@ -99,6 +102,7 @@ type Enforcer struct {
 	// table found at startup; external changes are reverted to it until all watches have synced
 	startupRuleset      ruleset.Ruleset
 	scheduleTimer       <-chan time.Time // fires when a scheduled policy starts or expires
+	closingTimer        <-chan time.Time // fires when a deleted pod's closing period ends
 	seenScheduleVersion int              // value of Compiler.TermChanges when status.Terms was last refreshed
 	fastPath            fastPathState
 
@@ -224,6 +228,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 			e.resumeFastPath(ctx, p)
 			continue
 		case <-e.scheduleTimer:
+		case <-e.closingTimer:
 		case <-retry:
 		}
 		if !e.Completed() {
@@ -244,6 +249,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 // applyUpdates applies u, and any further queued updates, to the compiler. Before each update it applies the changes
 // queued by Put, so that a caller of Await sees everything that was passed to Put earlier.
 func (e *Enforcer) applyUpdates(u queuedUpdate) {
+	e.compiler.SetTime(time.Now()) // an update may start a closing period
 	for n := 1; ; n++ {
 		e.pendingChanges.applyAll(e.compiler)
 		u.change(e.compiler)
@@ -274,6 +280,7 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 	e.updateClock(start)
 	transaction, lost := e.compiler.Commit(), createdDNSSets
 	revocations := e.compiler.Revocations()
+	e.setClosingTimer()
 	var err error
 	if e.needResync {
 		lost = matchAllSets
@@ -305,6 +312,13 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 		e.afterWrite(ctx, lost(transaction))
 	}
 	return err
+}
+
+func (e *Enforcer) setClosingTimer() {
+	e.closingTimer = nil
+	if deadline := e.compiler.NextClosingDeadline(); !deadline.IsZero() {
+		e.closingTimer = time.After(time.Until(deadline))
+	}
 }
 
 // afterWrite tells the DNS tracker which pods have FQDN rules, wakes the callers of Await, and rewrites the IPs learned

@@ -166,6 +166,7 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 			b.localPods[p.Key()] = struct{}{}
 		}
 		if !isNew {
+			r.MarkLabelsOutdated(p.Key())
 			immediate.Put = append(immediate.Put, b.waitingPod(before, p))
 		} else if known {
 			immediate.Delete = append(immediate.Delete, p.Key())
@@ -216,6 +217,7 @@ func (b *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Co
 			continue
 		}
 		b.deferChange(k, deferredChange{namespace: &n, mustSync: stake})
+		r.MarkLabelsOutdated(k)
 		if before, known := r.KnownNamespace(n.Name); known {
 			immediate = append(immediate, b.waitingNamespace(before, n))
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"time"
 
 	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
 
@@ -37,6 +38,10 @@ import (
 	"github.com/kithnet/kith/policy/selfcheck"
 	"github.com/kithnet/kith/task"
 )
+
+// closingPeriod limits how long a deleted pod that no policy selects keeps its established connections. The kubelet can
+// give a force-deleted pod its whole grace period, which is 30 seconds by default.
+const closingPeriod = 45 * time.Second
 
 // policyComponent enforces the cluster's policies in the node's nftables table, and records the resulting flows. It
 // also limits the pods' use of conntrack, and keeps other firewalls from dropping their traffic.
@@ -141,7 +146,7 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.fqdnTracker = pc.newFQDNTracker()
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
 		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker, NamesOfAllPods: pc.canRecordAllNames(),
-		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(), Committed: pc.onCommitted,
+		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(), Committed: pc.onCommitted, ClosingPeriod: closingPeriod,
 	})
 	pc.flowRecorder, pc.selfCheck = pc.newFlowRecorder()
 	pc.wireFlowOutputs()
