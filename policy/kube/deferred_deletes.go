@@ -10,10 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/klog/v2"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/internal/overlap"
 	"github.com/kithnet/kith/policy"
@@ -23,12 +23,19 @@ import (
 // unansweredCheckInterval is the time after which the query for a namespace is repeated while it is still pending.
 const unansweredCheckInterval = 15 * time.Second
 
+// pollInterval is the time between queries for a terminating namespace that the namespace watch does not show as
+// terminating. Such a watch is late or absent, and may never report the end of the namespace.
+const pollInterval = time.Minute
+
 // deferredDeletes delays a policy's deletion until the API server has confirmed that the policy's namespace is not
 // terminating.
 //
 // In a terminating namespace, policies may be deleted before the pods that they isolate (CVE-2024-7598, addressed by
 // KEP-5080 from Kubernetes 1.33). A deleted policy of a terminating namespace therefore stays in effect until the
 // namespace is gone. A deleted policy also stays in effect while the API server is unreachable.
+//
+// The namespace watch may lag, so its report that a namespace is gone only causes another query. While the watch shows
+// the namespace as terminating, only await causes queries.
 //
 // The API server is not queried if the cluster deletes pods before policies and the namespace watch shows the namespace
 // as active. This shortcut is unsafe only if two things go wrong at once: the deletion order is violated, and the watch
@@ -44,6 +51,7 @@ type deferredDeletes struct {
 	orderedDeletion bool                         // the cluster deletes a namespace's pods before its policies
 	count           uint64                       // of all deferred deletions and requested rechecks so far
 	pending         map[string]*pendingDeletions // by namespace
+	terminating     map[string]bool              // the namespaces that the namespace watch shows as terminating
 }
 
 // pendingDeletions holds the deferred deletions of one namespace.
@@ -54,11 +62,13 @@ type pendingDeletions struct {
 
 	terminatingAt uint64             // the count of the check that found the namespace terminating, or 0
 	recheckAt     uint64             // the count of the latest request for a recheck
-	stopWatching  context.CancelFunc // ends the watch of the terminating namespace; nil before the first one
+	stopWaiting   context.CancelFunc // ends the wait for the next check; nil before the first wait
 }
 
 func newDeferredDeletes(client kubernetes.Interface, namespaceActive func(string) bool, sink func([]Change)) *deferredDeletes {
-	return &deferredDeletes{client: client, namespaceActive: namespaceActive, sink: sink, pending: map[string]*pendingDeletions{}}
+	return &deferredDeletes{
+		client: client, namespaceActive: namespaceActive, sink: sink, pending: map[string]*pendingDeletions{}, terminating: map[string]bool{},
+	}
 }
 
 // forward passes changes to the sink in one call, except for the deletions whose namespace must be checked first. A
@@ -96,7 +106,7 @@ func (d *deferredDeletes) forward(changes []Change) {
 // await returns once the deletions that are now deferred in namespace, which may be metav1.NamespaceAll, have been
 // applied. It does not wait for a terminating namespace, which may stay in that state forever.
 //
-// For a single namespace, only a new query can show that it is terminating. The watch in awaitGone may lag, and the pods
+// For a single namespace, only a new query can show that it is terminating. The namespace watch may lag, and the pods
 // of a recreated namespace must not start under the old one's policies.
 func (d *deferredDeletes) await(ctx context.Context, namespace string) error {
 	changed := d.changed.Subscribe()
@@ -115,15 +125,47 @@ func (d *deferredDeletes) await(ctx context.Context, namespace string) error {
 func (d *deferredDeletes) requestRecheck(namespace string) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.requestRecheckLocked(namespace)
+	return d.count
+}
+
+func (d *deferredDeletes) requestRecheckLocked(namespace string) {
 	if p := d.pending[namespace]; p != nil {
 		d.count++
 		p.recheckAt = d.count
-		if p.stopWatching != nil {
-			p.stopWatching()
+		if p.stopWaiting != nil {
+			p.stopWaiting()
 			task.Wake(p.added)
 		}
 	}
-	return d.count
+}
+
+// noteNamespaces records a change from the namespace watch, and rechecks the namespaces that it shows as active or gone.
+func (d *deferredDeletes) noteNamespaces(c identity.NamespaceChange) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	note := func(namespace string, terminating bool) {
+		if terminating {
+			d.terminating[namespace] = true
+			return
+		}
+		delete(d.terminating, namespace)
+		d.requestRecheckLocked(namespace)
+	}
+	if c.All {
+		clear(d.terminating)
+	}
+	for _, n := range c.Put {
+		note(n.Name, n.Ends)
+	}
+	for _, namespace := range c.Delete {
+		note(namespace, false)
+	}
+	if c.All {
+		for namespace := range d.pending {
+			note(namespace, d.terminating[namespace])
+		}
+	}
 }
 
 func (d *deferredDeletes) currentCount() uint64 {
@@ -183,11 +225,9 @@ func (d *deferredDeletes) run(ctx context.Context) {
 // applyWhenNamespaceSafe applies a namespace's deferred deletions once the namespace is known to be active or deleted.
 // It retries failed requests with backoff.
 func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace string, added <-chan struct{}) {
-	schedule := overlap.Schedule{MaxInterval: func() time.Duration { return unansweredCheckInterval }, Outdated: added}
+	schedule := overlap.Schedule{MaxInterval: func() time.Duration { return d.repeatInterval(namespace) }, Outdated: added}
 	check := func(ctx context.Context) (namespaceCheck, error) { return d.checkNamespace(ctx, namespace) }
-	for backoff := (task.Backoff{}); ctx.Err() == nil; {
-		// A watch that has lasted is replaced at once, because the namespace may be created again at any time.
-		nextAttempt := time.After(backoff.Next())
+	for ctx.Err() == nil {
 		select {
 		case <-added: // the first query covers it
 		default:
@@ -203,30 +243,41 @@ func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace 
 		if !last.terminating {
 			return
 		}
-		watchCtx, stopWatching := context.WithCancel(ctx)
-		d.markTerminating(namespace, last.count, stopWatching)
-		gone := d.awaitGone(watchCtx, namespace, last.version) == nil
-		if !gone {
-			select {
-			case <-watchCtx.Done():
-			case <-nextAttempt:
-			}
+		waitCtx, stopWaiting := context.WithCancel(ctx)
+		d.markTerminating(namespace, last.count, stopWaiting)
+		if task.Sleep(waitCtx, pollInterval) && d.isWatchedAsTerminating(namespace) {
+			<-waitCtx.Done()
 		}
-		stopWatching()
-		if gone && d.applyDeletions(namespace, last.count) {
-			return
-		}
+		stopWaiting()
 	}
 }
 
-// markTerminating records the result of a check. stopWatching is called as soon as a newer check is needed.
-func (d *deferredDeletes) markTerminating(namespace string, count uint64, stopWatching context.CancelFunc) {
+// repeatInterval returns the time after which an unanswered query is repeated. Polls keep their interval, so that a slow
+// API server gets no more of them than a fast one.
+func (d *deferredDeletes) repeatInterval(namespace string) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p := d.pending[namespace]
-	p.terminatingAt, p.stopWatching = count, stopWatching
+	if isPoll := p.terminatingAt > 0 && p.terminatingAt >= p.recheckAt; isPoll {
+		return pollInterval
+	}
+	return unansweredCheckInterval
+}
+
+func (d *deferredDeletes) isWatchedAsTerminating(namespace string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.terminating[namespace]
+}
+
+// markTerminating records the result of a check. stopWaiting is called as soon as a newer check is needed.
+func (d *deferredDeletes) markTerminating(namespace string, count uint64, stopWaiting context.CancelFunc) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	p := d.pending[namespace]
+	p.terminatingAt, p.stopWaiting = count, stopWaiting
 	if p.recheckAt > count {
-		stopWatching()
+		stopWaiting()
 	}
 	d.changed.Notify()
 }
@@ -255,11 +306,6 @@ func (d *deferredDeletes) applyDeletions(namespace string, count uint64) (done b
 type namespaceCheck struct {
 	count       uint64 // the value of deferredDeletes.count before the query
 	terminating bool   // false if the namespace is active or gone
-	version     string
-}
-
-func nameSelector(name string) string {
-	return fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()
 }
 
 func (d *deferredDeletes) checkNamespace(ctx context.Context, namespace string) (namespaceCheck, error) {
@@ -268,34 +314,11 @@ func (d *deferredDeletes) checkNamespace(ctx context.Context, namespace string) 
 	// client-go logs an error for a request that is canceled during its response, which is routine for these queries.
 	ctx = klog.NewContext(ctx, klog.Logger{})
 	count := d.currentCount()
-	list, err := d.client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{FieldSelector: nameSelector(namespace)})
+	byName := fields.OneTermEqualSelector(metav1.ObjectNameField, namespace).String()
+	list, err := d.client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{FieldSelector: byName})
 	if err != nil {
 		return namespaceCheck{}, fmt.Errorf("check whether namespace %s is terminating: %w", namespace, err)
 	}
 	terminating := slices.ContainsFunc(list.Items, func(n corev1.Namespace) bool { return n.Name == namespace && n.DeletionTimestamp != nil })
-	return namespaceCheck{count, terminating, list.ResourceVersion}, nil
-}
-
-// awaitGone returns nil once a watch from the given resource version shows the deletion of the namespace.
-func (d *deferredDeletes) awaitGone(ctx context.Context, namespace, version string) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute) // the caller lists again, in case the watch is silent
-	defer cancel()
-	events, err := d.client.CoreV1().Namespaces().Watch(ctx, metav1.ListOptions{FieldSelector: nameSelector(namespace), ResourceVersion: version})
-	if err != nil {
-		return fmt.Errorf("wait for deletion of namespace %s: %w", namespace, err)
-	}
-	defer events.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case e, open := <-events.ResultChan():
-			if !open {
-				return fmt.Errorf("wait for deletion of namespace %s: the watch ended first", namespace)
-			}
-			if n, ok := e.Object.(*corev1.Namespace); ok && n.Name == namespace && e.Type == watch.Deleted {
-				return nil
-			}
-		}
-	}
+	return namespaceCheck{count, terminating}, nil
 }

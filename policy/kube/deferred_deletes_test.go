@@ -70,37 +70,23 @@ func expectNoChange(t *testing.T, changes <-chan Change) {
 }
 
 // TestPolicyStaysUntilTerminatingNamespaceIsGone covers CVE-2024-7598, in which a terminating namespace's policies were
-// deleted before the pods that they isolated.
+// deleted before the pods that they isolated. The Watch gets no namespace changes, so it must poll.
 func TestPolicyStaysUntilTerminatingNamespaceIsGone(t *testing.T) {
-	client, changes := startWatchWithPolicy(t, newNamespace(true))
-	if err := client.NetworkingV1().NetworkPolicies("a").Delete(t.Context(), "b", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	awaitWatch(t, client, "namespaces")
-	expectNoChange(t, changes)
-	if err := client.CoreV1().Namespaces().Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	if c := nextChange(t, changes); c.Put != nil || c.Name.String() != "a/b" {
-		t.Errorf("unexpected change %+v", c)
-	}
-}
-
-func TestPolicyEndsPromptlyAfterLongTermination(t *testing.T) {
-	for wait := 10 * time.Minute; wait < 12*time.Minute; wait += 4 * time.Second {
-		synctest.Test(t, func(t *testing.T) {
-			client, deleted := fake.NewClientset(newNamespace(true)), make(chan Change, 1)
-			d := newDeferredDeletes(client, func(string) bool { return false }, oneByOne(func(c Change) { deleted <- c }))
-			go d.run(t.Context())
-			d.forward([]Change{{Name: policy.Name{Namespace: "a", Name: "b"}}})
-			time.Sleep(wait + time.Second)
-			err := client.CoreV1().Namespaces().Delete(t.Context(), "a", metav1.DeleteOptions{})
-			synctest.Wait()
-			if err != nil || len(deleted) != 1 {
-				t.Fatalf("after %v: got %v and %d deletions, want nil and 1", wait, err, len(deleted))
-			}
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		client, changes := startWatchWithPolicy(t, newNamespace(true))
+		if err := client.NetworkingV1().NetworkPolicies("a").Delete(t.Context(), "b", metav1.DeleteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * pollInterval)
+		expectNoChange(t, changes)
+		if err := client.CoreV1().Namespaces().Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(pollInterval)
+		if c := nextChange(t, changes); c.Put != nil || c.Name.String() != "a/b" {
+			t.Errorf("unexpected change %+v", c)
+		}
+	})
 }
 
 func TestRecreatedPolicyCancelsDeferredDeletion(t *testing.T) {
@@ -193,8 +179,9 @@ func TestNamespaceCheckIsSkippedIfClusterDeletesPodsFirst(t *testing.T) {
 			})
 			d.forward([]Change{{Name: policy.Name{Namespace: "a", Name: "b"}}})
 			if c.terminating {
-				watching := func(a clienttesting.Action) bool { return a.Matches("watch", "namespaces") }
-				kithtest.Eventually(t, "the deletion is deferred", func() bool { return len(gone) > 0 || slices.ContainsFunc(client.Actions(), watching) })
+				if err := d.await(ctx, metav1.NamespaceAll); err != nil {
+					t.Error(err)
+				}
 				if len(gone) > 0 {
 					t.Error("the policy was deleted before its namespace")
 				}

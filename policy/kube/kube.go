@@ -79,6 +79,11 @@ func NewBatched(client kubernetes.Interface, names metadata.Interface, sink func
 	return w
 }
 
+// NoteNamespaces takes a change from a watch of all Namespaces. A caller must pass either every change or none. With
+// none, the Watch queries each terminating namespace that has deleted policies once a minute, to learn when it is gone.
+// NoteNamespaces must not be called from the sink.
+func (w *Watch) NoteNamespaces(c identity.NamespaceChange) { w.store.deletions.noteNamespaces(c) }
+
 // Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
 	var g errgroup.Group

@@ -10,19 +10,18 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes/fake"
 	typedcore "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
 
-// scriptedNamespace serves the namespace a. Its watch delivers only the events that the test sends.
+// scriptedNamespace serves the namespace a. The namespace watch delivers only the changes that the test sends.
 type scriptedNamespace struct {
 	typedcore.NamespaceInterface
 	current                 atomic.Pointer[corev1.Namespace]
 	delay, lists, deletions atomic.Int64
-	events                  chan watch.Event
 	policies                *Watch
 }
 
@@ -37,16 +36,12 @@ func (s *scriptedNamespace) List(ctx context.Context, _ metav1.ListOptions) (*co
 	}
 }
 
-func (s *scriptedNamespace) Watch(context.Context, metav1.ListOptions) (watch.Interface, error) {
-	return watch.NewProxyWatcher(s.events), nil
-}
-
 func (s *scriptedNamespace) deletePolicy(name string) {
 	s.policies.store.deletions.forward([]Change{{Name: policy.Name{Namespace: "a", Name: name}}})
 }
 
 func (s *scriptedNamespace) reportGone() {
-	s.events <- watch.Event{Type: watch.Deleted, Object: newNamespace(true)}
+	s.policies.NoteNamespaces(identity.NamespaceChange{Delete: []string{"a"}})
 }
 
 type scriptedCore struct {
@@ -66,12 +61,13 @@ func (c scriptedCoreClient) CoreV1() typedcore.CoreV1Interface { return c.core }
 // withTerminatingNamespace runs test once the deletion of one policy waits for the end of the namespace.
 func withTerminatingNamespace(t *testing.T, test func(*testing.T, *scriptedNamespace)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &scriptedNamespace{events: make(chan watch.Event)}
+		s := &scriptedNamespace{}
 		s.current.Store(newNamespace(true))
 		s.delay.Store(int64(100 * time.Millisecond))
 		client := scriptedCoreClient{fake.NewClientset(), scriptedCore{namespace: s}}
 		s.policies = NewBatched(client, newFakeMetadataClient(), func(c []Change) { s.deletions.Add(int64(len(c))) })
 		go s.policies.store.deletions.run(t.Context())
+		s.policies.NoteNamespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "a", Ends: true}}})
 		s.deletePolicy("old")
 		time.Sleep(time.Second)
 		test(t, s)
@@ -137,8 +133,9 @@ func TestRechecksAreSharedAndKeepPoliciesUntilTheNamespaceIsGone(t *testing.T) {
 		if lists, deletions := s.lists.Load(), s.deletions.Load(); lists > 3 || deletions > 0 {
 			t.Errorf("got %d lists of the namespace and %d deletions, want at most 3 and none", lists, deletions)
 		}
+		s.current.Store(&corev1.Namespace{})
 		s.reportGone()
-		synctest.Wait()
+		time.Sleep(time.Second)
 		if got := s.deletions.Load(); got != 1 {
 			t.Errorf("got %d deletions after the namespace was gone, want 1", got)
 		}
@@ -155,6 +152,81 @@ func TestLaterRecheckOvertakesALostOne(t *testing.T) {
 			if want := delay > 0; (err != nil) != want {
 				t.Errorf("delay of %v: got %v, want an error: %t", delay, err, want)
 			}
+		}
+	})
+}
+
+// namespaceEndings returns the changes by which the namespace watch can report that the namespace a no longer terminates.
+func namespaceEndings() map[string]identity.NamespaceChange {
+	return map[string]identity.NamespaceChange{
+		"deleted":           {Delete: []string{"a"}},
+		"active":            {Put: []identity.Namespace{{Name: "a"}}},
+		"missing in a list": {All: true},
+		"active in a list":  {All: true, Put: []identity.Namespace{{Name: "a"}}},
+	}
+}
+
+func TestPolicyEndsPromptlyAfterLongTermination(t *testing.T) {
+	for name, ending := range namespaceEndings() {
+		t.Run(name, func(t *testing.T) {
+			withTerminatingNamespace(t, func(t *testing.T, s *scriptedNamespace) {
+				time.Sleep(time.Hour)
+				if got := s.lists.Load(); got != 1 {
+					t.Errorf("got %d queries while the namespace was terminating, want 1", got)
+				}
+				s.current.Store(&corev1.Namespace{})
+				s.policies.NoteNamespaces(ending)
+				time.Sleep(time.Second)
+				if got := s.deletions.Load(); got != 1 {
+					t.Errorf("got %d deletions, want 1", got)
+				}
+			})
+		})
+	}
+}
+
+// The change is about an earlier namespace of the same name. The watch then reports nothing more.
+func TestLateNamespaceWatchNeitherReleasesNorStrandsAPolicy(t *testing.T) {
+	for name, ending := range namespaceEndings() {
+		t.Run(name, func(t *testing.T) {
+			withTerminatingNamespace(t, func(t *testing.T, s *scriptedNamespace) {
+				s.policies.NoteNamespaces(ending)
+				time.Sleep(time.Hour)
+				if got := s.deletions.Load(); got != 0 {
+					t.Fatalf("got %d deletions while the namespace was terminating, want none", got)
+				}
+				s.current.Store(&corev1.Namespace{})
+				time.Sleep(pollInterval + time.Second)
+				if got := s.deletions.Load(); got != 1 {
+					t.Errorf("got %d deletions after the namespace was gone, want 1", got)
+				}
+			})
+		})
+	}
+}
+
+func TestNamespaceEndDuringAQueryIsNotMissed(t *testing.T) {
+	withTerminatingNamespace(t, func(t *testing.T, s *scriptedNamespace) {
+		s.policies.store.deletions.requestRecheck("a")
+		synctest.Wait()
+		s.current.Store(&corev1.Namespace{})
+		s.reportGone()
+		time.Sleep(time.Second)
+		if got := s.deletions.Load(); got != 1 {
+			t.Errorf("got %d deletions, want 1", got)
+		}
+	})
+}
+
+func TestUnansweredPollsKeepTheirInterval(t *testing.T) {
+	withTerminatingNamespace(t, func(t *testing.T, s *scriptedNamespace) {
+		s.reportGone()
+		time.Sleep(time.Second)
+		s.delay.Store(int64(time.Hour))
+		s.lists.Store(0)
+		time.Sleep(10 * pollInterval)
+		if got := s.lists.Load(); got > 10 {
+			t.Errorf("got %d queries in 10 intervals, want at most 10", got)
 		}
 	})
 }

@@ -128,6 +128,7 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 		Namespaces: func(c identity.NamespaceChange) {
 			pc.tenantAudit.noteNamespaces(pc.cfg.Policy, c)
 			pc.input.Namespaces(c)
+			pc.policyWatch.NoteNamespaces(c)
 		},
 	}))
 	pc.policyWatch = policykube.NewBatched(api.typed, api.metadata, pc.onPolicyChanges)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/watch"
 )
 
@@ -79,16 +80,17 @@ func TestDeletionAfterRestoreDoesNotEndTheWaitForTheFirst(t *testing.T) {
 	})
 }
 
-// The faults affect only the requests with which the agent awaits the end of the old namespace.
+// The faults delay the agent's knowledge of the end of the old namespace.
 func TestPodOfRecreatedNamespaceStartsWithoutTheOldPolicies(t *testing.T) {
-	for name, fault := range map[string]func(requestKind) outcome{
-		"late watch": only(outcome{delayed: 10 * time.Second}, watchRequest),
-		"lost watch": only(outcome{lost: true}, watchRequest),
-		"late query": only(outcome{delayed: 10 * time.Second}, smallQuery),
+	for name, fault := range map[string]struct{ watchLag, firstQueryDelay, laterQueryDelay time.Duration }{
+		"late watch":       {watchLag: 500 * time.Millisecond},
+		"late first query": {firstQueryDelay: 10 * time.Second},
+		"late queries":     {laterQueryDelay: 500 * time.Millisecond},
 	} {
 		for _, release := range simulatedReleases() {
 			simulateAPI(t, name+" "+release, func(s *apiSimulation) {
 				s.release = release
+				s.watchLag = map[string]time.Duration{"namespaces": fault.watchLag}
 				s.allow("old", 0, 0)
 				s.startAgent(time.Second)
 				s.change(watch.Modified, "namespaces", `{metadata: {name: shop, deletionTimestamp: "2000-01-01T00:00:00Z"}}`)
@@ -96,10 +98,10 @@ func TestPodOfRecreatedNamespaceStartsWithoutTheOldPolicies(t *testing.T) {
 				for _, pod := range []string{"client0", "client1", "client2", "server0", "server1"} {
 					s.change(watch.Deleted, "pods", fmt.Sprintf(`{metadata: {namespace: shop, name: %s}}`, pod))
 				}
-				s.answer(fault)
+				s.answer(only(outcome{delayed: fault.firstQueryDelay}, smallQuery))
 				s.deletePolicy("old")
 				time.Sleep(time.Second)
-				s.answer(only(outcome{lost: true}, watchRequest))
+				s.answer(only(outcome{delayed: fault.laterQueryDelay}, smallQuery))
 				s.change(watch.Deleted, "namespaces", `{metadata: {name: shop}}`)
 				s.change(watch.Added, "namespaces", `{metadata: {name: shop}}`)
 				s.allow("new", 2, 0)
@@ -111,5 +113,40 @@ func TestPodOfRecreatedNamespaceStartsWithoutTheOldPolicies(t *testing.T) {
 				s.awaitCurrent(time.Second)
 			})
 		}
+	}
+}
+
+func TestStuckNamespacesCauseNoSteadyRequests(t *testing.T) {
+	const stuck, period = 50, 10 * time.Minute
+	for _, release := range simulatedReleases() {
+		simulateAPI(t, release, func(s *apiSimulation) {
+			s.release = release
+			// The objects bypass the reference evaluator, because they select no pod.
+			write := func(kind watch.EventType, resource string, metadata func(name string) map[string]any) {
+				for i := range stuck {
+					s.write(kind, resource, &unstructured.Unstructured{Object: map[string]any{"metadata": metadata(fmt.Sprint("stuck", i))}})
+				}
+			}
+			namespace := func(name string) map[string]any {
+				return map[string]any{"name": name, "deletionTimestamp": "2000-01-01T00:00:00Z"}
+			}
+			policy := func(name string) map[string]any { return map[string]any{"namespace": name, "name": name} }
+			countRequests := func() int {
+				s.awaitCurrent(time.Second)
+				s.takeRequests()
+				time.Sleep(period)
+				counts := s.takeRequests()
+				return counts[smallQuery] + counts[fullList] + counts[watchRequest]
+			}
+			write(watch.Added, "namespaces", namespace)
+			write(watch.Added, "networkpolicies", policy)
+			s.startAgent(time.Second)
+			idle := countRequests()
+			write(watch.Deleted, "networkpolicies", policy)
+			// The watches' own requests vary by jitter, but by less than one per stuck namespace.
+			if got := countRequests(); got >= idle+stuck {
+				s.Errorf("got %d requests in %v, want about the %d of an idle agent", got, period, idle)
+			}
+		})
 	}
 }
