@@ -1,7 +1,8 @@
 // Package client calls the API of the local node's agent over its Unix socket.
 //
 // Each function takes the socket's path and a context that limits the wait. It returns the response as an agentapi
-// type, or an error that explains why the request failed.
+// type, or an error that explains why the request failed. If the agent is busy, a function repeats its request for
+// about eight seconds.
 //
 // Out of scope: reaching the agents of other nodes.
 package client
@@ -9,6 +10,7 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -16,10 +18,15 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/busy"
 )
 
 // maxResponseBytes limits the size of a response. It fits a report of about 10,000 peers.
 const maxResponseBytes = 16 << 20
+
+// errBusy stands for status 429, with which the agent refuses a request before it acts on it. The text omits the status,
+// because a remote CLI would take it for the error of an older client that does not retry.
+var errBusy = errors.New("the agent is busy")
 
 // Status returns the agent's status report.
 func Status(ctx context.Context, socket string) (agentapi.Report, error) {
@@ -65,7 +72,11 @@ func Rotate(ctx context.Context, socket string) (agentapi.Rotation, error) {
 
 // callJSON sends a request to the agent and decodes the JSON response into result.
 func callJSON(ctx context.Context, socket, method, path string, result any) error {
-	body, err := sendRequest(ctx, socket, method, path)
+	var body []byte
+	err := busy.Retry(ctx, func(err error) bool { return errors.Is(err, errBusy) }, func() (err error) {
+		body, err = sendRequest(ctx, socket, method, path)
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("request to the agent on this node failed: %w", err)
 	}
@@ -95,6 +106,9 @@ func sendRequest(ctx context.Context, socket, method, path string) ([]byte, erro
 	}
 	if resp.StatusCode != http.StatusOK {
 		line, _, _ := strings.Cut(strings.TrimSpace(string(body)), "\n")
+		if resp.StatusCode == http.StatusTooManyRequests {
+			return nil, fmt.Errorf("%w: %s", errBusy, line)
+		}
 		return nil, fmt.Errorf("%s: %s", resp.Status, line)
 	}
 	return body, nil

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/kithnet/kith/agentapi"
@@ -53,6 +54,28 @@ func TestClientDecodesResponsesAndReportsErrors(t *testing.T) {
 		if _, err := Status(tt.ctx, tt.socket); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("got error %v, want %q", err, tt.want)
 		}
+	}
+}
+
+func TestClientRetriesABusyAgent(t *testing.T) {
+	var requests atomic.Int64
+	socket := serveOnSocket(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1)%2 == 1 {
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+		_, _ = w.Write([]byte("{}"))
+	}))
+	if _, err := Passage(t.Context(), socket, agentapi.Flow{}); err != nil {
+		t.Errorf("passage: %v", err)
+	}
+	if _, err := Probe(t.Context(), socket, agentapi.Flow{}); err != nil {
+		t.Errorf("probe: %v", err)
+	}
+	if _, err := Lookup(t.Context(), socket, agentapi.Lookup{}); err != nil {
+		t.Errorf("lookup: %v", err)
+	}
+	if got := requests.Load(); got != 6 {
+		t.Errorf("got %d requests, want 6", got)
 	}
 }
 

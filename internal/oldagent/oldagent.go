@@ -65,6 +65,12 @@ func IsUnsupported(err error) bool {
 	return err != nil && slices.ContainsFunc(rejections, func(text string) bool { return strings.Contains(err.Error(), text) })
 }
 
+// IsBusy reports whether err means that an older CLI in the agent's image got HTTP status 429 from its agent, and did
+// not retry. That CLI has no exit code for the status, and only prints it.
+func IsBusy(err error) bool {
+	return err != nil && strings.Contains(err.Error(), ": 429 Too Many Requests: ")
+}
+
 // LacksCommand reports whether err means that the CLI in the agent's image is too old to have a command. Every release
 // quotes the command.
 func LacksCommand(err error, name string) bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/busy"
 	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
@@ -59,7 +60,10 @@ func (a agentClient) execWhy(ctx context.Context, node string, extraTime time.Du
 	if extended.Timeout > 0 {
 		extended.Timeout += extraTime
 	}
-	return extended.RunOnAgent(ctx, agent, response, append([]string{"why", "--local", "-o", "json"}, args...)...)
+	// A current CLI in the agent's container retries by itself.
+	return busy.Retry(ctx, oldagent.IsBusy, func() error {
+		return extended.RunOnAgent(ctx, agent, response, append([]string{"why", "--local", "-o", "json"}, args...)...)
+	})
 }
 
 // lookUp makes the agent on a node resolve a name. The command in the agent's container calls LocalLookup.
