@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
+	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 )
 
@@ -29,8 +31,9 @@ type Path struct {
 // A host accepts a RST only with the exact sequence number (RFC 5961). The Prober learns that number from the host's
 // answer to a probe. Unlike destroying the sockets, this also works for a pod that has its own kernel.
 type Prober struct {
-	fd   int // a packet socket for all interfaces
-	file *os.File
+	fd       int // a packet socket for all interfaces
+	file     *os.File
+	attached []bpf.Instruction
 }
 
 // Open returns a Prober, which receives nothing until Listen is called. While it is open, the kernel runs its filter
@@ -40,10 +43,10 @@ func Open() (*Prober, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a packet socket: %w", err)
 	}
-	p := &Prober{fd, os.NewFile(uintptr(fd), "packet socket")}
+	p := &Prober{fd: fd, file: os.NewFile(uintptr(fd), "packet socket")}
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBufferBytes) // refused in a user namespace
 	err = errors.Join(
-		p.Listen(nil),
+		p.Listen(&Filter{}),
 		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
 		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_ALL)}))
 	if err != nil {
@@ -56,7 +59,17 @@ func Open() (*Prober, error) {
 func (p *Prober) Close() error { return p.file.Close() }
 
 // Listen selects the connections whose answers Read must return. Read may also return segments of others.
-func (p *Prober) Listen(all []Connection) error { return attachFilter(p.fd, answerFilter(all)) }
+func (p *Prober) Listen(f *Filter) error {
+	program := f.program()
+	if slices.Equal(program, p.attached) {
+		return nil // the kernel would compile it again
+	}
+	if err := attachFilter(p.fd, program); err != nil {
+		return err
+	}
+	p.attached = program
+	return nil
+}
 
 // ProbeServer makes the server of a connection send an Answer.
 func (p *Prober) ProbeServer(path Path, c Connection) error {

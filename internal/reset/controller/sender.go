@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"maps"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,7 +34,7 @@ type (
 	}
 	// Prober sends segments and receives their answers. Package kernel implements it.
 	Prober interface {
-		Listen([]reset.Socket) error
+		Listen(all map[reset.Socket]bool, added []reset.Socket) error
 		Probe(reset.End, *cni.Attachment) (reset.Outcome, error)
 		Read() (reset.Answer, error)
 		Reset(reset.Answer, *cni.Attachment) error
@@ -225,10 +223,14 @@ func (s *Sender) probe(jobs []*job) error {
 	if err := s.openSession(); err != nil {
 		return err
 	}
+	var added []reset.Socket
 	for _, j := range jobs {
-		s.session.probed[j.Socket] = true
+		if !s.session.probed[j.Socket] {
+			s.session.probed[j.Socket] = true
+			added = append(added, j.Socket)
+		}
 	}
-	if err := s.session.Listen(slices.Collect(maps.Keys(s.session.probed))); err != nil {
+	if err := s.session.Listen(s.session.probed, added); err != nil {
 		return err
 	}
 	for _, j := range jobs {

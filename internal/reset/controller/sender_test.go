@@ -24,6 +24,7 @@ type sendingNode struct {
 	roundTrip         time.Duration
 	veth              atomic.Value // of the pod with localIP
 	probes, open, out atomic.Int32 // probes, open probers and messages
+	listened          atomic.Int32 // ends that were added to a filter
 
 	resetMu sync.Mutex
 	resets  []reset.Socket
@@ -39,8 +40,12 @@ type fakeProber struct {
 	closed  chan struct{}
 }
 
-func (p fakeProber) Listen([]reset.Socket) error { return nil }
-func (p fakeProber) Close() error                { p.node.open.Add(-1); close(p.closed); return nil }
+func (p fakeProber) Listen(_ map[reset.Socket]bool, added []reset.Socket) error {
+	p.node.listened.Add(int32(len(added)))
+	return nil
+}
+
+func (p fakeProber) Close() error { p.node.open.Add(-1); close(p.closed); return nil }
 
 func (p fakeProber) Probe(e reset.End, _ *cni.Attachment) (reset.Outcome, error) {
 	if p.node.probes.Add(1); e.Local.Port() != silentPort {
@@ -104,14 +109,37 @@ func (n *sendingNode) receive(from Peer, kind peermessage.Kind, e reset.End) {
 	n.Receive(from, kind, reset.EncodeNotices([]reset.Notice{{End: e}})[0])
 }
 
+// silentEnds returns count ends that never answer, which are numbered from first.
+func silentEnds(first, count int) (ends []reset.End) {
+	for i := first; i < first+count; i++ {
+		host := netip.AddrFrom4([4]byte{198, 18, 0, byte(i >> 16)})
+		ends = append(ends, reset.End{Socket: reset.Socket{Local: netip.AddrPortFrom(host, silentPort), Remote: netip.AddrPortFrom(localIP, uint16(i))}})
+	}
+	return ends
+}
+
+func TestSilentEndsAreProbedAtALimitedRateAndThenDropped(t *testing.T) {
+	withSender(t, 0, func(t *testing.T, n *sendingNode) {
+		const ends = 640
+		n.Reset(reset.PodDeleted, silentEnds(0, ends))
+		time.Sleep(45 * time.Millisecond)
+		if got, want := n.probes.Load(), int32(5*64); got != want {
+			t.Errorf("got %d probes in the first five rounds, want %d", got, want)
+		}
+		time.Sleep(time.Minute)
+		if got, want := n.probes.Load(), int32(12*ends); got != want {
+			t.Errorf("got %d probes in all, want %d", got, want)
+		}
+		if got := n.listened.Load(); got != ends {
+			t.Errorf("got %d additions to the filter, want one for each of the %d ends", got, ends)
+		}
+	})
+}
+
 func TestLateAnswerCountsDespiteSilentEnds(t *testing.T) {
 	withSender(t, 8*time.Second, func(t *testing.T, n *sendingNode) {
-		var ends []reset.End
-		for port := range uint16(10 * attemptsPerRound) {
-			ends = append(ends, reset.End{Socket: reset.Socket{Local: netip.AddrPortFrom(outsideIP, silentPort), Remote: netip.AddrPortFrom(localIP, port)}})
-		}
 		slow := reset.Server(established(localIP, outsideIP))
-		n.Reset(reset.PodDeleted, append(ends, slow))
+		n.Reset(reset.PodDeleted, append(silentEnds(0, 10*attemptsPerRound), slow))
 		n.expectAfter(t, 9*time.Second, slow.Socket)
 		if got := n.Counts()["pod-deleted"]; got != 1 {
 			t.Errorf("got a count of %d, want 1", got)

@@ -10,6 +10,7 @@ package kernel
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -29,6 +30,7 @@ import (
 // Prober chooses the path to each end, and sends segments on it.
 type Prober struct {
 	segments               *tcpprobe.Prober
+	filter                 tcpprobe.Filter
 	podCIDRs, noMasquerade []netip.Prefix
 	linkIndexes            map[string]int // cached until the next call of Listen
 }
@@ -36,20 +38,29 @@ type Prober struct {
 // Open returns a Prober for a node with the given pod CIDRs. Its pods keep their IPs toward noMasquerade.
 func Open(podCIDRs, noMasquerade []netip.Prefix) (*Prober, error) {
 	segments, err := tcpprobe.Open()
-	return &Prober{segments, podCIDRs, noMasquerade, map[string]int{}}, err
+	return &Prober{segments: segments, podCIDRs: podCIDRs, noMasquerade: noMasquerade, linkIndexes: map[string]int{}}, err
 }
 
 // Close closes the Prober, and makes Read return an error.
 func (p *Prober) Close() error { return p.segments.Close() }
 
-// Listen selects the ends whose answers Read must return.
-func (p *Prober) Listen(all []reset.Socket) error {
+// Listen makes Read return the answers of all the given ends. added has those that are new since the last call.
+func (p *Prober) Listen(all map[reset.Socket]bool, added []reset.Socket) error {
 	clear(p.linkIndexes)
-	connections := make([]tcpprobe.Connection, len(all))
-	for i, s := range all {
-		connections[i] = tcpprobe.Connection(s)
+	updateFilter(&p.filter, all, added)
+	return p.segments.Listen(&p.filter)
+}
+
+// updateFilter adds ends to a filter. A filter cannot remove an end, so it is rebuilt once most of its ends are gone.
+// The work per end is then constant.
+func updateFilter(f *tcpprobe.Filter, all map[reset.Socket]bool, added []reset.Socket) {
+	if f.Len()+len(added) > 2*len(all) {
+		*f = tcpprobe.Filter{}
+		added = slices.Collect(maps.Keys(all))
 	}
-	return p.segments.Listen(connections)
+	for _, s := range added {
+		f.Add(tcpprobe.Connection(s))
+	}
 }
 
 // Read waits for the next answer. It may run concurrently with the other methods, on any thread.
