@@ -22,6 +22,9 @@ const (
 	roundInterval    = 10 * time.Millisecond
 )
 
+// drainTimeout allows a retry of each attempt, and leaves most of the agent's grace period to its other tasks.
+const drainTimeout = time.Second
+
 // resetCopies is how often a RST is sent, unless a veth carries it. Nothing acknowledges a RST, so a loss goes unnoticed.
 const resetCopies = 3
 
@@ -60,6 +63,7 @@ type SenderOptions struct {
 type Sender struct {
 	SenderOptions
 	counts   [reset.CauseCount]atomic.Uint64
+	queued   atomic.Int32 // the number of jobs in the queue
 	wakeup   chan struct{}
 	messages chan message
 
@@ -161,6 +165,28 @@ func (s *Sender) Run(ctx context.Context) error {
 	}
 }
 
+// AfterDrain returns a context that is canceled once ctx is done and no end waits for its reset, but at most drainTimeout
+// after ctx. Run needs that context to finish its queue, and so does whatever carries the Sender's messages.
+func (s *Sender) AfterDrain(ctx context.Context) context.Context {
+	drained, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(ctx, func() {
+		defer cancel()
+		for start := time.Now(); s.waitingEnds() > 0; time.Sleep(roundInterval) {
+			if time.Since(start) >= drainTimeout {
+				s.Log.Info("stopping with unfinished resets; some TCP connections may hang", "ends", s.waitingEnds())
+				return
+			}
+		}
+	})
+	return drained
+}
+
+func (s *Sender) waitingEnds() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.incoming) + int(s.queued.Load())
+}
+
 func (s *Sender) takeIncoming() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,6 +199,7 @@ func (s *Sender) takeIncoming() {
 func (s *Sender) enqueue(j *job) bool {
 	j.due = time.Now()
 	isQueued := s.queue.add(j)
+	s.queued.Store(int32(len(s.queue.jobs)))
 	if !isQueued {
 		s.summary.dropped++
 	}
@@ -181,6 +208,7 @@ func (s *Sender) enqueue(j *job) bool {
 
 func (s *Sender) finish(j *job) {
 	s.queue.remove(j.Socket)
+	s.queued.Store(int32(len(s.queue.jobs)))
 	if s.session != nil {
 		delete(s.session.probed, j.Socket)
 	}

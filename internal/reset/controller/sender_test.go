@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"context"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -134,6 +135,32 @@ func TestSilentEndsAreProbedAtALimitedRateAndThenDropped(t *testing.T) {
 			t.Errorf("got %d additions to the filter, want one for each of the %d ends", got, ends)
 		}
 	})
+}
+
+func TestStopWaitsBrieflyForQueuedEnds(t *testing.T) {
+	for name, tc := range map[string]struct {
+		ends []reset.End
+		want time.Duration
+	}{
+		"no ends":             {nil, 0},
+		"an end that answers": {[]reset.End{reset.Client(established(localIP, outsideIP))}, 100 * time.Millisecond},
+		"a silent end":        {silentEnds(0, 1), time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSender(t, 95*time.Millisecond, func(t *testing.T, n *sendingNode) {
+				ctx, stop := context.WithCancel(t.Context())
+				drained := n.AfterDrain(ctx)
+				time.Sleep(time.Minute)
+				n.Reset(reset.PodDeleted, tc.ends)
+				start := time.Now()
+				stop()
+				<-drained.Done()
+				if got := time.Since(start); got != tc.want {
+					t.Errorf("got a stop after %v, want %v", got, tc.want)
+				}
+			})
+		})
+	}
 }
 
 func TestLateAnswerCountsDespiteSilentEnds(t *testing.T) {
