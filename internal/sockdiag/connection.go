@@ -13,6 +13,14 @@ import (
 // The layout of struct inet_diag_sockid, which starts with the local port in both requests and replies.
 const idLen, idRemotePortAt, idLocalIPAt, idRemoteIPAt, idCookieAt = 48, 2, 4, 20, 40
 
+// CheckTCP returns an error if the kernel cannot look up TCP sockets. Without tcp_diag, HasTCP and AbortTCP return no
+// error, because the kernel answers ENOENT both for a missing module and for a missing socket.
+func CheckTCP() error {
+	// A dump of no states is empty, so ENOENT can only mean the module.
+	_, err := listFromNetlink(Query{Family: unix.AF_INET, Protocol: unix.IPPROTO_TCP})
+	return err
+}
+
 // HasTCP reports whether a socket has the given TCP connection.
 func HasTCP(local, remote netip.AddrPort) (bool, error) {
 	request, err := findTCP(local, remote)

@@ -58,7 +58,17 @@ func (pc *policyComponent) sendResets(ctx context.Context) error {
 	if pc.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) != nil {
 		return nil // the agent is stopping
 	}
+	pc.warnWithoutTCPDiag()
 	return pc.resets.Run(ctx)
+}
+
+func (pc *policyComponent) warnWithoutTCPDiag() {
+	if !pc.resetsConnections() {
+		return
+	}
+	if err := sockdiag.CheckTCP(); err != nil {
+		pc.log.Warn("cannot reset the TCP connections of the node's own processes; load the kernel module tcp_diag", "error", err)
+	}
 }
 
 func (pc *policyComponent) onCommitted(r compile.Revocations) {
