@@ -2,10 +2,12 @@ package controller
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +18,7 @@ import (
 	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/internal/reset"
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/conntrack"
 )
 
 // sendingNode is a Sender with a fake network, in which the ends on silentPort never answer.
@@ -134,6 +137,84 @@ func TestSilentEndsAreProbedAtALimitedRateAndThenDropped(t *testing.T) {
 		if got := n.listened.Load(); got != ends {
 			t.Errorf("got %d additions to the filter, want one for each of the %d ends", got, ends)
 		}
+	})
+}
+
+func TestSenderLimitsItsQueues(t *testing.T) {
+	var log strings.Builder
+	s := NewSender(SenderOptions{Log: slog.New(slog.NewTextHandler(&log, nil)), Attachments: func() []cni.Attachment { return nil }})
+	for i := range 3 {
+		s.Reset(reset.PodDeleted, silentEnds(i*40_000, 40_000))
+	}
+	if got, want := len(s.incoming), 65_536+1; got != want {
+		t.Errorf("got %d incoming ends, want %d", got, want)
+	}
+	s.takeIncoming()
+	if got, want := len(s.queue.jobs), 65_536; got != want {
+		t.Errorf("got %d queued ends, want %d", got, want)
+	}
+	if s.logSummary(); !strings.Contains(log.String(), "too many") {
+		t.Errorf("got the log %q, want a warning about the limit", &log)
+	}
+	synctest.Test(t, func(t *testing.T) { // fails if Receive blocks
+		s := NewSender(SenderOptions{})
+		for range 1000 {
+			s.Receive(otherNode, peermessage.ResetNotice, nil)
+		}
+		if got, want := len(s.messages), 512; got != want {
+			t.Errorf("got %d queued messages, want %d", got, want)
+		}
+	})
+}
+
+func TestRepeatedEndIsResetOnce(t *testing.T) {
+	withSender(t, time.Millisecond, func(t *testing.T, n *sendingNode) {
+		end := reset.Client(established(localIP, outsideIP))
+		n.Reset(reset.PodDeleted, []reset.End{end})
+		time.Sleep(time.Microsecond)
+		n.Reset(reset.PolicyDenied, []reset.End{end})
+		n.expectAfter(t, time.Minute, end.Socket)
+		if got := n.Counts()["pod-deleted"]; got != 1 {
+			t.Errorf("got a count of %d for the first cause, want 1", got)
+		}
+	})
+}
+
+// The filter may pass segments of any connection, including one whose end is left to its own node.
+func TestSegmentOfAnEndThatWasNotProbedIsIgnored(t *testing.T) {
+	withSender(t, 0, func(t *testing.T, n *sendingNode) {
+		notified, healthy := reset.Server(established(localIP, remoteIP)), reset.Server(established(localIP, unlistedIP))
+		n.Reset(reset.PodDeleted, append(silentEnds(0, 1), notified))
+		synctest.Wait()
+		for _, e := range []reset.End{notified, healthy} {
+			n.session.answers <- reset.Answer{Socket: e.Socket, IsOpen: true}
+			synctest.Wait()
+			n.expectAfter(t, 0)
+		}
+	})
+}
+
+// unreadableConntrack fails all lookups.
+type unreadableConntrack struct{ Conntrack }
+
+func (unreadableConntrack) FindTCP(_, _ netip.AddrPort) (conntrack.Connection, conntrack.Name, error) {
+	return conntrack.Connection{}, conntrack.Name{}, errors.New("unreadable")
+}
+
+func TestEndIsNotResetIfConntrackCannotRuleOutReuse(t *testing.T) {
+	withSender(t, 0, func(t *testing.T, n *sendingNode) {
+		n.Conntrack = unreadableConntrack{}
+		n.Reset(reset.PodDeleted, []reset.End{reset.Server(established(localIP, outsideIP))})
+		n.expectAfter(t, time.Minute)
+	})
+}
+
+func TestNoticeWithoutEntryEndsOnlyConnectionsOfLocalPods(t *testing.T) {
+	withSender(t, time.Millisecond, func(t *testing.T, n *sendingNode) {
+		ofPod := reset.Server(established(remoteIP, localIP))
+		n.receive(otherNode, peermessage.ResetNotice, reset.Server(established(remoteIP, outsideIP)))
+		n.receive(otherNode, peermessage.ResetNotice, ofPod)
+		n.expectAfter(t, time.Minute, ofPod.Socket)
 	})
 }
 

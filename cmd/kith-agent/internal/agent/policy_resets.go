@@ -140,15 +140,20 @@ type resettingTable struct {
 
 func (t resettingTable) DeleteOf(addresses []netip.Addr) error {
 	var peers []reset.End
-	err := t.TakeOf(addresses, func(c conntrack.Connection) {
-		for _, e := range reset.WaitingEnds(c) {
-			if !slices.Contains(addresses, e.Local.Addr()) && len(peers) <= resetcontroller.MaxEnds {
-				peers = append(peers, e)
-			}
-		}
-	})
+	err := t.TakeOf(addresses, func(c conntrack.Connection) { peers = appendPeers(peers, c, addresses) })
 	t.resets.Reset(reset.PodDeleted, peers)
 	return err
+}
+
+// appendPeers appends the waiting ends of an entry that are not in the deleted pods. It stops at one end more than the
+// sender's limit, so that the sender reports the overflow.
+func appendPeers(peers []reset.End, c conntrack.Connection, deleted []netip.Addr) []reset.End {
+	for _, e := range reset.WaitingEnds(c) {
+		if !slices.Contains(deleted, e.Local.Addr()) && len(peers) <= resetcontroller.MaxEnds {
+			peers = append(peers, e)
+		}
+	}
+	return peers
 }
 
 // watchedGate tells the watcher of denials about each pod that is deleted.

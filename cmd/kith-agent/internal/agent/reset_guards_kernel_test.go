@@ -11,9 +11,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/internal/reset"
 	resetcontroller "github.com/kithnet/kith/internal/reset/controller"
 	"github.com/kithnet/kith/internal/testsyscall"
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/conntrack/kernel"
 )
 
 // cancelingLog collects log messages, and cancels a context after the first.
@@ -45,5 +49,26 @@ func TestMissingTCPDiagIsReportedOnce(t *testing.T) {
 	})
 	if got := strings.Count(log.String(), "tcp_diag"); got != 1 {
 		t.Errorf("got %d warnings, want 1:\n%s", got, log)
+	}
+}
+
+func TestGatewayChangeResetsOnlyLocalPodsIfResetsAreOff(t *testing.T) {
+	l := newResetLab(t)
+	ec := newTestAgent().egress
+	ec.conntrack = kernel.New("/proc/sys")
+	ec.attachments = func() []cni.Attachment { return []cni.Attachment{l.near.attachment} }
+	var got []reset.End
+	ec.resetEnds = func(_ reset.Cause, ends []reset.End) { got = ends }
+	for delay, want := range map[time.Duration]int{0: 1, time.Minute: 2} {
+		ec.cfg.Connections.ResetAfter = delay
+		client, _ := l.connect(l.near.pod, l.far.pod, l.far.attachment.Addresses[0], 0)
+		entry, _ := l.entryOf(l.near, client)
+		isEntry := func(c egress.Connection) bool {
+			return c.ClientPort == entry.Client.Port() && c.ServerPort == entry.Dialed.Port()
+		}
+		mustDo(t, "delete the connection", l.near.do(func() error { return ec.deleteConnections(isEntry) }))
+		if len(got) != want || got[0] != reset.Client(entry) {
+			t.Errorf("resetAfter=%v: got the ends %v, want %d, with the pod's first", delay, got, want)
+		}
 	}
 }

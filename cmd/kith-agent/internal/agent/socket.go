@@ -17,9 +17,9 @@ import (
 	"github.com/kithnet/kith/policy/passage"
 )
 
-// serveSocket serves the CNI plugin and the kith CLI on the agent's Unix socket.
-func (a *agent) serveSocket(ctx context.Context) error {
-	deps := cni.Deps{
+// cniDeps returns the parts of the agent that CNI operations use.
+func (a *agent) cniDeps() cni.Deps {
+	return cni.Deps{
 		Addresses: a.pods.ipam, Records: a.pods.ipam, Links: a.pods.links,
 		Gate: watchedGate{a.policy.newGate(a.mesh.announcer), a.policy.denialWatcher}, MTU: a.mesh.podMTU, Connections: a.policy.conntrackLimiter,
 		ReservedPorts: ReservedPorts(a.cfg), AdoptMAC: a.pods.podRepairer.AdoptMAC,
@@ -32,6 +32,11 @@ func (a *agent) serveSocket(ctx context.Context) error {
 			return nil
 		},
 	}
+}
+
+// serveSocket serves the CNI plugin and the kith CLI on the agent's Unix socket.
+func (a *agent) serveSocket(ctx context.Context) error {
+	deps := a.cniDeps()
 	a.pods.reconcileAttachments(ctx, deps)
 	started := make(chan struct{})
 	s := server.New(server.Options{
