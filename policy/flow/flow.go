@@ -214,6 +214,8 @@ type Sight struct {
 	FromHeaders bool
 	// MidStream is true for a TCP packet that did not open its connection.
 	MidStream bool
+	// Closing is true for a TCP packet with FIN or RST, or whose connection has had one.
+	Closing bool
 	// Masqueraded is true if the connection is known to get another source IP.
 	Masqueraded bool
 	// NoGateway is true if the policies allowed the packet, but no egress gateway delivers it.

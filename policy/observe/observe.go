@@ -389,6 +389,7 @@ func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 				return false // the agent is shutting down
 			}
 		}
+		t.events, parts[i] = o.builder.omitLateCloses(t.events, parts[i])
 	}
 	if o.recordRemoteDenials(ctx) != nil || o.reportForwarded(ctx) != nil {
 		return false

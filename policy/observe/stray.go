@@ -35,6 +35,21 @@ func isLateReply(s flow.Sight) bool {
 	return isReply && s.Destination.Port() >= firstEphemeralPort
 }
 
+// omitLateCloses removes the denied packets that only close the connection of a finished pod, such as a server's FIN
+// to a Job that has exited. Policies deny them because the pod's identity is gone. parts[i] belongs to events[i].
+func (b recordBuilder) omitLateCloses(events []flow.Sight, parts []policy.Cluster) ([]flow.Sight, []policy.Cluster) {
+	kept := 0
+	for i, s := range events {
+		hasNoPod := func(a netip.AddrPort) bool { return isUnownedPodIP(b.resolveEndpoint(a, parts[i]), parts[i].Nodes) }
+		if s.Closing && (hasNoPod(s.Source) || hasNoPod(s.Destination)) {
+			continue
+		}
+		events[kept], parts[kept] = s, parts[i]
+		kept++
+	}
+	return events[:kept], parts[:kept]
+}
+
 func isUnownedPodIP(p flow.Party, nodes []policy.Node) bool {
 	return p.Who == nil && slices.ContainsFunc(nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(p.Address) })

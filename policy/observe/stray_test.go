@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -62,5 +63,36 @@ func TestDenialByAnotherNodeReachesTheSink(t *testing.T) {
 	o.processBatch(t.Context(), func() {})
 	if len(sink.remote) != 1 || sink.remote[0].Source.Pod != "db-0" {
 		t.Errorf("got %+v, want a denial of db-0", sink.remote)
+	}
+}
+
+// TestEndOfFinishedPodsConnectionIsNotADenial checks the records, and the Sink that feeds the traffic history.
+// 10.244.1.99 and 10.244.2.99 are the IPs of finished pods.
+func TestEndOfFinishedPodsConnectionIsNotADenial(t *testing.T) {
+	for name, c := range map[string]struct {
+		end                   flow.End
+		client, server        string
+		isClosing, isRecorded bool
+	}{
+		"a FIN to a finished client":        {flow.Ingress, "10.244.1.99:40000", "10.244.2.7:5432", true, false},
+		"a FIN to a finished local client":  {flow.Egress, "10.244.2.99:40000", "10.244.1.5:80", true, false},
+		"a FIN to a finished server":        {flow.Egress, "10.244.2.7:40000", "10.244.1.99:80", true, false},
+		"data of a client without identity": {flow.Ingress, "10.244.1.99:40000", "10.244.2.7:5432", false, true},
+		"a FIN between running pods":        {flow.Ingress, "10.244.1.5:40000", "10.244.2.7:5432", true, true},
+		"a FIN to an external server":       {flow.Egress, "10.244.2.7:40000", "192.0.2.9:443", true, true},
+	} {
+		o, sink := newNodeObserver()
+		packet := deniedPacket(c.end, c.client, c.server)
+		packet.MidStream, packet.Closing = true, c.isClosing
+		o.enqueueDenied([]flow.Sight{packet, deniedPacket(flow.Ingress, "10.244.1.5:40001", "10.244.2.7:22")}, 0)
+		o.processBatch(t.Context(), func() {})
+		want := 1
+		if c.isRecorded {
+			want++
+		}
+		got := readRecordsAsText(t, o, flow.Query{})
+		if strings.Count(got, "denied") != want || len(sink.observed) != want || !strings.Contains(got, "shop/web-6f9c7-abcde → data/db-0:22") {
+			t.Errorf("%s: got %d observations and these records, want %d of each:\n%s", name, len(sink.observed), want, got)
+		}
 	}
 }

@@ -40,14 +40,32 @@ func parseLogged(p nfnetlink.Packet, direction ruleset.CTDirection) (flow.Sight,
 		}
 		p.Entry = nfnetlink.Entry{Original: t, Reply: t.Reverse()}
 	}
-	return flow.Sight{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders, MidStream: isMidStream(p.Payload)}, p.Entry.Valid()
+	s := flow.Sight{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders, MidStream: isMidStream(p.Payload), Closing: isClosing(p)}
+	return s, p.Entry.Valid()
 }
 
 // isMidStream reports whether a packet is a TCP segment that does not open a connection.
 func isMidStream(packet []byte) bool {
-	const flagsOffset, syn, ack = 13, 0x02, 0x10
+	const syn, ack = 0x02, 0x10
+	flags, isTCP := tcpFlags(packet)
+	return isTCP && flags&(syn|ack) != syn
+}
+
+// isClosing reports whether a packet is a FIN or RST, or follows one. Only a conntrack entry shows the latter.
+func isClosing(p nfnetlink.Packet) bool {
+	const fin, rst = 0x01, 0x04
+	const tcpFinWait, tcpClose = 4, 8 // the first and the last closing state of enum tcp_conntrack
+	flags, _ := tcpFlags(p.Payload)
+	return flags&(fin|rst) != 0 || tcpFinWait <= p.Entry.TCPState && p.Entry.TCPState <= tcpClose
+}
+
+func tcpFlags(packet []byte) (flags byte, isTCP bool) {
+	const flagsOffset = 13
 	t, transport := parseIPHeader(packet)
-	return t.Protocol == unix.IPPROTO_TCP && len(transport) > flagsOffset && transport[flagsOffset]&(syn|ack) != syn
+	if t.Protocol != unix.IPPROTO_TCP || len(transport) <= flagsOffset {
+		return 0, false
+	}
+	return transport[flagsOffset], true
 }
 
 // connectionFromEntry converts a conntrack entry to a flow.Connection. The destination is taken from the source of the

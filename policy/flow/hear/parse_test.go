@@ -201,3 +201,20 @@ func TestOnlySYNOpensATCPConnection(t *testing.T) {
 		}
 	}
 }
+
+func TestFINAndRSTAndTheirSuccessorsAreClosing(t *testing.T) {
+	const noEntry, synSent, established, closeWait, synSent2 = 0, 1, 3, 5, 9
+	for _, c := range []struct {
+		flags, state byte
+		want         bool
+	}{
+		{0x11, noEntry, true}, {0x04, established, true}, {0x18, closeWait, true},
+		{0x18, established, false}, {0x10, noEntry, false}, {0x02, synSent, false}, {0x02, synSent2, false},
+	} {
+		p := nfnetlink.Packet{Payload: make([]byte, 40), Entry: nfnetlink.Entry{TCPState: c.state}}
+		p.Payload[0], p.Payload[9], p.Payload[33] = 0x45, 6, c.flags
+		if got := isClosing(p); got != c.want {
+			t.Errorf("flags %#x in state %d: got %t, want %t", c.flags, c.state, got, c.want)
+		}
+	}
+}
