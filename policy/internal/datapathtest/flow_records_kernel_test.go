@@ -5,6 +5,7 @@ package datapathtest
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,15 +26,17 @@ import (
 
 // TestDeniedPacketsAreRecorded checks that a packet dropped by a NetworkPolicy or a ClusterNetworkPolicy produces a
 // flow record that names the policy. A connection that is first allowed and later denied must get a record for each
-// verdict.
+// verdict. A FIN to a finished pod must get none.
 func TestDeniedPacketsAreRecorded(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.startEchoServers()
 		kithtest.Inside(t, l.router.ns, func() { must(t, "report", nft.CanReport()) })
 		var known atomic.Pointer[policy.Cluster]
+		var finishedPod string
 		enforce := func(policies ...policy.Policy) {
 			c := l.cluster()
+			c.Pods = slices.DeleteFunc(c.Pods, func(p identity.Pod) bool { return p.Name == finishedPod })
 			c.Policies = policies
 			known.Store(&c)
 			l.enforce(c, l.attachments())
@@ -62,10 +65,9 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 			cancel()
 			must(t, "observe", <-ended)
 		}()
-		recorded := func(text string) {
+		recorded := func(text string) (all []string) {
 			t.Helper()
 			text = strings.Replace(text, "TCP", recordedTCP(family), 1)
-			var all []string
 			l.waitUntil("a flow record contains "+text, func() bool {
 				all = nil
 				must(t, "read", o.Read(ctx, flows.Query{}, func(some []flows.Record) error {
@@ -76,6 +78,7 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 				}))
 				return strings.Contains(strings.Join(all, "\n")+"\n", text)
 			})
+			return all
 		}
 		time.Sleep(200 * time.Millisecond) // wait for the observer to subscribe
 		enforce()
@@ -87,7 +90,11 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		over.Namespaces = labels.Everything()
 		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at egress\n")
 		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at ingress\n")
+		job := l.openTCP(l.newFlow(l.remotePods[0], l.pods[1].endpoint, family, identity.TCP, 4322))
+		must(t, "close the job's end", job.client.Close())
+		finishedPod = l.remotePods[0].name
 		enforce(isolatingPolicy("pod0", policy.Ingress), isolatingPolicy("pod1", policy.Ingress), over)
+		must(t, "close the server's end", job.server.Close())
 		for _, to := range []int{0, 2} {
 			if l.connects(l.newFlow(l.pods[3].endpoint, l.pods[to].endpoint, family, identity.TCP, 80), shouldPass(false).timeout()) {
 				t.Errorf("pod%d is reachable, want it isolated", to)
@@ -96,7 +103,11 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		recorded("odd/pod3 → even/pod0:80 TCP  denied at ingress: no rule of even/pod0-ingress allows it")
 		recorded("odd/pod3 → even/pod2:80 TCP  denied at ingress by closed")
 		l.checkDelivery(open, "after the policy", false)
-		recorded("odd/pod3 → odd/pod1:4321 TCP  denied at ingress: no rule of odd/pod1-ingress allows it")
+		for _, line := range recorded("odd/pod3 → odd/pod1:4321 TCP  denied at ingress: no rule of odd/pod1-ingress allows it") {
+			if strings.Contains(line, ":4322 ") && strings.Contains(line, "denied at") {
+				t.Errorf("got %q, want no denial for a FIN to a finished pod", line)
+			}
+		}
 	})
 }
 
