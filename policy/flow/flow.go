@@ -38,6 +38,9 @@ type Verdict string
 const (
 	Allowed Verdict = "allowed"
 	Denied  Verdict = "denied"
+	// Reset marks a TCP reset that the node sent: to the client if End is Egress, otherwise to the server. The record has
+	// the addresses that this end sees. It occurs only in response to [Query.Resets].
+	Reset Verdict = "reset"
 )
 
 // FirstProbePort is the lowest of the source ports that `kith why` prefers. Linux's default range of ephemeral ports
@@ -78,6 +81,8 @@ type Record struct {
 	EgressGateway *Gateway `json:"egressGateway,omitempty"`
 	// Firewall is set in the records of the node firewall. Their Destination is the address that the client dialed.
 	Firewall FirewallTarget `json:"firewall,omitempty"`
+	// ResetCause is set with the verdict Reset: pod-deleted, denied or egress-gateway.
+	ResetCause string `json:"resetCause,omitempty"`
 	*Why
 	// Audit is the verdict that the flow would get if the policies in audit mode were enforced. It is set only if that
 	// verdict differs.
@@ -220,7 +225,7 @@ type Sight struct {
 	Masqueraded bool
 	// NoGateway is true if the policies allowed the packet, but no egress gateway delivers it.
 	NoGateway bool
-	// Prefix is the NFLOG prefix of a packet that the node firewall logged.
+	// Prefix is the NFLOG prefix of a packet that the node firewall logged, or the cause of a reset.
 	Prefix string
 }
 

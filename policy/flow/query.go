@@ -19,6 +19,8 @@ type Query struct {
 	Coverage bool `json:"coverage,omitempty"`
 	// Firewall requests the records of the node firewall instead of those of the policies. Older agents reject it.
 	Firewall bool `json:"firewall,omitempty"`
+	// Resets requests the records of the resets that the node sent, instead of any others. Older agents reject it.
+	Resets bool `json:"resets,omitempty"`
 	Filter
 }
 

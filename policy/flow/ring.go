@@ -1,7 +1,9 @@
 package flow
 
 import (
+	"iter"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -41,6 +43,7 @@ type repeatKey struct {
 	source                        netip.Addr
 	destination, service          netip.AddrPort
 	stray                         Stray
+	resetCause                    string
 	domain, aliases, otherDomains string
 	domainExpired                 bool
 	policyReason                  *Why
@@ -64,7 +67,7 @@ func NewRing(bytes int) *Ring {
 // Add stores the record of one connection or packet, or merges it if it repeats a recent one.
 func (r *Ring) Add(x Record) {
 	x.Count = 1
-	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Stray, x.Destination.Domain, x.Destination.Aliases, x.Destination.OtherDomains, x.Destination.DomainExpired, x.Why, x.Audit, x.EgressGateway}
+	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Stray, x.ResetCause, x.Destination.Domain, x.Destination.Aliases, x.Destination.OtherDomains, x.Destination.DomainExpired, x.Why, x.Audit, x.EgressGateway}
 	before := r.repeatGroups[g]
 	if before != nil && x.Time.Before(before.windowEnd) {
 		before.add(x)
@@ -241,6 +244,9 @@ func (r *Ring) After(position uint64) (records []Record, next, missed uint64) {
 	}
 	return records, r.evictedCount + uint64(len(r.records)), missed
 }
+
+// All iterates over the stored records, oldest first. The caller must not modify them.
+func (r *Ring) All() iter.Seq[*Record] { return slices.Values(r.records) }
 
 // Back returns the position at which a reader must start in order to get the newest n matching records. If fewer than n
 // match, it returns the position of the oldest record.

@@ -82,6 +82,12 @@ func (r Record) Wide() string {
 
 // decisionText formats the verdict, direction and deciding policy, followed by the audit verdict if there is one.
 func (r Record) decisionText() string {
+	switch {
+	case r.Verdict == Reset && r.End == Egress:
+		return "reset sent to the client: " + r.ResetCause
+	case r.Verdict == Reset:
+		return "reset sent to the server: " + r.ResetCause
+	}
 	s := fmt.Sprintf("%s at %s%s", r.Verdict, r.End, r.policySuffix())
 	if r.Firewall != "" {
 		s = fmt.Sprintf("%s at the node firewall%s", r.Verdict, r.policySuffix())

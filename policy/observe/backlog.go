@@ -12,9 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// backlog queues the kernel events of one verdict (allowed or denied) until they are converted to flow records, and
-// stores the finished records. Each verdict has its own backlog, so that allowed traffic cannot displace denied
-// traffic.
+// backlog queues the kernel events of one verdict until they are converted to flow records, and stores the finished
+// records. Each verdict has its own backlog, so that allowed traffic cannot displace denied traffic.
 type backlog struct {
 	verdict        flow.Verdict
 	maxPending     int

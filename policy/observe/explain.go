@@ -208,9 +208,9 @@ func (o *Observer) nameService(r *flow.Record) {
 	case o.ServiceName == nil:
 	case r.Service.IsValid():
 		r.ServiceName = o.ServiceName(r.Protocol, r.Service)
-	case r.Verdict == flow.Denied && r.Destination.Who == nil:
-		// kube-proxy does not translate a Service without endpoints. Without a port, only a ClusterIP matches, and an
-		// external host's port is not taken for a NodePort.
+	case r.Verdict != flow.Allowed && r.Destination.Who == nil:
+		// kube-proxy does not translate a Service without endpoints, and a reset has the address that the client dialed.
+		// Without a port, only a ClusterIP matches, and an external host's port is not taken for a NodePort.
 		r.ServiceName = o.ServiceName(r.Protocol, netip.AddrPortFrom(r.Destination.Address, 0))
 	}
 }

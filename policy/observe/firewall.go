@@ -44,7 +44,10 @@ func (o *Observer) settleFirewall(now time.Time) (more bool) {
 }
 
 func (o *Observer) backlogsFor(q flow.Query) []*backlog {
-	if q.Firewall {
+	switch {
+	case q.Resets:
+		return []*backlog{o.resets}
+	case q.Firewall:
 		return o.firewall
 	}
 	return o.backlogs()

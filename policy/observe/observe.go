@@ -7,8 +7,8 @@
 // Invariants:
 //   - Each batch attributes a limited number of distinct connections. The rest are only counted, by namespace. A
 //     namespace that exceeds its limit of allowed connections loses only its own.
-//   - Records use at most Options.Memory bytes, half of it for denied traffic. Those of the node firewall have
-//     their own limit.
+//   - Records use at most Options.Memory bytes, half of it for denied traffic. Those of the node firewall and
+//     those of resets have their own limits.
 //   - A slow reader misses records and is told how many. It does not delay other readers.
 //
 // Out of scope: the logging rules (policy/compile), and transporting events and records (policy/flow/hear,
@@ -114,6 +114,7 @@ type Observer struct {
 	denied, allowed     *backlog
 	remoteDenied        *backlog   // denials that other nodes reported; nil if Options.Memory is too small to store them
 	firewall            []*backlog // in the order of flow.FirewallTargets
+	resets              *backlog
 	pendingNotices      []denialNotice
 	forwarded           map[flow.Sight]flow.Sight // by dedupKey; see noteIfForwarded
 	recentServices      recentServices
@@ -133,7 +134,7 @@ type Observer struct {
 func New(o Options) *Observer {
 	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.Able), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o)}
 	out.localPods.list = o.LocalPods
-	out.firewall = newFirewallBacklogs()
+	out.firewall, out.resets = newFirewallBacklogs(), newResetBacklog()
 	denied := o.Memory / 2
 	if denied > 2*remoteDenialBytes {
 		denied -= remoteDenialBytes
@@ -410,14 +411,20 @@ func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 		o.notifySourceNodes(batches[i].events, records)
 		o.notifySink(b.verdict, batches[i], records, parts[i])
 		o.mu.Lock()
-		for j, r := range records {
-			if r.Audit != nil {
-				o.countByAuditVerdict[r.Audit.Verdict] += batches[i].occurrences[batchKey(batches[i].events[j])]
-			}
-		}
+		o.countAudited(batches[i], records)
 		more = b.storeBatch(batches[i], records, o.Node, now) || more
 		o.mu.Unlock()
 	}
+	more = o.recordResets(ctx, now) || more
 	o.recordsAdded.Notify()
 	return more
+}
+
+// countAudited counts the flows of a batch whose verdict the policies in audit mode would change. o.mu must be held.
+func (o *Observer) countAudited(batch eventBatch, records []flow.Record) {
+	for i, r := range records {
+		if r.Audit != nil {
+			o.countByAuditVerdict[r.Audit.Verdict] += batch.occurrences[batchKey(batch.events[i])]
+		}
+	}
 }

@@ -6,8 +6,10 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/flowlog/podsocket"
+	"github.com/kithnet/kith/internal/reset"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/hear"
 	"github.com/kithnet/kith/policy/nft"
@@ -45,6 +47,16 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 		o.Sink, o.Connections = pc.history, hear.AllConnections
 	}
 	return observe.New(o), checker
+}
+
+// recordReset adds an end that this node has reset to the flow records.
+func (pc *policyComponent) recordReset(n reset.Notice) {
+	end, c := flow.Ingress, flow.Connection{Protocol: uint8(identity.TCP), Source: n.Remote, Destination: n.Local}
+	if n.IsClient {
+		end = flow.Egress
+		c.Source, c.Destination = n.Local, n.Remote
+	}
+	pc.flowRecorder.AddReset(end, c, n.Cause.String())
 }
 
 // localPodsByIP describes the pods that have an attachment.
