@@ -35,7 +35,7 @@ func (pc *policyComponent) wireResets() {
 		return own.PodCIDRs
 	}
 	pc.resets = resetcontroller.NewSender(resetcontroller.SenderOptions{
-		Log: pc.log, Conntrack: pc.conntrack, Attachments: pc.attachments, SendToNode: pc.sendToNode,
+		Log: pc.log, Conntrack: pc.conntrack, Attachments: pc.attachments, SendToNode: pc.sendToNode, OnReset: pc.recordReset,
 		OpenProber: func() (resetcontroller.Prober, error) { return resetkernel.Open(podCIDRs(), pc.noMasquerade()) },
 		NextNode: func(source, destination netip.Addr) string {
 			if !supernet.AnyContains(podCIDRs(), source) {
