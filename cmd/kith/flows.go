@@ -56,6 +56,7 @@ The exit code is 2 if a name is neither in the cluster nor in any record.`,
 			"flows -f --to data/svc/db           # stream new flows",
 			"flows --audit --since 1h            # verdicts that policies in audit mode would change",
 			"flows --firewall --port 30080       # outside clients that a NodeFirewall denies",
+			"flows --resets -n shop              # TCP connections that Kith reset, and why",
 			"flows --since 10m --policy shop/default-deny --output json",
 		),
 		Args: noArguments,
@@ -70,6 +71,7 @@ The exit code is 2 if a name is neither in the cluster nor in any record.`,
 	flags, q := cmd.Flags(), &f.query
 	flags.BoolVarP(&q.Follow, "follow", "f", false, "Stream new records until interrupted; shows no earlier records without --last or --since")
 	flags.IntVar(&q.Last, "last", defaultLastRecords, "Maximum `number` of recent records to show (0 for no limit, the default with --since or -o json)")
+	flags.BoolVar(&q.Resets, "resets", false, "Show the TCP resets that Kith sent and their causes, instead of allowed and denied flows")
 	flags.StringVar(&f.relayQuery, "asked", "", "")
 	_ = flags.MarkHidden("asked") // fails only if the flag does not exist
 	f.addFilterFlags(cmd)
@@ -153,6 +155,8 @@ func (f *flowsFlags) buildQuery() {
 // validate rejects conflicting flags, and values that no record can match.
 func (f *flowsFlags) validate() error {
 	switch v := f.query.Verdict; {
+	case v == flow.Reset:
+		return errors.New("--verdict reset: use kith flows --resets")
 	case v != "" && v != flow.Allowed && v != flow.Denied:
 		return fmt.Errorf("--verdict %s: must be %s or %s", v, flow.Allowed, flow.Denied)
 	case f.onlyDenied && v == flow.Allowed:
@@ -165,6 +169,8 @@ func (f *flowsFlags) validate() error {
 		return errors.New("the records of --firewall name no pods: filter them with --from, --to, --port, --policy or --node")
 	case f.query.Firewall && f.topSource.Only == cluster.FromHistory:
 		return errors.New("--firewall and --source history conflict: only the agents have these records")
+	case f.query.Resets && (v != "" || f.query.Audit || f.query.Firewall || f.query.Policy != ""):
+		return errors.New("--resets cannot be combined with --verdict, --denied, --audit, --policy or --firewall")
 	case f.node.local && len(f.nodes) > 0:
 		return errors.New("--local and --node conflict: --local queries only the agent on this machine")
 	}

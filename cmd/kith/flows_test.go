@@ -86,6 +86,40 @@ func TestLocalFlowsCommandAppliesFiltersAndValidatesFlags(t *testing.T) {
 	}
 }
 
+func TestFlowsShowsResetsOrSaysThatTheAgentIsTooOld(t *testing.T) {
+	sent := deniedRecord(7, "n1")
+	sent.Verdict, sent.ResetCause = flow.Reset, "pod-deleted"
+	sent.Why = nil
+	current := startFakeAgent(t, stream.Handler(func(_ context.Context, q flow.Query, send func([]flow.Record) error) error {
+		if q.Resets {
+			return send([]flow.Record{sent})
+		}
+		return nil
+	}).ServeHTTP)
+	old := startFakeAgent(t, func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `read query: json: unknown field "resets"`, http.StatusBadRequest)
+	})
+	const line = "shop/web → data/db-0:5432 TCP  reset sent to the server: pod-deleted\n"
+	for _, tt := range []struct {
+		socket, args   string
+		code           int
+		stdout, stderr string
+	}{
+		{current, "--resets", 0, line, ""},
+		{current, "--resets --not -l app=other", 0, line, ""},
+		{current, "--resets -o json", 0, `"resetCause":"pod-deleted"`, ""},
+		{current, "--resets --denied", 2, "", "--resets cannot be combined with"},
+		{current, "--verdict reset", 2, "", "use kith flows --resets"},
+		{current, "top --resets", 2, "", "unknown flag"},
+		{old, "--resets", exitNotReady, "", "the agent is too old to record resets"},
+	} {
+		code, stdout, stderr := runKith(t, strings.Fields("flows "+tt.args+" --local --socket "+tt.socket)...)
+		if code != tt.code || !strings.Contains(stdout, tt.stdout) || !strings.Contains(stderr, tt.stderr) || strings.Contains(stderr, "No matching") {
+			t.Errorf("%s: code %d, want %d\nstdout:\n%s\nstderr:\n%s", tt.args, code, tt.code, stdout, stderr)
+		}
+	}
+}
+
 // TestFollowExitsCleanlyOnInterruptOrDisconnect checks that `kith flows --follow` exits without an error on Ctrl-C. The
 // relay process (`kith flows --asked`) in the agent's container must also exit cleanly when the remote CLI disconnects.
 func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {

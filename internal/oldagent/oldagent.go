@@ -61,6 +61,7 @@ func IsRefusal(text string) bool { return strings.HasSuffix(text, "connection re
 func IsUnsupported(err error) bool {
 	rejections := []string{
 		"unknown flag", "flag provided but not defined", "unknown task", "unknown argument", `unknown field "coverage"`,
+		`unknown field "resets"`,
 	}
 	return err != nil && slices.ContainsFunc(rejections, func(text string) bool { return strings.Contains(err.Error(), text) })
 }

@@ -59,7 +59,7 @@ func (v View) Local(ctx context.Context, socket string) error {
 	if err == nil && !found && !v.Query.Follow {
 		v.reportNoFlows()
 	}
-	return err
+	return cluster.ExplainRejectedQuery(v.Query, err)
 }
 
 // HasLocalRecord reports whether the agent on this node responds with a record of a namespace.
