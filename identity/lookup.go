@@ -242,6 +242,26 @@ func (t *Table) markOrphaned(r *podRecord) {
 	}
 }
 
+// markReplaced records the IPs that a pod's status has given up for others. The status may list none in between.
+func (t *Table) markReplaced(old, r *podRecord) {
+	former := old.statusIPs()
+	if len(former) == 0 {
+		former = t.formerIPs[r.key()]
+	}
+	delete(t.formerIPs, r.key())
+	switch {
+	case old.uid != r.uid || len(former) == 0:
+	case r.statusCount > 0:
+		for _, a := range former {
+			if !slices.Contains(r.statusIPs(), a) {
+				t.changes.Replaced = append(t.changes.Replaced, a)
+			}
+		}
+	case r.node.Value() != "": // the pod has not terminated
+		t.formerIPs[r.key()] = former
+	}
+}
+
 func (t *Table) markAddressesChanged(as []netip.Addr) {
 	for _, a := range as {
 		t.changes.Addresses[a] = struct{}{}

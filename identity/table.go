@@ -21,6 +21,7 @@ type Table struct {
 	hintByAddress    map[netip.Addr]addressHint
 	hintedByPod      map[Pin][]netip.Addr          // IPs whose latest hint (announcement by a node) names the pod
 	hintCountByNode  map[unique.Handle[string]]int // number of entries in hintByAddress per node
+	formerIPs        map[PodKey][]netip.Addr       // the last IPs of each pod whose status lists none, and may list some again
 	numbers          *Numbers
 	changes          Changes
 }
@@ -93,6 +94,7 @@ type Changes struct {
 	Addresses  map[netip.Addr]struct{} // IPs whose identity may have changed
 	Relabeled  bool                    // a pod with an IP, or its namespace, got other labels
 	Orphaned   []netip.Addr            // IPs that a pod still had when it was deleted
+	Replaced   []netip.Addr            // IPs that a pod's status gave up for others, as after a reboot of its node
 }
 
 // NewTable returns an empty Table.
@@ -102,7 +104,7 @@ func NewTable() *Table {
 		ownerByAddress: map[netip.Addr]*podRecord{}, olderPodsByAddress: map[netip.Addr][]*podRecord{},
 		localAllocations: map[netip.Addr]Pin{}, localIPsByPod: map[PodKey][]netip.Addr{},
 		hintByAddress: map[netip.Addr]addressHint{}, hintedByPod: map[Pin][]netip.Addr{}, hintCountByNode: map[unique.Handle[string]]int{},
-		numbers: NewNumbers(), changes: newChanges(),
+		formerIPs: map[PodKey][]netip.Addr{}, numbers: NewNumbers(), changes: newChanges(),
 	}
 }
 
@@ -137,6 +139,7 @@ func (t *Table) PutPod(p Pod) {
 		} else if old.entry != e {
 			t.markRelabeled(old)
 		}
+		t.markReplaced(old, r)
 		t.releaseAddresses(old)
 		t.removeFromEntry(old)
 	}
@@ -164,6 +167,7 @@ func (t *Table) DeletePod(k PodKey) {
 	t.markOrphaned(r)
 	t.releaseAddresses(r)
 	delete(t.pods, k)
+	delete(t.formerIPs, k)
 	t.removeFromEntry(r)
 	t.markPodChanged(k)
 }

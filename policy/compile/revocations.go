@@ -2,9 +2,9 @@ package compile
 
 import (
 	"net/netip"
-	"slices"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -14,6 +14,8 @@ type Revocations struct {
 	Rules bool
 	// Orphaned has the IPs of other nodes' pods that were deleted from the API server before their node released the IPs.
 	Orphaned []netip.Addr
+	// Replaced has the IPs that other nodes' pods have given up for new ones, even if the ruleset did not change.
+	Replaced []netip.Addr
 }
 
 // revocationLog holds the revocations of the next Commit, and of the last one.
@@ -21,7 +23,7 @@ type revocationLog struct{ pending, committed Revocations }
 
 func (l *revocationLog) commit(t ruleset.Transaction) {
 	if t.Empty() {
-		l.pending = Revocations{}
+		l.pending = Revocations{Replaced: l.pending.Replaced}
 	}
 	l.committed, l.pending = l.pending, Revocations{}
 }
@@ -34,11 +36,18 @@ func (c *Compiler) noteRevocations(changes identity.Changes, changedPolicies int
 	if changedPolicies > 0 || changes.Relabeled || c.network.dirty {
 		c.revocations.pending.Rules = true
 	}
-	for _, a := range changes.Orphaned {
-		if !slices.ContainsFunc(c.network.current.LocalNode().PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) {
-			c.revocations.pending.Orphaned = append(c.revocations.pending.Orphaned, a)
+	c.revocations.pending.Orphaned = c.appendRemote(c.revocations.pending.Orphaned, changes.Orphaned)
+	c.revocations.pending.Replaced = c.appendRemote(c.revocations.pending.Replaced, changes.Replaced)
+}
+
+// appendRemote appends the IPs that are outside this node's pod CIDRs to a list.
+func (c *Compiler) appendRemote(list, all []netip.Addr) []netip.Addr {
+	for _, a := range all {
+		if !supernet.AnyContains(c.network.current.LocalNode().PodCIDRs, a) {
+			list = append(list, a)
 		}
 	}
+	return list
 }
 
 // AttachedIPs returns the IPs of the local pods. The value tells whether a policy applies to the pod.

@@ -78,6 +78,9 @@ func (e *evaluation) judge(ctx context.Context, all []*denial) error {
 	if len(e.findings) > maxCachedFlows {
 		clear(e.findings)
 	}
+	if err := e.checkLostIPs(ctx, all); err != nil {
+		return err
+	}
 	views := map[policy.Flow]*reset.View{}
 	for _, d := range all {
 		if _, known := e.findings[d.flow]; !known {
@@ -96,6 +99,26 @@ func (e *evaluation) judge(ctx context.Context, all []*denial) error {
 		d.finding = e.findings[d.flow]
 	}
 	return nil
+}
+
+// knowsAllowed reports whether the evaluation has already found a flow to be allowed.
+func (e *evaluation) knowsAllowed(f policy.Flow) bool {
+	known, isKnown := e.findings[f]
+	return isKnown && known.verdict == reset.Allowed
+}
+
+// checkLostIPs treats the connections whose lost IP is in use like any other.
+func (e *evaluation) checkLostIPs(ctx context.Context, all []*denial) error {
+	if !slices.ContainsFunc(all, (*denial).isLost) {
+		return nil
+	}
+	return e.ask(ctx, func(c *compile.Compiler) {
+		for _, d := range all {
+			if d.isLost() && !isVacant(c, d.lostIP) {
+				d.lostIP, d.due = netip.Addr{}, time.Time{}
+			}
+		}
+	})
 }
 
 // readViews fills in the view of each flow.

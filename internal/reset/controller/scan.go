@@ -25,7 +25,7 @@ const (
 
 // nextScan returns when the next scan is due, or the zero time.
 func (w *Watcher) nextScan() time.Time {
-	at := w.scanAt
+	at := earlier(w.scanAt, w.lost.nextScan())
 	for _, due := range w.orphans {
 		at = earlier(at, due)
 	}
@@ -35,7 +35,7 @@ func (w *Watcher) nextScan() time.Time {
 	return at
 }
 
-// scanIfDue dumps the conntrack table if a revocation requires that, and records the denied connections.
+// scanIfDue dumps the conntrack table if a revocation or a lost IP requires that, and records the denied connections.
 func (w *Watcher) scanIfDue(ctx context.Context) error {
 	start := time.Now()
 	if at := w.nextScan(); at.IsZero() || at.After(start) {
@@ -52,12 +52,16 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 		}
 	})
 	hasSubjects := slices.Contains(slices.Collect(maps.Values(subjects)), true)
-	if hasSubjects && (!w.scanAt.IsZero() || len(abandoned) > 0) {
+	isLossDue := !w.lost.isEmpty() && !w.lost.nextScan().After(start)
+	if err == nil && (isLossDue || hasSubjects && (!w.scanAt.IsZero() || len(abandoned) > 0)) {
 		err = w.scan(ctx, subjects, abandoned)
 		w.scanPausedUntil = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
 	}
 	if err != nil && !errors.Is(err, conntrack.ErrAbsent) { // the conntrack limiter reports an absent table
 		return err
+	}
+	if isLossDue {
+		w.lost.scanned(start)
 	}
 	w.scanAt, w.hasScanned = time.Time{}, true
 	maps.DeleteFunc(w.orphans, func(_ netip.Addr, due time.Time) bool { return !due.After(start) })
@@ -73,23 +77,21 @@ func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]b
 			err = e.judge(ctx, batch)
 		}
 		for _, d := range batch {
-			if err == nil && d.verdict != reset.Allowed {
+			if err == nil && (d.verdict != reset.Allowed || d.isLost()) {
 				overflows = !w.record(d) || overflows
 			}
 		}
 		batch = batch[:0]
 	}
 	dumpErr := w.Conntrack.Each(func(c conntrack.Connection, name func() conntrack.Name) {
-		if !subjects[c.Opener] && !subjects[c.Answerer] {
-			return
-		}
-		f := reset.FlowOf(c)
-		if known, isKnown := e.findings[f]; isKnown && known.verdict == reset.Allowed {
+		f, lostIP := reset.FlowOf(c), w.lost.of(c)
+		if !lostIP.IsValid() && (!subjects[c.Opener] && !subjects[c.Answerer] || e.knowsAllowed(f)) {
 			return
 		}
 		if ends := reset.WaitingEnds(c); len(ends) > 0 {
 			sockets := [2]reset.Socket{reset.Client(c).Socket, reset.Server(c).Socket}
-			batch = append(batch, &denial{name: name(), flow: f, sockets: sockets, ends: ends, isAbandoned: abandoned[c.Opener] || abandoned[c.Answerer]})
+			isAbandoned := abandoned[c.Opener] || abandoned[c.Answerer]
+			batch = append(batch, &denial{name: name(), flow: f, sockets: sockets, ends: ends, isAbandoned: isAbandoned, lostIP: lostIP})
 		}
 		if len(batch) == flowsPerQuery {
 			flush()
@@ -112,10 +114,16 @@ func (w *Watcher) record(d *denial) bool {
 		since = time.Now()
 		d.due, d.mayBeGone = old.due, old.mayBeGone
 		d.isAbandoned = d.isAbandoned || old.isAbandoned
+		if old.isLost() {
+			d.lostIP, d.lostSince = old.lostIP, old.lostSince
+		}
 	} else if len(w.denials) >= maxDenials {
 		return false
 	}
 	d.seen = time.Now()
+	if d.isLost() && d.lostSince.IsZero() {
+		d.lostSince, d.due = d.seen, d.seen.Add(lostDelay)
+	}
 	if w.scanAt.IsZero() { // no revocation has caused this scan
 		since = d.seen
 	}

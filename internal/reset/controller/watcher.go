@@ -49,19 +49,22 @@ type WatcherOptions struct {
 	Reset     func(reset.Cause, []reset.End)
 }
 
-// Watcher finds the open TCP connections that this node's policies deny, and ends those that stay denied.
+// Watcher finds the open TCP connections that this node's policies deny, and ends those that stay denied. It also ends
+// the connections to IPs that another node has lost in a reboot.
 type Watcher struct {
 	WatcherOptions
 	wakeup chan struct{}
 
 	mu      sync.Mutex
 	events  events
+	boots   map[string]Boot
 	revoked time.Time // when the last revocation was written
 	isIdle  bool      // there are no denials, so only a revocation matters
 
 	// Only the goroutine of Run uses the fields below.
 	denials                 map[conntrack.Name]*denial
 	orphans                 map[netip.Addr]time.Time // when to look for the connections of each orphaned IP
+	lost                    lostIPs
 	scanAt, scanPausedUntil time.Time
 	hasScanned              bool // the first scan is done, or was not needed
 	needsReview             bool
@@ -72,11 +75,12 @@ type Watcher struct {
 // events is what has happened since the last step.
 type events struct {
 	compile.Revocations
-	written bool
-	deleted []netip.Addr
+	written  bool
+	deleted  []netip.Addr
+	rebooted []Boot
 }
 
-// denial is an open connection that this node drops.
+// denial is an open connection that this node drops, or whose other end is lost.
 type denial struct {
 	finding
 	name        conntrack.Name
@@ -85,8 +89,10 @@ type denial struct {
 	ends        []reset.End     // the ends that wait
 	isAbandoned bool            // the peer's pod was deleted at least Watcher.Delay ago
 	mayBeGone   bool            // the peer had no identity when it was found, and its deletion may have gone unseen
-	seen        time.Time       // when a scan last found the entry
-	due         time.Time       // when to end the connection; zero while its denial may end by itself
+	lostIP      netip.Addr      // the IP of one end, if it is in Watcher.lost and has been vacant since lostSince
+	lostSince   time.Time
+	seen        time.Time // when a scan last found the entry
+	due         time.Time // when to end the connection; zero while its denial may end by itself
 }
 
 // confirmation is the result of CatchUp for the denials that were due at a time.
@@ -104,7 +110,7 @@ func NewWatcher(o WatcherOptions) *Watcher {
 func (w *Watcher) Committed(r compile.Revocations) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.isIdle && !r.Rules && len(r.Orphaned) == 0 {
+	if w.isIdle && !r.Rules && len(r.Orphaned)+len(r.Replaced) == 0 {
 		return
 	}
 	w.events.written = true
@@ -112,6 +118,7 @@ func (w *Watcher) Committed(r compile.Revocations) {
 		w.events.Rules, w.revoked = true, time.Now()
 	}
 	w.events.Orphaned = append(w.events.Orphaned, r.Orphaned...)
+	w.events.Replaced = append(w.events.Replaced, r.Replaced...)
 	task.Wake(w.wakeup)
 }
 
@@ -189,6 +196,7 @@ func (w *Watcher) takeEvents() []netip.Addr {
 	for _, a := range e.Orphaned {
 		w.orphans[a] = time.Now().Add(w.Delay)
 	}
+	w.lost.add(e.Replaced, e.rebooted)
 	return e.deleted
 }
 
@@ -225,6 +233,7 @@ func (w *Watcher) review(ctx context.Context, confirmed time.Time) error {
 // schedule starts or stops the delay of a connection, according to the verdict that it has had since a time.
 func (w *Watcher) schedule(d *denial, since time.Time) {
 	switch {
+	case d.isLost(): // record has started the delay
 	case d.verdict == reset.Denied:
 		d.due = earlier(d.due, since.Add(w.Delay))
 	case d.verdict == reset.PeerUnknown && d.isAbandoned:
@@ -243,8 +252,10 @@ func (w *Watcher) schedule(d *denial, since time.Time) {
 }
 
 func (d *denial) lacksPeer() bool {
-	return d.verdict == reset.PeerUnknown || d.verdict == reset.PeerReleased
+	return d.verdict == reset.PeerUnknown || d.verdict == reset.PeerReleased || d.isLost()
 }
+
+func (d *denial) isLost() bool { return d.lostIP.IsValid() }
 
 func (d *denial) isDue(at time.Time) bool { return !d.due.IsZero() && !d.due.After(at) }
 
@@ -265,14 +276,22 @@ func (w *Watcher) startConfirmation(ctx context.Context) {
 	if at := w.nextConfirmation(); at.IsZero() || at.After(now) || now.Before(w.confirmPausedUntil) {
 		return
 	}
-	pods := map[identity.PodKey]bool{}
+	pods, podsConfirmed, isAnyDue := map[identity.PodKey]bool{}, w.PodsConfirmed(), false
 	for _, d := range w.denials {
+		// CatchUp cannot ask for an unknown pod. The watch must show that none had the IP when the scan found its entry.
+		if d.isDue(now) && d.isLost() && podsConfirmed.Before(d.lostSince) {
+			d.due = now.Add(time.Second)
+		}
 		if !d.isDue(now) {
 			continue
 		}
+		isAnyDue = true
 		for _, pod := range d.pods {
 			pods[pod] = true
 		}
+	}
+	if !isAnyDue {
+		return
 	}
 	result := make(chan confirmation, 1)
 	w.confirming = result
@@ -301,7 +320,7 @@ func (w *Watcher) end(cause reset.Cause, matches func(*denial) bool) error {
 		delete(w.denials, name)
 		if !slices.ContainsFunc(d.sockets[:], w.IsProxied) {
 			names = append(names, name)
-			ends = append(ends, d.ends...)
+			ends = append(ends, withoutIP(d.ends, d.lostIP)...)
 		}
 	}
 	_, err := w.Conntrack.Delete(names)

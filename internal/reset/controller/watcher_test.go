@@ -30,6 +30,7 @@ const testDelay = 30 * time.Second
 var (
 	localIP, remoteIP     = netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.2.5")
 	outsideIP, unlistedIP = netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("172.17.0.1")
+	remoteMeshIP          = netip.MustParseAddr("10.244.2.0")
 )
 
 type fakeConntrack struct {
@@ -136,7 +137,8 @@ func startWithPeer(t *testing.T, peer identity.Pod) *watchedNode {
 	n.table.set(established(remoteIP, localIP))
 	n.change(func(c *compile.Compiler) {
 		c.SetNetwork(compile.Network{Node: "n1", Nodes: []policy.Node{
-			{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")}, {Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24")},
+			{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")},
+			{Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24"), Mesh: []netip.Addr{remoteMeshIP}},
 		}})
 		c.PutNamespace(identity.Namespace{Name: "shop"})
 		c.PutPod(identity.Pod{Namespace: "shop", Name: "db", UID: "db"})
@@ -226,6 +228,14 @@ func (n *watchedNode) expectAfter(t *testing.T, wait time.Duration, want int32) 
 	time.Sleep(wait)
 	if got := n.resetEnds.Load(); got != want {
 		t.Fatalf("got %d reset ends, want %d", got, want)
+	}
+}
+
+func (n *watchedNode) expectDumpsAfter(t *testing.T, wait time.Duration, want int32) {
+	t.Helper()
+	time.Sleep(wait)
+	if got := n.table.dumps.Load(); got != want {
+		t.Fatalf("got %d dumps, want %d", got, want)
 	}
 }
 
@@ -331,14 +341,17 @@ func TestDeniedConnectionIsResetOnceNothingCanSaveIt(t *testing.T) {
 
 func TestRolloutAndUnrelatedPolicyCauseNoDump(t *testing.T) {
 	forEachEvent(t, map[string]func(*watchedNode){
-		"deletion":         func(n *watchedNode) { n.releaseWeb(); n.deleteWeb() },
-		"force deletion":   func(n *watchedNode) { n.deleteWeb(); time.Sleep(3 * time.Second); n.releaseWeb() },
-		"new pod":          func(n *watchedNode) { p := webPod("web", remoteIP.Next()); p.Name = "next"; n.putPod(p) },
-		"unrelated policy": func(n *watchedNode) { p := admitting("web"); p.Namespace = "other"; n.put(p) },
-	}, func(t *testing.T, n *watchedNode) {
-		time.Sleep(time.Hour)
-		if got := n.table.dumps.Load(); got != 0 {
-			t.Errorf("got %d dumps, want none", got)
-		}
-	})
+		"deletion":                              func(n *watchedNode) { n.releaseWeb(); n.deleteWeb() },
+		"force deletion":                        func(n *watchedNode) { n.deleteWeb(); time.Sleep(3 * time.Second); n.releaseWeb() },
+		"new pod":                               func(n *watchedNode) { p := webPod("web", remoteIP.Next()); p.Name = "next"; n.putPod(p) },
+		"unrelated policy":                      func(n *watchedNode) { p := admitting("web"); p.Namespace = "other"; n.put(p) },
+		"deletion after the status lost its IP": func(n *watchedNode) { n.putPod(webPod("web")); n.deleteWeb() },
+		"successor with the same name": func(n *watchedNode) {
+			n.releaseWeb()
+			n.putPod(webPod("web"))
+			next := webPod("web", remoteIP.Next())
+			next.UID = "next"
+			n.putPod(next)
+		},
+	}, func(t *testing.T, n *watchedNode) { n.expectDumpsAfter(t, time.Hour, 0) })
 }

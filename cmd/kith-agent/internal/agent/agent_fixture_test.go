@@ -17,6 +17,7 @@ import (
 	egresscontroller "github.com/kithnet/kith/internal/egress/controller"
 	egresskube "github.com/kithnet/kith/internal/egress/kube"
 	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
+	resetcontroller "github.com/kithnet/kith/internal/reset/controller"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -52,7 +53,7 @@ func newTestAgent() *agent {
 	a := &agent{
 		environment: env,
 		mesh:        &meshComponent{environment: env},
-		policy:      &policyComponent{environment: env},
+		policy:      &policyComponent{environment: env, denialWatcher: resetcontroller.NewWatcher(resetcontroller.WatcherOptions{})},
 		pods:        &podComponent{environment: env},
 		egress:      &egressComponent{environment: env},
 	}

@@ -74,6 +74,7 @@ func (a *agent) propagateNodes() {
 	}
 	n.Egress = a.egress.controller.Rules(nodes)
 	a.policy.setNetwork(n, func(cidr netip.Prefix) bool { return a.mesh.reservedRanges.Get().Fits(cidr, nodes) })
+	a.policy.setBoots(nodes)
 	a.pods.setNetwork(n)
 	a.firewall.controller.InputChanged.Notify()
 	a.mesh.diskCache.Touch()

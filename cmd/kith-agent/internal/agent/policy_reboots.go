@@ -1,0 +1,20 @@
+package agent
+
+import (
+	resetcontroller "github.com/kithnet/kith/internal/reset/controller"
+	"github.com/kithnet/kith/overlay"
+)
+
+// setBoots passes the boot IDs of the other nodes to the watcher, which resets the connections that a reboot has ended.
+func (pc *policyComponent) setBoots(nodes []overlay.Node) {
+	if !pc.resetsConnections() {
+		return
+	}
+	boots := make(map[string]resetcontroller.Boot, len(nodes))
+	for _, n := range nodes {
+		if n.Name != pc.node {
+			boots[n.Name] = resetcontroller.Boot{ID: n.BootID, PodCIDRs: n.PodCIDRs}
+		}
+	}
+	pc.denialWatcher.SetBoots(boots)
+}
