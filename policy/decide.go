@@ -66,8 +66,8 @@ func Decide(c Cluster, f Flow) Verdict {
 		return selfTrafficVerdict()
 	}
 	v := Verdict{
-		Egress:  c.decideDirection(flowSide{Egress, src, f.Source, dst, f.Destination}, f),
-		Ingress: c.decideDirection(flowSide{Ingress, dst, f.Destination, src, f.Source}, f),
+		Egress:  c.decideDirection(flowSide{Egress, src, f.Source, dst, f.Destination, c.nodeWithMeshIP(f.Destination)}, f),
+		Ingress: c.decideDirection(flowSide{Ingress, dst, f.Destination, src, f.Source, c.nodeWithMeshIP(f.Source)}, f),
 	}
 	v.Allowed = v.Egress.Allowed && v.Ingress.Allowed
 	return v
@@ -92,6 +92,7 @@ type flowSide struct {
 	subjectAddr netip.Addr
 	peer        *identity.Pod // nil if the peer is not a pod
 	peerAddr    netip.Addr
+	meshPeer    *Node // nil unless peerAddr is a mesh IP
 }
 
 // isHairpin reports whether the subject is its own peer, which happens when a pod connects to a Service that
@@ -298,7 +299,7 @@ func (c Cluster) matchPeer(p Policy, action Action, peer Peer, e flowSide) bool 
 	case peer.APIServer:
 		return e.direction == Ingress && slices.Contains(c.APIServerSources(), e.peerAddr)
 	case peer.Block != nil:
-		return peer.Block.Contains(c.addrForCIDRMatch(e.peerAddr, action))
+		return peer.Block.Contains(e.addrForCIDRMatch(action))
 	case peer.Nodes != nil:
 		return slices.ContainsFunc(c.Nodes, func(n Node) bool {
 			return (slices.Contains(n.KnownBy(action), e.peerAddr) || slices.Contains(n.Mesh, e.peerAddr)) && peer.Nodes.Matches(labels.Set(n.Labels))
@@ -314,15 +315,23 @@ func (c Cluster) matchPeer(p Policy, action Action, peer Peer, e flowSide) bool 
 	return ok && selectorMatches(peer.Namespaces, ns.LabelSet())
 }
 
-// addrForCIDRMatch returns the IP that CIDR rules with the given action compare: the node IP if a is a mesh IP,
-// otherwise a.
-func (c Cluster) addrForCIDRMatch(a netip.Addr, action Action) netip.Addr {
-	for _, n := range c.Nodes {
-		if slices.Contains(n.Mesh, a) {
-			return n.Behind(a, action)
+// addrForCIDRMatch returns the IP that CIDR rules with the given action compare: the node IP if the peer has a mesh
+// IP, otherwise the peer's IP.
+func (s flowSide) addrForCIDRMatch(action Action) netip.Addr {
+	if s.meshPeer != nil {
+		return s.meshPeer.Behind(s.peerAddr, action)
+	}
+	return s.peerAddr
+}
+
+// nodeWithMeshIP returns the node that has the mesh IP a, or nil.
+func (c Cluster) nodeWithMeshIP(a netip.Addr) *Node {
+	for i := range c.Nodes {
+		if slices.Contains(c.Nodes[i].Mesh, a) {
+			return &c.Nodes[i]
 		}
 	}
-	return a
+	return nil
 }
 
 // matchPort reports whether f matches p. A named port is resolved on the destination pod, for both ingress and egress.

@@ -98,9 +98,9 @@ func (c Cluster) sideOf(f Flow, d Direction) flowSide {
 	f.Source = c.Shown(f.Source, f.Destination)
 	src, dst := c.podWithIP(f.Source), c.podWithIP(f.Destination)
 	if d == Egress {
-		return flowSide{Egress, src, f.Source, dst, f.Destination}
+		return flowSide{Egress, src, f.Source, dst, f.Destination, c.nodeWithMeshIP(f.Destination)}
 	}
-	return flowSide{Ingress, dst, f.Destination, src, f.Source}
+	return flowSide{Ingress, dst, f.Destination, src, f.Source, c.nodeWithMeshIP(f.Source)}
 }
 
 // ruleMismatches describes why f does not match r. It returns nil if f matches.
@@ -161,7 +161,7 @@ func (c Cluster) cidrFamilies(r Rule, e flowSide) (same, other bool) {
 }
 
 func (c Cluster) hasFamilyOfPeer(b Block, action Action, e flowSide) bool {
-	return b.CIDR.Addr().Is4() == c.addrForCIDRMatch(e.peerAddr, action).Unmap().Is4()
+	return b.CIDR.Addr().Is4() == e.addrForCIDRMatch(action).Unmap().Is4()
 }
 
 func (b Block) familyName() string {
@@ -194,7 +194,7 @@ func (c Cluster) domainMismatch(domains []Domain, e flowSide) string {
 
 // blockMismatch describes why a rule with the given action does not match the IP peer by b.
 func (c Cluster) blockMismatch(b Block, action Action, peer netip.Addr) string {
-	a := c.addrForCIDRMatch(peer, action)
+	a := flowSide{peerAddr: peer, meshPeer: c.nodeWithMeshIP(peer)}.addrForCIDRMatch(action)
 	text := fmt.Sprintf("%s is not in %s", a, b.CIDR)
 	if b.CIDR.Contains(a.Unmap()) {
 		text = fmt.Sprintf("the rule excepts %s from %s", a, b.CIDR)
