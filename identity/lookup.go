@@ -228,9 +228,15 @@ func (t *Table) markPodChanged(k PodKey) {
 	t.markAddressesChanged(t.localIPsByPod[k])
 }
 
+// markRelabeled must be called before a pod gets another identity.
 func (t *Table) markRelabeled(r *podRecord) {
-	if len(r.addresses)+len(t.localIPsByPod[r.key()]) > 0 {
-		t.changes.Relabeled = true
+	for _, a := range slices.Concat(r.addresses, t.localIPsByPod[r.key()]) {
+		if !t.changes.Relabeled {
+			t.changes.Relabeled, t.changes.BeforeRelabel = true, map[netip.Addr]*Identity{}
+		}
+		if _, saved := t.changes.BeforeRelabel[a]; !saved {
+			t.changes.BeforeRelabel[a] = t.Lookup(a)
+		}
 	}
 }
 

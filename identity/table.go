@@ -95,6 +95,8 @@ type Changes struct {
 	Relabeled  bool                    // a pod with an IP, or its namespace, got other labels
 	Orphaned   []netip.Addr            // IPs that a pod still had when it was deleted
 	Replaced   []netip.Addr            // IPs that a pod's status gave up for others, as after a reboot of its node
+	// BeforeRelabel has the IPs for which Relabeled is set, each with the identity that it had before, or nil for none.
+	BeforeRelabel map[netip.Addr]*Identity
 }
 
 // NewTable returns an empty Table.
@@ -225,6 +227,11 @@ func (t *Table) ReplaceNamespaces(all []Namespace) {
 // namespace as unknown, because a known namespace always has at least NameLabel.
 func (t *Table) relabelNamespace(s *namespaceState, labels, newest Labels) {
 	old := s.entries
+	for e := range old {
+		for _, r := range e.pods {
+			t.markRelabeled(r)
+		}
+	}
 	if s.known {
 		for e := range old {
 			t.retractIdentity(e)
@@ -241,7 +248,6 @@ func (t *Table) relabelNamespace(s *namespaceState, labels, newest Labels) {
 		n.pods = e.pods
 		for _, r := range n.pods {
 			r.entry = n
-			t.markRelabeled(r)
 			t.markPodChanged(r.key())
 			t.markAddressesChanged(r.addresses)
 		}

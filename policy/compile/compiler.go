@@ -68,7 +68,7 @@ func newCompilerWithHash(hash nameHashFunc) *Compiler {
 // the chains select.
 func (c *Compiler) recompute() {
 	identityChanges, policyChanges := c.identities.TakeChanges(), c.policies.takeChanges()
-	c.noteRevocations(identityChanges, len(policyChanges))
+	c.noteRevocations(identityChanges, policyChanges)
 	c.sets.recomputeIdentities(identityChanges)
 
 	stale := c.chains.staleChains(policyChanges)

@@ -1,10 +1,13 @@
 package compile
 
 import (
+	"maps"
 	"net/netip"
+	"slices"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/supernet"
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -12,6 +15,9 @@ import (
 type Revocations struct {
 	// Rules is true if a policy, a label or a node has changed the ruleset.
 	Rules bool
+	// Limited narrows Rules to the connections that have one of the IPs in Affected, which may be empty or repeat an IP.
+	Limited  bool
+	Affected []netip.Addr
 	// Orphaned has the IPs of other nodes' pods that were deleted from the API server before their node released the IPs.
 	Orphaned []netip.Addr
 	// Replaced has the IPs that other nodes' pods have given up for new ones, even if the ruleset did not change.
@@ -32,12 +38,78 @@ func (l *revocationLog) commit(t ruleset.Transaction) {
 func (c *Compiler) Revocations() Revocations { return c.revocations.committed }
 
 // noteRevocations adds the pending changes to the revocations of the next Commit.
-func (c *Compiler) noteRevocations(changes identity.Changes, changedPolicies int) {
-	if changedPolicies > 0 || changes.Relabeled || c.network.dirty {
-		c.revocations.pending.Rules = true
+func (c *Compiler) noteRevocations(changes identity.Changes, oldPolicies map[policy.Name]*policy.Policy) {
+	r := &c.revocations.pending
+	affectsAll := r.Rules && !r.Limited || c.network.dirty || len(oldPolicies) > maxChangedPoliciesToCheck
+	switch {
+	case affectsAll:
+		r.Rules, r.Limited, r.Affected = true, false, nil
+	case len(oldPolicies) > 0 || changes.Relabeled:
+		r.Rules, r.Limited = true, true
+		r.Affected = slices.Concat(r.Affected, c.subjectsOfChanges(oldPolicies, changes), c.relabeledForSelectors(changes))
 	}
-	c.revocations.pending.Orphaned = c.appendRemote(c.revocations.pending.Orphaned, changes.Orphaned)
-	c.revocations.pending.Replaced = c.appendRemote(c.revocations.pending.Replaced, changes.Replaced)
+	r.Orphaned = c.appendRemote(r.Orphaned, changes.Orphaned)
+	r.Replaced = c.appendRemote(r.Replaced, changes.Replaced)
+}
+
+// subjectsOfChanges returns the IPs of the local pods whose policies have changed, or that other policies select now.
+func (c *Compiler) subjectsOfChanges(oldPolicies map[policy.Name]*policy.Policy, changes identity.Changes) (ips []netip.Addr) {
+	was, is := newPolicyStore(), newPolicyStore() // the changed policies, indexed by their subjects
+	for name, old := range oldPolicies {
+		if old != nil {
+			was.storeEnforced(*old)
+		}
+		if p, exists := c.policies.enforced[name]; exists {
+			is.storeEnforced(p)
+		}
+	}
+	isSelected := func(id *identity.Identity) bool {
+		return id != nil && slices.ContainsFunc(bothVersions(id), func(version *identity.Identity) bool {
+			return len(was.namesSelecting(version))+len(is.namesSelecting(version)) > 0
+		})
+	}
+	for a := range c.attachments.interfacesByIP {
+		before, now := changes.BeforeRelabel[a], c.identities.Lookup(a)
+		hasOtherPolicies := before != nil && now != nil && !maps.Equal(c.policies.namesSelecting(before), c.policies.namesSelecting(now))
+		if hasOtherPolicies || isSelected(before) || isSelected(now) {
+			ips = append(ips, a)
+		}
+	}
+	return ips
+}
+
+// namesSelecting returns the names of the enforced policies that select a pod, regardless of their enforcement windows.
+func (s *policyStore) namesSelecting(id *identity.Identity) map[policy.Name]bool {
+	names := map[policy.Name]bool{}
+	for _, namespace := range []string{"", id.Namespace()} {
+		for p := range s.policiesSelecting(namespace, id) {
+			names[p.Key()] = true
+		}
+	}
+	return names
+}
+
+// relabeledForSelectors returns the IPs of the relabeled pods that the rules of local pods may match differently now.
+func (c *Compiler) relabeledForSelectors(changes identity.Changes) (ips []netip.Addr) {
+	alike := map[[2]*identity.Identity]bool{} // a namespace's label changes many pods with the same identity
+	for a, before := range changes.BeforeRelabel {
+		pair := [2]*identity.Identity{before, c.identities.Lookup(a)}
+		if _, known := alike[pair]; !known {
+			alike[pair] = c.peers.matchesAlike(pair[0], pair[1])
+		}
+		if !alike[pair] {
+			ips = append(ips, a)
+		}
+	}
+	return ips
+}
+
+// matchesAlike reports whether no rule can tell two identities apart. It returns false for nil, and for pending labels.
+func (pi *peerIndex) matchesAlike(a, b *identity.Identity) bool {
+	if a == nil || b == nil || a.Newest() != a || b.Newest() != b {
+		return false
+	}
+	return slices.Equal(a.NamedPorts(), b.NamedPorts()) && maps.Equal(pi.setsSelecting(a), pi.setsSelecting(b))
 }
 
 // appendRemote appends the IPs that are outside this node's pod CIDRs to a list.
