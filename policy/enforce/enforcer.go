@@ -285,7 +285,9 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 	if e.needResync {
 		lost = matchAllSets
 		transaction, err = e.diffAgainstKernel(ctx, transaction)
-		revocations.Rules = revocations.Rules || !transaction.Empty()
+		if !transaction.Empty() {
+			revocations.Rules, revocations.Limited, revocations.Affected = true, false, nil
+		}
 	}
 	if err == nil {
 		transaction = e.fastPath.suspendIfNeeded(transaction)
