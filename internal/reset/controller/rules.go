@@ -15,8 +15,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// flowsPerQuery limits how long one query keeps the enforcer from writing.
-const flowsPerQuery = 256
+const (
+	// flowsPerQuery limits how long one query keeps the enforcer from writing.
+	flowsPerQuery  = 256
+	maxCachedFlows = 16 * flowsPerQuery
+	// A scan reads no further set of a domain once it holds maxCachedAnswers elements. It then looks each element up.
+	maxCachedAnswers = ruleset.LearnedSize
+)
 
 var errNotEnforcing = errors.New("the policies are not in the kernel")
 
@@ -35,7 +40,11 @@ type Rules struct {
 	OwnIPs func() ([]netip.Addr, error)
 	// Look calls its argument with the kernel's nftables table, which has the IPs of domain rules.
 	Look func(func(sim.Table) error) error
+	// Learned returns the elements of a domain's set. It may miss some while the set changes.
+	Learned func(set string) (learnedSet, error)
 }
+
+type learnedSet = map[ruleset.ElementChange]time.Duration
 
 // finding is the verdict for a flow, with the pods that it depends on.
 type finding struct {
@@ -61,10 +70,13 @@ type evaluation struct {
 	Rules
 	ownIPs   map[netip.Addr]bool
 	findings map[policy.Flow]finding
+	// learned has the sets that a scan has read. It is nil in a review, which must not miss an element.
+	learned      map[string]learnedSet
+	learnedCount int
 }
 
 func (r Rules) newEvaluation() (*evaluation, error) {
-	e := &evaluation{r, map[netip.Addr]bool{}, map[policy.Flow]finding{}}
+	e := &evaluation{Rules: r, ownIPs: map[netip.Addr]bool{}, findings: map[policy.Flow]finding{}}
 	own, err := r.OwnIPs()
 	for _, a := range own {
 		e.ownIPs[a] = true
@@ -74,7 +86,6 @@ func (r Rules) newEvaluation() (*evaluation, error) {
 
 // judge updates the findings of at most flowsPerQuery connections.
 func (e *evaluation) judge(ctx context.Context, all []*denial) error {
-	const maxCachedFlows = 16 * flowsPerQuery
 	if len(e.findings) > maxCachedFlows {
 		clear(e.findings)
 	}
@@ -151,7 +162,7 @@ func (e *evaluation) readViews(ctx context.Context, views map[policy.Flow]*reset
 		// Look repeats the call after any write. Each call continues the work, so that it ends under steady change.
 		for ; len(byDomain) > 0; byDomain = byDomain[1:] {
 			f := byDomain[0]
-			if err := addAnswers(views[f], t, listeners[f.Source], f.Destination); err != nil {
+			if err := e.addAnswers(views[f], t, listeners[f.Source], f.Destination); err != nil {
 				return err
 			}
 		}
@@ -160,10 +171,13 @@ func (e *evaluation) readViews(ctx context.Context, views map[policy.Flow]*reset
 }
 
 // addAnswers gives a view a DNS answer for each of the client's domains whose sets allow its connections to server.
-func addAnswers(v *reset.View, t sim.Table, client compile.Listener, server netip.Addr) error {
+func (e *evaluation) addAnswers(v *reset.View, t sim.Table, client compile.Listener, server netip.Addr) error {
 	for _, domain := range slices.Concat(client.Domains, client.NamespaceDomains) {
 		for _, answered := range client.Lessons(domain, server) {
-			found, err := hasAny(t, compile.OpenConnectionElement(answered), answered)
+			found, err := e.has(t, compile.OpenConnectionElement(answered))
+			if err == nil && !found {
+				found, err = e.has(t, answered)
+			}
 			if err != nil {
 				return err
 			}
@@ -175,15 +189,26 @@ func addAnswers(v *reset.View, t sim.Table, client compile.Listener, server neti
 	return nil
 }
 
-func hasAny(t sim.Table, elements ...ruleset.ElementChange) (bool, error) {
-	for _, e := range elements {
-		if set, exists := t.Set(e.Set); exists {
-			if _, found, err := t.Find(set, e.Key.Low); found || err != nil {
-				return found, err
-			}
-		}
+// has reports whether a domain's set has an element.
+func (e *evaluation) has(t sim.Table, element ruleset.ElementChange) (found bool, err error) {
+	set, exists := t.Set(element.Set)
+	if !exists {
+		return false, nil
 	}
-	return false, nil
+	elements, isRead := e.learned[set.Name]
+	if !isRead && e.learned != nil && e.learnedCount < maxCachedAnswers {
+		if elements, err = e.Learned(set.Name); err != nil {
+			return false, err
+		}
+		e.learned[set.Name], isRead = elements, true
+		e.learnedCount += len(elements)
+	}
+	if isRead {
+		_, found = elements[element]
+	} else {
+		_, found, err = t.Find(set, element.Key.Low)
+	}
+	return found, err
 }
 
 func podKeys(pods []identity.Pod) (keys []identity.PodKey) {

@@ -23,6 +23,21 @@ const (
 	maxScanPause    = 20 * time.Second
 )
 
+// scope has the IPs whose connections must be judged again.
+type scope struct {
+	isAll bool
+	ips   map[netip.Addr]bool
+}
+
+func (s *scope) add(other scope) {
+	s.isAll = s.isAll || other.isAll
+	s.ips = addAll(s.ips, slices.Collect(maps.Keys(other.ips)))
+}
+
+func (s scope) has(c conntrack.Connection) bool {
+	return s.isAll || s.ips[c.Opener] || s.ips[c.Answerer]
+}
+
 // nextScan returns when the next scan is due, or the zero time.
 func (w *Watcher) nextScan() time.Time {
 	at := earlier(w.scanAt, w.lost.nextScan())
@@ -63,13 +78,14 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 	if isLossDue {
 		w.lost.scanned(start)
 	}
-	w.scanAt, w.hasScanned = time.Time{}, true
+	w.scanAt, w.toScan, w.hasScanned = time.Time{}, scope{}, true
 	maps.DeleteFunc(w.orphans, func(_ netip.Addr, due time.Time) bool { return !due.After(start) })
 	return nil
 }
 
 func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]bool) error {
 	e, err := w.Rules.newEvaluation()
+	e.learned = map[string]learnedSet{}
 	var batch []*denial
 	var overflows bool
 	flush := func() {
@@ -85,12 +101,13 @@ func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]b
 	}
 	dumpErr := w.Conntrack.Each(func(c conntrack.Connection, name func() conntrack.Name) {
 		f, lostIP := reset.FlowOf(c), w.lost.of(c)
-		if !lostIP.IsValid() && (!subjects[c.Opener] && !subjects[c.Answerer] || e.knowsAllowed(f)) {
+		isAbandoned := abandoned[c.Opener] || abandoned[c.Answerer]
+		mayBeDenied := (subjects[c.Opener] || subjects[c.Answerer]) && (w.toScan.has(c) || isAbandoned) && !e.knowsAllowed(f)
+		if !mayBeDenied && !lostIP.IsValid() {
 			return
 		}
 		if ends := reset.WaitingEnds(c); len(ends) > 0 {
 			sockets := [2]reset.Socket{reset.Client(c).Socket, reset.Server(c).Socket}
-			isAbandoned := abandoned[c.Opener] || abandoned[c.Answerer]
 			batch = append(batch, &denial{name: name(), flow: f, sockets: sockets, ends: ends, isAbandoned: isAbandoned, lostIP: lostIP})
 		}
 		if len(batch) == flowsPerQuery {

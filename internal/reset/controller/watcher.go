@@ -65,6 +65,7 @@ type Watcher struct {
 	denials                 map[conntrack.Name]*denial
 	orphans                 map[netip.Addr]time.Time // when to look for the connections of each orphaned IP
 	lost                    lostIPs
+	toScan                  scope // of the revocations since the last scan
 	scanAt, scanPausedUntil time.Time
 	hasScanned              bool // the first scan is done, or was not needed
 	needsReview             bool
@@ -74,10 +75,11 @@ type Watcher struct {
 
 // events is what has happened since the last step.
 type events struct {
-	compile.Revocations
-	written  bool
-	deleted  []netip.Addr
-	rebooted []Boot
+	revoked            scope
+	orphaned, replaced []netip.Addr
+	written            bool
+	deleted            []netip.Addr
+	rebooted           []Boot
 }
 
 // denial is an open connection that this node drops, or whose other end is lost.
@@ -110,15 +112,17 @@ func NewWatcher(o WatcherOptions) *Watcher {
 func (w *Watcher) Committed(r compile.Revocations) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.isIdle && !r.Rules && len(r.Orphaned)+len(r.Replaced) == 0 {
+	revokes := r.Rules && (!r.Limited || len(r.Affected) > 0)
+	if w.isIdle && !revokes && len(r.Orphaned)+len(r.Replaced) == 0 {
 		return
 	}
 	w.events.written = true
-	if r.Rules {
-		w.events.Rules, w.revoked = true, time.Now()
+	if revokes {
+		w.events.revoked.add(scope{isAll: !r.Limited, ips: addAll(nil, r.Affected)})
+		w.revoked = time.Now()
 	}
-	w.events.Orphaned = append(w.events.Orphaned, r.Orphaned...)
-	w.events.Replaced = append(w.events.Replaced, r.Replaced...)
+	w.events.orphaned = append(w.events.orphaned, r.Orphaned...)
+	w.events.replaced = append(w.events.replaced, r.Replaced...)
 	task.Wake(w.wakeup)
 }
 
@@ -190,13 +194,14 @@ func (w *Watcher) takeEvents() []netip.Addr {
 	w.events, w.isIdle = events{}, false
 	w.mu.Unlock()
 	w.needsReview = w.needsReview || e.written
-	if e.Rules {
+	if e.revoked.isAll || len(e.revoked.ips) > 0 {
+		w.toScan.add(e.revoked)
 		w.scanAt = earlier(w.scanAt, time.Now().Add(scanDelay))
 	}
-	for _, a := range e.Orphaned {
+	for _, a := range e.orphaned {
 		w.orphans[a] = time.Now().Add(w.Delay)
 	}
-	w.lost.add(e.Replaced, e.rebooted)
+	w.lost.add(e.replaced, e.rebooted)
 	return e.deleted
 }
 

@@ -92,10 +92,11 @@ func (f *fakeConntrack) Delete(names []conntrack.Name) (int, error) {
 // watchedNode is a node whose pod db admits the pod web of another node, which has a connection to it.
 type watchedNode struct {
 	*Watcher
-	table                                     fakeConntrack
-	labelsWait, apiDown, writeFails, hasProxy atomic.Bool
-	podsStale                                 atomic.Bool
-	resetEnds                                 atomic.Int32
+	table                                                   fakeConntrack
+	labelsWait, apiDown, writeFails, hasProxy               atomic.Bool
+	podsStale                                               atomic.Bool
+	readsMiss                                               atomic.Bool // reading a whole set misses its elements
+	resetEnds, setReads, lookups, queries, judged, catchUps atomic.Int32
 
 	compilerMu sync.Mutex
 	compiler   *compile.Compiler
@@ -126,7 +127,13 @@ func startWithPeer(t *testing.T, peer identity.Pod) *watchedNode {
 	n.Watcher = NewWatcher(WatcherOptions{
 		Log: slog.New(slog.DiscardHandler), Delay: testDelay, Conntrack: &n.table, CatchUp: n.catchUp,
 		Rules: Rules{
-			Enforcer: n, Look: n.look, LabelsWait: func(identity.PodKey) bool { return n.labelsWait.Load() },
+			Enforcer: n, Look: n.look, Learned: n.readSet,
+			LabelsWait: func(pod identity.PodKey) bool {
+				if pod.Name == "db" {
+					n.judged.Add(1)
+				}
+				return n.labelsWait.Load()
+			},
 			OwnIPs: func() ([]netip.Addr, error) { return []netip.Addr{unlistedIP}, nil },
 		},
 		PodsConfirmed: func() time.Time { return map[bool]time.Time{false: time.Now()}[n.podsStale.Load()] },
@@ -152,6 +159,7 @@ func startWithPeer(t *testing.T, peer identity.Pod) *watchedNode {
 func (n *watchedNode) Ask(_ context.Context, question func(*compile.Compiler)) error {
 	n.compilerMu.Lock()
 	defer n.compilerMu.Unlock()
+	n.queries.Add(1)
 	question(n.compiler)
 	return nil
 }
@@ -167,10 +175,33 @@ func (n *watchedNode) look(use func(sim.Table) error) error {
 			set.Elements = map[ruleset.Key]ruleset.Value{e.Key: {}}
 		}
 	}
-	return use(sim.Whole(rules))
+	return use(countingTable{sim.Whole(rules), &n.lookups})
+}
+
+type countingTable struct {
+	sim.Table
+	lookups *atomic.Int32
+}
+
+func (t countingTable) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
+	t.lookups.Add(1)
+	return t.Table.Find(set, key)
+}
+
+// readSet is called during look.
+func (n *watchedNode) readSet(name string) (learnedSet, error) {
+	n.setReads.Add(1)
+	elements := learnedSet{}
+	for _, e := range n.learned {
+		if e.Set == name && !n.readsMiss.Load() {
+			elements[e] = time.Hour
+		}
+	}
+	return elements, nil
 }
 
 func (n *watchedNode) catchUp(context.Context, []identity.PodKey) error {
+	n.catchUps.Add(1)
 	if n.apiDown.Load() {
 		return errors.New("connection refused")
 	}
@@ -289,15 +320,23 @@ func TestLastingDenialIsResetAfterTheDelay(t *testing.T) {
 
 func TestConnectionThatMayBeHealthyIsNotReset(t *testing.T) {
 	forEachEvent(t, map[string]func(*watchedNode){
-		"brief denial":      func(n *watchedNode) { n.deny(); time.Sleep(testDelay - time.Second); n.put(admitting("web")) },
-		"audit mode":        func(n *watchedNode) { p := admitting("other"); p.Mode = policy.Audit; n.put(p) },
-		"trial":             (*watchedNode).startTrial,
-		"missing identity":  func(n *watchedNode) { n.putPod(webPod("web")); n.deny() },
-		"waiting labels":    func(n *watchedNode) { n.deny(); time.Sleep(testDelay - time.Second); n.labelsWait.Store(true) },
-		"API server down":   func(n *watchedNode) { n.apiDown.Store(true); n.deny() },
-		"failed write":      func(n *watchedNode) { n.writeFails.Store(true); n.deny() },
-		"transparent proxy": func(n *watchedNode) { n.hasProxy.Store(true); n.deny() },
-		"expired answer":    func(n *watchedNode) { n.allowDomain("*.old.example") },
+		"brief denial":                    func(n *watchedNode) { n.deny(); time.Sleep(testDelay - time.Second); n.put(admitting("web")) },
+		"audit mode":                      func(n *watchedNode) { p := admitting("other"); p.Mode = policy.Audit; n.put(p) },
+		"trial":                           (*watchedNode).startTrial,
+		"missing identity":                func(n *watchedNode) { n.putPod(webPod("web")); n.deny() },
+		"waiting labels":                  func(n *watchedNode) { n.deny(); time.Sleep(testDelay - time.Second); n.labelsWait.Store(true) },
+		"API server down":                 func(n *watchedNode) { n.apiDown.Store(true); n.deny() },
+		"failed write":                    func(n *watchedNode) { n.writeFails.Store(true); n.deny() },
+		"transparent proxy":               func(n *watchedNode) { n.hasProxy.Store(true); n.deny() },
+		"expired answer":                  func(n *watchedNode) { n.allowDomain("*.old.example") },
+		"answer that a scan missed":       func(n *watchedNode) { n.readsMiss.Store(true); n.allowDomain("*.old.example") },
+		"labels that wait from the start": func(n *watchedNode) { n.labelsWait.Store(true); n.deny() },
+		"trial that suspends the admitting policy": func(n *watchedNode) {
+			suspended := admitting("web")
+			suspended.Name, suspended.OnTrial, suspended.Term.From = "suspended", true, time.Now().Add(time.Hour)
+			n.put(suspended)
+			n.deny()
+		},
 		"lagging watch": func(n *watchedNode) {
 			n.change(func(*compile.Compiler) { n.lagging = []policy.Policy{admitting("web")} })
 			n.deny()
@@ -341,10 +380,20 @@ func TestDeniedConnectionIsResetOnceNothingCanSaveIt(t *testing.T) {
 
 func TestRolloutAndUnrelatedPolicyCauseNoDump(t *testing.T) {
 	forEachEvent(t, map[string]func(*watchedNode){
-		"deletion":                              func(n *watchedNode) { n.releaseWeb(); n.deleteWeb() },
-		"force deletion":                        func(n *watchedNode) { n.deleteWeb(); time.Sleep(3 * time.Second); n.releaseWeb() },
-		"new pod":                               func(n *watchedNode) { p := webPod("web", remoteIP.Next()); p.Name = "next"; n.putPod(p) },
-		"unrelated policy":                      func(n *watchedNode) { p := admitting("web"); p.Namespace = "other"; n.put(p) },
+		"deletion":         func(n *watchedNode) { n.releaseWeb(); n.deleteWeb() },
+		"force deletion":   func(n *watchedNode) { n.deleteWeb(); time.Sleep(3 * time.Second); n.releaseWeb() },
+		"new pod":          func(n *watchedNode) { p := webPod("web", remoteIP.Next()); p.Name = "next"; n.putPod(p) },
+		"unrelated policy": func(n *watchedNode) { p := admitting("web"); p.Namespace = "other"; n.put(p) },
+		"label that no selector reads": func(n *watchedNode) {
+			p := webPod("web", remoteIP)
+			p.Labels["version"] = "2"
+			n.putPod(p)
+		},
+		"namespace label that no selector reads": func(n *watchedNode) {
+			n.change(func(c *compile.Compiler) {
+				c.PutNamespace(identity.Namespace{Name: "shop", Labels: map[string]string{"team": "a"}})
+			})
+		},
 		"deletion after the status lost its IP": func(n *watchedNode) { n.putPod(webPod("web")); n.deleteWeb() },
 		"successor with the same name": func(n *watchedNode) {
 			n.releaseWeb()

@@ -46,7 +46,10 @@ func (pc *policyComponent) wireResets() {
 	})
 	pc.denialWatcher = resetcontroller.NewWatcher(resetcontroller.WatcherOptions{
 		Log: pc.log, Delay: pc.cfg.Connections.ResetAfter, Conntrack: pc.conntrack,
-		Rules:   resetcontroller.Rules{Enforcer: pc.enforcer, LabelsWait: pc.input.LabelsWait, OwnIPs: pc.conntrack.Own, Look: withKernelTable},
+		Rules: resetcontroller.Rules{
+			Enforcer: pc.enforcer, LabelsWait: pc.input.LabelsWait, OwnIPs: pc.conntrack.Own,
+			Look: withKernelTable, Learned: pc.table.SetWriter().Remaining,
+		},
 		CatchUp: pc.catchUpPods, IsProxied: isProxied, Reset: pc.resets.Reset,
 		PodsConfirmed: pc.podsConfirmed,
 	})

@@ -77,7 +77,10 @@ func (l resetLab) start(n, other *resetNode) {
 	})
 	n.watcher = resetcontroller.NewWatcher(resetcontroller.WatcherOptions{
 		Log: log, Delay: time.Second, Conntrack: table, IsProxied: isProxied, Reset: n.sender.Reset, PodsConfirmed: time.Now,
-		Rules:   resetcontroller.Rules{Enforcer: n.enforcer, LabelsWait: func(identity.PodKey) bool { return false }, OwnIPs: table.Own, Look: withKernelTable},
+		Rules: resetcontroller.Rules{
+			Enforcer: n.enforcer, LabelsWait: func(identity.PodKey) bool { return false }, OwnIPs: table.Own,
+			Look: withKernelTable, Learned: n.table.SetWriter().Remaining,
+		},
 		CatchUp: func(context.Context, []identity.PodKey) error { return nil },
 	})
 	ctx, cancel := context.WithCancel(context.Background())
