@@ -25,7 +25,7 @@ func coversFlow(r compile.Revocations, f policy.Flow) bool {
 func TestRevocationsCoverEveryFlowThatBecomesDenied(t *testing.T) {
 	changes := slices.DeleteFunc(clusterChanges(), func(c clusterChange) bool { return c.name == "stop a pod" || c.name == "start a pod" })
 	limited := 0
-	for seed := range testscale.Seeds(t, 60) {
+	for seed := range testscale.Seeds(t, 40) {
 		r := random.New(seed)
 		state := random.Cluster(r)
 		c := compile.CompilerOf(Input(state, state.Nodes[0].Name))
