@@ -77,8 +77,21 @@ func newLoadedResetLab(b *testing.B, load scanLoad) resetLab {
 		}
 	})
 	mustDo(l, "add the DNS answers", l.near.table.SetWriter().Learn(l.Context(), learned))
-	cpuUntilIdle(func() { l.addEntriesOfHosts(load) })
+	cpuWithScan(func() {}) // the policy's scan finds an empty table
+	l.addEntriesOfHosts(load)
+	cpuUntilIdle(runtime.GC)
 	return l
+}
+
+// cpuWithScan is cpuUntilIdle for an action that may cause a scan. It also waits for the pause after a long scan, which
+// would hide the next one.
+func cpuWithScan(action func()) time.Duration {
+	const longScan, maxScanPause = 25 * time.Millisecond, 20 * time.Second
+	used := cpuUntilIdle(action)
+	if used > longScan {
+		time.Sleep(maxScanPause)
+	}
+	return used
 }
 
 func (l resetLab) addEntriesOfHosts(load scanLoad) {
@@ -111,7 +124,7 @@ func BenchmarkResetIrrelevantLabel(b *testing.B) {
 	l.compareWithoutResets(b, 5, func() time.Duration {
 		version++
 		pod := tunnelPod("relabeled", fmt.Sprint("version", version), benchClient(0))
-		return cpuUntilIdle(func() { l.change(l.near, func(c *compile.Compiler) { c.PutPod(pod) }) })
+		return cpuWithScan(func() { l.change(l.near, func(c *compile.Compiler) { c.PutPod(pod) }) })
 	})
 }
 
@@ -123,7 +136,7 @@ func BenchmarkResetScan(b *testing.B) {
 			var total time.Duration
 			for port := uint16(1); b.Loop(); port++ {
 				runtime.GC()
-				total += cpuUntilIdle(func() { l.allowOnly(l.near, port) })
+				total += cpuWithScan(func() { l.allowOnly(l.near, port) })
 			}
 			b.ReportMetric(0, "ns/op")
 			b.ReportMetric(total.Seconds()*1000/float64(b.N), "cpu-ms")
