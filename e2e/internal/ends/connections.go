@@ -99,10 +99,7 @@ func (r *run) openConnections() {
 }
 
 func (r *run) open(s *subject, p path, family int, u usage) connection {
-	c := connection{path: p, family: family, variant: u.name + " IPv4", want: s.want}
-	if p.ips[family].Is6() {
-		c.variant = u.name + " IPv6"
-	}
+	c := connection{path: p, family: family, variant: u.name + " " + familyName(p.ips[family]), want: s.want}
 	c.name = fmt.Sprintf("%s %s, %s", s.event, p.name, c.variant)
 	withOwnNode := p.client.name == nearNode || p.server.name == nearNode
 	switch {
@@ -117,4 +114,11 @@ func (r *run) open(s *subject, p path, family int, u usage) connection {
 	}
 	p.client.send(r.Cluster, command)
 	return c
+}
+
+func familyName(ip netip.Addr) string {
+	if ip.Is6() {
+		return "IPv6"
+	}
+	return "IPv4"
 }

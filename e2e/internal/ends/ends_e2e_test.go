@@ -37,7 +37,11 @@ func TestApplicationsLearnOfEndedConnections(t *testing.T) {
 		runWithCapture(c, Scenario{Events: EventsWithPolicies(), Node: 1})
 		checkResetsAreReported(c, 1, "denied")
 	})
-	c.Step("PostgreSQL", checkLockOfDeletedClientIsFreed)
+	step := loadDebian(c, Scenario{}, "haproxy", "redis-server", "postgresql-"+postgresVersion)
+	step("HAProxy", checkProxyDeliversDataOfDeletedPods)
+	step("Redis pool", checkDialsOfDeletedPod)
+	step("Redis power cycle", func(r *run) { checkPeersOfPowerCycledNode(r, func() {}) })
+	step("PostgreSQL", checkLockOfDeletedClientIsFreed)
 	c.Step("encryptNodes and gateway", func(c *fixture.Cluster) {
 		const resetAfter = 15 * time.Second
 		c.ReconfigureAgents(fmt.Sprintf("encryptNodes: true\nconnections: {resetAfter: %s}", resetAfter))
@@ -84,17 +88,31 @@ func checkResetsAreReported(c *fixture.Cluster, node int, cause string) {
 func TestReferenceNetworkEndsConnections(t *testing.T) {
 	c := startCluster(t)
 	c.InstallCNIPlugins("loopback", "ptp", "host-local")
-	for i, n := range c.Members {
-		cidrs := strings.Fields(c.MustKubectl("get", "node", n.Name, "-o", "jsonpath={.spec.podCIDRs[*]}"))
-		for family, keyword := range []string{"ip", "ip6"} {
-			c.RunOnNode(1-i, fmt.Sprintf("ip route add %s via %s", cidrs[family], n.Addresses[family]))
-			c.RunOnNode(i, fmt.Sprintf("nft 'table %s reference { chain out { type nat hook postrouting priority 110; %[1]s saddr %s %[1]s daddr %[3]s masquerade; }; }'",
-				keyword, cidrs[family], c.OutsideAddresses()[family]))
-		}
+	for i := range c.Members {
+		cidrs := podCIDRsOf(c, i)
+		routeReferenceNode(c, i)
 		c.RunOnNode(i, fmt.Sprintf(`mkdir -p /etc/cni/net.d; echo '{"cniVersion": "1.0.0", "name": "reference", "plugins": [{"type": "ptp", "ipam": {
   "type": "host-local", "ranges": [[{"subnet": %q}], [{"subnet": %q}]], "routes": [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]
 }}]}' >/etc/cni/net.d/10-reference.conflist`, cidrs[0], cidrs[1]))
 	}
 	c.Must(c.WaitReady(t.Context()))
-	Scenario{Events: EventsWithoutPolicies(), Node: 1, WithoutKith: true}.Run(c)
+	c.Step("without policies", Scenario{Events: EventsWithoutPolicies(), Node: 1, WithoutKith: true}.Run)
+	step := loadDebian(c, Scenario{WithoutKith: true}, "haproxy", "redis-server")
+	step("HAProxy", checkProxyDeliversDataOfDeletedPods)
+	step("Redis pool", checkDialsOfDeletedPod)
+	step("Redis power cycle", func(r *run) { checkPeersOfPowerCycledNode(r, func() { routeReferenceNode(r.Cluster, 1) }) })
+}
+
+func podCIDRsOf(c *fixture.Cluster, node int) []string {
+	return strings.Fields(c.MustKubectl("get", "node", c.NodeName(node), "-o", "jsonpath={.spec.podCIDRs[*]}"))
+}
+
+// routeReferenceNode routes to the other node's pods, and masquerades toward the external host, until the node reboots.
+func routeReferenceNode(c *fixture.Cluster, node int) {
+	own, other := podCIDRsOf(c, node), podCIDRsOf(c, 1-node)
+	for family, keyword := range []string{"ip", "ip6"} {
+		c.RunOnNode(node, fmt.Sprintf("ip route add %s via %s", other[family], c.Members[1-node].Addresses[family]))
+		c.RunOnNode(node, fmt.Sprintf("nft 'table %s reference { chain out { type nat hook postrouting priority 110; %[1]s saddr %s %[1]s daddr %[3]s masquerade; }; }'",
+			keyword, own[family], c.OutsideAddresses()[family]))
+	}
 }

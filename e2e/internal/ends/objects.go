@@ -35,7 +35,14 @@ type workload struct {
 	node                  int
 	isolated, hostNetwork bool
 	exitDelay             time.Duration
+	// smallBuffers limits the default receive buffer of the pod's sockets to 8 KB.
+	smallBuffers bool
+	// sidecar is the shell script of an optional second container, which has Debian's programs.
+	sidecar string
 }
+
+// debianImage has no programs of its own. It links to those of a directory that is mounted at /debian.
+const debianImage = "docker.io/kithnet/e2e-debian:local"
 
 func (r *run) workloads() []workload {
 	near, far := r.Node, 1-r.Node
@@ -87,11 +94,21 @@ func (r *run) manifests(w workload) (all string) {
 	if Event(w.app) == NoGracePeriod {
 		gracePeriod = 0
 	}
+	var sysctl, sidecar, volume string
+	if w.smallBuffers {
+		sysctl = "{name: net.ipv4.tcp_rmem, value: 4096 8192 8192}"
+	}
+	if w.sidecar != "" {
+		sidecar = fmt.Sprintf(`{name: sidecar, image: %q, command: [/bin/dash, -ec, %q], resources: {requests: {cpu: 100m}},
+      volumeMounts: [{name: debian, mountPath: /debian, readOnly: true}]}`, debianImage, w.sidecar)
+		volume = fmt.Sprintf("{name: debian, hostPath: {path: %q}}", r.debianTree)
+	}
 	// Without a CPU request, a busy node would starve the application, which would then see its resets late.
 	pod := fmt.Sprintf(`metadata: {name: %s, namespace: %s, labels: {app: %[1]s, access: granted, isolated: "%[3]t"}},
   spec: {nodeName: %s, hostNetwork: %t, automountServiceAccountToken: false, terminationGracePeriodSeconds: %d,
-    containers: [{name: tcpend, image: %q, args: ["-exit-delay=%s"], stdin: true, resources: {requests: {cpu: 10m}}}]}`,
-		w.app, r.namespace, w.isolated, r.NodeName(w.node), w.hostNetwork, gracePeriod, artifacts.TCPEndImage, w.exitDelay)
+    containers: [{name: tcpend, image: %q, args: ["-exit-delay=%s"], stdin: true, resources: {requests: {cpu: 10m}}}, %s],
+    volumes: [%s], securityContext: {sysctls: [%s]}}`,
+		w.app, r.namespace, w.isolated, r.NodeName(w.node), w.hostNetwork, gracePeriod, artifacts.TCPEndImage, w.exitDelay, sidecar, volume, sysctl)
 	if Event(w.app) == Replacement {
 		return all + r.object("apps/v1", "StatefulSet", w.app, fmt.Sprintf("selector: {matchLabels: {app: %s}}, template: {%s}", w.app, pod))
 	}
@@ -142,13 +159,18 @@ func (r *run) createNamespace() {
 	r.deleteAtEnd("--all", "statefulsets,pods,networkpolicies")
 }
 
+// denyByDefault selects the isolated workloads.
+func (r *run) denyByDefault() {
+	r.MustApply(r.networkPolicy("default-deny", `podSelector: {matchLabels: {isolated: "true"}}, policyTypes: [Ingress, Egress]`))
+}
+
 func (r *run) startProcesses() {
 	r.createNamespace()
 	if r.Gateway {
 		r.createGateway()
 	}
 	if r.hasIsolatedSubject() {
-		r.MustApply(r.networkPolicy("default-deny", `podSelector: {matchLabels: {isolated: "true"}}, policyTypes: [Ingress, Egress]`))
+		r.denyByDefault()
 	}
 	r.startOutside()
 	r.startPods(r.workloads()...)
@@ -172,11 +194,8 @@ func (r *run) startPods(workloads ...workload) {
 	}
 	r.MustApply(manifests.String())
 	for _, pod := range r.awaitRunningPods(len(workloads)) {
-		p := &process{name: pod.Name}
-		for _, ip := range pod.Status.PodIPs {
-			p.ips = append(p.ips, netip.MustParseAddr(ip.IP))
-		}
-		p.start(r.Cluster, exec.CommandContext(r.T.Context(), r.Set.Bin("kubectl"), "--kubeconfig", r.Kubeconfig(), "-n", r.namespace, "attach", "-qi", pod.Name))
+		p := &process{name: pod.Name, ips: podIPs(pod)}
+		p.start(r.Cluster, exec.CommandContext(r.T.Context(), r.Set.Bin("kubectl"), "--kubeconfig", r.Kubeconfig(), "-n", r.namespace, "attach", "-qi", "-c", "tcpend", pod.Name))
 		r.processes[pod.Labels["app"]] = p
 	}
 	var services corev1.ServiceList
@@ -191,6 +210,13 @@ func (r *run) startPods(workloads ...workload) {
 	for _, p := range r.processes {
 		p.awaitReady(r.Cluster)
 	}
+}
+
+func podIPs(pod corev1.Pod) (ips []netip.Addr) {
+	for _, ip := range pod.Status.PodIPs {
+		ips = append(ips, netip.MustParseAddr(ip.IP))
+	}
+	return ips
 }
 
 func (r *run) awaitRunningPods(want int) (pods []corev1.Pod) {

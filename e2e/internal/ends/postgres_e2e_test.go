@@ -4,21 +4,16 @@ package ends
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/kithnet/kith/e2e/debian"
-	"github.com/kithnet/kith/e2e/image"
 	"github.com/kithnet/kith/e2e/internal/ends/tcpend"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const (
-	postgresRelease, postgresVersion = "bookworm", "15"
-	postgresImage                    = "docker.io/kithnet/e2e-postgres:local"
+	postgresVersion = "15"
 
 	postgresServer = `initdb --no-sync -A trust /tmp/data; echo host all all all trust >>/tmp/data/pg_hba.conf; exec postgres -D /tmp/data -h '*' -k /tmp`
 	// postgresClient takes the lock, and then waits for input. As a container's first process, psql ignores SIGTERM.
@@ -35,7 +30,7 @@ spec:
   volumes: [{name: debian, hostPath: {path: %q}}]
   containers:
   - name: postgres
-    image: ` + postgresImage + `
+    image: ` + debianImage + `
     command: [/bin/dash, -ec, %q]
     env: [{name: PATH, value: "/usr/lib/postgresql/` + postgresVersion + `/bin:/usr/bin:/bin"}]
     stdin: true
@@ -46,10 +41,8 @@ spec:
 
 // checkLockOfDeletedClientIsFreed force-deletes a client that holds a lock in PostgreSQL on another node, under default
 // deny. A second session waits for the lock, and reports when it got it.
-func checkLockOfDeletedClientIsFreed(c *fixture.Cluster) {
-	tree := loadPostgres(c)
-	r := Scenario{}.newRun(c)
-	r.createNamespace()
+func checkLockOfDeletedClientIsFreed(r *run) {
+	c, tree := r.Cluster, r.debianTree
 	r.startPods(workload{app: nearNode, node: 1, hostNetwork: true})
 	r.processes[nearNode].send(c, tcpend.Command{Verb: tcpend.WatchLinks})
 	c.MustApply(r.networkPolicy("default-deny", "podSelector: {}, policyTypes: [Ingress, Egress]") +
@@ -93,22 +86,4 @@ func checkLockOfDeletedClientIsFreed(c *fixture.Cluster) {
 	if delay > deletionLimit {
 		c.T.Errorf("got a delay of %s, want at most %s", delay, deletionLimit)
 	}
-}
-
-// loadPostgres unpacks Debian's packages, and returns their directory. The image only links to that directory, because
-// importing hundreds of megabytes into each node is slow.
-func loadPostgres(c *fixture.Cluster) (tree string) {
-	tree, err := os.MkdirTemp(c.Builder.Cache, "postgres-") // the nodes see the cache
-	c.Must(err)
-	c.T.Cleanup(func() { c.Must(os.RemoveAll(tree)) })
-	c.Must(debian.UnpackRelease(c.T.Context(), tree, postgresRelease, "postgresql-"+postgresVersion, "dash", "busybox-static"))
-	c.Must(os.Chmod(tree, 0o755))
-	files := []image.File{{Path: "/etc/passwd", Text: "postgres:x:999:999::/tmp:/bin/sh\n"}}
-	for _, dir := range []string{"/bin", "/lib", "/lib64", "/usr"} {
-		files = append(files, image.File{Path: dir, Link: "/debian" + dir})
-	}
-	archive := filepath.Join(c.T.TempDir(), "postgres.tar")
-	c.Must(image.Write(archive, image.Image{Names: []string{postgresImage}, User: "999:999", Files: files}))
-	c.Must(c.Load(c.T.Context(), archive))
-	return tree
 }

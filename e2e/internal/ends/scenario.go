@@ -45,10 +45,11 @@ type Scenario struct {
 type run struct {
 	Scenario
 	*fixture.Cluster
-	namespace string
-	processes map[string]*process
-	subjects  []*subject
-	commands  sync.WaitGroup // runs of the CLI
+	namespace  string
+	debianTree string // the directory with the sidecars' programs
+	processes  map[string]*process
+	subjects   []*subject
+	commands   sync.WaitGroup // runs of the CLI
 }
 
 // subject is the pod that one event strikes.

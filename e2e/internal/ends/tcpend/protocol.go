@@ -10,6 +10,12 @@ import "time"
 // Port is the port on which every end listens.
 const Port = 9300
 
+// BacklogSize is the number of bytes that Ship sends.
+const BacklogSize = 100_000
+
+// Pong is the reply to a ping.
+const Pong = '!'
+
 // Behavior is what one end does with a connection. Pings work with Reads and Writes.
 type Behavior string
 
@@ -18,6 +24,7 @@ const (
 	Writes      Behavior = "writes"       // a byte every two seconds
 	Floods      Behavior = "floods"       // keeps the send buffer full
 	ReadsSlowly Behavior = "reads slowly" // 4 KB per second
+	Waits       Behavior = "waits"        // reads nothing until Drain
 )
 
 // Verb is the type of a Command.
@@ -28,6 +35,9 @@ const (
 	Open       Verb = "open"        // retries until it has a connection; both ends report Opened
 	Try        Verb = "try"         // reports Connects or Blocked after one attempt
 	Ping       Verb = "ping"        // reports Answered once the other end of the connection has replied
+	Ship       Verb = "ship"        // sends BacklogSize bytes, and reports Acknowledged once TCP has acknowledged them all
+	Drain      Verb = "drain"       // reads 50 KB per second to the end, and reports Received and Ended
+	Subscribe  Verb = "subscribe"   // like Open, but subscribes to the Redis channel Name; the message Pong reports Answered
 	WatchLinks Verb = "watch links" // reports LinkRemoved for each removed interface, with its index as the name
 )
 
@@ -35,7 +45,7 @@ const (
 type Command struct {
 	Verb           Verb
 	Name           string   // of the connection, and of the resulting Reports
-	Address        string   // for Open and Try
+	Address        string   // for Open, Subscribe and Try
 	Client, Server Behavior // for Open
 }
 
@@ -43,13 +53,15 @@ type Command struct {
 type Observation string
 
 const (
-	Ready       Observation = "ready"
-	Opened      Observation = "opened" // the detail is the other end's IP
-	Ended       Observation = "ended"  // the detail is Closed, Reset, Aborted, or the text of another error
-	Connects    Observation = "connects"
-	Blocked     Observation = "blocked"
-	Answered    Observation = "answered"
-	LinkRemoved Observation = "link removed"
+	Ready        Observation = "ready"
+	Opened       Observation = "opened" // the detail is the other end's IP
+	Ended        Observation = "ended"  // the detail is Closed, Reset, Aborted, or the text of another error
+	Connects     Observation = "connects"
+	Blocked      Observation = "blocked"
+	Answered     Observation = "answered"
+	Acknowledged Observation = "acknowledged"
+	Received     Observation = "received" // the detail is the number of bytes
+	LinkRemoved  Observation = "link removed"
 )
 
 // The usual details of Ended.

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	ping, pong, filler = '?', '!', '.'
-	dialTimeout        = 2 * time.Second
+	ping, filler = '?', '.'
+	dialTimeout  = 2 * time.Second
 	// All connections write at the same multiples of writeInterval, so that wireguard-go can batch their packets.
 	writeInterval = 2 * time.Second
 )
@@ -63,7 +63,17 @@ func (a *application) execute(c Command) error {
 		index, _ := os.ReadFile("/sys/class/net/eth0/iflink") // only a pod needs to have the file
 		a.report(Ready, c.Name, strings.TrimSpace(string(index)))
 	case Open:
-		go a.open(c)
+		line, err := json.Marshal(c)
+		if err != nil {
+			return err
+		}
+		go a.open(c, string(line))
+	case Subscribe:
+		go a.open(c, fmt.Sprintf("SUBSCRIBE %q", c.Name))
+	case Ship:
+		return a.start(c.Name, a.ship)
+	case Drain:
+		return a.start(c.Name, a.drain)
 	case Try:
 		go a.try(c)
 	case Ping:
@@ -105,11 +115,14 @@ func (a *application) try(c Command) {
 	a.report(Connects, c.Name, "")
 }
 
-// open connects, and passes the command on to the server as the first line.
-func (a *application) open(c Command) {
+// open connects, and sends the server a first line.
+func (a *application) open(c Command, line string) {
 	for dialer := (net.Dialer{KeepAlive: -1, Timeout: dialTimeout}); ; dialer.Timeout += time.Second {
 		conn, err := dialer.Dial("tcp", c.Address)
-		if err == nil && json.NewEncoder(conn).Encode(c) == nil {
+		if err == nil {
+			_, err = fmt.Fprintln(conn, line)
+		}
+		if err == nil {
 			a.hold(c.Name, conn, c.Client)
 			return
 		}
@@ -134,6 +147,8 @@ func (a *application) hold(name string, conn net.Conn, b Behavior) {
 	var err error
 	for err == nil {
 		switch b {
+		case Waits:
+			return
 		case Floods:
 			_, err = conn.Write(make([]byte, 64<<10))
 		case ReadsSlowly:
@@ -147,6 +162,10 @@ func (a *application) hold(name string, conn net.Conn, b Behavior) {
 			err = a.answerPings(name, conn)
 		}
 	}
+	a.reportEnd(name, err)
+}
+
+func (a *application) reportEnd(name string, err error) {
 	switch {
 	case errors.Is(err, io.EOF):
 		a.report(Ended, name, Closed)
@@ -159,6 +178,51 @@ func (a *application) hold(name string, conn net.Conn, b Behavior) {
 	}
 }
 
+// start runs a task on an open connection in the background.
+func (a *application) start(name string, task func(string, *net.TCPConn)) error {
+	conn, ok := a.connections.Load(name)
+	if !ok {
+		return fmt.Errorf("no connection %q", name)
+	}
+	go task(name, conn.(*net.TCPConn))
+	return nil
+}
+
+func (a *application) ship(name string, conn *net.TCPConn) {
+	if _, err := conn.Write(make([]byte, BacklogSize)); err != nil {
+		a.reportEnd(name, err)
+		return
+	}
+	for hasUnacknowledgedData(conn) {
+		time.Sleep(100 * time.Millisecond)
+	}
+	a.report(Acknowledged, name, "")
+}
+
+// hasUnacknowledgedData also returns true if the kernel does not tell.
+func hasUnacknowledgedData(conn *net.TCPConn) bool {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return true
+	}
+	var queued int
+	controlErr := raw.Control(func(fd uintptr) { queued, err = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+	return controlErr != nil || err != nil || queued > 0
+}
+
+func (a *application) drain(name string, conn *net.TCPConn) {
+	var received int64
+	var err error
+	for err == nil {
+		time.Sleep(20 * time.Millisecond)
+		var n int64
+		n, err = io.CopyN(io.Discard, conn, 1000)
+		received += n
+	}
+	a.report(Received, name, fmt.Sprint(received))
+	a.reportEnd(name, err)
+}
+
 // answerPings reads until an error occurs.
 func (a *application) answerPings(name string, conn net.Conn) error {
 	for received := make([]byte, 1); ; {
@@ -166,10 +230,10 @@ func (a *application) answerPings(name string, conn net.Conn) error {
 			return err
 		}
 		switch received[0] {
-		case pong:
+		case Pong:
 			a.report(Answered, name, "")
 		case ping:
-			if _, err := conn.Write([]byte{pong}); err != nil {
+			if _, err := conn.Write([]byte{Pong}); err != nil {
 				return err
 			}
 		}
