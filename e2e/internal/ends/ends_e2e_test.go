@@ -81,6 +81,7 @@ func checkResetsAreReported(c *fixture.Cluster, node int, cause string) {
 		}
 		return fixture.Contains(c.MustKubectl("-n", "kith-system", "logs", "daemonset/kith", "-c", "agent", "--all-pods", "--tail=-1"), "reset TCP connections")
 	})
+	c.AwaitKith("flows --resets --since 10m", 0, "reset sent to the client: "+cause, "reset sent to the server: "+cause)
 }
 
 // TestReferenceNetworkEndsConnections shows what applications see without Kith, on ptp, host-local and static routes.
