@@ -12,7 +12,8 @@ func (pc *policyComponent) setBoots(nodes []overlay.Node) {
 	}
 	boots := make(map[string]resetcontroller.Boot, len(nodes))
 	for _, n := range nodes {
-		if n.Name != pc.node {
+		// A node of another CNI plugin announces no pods, and may use any IP of its pod CIDRs itself, as flannel does.
+		if n.Name != pc.node && n.SigningKey != "" {
 			boots[n.Name] = resetcontroller.Boot{ID: n.BootID, PodCIDRs: n.PodCIDRs}
 		}
 	}
