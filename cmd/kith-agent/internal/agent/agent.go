@@ -112,6 +112,10 @@ func Run(ctx context.Context, o Options) error {
 	maps.Copy(tasks, a.interfaceTasks())
 	maps.Copy(tasks, a.bootTasks(a.boot))
 	maps.Copy(tasks, a.objectEventTasks(&a.policy.tenantAudit))
+	return a.runTasks(ctx, tasks)
+}
+
+func (a *agent) runTasks(ctx context.Context, tasks map[string]task.Func) error {
 	// The resets that are queued exist only in memory, and their notices need the mesh, so all tasks wait for them.
 	ctx = a.policy.resets.AfterDrain(ctx)
 	// The enforcer stops last, because other tasks need it to roll back unfinished work.

@@ -25,6 +25,8 @@ import (
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack"
+	"github.com/kithnet/kith/policy/enforce"
+	"github.com/kithnet/kith/task"
 )
 
 // startAgentWithResets starts the agent, and wires its resets without running them. It returns the server of the Nodes,
@@ -206,4 +208,25 @@ func TestDelCollectsALimitedNumberOfPeers(t *testing.T) {
 	if slices.Contains(peers, reset.Server(entry)) {
 		t.Error("got the deleted pod's own end, want only its peer's")
 	}
+}
+
+func TestTasksKeepRunningForQueuedResets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newTestAgent()
+		a.policy.enforcer = enforce.New(a.log, &fakeTable{}, enforce.Options{})
+		a.policy.resets = resetcontroller.NewSender(resetcontroller.SenderOptions{Log: a.log, Attachments: func() []cni.Attachment { return nil }})
+		a.policy.resets.Reset(reset.PodDeleted, []reset.End{{}})
+		ctx, stop := context.WithCancel(t.Context())
+		stop()
+		err := a.runTasks(ctx, map[string]task.Func{"mesh": func(ctx context.Context) error {
+			if synctest.Wait(); ctx.Err() != nil {
+				t.Error("the task is canceled while a reset is queued")
+			}
+			<-ctx.Done()
+			return nil
+		}})
+		if err != nil {
+			t.Error(err)
+		}
+	})
 }
