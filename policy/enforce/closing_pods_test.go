@@ -1,6 +1,7 @@
 package enforce
 
 import (
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -151,6 +152,41 @@ func TestOnlyAPodThatNothingSelectsClosesInOrder(t *testing.T) {
 				for _, step := range c.steps {
 					l.apply(func(c *compile.Compiler) { step(l, c) })
 				}
+				if got := l.state(t); got != c.want {
+					t.Errorf("got a pod that is %s, want %s", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+// The enforcer's queue keeps only a pod's latest change, so the compiler may never get the pod's last labels.
+func TestRelabelingJustBeforeTheDeletionPreventsClosing(t *testing.T) {
+	quarantine := labels.Set{"quarantine": "true"}
+	for name, c := range map[string]struct {
+		lastLabels labels.Set
+		isReplaced bool
+		want       string
+	}{
+		"same labels":           {labels.Set{"app": "api"}, false, "closing"},
+		"same labels, replaced": {labels.Set{"app": "api"}, true, "closing"},
+		"new labels":            {quarantine, false, "blocked"},
+		"new labels, replaced":  {quarantine, true, "blocked"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := startClosingLab(t)
+				l.Network(closingNetwork(), func(netip.Prefix) bool { return true })
+				l.apply(func(r *compile.Compiler) { r.PutPolicy(isolating(quarantine)) })
+				last := l.pod
+				last.Node, last.Labels = "n1", c.lastLabels
+				l.apply(func(*compile.Compiler) { // keeps the enforcer busy
+					l.Pods(identity.PodChange{Put: []identity.Pod{last}})
+					l.Pods(identity.PodChange{Delete: []identity.PodKey{last.Key()}})
+					if c.isReplaced {
+						l.Pods(identity.PodChange{Put: []identity.Pod{{Namespace: "shop", Name: "api", UID: "u2", Node: "n1"}}})
+					}
+				})
 				if got := l.state(t); got != c.want {
 					t.Errorf("got a pod that is %s, want %s", got, c.want)
 				}

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
@@ -22,6 +23,7 @@ type Input struct {
 	ipFilter     *podIPFilter
 	hints        *hintQueue
 	invalidModes invalidModeTracker
+	node         atomic.Value // this node's name; nil until the first Network call
 
 	// Only the enforcer's goroutine uses network and the fields below.
 	network compile.Network
@@ -53,7 +55,24 @@ func (in *Input) Complete(ctx context.Context) error { return in.barrier.complet
 
 // Pods queues a change of pods, and returns immediately.
 func (in *Input) Pods(c identity.PodChange) {
+	if node, known := in.node.Load().(string); known {
+		for _, p := range c.Put {
+			if p.Node == node {
+				in.queueLabelCheck(p)
+			}
+		}
+	}
 	in.enforcer.Put(coalescingKey(c, identity.Pod.Key), func(r *compile.Compiler) { in.barrier.applyPods(c, r) })
+}
+
+// queueLabelCheck denies a local pod a closing period under labels that it no longer has. The check has its own key,
+// because the pod's deletion or its successor replaces a queued change of its labels.
+func (in *Input) queueLabelCheck(p identity.Pod) {
+	in.enforcer.Put(identity.Pin{Pod: p.Key(), UID: p.UID}, func(r *compile.Compiler) {
+		if before, known := r.Known(p.Key()); known && before.UID == p.UID && !r.SameLabels(p) {
+			r.MarkLabelsOutdated(p.Key())
+		}
+	})
 }
 
 // Namespaces queues a change of namespaces, and returns immediately.
@@ -87,6 +106,7 @@ func coalescingKey[T any, K comparable](c identity.Change[T, K], key func(T) K) 
 // is deleted, the ruleset keeps treating the CIDR as part of the cluster for an hour. The callback fits reports whether
 // a removed CIDR may be kept in this way.
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
+	in.node.Store(n.Node)
 	// This uses the same queue as policy changes, so a policy that is queued later never sees older Node labels.
 	in.enforcer.Put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {
 		if in.isValidCIDR == nil {
