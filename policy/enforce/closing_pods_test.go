@@ -114,6 +114,9 @@ func TestOnlyAPodThatNothingSelectsClosesInOrder(t *testing.T) {
 	relabelNamespace := func(l *closingLab, c *compile.Compiler) {
 		l.barrier.applyNamespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Labels: quarantine}}}, c)
 	}
+	auditNamespace := func(l *closingLab, c *compile.Compiler) {
+		l.barrier.applyNamespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Mode: "audit"}}}, c)
+	}
 	// A relabeled pod waits if it may become the allowed peer of another local pod.
 	addServer := func(_ *closingLab, c *compile.Compiler) {
 		c.PutPod(identity.Pod{Namespace: "shop", Name: "server", Labels: labels.Set{"app": "server"}})
@@ -130,6 +133,7 @@ func TestOnlyAPodThatNothingSelectsClosesInOrder(t *testing.T) {
 		"replacement":                  {steps{putPod("u2", nil)}, "closing"},
 		"policy in audit mode":         {steps{put(audited), deletePod}, "closing"},
 		"policy of another pod":        {steps{addServer, deletePod}, "closing"},
+		"waiting namespace mode":       {steps{addServer, auditNamespace, deletePod}, "closing"},
 		"the mirror pod returns":       {steps{deletePod, putPod("u1", nil)}, "open"},
 		"policy":                       {steps{put(ofPod), deletePod}, "blocked"},
 		"policy deleted with the pod":  {steps{put(ofPod), deleteBoth}, "blocked"},

@@ -217,8 +217,10 @@ func (b *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Co
 			continue
 		}
 		b.deferChange(k, deferredChange{namespace: &n, mustSync: stake})
-		r.MarkLabelsOutdated(k)
 		if before, known := r.KnownNamespace(n.Name); known {
+			if !slices.Equal(before.LabelSet(), n.LabelSet()) {
+				r.MarkLabelsOutdated(k)
+			}
 			immediate = append(immediate, b.waitingNamespace(before, n))
 		}
 	}
