@@ -129,7 +129,9 @@ func (e *ruleEval) evalExpression(x nfnetlink.Expression) {
 	case "lookup":
 		e.evalLookup(x)
 	case "reject":
-		e.setVerdict(verdictDrop)
+		if !e.base.reservesPorts() { // Kith rejects there only what has no route, which the route lookup reports
+			e.setVerdict(verdictDrop)
+		}
 	case "notrack":
 		e.applyNotrack()
 	case "nat":

@@ -89,6 +89,8 @@ func walkCases() []walkCase {
 		{name: "no rules", want: passed, wantDetail: "route (dev r2) and return route (dev r1)"},
 		{name: "Service on a port of Kith", dialed: "10.0.1.1:81", want: failed, wantDetail: "Kith uses port 81", setupScript: dnat +
 			"nft 'table inet kith { chain reserved_prerouting { type nat hook prerouting priority -190; tcp dport 81 dnat ip to ip daddr; }; }'"},
+		{name: "Kith's refusal of unassigned IPs", want: passed, setupScript: "nft 'table inet kith { chain reserved_prerouting { " +
+			"type nat hook prerouting priority -190; fib daddr oif 0 fib daddr type != local reject with tcp reset; }; }'"},
 		{name: "VPN table", setupScript: vpnRouteScript + "10.0.2.0/24", want: failed, wantDetail: "dev vpn0 table 52 by ip rule 5270 instead of r2"},
 		{name: "VPN route captures replies", setupScript: vpnRouteScript + "10.0.1.0/24", want: failed, wantDetail: "instead of r1"},
 		{name: "blackhole", setupScript: "ip route add blackhole 10.0.2.2", want: failed, wantDetail: "blackhole"},
