@@ -101,7 +101,7 @@ func (c *Compiler) isSelected(id *identity.Identity) bool {
 func (p *entryChainPool) closingElements(a *attachmentState, addr netip.Addr) []ruleset.ElementChange {
 	return elementsOfSubject(addr, func(d base.Dispatcher) string {
 		established := []ruleset.Expr{ruleset.State{States: ruleset.StateEstablished | ruleset.StateRelated}}
-		return p.acquireSharedChain(a, "tiers_", []ruleset.Rule{
+		return p.acquireSharedChain(a, "closing_", []ruleset.Rule{
 			rule.New(slices.Concat(established, d.DefaultAccept.Exprs)...),
 			rule.Goto(base.ChainToPod),
 		})

@@ -2,6 +2,8 @@ package transition
 
 import (
 	"reflect"
+	"slices"
+	"strings"
 
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -110,6 +112,7 @@ func (s *updateSplitter) splitSets() {
 // instead, for splitIdentities.
 func (s *updateSplitter) splitElements() (changes identityChanges) {
 	toggled := s.attachedOrDetachedIPs()
+	s.addClosingIPs(toggled)
 	s.visible.attachmentsChanged = len(toggled) > 0
 	assign := func(e ruleset.ElementChange, direct, toMaps, toSets *[]ruleset.ElementChange) {
 		role := roleOther
@@ -190,4 +193,17 @@ func (s *updateSplitter) attachedOrDetachedIPs() map[string]int {
 		}
 	}
 	return toggled
+}
+
+// addClosingIPs adds the pod IPs that get the entry chains of a closing pod, and had none. They count as detached:
+// those chains treat established packets as before, and the rules run them again after a local peer's policies.
+func (s *updateSplitter) addClosingIPs(toggled map[string]int) {
+	for _, e := range s.tx.AddElements {
+		replaces := func(old ruleset.ElementChange) bool {
+			return old.Key == e.Key && roleOf(ruleset.SetSpec{Name: old.Set}) == roleDispatch
+		}
+		if strings.HasPrefix(e.Value.Verdict.Chain, "closing_") && !slices.ContainsFunc(s.tx.DeleteElements, replaces) {
+			toggled[e.Key.Low] = -1
+		}
+	}
 }
