@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -103,6 +104,14 @@ func documentedObjects(t *testing.T) (chains, sets []string) {
 func TestDocumentedChainsAndSetsMatchRuleset(t *testing.T) {
 	table := allFeaturesCompiler(t, func(*Input) {}).Ruleset()
 	chains, sets := documentedObjects(t)
+	// A policy selects every pod of that table, so a closing pod needs another.
+	in := coffeeCluster()
+	in.Policies = nil
+	closing := CompilerOf(in)
+	closing.SetClosingPeriod(time.Minute)
+	closing.Commit()
+	closing.DeletePod(in.Attachments[0].Pod)
+	maps.Copy(table.Chains, closing.Ruleset().Chains)
 	checkSameNames(t, "chain", chains, slices.Sorted(maps.Keys(table.Chains)))
 	checkSameNames(t, "set", sets, slices.Sorted(maps.Keys(table.Sets)))
 	for _, row := range referenceRows(t, referencePage, "The path of one packet") {
