@@ -141,6 +141,10 @@ func TestOnlyAPodThatNothingSelectsClosesInOrder(t *testing.T) {
 		"policy created after the pod": {steps{deletePod, put(ofPod), deletePolicy}, "blocked"},
 		"waiting pod labels":           {steps{addServer, putPod("u1", quarantine), deletePod}, "blocked"},
 		"waiting namespace labels":     {steps{put(ofNamespace), deletePod, relabelNamespace}, "blocked"},
+		"pod labels after a long wait": {steps{func(l *closingLab, c *compile.Compiler) {
+			l.pod.Pending = new(identity.MakeLabels(quarantine))
+			c.PutPod(l.pod)
+		}, deletePod}, "blocked"},
 		"applied namespace labels": {steps{put(ofNamespace), deletePod, func(_ *closingLab, c *compile.Compiler) {
 			c.PutNamespace(identity.Namespace{Name: "shop", Labels: quarantine})
 		}}, "blocked"},
