@@ -19,6 +19,7 @@ const (
 )
 
 // perNodeManifests has a pod with two NodePorts, and an EgressGateway that sends the pod's traffic through another node.
+// The pod must not be evicted, because a guest on a busy host can take more than five minutes to reboot.
 const perNodeManifests = `
 apiVersion: v1
 kind: Pod
@@ -27,6 +28,7 @@ spec:
   nodeName: %[2]s
   automountServiceAccountToken: false
   terminationGracePeriodSeconds: 0
+  tolerations: [{key: node.kubernetes.io/not-ready, operator: Exists}, {key: node.kubernetes.io/unreachable, operator: Exists}]
   containers: [{name: web, image: %[3]q, command: [httpd, -f, -h, /etc]}]
 ---
 apiVersion: v1
