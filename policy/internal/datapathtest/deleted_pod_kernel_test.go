@@ -65,6 +65,7 @@ func TestClosingPodKeepsOnlyEstablishedConnections(t *testing.T) {
 	})
 }
 
+//kith:guest
 func TestSYNForUnassignedIPIsRefused(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
