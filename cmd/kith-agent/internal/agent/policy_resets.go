@@ -22,6 +22,7 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 	"github.com/kithnet/kith/policy/conntrack/limiter"
+	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/task"
 )
 
@@ -48,7 +49,7 @@ func (pc *policyComponent) wireResets() {
 		Log: pc.log, Delay: pc.cfg.Connections.ResetAfter, Conntrack: pc.conntrack,
 		Rules: resetcontroller.Rules{
 			Enforcer: pc.enforcer, LabelsWait: pc.input.LabelsWait, OwnIPs: pc.conntrack.Own,
-			Look: withKernelTable, Learned: pc.table.SetWriter().Remaining,
+			Look: withKernelTable, Learned: pc.learnedElements,
 		},
 		CatchUp: pc.catchUpPods, IsProxied: isProxied, Reset: pc.resets.Reset,
 		PodsConfirmed: pc.podsConfirmed,
@@ -84,6 +85,10 @@ func (pc *policyComponent) onCommitted(r compile.Revocations) {
 func isProxied(end reset.Socket) bool {
 	exists, _ := sockdiag.HasTCP(end.Local, end.Remote) // without sock_diag, assume the common case
 	return exists && !netwalk.HasAddress(end.Local.Addr())
+}
+
+func (pc *policyComponent) learnedElements(set string) (map[ruleset.ElementChange]time.Duration, error) {
+	return pc.table.SetWriter().Remaining(set)
 }
 
 func (pc *policyComponent) podsConfirmed() time.Time {
