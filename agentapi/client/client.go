@@ -24,8 +24,8 @@ import (
 // maxResponseBytes limits the size of a response. It fits a report of about 10,000 peers.
 const maxResponseBytes = 16 << 20
 
-// errBusy stands for status 429, with which the agent refuses a request before it acts on it. The text omits the status,
-// because a remote CLI would take it for the error of an older client that does not retry.
+// errBusy is the error for HTTP status 429, which means that the agent did not process the request. The message omits
+// the status code. A remote CLI retries when it sees that code, and this client has already retried.
 var errBusy = errors.New("the agent is busy")
 
 // Status returns the agent's status report.

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// A node that reboots loses its conntrack entries, so the DELs of its pods reset nobody. Each other node looks for its
-// own connections to the lost IPs instead, whether or not a policy applies to them.
+// A reboot clears a node's conntrack table, so CNI DEL on that node cannot find and reset the peers of its pods. Every
+// other node therefore scans its own table for connections to the pods' former IPs, with or without policies.
 const (
 	// lostScanDelay lets a rebooted node and its returning pods share a scan.
 	lostScanDelay = 15 * time.Second
