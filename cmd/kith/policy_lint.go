@@ -15,19 +15,26 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
+// lintFlags holds the flags of `kith policy lint`.
+type lintFlags struct {
+	objectFlags
+	strict bool
+}
+
 // policyLintCommand returns the `kith policy lint` command.
 func (c console) policyLintCommand(cluster *clusterFlags) *cobra.Command {
-	f := objectFlags{cluster: cluster}
+	f := lintFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
 		Use:   "lint",
 		Short: "Find mistakes in network policies",
 		Long: `Find connections that a workload, a route or a rule declares and that the policies deny, and rules that cannot match.
 Each finding has a code, the evidence and a fix. The annotation ` + lint.IgnoreKey + `: CODE silences it on an object.
+Warnings point out policies that allow more than they seem to, and the summary names the workloads that no policy isolates.
 
 Without -f, lint reads all namespaces of the cluster, or the current one if you may read no others. With -n, it reports
 only the findings that involve that namespace. The cluster does not need Kith, and no Secret is read.
 
-The exit code is 0 without findings, 1 with findings, and 2 after an error.`,
+The exit code is 0 without findings, 1 with findings, and 2 after an error. Warnings count only with --strict.`,
 		Example: c.examples(
 			"policy lint -f deploy/             # policies, with their workloads and Services",
 			"policy lint -f deploy/ -o sarif    # for code scanning",
@@ -36,11 +43,12 @@ The exit code is 0 without findings, 1 with findings, and 2 after an error.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runPolicyLint(cmd.Context(), &f) },
 	}
 	f.register(cmd, "text", "markdown", "json", "yaml", "sarif")
+	cmd.Flags().BoolVar(&f.strict, "strict", false, "also exit with 1 if there are warnings")
 	return cmd
 }
 
-func (c console) runPolicyLint(ctx context.Context, f *objectFlags) error {
-	in, err := c.readLintInput(ctx, f)
+func (c console) runPolicyLint(ctx context.Context, f *lintFlags) error {
+	in, err := c.readLintInput(ctx, &f.objectFlags)
 	if err != nil {
 		return err
 	}
@@ -54,7 +62,7 @@ func (c console) runPolicyLint(ctx context.Context, f *objectFlags) error {
 	if err := lintreport.Print(c.out, report, f.output.Format); err != nil {
 		return err
 	}
-	if len(report.Findings) > 0 {
+	if len(report.Findings) > 0 || f.strict && len(report.Warnings) > 0 {
 		return exitError{code: exitDifferent}
 	}
 	return nil

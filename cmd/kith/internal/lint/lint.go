@@ -32,10 +32,14 @@ const maxNames = 3
 // Report is the result of Run.
 type Report struct {
 	Findings []Finding `json:"findings"`
-	// Warnings do not change the exit code.
+	// Warnings change the exit code only with --strict.
 	Warnings []Finding `json:"warnings,omitempty"`
 	Policies int       `json:"policies"` // the number of checked policies
 	Silenced int       `json:"silenced"` // the number of findings that IgnoreKey removed
+	// Workloads and Connections count what was checked. A connection counts if an object declares it.
+	Workloads   int          `json:"workloads"`
+	Connections int          `json:"connections"`
+	Unisolated  []Unisolated `json:"unisolated,omitempty"` // sorted by namespace
 	// Unknown describes what could not be checked.
 	Unknown []string `json:"unknown,omitempty"`
 }
@@ -141,6 +145,7 @@ func runChecks(in Input) Report {
 	slices.SortStableFunc(l.report.Findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Object.Namespace, b.Object.Namespace))
 	})
+	l.summarizeIsolation()
 	l.report.Unknown = l.unknown()
 	return l.report
 }

@@ -33,9 +33,9 @@ func Print(w io.Writer, r lint.Report, format output.Format) error {
 	case "sarif":
 		err = output.JSON.Write(w, sarif(r))
 	case "markdown":
-		_, err = fmt.Fprintf(w, "**Network policy lint.** %s\n%s%s", summary(r), Markdown(all, commentBudget), codeBlock(unknown))
+		_, err = fmt.Fprintf(w, "**Network policy lint.** %s\n%s%s", summary(r), Markdown(all, commentBudget), codeBlock(coverage(r)+unknown))
 	default:
-		_, err = fmt.Fprintf(w, "%s%s\n%s", Text(all), summary(r), unknown)
+		_, err = fmt.Fprintf(w, "%s%s\n%s%s", Text(all), summary(r), coverage(r), unknown)
 	}
 	return err
 }

@@ -1,0 +1,68 @@
+package lint
+
+import (
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// Unisolated names the workloads of one namespace that no policy isolates.
+type Unisolated struct {
+	Namespace string   `json:"namespace"`
+	Workloads int      `json:"workloads"` // the number of all workloads in the namespace
+	Ingress   []string `json:"ingress,omitempty"`
+	Egress    []string `json:"egress,omitempty"`
+	// HostNetwork has the workloads that no NetworkPolicy can isolate. The other lists omit them.
+	HostNetwork []string `json:"hostNetwork,omitempty"`
+}
+
+// summarizeIsolation counts the workloads, and lists those that are open.
+func (l *linter) summarizeIsolation() {
+	for _, namespace := range l.names {
+		if l.Only != "" && namespace != l.Only {
+			continue
+		}
+		namesOf := func(keep func(pod) bool) []string { return workloadNames(where(l.pods[namespace], keep)) }
+		u := Unisolated{
+			Namespace: namespace, Workloads: len(namesOf(pod.isActive)),
+			Ingress:     namesOf(func(p pod) bool { return l.isOpen(p, policy.Ingress) }),
+			Egress:      namesOf(func(p pod) bool { return l.isOpen(p, policy.Egress) }),
+			HostNetwork: namesOf(func(p pod) bool { return p.isActive() && p.isHostNetwork() }),
+		}
+		l.report.Workloads += u.Workloads
+		if len(u.Ingress)+len(u.Egress)+len(u.HostNetwork) > 0 {
+			l.report.Unisolated = append(l.report.Unisolated, u)
+		}
+	}
+}
+
+// workloadNames returns each name once, although a workload has pods with different labels during a rollout.
+func workloadNames(pods []pod) (names []string) {
+	for _, p := range pods {
+		names = append(names, p.workload.Object.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func (p pod) isActive() bool { return !p.workload.Finished }
+
+// isOpen reports whether no policy restricts a direction of a workload. A policy that allows everything does not count,
+// and a ClusterNetworkPolicy counts if it denies a pod that it does not know. The result is false if it is unknown.
+func (l *linter) isOpen(p pod, d policy.Direction) bool {
+	stranger := pod{Pod: identity.Pod{Namespace: "*"}, namespaceLabels: map[string]string{identity.NameLabel: "*"}}
+	s := side{d, p, stranger, anyPort(identity.TCP)}
+	mayBeSelected := func(f ForeignPolicy) bool {
+		f.OnlyHosts = false // such a policy isolates the pod too
+		return s.isAffectedBy(f)
+	}
+	if !p.isActive() || p.isHostNetwork() || l.LacksForeignPolicies || slices.ContainsFunc(l.Foreign, mayBeSelected) {
+		return false
+	}
+	allowsAll := func(r policy.Rule) bool { return r.AllPeers && r.AllPorts }
+	if len(s.isolating()) > 0 && !slices.ContainsFunc(p.rules(d), allowsAll) {
+		return false
+	}
+	return s.decision().Allowed
+}
