@@ -259,7 +259,8 @@ func lintCasesThatResembleMistakes() []lintCase {
 }
 
 func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
-	for _, tt := range slices.Concat(lintCases(), lintCasesWithMissingPods(), lintCasesThatResembleMistakes(), lintCasesWithAddOns()) {
+	cases := slices.Concat(lintCases(), lintCasesWithMissingPods(), lintCasesThatResembleMistakes(), lintCasesWithAddOns(), lintCasesWithOpenTraffic())
+	for _, tt := range cases {
 		t.Run(tt.name, func(t *testing.T) {
 			input := lintServer() + tt.input
 			found := lintFindings(t, input)
@@ -289,7 +290,7 @@ func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
 		})
 	}
 	for _, check := range lint.Checks() {
-		if !slices.ContainsFunc(append(lintCases(), lintCasesWithAddOns()...), func(c lintCase) bool { return c.want == check.Code }) {
+		if !slices.ContainsFunc(cases, func(c lintCase) bool { return c.want == check.Code }) {
 			t.Errorf("%s has no case", check.Code)
 		}
 	}

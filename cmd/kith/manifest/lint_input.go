@@ -36,7 +36,7 @@ func (r *reader) collectPolicy(at objectLocation, p policy.Policy, np *networkin
 	source := lint.PolicySource{Locate: func(field string) lint.Location { return o.locate(lineOf(at.node, field)) }}
 	if np != nil {
 		o = r.lintObject(at, "NetworkPolicy")
-		source.Labels = np.Labels
+		source.Labels, source.LacksNamespace = np.Labels, textAt(at.node, "metadata.namespace") == ""
 		source.NullLabels, _ = nullSelectorFields(at.node)
 		for d, rules := range map[policy.Direction]int{policy.Ingress: len(np.Spec.Ingress), policy.Egress: len(np.Spec.Egress)} {
 			if rules > 0 && p.In(d) == nil {

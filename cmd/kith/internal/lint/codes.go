@@ -1,5 +1,7 @@
 package lint
 
+import "slices"
+
 // Code identifies a kind of mistake. Codes are stable, because annotations and scripts refer to them.
 type Code string
 
@@ -22,10 +24,17 @@ const (
 	MisspelledPeerKey   Code = "MisspelledPeerKey"
 	PriorityConflict    Code = "PriorityConflict"
 	DependsOnNode       Code = "DependsOnReceivingNode"
+	UnprotectedWorkload Code = "UnprotectedWorkload"
+	VoidRule            Code = "VoidRule"
+	SplitPeer           Code = "SplitPeer"
+	MisspelledNamespace Code = "MisspelledNamespace"
 )
 
 // IsWarning reports whether the findings with this code go to Report.Warnings.
-func (c Code) IsWarning() bool { return c == DependsOnNode }
+// A new code must be a warning, because it would otherwise fail jobs that pass today.
+func (c Code) IsWarning() bool {
+	return slices.Contains([]Code{DependsOnNode, UnprotectedWorkload, VoidRule, SplitPeer, MisspelledNamespace}, c)
+}
 
 // Check documents a code, for SARIF and the reference page. Details is Markdown.
 type Check struct {
@@ -81,7 +90,18 @@ func Checks() []Check {
 		{PriorityConflict, "Two ClusterNetworkPolicies have the same tier and priority, and different actions for a pod.",
 			"The API leaves their order undefined. Kith sorts them by name."},
 		{DependsOnNode, "An outside client of a Service is allowed or denied depending on the node that receives it.",
-			"This is a warning, which does not change the exit code. With `externalTrafficPolicy: Cluster`, a policy sees the client's IP if the receiving node runs the pod, " +
+			"This is a warning. With `externalTrafficPolicy: Cluster`, a policy sees the client's IP if the receiving node runs the pod, " +
 				"and otherwise that node's IP. The policies must admit either the nodes and all clients of the Service, or neither. A cluster with a single node is exempt."},
+		{UnprotectedWorkload, "A policy selects no pod, and a workload that it seems to be meant for is not isolated.",
+			"This is a warning. That workload serves a port of the policy's ingress rules, or matches its selector in another namespace. " +
+				"A policy for all pods counts if its namespace is missing or misspelled. A policy is exempt if its pods may come from a chart or an operator."},
+		{VoidRule, "A rule names its peers, but a wider rule allows other peers on the same ports.",
+			"This is a warning. Policies only add up, so the narrow rule restricts nothing. The wider rule may be in another policy. " +
+				"An extra dash before `ports` has the same effect, because it makes one rule for all ports and one for all peers."},
+		{SplitPeer, "A namespaceSelector and a podSelector are two peers, although they seem to be meant as one.",
+			"This is a warning. With a dash before each selector, the rule allows all pods of that namespace, and the matching pods of the policy's own namespace. " +
+				"Lint reports it if the policy's namespace has no such pod."},
+		{MisspelledNamespace, "A peer matches no namespace, and differs from a namespace's name or label by one letter.",
+			"This is a warning. The peer may be right, if the input lacks its namespace."},
 	}
 }

@@ -79,6 +79,8 @@ type PolicySource struct {
 	// NullLabels lists the fields of selector labels without a value.
 	NullLabels []string
 	Labels     labels.Set // of the policy itself
+	// LacksNamespace means that the manifest leaves the namespace to kubectl.
+	LacksNamespace bool
 }
 
 // Workload is a pod that represents the equally labeled pods of its controller.

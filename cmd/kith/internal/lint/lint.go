@@ -113,6 +113,12 @@ type linter struct {
 // Run checks the enforced policies.
 func Run(in Input) Report {
 	report := runChecks(in)
+	// A selector that is known to be wrong needs no warning.
+	report.Warnings = mergeByCause(slices.DeleteFunc(report.Warnings, func(w Finding) bool {
+		return slices.ContainsFunc(report.Findings, func(f Finding) bool {
+			return f.Code == SelectorMatchesNone && f.Location == w.Location && w.Code != DependsOnNode
+		})
+	}))
 	report.Findings = mergeByCause(report.Findings)
 	return report
 }
@@ -120,6 +126,11 @@ func Run(in Input) Report {
 func runChecks(in Input) Report {
 	l := newLinter(in)
 	for _, check := range []func(policy.Policy){l.checkManifest, l.checkSelectors, l.checkPorts, l.checkServiceIPs} {
+		for _, p := range in.Cluster.Policies {
+			check(p)
+		}
+	}
+	for _, check := range []func(policy.Policy){l.checkUnprotected, l.checkVoidRules, l.checkSplitPeers, l.checkNamespaceSpelling} {
 		for _, p := range in.Cluster.Policies {
 			check(p)
 		}

@@ -1,0 +1,104 @@
+package lint
+
+import (
+	"fmt"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// checkSplitPeers finds a namespaceSelector and a podSelector that are two peers, although they are meant as one.
+func (l *linter) checkSplitPeers(p policy.Policy) {
+	if p.Tier != policy.NetworkPolicy {
+		return
+	}
+	for r := range eachRule(p) {
+		for i, peer := range r.Peers {
+			evidence := l.signOfSplit(r, i)
+			if evidence == "" {
+				continue
+			}
+			l.add(Finding{
+				Code: SplitPeer, Location: l.locate(p, r.peerField(i)), key: fmt.Sprint(r.direction, peer.Pods),
+				Message: fmt.Sprintf("has the podSelector %s as a peer of its own, so the namespaceSelector beside it allows all pods; %s", peer.Pods, evidence),
+				Advice:  "remove the dash between the two selectors if one pod must match both",
+			})
+		}
+	}
+}
+
+// signOfSplit describes the evidence that peer i of a rule belongs to the namespaceSelector beside it, or returns "".
+func (l *linter) signOfSplit(r rule, i int) string {
+	peer, namespace := r.Peers[i], r.policy.Namespace
+	if !peer.OwnNamespace || !namesPods(peer) || misspelledKey(peer) != "" || len(l.selected(scopeOf(r.policy, peer))) > 0 {
+		return ""
+	}
+	dnsServer, _ := l.dnsServer()
+	for _, other := range r.Peers[max(i-1, 0):min(i+2, len(r.Peers))] {
+		if !other.OfPods() || other.OwnNamespace || !other.Pods.Empty() {
+			continue
+		}
+		other.Pods = peer.Pods
+		joined := scopeOf(r.policy, other)
+		matches := append(l.selected(joined), where([]pod{dnsServer}, func(p pod) bool { return p.isSelectedBy(joined) })...)
+		if len(matches) > 0 {
+			return fmt.Sprintf("it matches no pod in namespace %s, but would match %s", namespace, matches[0])
+		}
+		namespaces := l.namespacesOf(joined)
+		isOutsideInput := len(namespaces) == 0 || !slices.ContainsFunc(namespaces, l.hasAllPods)
+		if l.hasAllPods(namespace) && isOutsideInput {
+			return "it matches no pod in namespace " + namespace
+		}
+	}
+	return ""
+}
+
+// checkNamespaceSpelling finds a peer that matches no namespace, and differs by a typo from one that the input has.
+func (l *linter) checkNamespaceSpelling(p policy.Policy) {
+	for r := range eachRule(p) {
+		for i, peer := range r.Peers {
+			wanted, exact := exactLabels(peer.Namespaces)
+			if p.Tier != policy.NetworkPolicy || peer.OwnNamespace || !exact || l.mentionsAny(l.namespacesOf(scopeOf(p, peer))) {
+				continue
+			}
+			if name, meant := l.similarNamespace(wanted); meant != nil && !l.hasPeerFor(r, name) {
+				l.add(Finding{
+					Code: MisspelledNamespace, Location: l.locate(p, r.peerField(i)+".namespaceSelector"), key: wanted.String(),
+					Message: fmt.Sprintf("selects namespaces with %s, which no namespace of the input has; %s has %s", wanted, name, meant),
+					Advice:  "correct the label if it is meant for that namespace",
+				})
+			}
+		}
+	}
+}
+
+// mentionsAny reports whether an object of the input belongs to one of the namespaces.
+func (l *linter) mentionsAny(namespaces []string) bool {
+	return slices.ContainsFunc(namespaces, func(name string) bool { return name == dnsNamespace || l.exists(name) || len(l.policies[name]) > 0 })
+}
+
+// similarNamespace returns a namespace with labels that differ from the wanted ones only by typos, and those labels.
+func (l *linter) similarNamespace(wanted labels.Set) (name string, meant labels.Set) {
+	for _, name := range append(where(l.names, l.exists), dnsNamespace) {
+		all, _ := l.labelsOf(name)
+		meant := corrected(wanted, all)
+		hasOtherKey := meant.Has(identity.NameLabel) && !wanted.Has(identity.NameLabel)
+		if hasOtherKey && !slices.ContainsFunc(requirements(wanted.AsSelector()), func(r labels.Requirement) bool { return isTypo(r.Key(), identity.NameLabel) }) {
+			continue // the namespace may have that label too; checkNamespaceSelector decides
+		}
+		if meant != nil {
+			return name, meant
+		}
+	}
+	return "", nil
+}
+
+// hasPeerFor reports whether a rule names a namespace. A similar name in the same rule is then another namespace.
+func (l *linter) hasPeerFor(r rule, namespace string) bool {
+	return slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool {
+		return len(withRequired(nil, peer.Namespaces)) > 0 && slices.Contains(l.namespacesOf(scopeOf(r.policy, peer)), namespace)
+	})
+}
