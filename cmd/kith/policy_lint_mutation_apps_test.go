@@ -127,6 +127,7 @@ type mutationApp struct {
 	namespaces       []string
 	cluster          policy.Cluster // with a stranger pod in each namespace, which lint does not see
 	addresses        map[string]netip.Addr
+	readCache        map[string][]policy.Policy // by the text of the manifests
 
 	declared, undeclared []namedFlow
 	denied               []namedFlow // what the original policies deny
@@ -134,10 +135,9 @@ type mutationApp struct {
 
 type namedFlow struct {
 	policy.Flow
-	text string
+	text                       string
+	fromNamespace, toNamespace string // empty if the end is no pod
 }
-
-func (f namedFlow) isAllowed(c policy.Cluster) bool { return policy.Decide(c, f.Flow).Allowed }
 
 func parseManifests(t *testing.T, texts ...string) (all []jsonObject) {
 	for _, document := range strings.Split(strings.Join(texts, "\n---\n"), "\n---\n") {
@@ -160,7 +160,8 @@ func readManifestText(text string) (manifest.Manifests, error) {
 }
 
 func loadMutationApp(t *testing.T, source mutationSource) *mutationApp {
-	a := &mutationApp{name: source.name, addresses: map[string]netip.Addr{outsideClient: netip.MustParseAddr(outsideClient)}}
+	a := &mutationApp{name: source.name, readCache: map[string][]policy.Policy{}}
+	a.addresses = map[string]netip.Addr{outsideClient: netip.MustParseAddr(outsideClient)}
 	for _, o := range parseManifests(t, source.manifests...) {
 		if o["kind"] == "NetworkPolicy" {
 			a.policies = append(a.policies, o)
@@ -188,11 +189,11 @@ func loadMutationApp(t *testing.T, source mutationSource) *mutationApp {
 	a.declared = a.parseFlows(t, source.declared...)
 	a.undeclared = a.parseFlows(t, source.undeclared...)
 	for _, f := range slices.Concat(a.declared, a.undeclared) {
-		if !f.isAllowed(a.cluster) {
+		if !policy.Decide(a.cluster, f.Flow).Allowed {
 			t.Fatalf("%s: got a denial of %s, want working policies", a.name, f.text)
 		}
 	}
-	a.denied = slices.DeleteFunc(a.allFlows(t), func(f namedFlow) bool { return f.isAllowed(a.cluster) })
+	a.denied = slices.DeleteFunc(a.allFlows(t), func(f namedFlow) bool { return policy.Decide(a.cluster, f.Flow).Allowed })
 	return a
 }
 
@@ -207,6 +208,7 @@ func (a *mutationApp) parseFlows(t *testing.T, connections ...string) (all []nam
 		}
 		return a.addresses[end]
 	}
+	namespace := func(end string) string { return end[:max(strings.Index(end, "/"), 0)] }
 	protocols := map[string]identity.Protocol{"TCP": identity.TCP, "UDP": identity.UDP}
 	for _, text := range connections {
 		var sources, destinations, protocol string
@@ -217,7 +219,7 @@ func (a *mutationApp) parseFlows(t *testing.T, connections ...string) (all []nam
 		for from := range strings.SplitSeq(sources, ",") {
 			for to := range strings.SplitSeq(destinations, ",") {
 				flow := policy.Flow{Source: address(from), Destination: address(to), Protocol: protocols[protocol], Port: port}
-				all = append(all, namedFlow{flow, fmt.Sprintf("%s %s %d/%s", from, to, port, protocol)})
+				all = append(all, namedFlow{flow, fmt.Sprintf("%s %s %d/%s", from, to, port, protocol), namespace(from), namespace(to)})
 			}
 		}
 	}
@@ -282,30 +284,53 @@ func (a *mutationApp) workloads() (all []mutationWorkload) {
 	return all
 }
 
-// withPolicies returns the application's cluster with other policies, or the reader's error.
-func (a *mutationApp) withPolicies(policies []jsonObject) (policy.Cluster, error) {
-	read, err := readManifestText(lintObject("v1", "Namespace", "foreign", "") + joinManifests(policies))
+// policiesByNamespace holds NetworkPolicies, which affect only the pods of their own namespace.
+type policiesByNamespace map[string][]policy.Policy
+
+// readPolicies returns what the reader makes of the policies. It reuses the results for unchanged namespaces.
+func (a *mutationApp) readPolicies(policies []jsonObject) (policiesByNamespace, error) {
+	texts := map[string]string{}
+	for _, p := range policies {
+		texts[identifyManifest(p).Namespace] += joinManifests([]jsonObject{p})
+	}
+	all := policiesByNamespace{}
+	for namespace, text := range texts {
+		if a.readCache[text] == nil {
+			read, err := readManifestText(text)
+			if err != nil {
+				return nil, err
+			}
+			a.readCache[text] = read.Cluster.Policies
+		}
+		all[namespace] = a.readCache[text]
+	}
+	return all, nil
+}
+
+func (a *mutationApp) allows(policies policiesByNamespace, f namedFlow) bool {
 	c := a.cluster
-	c.Policies = read.Cluster.Policies
-	return c, err
+	c.Policies = policies[f.fromNamespace]
+	if f.toNamespace != f.fromNamespace {
+		c.Policies = slices.Concat(c.Policies, policies[f.toNamespace])
+	}
+	return policy.Decide(c, f.Flow).Allowed
 }
 
 // classify returns a mutant's class, and a flow that shows it. The class is empty if the reader rejects the mutant, or if
 // the mutant neither closes a declared connection nor opens traffic.
 func (a *mutationApp) classify(m mutant) (class, evidence string) {
-	c, err := a.withPolicies(m.policies)
+	policies, err := a.readPolicies(m.policies)
 	if err != nil {
 		return "", ""
 	}
 	for _, f := range a.declared {
-		if !f.isAllowed(c) {
+		if !a.allows(policies, f) {
 			return closingMutants, "closes " + f.text
 		}
 	}
 	for _, f := range a.denied {
-		// A NetworkPolicy affects only the pods of its namespace. Skipping the other flows saves most of the time.
-		isAffected := slices.ContainsFunc(m.namespaces, func(namespace string) bool { return strings.Contains(f.text, namespace+"/") })
-		if isAffected && f.isAllowed(c) {
+		isAffected := slices.Contains(m.namespaces, f.fromNamespace) || slices.Contains(m.namespaces, f.toNamespace)
+		if isAffected && a.allows(policies, f) {
 			return openingMutants, "opens " + f.text
 		}
 	}

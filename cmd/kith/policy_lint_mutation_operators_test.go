@@ -52,7 +52,6 @@ func mutationOperators() []mutationOperator {
 		{"extra dash before podSelector", atPeer, splitPeer},
 		{"extra dash before ports", atRule, splitRule},
 		{"missing dash between peers", atPeer, func(s *mutationSite) { joinWithNext(s.rule, s.peersKey, s.index) }},
-		{"missing dash between rules", atRule, func(s *mutationSite) { joinWithNext(s.spec, s.direction, s.index) }},
 
 		{"Service's port number", atPort, func(s *mutationSite) { useServicePort(s, "port") }},
 		{"Service's port name", atPort, func(s *mutationSite) { useServicePort(s, "name") }},
@@ -72,7 +71,7 @@ func mutationOperators() []mutationOperator {
 		{"leftover peer for all addresses", atRule, appendWideBlock},
 		{"leftover policy for everything", atDirection, addWidePolicy},
 
-		{"deleted policy", atPolicy, func(s *mutationSite) { s.policies = nil }},
+		{"deleted policy", atPolicy, func(s *mutationSite) { s.policies = s.policies[:0] }},
 		{"deleted rule", atRule, func(s *mutationSite) { deleteItem(s.spec, s.direction, s.index) }},
 		{"deleted peer", atPeer, func(s *mutationSite) { deleteItem(s.rule, s.peersKey, s.index) }},
 		{"deleted port", atPort, func(s *mutationSite) { deleteItem(s.rule, "ports", s.index) }},

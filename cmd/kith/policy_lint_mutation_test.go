@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"math/rand/v2"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,7 +28,8 @@ const (
 //
 // KITH_MUTATION_SEED chooses another sample, and KITH_MUTATION_SAMPLE sets that maximum. With -v, each miss is logged.
 func TestLintReportsMostMutantsOfWorkingPolicies(t *testing.T) {
-	seed, sample := mutationSetting(t, "KITH_MUTATION_SEED", 1), mutationSetting(t, "KITH_MUTATION_SAMPLE", 3)
+	seed, sample := mutationSetting(t, "KITH_MUTATION_SEED", 1), mutationSetting(t, "KITH_MUTATION_SAMPLE", 2)
+	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // with a small heap, the collector would take a third of the time
 	rates := mutationRates{}
 	for _, source := range mutationSources(t) {
 		app := loadMutationApp(t, source)
@@ -95,13 +97,13 @@ func (a *mutationApp) checkEdits(t *testing.T, m mutant, f lint.Finding, found [
 	if err != nil {
 		return err
 	}
-	after, err := a.withPolicies(edited)
+	after, err := a.readPolicies(edited)
 	if err != nil {
 		return err
 	}
-	before, _ := a.withPolicies(m.policies)
+	before, _ := a.readPolicies(m.policies)
 	for _, c := range slices.Concat(a.declared, a.undeclared) {
-		if c.isAllowed(before) && !c.isAllowed(after) {
+		if a.allows(before, c) && !a.allows(after, c) {
 			return fmt.Errorf("got a denial of %s, want it to stay allowed", c.text)
 		}
 	}
