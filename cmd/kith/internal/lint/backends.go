@@ -45,7 +45,7 @@ func (l *linter) checkBackends() {
 			}
 			var ports []policy.Port
 			for _, sp := range s.Ports {
-				if b.Port.Name != "" && b.Port.Name == sp.Name || b.Port.First == sp.Number {
+				if b.Port.Name != "" && b.Port.Name == sp.Name || b.Port.First == sp.Number && (!b.IsLoadBalancer || b.Port.Protocol == sp.Target.Protocol) {
 					ports = append(ports, sp.Target)
 				}
 			}
