@@ -6,17 +6,45 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
 )
 
 // Address is a host that a configuration value may name. It counts only if it is a Service's name, or isEndpoint.
 type Address struct {
 	Location
 	Setting string // the variable, the ConfigMap's key, "args" or "command"
-	Host    string
+	Host    string // empty if the value has a placeholder in its place
 	Port    uint16 // 0 if the value has none
 	// isEndpoint means that a value of one line has the host in a URL, or in a setting for a host with a port.
 	isEndpoint bool
+	isOneLine  bool
 	isHTTP     bool
+	isUDP      bool
+	isResolver bool // the address has no port, and its setting or its host suggests a DNS server
+	usage      usage
+}
+
+// mayUse reports whether the address's scheme admits a protocol.
+func (a Address) mayUse(protocol identity.Protocol) bool {
+	return (!a.isHTTP || protocol == identity.TCP) && (!a.isUDP || protocol == identity.UDP)
+}
+
+// ports returns the ports that the address may have, the most likely one first.
+func (a Address) ports() []policy.Port {
+	all := []policy.Port{onePort(identity.TCP, a.Port), onePort(identity.UDP, a.Port)}
+	switch {
+	case a.Port == dnsPort:
+		slices.Reverse(all)
+	case a.Port == 0 && a.isUDP:
+		return []policy.Port{anyPort(identity.UDP)}
+	case a.isResolver:
+		return []policy.Port{anyPort(identity.TCP), onePort(identity.UDP, dnsPort)}
+	case a.Port == 0:
+		return []policy.Port{anyPort(identity.TCP)}
+	}
+	return where(all, func(port policy.Port) bool { return a.mayUse(port.Protocol) })
 }
 
 func (a Address) String() string {
@@ -25,8 +53,6 @@ func (a Address) String() string {
 	}
 	return fmt.Sprintf("%s:%d", a.Host, a.Port)
 }
-
-const hostWords = "host|hostname|addr|address|server|endpoint|broker|url|uri"
 
 var (
 	// userInfo matches the credentials in a URL or a data source name.
@@ -37,48 +63,77 @@ var (
 	hostAndPortFlags = regexp.MustCompile(`(--host[= ][\w.-]+) +--port[= ](\d+)`)
 	// hostSetting matches the names of settings whose value is a host even without a scheme or a port.
 	hostSetting = regexp.MustCompile(`(?i)(` + hostWords + `)s?:?$|^-h$`)
-	// passiveSetting matches the settings and files whose value is compared, displayed or passed on, and not dialed.
-	passiveSetting = regexp.MustCompile(`(?i)no_?proxy|allowed|trusted|(white|allow)_?list|cors|origins?\b|issuer|audience|public|external|advertise|redirect|callback|` +
-		`listen|image|passw|secret|(token|_key|pwd):?$|server_name|description|\.(md|html?|css)$|^(href|echo|vite_.*|react_app_.*):?$`)
+	// placeholder matches the start of a variable or of a template's action, and placeholderInURL one in a URL's host.
+	placeholder      = regexp.MustCompile(`\$[({A-Z]|\{\{`)
+	placeholderInURL = regexp.MustCompile(`://[\w.:-]*[${<]`)
 )
-
-// IsPassive reports whether the addresses in a setting are not dialed.
-func IsPassive(setting string) bool { return passiveSetting.MatchString(setting) }
 
 // ParseAddresses returns the addresses in the value of a setting. Their lines count from 0 within the value.
 func ParseAddresses(setting, value string) (all []Address) {
-	if IsPassive(setting) {
+	isHostSetting := hostSetting.MatchString(setting)
+	if !isHostSetting && !mayHaveAddress(value) {
+		return nil
+	}
+	ofSetting := usageOf(setting)
+	if ofSetting == opaque {
 		return nil
 	}
 	isOneLine := !strings.Contains(strings.TrimSpace(value), "\n")
-	isHostSetting := hostSetting.MatchString(setting)
-	inPassiveList := false // the last line without a dash is a passive setting of a YAML file
+	listKey := "" // the last line without a dash, if it is a key of a YAML file
 	for n, line := range strings.Split(value, "\n") {
-		if text := strings.TrimSpace(line); !strings.HasPrefix(text, "- ") {
-			inPassiveList = strings.HasSuffix(text, ":") && passiveSetting.MatchString(text)
-		} else if inPassiveList {
-			continue
+		text := strings.TrimSpace(line)
+		isItem := strings.HasPrefix(text, "- ")
+		if !isItem {
+			if listKey = ""; strings.HasSuffix(text, ":") {
+				listKey = text
+			}
 		}
 		if !isHostSetting && !mayHaveAddress(line) {
 			continue
 		}
-		line = hostAndPortFlags.ReplaceAllString(line, "$1:$2")
-		if strings.Contains(line, "@") {
-			line = userInfo.ReplaceAllString(line, "$1")
+		ofLine := ofSetting
+		if isItem {
+			ofLine = max(ofLine, usageOf(listKey))
 		}
-		previous := setting
-		for word := range strings.FieldsFuncSeq(comment.ReplaceAllString(line, ""), isSeparator) {
-			if a, ok := parseAddress(previous, word); ok {
-				a.Setting, a.Line = setting, n
-				a.isEndpoint = a.isEndpoint && isOneLine && !strings.Contains(line, "@")
+		for _, a := range parseLine(setting, line, ofLine) {
+			a.Setting, a.Line = setting, n
+			a.isOneLine, a.isEndpoint = isOneLine, a.isEndpoint && isOneLine
+			if a.Host != "" || isOneLine {
 				all = append(all, a)
-			} else if passiveSetting.MatchString(word) {
-				break
-			}
-			if word != ":" {
-				previous = word
 			}
 		}
+	}
+	return all
+}
+
+// parseLine returns the addresses in one line of a value. A word that names a setting applies to the rest of the line.
+func parseLine(setting, line string, u usage) (all []Address) {
+	line = hostAndPortFlags.ReplaceAllString(line, "$1:$2")
+	if strings.Contains(line, "@") {
+		line = userInfo.ReplaceAllString(line, "$1")
+	}
+	hasCredentials := strings.Contains(line, "@")
+	line = comment.ReplaceAllString(line, "")
+	previous := setting
+	for word := range strings.FieldsFuncSeq(line, isSeparator) {
+		if u == opaque {
+			break
+		}
+		if a, ok := parseAddress(previous, word); ok {
+			a.usage, a.isEndpoint = u, a.isEndpoint && !hasCredentials
+			if isImage := strings.Contains(word, "/") && !strings.Contains(word, "://"); isImage && u == ambiguous {
+				a.usage = passive
+			}
+			all = append(all, a)
+		} else {
+			u = max(u, usageOf(word))
+		}
+		if word != ":" {
+			previous = word
+		}
+	}
+	if len(all) == 0 && u < passive && (placeholderInURL.MatchString(line) || hostSetting.MatchString(setting) && placeholder.MatchString(line)) {
+		return []Address{{usage: u}}
 	}
 	return all
 }
@@ -113,6 +168,10 @@ func parseAddress(previous, word string) (Address, bool) {
 	isQualified := strings.Contains(host+".", ".svc.")
 	// The host is cloned so that the rest of the value can be freed.
 	a := Address{Host: strings.Clone(host), Port: uint16(port), isEndpoint: port != 0 && (scheme != "" || hostSetting.MatchString(previous))}
-	a.isHTTP = strings.HasPrefix(scheme, "http")
-	return a, scheme != "" || port != 0 || isQualified || path == "" && hostSetting.MatchString(previous)
+	if scheme == "" && port == 0 && !isQualified && (path != "" || !hostSetting.MatchString(previous)) {
+		return Address{}, false
+	}
+	a.isHTTP, a.isUDP = strings.HasPrefix(scheme, "http"), strings.HasSuffix(strings.TrimRight(scheme, "46"), "udp")
+	a.isResolver = port == 0 && resolverSetting.MatchString(settingWords(previous+" "+host))
+	return a, true
 }

@@ -2,179 +2,225 @@ package lint
 
 import (
 	"fmt"
-	"net/netip"
-	"regexp"
+	"maps"
 	"slices"
-	"strings"
 
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+)
+
+// The lists of Report.Unknown for addresses that give no finding, although a policy may deny them.
+const (
+	mayNotBeDialed  = "whether these denied addresses are dialed:"
+	mayLeadAnywhere = "where these addresses lead:"
+	mayNeedUDP      = "whether these addresses need UDP, which is denied:"
+	mayBeForOthers  = "which readers need the addresses in these ConfigMaps:"
 )
 
 // checkAddresses finds the Services that a workload's configuration names, and that it may not reach.
 func (l *linter) checkAddresses() {
 	for _, namespace := range l.names {
-		inUse := map[Address]bool{} // the addresses of shared ConfigMaps that a workload may reach
-		for _, client := range l.pods[namespace] {
-			for _, a := range l.addressesOf(client) {
-				isShared := a.Object.Kind == "ConfigMap" && !slices.Contains(client.workload.ConfigMaps, ConfigMapUse{a.Object.Name, a.Setting})
-				if isShared && inUse[a] {
-					continue
+		readers := map[string][]pod{} // by ConfigMap
+		for _, client := range where(l.pods[namespace], pod.mayDial) {
+			for _, a := range client.workload.Addresses {
+				l.checkAddress(client, a, "")
+			}
+			for _, use := range client.workload.ConfigMaps {
+				for _, a := range l.ConfigMaps[Object{"ConfigMap", namespace, use.Name}] {
+					if use.Key == a.Setting {
+						l.checkAddress(client, a, "")
+					}
 				}
-				denied := l.dial(client, a)
-				if denied == nil || l.isCopiedToJob(a) {
-					continue
-				}
-				readers := where(l.pods[namespace], func(p pod) bool { return isShared && slices.Contains(l.addressesOf(p), a) })
-				if inUse[a] = slices.ContainsFunc(readers, func(p pod) bool { return l.dial(p, a) == nil }); inUse[a] {
-					continue
-				}
-				f := Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in %s", a, a.Setting), key: fmt.Sprint(client, a)}
-				if a.Object != client.workload.Object {
-					f.Message += " for " + client.String()
-				}
-				if isShared && len(readers) > 1 {
-					f.Advice = fmt.Sprintf("check which of the %d workloads that read the ConfigMap need the rule", len(readers))
-				}
-				l.addDenial(f, denied, client.workload.Object)
+			}
+			for _, name := range client.configMaps() {
+				readers[name] = append(readers[name], client)
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(readers)) {
+			l.checkSharedAddresses(Object{"ConfigMap", namespace, name}, readers[name])
+		}
+	}
+}
+
+func (l *linter) checkAddress(client pod, a Address, advice string) {
+	denied, _ := l.dial(client, a)
+	if denied == nil {
+		return
+	}
+	f := Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in %s", a, a.Setting), Advice: advice, key: fmt.Sprint(client, a)}
+	if a.Object != client.workload.Object {
+		f.Message += " for " + client.String()
+	}
+	l.addDenial(f, denied, client.workload.Object)
+}
+
+// checkSharedAddresses finds the addresses of a ConfigMap that none of its readers may reach. A workload that reads the
+// whole ConfigMap may need only some of its keys.
+func (l *linter) checkSharedAddresses(configMap Object, readers []pod) {
+	// All addresses are judged first, because each finding adds a fix that later verdicts must consider.
+	unreached := where(l.ConfigMaps[configMap], func(a Address) bool { return l.isDeniedToAll(readers, a) })
+	for _, a := range unreached {
+		s, _ := l.serviceAt(readers[0], a)
+		clients := where(readers, func(p pod) bool { return p.reads(a) && !p.mayAnnounce(s, a) && !l.isCopiedToJob(p, a) })
+		advice := ""
+		if len(clients) > 1 {
+			advice = fmt.Sprintf("check which of the %d workloads that read the ConfigMap need the rule", len(clients))
+		}
+		// A reader that names the key already has its finding.
+		namesKey := func(p pod) bool {
+			return slices.Contains(p.workload.ConfigMaps, ConfigMapUse{configMap.Name, a.Setting})
+		}
+		if len(clients) == 0 {
+			l.skip(mayNotBeDialed, a)
+		} else if !slices.ContainsFunc(clients, namesKey) {
+			l.checkAddress(clients[0], a, advice)
+		}
+	}
+}
+
+// isDeniedToAll reports whether the policies deny an address to every reader that may be its client. If they deny it to
+// only some readers, it lists the ConfigMap as unknown.
+func (l *linter) isDeniedToAll(readers []pod, a Address) bool {
+	s, _ := l.serviceAt(readers[0], a)
+	d := l.serviceDestination(s, a)
+	// Only a Service with pods in the input is the same destination for all readers.
+	canFilter := a.usage < passive && d.doubt == "" && len(d.servers) > 0 && !slices.ContainsFunc(d.servers, pod.isStandIn)
+	var someDenied, someReach bool
+	for _, reader := range readers {
+		switch {
+		case !reader.reads(a) || reader.mayAnnounce(s, a):
+		case canFilter && l.lacksRules(reader, d):
+			someDenied = true
+		case canFilter && someReach: // dialing for every reader would take quadratic time
+		default:
+			denied, mayReach := l.dial(reader, a)
+			someDenied, someReach = someDenied || denied != nil, someReach || mayReach
+		}
+		if someDenied && someReach {
+			l.addUnknown(mayBeForOthers, a.Object.Namespace+"/"+a.Object.Name)
+			return false
+		}
+	}
+	return someDenied
+}
+
+// lacksRules reports whether each connection to a destination is isolated at one end, without any rule for it. Unlike
+// deniedSides, it is quick enough for every pair of a reader and an address.
+func (l *linter) lacksRules(client pod, d destination) bool {
+	for _, server := range d.servers {
+		for _, port := range d.ports {
+			if s := (side{policy.Ingress, server, client, port}); !l.lacksRule(s) && !l.lacksRule(s.otherEnd()) {
+				return false
 			}
 		}
 	}
+	return true
+}
+
+func (l *linter) lacksRule(s side) bool {
+	port, exists := s.server().resolve(s.port)
+	hasPort := func(p policy.Port) bool {
+		return p.Protocol == port.Protocol && (p.Name != "" || p.First <= port.First && port.First <= p.Last)
+	}
+	hasRule := func(p policy.Policy) bool {
+		return slices.ContainsFunc(rulesOf(p, s.direction), func(r policy.Rule) bool {
+			return (r.AllPorts || slices.ContainsFunc(r.Ports, hasPort)) && len(s.peer.variantsFor(p, r)) > 0
+		})
+	}
+	isolates := func(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy && p.In(s.direction) != nil }
+	if !exists || s.subject.isHostNetwork() || s.peer.isHostNetwork() || !slices.ContainsFunc(s.subject.policies, isolates) {
+		return false
+	}
+	return !slices.ContainsFunc(s.subject.policies, hasRule) && !slices.ContainsFunc(l.Foreign, s.isAffectedBy) &&
+		!slices.ContainsFunc(l.fixes[s.subject.Namespace], func(p policy.Policy) bool { return s.subject.isSelectedBy(p) && hasRule(p) })
+}
+
+// dial returns the sides that deny a client's connection to an address. If the denial rests on a guess, dial lists the
+// address as unknown instead. mayReach means that the client may be one for which the address works.
+func (l *linter) dial(client pod, a Address) (denied []side, mayReach bool) {
+	d := l.destinationOf(client, a)
+	if len(d.servers) == 0 {
+		if d.doubt != "" && l.mayDeny(client, a) {
+			l.skip(d.doubt, a)
+		}
+		return nil, true
+	}
+	if denied = l.deniedSides(client, d.servers, d.ports); denied == nil && d.doubt == "" {
+		denied = l.deniedOverUDP(client, a, d)
+	}
+	switch {
+	case denied == nil:
+		return nil, true
+	case d.doubt != "":
+		l.skip(d.doubt, a)
+		return nil, true
+	case l.isCopiedToJob(client, a):
+		l.skip(mayNotBeDialed, a)
+		return nil, false
+	}
+	return denied, false
+}
+
+// skip lists an address as unknown. It names only the setting, because the value may be anything.
+func (l *linter) skip(list string, a Address) {
+	if l.Only == "" || l.Only == a.Object.Namespace {
+		l.addUnknown(list, a.Object.Namespace+"/"+a.Object.Name+" ("+a.Setting+")")
+	}
+}
+
+// mayDeny reports whether a policy could deny an address whose server is unknown.
+func (l *linter) mayDeny(client pod, a Address) bool {
+	allowsAll := func(r policy.Rule) bool { return r.AllPeers && r.AllPorts }
+	isIsolated := len(side{direction: policy.Egress, subject: client}.isolating()) > 0
+	if isIsolated && !slices.ContainsFunc(client.rules(policy.Egress), allowsAll) {
+		return !client.isHostNetwork()
+	}
+	// A placeholder may stand for a Service of the client's namespace.
+	return a.Host == "" && slices.ContainsFunc(l.policies[client.Namespace], func(p policy.Policy) bool { return p.Ingress != nil })
 }
 
 // isCopiedToJob reports whether a Job has an HTTP URL in the same variable as a Deployment. A migration usually gets its
 // application's whole environment, and dials only the database.
-func (l *linter) isCopiedToJob(a Address) bool {
-	isSame := func(b Address) bool {
-		return b.Object.Kind == "Deployment" && b.Setting == a.Setting && b.Host == a.Host
-	}
+func (l *linter) isCopiedToJob(client pod, a Address) bool {
 	isVariable := a.Setting != "args" && a.Setting != "command"
-	return a.Object.Kind == "Job" && a.isHTTP && isVariable &&
-		slices.ContainsFunc(l.pods[a.Object.Namespace], func(p pod) bool { return slices.ContainsFunc(p.workload.Addresses, isSame) })
+	if client.isStandIn() || client.workload.Object.Kind != "Job" || !a.isHTTP || !isVariable {
+		return false
+	}
+	isSame := func(b Address) bool { return b.Setting == a.Setting && b.Host == a.Host }
+	return slices.ContainsFunc(l.pods[client.Namespace], func(p pod) bool {
+		if p.workload.Object.Kind != "Deployment" {
+			return false
+		}
+		if a.Object.Kind == "ConfigMap" {
+			return p.reads(a) && !slices.Contains(client.workload.ConfigMaps, ConfigMapUse{a.Object.Name, a.Setting})
+		}
+		return slices.ContainsFunc(p.workload.Addresses, isSame)
+	})
 }
 
+func (p pod) mayDial() bool { return !p.isStandIn() && !p.workload.Finished }
+
+func (p pod) configMaps() (names []string) {
+	for _, use := range p.workload.ConfigMaps {
+		names = append(names, use.Name)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+// reads reports whether a workload gets the key of a ConfigMap that has the address.
+func (p pod) reads(a Address) bool {
+	key, whole := ConfigMapUse{a.Object.Name, a.Setting}, ConfigMapUse{Name: a.Object.Name}
+	uses := p.workload.ConfigMaps
+	return slices.Contains(uses, key) || slices.Contains(uses, whole) && !slices.Contains(p.workload.Overridden, key)
+}
+
+// addressesOf returns the addresses that a pod may dial.
 func (l *linter) addressesOf(p pod) []Address {
-	if p.isStandIn() || p.workload.Finished {
+	if !p.mayDial() {
 		return nil
 	}
 	all := slices.Clone(p.workload.Addresses)
-	for _, use := range p.workload.ConfigMaps {
-		inMap := l.ConfigMaps[Object{"ConfigMap", p.Namespace, use.Name}]
-		all = append(all, where(inMap, func(a Address) bool {
-			return use.Key == a.Setting || use.Key == "" && !slices.Contains(p.workload.Overridden, ConfigMapUse{use.Name, a.Setting})
-		})...)
+	for _, name := range p.configMaps() {
+		all = append(all, where(l.ConfigMaps[Object{"ConfigMap", p.Namespace, name}], p.reads)...)
 	}
-	return all
-}
-
-// mayAnnounce reports whether an address of a Service may be the workload's own, which it announces and does not dial.
-func (p pod) mayAnnounce(s service, a Address) bool {
-	namesSecondReplica := !p.isStandIn() && p.workload.Replicated && strings.HasPrefix(a.Host, p.workload.Object.Name+"-1.")
-	return !namesSecondReplica && slices.ContainsFunc(s.backends, p.isSame)
-}
-
-// dial returns the sides that deny a connection to an address.
-func (l *linter) dial(client pod, a Address) []side {
-	s, found := l.serviceAt(client, a)
-	if server, ok := l.hostAt(client, a); ok && !found {
-		servers := []pod{server}
-		if _, suffix, _ := strings.Cut(a.Host, "."); len(suffix) == len("db") { // a country's domain, or a namespace
-			servers = append(servers, l.standIn(suffix, nil))
-		}
-		return l.deniedSides(client, servers, []policy.Port{onePort(identity.TCP, a.Port), onePort(identity.UDP, a.Port)})
-	}
-	if !found || client.mayAnnounce(s, a) {
-		return nil
-	}
-	var ports []policy.Port
-	for _, sp := range s.Ports {
-		switch {
-		case a.Port != 0 && a.Port != sp.Number:
-		case len(s.Selector) == 0 && len(l.Endpoints[s.Object]) > 0:
-			for _, e := range where(l.Endpoints[s.Object], func(e ServiceEndpoint) bool { return e.PortName == sp.Name }) {
-				s.backends, ports = append(s.backends, externalHost(e.IP.String(), e.IP)), append(ports, e.Port)
-			}
-		case a.Port != 0 && s.ClusterIP == "None": // the ports of a headless Service are not translated
-			ports = append(ports, onePort(sp.Target.Protocol, a.Port))
-		default:
-			ports = append(ports, sp.Target)
-		}
-	}
-	return l.deniedSides(client, s.backends, ports)
-}
-
-// serviceAt returns the Service that a client resolves an address to.
-func (l *linter) serviceAt(client pod, a Address) (service, bool) {
-	name, _, isQualified := strings.Cut(a.Host+".", ".svc.")
-	parts := strings.Split(strings.TrimSuffix(name, "."), ".")
-	last := len(parts) - 1
-	// A leading label names one pod of a headless Service.
-	if s, ok := l.findService(client.Namespace, parts[last]); ok && !isQualified && (last == 0 || last == 1 && s.ClusterIP == "None") {
-		return s, true
-	}
-	if last == 0 && a.isEndpoint && len(a.Host) > 1 && a.Host != "localhost" && a.Host != "kubernetes" {
-		// The Service is not in the input, and may also be an alias of an outside host.
-		return l.unknownService(client, Object{"Service", client.Namespace, a.Host}, a.Port, externalHost(a.Host)), true
-	}
-	if last == 0 || last > 2 || strings.TrimSuffix(name, ".") == apiServerName {
-		return service{}, false
-	}
-	namespace := parts[last]
-	isQualified = isQualified || last == 1 && len(namespace) > len("info") && slices.Contains(l.names, namespace) // a short name may be a top-level domain
-	if s, ok := l.findService(namespace, parts[last-1]); ok || !isQualified || l.hasAllPods(namespace) {
-		return s, ok && (last == 1 || s.ClusterIP == "None")
-	}
-	return l.unknownService(client, Object{"Service", namespace, parts[last-1]}, a.Port), namespace != ""
-}
-
-// possibleTargets returns the pod ports to which a port of an unknown Service may lead: the same port, and each port
-// that a rule may have for that Service's pods.
-func (l *linter) possibleTargets(client pod, namespace string, port uint16) (all []ServicePort) {
-	targets := []policy.Port{onePort(identity.TCP, port), onePort(identity.UDP, port)}
-	if port == 0 {
-		targets = []policy.Port{anyPort(identity.TCP)}
-	}
-	for _, p := range slices.Concat(client.policies, l.policies[namespace]) {
-		for _, r := range p.AllRules() {
-			if p.Namespace == namespace || port < 1024 || slices.ContainsFunc(r.Peers, policy.Peer.OfPods) {
-				targets = append(targets, where(r.Ports, func(target policy.Port) bool { return target.First != dnsPort })...)
-			}
-		}
-	}
-	for _, target := range targets {
-		all = append(all, ServicePort{Number: port, Target: target})
-	}
-	return all
-}
-
-var (
-	// internetName matches the names under common top-level domains. Any other name may be SERVICE.NAMESPACE.
-	internetName = regexp.MustCompile(`\.(com|net|org|[a-z]{2})$`)
-	// linkSetting matches the settings whose URL is usually for browsers, if it has a default port.
-	linkSetting = regexp.MustCompile(`(?i)^url$|base|root|site|app_|front|web_|ui_|home|domain|link|logo|docs|portal|cdn|asset|authoriz|login|hostname|\.js$`)
-)
-
-// hostAt returns the host outside the cluster that a client dials for an address, if there is one.
-func (l *linter) hostAt(client pod, a Address) (pod, bool) {
-	_, domain, _ := strings.Cut(a.Host, ".")
-	if !a.isEndpoint || l.OwnHosts[a.Host] || l.OwnHosts["*."+domain] {
-		return pod{}, false
-	}
-	if slices.ContainsFunc(l.addressesOf(client), func(b Address) bool { return strings.HasSuffix(strings.ToLower(b.Setting), "_proxy") }) {
-		return pod{}, false
-	}
-	if ip, err := netip.ParseAddr(a.Host); err == nil {
-		return externalHost(a.Host, ip), ip.IsGlobalUnicast()
-	}
-	// The name may be that of an Ingress which the input lacks.
-	isController := func(peer policy.Peer) bool { return requiresWord(peer, "ingress") || requiresWord(peer, "traefik") }
-	if slices.ContainsFunc(client.rules(policy.Egress), func(r policy.Rule) bool { return slices.ContainsFunc(r.Peers, isController) }) {
-		return pod{}, false
-	}
-	isPlaceholder := strings.Contains(a.Host, "example.")
-	isForOthers := linkSetting.MatchString(a.Setting)
-	if a.Port != 80 && a.Port != 443 {
-		isForOthers = l.serves(client, onePort(identity.TCP, a.Port)) || l.serves(client, onePort(identity.UDP, a.Port))
-	}
-	return externalHost(a.Host), internetName.MatchString(a.Host) && !isPlaceholder && !isForOthers
+	return slices.DeleteFunc(all, func(a Address) bool { return a.usage >= passive })
 }

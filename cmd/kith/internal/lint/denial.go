@@ -241,6 +241,10 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 			f.Advice = fmt.Sprintf("give the pods of %s a label, and allow the connection for that label", unlabeled[0])
 			continue
 		}
+		if s.hasUnknownPort() && (f.Code == AddressDenied || s.server().isWholeNamespace()) {
+			f.Advice = "allow the connection on the server's port, which the input does not show"
+			continue
+		}
 		edit := l.allow(s)
 		if f.Edits = append(f.Edits, edit); !strings.HasSuffix(edit.Field, ".ports") {
 			f.Advice = cmp.Or(f.Advice, s.peer.advice(), s.subject.advice())

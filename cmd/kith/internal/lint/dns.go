@@ -53,6 +53,34 @@ func (l *linter) checkDNS() {
 			}, workload)
 		}
 	}
+	for _, p := range server.policies {
+		l.checkDNSServer(p, server, port)
+	}
+}
+
+// checkDNSServer finds the rules of a policy that admit a client to the DNS server's port only over TCP.
+func (l *linter) checkDNSServer(p policy.Policy, server pod, port policy.Port) {
+	for r := range eachRule(p) {
+		if p.Tier != policy.NetworkPolicy || r.direction != policy.Ingress || r.countOverTCP(server, port) == 0 || l.mayBeFromChart(server) {
+			continue
+		}
+		var clients []pod
+		for _, peer := range r.Peers {
+			clients = append(clients, l.possible(scopeOf(p, peer))...)
+		}
+		if r.AllPeers {
+			clients = []pod{{}}
+		}
+		for _, client := range clients {
+			if s := (side{policy.Ingress, server, client, port}); !client.isSame(server) && l.denies(s) && s.decision().Policy.Name == "" {
+				l.add(Finding{
+					Code: DNSDenied, Location: l.locate(p, r.field+".ports"), Connection: connectionOf(s), key: "ingress",
+					Message: "admits the clients of " + server.String() + " only over TCP, although DNS uses UDP", Edits: []Edit{l.addPort(r, port)},
+				})
+				break
+			}
+		}
+	}
 }
 
 // extendsUnknownBaseline reports whether files have several namespace-wide egress policies, but no default deny and no
@@ -134,7 +162,7 @@ func (l *linter) signOfNames(p pod) string {
 		}
 	}
 	for _, a := range l.addressesOf(p) {
-		if server, ok := l.hostAt(p, a); ok && len(server.host.ips) == 0 {
+		if d := l.hostDestination(p, a); d.doubt == "" && len(d.servers) > 0 && len(d.servers[0].host.ips) == 0 {
 			return "it names " + a.String()
 		}
 	}

@@ -59,8 +59,12 @@ func withRules(p policy.Policy, d policy.Direction, rules policy.Rules) policy.P
 	return p
 }
 
-// allow returns an edit that allows a denied side. It changes a policy only if that policy selects no other workload.
+// allow returns an edit that allows a denied side. It changes a policy only if that policy selects no other workload, or
+// if a rule evidently lacks UDP.
 func (l *linter) allow(s side) Edit {
+	if r, found := l.ruleWithoutUDP(s); found {
+		return l.addPort(r, s.port)
+	}
 	for _, p := range s.isolating() {
 		isDedicated := !p.Subject.Empty() && len(l.selected(p)) <= 1 || p.Subject.Empty() && len(s.subject.Labels) == 0
 		if !isDedicated || len(rulesOf(p, s.direction)) == 0 {
@@ -68,14 +72,23 @@ func (l *linter) allow(s side) Edit {
 		}
 		for r := range eachRule(p) {
 			if l.hasOutdatedPort(r, s) {
-				l.assumeFixed(p, s.direction, r.onPort(s.port))
-				return l.edit(p, Add, r.field+".ports", portFields(s.port))
+				return l.addPort(r, s.port)
 			}
 		}
 		return l.addRule(p, s, s.port)
 	}
 	return l.addRule(policy.Policy{Namespace: s.subject.Namespace, Subject: l.shortLabels(s.subject).AsSelector()}, s, s.port)
 }
+
+func (l *linter) addPort(r rule, port policy.Port) Edit {
+	l.assumeFixed(r.policy, r.direction, r.onPort(port))
+	return l.edit(r.policy, Add, r.field+".ports", portFields(port))
+}
+
+// hasUnknownPort reports whether an edit for the side would have to open all ports.
+func (s side) hasUnknownPort() bool { return s.port.Name == "" && s.port.First != s.port.Last }
+
+func (p pod) isWholeNamespace() bool { return p.isStandIn() && p.Namespace != "" && len(p.Labels) == 0 }
 
 // hasOutdatedPort reports whether r admits the side's client, but only on ports that the server does not declare.
 func (l *linter) hasOutdatedPort(r rule, s side) bool {

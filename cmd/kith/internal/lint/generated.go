@@ -17,7 +17,7 @@ func (l *linter) checkChartValues() {
 		client := l.standIn(namespace, nil)
 		client.policies = nil
 		for _, a := range l.ChartValues[namespace] {
-			if denied := l.dial(client, a); denied != nil && denied[0].subject.Namespace != namespace {
+			if denied, _ := l.dial(client, a); denied != nil && denied[0].subject.Namespace != namespace {
 				l.addDenial(Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in its values", a), key: a.String()}, denied)
 			}
 		}
@@ -43,8 +43,8 @@ func (l *linter) checkDatabase(db Database) {
 
 // unknownService represents a Service that the input lacks. If a policy selects missing pods by the Service's name, those
 // pods are its backends. Otherwise the backends are any pod of the namespace, and the alternatives.
-func (l *linter) unknownService(client pod, name Object, port uint16, alternatives ...pod) service {
-	s := Service{Ports: l.possibleTargets(client, name.Namespace, port)}
+func (l *linter) unknownService(client pod, name Object, a Address, alternatives ...pod) service {
+	s := Service{Ports: l.possibleTargets(client, name.Namespace, a)}
 	for _, p := range l.policies[name.Namespace] {
 		wanted, exact := exactLabels(p.Subject)
 		isNamesake := appName(wanted) == name.Name || wanted[DatabaseLabel]+"-rw" == name.Name

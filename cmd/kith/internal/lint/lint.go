@@ -105,6 +105,7 @@ type linter struct {
 	lacksPods     map[string]bool            // set if a policy refers to pods that may exist outside the input
 	unchecked     map[string][]string        // the names of other unknown things, by the text that introduces them
 	reported      map[string]bool            // by Connection.key
+	hasProxy      map[*Workload]bool         // caches usesProxy
 	hasMonitors   bool                       // the input has a ServiceMonitor or a PodMonitor
 	addOns        []pod                      // the ingress controllers and scrapers
 	hasScraper    bool                       // the input has a monitor, or a namespace for monitoring
@@ -188,7 +189,7 @@ func newLinter(in Input) *linter {
 		Input: in, report: Report{Findings: []Finding{}, Policies: len(in.Cluster.Policies)},
 		namespaces: map[string]identity.Namespace{}, pods: map[string][]pod{}, services: map[string][]service{},
 		policies: map[string][]policy.Policy{}, fixes: map[string][]policy.Policy{}, lacksPods: map[string]bool{}, unchecked: map[string][]string{},
-		servicesByPod: map[*Workload][]service{}, reported: map[string]bool{},
+		servicesByPod: map[*Workload][]service{}, reported: map[string]bool{}, hasProxy: map[*Workload]bool{},
 	}
 	names := map[string]bool{}
 	for _, ns := range in.Cluster.Namespaces {

@@ -1,0 +1,195 @@
+package lint
+
+import (
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// destination is where an address leads. A client needs one of the servers on one of the ports.
+type destination struct {
+	servers []pod // empty if they are unknown, or if the client does not dial the address
+	ports   []policy.Port
+	// doubt, if set, is the list of Report.Unknown that gets the address instead of a finding.
+	doubt string
+}
+
+func (l *linter) destinationOf(client pod, a Address) destination {
+	s, found := l.serviceAt(client, a)
+	switch {
+	case found && client.mayAnnounce(s, a), a.usage == passive && s.Object.Name == "":
+		return destination{}
+	case found:
+		d := l.serviceDestination(s, a)
+		if a.usage == passive {
+			d.doubt = mayNotBeDialed
+		}
+		return d
+	case a.Host == "":
+		return destination{doubt: mayLeadAnywhere}
+	case a.Host == apiServerName || strings.HasPrefix(a.Host, apiServerName+".svc"):
+		server, ports := l.apiServer()
+		return destination{[]pod{server}, ports, mayNotBeDialed}
+	}
+	return l.hostDestination(client, a)
+}
+
+func (l *linter) serviceDestination(s service, a Address) (d destination) {
+	d.servers = slices.Clip(s.backends)
+	for _, sp := range s.Ports {
+		switch {
+		case a.Port != 0 && a.Port != sp.Number, !a.mayUse(sp.Target.Protocol):
+		case len(s.Selector) == 0 && len(l.Endpoints[s.Object]) > 0:
+			for _, e := range where(l.Endpoints[s.Object], func(e ServiceEndpoint) bool { return e.PortName == sp.Name }) {
+				d.servers, d.ports = append(d.servers, externalHost(e.IP.String(), e.IP)), append(d.ports, e.Port)
+			}
+		case a.Port != 0 && s.ClusterIP == "None": // the ports of a headless Service are not translated
+			d.ports = append(d.ports, onePort(sp.Target.Protocol, a.Port))
+		default:
+			d.ports = append(d.ports, sp.Target)
+		}
+	}
+	// The Service lacks the port, has the type ExternalName, or has endpoints outside the input.
+	if len(d.ports) == 0 || len(d.servers) == 0 {
+		d.ports, d.doubt = a.ports(), mayLeadAnywhere
+	}
+	return d
+}
+
+// mayAnnounce reports whether an address of a Service may be the workload's own, which it announces and does not dial.
+func (p pod) mayAnnounce(s service, a Address) bool {
+	namesSecondReplica := !p.isStandIn() && p.workload.Replicated && strings.HasPrefix(a.Host, p.workload.Object.Name+"-1.")
+	return !namesSecondReplica && slices.ContainsFunc(s.backends, p.isSame)
+}
+
+// serviceAt returns the Service that a client resolves an address to.
+func (l *linter) serviceAt(client pod, a Address) (service, bool) {
+	if a.Host == "" {
+		return service{}, false
+	}
+	name, _, isQualified := strings.Cut(a.Host+".", ".svc.")
+	parts := strings.Split(strings.TrimSuffix(name, "."), ".")
+	last := len(parts) - 1
+	// A leading label names one pod of a headless Service.
+	if s, ok := l.findService(client.Namespace, parts[last]); ok && !isQualified && (last == 0 || last == 1 && s.ClusterIP == "None") {
+		return s, true
+	}
+	if last == 0 && a.isEndpoint && a.usage == dialed && mayBeServiceName(a.Host) {
+		// The Service is not in the input, and may also be an alias of an outside host.
+		return l.unknownService(client, Object{"Service", client.Namespace, a.Host}, a, externalHost(a.Host)), true
+	}
+	if last == 0 || last > 2 || strings.TrimSuffix(name, ".") == apiServerName {
+		return service{}, false
+	}
+	namespace := parts[last]
+	if last == 1 && l.hasNamespace(namespace) && !mayBeTopLevelDomain(namespace) {
+		isQualified = true
+	}
+	if s, ok := l.findService(namespace, parts[last-1]); ok || !isQualified || l.hasAllPods(namespace) {
+		return s, ok && (last == 1 || s.ClusterIP == "None")
+	}
+	return l.unknownService(client, Object{"Service", namespace, parts[last-1]}, a), namespace != ""
+}
+
+func (l *linter) hasNamespace(name string) bool { return slices.Contains(l.names, name) }
+
+// mayBeTopLevelDomain reports whether a label is as short as the common top-level domains.
+func mayBeTopLevelDomain(label string) bool { return len(label) <= len("info") }
+
+func mayBeCountryDomain(label string) bool { return len(label) == len("de") }
+
+func mayBeServiceName(host string) bool {
+	isNumber := strings.Trim(host, "0123456789") == ""
+	return len(host) > 1 && !isNumber && host != "localhost" && host != "kubernetes"
+}
+
+// possibleTargets returns the pod ports to which an address of an unknown Service may lead: its own port, and each port
+// that a rule may have for that Service's pods.
+func (l *linter) possibleTargets(client pod, namespace string, a Address) (all []ServicePort) {
+	targets := a.ports()
+	for _, p := range slices.Concat(client.policies, l.policies[namespace]) {
+		for r := range eachRule(p) {
+			if p.Namespace != namespace && a.Port >= 1024 && !slices.ContainsFunc(r.Peers, policy.Peer.OfPods) {
+				continue
+			}
+			// Many policies allow DNS to every destination, which says nothing about this Service.
+			mayBeResolver := a.Port == 0 && r.leadsInto(namespace)
+			targets = append(targets, where(r.Ports, func(target policy.Port) bool { return target.First != dnsPort || mayBeResolver })...)
+		}
+	}
+	for _, target := range targets {
+		all = append(all, ServicePort{Number: a.Port, Target: target})
+	}
+	return all
+}
+
+// leadsInto reports whether a rule is meant for servers in one namespace.
+func (r rule) leadsInto(namespace string) bool {
+	if r.direction == policy.Ingress {
+		return r.policy.Namespace == namespace
+	}
+	return slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool {
+		return peer.OwnNamespace && r.policy.Namespace == namespace || withRequired(nil, peer.Namespaces)[identity.NameLabel] == namespace
+	})
+}
+
+// internetName matches the names under common top-level domains. Any other name may be SERVICE.NAMESPACE.
+var internetName = regexp.MustCompile(`\.(com|net|org|[a-z]{2})$`)
+
+// hostDestination returns the destination of an address that is no Service.
+func (l *linter) hostDestination(client pod, a Address) destination {
+	d := destination{servers: []pod{externalHost(a.Host)}, ports: a.ports()}
+	_, domain, _ := strings.Cut(a.Host, ".")
+	ip, err := netip.ParseAddr(a.Host)
+	switch {
+	case err == nil && !ip.IsGlobalUnicast(), !mayBeServiceName(a.Host):
+		return destination{}
+	case err == nil:
+		d.servers = []pod{externalHost(a.Host, ip)}
+	case !internetName.MatchString(a.Host):
+		if !a.isOneLine && !strings.Contains(a.Host+".", ".svc.") {
+			return destination{} // many words of a file resemble a host
+		}
+		return destination{doubt: mayLeadAnywhere}
+	case mayBeCountryDomain(domain): // it may also be a namespace
+		d.servers = append(d.servers, l.standIn(domain, nil))
+	}
+	isName := err != nil
+	switch {
+	case !a.isEndpoint || a.usage != dialed || isName && l.isForOthers(client, a):
+		d.doubt = mayNotBeDialed
+	case l.OwnHosts[a.Host] || l.OwnHosts["*."+domain] || l.usesProxy(client):
+		d.doubt = mayLeadAnywhere
+	case isName && (strings.Contains(a.Host, "example.") || client.mayReachIngressController()):
+		d.doubt = mayLeadAnywhere
+	}
+	return d
+}
+
+// isForOthers reports whether a workload probably gives an outside address to browsers or to its own clients.
+func (l *linter) isForOthers(client pod, a Address) bool {
+	if a.Port == 80 || a.Port == 443 {
+		return linkSetting.MatchString(settingWords(a.Setting))
+	}
+	return l.serves(client, onePort(identity.TCP, a.Port)) || l.serves(client, onePort(identity.UDP, a.Port))
+}
+
+// usesProxy reports whether a workload has a variable such as HTTPS_PROXY.
+func (l *linter) usesProxy(p pod) bool {
+	uses, known := l.hasProxy[p.workload]
+	if !known {
+		uses = slices.ContainsFunc(l.addressesOf(p), func(a Address) bool { return strings.HasSuffix(strings.ToLower(a.Setting), "_proxy") })
+		l.hasProxy[p.workload] = uses
+	}
+	return uses
+}
+
+// mayReachIngressController reports whether an outside name may be that of an Ingress which the input lacks.
+func (p pod) mayReachIngressController() bool {
+	isController := func(peer policy.Peer) bool { return requiresWord(peer, "ingress") || requiresWord(peer, "traefik") }
+	return slices.ContainsFunc(p.rules(policy.Egress), func(r policy.Rule) bool { return slices.ContainsFunc(r.Peers, isController) })
+}
