@@ -43,6 +43,49 @@ func BenchmarkPolicyCommands(b *testing.B) {
 	}
 }
 
+// BenchmarkLintSharedConfigMap runs lint on services that all read one ConfigMap, which has the URL of each. It reports
+// the processor time for 150 services as a multiple of that for 15. The target is at most 15.
+func BenchmarkLintSharedConfigMap(b *testing.B) {
+	for _, shape := range []struct{ name, ingress string }{
+		{"one-client", "[{from: [{podSelector: {matchLabels: {app: PREVIOUS}}}]}]"},
+		{"all-clients", "[{from: [{podSelector: {}}]}]"},
+		{"no-client", "[]"},
+	} {
+		b.Run(shape.name, func(b *testing.B) {
+			small, large := servicesWithSharedConfigMap(b, 15, shape.ingress), servicesWithSharedConfigMap(b, 150, shape.ingress)
+			var reference, total time.Duration
+			for b.Loop() {
+				few, _ := measurePolicyCommand(b, small, "lint")
+				many, _ := measurePolicyCommand(b, large, "lint")
+				reference += few
+				total += many
+			}
+			b.ReportMetric(float64(total)/float64(b.N), "ns/op")
+			b.ReportMetric(float64(total)/float64(reference), "x-15-services")
+		})
+	}
+}
+
+// servicesWithSharedConfigMap returns a directory with the manifests of n services. Their findings are silenced, so that
+// lint exits with 0.
+func servicesWithSharedConfigMap(b *testing.B, n int, ingress string) (dir string) {
+	b.Helper()
+	template := lintApp("APP", "ports: [{name: web, containerPort: 8080}], envFrom: [{configMapRef: {name: urls}}]") +
+		lintObject("v1", "Service", "APP", "spec: {selector: {app: APP}, ports: [{port: 80, targetPort: web}]}") +
+		lintPolicy("APP", "podSelector: {matchLabels: {app: APP}}, ingress: "+ingress)
+	var all, urls []byte
+	for i := range n {
+		all = append(all, strings.NewReplacer("APP", fmt.Sprint("app", i), "PREVIOUS", fmt.Sprint("app", (i+n-1)%n)).Replace(template)...)
+		urls = fmt.Appendf(urls, "APP%d_URL: 'http://app%d', ", i, i)
+	}
+	const configMap = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {namespace: shop, name: urls, annotations: {kith.network/lint-ignore: AddressDenied}}, data: {%s}}\n"
+	dir = b.TempDir()
+	if err := os.CopyFS(dir, fstest.MapFS{"all.yaml": {Data: fmt.Appendf(all, configMap, urls)}}); err != nil {
+		b.Fatal(err)
+	}
+	return dir
+}
+
 // measurePolicyCommand runs a subcommand of `kith policy`, which must exit with 0, on the manifests in dir.
 func measurePolicyCommand(b *testing.B, dir, args string) (processorTime time.Duration, peakBytes int64) {
 	b.Helper()
