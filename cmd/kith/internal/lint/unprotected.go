@@ -21,7 +21,7 @@ func (l *linter) checkUnprotected(p policy.Policy) {
 		f.Advice = "move the policy to namespace " + meant.Namespace + " if it is meant for that workload"
 		l.add(f, meant.workload.Object)
 	} else if meant, port, found := l.openServer(p); found {
-		f.Message = fmt.Sprintf("selects no pod, while %s serves its port %s and is not isolated", meant, portText(port))
+		f.Message = fmt.Sprintf("selects no pod, while %s serves %s and is not isolated", meant, portText(port))
 		f.Advice = fmt.Sprintf("select %s if the policy is meant for that workload", l.shortLabels(meant))
 		l.add(f, meant.workload.Object)
 	}
@@ -38,7 +38,7 @@ func (l *linter) maySelectMissingPods(p policy.Policy) bool {
 // openServer returns an open workload of p's namespace that serves a port of an ingress rule and is none of its clients.
 func (l *linter) openServer(p policy.Policy) (server pod, port policy.Port, found bool) {
 	for _, r := range rulesOf(p, policy.Ingress) {
-		for _, port := range r.Ports {
+		for _, port := range portsOf(r) {
 			for _, candidate := range l.pods[p.Namespace] {
 				isClient := func(peer policy.Peer) bool { return namesPods(peer) && candidate.isSelectedBy(scopeOf(p, peer)) }
 				if l.serves(candidate, port) && !slices.ContainsFunc(r.Peers, isClient) && l.isOpen(candidate, policy.Ingress) {
@@ -82,6 +82,8 @@ func portText(port policy.Port) string {
 	switch {
 	case port.Name != "":
 		return port.Name
+	case port == anyPort(port.Protocol):
+		return port.Protocol.String()
 	case port.First != port.Last:
 		return fmt.Sprintf("%d-%d/%s", port.First, port.Last, port.Protocol)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// checkVoidRules finds the rules of a NetworkPolicy that name their peers, although a wider rule allows other peers too.
+// checkVoidRules finds the peers of a NetworkPolicy that restrict nothing, because a wider peer has the same ports.
 func (l *linter) checkVoidRules(p policy.Policy) {
 	if p.Tier != policy.NetworkPolicy {
 		return
@@ -20,19 +20,40 @@ func (l *linter) checkVoidRules(p policy.Policy) {
 		if !slices.ContainsFunc(r.Peers, isSpecific) || l.isSplit(r) {
 			continue
 		}
-		f := Finding{Code: VoidRule, Location: l.locate(p, r.field), key: fmt.Sprint(r.direction, r.Peers)}
 		isOtherHalf := func(other rule) bool { return l.isOtherHalf(r, other) }
 		if halves := where(rules[max(i-1, 0):min(i+2, len(rules))], isOtherHalf); halves != nil {
-			f.Message = fmt.Sprintf("has peers without ports in %s, and ports without peers in %s, which allows everyone on %s", r.field, halves[0].field, portText(halves[0].Ports[0]))
-			f.Advice = "remove the dash between the two if they are meant as one rule"
-			l.add(f)
-		} else if wider, found := l.widerRuleForAll(r, subjects); found {
-			source := l.locate(wider.policy, wider.field)
-			f.Message = fmt.Sprintf("restricts nothing with %s, because %s of %s allows %s", r.field, wider.field, source.Object, wider.describePeers())
-			f.Advice = "policies only add up, so narrow or remove the wider rule if only the named peers should connect"
-			f.cause = fmt.Sprint(f.Code, source.Object, wider.field)
-			l.add(f, source.Object)
+			l.add(Finding{
+				Code: VoidRule, Location: l.locate(p, r.field),
+				Message: fmt.Sprintf("has peers without ports in %s, and ports without peers in %s, which allows everyone on %s", r.field, halves[0].field, portText(halves[0].Ports[0])),
+				Advice:  "remove the dash between the two if they are meant as one rule",
+			})
+			continue
 		}
+		l.checkVoidPeers(r, subjects)
+	}
+}
+
+// checkVoidPeers reports the first peer of a rule for which every subject has a wider one.
+func (l *linter) checkVoidPeers(r rule, subjects []pod) {
+	if len(subjects) == 0 {
+		subjects = []pod{{policies: []policy.Policy{r.policy}}} // the other policies may select other pods
+	}
+	for i, peer := range r.Peers {
+		lacksWiderPeer := func(subject pod) bool {
+			_, _, found := l.widerPeer(r, peer, subject)
+			return !found
+		}
+		if !isSpecific(peer) || slices.ContainsFunc(subjects, lacksWiderPeer) {
+			continue
+		}
+		wider, text, _ := l.widerPeer(r, peer, subjects[0])
+		owner := l.locate(wider.policy, "").Object
+		l.add(Finding{
+			Code: VoidRule, Location: l.locate(r.policy, r.peerField(i)), cause: fmt.Sprint(VoidRule, owner, wider.field),
+			Message: fmt.Sprintf("restricts nothing with %s, because %s of %s allows %s", r.peerField(i), wider.field, owner, text),
+			Advice:  "rules only add up, so narrow the wider one if only the named peers should connect",
+		}, owner)
+		return
 	}
 }
 
@@ -70,63 +91,47 @@ func (l *linter) isOtherHalf(r, other rule) bool {
 	})
 }
 
-// widerRuleForAll returns a rule that makes r void, if there is one for each subject. Without subjects, only the rules
-// of r's own policy count.
-func (l *linter) widerRuleForAll(r rule, subjects []pod) (first rule, found bool) {
-	if len(subjects) == 0 {
-		subjects = []pod{{policies: []policy.Policy{r.policy}}}
-	}
-	for _, subject := range subjects {
-		wider, ok := l.widerRule(r, subject)
-		if !ok {
-			return rule{}, false
-		}
-		if !found {
-			first, found = wider, true
-		}
-	}
-	return first, found
-}
-
-// widerRule returns a rule of the subject's NetworkPolicies that allows more peers than r, on all ports of r.
-func (l *linter) widerRule(r rule, subject pod) (rule, bool) {
+// widerPeer returns a rule of the subject's NetworkPolicies that allows more than a peer of r, on all ports of r. It
+// also describes what that rule allows.
+func (l *linter) widerPeer(r rule, peer policy.Peer, subject pod) (wider rule, text string, found bool) {
+	namespace := r.policy.Namespace
 	for _, p := range (side{direction: r.direction, subject: subject}).isolating() {
 		for other := range eachRule(p) {
-			if other.direction == r.direction && hasWiderPeers(other, r) && coversPorts(other, r, subject) {
-				return other, true
+			if other.direction != r.direction || !coversPorts(other, r, subject) {
+				continue
+			}
+			if other.AllPeers {
+				return other, "everyone", true
+			}
+			for _, wide := range other.Peers {
+				if l.containsPeer(wide, peer, namespace) && !l.containsPeer(peer, wide, namespace) {
+					return other, describeWidePeer(wide), true
+				}
 			}
 		}
 	}
-	return rule{}, false
+	return rule{}, "", false
 }
 
-// hasWiderPeers reports whether each specific peer of narrow is a strict subset of a peer of wide.
-func hasWiderPeers(wide, narrow rule) bool {
-	namespace := narrow.policy.Namespace
-	return wide.AllPeers || !slices.ContainsFunc(where(narrow.Peers, isSpecific), func(peer policy.Peer) bool {
-		return !slices.ContainsFunc(wide.Peers, func(other policy.Peer) bool {
-			return containsPeer(other, peer, namespace) && !containsPeer(peer, other, namespace)
-		})
-	})
-}
-
-// containsPeer reports whether one peer of a namespace's policies matches everything that another does. No ipBlock
-// contains a pod, because that depends on the network plugin.
-func containsPeer(wide, narrow policy.Peer, namespace string) bool {
-	if wide.Block != nil && narrow.Block != nil {
+// containsPeer reports whether one peer of a namespace's policies matches everything that another does.
+func (l *linter) containsPeer(wide, narrow policy.Peer, namespace string) bool {
+	switch {
+	case wide.Block != nil && narrow.Block != nil:
 		a, b := wide.Block, narrow.Block.CIDR
 		return a.CIDR.Bits() <= b.Bits() && a.CIDR.Overlaps(b) && !slices.ContainsFunc(a.Except, b.Overlaps)
-	}
-	if !wide.OfPods() || !narrow.OfPods() {
+	case wide.Block != nil:
+		return narrow.OfPods() && wide.Block.CIDR.Bits() == 0 && wide.Block.CIDR.Addr().Is4() && len(wide.Block.Except) == 0
+	case !wide.OfPods() || !narrow.OfPods() || !implies(narrow.Pods, wide.Pods):
 		return false
 	}
-	namespacesOf := func(peer policy.Peer) labels.Selector {
-		if peer.OwnNamespace {
-			return labels.Set{identity.NameLabel: namespace}.AsSelector()
-		}
-		return peer.Namespaces
+	if wide.OwnNamespace {
+		return narrow.OwnNamespace || implies(narrow.Namespaces, labels.Set{identity.NameLabel: namespace}.AsSelector())
 	}
-	return implies(narrow.Pods, wide.Pods) && implies(namespacesOf(narrow), namespacesOf(wide))
+	if narrow.OwnNamespace {
+		own, _ := l.labelsOf(namespace)
+		return wide.Namespaces.Matches(own)
+	}
+	return implies(narrow.Namespaces, wide.Namespaces)
 }
 
 // implies reports whether a selector has all requirements of another.
@@ -154,16 +159,14 @@ func coversPorts(wide, narrow rule, subject pod) bool {
 	return wide.AllPorts || !narrow.AllPorts && len(where(narrow.Ports, isCovered)) == len(narrow.Ports)
 }
 
-// describePeers says in a few words how wide a rule is.
-func (r rule) describePeers() string {
-	wholeNamespaces := where(r.Peers, func(peer policy.Peer) bool { return peer.OfPods() && peer.Pods.Empty() })
+func describeWidePeer(peer policy.Peer) string {
 	switch {
-	case r.AllPeers:
-		return "everyone"
-	case slices.ContainsFunc(wholeNamespaces, func(peer policy.Peer) bool { return !peer.OwnNamespace && peer.Namespaces.Empty() }):
+	case peer.Block != nil:
+		return peer.Block.CIDR.String()
+	case !peer.Pods.Empty():
+		return "more pods"
+	case !peer.OwnNamespace && peer.Namespaces.Empty():
 		return "all pods of the cluster"
-	case len(wholeNamespaces) > 0:
-		return "a whole namespace"
 	}
-	return "more peers"
+	return "a whole namespace"
 }
