@@ -23,7 +23,7 @@ func agentConfig(at objectLocation) string {
 func (r *reader) readAgentConfig(at objectLocation) {
 	values, err := configvalues.Parse(agentConfig(at))
 	if err != nil {
-		r.decoder.addFieldError(at, "data", "kith.yaml: "+err.Error())
+		r.decoder.addFieldError(at, "data", "kith.yaml: "+withoutQuotedInput(err))
 	}
 	r.objects.cluster.IgnoreTenantAudit = r.objects.cluster.IgnoreTenantAudit || values.IgnoresTenantAudit()
 	r.objects.maxElements = max(r.objects.maxElements, values.ElementLimit())

@@ -29,6 +29,8 @@ type strictDecoder struct {
 	aliasDepth, aliasedValues int
 	// allowsPlaceholders makes the decoder skip a placeholder in a field that is not a string.
 	allowsPlaceholders bool
+	// showsValues lets an error quote the invalid value. See mayShowValues.
+	showsValues bool
 }
 
 // maxAliasedValues is the maximum number of values that an object's YAML aliases may expand to.
@@ -89,7 +91,7 @@ func (d *strictDecoder) decodeUnmarshaler(field string, node *yaml.Node, to json
 		}
 	}
 	if err != nil {
-		d.fail(node.Line, field, "is "+describeValue(node)+", want "+expectedFormat(to))
+		d.fail(node.Line, field, "is "+d.describe(node)+", want "+expectedFormat(to))
 	}
 }
 
@@ -110,12 +112,16 @@ func expectedFormat(to json.Unmarshaler) string {
 
 func (d *strictDecoder) decodeStruct(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind != yaml.MappingNode {
-		d.fail(node.Line, field, "is "+describeValue(node)+", want a mapping")
+		d.fail(node.Line, field, "is "+d.describe(node)+", want a mapping")
 		return
 	}
 	known := d.jsonFields(to.Type())
 	d.forEachKey(field, node, func(key, value *yaml.Node, full string) {
 		index, ok := known[normalizeKey(key)]
+		// In {value: a,b}, YAML reads the end of an unquoted value as a key.
+		if !ok && !d.showsValues && node.Style == yaml.FlowStyle && value.Tag == "!!null" {
+			full = strings.TrimPrefix(field+".(a key without a value)", ".")
+		}
 		switch {
 		case ok:
 			d.decodeValue(full, value, to.FieldByIndex(index))
@@ -129,7 +135,7 @@ func (d *strictDecoder) decodeStruct(field string, node *yaml.Node, to reflect.V
 
 func (d *strictDecoder) decodeMap(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind != yaml.MappingNode {
-		d.fail(node.Line, field, "is "+describeValue(node)+", want a mapping")
+		d.fail(node.Line, field, "is "+d.describe(node)+", want a mapping")
 		return
 	}
 	if to.Type().Key().Kind() != reflect.String {
@@ -152,7 +158,7 @@ func (d *strictDecoder) forEachKey(field string, node *yaml.Node, each func(key,
 		name := normalizeKey(key)
 		switch {
 		case key.Kind != yaml.ScalarNode:
-			d.fail(node.Content[i].Line, field, "a key is "+describeValue(key)+", want a name")
+			d.fail(node.Content[i].Line, field, "a key is "+describeType(key)+", want a name")
 		case !given[name]:
 			given[name] = true
 			each(key, value, strings.TrimPrefix(field+"."+name, "."))
@@ -162,7 +168,7 @@ func (d *strictDecoder) forEachKey(field string, node *yaml.Node, each func(key,
 
 func (d *strictDecoder) decodeSlice(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind != yaml.SequenceNode {
-		d.fail(node.Line, field, "is "+describeValue(node)+", want a list")
+		d.fail(node.Line, field, "is "+d.describe(node)+", want a list")
 		return
 	}
 	to.Set(reflect.MakeSlice(to.Type(), len(node.Content), len(node.Content)))
@@ -179,27 +185,27 @@ func (d *strictDecoder) decodeScalar(field string, node *yaml.Node, to reflect.V
 			to.SetString(node.Value)
 			return
 		}
-		d.fail(node.Line, field, "is "+describeValue(node)+", want a string: quote it")
+		d.fail(node.Line, field, "is "+d.describe(node)+", want a string: quote it")
 	case reflect.Bool:
 		if tag == "!!bool" {
 			to.SetBool(isYAML11True(node.Value))
 			return
 		}
-		d.fail(node.Line, field, "is "+describeValue(node)+", want true or false")
+		d.fail(node.Line, field, "is "+d.describe(node)+", want true or false")
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
 		var n int64
 		if tag == "!!int" && node.Decode(&n) == nil && !to.OverflowInt(n) {
 			to.SetInt(n)
 			return
 		}
-		d.fail(node.Line, field, "is "+describeValue(node)+", want an integer")
+		d.fail(node.Line, field, "is "+d.describe(node)+", want an integer")
 	case reflect.Float32, reflect.Float64:
 		var n float64
 		if node.Decode(&n) == nil {
 			to.SetFloat(n)
 			return
 		}
-		d.fail(node.Line, field, "is "+describeValue(node)+", want a number")
+		d.fail(node.Line, field, "is "+d.describe(node)+", want a number")
 	}
 }
 
@@ -229,14 +235,32 @@ func isYAML11True(s string) bool {
 	return slices.Contains([]string{"true", "y", "yes", "on"}, strings.ToLower(s))
 }
 
-// describeValue describes a YAML value for an error message.
-func describeValue(node *yaml.Node) string {
-	node = resolveAlias(node)
-	switch {
+// describeType describes a YAML value for an error message, without revealing it.
+func describeType(node *yaml.Node) string {
+	switch node = resolveAlias(node); {
 	case node.Kind == yaml.MappingNode:
 		return "a mapping"
 	case node.Kind == yaml.SequenceNode:
 		return "a list"
+	}
+	switch yaml11Tag(node) {
+	case "!!null":
+		return "empty"
+	case "!!bool":
+		return "a boolean"
+	case "!!int", "!!float":
+		return "a number"
+	case "!!binary":
+		return "binary data"
+	}
+	return "a string"
+}
+
+// describe is like describeType, but includes a scalar's value if d.showsValues is set.
+func (d *strictDecoder) describe(node *yaml.Node) string {
+	switch node = resolveAlias(node); {
+	case !d.showsValues || node.Kind != yaml.ScalarNode:
+		return describeType(node)
 	case yaml11Tag(node) == "!!bool":
 		return node.Value + ", which YAML parses as a boolean"
 	case yaml11Tag(node) == "!!int" || yaml11Tag(node) == "!!float":

@@ -63,7 +63,7 @@ func (m *mergeKeyExpander) sourceMappings(value *yaml.Node) []*yaml.Node {
 		var all []*yaml.Node
 		for _, each := range target.Content {
 			if resolveAlias(each).Kind != yaml.MappingNode {
-				m.fail(each.Line, "merges "+describeValue(each)+", want a mapping")
+				m.fail(each.Line, "merges "+describeType(each)+", want a mapping")
 				continue
 			}
 			all = append(all, resolveAlias(each))
@@ -71,7 +71,7 @@ func (m *mergeKeyExpander) sourceMappings(value *yaml.Node) []*yaml.Node {
 		return all
 	}
 	if target.Kind != yaml.MappingNode {
-		m.fail(value.Line, "merges "+describeValue(value)+", want a mapping")
+		m.fail(value.Line, "merges "+describeType(value)+", want a mapping")
 		return nil
 	}
 	return []*yaml.Node{target}

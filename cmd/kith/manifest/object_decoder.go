@@ -65,7 +65,7 @@ func (d *objectDecoder) decodeObject(at *objectLocation, kind string, to metav1.
 	before := len(d.validationErrors)
 	at.name = kindAndName(at.node, kind)
 	strict := strictDecoder{
-		fieldCache: d.fieldCache, lenientFields: lenient, allowsPlaceholders: at.allowsPlaceholders,
+		fieldCache: d.fieldCache, lenientFields: lenient, allowsPlaceholders: at.allowsPlaceholders, showsValues: mayShowValues(kind),
 		fail: func(line int, field, problem string) { d.addErrorAtLine(*at, line, field, problem) },
 		onUnknownField: func(line int, field string) {
 			field = kind + " " + withoutIndex(field)
@@ -77,6 +77,12 @@ func (d *objectDecoder) decodeObject(at *objectLocation, kind string, to metav1.
 	strict.decode(at.node, to)
 	duplicate := d.validateMetadata(*at, kind, to, before)
 	return !duplicate && (at.fromAPIServer || len(d.validationErrors) == before)
+}
+
+// mayShowValues reports whether errors in an object of this kind may quote its values. Only policies qualify, because
+// other objects can hold passwords, and errors end up in CI logs and in comments on pull requests.
+func mayShowValues(kind string) bool {
+	return isPolicyKind(kind) || kind == kinds.NodeFirewall || kind == kinds.EgressGateway
 }
 
 // withoutIndex removes the indexes from a field path: spec.containers[3].image becomes spec.containers[].image.
@@ -111,7 +117,7 @@ func (d *objectDecoder) validateMetadata(at objectLocation, kind string, o metav
 	if problems := validation.IsDNS1123Label(o.GetNamespace()); o.GetNamespace() != "" && len(problems) > 0 {
 		d.addFieldError(at, "metadata.namespace", problems[0])
 	}
-	d.validateLabels(at, o.GetLabels())
+	d.validateLabels(at, kind, o.GetLabels())
 	here := seenObject{location: fmt.Sprintf("%s:%d", at.file, at.lineOffset+at.node.Line), hash: contentHash(d.hashSeed, at.node)}
 	key := objectKey(kind, o.GetNamespace(), o.GetName())
 	first, twice := d.seenObjects[key]
@@ -150,7 +156,7 @@ func (d *objectDecoder) setNamespace(kind string, o metav1.Object) {
 	}
 }
 
-func (d *objectDecoder) validateLabels(at objectLocation, labels map[string]string) {
+func (d *objectDecoder) validateLabels(at objectLocation, kind string, labels map[string]string) {
 	_, meta := childNode(at.node, "metadata")
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		problems := append(validation.IsQualifiedName(key), validation.IsValidLabelValue(labels[key])...)
@@ -164,20 +170,24 @@ func (d *objectDecoder) validateLabels(at objectLocation, labels map[string]stri
 				line = name.Line
 			}
 		}
-		d.addErrorAtLine(at, line, "metadata.labels", fmt.Sprintf("%s=%q: %s", key, labels[key], problems[0]))
+		label := key
+		if mayShowValues(kind) {
+			label = fmt.Sprintf("%s=%q", key, labels[key])
+		}
+		d.addErrorAtLine(at, line, "metadata.labels", label+": "+problems[0])
 	}
 }
 
 func (d *objectDecoder) validateCIDR(at objectLocation, field, s string) {
 	if _, err := netip.ParsePrefix(s); err != nil {
-		d.addFieldError(at, field, fmt.Sprintf("%q is not a CIDR: use the form 10.244.1.0/24", s))
+		d.addFieldError(at, field, "is not a CIDR: use the form 10.244.1.0/24")
 	}
 }
 
 func (d *objectDecoder) appendParsedIP(at objectLocation, field, s string, to []netip.Addr) []netip.Addr {
 	a, err := netip.ParseAddr(s)
 	if err != nil {
-		d.addFieldError(at, field, fmt.Sprintf("%q is not an address", s))
+		d.addFieldError(at, field, "is not an address")
 		return to
 	}
 	return append(to, a.Unmap())

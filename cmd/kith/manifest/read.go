@@ -131,7 +131,7 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 		return
 	}
 	if at.node.Kind != yaml.MappingNode {
-		r.decoder.rejectNonManifest(at, "", "is "+describeValue(at.node)+", want an object")
+		r.decoder.rejectNonManifest(at, "", "is "+describeType(at.node)+", want an object")
 		r.unevaluated.addDocument(at, metav1.TypeMeta{})
 		return
 	}
@@ -185,7 +185,7 @@ func kindAndName(node *yaml.Node, kind string) string {
 
 func (r *reader) readList(at objectLocation, items *yaml.Node, preset metav1.TypeMeta) {
 	if items.Kind != yaml.SequenceNode && items.Tag != "!!null" {
-		r.decoder.addFieldError(at, "items", "is "+describeValue(items)+", want a list (not an alias)")
+		r.decoder.addFieldError(at, "items", "is "+describeType(items)+", want a list (not an alias)")
 		return
 	}
 	for _, item := range items.Content {

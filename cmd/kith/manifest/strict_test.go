@@ -64,8 +64,8 @@ func TestExactlyTheExpectedErrorsAreReported(t *testing.T) {
 			`:8: ClusterNetworkPolicy p: spec.ingress[0].action: "Allow" is not an action; use Accept, Deny or Pass`,
 			":10: ClusterNetworkPolicy p: spec.ingress[1].from: the list is empty; add at least one peer"}},
 		{"line of an invalid label in a selector", np + "  podSelector:\n    matchLabels:\n      a: b\n      example.com/c.d: e f\n", []string{":8: NetworkPolicy m/p: spec.podSelector.matchLabels.example.com/c.d: "}},
-		{"a name that is a number", "apiVersion: v1\nkind: Pod\nmetadata:\n  name: 123\n", []string{":4: Pod: metadata.name: is the number 123, want a string: quote it"}},
-		{"invalid timestamp", "apiVersion: v1\nkind: Pod\nmetadata: {name: a, creationTimestamp: soon}\n", []string{`:3: Pod a: metadata.creationTimestamp: is "soon", want a time like 2026-01-31T12:00:00Z`}},
+		{"a name that is a number", "apiVersion: v1\nkind: Pod\nmetadata:\n  name: 123\n", []string{":4: Pod: metadata.name: is a number, want a string: quote it"}},
+		{"invalid timestamp", "apiVersion: v1\nkind: Pod\nmetadata: {name: a, creationTimestamp: soon}\n", []string{`:3: Pod a: metadata.creationTimestamp: is a string, want a time like 2026-01-31T12:00:00Z`}},
 		{"list as port", np + "  podSelector: {}\n  ingress:\n  - ports: [{port: [80]}]\n", []string{":7: NetworkPolicy m/p: spec.ingress[0].ports[0].port: is a list, want a number, or a name in quotes"}},
 	}
 	for _, tt := range tests {

@@ -37,7 +37,7 @@ func escapeNewlines(text string) string {
 
 // yamlSyntaxError converts an error of the YAML library ("yaml: line 3: …") to a Mistake.
 func yamlSyntaxError(file string, err error) *Mistake {
-	text := strings.TrimPrefix(err.Error(), "yaml: ")
+	text := strings.TrimPrefix(withoutQuotedInput(err), "yaml: ")
 	m := &Mistake{File: file, Line: 1, Problem: "not YAML: " + text}
 	if part := regexp.MustCompile(`^line (\d+): (.*)`).FindStringSubmatch(text); part != nil {
 		m.Problem = "not YAML: " + part[2]
@@ -46,6 +46,19 @@ func yamlSyntaxError(file string, err error) *Mistake {
 		}
 	}
 	return m
+}
+
+// withoutQuotedInput returns the message of an error of the YAML library, without the input that it quotes. An unquoted
+// password that starts with * is an alias, so even the name of an anchor can be a secret.
+func withoutQuotedInput(err error) string {
+	switch text := err.Error(); {
+	case strings.Contains(text, "unknown anchor"):
+		return "yaml: an alias refers to an unknown anchor: quote a value that starts with *"
+	case strings.Contains(text, "cannot decode"), strings.Contains(text, "invalid map key"):
+		return "yaml: a value has the wrong type"
+	default:
+		return text
+	}
 }
 
 // pathSegment matches one segment of a field path: a key, or an index in brackets.
