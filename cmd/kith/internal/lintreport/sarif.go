@@ -2,6 +2,7 @@ package lintreport
 
 import (
 	"net/url"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,8 +17,8 @@ func sarif(r lint.Report) object {
 	rules, results, notifications := []object{}, []object{}, []object{}
 	for _, c := range lint.Checks() {
 		rules = append(rules, object{
-			"id": c.Code, "shortDescription": object{"text": c.Summary}, "fullDescription": object{"text": c.Summary},
-			"help": object{"text": c.Details, "markdown": c.Details},
+			"id": c.Code, "shortDescription": sarifMessage(c.Summary), "fullDescription": sarifMessage(c.Summary),
+			"help": object{"text": sarifMessage(c.Details)["text"], "markdown": c.Details},
 		})
 	}
 	for _, f := range slices.Concat(r.Findings, r.Warnings) {
@@ -25,13 +26,9 @@ func sarif(r lint.Report) object {
 		if f.Code.IsWarning() {
 			level = "note" // code scanning can be set to fail on the level of the findings
 		}
-		location := object{"logicalLocations": []object{{"fullyQualifiedName": f.Object.String(), "kind": "resource"}}}
-		if f.File != "" {
-			uri := url.URL{Path: filepath.ToSlash(filepath.Clean(f.File))}
-			if filepath.IsAbs(f.File) {
-				uri.Scheme = "file"
-			}
-			location["physicalLocation"] = object{"artifactLocation": object{"uri": uri.String()}, "region": object{"startLine": f.Line}}
+		location := object{
+			"logicalLocations": []object{{"fullyQualifiedName": f.Object.String(), "kind": "resource"}},
+			"physicalLocation": object{"artifactLocation": object{"uri": artifactURI(f.Location)}, "region": object{"startLine": max(f.Line, 1)}},
 		}
 		results = append(results, object{"ruleId": f.Code, "level": level, "message": sarifMessage(body(f)), "locations": []object{location}})
 	}
@@ -45,7 +42,21 @@ func sarif(r lint.Report) object {
 	}}}
 }
 
-// sarifMessage returns a message without links. SARIF reads [text](target) as a link even in plain text.
+// artifactURI returns the URI of a location's file. GitHub rejects a whole log if a result has none, but does not
+// require the file to exist, so an object from a cluster gets the path cluster/NAMESPACE/KIND/NAME.
+func artifactURI(l lint.Location) string {
+	uri := url.URL{Path: filepath.ToSlash(filepath.Clean(l.File))}
+	switch {
+	case l.File == "":
+		uri.Path = path.Join("cluster", l.Object.Namespace, l.Object.Kind, l.Object.Name)
+	case filepath.IsAbs(l.File):
+		uri.Scheme = "file"
+	}
+	return uri.String()
+}
+
+// sarifMessage returns a message without placeholders or links. SARIF reads {0} as a placeholder unless its braces are
+// doubled (section 3.11.5), and [text](target) as a link even in plain text (section 3.11.6).
 func sarifMessage(text string) object {
-	return object{"text": strings.ReplaceAll(strings.TrimSpace(text), "](", "] (")}
+	return object{"text": strings.NewReplacer("{", "{{", "}", "}}", "](", "] (").Replace(strings.TrimSpace(text))}
 }
