@@ -12,6 +12,8 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/kubernetes/scheme"
 )
 
 // declaringResources returns, by API group, what lint reads besides a Snapshot: the objects that declare connections,
@@ -41,7 +43,7 @@ func declaringResources() map[string][]string {
 // Declarations is the input of lint.
 type Declarations struct {
 	Lists                io.Reader // for manifest.Live
-	Unread               []string  // describes what the user may not list
+	Unread               []string  // describes what the user may not list, and what is unavailable
 	LacksForeignPolicies bool      // Unread includes another plugin's policies
 }
 
@@ -53,7 +55,7 @@ func (c *Client) Declarations(ctx context.Context, fallback ...string) (d Declar
 	if err != nil {
 		return d, err
 	}
-	resources, err := c.served(ctx, declaringResources())
+	resources, unavailable, err := c.served(ctx, declaringResources())
 	if err != nil {
 		return d, err
 	}
@@ -73,48 +75,80 @@ func (c *Client) Declarations(ctx context.Context, fallback ...string) (d Declar
 		})
 	}
 	group.Wait()
-	parts := []io.Reader{s.Manifests()}
+	parts, readFromStorage := []io.Reader{s.Manifests()}, map[schema.GroupResource]bool{}
 	for i, r := range resources {
 		// A cluster-scoped resource is not found in a namespace.
 		if err := errs[i]; apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			forbidden = append(forbidden, r.Resource)
-			if strings.HasSuffix(r.Resource, "networkpolicies") && r.Group != "policy.networking.k8s.io" {
-				d.LacksForeignPolicies = true
-			}
+			d.LacksForeignPolicies = d.LacksForeignPolicies || isForeignPolicy(r)
+		} else if isUnavailable(r.Group, err) {
+			unavailable = append(unavailable, r)
 		} else if err != nil {
 			return d, err
+		} else if r.Group == calicoStorageGroup && !usedFallback[i] {
+			readFromStorage[NewResource(calicoAPIGroup, r.Resource).GroupResource()] = true
 		}
 		parts = append(parts, strings.NewReader("\n"), bytes.NewReader(lists[i]))
 	}
+	unavailable = slices.DeleteFunc(unavailable, func(r Resource) bool { return readFromStorage[r.GroupResource()] })
 	if !s.HasAllPods() || s.lacks(NetworkPolicies) || slices.Contains(usedFallback, true) {
 		forbidden = slices.Insert(forbidden, 0, "objects outside namespace "+strings.Join(fallback, ", "))
 	}
+	d.Lists = io.MultiReader(parts...)
+	d.describeUnread(forbidden, unavailable)
+	return d, nil
+}
+
+func (d *Declarations) describeUnread(forbidden []string, unavailable []Resource) {
+	d.LacksForeignPolicies = d.LacksForeignPolicies || slices.ContainsFunc(unavailable, isForeignPolicy)
 	if d.LacksForeignPolicies {
 		d.Unread = []string{"all declared connections, because another plugin's policies may allow them"}
 	}
 	if len(forbidden) > 0 {
 		d.Unread = append(d.Unread, "what you may not list: "+strings.Join(forbidden, ", "))
 	}
-	d.Lists = io.MultiReader(parts...)
-	return d, nil
+	var names []string
+	for _, r := range unavailable {
+		names = append(names, r.String())
+	}
+	if len(names) > 0 {
+		d.Unread = append(d.Unread, "resources whose API is unavailable: "+strings.Join(names, ", "))
+	}
+}
+
+// Calico's aggregated API serves the policies that it stores in custom resources of the same names.
+const calicoAPIGroup, calicoStorageGroup = "projectcalico.org", "crd.projectcalico.org"
+
+func isForeignPolicy(r Resource) bool {
+	return strings.HasSuffix(r.Resource, "networkpolicies") && r.Group != "policy.networking.k8s.io"
+}
+
+// isUnavailable reports whether err means that the server of an add-on's API group is down, such as an aggregated API
+// server or a conversion webhook. The same error in a built-in group means that the API server itself is failing.
+func isUnavailable(group string, err error) bool {
+	isServerError := apierrors.IsServiceUnavailable(err) || apierrors.IsInternalError(err) || apierrors.IsTimeout(err)
+	return isServerError && !scheme.Scheme.IsGroupRegistered(group)
 }
 
 // served returns the preferred version of each wanted resource that the API server has. A list cannot tell, because
-// RBAC also forbids listing a resource that does not exist.
-func (c *Client) served(ctx context.Context, wanted map[string][]string) (all []Resource, err error) {
+// RBAC also forbids listing a resource that does not exist. unavailable has the wanted resources that may be in a
+// version whose server is down.
+func (c *Client) served(ctx context.Context, wanted map[string][]string) (all, unavailable []Resource, err error) {
 	var groups metav1.APIGroupList
 	if err := c.API.Discovery().RESTClient().Get().AbsPath("/apis").Do(ctx).Into(&groups); err != nil {
-		return nil, fmt.Errorf("discover API groups: %w", err)
+		return nil, nil, fmt.Errorf("discover API groups: %w", err)
 	}
 	for _, group := range groups.Groups {
-		missing := slices.Clone(wanted[group.Name])
+		missing, isDown := slices.Clone(wanted[group.Name]), false
 		for _, v := range group.Versions {
 			if len(missing) == 0 {
 				break
 			}
 			var list metav1.APIResourceList
-			if err := c.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list); err != nil {
-				return nil, fmt.Errorf("discover API %s: %w", v.GroupVersion, err)
+			if err := c.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list); isUnavailable(group.Name, err) {
+				isDown = true
+			} else if err != nil {
+				return nil, nil, fmt.Errorf("discover API %s: %w", v.GroupVersion, err)
 			}
 			for _, found := range list.APIResources {
 				if i := slices.Index(missing, found.Name); i >= 0 {
@@ -124,6 +158,11 @@ func (c *Client) served(ctx context.Context, wanted map[string][]string) (all []
 				}
 			}
 		}
+		if isDown {
+			for _, name := range missing {
+				unavailable = append(unavailable, NewResource(group.Name, name))
+			}
+		}
 	}
-	return all, nil
+	return all, unavailable, nil
 }

@@ -18,9 +18,10 @@ func routeResources() map[string][]string {
 }
 
 // Frontends returns the Services and routes, for manifest.Source.Listed. A resource that the user may not list
-// cluster-wide is read from the fallback namespaces. unchecked describes each resource that is forbidden there too.
+// cluster-wide is read from the fallback namespaces. unchecked describes each resource that is forbidden there too,
+// or whose API is unavailable.
 func (c *Client) Frontends(ctx context.Context, fallback []string) (lists []byte, unchecked []string, err error) {
-	routes, err := c.served(ctx, routeResources())
+	routes, unavailable, err := c.served(ctx, routeResources())
 	if err != nil && !apierrors.IsForbidden(err) && !apierrors.IsNotFound(err) {
 		return nil, nil, err
 	}
@@ -29,10 +30,15 @@ func (c *Client) Frontends(ctx context.Context, fallback []string) (lists []byte
 		switch {
 		case apierrors.IsForbidden(err):
 			unchecked = append(unchecked, fmt.Sprintf("%s, which show how outside clients arrive", r))
+		case isUnavailable(r.Group, err):
+			unavailable = append(unavailable, r)
 		case err != nil && !apierrors.IsNotFound(err):
 			return nil, nil, err
 		}
 		lists = slices.Concat(lists, list, []byte("\n"))
+	}
+	for _, r := range unavailable {
+		unchecked = append(unchecked, fmt.Sprintf("%s (the API is unavailable)", r))
 	}
 	return lists, unchecked, nil
 }
