@@ -34,7 +34,8 @@ func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 			"such as to a HelmRelease, and errors in only OLD are listed as not compared, and do not affect the exit code.\n" +
 			"Neither do the findings of kith policy lint that the change introduces, which are shown too.\n" +
 			"The cluster is contacted only with --live. Each file and each git path may have up to 256 MiB.\n" +
-			fmt.Sprintf("The exit code is 0 if no change is found, %d if one is, and %d if the input is invalid or too complex.", exitDifferent, exitUsage),
+			fmt.Sprintf("The exit code is 0 if no change is found, %d if one is, and %d if the input is invalid or too complex, or\n"+
+				"if placeholders hide the result.", exitDifferent, exitUsage),
 		Example: c.examples(
 			"policy diff main:deploy deploy                               # a branch, with its workloads",
 			"policy diff main:policies policies -f workloads/ -o markdown # for a pull request",

@@ -112,7 +112,7 @@ func TestDiffComparesTheRepairOfAnInvalidVersion(t *testing.T) {
 	}{
 		{from("192.0.2.«1→0»/24"), exitReady, []string{repaired, "has host bits"}},
 		{from("192.0.2.1/«24→32»"), exitDifferent, []string{repaired, "- from 192.0.2.0/24 except 192.0.2.1/32"}},
-		{from("192.0.2.0«→/24»"), exitDifferent, []string{repaired, "+ from 192.0.2.0/24"}},
+		{from("192.0.2.0«→/24»"), exitDifferent, []string{repaired, "- from 0.0.0.0/0 except 192.0.2.0/24"}},
 		{from("192.0.2.0/24«]→»"), exitDifferent, []string{repaired, "not YAML"}},
 		{from("192.0.2.0/24") + "«" + labPolicy("a", "") + "→»", exitDifferent, []string{repaired, "+ from 192.0.2.0/24"}},
 		{labObject("kith.network/v1alpha1 EgressGateway", "a", gateway), exitDifferent, []string{repaired}},

@@ -23,6 +23,7 @@ func agentConfig(at objectLocation) string {
 func (r *reader) readAgentConfig(at objectLocation) {
 	values, err := configvalues.Parse(agentConfig(at))
 	if err != nil {
+		defer r.decoder.setOutcome(len(r.decoder.validationErrors), objectStored)
 		r.decoder.addFieldError(at, "data", "kith.yaml: "+withoutQuotedInput(err))
 	}
 	r.objects.cluster.IgnoreTenantAudit = r.objects.cluster.IgnoreTenantAudit || values.IgnoresTenantAudit()

@@ -12,7 +12,9 @@ import (
 // of two objects end up in one mapping, and many YAML parsers silently keep only the last value. If the object is a
 // List, list is its items node, which is skipped because each item is checked separately.
 func (d *objectDecoder) rejectDuplicateKeys(at objectLocation, list *yaml.Node) {
+	since := len(d.validationErrors)
 	d.checkKeysBelow(at, nil, at.node, list)
+	d.setOutcome(since, objectStored) // kubectl sends only the last value
 }
 
 // fieldPath is the path of a field, as a linked list from the last segment to the first. This avoids building a string

@@ -106,6 +106,9 @@ func (d *objectDecoder) decodeEgressGateway(at objectLocation) (parsed egress.Ob
 		d.addErrorAtLine(at, lineOf(at.node, "spec"), "", parsed.Message)
 		if isFromAPIServer(&o) {
 			d.downgradeToNotes(before)
+		} else if d.readsOldVersion && isStorableGateway(o.Spec) {
+			d.setOutcome(before, objectStored)
+			return parsed, true
 		}
 	}
 	return parsed, parsed.Accepted()

@@ -96,6 +96,9 @@ type Manifests struct {
 	// UnevaluatedChanges names the documents and files that differ from the other version, and whose effect the other
 	// fields do not show. ReadVersions sets it. The first version lists only what the second does not.
 	UnevaluatedChanges []string
+	// UnknownChanges names the fields whose placeholders hide the effect of a change. ReadVersions sets it in the second
+	// version.
+	UnknownChanges []string
 	// Refused maps each policy that the agents would not enforce as written to its first error.
 	Refused map[policy.Name]string
 	// MaxElements is the limit on a policy's size that was applied.
@@ -132,7 +135,8 @@ func Read(s Source) (Manifests, error) {
 // paths, which may be an empty directory. Pipes are read only once, and a pod without status.podIP gets the same
 // placeholder IP in both versions. A workload that has no replicas in either version counts as one pod.
 //
-// A Mistake in only the first version is one of its Omissions, so that a change that repairs it can be compared.
+// A Mistake in only the first version is one of its Omissions, so that a change that repairs it can be compared. An
+// object that the API server would reject is then absent. A Mistake that a placeholder causes remains an error.
 func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) {
 	var readers [2]*reader
 	once, seed := pipeCache{}, maphash.MakeSeed()
@@ -144,21 +148,23 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		}
 		r := newReader(shared)
 		r.unevaluated = &unevaluatedInput{seed: seed, root: path, scalars: map[string]bool{}}
+		r.unevaluated.deciding = decidingFields{byName: map[string]decidingField{}, selectorWords: map[string]bool{}}
+		r.decoder.readsOldVersion = v == 0
 		if err := r.loadFiles(shared, files, once); err != nil {
 			return out, err
 		}
 		r.unevaluated.addUnreadFiles(files)
 		readers[v] = r
 	}
+	readers[0].objects.keepLastDefinitions()
 	scaleUpIdleWorkloads(readers[0].objects, readers[1].objects)
 	mergeNotes(readers[0].notes, readers[1].notes, paths)
-	readers[0].objects.keepLastDefinitions()
 	for v, r := range readers {
 		out[v] = r.finish(shared.PodCIDRs, readers[1-v].objects)
 	}
-	repaired, ok := repairedErrors(readers[0].decoder.validationErrors)
-	if !ok {
-		return out, errors.Join(readers[0].decoder.validationErrors...)
+	repaired, err := readers[0].decoder.describeOldErrors()
+	if err != nil {
+		return out, err
 	}
 	if err := errors.Join(readers[1].decoder.validationErrors...); err != nil {
 		return out, err
@@ -168,6 +174,7 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		out[v].Notes = append(assumptionsNote(readers[0].notes.assumed, readers[1].notes.assumed), out[v].Notes...)
 	}
 	out[0].UnevaluatedChanges, out[1].UnevaluatedChanges = unevaluatedChanges(readers[0].unevaluated, readers[1].unevaluated)
+	out[1].UnknownChanges = unknownChanges(readers[0].unevaluated.deciding, readers[1].unevaluated.deciding)
 	return out, nil
 }
 

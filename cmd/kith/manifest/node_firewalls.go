@@ -48,7 +48,11 @@ func (d *objectDecoder) decodeNodeFirewall(at objectLocation, t metav1.TypeMeta)
 	f.Errors = slices.DeleteFunc(f.Errors, func(e nodefirewall.FieldError) bool { return at.skipsValue(e.Field) })
 	const maxErrors = 20
 	for _, e := range f.Errors[:min(len(f.Errors), maxErrors)] {
+		since := len(d.validationErrors)
 		d.addFieldError(at, e.Field, e.Message)
+		if isFromAPIServer(&o) || isStorableFirewallField(at.node, e.Field) {
+			d.setOutcome(since, objectStored)
+		}
 	}
 	if len(f.Errors) == 0 {
 		explicitRules{d, at, o.Explicit, o.MatchAll}.checkFirewall(f)

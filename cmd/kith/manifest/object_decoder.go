@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"go.yaml.in/yaml/v3"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -22,15 +23,17 @@ type objectDecoder struct {
 	allowHostBits    bool
 	notes            *inputNotes
 	validationErrors []error
-	seenObjects      map[string]seenObject // keyed by objectKey
-	hashSeed         maphash.Seed          // seed for the objects' content hashes
+	readsOldVersion  bool                   // see old_version.go
+	outcomes         map[error]errorOutcome // of validationErrors
+	seenObjects      map[string]seenObject  // keyed by objectKey
+	hashSeed         maphash.Seed           // seed for the objects' content hashes
 	fieldCache       map[reflect.Type]map[string][]int
 	specSchema       *crdSchema // cached by clusterPolicySchema
 }
 
 func newObjectDecoder(defaultNamespace string, notes *inputNotes) *objectDecoder {
 	return &objectDecoder{
-		defaultNamespace: defaultNamespace, notes: notes,
+		defaultNamespace: defaultNamespace, notes: notes, outcomes: map[error]errorOutcome{},
 		seenObjects: map[string]seenObject{}, hashSeed: maphash.MakeSeed(), fieldCache: map[reflect.Type]map[string][]int{},
 	}
 }
@@ -52,6 +55,9 @@ func (d *objectDecoder) rejectNonManifest(at objectLocation, field, problem stri
 	t := metav1.TypeMeta{APIVersion: stringField(at.node, "apiVersion"), Kind: stringField(at.node, "kind")}
 	isPolicy := policyGroup.MatchString(t.APIVersion) || strings.HasSuffix(t.Kind, "NetworkPolicy") || isPolicyKind(t.Kind)
 	if !at.inDirectory || isPolicy || mayBeKithKind(t) {
+		if at.node.Kind == yaml.ScalarNode && containsPlaceholder(at.node) {
+			defer d.setOutcome(len(d.validationErrors), objectUnknown)
+		}
 		d.addFieldError(at, field, problem)
 		return
 	}
@@ -76,7 +82,7 @@ func (d *objectDecoder) decodeObject(at *objectLocation, kind string, to metav1.
 	}
 	strict.decode(at.node, to)
 	duplicate := d.validateMetadata(*at, kind, to, before)
-	return !duplicate && (at.fromAPIServer || len(d.validationErrors) == before)
+	return !duplicate && (at.fromAPIServer || d.isUsable(before))
 }
 
 // mayShowValues reports whether errors in an object of this kind may quote its values. Only policies qualify, because
@@ -128,6 +134,7 @@ func (d *objectDecoder) validateMetadata(at objectLocation, kind string, o metav
 		d.notes.duplicateCount++
 		return true
 	default:
+		defer d.setOutcome(len(d.validationErrors), objectStored)
 		d.addFieldError(at, "", "is already defined at "+first.location)
 	}
 	return false

@@ -27,7 +27,11 @@ func (r *reader) readNetworkPolicy(at objectLocation) {
 		defer r.decoder.downgradeToNotes(len(r.decoder.validationErrors))
 	}
 	p, problems := policykube.Translate(&o)
+	decoded := len(r.decoder.validationErrors)
 	r.addPolicy(at, p, problems, before)
+	if len(problems) > 0 && isStorableNetworkPolicy(&o) {
+		r.decoder.setOutcome(decoded, objectStored)
+	}
 	r.objects.recordLimitedPolicy(at, p, &o)
 	r.collectPolicy(at, p, &o)
 	r.decoder.validateStrictly(at, &o)
@@ -38,6 +42,13 @@ func (r *reader) readNetworkPolicy(at objectLocation) {
 }
 
 func (r *reader) readClusterNetworkPolicy(at objectLocation) {
+	if d := r.decoder; d.readsOldVersion {
+		since := len(d.validationErrors)
+		at.name = kindAndName(at.node, "ClusterNetworkPolicy")
+		d.rejectNullSelectorFields(at, since)
+		d.setOutcome(since, objectStored)
+		dropNullFields(at.node)
+	}
 	var o policyv1alpha2.ClusterNetworkPolicy
 	before := len(r.decoder.validationErrors)
 	if !r.decoder.decodeObject(&at, "ClusterNetworkPolicy", &o, "status") && len(r.decoder.validationErrors) == before {
@@ -53,12 +64,16 @@ func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 		defer r.decoder.downgradeToNotes(len(r.decoder.validationErrors))
 	}
 	p, problems := policykube.TranslateCluster(&o)
+	decoded := len(r.decoder.validationErrors)
 	r.addPolicy(at, p, problems, before)
 	r.objects.recordLimitedPolicy(at, p, &o)
 	r.collectPolicy(at, p, nil)
 	if spec != nil {
 		r.decoder.validateSpec(at, r.decoder.clusterPolicySchema(), before)
 		r.decoder.rejectNullSelectorFields(at, before)
+		if len(r.decoder.validationErrors) > decoded && r.decoder.isStorableClusterPolicy(spec, problems) {
+			r.decoder.setOutcome(decoded, objectStored)
+		}
 	}
 }
 

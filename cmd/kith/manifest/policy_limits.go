@@ -38,6 +38,7 @@ func (r *reader) reportLimitProblems(p policy.Policy, problems []policykube.Prob
 	for _, problem := range problems {
 		at, before := r.objects.limitedPolicyLocations[p.Key()], len(r.decoder.validationErrors)
 		r.decoder.addFieldError(at, problem.Field, problem.Message+"; "+problem.Fix)
+		r.decoder.setOutcome(before, objectStored)
 		r.objects.refused[p.Key()] = cmp.Or(r.objects.refused[p.Key()], problem.Field+": "+problem.Message+"; "+problem.Fix)
 		if at.fromAPIServer {
 			r.decoder.downgradeToNotes(before)

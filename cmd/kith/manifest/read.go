@@ -95,6 +95,9 @@ func (r *reader) readDocuments(f inputFile, data []byte) {
 				m.Problem = templateProblem
 			}
 			r.decoder.validationErrors = append(r.decoder.validationErrors, m)
+			if r.decoder.readsOldVersion && p.isValidOnceSubstituted() {
+				r.decoder.outcomes[m] = objectUnknown
+			}
 		}
 	}
 }
@@ -145,7 +148,13 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	}
 	named := at
 	named.name = kindAndName(at.node, t.Kind)
+	since := len(r.decoder.validationErrors)
 	r.decoder.rejectDuplicateKeys(named, items)
+	if r.decoder.readsOldVersion && len(r.decoder.validationErrors) > since {
+		keepLastKeys(at.node)
+		r.readObject(at, preset) // its type may have changed
+		return
+	}
 	switch {
 	case t == (metav1.TypeMeta{}) && at.inDirectory && embedsPolicy(at.node):
 		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, at.file)
@@ -166,7 +175,12 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 		if r.lint != nil {
 			r.collectForLint(at, t)
 		}
-		if evaluated := r.readByKind(at, t); evaluated {
+		r.unevaluated.addDecidingFields(at, t)
+		read := r.readByKind
+		if r.decoder.readsOldVersion {
+			read = r.readOldObject
+		}
+		if evaluated := read(at, t); evaluated {
 			r.unevaluated.addRemainder(at, t)
 			return
 		}
@@ -211,6 +225,7 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) (evaluated boo
 	}
 	switch {
 	case strings.HasPrefix(t.Kind, "ENC["):
+		defer r.decoder.setOutcome(len(r.decoder.validationErrors), objectUnknown)
 		r.decoder.addFieldError(at, "", "is encrypted with SOPS: decrypt it first")
 	case r.intercept != nil && r.intercept(Object{t, at.file, at.lineOffset, at.node}):
 	case t.APIVersion == "v1" && t.Kind == "Namespace":

@@ -54,6 +54,7 @@ func (d *objectDecoder) validateIPBlocks(at objectLocation, field string, peers 
 func (d *objectDecoder) validateBlockCIDR(at objectLocation, field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err == nil && p != p.Masked() {
+		defer d.setOutcome(len(d.validationErrors), objectStored) // by API servers before 1.36
 		if d.allowHostBits {
 			defer d.downgradeToNotes(len(d.validationErrors))
 		}

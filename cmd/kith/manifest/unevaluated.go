@@ -29,6 +29,7 @@ type unevaluatedInput struct {
 	evaluatedSum uint64
 	// selectsReplicas means that a policy has a label that tells the pods of a StatefulSet apart.
 	selectsReplicas bool
+	deciding        decidingFields
 }
 
 // unevaluatedEntry is a file, a document, or a part of an object.

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/internal/phrase"
-	"github.com/kithnet/kith/policy"
 )
 
 // assumptions records what was filled in because manifests usually lack it.
@@ -69,30 +68,4 @@ func mergeNotes(before, after *inputNotes, roots [2]string) {
 		clear(n.ignoredKinds)
 		n.emptyFiles = slices.DeleteFunc(n.emptyFiles, func(name string) bool { return name == os.DevNull })
 	}
-}
-
-// keepLastDefinitions removes all but the last definition of each policy, as kubectl apply does. Only an invalid version
-// has several.
-func (o *objectSet) keepLastDefinitions() {
-	seen := map[policy.Name]bool{}
-	for i, p := range slices.Backward(o.cluster.Policies) {
-		if seen[p.Key()] {
-			o.cluster.Policies = slices.Delete(o.cluster.Policies, i, i+1)
-		}
-		seen[p.Key()] = true
-	}
-}
-
-// repairedErrors describes the errors of the old version as an omission. ok is false if the version needs rendering, or
-// if an error is not in a manifest, because then the command is at fault and not the files.
-func repairedErrors(all []error) (omission noteList, ok bool) {
-	var texts []string
-	for _, err := range all {
-		if m, isMistake := err.(*Mistake); !isMistake || renderCommand.MatchString(m.Problem) {
-			return nil, false
-		}
-		texts = append(texts, err.Error())
-	}
-	omission.addList("the invalid parts of the old version, so the cluster's state before the change may differ", texts)
-	return omission, true
 }

@@ -23,6 +23,8 @@ type workload struct {
 	labels   [2]map[string]string // the labels that the controller would give its first and second pod
 	replicas int32
 	finished bool
+	// hasGeneratedName means that other workloads may have the same name here.
+	hasGeneratedName bool
 }
 
 // workloadObject holds the fields of Deployments, StatefulSets, DaemonSets, ReplicaSets, Jobs and CronJobs that are
@@ -69,6 +71,7 @@ func (r *reader) readWorkload(at objectLocation, kind string) {
 		return
 	}
 	w := workload{kind: kind, owner: metav1.GetControllerOf(&o), replicas: replicasOrDefault(o.Spec.Replicas)}
+	w.hasGeneratedName = o.GenerateName != ""
 	template := o.Spec.Template
 	switch kind {
 	case "Job":

@@ -24,6 +24,13 @@ func diffInvocations() []invocation {
 		{args: diff + "invalid.yaml policy.yaml -f pods.yaml", since: v010, corrections: []correction{{
 			until: v050, differences: []string{"exit 2 became 1"},
 			wrongResult: "A change that repaired an invalid policy failed.",
+		}, {
+			since: v060, until: v060, differences: []string{"$.changes", "$.omitted[]"},
+			wrongResult: "An old policy that the API server rejects counted as enforced.",
+		}}},
+		{args: diff + "firewall-placeholder.yaml firewall.yaml -f pods.yaml", since: v030, isRefused: true, corrections: []correction{{
+			since: v060, until: v060, differences: []string{"exit 0 became 2", "$.changes", "$.omitted"},
+			wrongResult: "An old NodeFirewall with a placeholder was compared as if the field were empty.",
 		}}},
 		{args: diff + "service-5432.yaml service-5433.yaml -f pods.yaml", since: v010},
 		{args: diff + "service-5432.yaml service-5433.yaml -f pods.yaml -f policy.yaml", since: v010, corrections: []correction{{

@@ -37,6 +37,10 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	for _, name := range slices.Concat(after.UnevaluatedChanges, before.UnevaluatedChanges) {
 		r.omissions = append(r.omissions, "a change to "+name)
 	}
+	for _, field := range after.UnknownChanges {
+		r.hasUnknownChanges = true
+		r.giveUp("the effect of a placeholder in " + field + "; substitute it in both versions")
+	}
 	if isEmpty(before) && isEmpty(after) {
 		problem := fmt.Errorf("neither %s nor %s contains a supported policy, a workload or a pod", o.Old, o.New)
 		if len(r.omissions) == 0 {
@@ -107,7 +111,7 @@ func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Man
 		return versions, revisionError{revisionError{err, at[0]}, at[1]}
 	}
 	for v, m := range versions {
-		for _, texts := range [][]string{m.Notes, m.Omissions, m.UnevaluatedChanges} {
+		for _, texts := range [][]string{m.Notes, m.Omissions, m.UnevaluatedChanges, m.UnknownChanges} {
 			for i := range texts {
 				texts[i] = at[1-v].restorePaths(at[v].restorePaths(texts[i]))
 			}

@@ -25,6 +25,7 @@ type DiffReport struct {
 	gatewayChanges     []Change
 	findings           []lint.Finding // those that only the new version has
 	inconclusive       bool
+	hasUnknownChanges  bool       // a placeholder hides the effect of a change
 	omissions          []string   // input that was not compared
 	flowGaps           []string   // reasons why the counts in lineUsage may be too low
 	lineUsage          []diff.Use // recorded traffic for each of result.Lines; nil without flow records
@@ -86,7 +87,8 @@ func (r DiffReport) Changed() bool {
 	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges)+len(r.serviceChanges)+len(r.firewallChanges)+len(r.gatewayChanges) > 0
 }
 
-// Inconclusive reports whether the input was too complex to compare, or had nothing that can be compared.
+// Inconclusive reports whether the input was too complex to compare, had nothing that can be compared, or had a
+// placeholder that hides the effect of a change.
 func (r DiffReport) Inconclusive() bool { return r.inconclusive }
 
 // giveUp records what could not be compared, and makes the report inconclusive.
@@ -230,13 +232,14 @@ func (r DiffReport) Print(w io.Writer, format output.Format) error {
 	switch {
 	case format.Structured():
 		return format.Write(w, struct {
-			Changes  []Change       `json:"changes"`
-			Gone     []string       `json:"gone,omitempty"`
-			New      []string       `json:"new,omitempty"`
-			Omitted  []string       `json:"omitted,omitempty"`
-			Missing  []string       `json:"missing,omitempty"`
-			Findings []lint.Finding `json:"findings,omitempty"`
-		}{all, r.result.Gone, r.result.Fresh, r.omissions, r.flowGaps, r.findings})
+			Changes      []Change       `json:"changes"`
+			Gone         []string       `json:"gone,omitempty"`
+			New          []string       `json:"new,omitempty"`
+			Omitted      []string       `json:"omitted,omitempty"`
+			Missing      []string       `json:"missing,omitempty"`
+			Findings     []lint.Finding `json:"findings,omitempty"`
+			Inconclusive bool           `json:"inconclusive,omitempty"`
+		}{all, r.result.Gone, r.result.Fresh, r.omissions, r.flowGaps, r.findings, r.inconclusive})
 	case format == "markdown":
 		r.printMarkdown(w, withoutRepeats(all))
 	default:
@@ -285,6 +288,8 @@ func (r DiffReport) summary(all []Change) string {
 		}
 	}
 	switch {
+	case len(all) == 0 && r.hasUnknownChanges:
+		return "The effect of the change is unknown."
 	case len(all) == 0 && len(r.notCompared()) > 0:
 		return "No changes found, but some input was not compared."
 	case len(all) == 0:
