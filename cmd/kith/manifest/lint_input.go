@@ -21,7 +21,7 @@ func newLintInput(s Source) *lint.Input {
 	}
 	return &lint.Input{
 		Policies: map[policy.Name]lint.PolicySource{}, ConfigMaps: map[lint.Object][]lint.Address{}, ChartValues: map[string][]lint.Address{},
-		Ignored: map[lint.Object]string{}, Generators: map[string][]lint.Object{}, HasChart: map[string]bool{}, OwnHosts: map[string]bool{},
+		Ignored: map[lint.Object]string{}, Generators: map[string][]lint.Generator{}, HasChart: map[string]bool{}, OwnHosts: map[string]bool{},
 		IngressClasses: map[string]string{},
 		Roles:          map[lint.Object][]lint.Object{}, ConfigReaders: map[lint.Object]bool{}, WithoutToken: map[lint.Object]bool{}, Endpoints: map[lint.Object][]lint.ServiceEndpoint{},
 	}

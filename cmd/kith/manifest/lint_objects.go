@@ -82,7 +82,7 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 		in.Foreign = append(in.Foreign, o.foreignPolicies()...)
 	case mayCreatePods(t):
 		namespace := cmp.Or(textAt(at.node, "spec.targetNamespace", "spec.destination.namespace", "spec.template.spec.destination.namespace"), o.Namespace)
-		in.Generators[namespace] = append(in.Generators[namespace], o.Object)
+		in.Generators[namespace] = append(in.Generators[namespace], o.generators(group)...)
 		if len(nodesAt(at.node, "spec.chart", "spec.chartRef", "spec.source.chart", "spec.sources.chart")) > 0 {
 			in.HasChart[namespace] = true
 			for _, values := range nodesAt(at.node, "spec.values", "spec.source.helm.valuesObject", "spec.sources.helm.valuesObject") {

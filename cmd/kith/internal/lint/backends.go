@@ -135,7 +135,11 @@ func (l *linter) possibleNeighbors(b Backend) []pod {
 	case b.Object.Kind == "VirtualService":
 		clientName = istioGatewayName
 	}
-	if clientName.MatchString(fmt.Sprint(namespace, l.Generators[namespace])) {
+	// An installer's name tells what it installs. The name of any other resource tells only what it is for.
+	mayCreateClient := func(g Generator) bool {
+		return clientName.MatchString(g.Kind) || g.IsInstaller && clientName.MatchString(g.Name)
+	}
+	if clientName.MatchString(namespace) || slices.ContainsFunc(l.Generators[namespace], mayCreateClient) {
 		return []pod{l.standIn(namespace, nil)}
 	}
 	all := where(l.pods[namespace], func(p pod) bool {

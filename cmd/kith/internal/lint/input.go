@@ -29,7 +29,7 @@ type Input struct {
 	// Ignored has the value of IgnoreKey for each object with that annotation.
 	Ignored map[Object]string
 	// Generators lists, by namespace, the charts and custom resources that may create pods which the input lacks.
-	Generators map[string][]Object
+	Generators map[string][]Generator
 	// HasChart is the set of namespaces with a chart that is not rendered. Its pods may come with their own policies.
 	HasChart map[string]bool
 	// ChartValues has the addresses in the values of those charts, by namespace.
@@ -100,6 +100,15 @@ type Workload struct {
 	// ServiceAccount is empty if the pod refuses its token. MountsToken means that it asks for the token.
 	ServiceAccount string
 	MountsToken    bool
+}
+
+// Generator is a custom resource whose controller may create pods.
+type Generator struct {
+	Object
+	// IsInstaller is set if the resource applies manifests from elsewhere, so that its pods may have any labels.
+	IsInstaller bool
+	// Marks holds the lowercase texts of which the labels of any other resource's pods probably contain one.
+	Marks []string
 }
 
 // DatabaseLabel has the name of a Database on each of its pods.

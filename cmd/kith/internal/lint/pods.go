@@ -213,8 +213,17 @@ func (l *linter) possible(scope policy.Policy) []pod {
 
 // hasAllPods reports whether a namespace has pods in the input, and no sign of others.
 func (l *linter) hasAllPods(namespace string) bool {
+	return len(l.Generators[namespace]) == 0 && l.hasAllPodsWith(namespace, nil)
+}
+
+// hasAllPodsWith is like hasAllPods, but ignores the custom resources whose pods would not have the given labels.
+func (l *linter) hasAllPodsWith(namespace string, podLabels labels.Set) bool {
+	text := strings.ToLower(podLabels.String())
+	mayCreate := func(g Generator) bool {
+		return g.IsInstaller || slices.ContainsFunc(g.Marks, func(mark string) bool { return strings.Contains(text, mark) })
+	}
 	lacksBackends := func(s service) bool { return slices.ContainsFunc(s.backends, pod.isStandIn) }
-	return len(l.pods[namespace]) > 0 && len(l.Generators[namespace]) == 0 && !slices.ContainsFunc(l.services[namespace], lacksBackends)
+	return len(l.pods[namespace]) > 0 && !slices.ContainsFunc(l.Generators[namespace], mayCreate) && !slices.ContainsFunc(l.services[namespace], lacksBackends)
 }
 
 // service is a Service with its pods. It has a stand-in if its selector matches no pod of the input.

@@ -98,11 +98,14 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string) labels.S
 		maps.DeleteFunc(wanted, func(key, _ string) bool { return injectedLabel.MatchString(key) })
 		return wanted.AsSelector()
 	}
-	if !l.hasAllPods(namespace) {
+	if !l.hasAllPodsWith(namespace, wanted) {
 		markUnknown()
 		return nil
 	}
 	if len(wanted) == 0 || len(l.Policies[p.Key()].NullLabels) > 0 {
+		if !l.hasAllPods(namespace) {
+			markUnknown()
+		}
 		return nil
 	}
 	f := Finding{

@@ -1,0 +1,74 @@
+package manifest
+
+import (
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/kithnet/kith/cmd/kith/internal/lint"
+)
+
+// configurationKindSuffixes returns the last words of the kinds that configure a running program, and start none.
+func configurationKindSuffixes() []string {
+	return []string{
+		"Policy", "Plugin", "Filter", "Config", "Configuration", "Class", "Rule", "Route", "Backend", "Upstream", "Scrape", "Probe",
+		"Issuer", "Authentication", "Binding", "User", "Topic", "Dashboard", "Repository", "Autoscaler",
+	}
+}
+
+// configurationFields returns the fields that only a route or an autoscaler has.
+func configurationFields() []string {
+	return []string{"spec.routes", "spec.rules", "spec.scaleTargetRef"}
+}
+
+// installerFields returns the fields in which Flux, Argo CD and similar tools name or hold the manifests that they apply.
+func installerFields() []string {
+	return []string{
+		"spec.chart", "spec.chartRef", "spec.source", "spec.sources", "spec.sourceRef", "spec.template.spec.source", "spec.template.spec.sources",
+		"spec.repo", "spec.fetch", "spec.forProvider", "spec.manifests", "spec.resources.kind", "spec.resourcesTemplate", "objects",
+	}
+}
+
+// generators returns a custom resource as a lint.Generator, unless it only configures something else.
+func (o lintObject) generators(group string) []lint.Generator {
+	node := o.at.node
+	if len(nodesAt(node, installerFields()...)) > 0 {
+		return []lint.Generator{{Object: o.Object, IsInstaller: true}}
+	}
+	hasSuffix := slices.ContainsFunc(configurationKindSuffixes(), func(word string) bool { return strings.HasSuffix(o.Kind, word) })
+	const commonFields = 3 // apiVersion, kind and metadata
+	hasSettingsWithoutSpec := valueAt(node, "spec") == nil && len(node.Content)/2 > commonFields
+	isConfiguration := hasSuffix || hasSettingsWithoutSpec || len(nodesAt(node, configurationFields()...)) > 0
+	if isConfiguration && !hasContainers(node) {
+		return nil
+	}
+	// An operator labels its pods with the resource's name or kind, with its own name, and with labels from the spec.
+	marks := append(labelValuesBelow(valueAt(node, "spec")), o.Name, o.Kind)
+	for word := range strings.SplitSeq(group, ".") {
+		if len(word) > len("k8s") { // shorter words are top-level domains, or occur in common label keys
+			marks = append(marks, word)
+		}
+	}
+	for i, mark := range marks {
+		marks[i] = strings.ToLower(mark)
+	}
+	return []lint.Generator{{Object: o.Object, Marks: slices.DeleteFunc(marks, func(mark string) bool { return mark == "" })}}
+}
+
+// labelValuesBelow returns the values in all fields such as labels or podLabels. It does not follow aliases.
+func labelValuesBelow(node *yaml.Node) (all []string) {
+	if node == nil {
+		return nil
+	}
+	for i, child := range node.Content {
+		isKey := node.Kind == yaml.MappingNode && i%2 == 0
+		if isKey && strings.HasSuffix(strings.ToLower(child.Value), "labels") && child.Value != "matchLabels" {
+			for _, value := range entriesAt(node, child.Value) {
+				all = append(all, value.Value)
+			}
+		}
+		all = append(all, labelValuesBelow(child)...)
+	}
+	return all
+}
