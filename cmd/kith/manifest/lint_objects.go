@@ -147,28 +147,6 @@ func (o lintObject) ownHosts() (all []string) {
 	return all
 }
 
-// foreignPolicies returns the directions in which another plugin's policy has rules. Of its selectors, only Cilium's
-// plain pod labels are read, so the result may cover more pods than the policy does.
-func (o lintObject) foreignPolicies() (all []lint.ForeignPolicy) {
-	for _, spec := range nodesAt(o.at.node, "spec", "specs") {
-		pods := labelsAt(spec, "endpointSelector.matchLabels")
-		maps.DeleteFunc(pods, func(key, _ string) bool { return strings.Contains(key, ":") || strings.HasPrefix(key, "io.") })
-		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			if rules := nodesAt(spec, d.String()); len(rules) > 0 && valueAt(spec, "nodeSelector") == nil {
-				onlyHosts := !slices.ContainsFunc(rules, mayAllowPods)
-				all = append(all, lint.ForeignPolicy{Object: o.Object, Namespace: o.Namespace, Pods: pods.AsSelector(), Direction: d, OnlyHosts: onlyHosts})
-			}
-		}
-	}
-	return all
-}
-
-// mayAllowPods reports whether another plugin's rule is anything but Cilium's egress to the API server, nodes or the outside.
-func mayAllowPods(rule *yaml.Node) bool {
-	names := nodesAt(rule, "toEntities", "toServices.k8sService.serviceName", "toServices.k8sServiceSelector", "toEndpoints")
-	return len(names) == 0 || !hasOnly(names, "kube-apiserver", "kubernetes", "host", "remote-node", "world")
-}
-
 func hasOnly(nodes []*yaml.Node, values ...string) bool {
 	return !slices.ContainsFunc(nodes, func(node *yaml.Node) bool { return !slices.Contains(values, node.Value) })
 }

@@ -100,9 +100,16 @@ func (l *linter) denies(s side) bool {
 }
 
 func (s side) isAffectedBy(f ForeignPolicy) bool {
-	_, selected := s.subject.assuming(policy.Policy{Namespace: cmp.Or(f.Namespace, s.subject.Namespace), Subject: f.Pods})
+	if f.Direction != s.direction || f.Namespace != "" && f.Namespace != s.subject.Namespace {
+		return false
+	}
+	scope := policy.Policy{Namespace: s.subject.Namespace, Subject: f.Pods}
+	if f.Namespaces != nil {
+		scope = policy.Policy{Tier: policy.Admin, Namespaces: f.Namespaces, Subject: f.Pods}
+	}
+	_, selected := s.subject.assuming(scope)
 	isForPod := s.peer.host == nil && s.port.First != dnsPort // a node may have a DNS cache
-	return selected && f.Direction == s.direction && !(f.OnlyHosts && isForPod)
+	return selected && !(f.OnlyHosts && isForPod)
 }
 
 // mayBeAllowedBy reports whether the side is allowed on any port if the unknown labels, port names and IPs are those

@@ -167,9 +167,10 @@ type Backend struct {
 type ForeignPolicy struct {
 	Object    Object
 	Namespace string // empty for all namespaces
-	Pods      labels.Selector
-	Direction policy.Direction
-	OnlyHosts bool // none of its destinations is a pod
+	// Namespaces and Pods may select more than the policy does. Namespaces is nil if it adds no condition.
+	Namespaces, Pods labels.Selector
+	Direction        policy.Direction
+	OnlyHosts        bool // none of its destinations is a pod
 }
 
 // WithPolicies returns the input as it would be after applying the policies of another input.
