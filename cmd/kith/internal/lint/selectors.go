@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -24,11 +25,15 @@ func (l *linter) checkSelectors(p policy.Policy) {
 	if l.HasChart[p.Namespace] {
 		l.lacksPods[p.Namespace] = true
 	}
-	if meant := l.checkPodSelector(p, p, "spec.podSelector"); meant != nil {
+	if meant := l.checkPodSelector(p, p, "spec.podSelector", rulesOf(p, policy.Ingress)); meant != nil {
 		p.Subject = meant
 		l.fixes[p.Namespace] = append(l.fixes[p.Namespace], p)
 	}
 	for r := range eachRule(p) {
+		var inbound policy.Rules
+		if r.direction == policy.Egress {
+			inbound = policy.Rules{r.Rule}
+		}
 		for i, peer := range r.Peers {
 			if !peer.OfPods() || misspelledKey(peer) != "" || l.hasAlternative(r, peer) {
 				continue
@@ -37,7 +42,7 @@ func (l *linter) checkSelectors(p policy.Policy) {
 				peer.Namespaces = meant
 			} else if meant := l.checkCopiedLabels(p, peer, r.peerField(i)+".podSelector"); meant != nil {
 				peer.Pods = meant
-			} else if peer.Pods = l.checkPodSelector(p, scopeOf(p, peer), r.peerField(i)+".podSelector"); peer.Pods == nil {
+			} else if peer.Pods = l.checkPodSelector(p, scopeOf(p, peer), r.peerField(i)+".podSelector", inbound); peer.Pods == nil {
 				continue
 			}
 			l.assumeFixed(p, r.direction, policy.Rule{Peers: []policy.Peer{peer}, Ports: portsOf(r.Rule)})
@@ -77,9 +82,9 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 	return meant.AsSelector()
 }
 
-// checkPodSelector checks the pod selector of scope, which is a field of p. It returns the selector that later
-// checks should assume instead, if any.
-func (l *linter) checkPodSelector(p, scope policy.Policy, field string) labels.Selector {
+// checkPodSelector checks the pod selector of scope, which is a field of p. inbound holds the rules in which the selected
+// pods are the servers. It returns the selector that later checks should assume instead, if any.
+func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound policy.Rules) labels.Selector {
 	namespaces := l.namespacesOf(scope)
 	if len(namespaces) != 1 || scope.Namespaces != nil && scope.Namespaces.Empty() || len(l.selected(scope)) > 0 {
 		return nil
@@ -113,10 +118,13 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string) labels.S
 		Message: fmt.Sprintf("selects %s, which matches no pod in namespace %s", scope.Subject, namespace),
 	}
 	f.cause = f.Message
-	similar := where(l.pods[namespace], func(candidate pod) bool { return exact && corrected(wanted, candidate.Labels) != nil })
+	fitOf := func(candidate pod) fit { return l.fitOf(candidate, wanted, inbound) }
+	similar := where(l.pods[namespace], func(candidate pod) bool {
+		return exact && corrected(wanted, candidate.Labels) != nil && fitOf(candidate) != contradicted
+	})
 	if len(similar) == 0 {
 		// Without a workload that it may mean, the selector is unused, or is for pods that are started by hand.
-		similar = where(l.pods[namespace], func(candidate pod) bool { return resembles(wanted, candidate) })
+		similar = where(l.pods[namespace], func(candidate pod) bool { return resembles(wanted, candidate) && fitOf(candidate) != contradicted })
 		if _, isDefinedHere := l.namespaces[namespace]; !isDefinedHere || maySelectOtherPods(scope, wanted) || similar == nil {
 			markUnknown()
 			return nil
@@ -125,11 +133,85 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string) labels.S
 		l.add(f)
 		return nil
 	}
-	meant := corrected(wanted, similar[0].Labels)
-	f.Message += fmt.Sprintf("; %s has %s", similar[0], meant)
-	f.Edits = []Edit{l.edit(p, Replace, field, selectorFields(meant))}
+	best := slices.MaxFunc(similar, func(a, b pod) int { return cmp.Compare(fitOf(a), fitOf(b)) })
+	meant := corrected(wanted, best.Labels)
+	f.Message += fmt.Sprintf("; %s has %s", best, meant)
+	if fitOf(best) == confirmed {
+		f.Edits = []Edit{l.edit(p, Replace, field, selectorFields(meant))}
+	} else {
+		f.Advice = fmt.Sprintf("correct the labels if they are meant for %s, and not for pods that are installed separately", best)
+	}
 	l.add(f)
 	return meant.AsSelector()
+}
+
+// fit says whether a selector that matches nothing is meant for a workload with similar labels. The alternative is that
+// it is meant for pods outside the input, which a corrected selector would cut off.
+type fit int
+
+const (
+	contradicted fit = iota
+	plausible
+	confirmed
+)
+
+// fitOf weighs the evidence that a selector is meant for a workload. inbound holds the rules that treat it as a server.
+func (l *linter) fitOf(p pod, wanted labels.Set, inbound policy.Rules) fit {
+	if p.workload.File == "" {
+		return confirmed // a cluster lacks no pods
+	}
+	var ports []policy.Port
+	for _, r := range inbound {
+		ports = append(ports, r.Ports...)
+	}
+	servesRule := slices.ContainsFunc(ports, func(port policy.Port) bool { return l.serves(p, port) })
+	servesOnlyOthers := len(ports) > 0 && !servesRule && len(p.workload.Ports)+len(l.servicesOf(p)) > 0
+	isJob := strings.HasSuffix(p.workload.Object.Kind, "Job")
+	// Another workload of that name cannot exist beside this one, and a chart sets no misspelled label.
+	hasName := slices.Contains(slices.Collect(maps.Values(wanted)), p.workload.Object.Name)
+	meant := corrected(wanted, p.Labels)
+	isMisspelled := meant != nil && hasAllKeys(meant, wanted.AsSelector())
+	switch {
+	case isJob && len(inbound) > 0 && !servesRule:
+		return contradicted
+	case hasName && !isJob && !servesOnlyOthers:
+		return confirmed
+	case l.namesMissingService(p.Namespace, wanted):
+		return contradicted
+	case isJob || servesOnlyOthers:
+		if isMisspelled || resembles(wanted, p) {
+			return plausible
+		}
+		return contradicted
+	case servesRule || isMisspelled:
+		return confirmed
+	}
+	return plausible
+}
+
+// namesMissingService reports whether an address or a route leads to a Service that the namespace lacks, and that is
+// named after one of the label values.
+func (l *linter) namesMissingService(namespace string, wanted labels.Set) bool {
+	isMissing := func(name string) bool {
+		isNamesake := func(value string) bool { return strings.HasSuffix("-"+name, "-"+value) }
+		if !slices.ContainsFunc(slices.Collect(maps.Values(wanted)), isNamesake) {
+			return false
+		}
+		_, found := l.findService(namespace, name)
+		return !found
+	}
+	leadsToMissing := func(a Address) bool {
+		name, rest, _ := strings.Cut(a.Host, ".")
+		isInNamespace := rest == "" && a.Object.Namespace == namespace || strings.HasPrefix(rest+".", namespace+".")
+		return isInNamespace && isMissing(name)
+	}
+	for _, addresses := range l.ConfigMaps {
+		if slices.ContainsFunc(addresses, leadsToMissing) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(l.Workloads, func(w Workload) bool { return slices.ContainsFunc(w.Addresses, leadsToMissing) }) ||
+		slices.ContainsFunc(l.Backends, func(b Backend) bool { return b.Namespace == namespace && b.Service != "" && isMissing(b.Service) })
 }
 
 // resembles reports whether a workload's name ends in one of the wanted values, and none of its labels contradicts the others.
