@@ -15,6 +15,7 @@ func TestCLIUsesFilepathOnlyForLocalFiles(t *testing.T) {
 	localFiles := []string{
 		"cmd/kith/main.go", "cmd/kith/manifest/file_list.go", "cmd/kith/manifest/unrendered.go",
 		"cmd/kith/internal/impact/revision.go", "cmd/kith/internal/lintreport/sarif.go", "cmd/kith/internal/sysdump/archive.go", "config/parse.go",
+		"cmd/kith/manifest/lint_skipped.go",
 	}
 	files := map[string][]*goFile{}
 	for _, f := range goFiles(t) {

@@ -125,6 +125,10 @@ func (r *reader) finishLint(assumed []string) lint.Input {
 	in.Cluster.Namespaces = slices.DeleteFunc(slices.Clone(in.Cluster.Namespaces), func(ns identity.Namespace) bool { return slices.Contains(assumed, ns.Name) })
 	slices.SortStableFunc(in.Services, func(a, b lint.Service) int { return cmp.Compare(a.Object.Name, b.Object.Name) })
 	slices.SortStableFunc(in.Backends, func(a, b lint.Backend) int { return cmp.Compare(a.Object.String(), b.Object.String()) })
+	in.Foreign = slices.DeleteFunc(in.Foreign, func(f lint.ForeignPolicy) bool {
+		_, wasRead := in.Policies[policy.Name{Namespace: cmp.Or(f.Object.Namespace, r.decoder.defaultNamespace), Name: f.Object.Name}]
+		return f.File != "" && f.Object.Kind == "NetworkPolicy" && wasRead // the file is a backup or the policy's template
+	})
 	var unread noteList
 	unread.addList("files that are hidden, encrypted, templates or invalid", slices.Sorted(slices.Values(slices.Concat(r.notes.unreadFiles, r.notes.skippedPaths))))
 	unread.addList("empty files", r.notes.emptyFiles)

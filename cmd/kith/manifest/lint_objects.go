@@ -24,9 +24,7 @@ type lintObject struct {
 
 func (r *reader) lintObject(at objectLocation, kind string) lintObject {
 	o := lint.Object{Kind: kind, Name: cmp.Or(textAt(at.node, "metadata.name"), strings.TrimRight(textAt(at.node, "metadata.generateName"), "-"))}
-	isClusterScoped := slices.ContainsFunc([]string{"Cluster", "Global", "Admin", "WebhookConfiguration", "APIService"}, func(word string) bool {
-		return kind != "Cluster" && strings.Contains(kind, word)
-	})
+	isClusterScoped := isClusterScopedKind(kind)
 	if o.Namespace = textAt(at.node, "metadata.namespace"); isClusterScoped && strings.HasSuffix(kind, "Policy") {
 		o.Namespace = ""
 	} else if !isClusterScoped {
@@ -36,6 +34,12 @@ func (r *reader) lintObject(at objectLocation, kind string) lintObject {
 		at.file = r.lintFileName(at.file)
 	}
 	return lintObject{o, at}
+}
+
+func isClusterScopedKind(kind string) bool {
+	return slices.ContainsFunc([]string{"Cluster", "Global", "Admin", "WebhookConfiguration", "APIService"}, func(word string) bool {
+		return kind != "Cluster" && strings.Contains(kind, word)
+	})
 }
 
 func (o lintObject) locate(line int) lint.Location {

@@ -183,6 +183,7 @@ func (r *reader) loadFiles(s Source, files []inputFile, once pipeCache) error {
 	for _, f := range files {
 		if f.skipped {
 			r.notes.skippedPaths = append(r.notes.skippedPaths, f.name)
+			r.collectSkippedPath(f.name)
 			continue
 		}
 		data, err := once.read(f.name, s)

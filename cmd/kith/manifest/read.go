@@ -72,7 +72,10 @@ func (r *reader) readFile(f inputFile, data []byte) {
 	if f.inDirectory && len(r.decoder.validationErrors) > mistakes && len(r.decoder.seenObjects) == objects && !mayAffectPolicy(data) {
 		r.decoder.validationErrors = r.decoder.validationErrors[:mistakes]
 		r.notes.unreadFiles = append(r.notes.unreadFiles, f.name)
+		r.collectSkippedFile(f.name, data)
 		r.unevaluated.addFile(f.name, data)
+	} else if ciphertext.Match(data) { // such text can be a valid YAML scalar
+		r.collectSkippedFile(f.name, data)
 	}
 }
 

@@ -170,7 +170,16 @@ type ForeignPolicy struct {
 	// Namespaces and Pods may select more than the policy does. Namespaces is nil if it adds no condition.
 	Namespaces, Pods labels.Selector
 	Direction        policy.Direction
-	OnlyHosts        bool // none of its destinations is a pod
+	// File is set if the policy is in a file that was skipped. Object may then be incomplete.
+	File      string
+	OnlyHosts bool // none of its destinations is a pod
+}
+
+func (f ForeignPolicy) String() string {
+	if f.File != "" {
+		return "the skipped file " + f.File
+	}
+	return f.Object.String()
 }
 
 // WithPolicies returns the input as it would be after applying the policies of another input.

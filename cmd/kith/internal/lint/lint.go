@@ -254,7 +254,7 @@ func (l *linter) addUnknown(text, name string) {
 
 func (l *linter) unknown() (texts []string) {
 	for _, f := range l.Foreign {
-		l.addUnknown("connections that may be allowed by", f.Object.String())
+		l.addUnknown("connections that may be allowed by", f.String())
 	}
 	for _, p := range l.Cluster.Audited {
 		l.addUnknown("policies that are not enforced:", p.Key().String())
