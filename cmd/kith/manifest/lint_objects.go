@@ -55,7 +55,13 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 	if codes := valueAt(at.node, "metadata", "annotations", lint.IgnoreKey); codes != nil {
 		in.Ignored[o.Object] = resolveAlias(codes).Value
 	}
-	in.Backends = append(in.Backends, o.backends(group)...)
+	for _, b := range o.declaredBackends(group) {
+		if b.IsSkipped {
+			in.SkippedBackends = append(in.SkippedBackends, b)
+		} else {
+			in.Backends = append(in.Backends, b)
+		}
+	}
 	for _, host := range o.ownHosts() {
 		in.OwnHosts[host] = true
 	}

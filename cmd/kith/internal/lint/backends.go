@@ -31,26 +31,90 @@ func (l *linter) checkBackends() {
 		if isOnlyPortName := b.Code == ScrapeDenied && b.Service != ""; isOnlyPortName && l.hasMonitors {
 			continue // the monitors show which ports are scraped
 		}
-		if b.Pods != nil {
-			for _, server := range l.selected(policy.Policy{Namespace: b.Namespace, Subject: b.Pods}) {
-				l.checkBackend(b, server.workload.Object, []pod{server}, []policy.Port{b.Port})
-			}
+		found := false
+		for _, inNamespace := range l.inEachNamespace(b) {
+			found = l.checkTargets(inNamespace) || found
 		}
-		for _, s := range l.services[b.Namespace] {
-			if s.Object.Name != b.Service && (b.Services == nil || !b.Services.Matches(s.Labels)) {
-				continue
-			}
-			if b.Port.Name == "" && b.Port.First == 0 && len(s.Ports) == 1 {
-				b.Port.First = s.Ports[0].Number
-			}
-			var ports []policy.Port
-			for _, sp := range s.Ports {
-				if b.Port.Name != "" && b.Port.Name == sp.Name || b.Port.First == sp.Number && (!b.IsLoadBalancer || b.Port.Protocol == sp.Target.Protocol) {
-					ports = append(ports, sp.Target)
-				}
-			}
-			l.checkBackend(b, s.Object, s.backends, ports)
+		if !found {
+			l.addUnknownBackend("routes, monitors and webhooks whose target or port is not in the input:", b)
 		}
+	}
+	for _, b := range l.SkippedBackends {
+		l.addUnknownBackend("routes and monitors whose clients or targets lint cannot tell:", b)
+	}
+}
+
+// inEachNamespace returns a copy of a backend for each namespace in which it may have targets.
+func (l *linter) inEachNamespace(b Backend) (all []Backend) {
+	if b.Namespace != "" {
+		return []Backend{b}
+	}
+	for _, b.Namespace = range l.names {
+		all = append(all, b)
+	}
+	return all
+}
+
+// checkTargets checks the pods or Services of a backend, and reports whether any of them has the backend's port.
+func (l *linter) checkTargets(b Backend) (found bool) {
+	hasPort := func(p pod) bool {
+		port, exists := p.resolve(b.Port)
+		return exists && (!b.IsContainerPort || p.isStandIn() || slices.Contains(p.workload.Ports, port))
+	}
+	if b.Pods != nil {
+		for _, server := range where(l.selected(policy.Policy{Namespace: b.Namespace, Subject: b.Pods}), hasPort) {
+			l.checkBackend(b, server.workload.Object, []pod{server}, []policy.Port{b.Port})
+			found = true
+		}
+	}
+	for _, s := range l.services[b.Namespace] {
+		if s.Object.Name != b.Service && (b.Services == nil || !b.Services.Matches(s.Labels)) {
+			continue
+		}
+		if b.Port.Name == "" && b.Port.First == 0 && len(s.Ports) == 1 {
+			b.Port.First = s.Ports[0].Number
+		}
+		var ports []policy.Port
+		if !b.IsContainerPort {
+			// A load balancer needs each protocol of a port.
+			ports = where(s.targetsOf(b.Port), func(port policy.Port) bool { return !b.IsLoadBalancer || port.Protocol == b.Port.Protocol })
+		} else if s.backends = where(s.backends, hasPort); len(s.backends) > 0 {
+			ports = []policy.Port{b.Port}
+		}
+		l.checkBackend(b, s.Object, s.backends, ports)
+		found = found || len(ports) > 0
+	}
+	return found
+}
+
+// targetsOf returns the pod ports behind a Service's port with the given name or number.
+func (s Service) targetsOf(port policy.Port) (all []policy.Port) {
+	for _, sp := range s.Ports {
+		if port.Name != "" && port.Name == sp.Name || port.First == sp.Number {
+			all = append(all, sp.Target)
+		}
+	}
+	return all
+}
+
+// addUnknownBackend lists a backend that was not checked, if a policy may deny its ingress or its client's egress.
+func (l *linter) addUnknownBackend(text string, b Backend) {
+	if l.Only != "" && b.Namespace != l.Only && b.Object.Namespace != l.Only {
+		return
+	}
+	policies := slices.Concat(l.policies[b.Namespace], l.policies[""])
+	if b.Namespace == "" {
+		policies = l.Cluster.Policies
+	} else if s, ok := l.findService(b.Namespace, b.Service); ok && !slices.ContainsFunc(s.backends, pod.isStandIn) {
+		policies = nil
+		for _, server := range s.backends {
+			policies = append(policies, server.policies...)
+		}
+	}
+	restrictsIngress := slices.ContainsFunc(policies, func(p policy.Policy) bool { return p.Ingress != nil })
+	isConfined := func(client pod) bool { return len(side{direction: policy.Egress, subject: client}.isolating()) > 0 }
+	if restrictsIngress || slices.ContainsFunc(l.knownClients(b), isConfined) {
+		l.addUnknown(text, b.Object.String())
 	}
 }
 

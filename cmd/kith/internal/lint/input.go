@@ -24,6 +24,8 @@ type Input struct {
 	Backends   []Backend
 	Frontends  []frontend.Port
 	ConfigMaps map[Object][]Address
+	// SkippedBackends holds the backends with IsSkipped, which Backends omits.
+	SkippedBackends []Backend
 	// IngressClasses has the controller of each IngressClass. The default class also has the key "".
 	IngressClasses map[string]string
 	// Ignored has the value of IgnoreKey for each object with that annotation.
@@ -150,8 +152,8 @@ type ServiceEndpoint struct {
 type Backend struct {
 	Location
 	Code           Code
-	Namespace      string
-	IsLoadBalancer bool // the clients are outside the cluster
+	Namespace      string // empty for all namespaces
+	IsLoadBalancer bool   // the clients are outside the cluster
 	IsForTraefik   bool
 	// Class names the IngressClass, the Gateway or the API group of a route. It is empty for the default IngressClass.
 	Class string
@@ -161,6 +163,10 @@ type Backend struct {
 	Service        string
 	Services, Pods labels.Selector
 	Port           policy.Port
+	// IsContainerPort means that Port applies only to the pods that declare it, even if Services selects them.
+	IsContainerPort bool
+	// IsSkipped means that the clients, the target or the port are unknown.
+	IsSkipped bool
 }
 
 // ForeignPolicy is a policy that Kith cannot evaluate. It may allow connections of its pods in one direction.
