@@ -62,6 +62,7 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 			in.Backends = append(in.Backends, b)
 		}
 	}
+	o.addPluginSigns(&in.Plugins, group)
 	for _, host := range o.ownHosts() {
 		in.OwnHosts[host] = true
 	}

@@ -79,8 +79,8 @@ func (s side) decision() policy.Decision {
 	return s.decide(s.subject.policies, port.First)
 }
 
-// denies reports whether the subject's policies deny all ports of the side, whatever the input leaves open.
-func (l *linter) denies(s side) bool {
+// deniesLikeKith reports whether the subject's policies deny all ports of the side, whatever the input leaves open.
+func (l *linter) deniesLikeKith(s side) bool {
 	port, exists := s.server().resolve(s.port)
 	if !exists || s.subject.isHostNetwork() || s.peer.isHostNetwork() {
 		return false

@@ -46,6 +46,7 @@ type Input struct {
 	// OwnHosts is the set of host names and IPs that lead into the cluster, such as those of Ingresses.
 	OwnHosts map[string]bool
 	Foreign  []ForeignPolicy
+	Plugins  PluginSigns
 	// LacksForeignPolicies means that another plugin may have policies which could not be read.
 	LacksForeignPolicies bool
 	// Unread describes the input that could not be read.

@@ -219,6 +219,9 @@ func newLinter(in Input) *linter {
 
 // add reports a finding, unless it is silenced on its object or on one of the related objects.
 func (l *linter) add(f Finding, related ...Object) {
+	if !l.adaptToPlugin(&f) {
+		return
+	}
 	for _, e := range f.Edits {
 		related = append(related, e.Object)
 	}

@@ -59,6 +59,11 @@ func (l *linter) checkUnservedPort(r rule, i int, clients, servers []pod) {
 		if !found {
 			continue
 		}
+		if isServicePortName := port.Name != "" && service != (Object{}); isServicePortName && l.seesServicePorts(r) {
+			l.assumeFixed(r.policy, r.direction, r.onPort(target))
+			l.addUnknownFor(unknownOnAmazon, l.standIn(r.policy.Namespace, nil))
+			return
+		}
 		for _, client := range clients {
 			s := side{policy.Egress, client, server, target}
 			if r.direction == policy.Ingress {

@@ -24,6 +24,10 @@ func (l *linter) checkReceivingNodes() {
 		}
 	}
 	for _, d := range frontend.NodeDependences(c, l.Frontends) {
+		if l.Plugins.mayEnforce(Cilium) {
+			l.addUnknownFor(unknownOnCilium, l.standIn(d.Namespace, nil))
+			continue
+		}
 		l.add(Finding{
 			Code: DependsOnNode, Location: l.Policies[d.Policies[0]].Locate("spec.ingress"), Message: d.Effect, Advice: frontend.Remedy,
 			key: fmt.Sprint(d.Service, d.Target), policies: d.Policies,

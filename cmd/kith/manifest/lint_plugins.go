@@ -1,0 +1,54 @@
+package manifest
+
+import (
+	"path"
+	"strings"
+
+	"github.com/kithnet/kith/cmd/kith/internal/lint"
+)
+
+// pluginNames maps the names of the network plugins' DaemonSets and charts to the plugins.
+func pluginNames() map[string]lint.Plugins {
+	return map[string]lint.Plugins{
+		"kith": lint.Kith, "cilium": lint.Cilium, "rke2-cilium": lint.Cilium, "anetd": lint.Cilium, // GKE Dataplane V2
+		"aws-node": lint.AmazonVPC, "aws-vpc-cni": lint.AmazonVPC,
+	}
+}
+
+// pluginPolicyGroups maps the API groups of the network plugins' own policies to the plugins.
+func pluginPolicyGroups() map[string]lint.Plugins {
+	return map[string]lint.Plugins{"cilium.io": lint.Cilium, "networking.k8s.aws": lint.AmazonVPC}
+}
+
+// addPluginSigns records what an object shows about the plugin that enforces policies.
+func (o lintObject) addPluginSigns(signs *lint.PluginSigns, group string) {
+	node := o.at.node
+	var plugin lint.Plugins
+	switch {
+	case isForeignPolicy(group, o.Kind):
+		signs.WithPolicies |= pluginPolicyGroups()[group]
+	case group == "apps" && o.Kind == "DaemonSet":
+		signs.HasSystemDaemonSets = signs.HasSystemDaemonSets || o.at.fromAPIServer && o.Namespace == "kube-system"
+		if !o.at.fromAPIServer || textAt(node, "status.desiredNumberScheduled") != "0" {
+			plugin = pluginNames()[o.Name]
+		}
+	case group == "" && o.Kind == "ConfigMap":
+		if agentConfig(o.at) != "" {
+			signs.Installed |= lint.Kith
+		} else if o.Name == "amazon-vpc-cni" && textAt(node, "data.enable-network-policy-controller") == "true" {
+			signs.Installed |= lint.AmazonVPC // EKS Auto Mode has no DaemonSet
+		}
+	case strings.Contains(group, "."):
+		for _, chart := range nodesAt(node, "spec.chart", "spec.chart.spec.chart", "spec.chartRef.name", "spec.source.chart", "spec.sources.chart") {
+			plugin |= pluginNames()[path.Base(chart.Value)]
+		}
+	}
+	// Amazon's plugin enforces policies only on request. Otherwise another plugin may run beside it for that.
+	if plugin&lint.AmazonVPC != 0 {
+		hasFlag := hasAny(nodesAt(node, "spec.template.spec.containers.args"), "--enable-network-policy=true")
+		if !hasFlag && textAt(node, "spec.values.enableNetworkPolicy", "spec.source.helm.valuesObject.enableNetworkPolicy") != "true" {
+			plugin &^= lint.AmazonVPC
+		}
+	}
+	signs.Installed |= plugin
+}
