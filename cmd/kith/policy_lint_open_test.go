@@ -22,6 +22,7 @@ func lintCasesWithOpenTraffic() []lintCase {
 		{"policy for nothing whose client has the port", lintPolicy("p", "podSelector: {matchLabels: {app: backend}}, ingress: ["+strings.Replace(fromWeb, "web", "api", 1)+"]"), ""},
 		{"policy for the pods of a Service", idle + stray + lintObject("v1", "Service", "b", "spec: {selector: {app: backend}, ports: [{port: 8080}]}"), ""},
 		{"policy for a chart's pods", idle + stray + lintObject("helm.toolkit.fluxcd.io/v2", "HelmRelease", "h", "spec: {chart: {}}"), ""},
+		{"policy for nothing beside an unrelated resource", idle + stray + lintObject("example.com/v1", "Queue", "q", "spec: {}"), lint.UnprotectedWorkload},
 		{"typo in the subject", idle + strings.Replace(stray, "backend", "aip", 1), lint.SelectorMatchesNone},
 		{"policy in the wrong namespace", lintPolicy("edge/p", "podSelector: {matchLabels: {app: api}}"), lint.UnprotectedWorkload},
 		{"default deny in a misspelled namespace", lintPolicy("shpo/p", "podSelector: {}"), lint.UnprotectedWorkload},
@@ -38,6 +39,12 @@ func lintCasesWithOpenTraffic() []lintCase {
 		{"exception of a wider block", idle + out(dns+", {to: [{ipBlock: {cidr: 10.1.0.0/24}}]}, {to: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}]}"), ""},
 		{"wider rule for another port", idle + in(fromWeb+", {ports: [{port: 9090}]}"), ""},
 		{"wider rule for one of two subjects", idle + in("{}") + lintPolicy("all", "podSelector: {}, ingress: ["+fromWeb+"]"), ""},
+		{"wider rule that a client needs", lintClient("api:80") + lintApp("job", "") + in(strings.Replace(fromWeb, "web", "job", 1)+", {from: [{podSelector: {}}]}"), ""},
+		{"ports for everyone that a load balancer needs", idle + in("{from: ["+web+"]}, {ports: [{port: 8080}]}") +
+			lintObject("v1", "Service", "b", "spec: {type: LoadBalancer, selector: {app: api}, ports: [{port: 8080}]}"), ""},
+		{"all addresses beside a pod", idle + in("{from: ["+web+", {ipBlock: {cidr: 0.0.0.0/0}}]}"), lint.VoidRule},
+		{"all addresses beside a pod on Cilium", idle + in("{from: ["+web+", {ipBlock: {cidr: 0.0.0.0/0}}]}") +
+			lintObject("helm.toolkit.fluxcd.io/v2", "HelmRelease", "kube-system/c", "spec: {chart: {spec: {chart: cilium}}}"), ""},
 		{"equal rules", idle + in(fromWeb+", "+fromWeb), ""},
 
 		{"dash between the selectors", exporter + in("{from: ["+edge+", "+export+"]}"), lint.SplitPeer},
@@ -69,6 +76,8 @@ func TestLintNamesTheWorkloadsThatAreOpen(t *testing.T) {
 		{"no policies", both, "shop: ingress and egress of api, web\nNext step: ", ""},
 		{"one isolated server", both + lintAPIIngress(""), "shop: ingress of web; egress of api, web\n", "Next step"},
 		{"default deny", both + closed, "Checked 2 workloads", "Open"},
+		{"one address in two settings, and DNS", lintServer() + lintApp("web", "env: [{name: A_URL, value: 'http://api'}, {name: B_URL, value: 'http://api'}]") +
+			lintWebEgress("{}"), "Checked 2 workloads and 2 connections.", ""},
 		{"policy that allows everything", both + closed + lintAPIIngress("{}"), "shop: ingress of api\n", ""},
 		{"cluster-wide deny", both + lintAdminPolicy("a", "Deny"), "shop: egress of api, web\n", "ingress of"},
 		{"audit mode", both + strings.Replace(closed, "}", ", annotations: {kith.network/mode: audit}}", 1), "ingress and egress of api, web", ""},

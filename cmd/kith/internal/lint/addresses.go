@@ -144,6 +144,9 @@ func (l *linter) dial(client pod, a Address) (denied []side, mayReach bool) {
 		}
 		return nil, true
 	}
+	if d.doubt == "" {
+		l.declare(a.Object, a.String(), declaredConnection{client, d.servers, d.ports})
+	}
 	if denied = l.deniedSides(client, d.servers, d.ports); denied == nil && d.doubt == "" {
 		denied = l.deniedOverUDP(client, a, d)
 	}

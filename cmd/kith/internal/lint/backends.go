@@ -24,9 +24,6 @@ var (
 
 // checkBackends finds the backends that no possible client may reach.
 func (l *linter) checkBackends() {
-	l.addOns = l.findAddOns()
-	l.hasMonitors = slices.ContainsFunc(l.Backends, func(b Backend) bool { return strings.HasSuffix(b.Object.Kind, "Monitor") })
-	l.hasScraper = l.hasMonitors || slices.ContainsFunc(l.names, scraperName.MatchString)
 	for _, b := range l.Backends {
 		if isOnlyPortName := b.Code == ScrapeDenied && b.Service != ""; isOnlyPortName && l.hasMonitors {
 			continue // the monitors show which ports are scraped
@@ -119,6 +116,9 @@ func (l *linter) addUnknownBackend(text string, b Backend) {
 }
 
 func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []policy.Port) {
+	for _, client := range append(l.knownClients(b), pod{cannotMatch: b.isForOtherClients}) {
+		l.declare(b.Object, fmt.Sprint(target, ports), declaredConnection{client, servers, ports})
+	}
 	denied := l.deniedAtKnownClients(b, servers, ports)
 	if denied == nil {
 		denied = l.withController(b, l.deniedToAnyClient(b, servers, ports), servers, ports)

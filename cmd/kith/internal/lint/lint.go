@@ -1,7 +1,8 @@
 // Package lint finds mistakes in network policies, for `kith policy lint`, `diff` and `apply`.
 //
-// Input: policies, and the objects that declare connections. Output: findings, each with an edit that fixes it. Most
-// checks find a connection that an object declares and policy.Decide denies.
+// Input: policies, and the objects that declare connections. Output: findings, warnings and the workloads that are open.
+// Most findings are connections that an object declares and policy.Decide denies, and have an edit that fixes them.
+// Warnings are about policies that allow more than they seem to. They have no edit, because it could cut traffic.
 //
 // Invariants:
 //   - A connection counts as denied only if no label, port name or IP that the input lacks could allow it.
@@ -36,7 +37,8 @@ type Report struct {
 	Warnings []Finding `json:"warnings,omitempty"`
 	Policies int       `json:"policies"` // the number of checked policies
 	Silenced int       `json:"silenced"` // the number of findings that IgnoreKey removed
-	// Workloads and Connections count what was checked. A connection counts if an object declares it.
+	// Workloads and Connections count what was checked. A connection counts if an object declares it, and so does DNS
+	// for each workload whose egress is restricted.
 	Workloads   int          `json:"workloads"`
 	Connections int          `json:"connections"`
 	Unisolated  []Unisolated `json:"unisolated,omitempty"` // sorted by namespace
@@ -105,71 +107,77 @@ type linter struct {
 	lacksPods     map[string]bool            // set if a policy refers to pods that may exist outside the input
 	unchecked     map[string][]string        // the names of other unknown things, by the text that introduces them
 	reported      map[string]bool            // by Connection.key
-	hasProxy      map[*Workload]bool         // caches usesProxy
-	hasMonitors   bool                       // the input has a ServiceMonitor or a PodMonitor
-	addOns        []pod                      // the ingress controllers and scrapers
-	hasScraper    bool                       // the input has a monitor, or a namespace for monitoring
+	declared      []declaredConnection
+	counted       map[string]bool    // the declared connections, by object and destination
+	hasProxy      map[*Workload]bool // caches usesProxy
+	hasMonitors   bool               // the input has a ServiceMonitor or a PodMonitor
+	addOns        []pod              // the ingress controllers and scrapers
+	hasScraper    bool               // the input has a monitor, or a namespace for monitoring
 }
 
 // Run checks the enforced policies.
 func Run(in Input) Report {
-	report := runChecks(in)
-	// A selector that is known to be wrong needs no warning.
-	report.Warnings = mergeByCause(slices.DeleteFunc(report.Warnings, func(w Finding) bool {
-		return slices.ContainsFunc(report.Findings, func(f Finding) bool {
-			return f.Code == SelectorMatchesNone && f.Location == w.Location && w.Code != DependsOnNode
-		})
-	}))
-	report.Findings = mergeByCause(report.Findings)
-	return report
-}
-
-func runChecks(in Input) Report {
 	l := newLinter(in)
-	for _, check := range []func(policy.Policy){l.checkManifest, l.checkSelectors, l.checkPorts, l.checkServiceIPs} {
-		for _, p := range in.Cluster.Policies {
-			check(p)
-		}
-	}
-	for _, check := range []func(policy.Policy){l.checkUnprotected, l.checkVoidRules, l.checkSplitPeers, l.checkNamespaceSpelling} {
-		for _, p := range in.Cluster.Policies {
-			check(p)
-		}
-	}
-	l.checkPriorities()
-	l.checkReceivingNodes()
-	if !in.LacksForeignPolicies {
-		l.checkDNS()
-		l.checkAPIServer()
-		l.checkAddresses()
-		l.checkChartValues()
-		for _, db := range in.Databases {
-			l.checkDatabase(db)
-		}
-		l.checkBackends()
-		for _, p := range in.Cluster.Policies {
-			l.checkOtherEnds(p)
-		}
-		for _, p := range in.Cluster.Policies {
-			l.checkUndeclaredPorts(p)
-		}
-	}
-	slices.SortStableFunc(l.report.Findings, func(a, b Finding) int {
-		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Object.Namespace, b.Object.Namespace))
-	})
+	l.findDenials()
+	l.findOpenTraffic()
 	l.summarizeIsolation()
+	l.report.Findings, l.report.Warnings = mergeByCause(l.report.Findings), mergeByCause(l.report.Warnings)
 	l.report.Unknown = l.unknown()
 	return l.report
 }
 
+// findDenials runs the checks that give findings, and returns those. A denial can have several explanations, such as a
+// wrong port in a rule and a denied address. The checks run from the most specific explanation to the least, and each
+// fix removes the denial for the rest.
+func (l *linter) findDenials() []Finding {
+	l.checkEachPolicy(l.checkManifest, l.checkSelectors, l.checkPorts, l.checkServiceIPs)
+	l.checkPriorities()
+	if !l.LacksForeignPolicies {
+		l.checkDNS()
+		l.checkAPIServer()
+		l.checkAddresses()
+		l.checkChartValues()
+		for _, db := range l.Databases {
+			l.checkDatabase(db)
+		}
+		l.checkBackends()
+		l.checkEachPolicy(l.checkOtherEnds, l.checkUndeclaredPorts)
+	}
+	slices.SortStableFunc(l.report.Findings, compareLocations)
+	return l.report.Findings
+}
+
+// findOpenTraffic runs the checks that give warnings. They use the results of findDenials, but not those of each other.
+func (l *linter) findOpenTraffic() {
+	l.checkEachPolicy(l.checkUnprotected, l.checkVoidRules, l.checkSplitPeers, l.checkNamespaceSpelling)
+	// A selector that is known to be wrong needs no warning.
+	l.report.Warnings = slices.DeleteFunc(l.report.Warnings, func(w Finding) bool {
+		return slices.ContainsFunc(l.report.Findings, func(f Finding) bool { return f.Code == SelectorMatchesNone && f.Location == w.Location })
+	})
+	l.checkReceivingNodes()
+	slices.SortStableFunc(l.report.Warnings, compareLocations)
+}
+
+func (l *linter) checkEachPolicy(checks ...func(policy.Policy)) {
+	for _, check := range checks {
+		for _, p := range l.Cluster.Policies {
+			check(p)
+		}
+	}
+}
+
+func compareLocations(a, b Finding) int {
+	return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Object.Namespace, b.Object.Namespace))
+}
+
 // Introduced returns the findings of after that before does not have.
 func Introduced(before, after Input) []Finding {
-	found := runChecks(after).Findings
+	found := newLinter(after).findDenials()
 	if len(found) == 0 {
 		return nil
 	}
 	// The connection identifies a finding whose object was renamed, as kustomize does with each changed ConfigMap.
-	old, wasDenied := runChecks(before).Findings, map[string]bool{}
+	old, wasDenied := newLinter(before).findDenials(), map[string]bool{}
 	for _, f := range old {
 		if f.Code == AddressDenied {
 			wasDenied[f.Connection.key()] = true
@@ -189,7 +197,7 @@ func newLinter(in Input) *linter {
 		Input: in, report: Report{Findings: []Finding{}, Policies: len(in.Cluster.Policies)},
 		namespaces: map[string]identity.Namespace{}, pods: map[string][]pod{}, services: map[string][]service{},
 		policies: map[string][]policy.Policy{}, fixes: map[string][]policy.Policy{}, lacksPods: map[string]bool{}, unchecked: map[string][]string{},
-		servicesByPod: map[*Workload][]service{}, reported: map[string]bool{}, hasProxy: map[*Workload]bool{},
+		servicesByPod: map[*Workload][]service{}, reported: map[string]bool{}, counted: map[string]bool{}, hasProxy: map[*Workload]bool{},
 	}
 	names := map[string]bool{}
 	for _, ns := range in.Cluster.Namespaces {
@@ -214,6 +222,9 @@ func newLinter(in Input) *linter {
 	}
 	delete(names, "")
 	l.names = slices.Sorted(maps.Keys(names))
+	l.addOns = l.findAddOns()
+	l.hasMonitors = slices.ContainsFunc(l.Backends, func(b Backend) bool { return strings.HasSuffix(b.Object.Kind, "Monitor") })
+	l.hasScraper = l.hasMonitors || slices.ContainsFunc(l.names, scraperName.MatchString)
 	return l
 }
 

@@ -218,12 +218,15 @@ func (l *linter) hasAllPods(namespace string) bool {
 
 // hasAllPodsWith is like hasAllPods, but ignores the custom resources whose pods would not have the given labels.
 func (l *linter) hasAllPodsWith(namespace string, podLabels labels.Set) bool {
-	text := strings.ToLower(podLabels.String())
-	mayCreate := func(g Generator) bool {
-		return g.IsInstaller || slices.ContainsFunc(g.Marks, func(mark string) bool { return strings.Contains(text, mark) })
-	}
+	mayCreate := func(g Generator) bool { return g.mayCreate(podLabels) }
 	lacksBackends := func(s service) bool { return slices.ContainsFunc(s.backends, pod.isStandIn) }
 	return len(l.pods[namespace]) > 0 && !slices.ContainsFunc(l.Generators[namespace], mayCreate) && !slices.ContainsFunc(l.services[namespace], lacksBackends)
+}
+
+// mayCreate reports whether a chart or a custom resource may create pods with the given labels.
+func (g Generator) mayCreate(podLabels labels.Set) bool {
+	text := strings.ToLower(podLabels.String())
+	return g.IsInstaller || slices.ContainsFunc(g.Marks, func(mark string) bool { return strings.Contains(text, mark) })
 }
 
 // service is a Service with its pods. It has a stand-in if its selector matches no pod of the input.

@@ -14,6 +14,7 @@ type rule struct {
 	policy.Rule
 	policy    policy.Policy
 	direction policy.Direction
+	index     int
 	field     string
 }
 
@@ -21,7 +22,7 @@ func eachRule(p policy.Policy) iter.Seq[rule] {
 	return func(yield func(rule) bool) {
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 			for i, r := range rulesOf(p, d) {
-				if !yield(rule{r, p, d, fmt.Sprintf("spec.%s[%d]", d, i)}) {
+				if !yield(rule{r, p, d, i, fmt.Sprintf("spec.%s[%d]", d, i)}) {
 					return
 				}
 			}

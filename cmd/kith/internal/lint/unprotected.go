@@ -27,12 +27,16 @@ func (l *linter) checkUnprotected(p policy.Policy) {
 	}
 }
 
-// maySelectMissingPods reports whether a chart, an operator or a Service shows that p may select pods outside the input.
+// maySelectMissingPods reports whether a chart, an operator, a Service or an address shows that p may select pods
+// outside the input.
 func (l *linter) maySelectMissingPods(p policy.Policy) bool {
 	isForSubject := func(s service) bool {
 		return slices.ContainsFunc(s.backends, func(b pod) bool { return b.isStandIn() && b.isSelectedBy(p) })
 	}
-	return len(l.Generators[p.Namespace]) > 0 || slices.ContainsFunc(l.services[p.Namespace], isForSubject)
+	wanted := withRequired(nil, p.Subject)
+	mayCreate := func(g Generator) bool { return len(wanted) == 0 || g.mayCreate(wanted) }
+	return slices.ContainsFunc(l.Generators[p.Namespace], mayCreate) || slices.ContainsFunc(l.services[p.Namespace], isForSubject) ||
+		l.namesMissingService(p.Namespace, wanted)
 }
 
 // openServer returns an open workload of p's namespace that serves a port of an ingress rule and is none of its clients.

@@ -22,6 +22,9 @@ func (l *linter) checkVoidRules(p policy.Policy) {
 		}
 		isOtherHalf := func(other rule) bool { return l.isOtherHalf(r, other) }
 		if halves := where(rules[max(i-1, 0):min(i+2, len(rules))], isOtherHalf); halves != nil {
+			if l.isNeeded(halves[0], r.Peers, subjects) {
+				continue
+			}
 			l.add(Finding{
 				Code: VoidRule, Location: l.locate(p, r.field),
 				Message: fmt.Sprintf("has peers without ports in %s, and ports without peers in %s, which allows everyone on %s", r.field, halves[0].field, portText(halves[0].Ports[0])),
@@ -33,7 +36,7 @@ func (l *linter) checkVoidRules(p policy.Policy) {
 	}
 }
 
-// checkVoidPeers reports the first peer of a rule for which every subject has a wider one.
+// checkVoidPeers reports the first peer of a rule for which every subject has a wider one that no connection needs.
 func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 	if len(subjects) == 0 {
 		subjects = []pod{{policies: []policy.Policy{r.policy}}} // the other policies may select other pods
@@ -46,7 +49,14 @@ func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 		if !isSpecific(peer) || slices.ContainsFunc(subjects, lacksWiderPeer) {
 			continue
 		}
-		wider, text, _ := l.widerPeer(r, peer, subjects[0])
+		wider, wide, _ := l.widerPeer(r, peer, subjects[0])
+		text, others := "everyone", []policy.Peer(nil)
+		if wide >= 0 {
+			text, others = describeWidePeer(wider.Peers[wide]), slices.Delete(slices.Clone(wider.Peers), wide, wide+1)
+		}
+		if l.isNeeded(wider, others, subjects) {
+			continue
+		}
 		owner := l.locate(wider.policy, "").Object
 		l.add(Finding{
 			Code: VoidRule, Location: l.locate(r.policy, r.peerField(i)), cause: fmt.Sprint(VoidRule, owner, wider.field),
@@ -92,8 +102,8 @@ func (l *linter) isOtherHalf(r, other rule) bool {
 }
 
 // widerPeer returns a rule of the subject's NetworkPolicies that allows more than a peer of r, on all ports of r. It
-// also describes what that rule allows.
-func (l *linter) widerPeer(r rule, peer policy.Peer, subject pod) (wider rule, text string, found bool) {
+// also returns the index of the wider peer, or -1 if the rule allows everyone.
+func (l *linter) widerPeer(r rule, peer policy.Peer, subject pod) (wider rule, index int, found bool) {
 	namespace := r.policy.Namespace
 	for _, p := range (side{direction: r.direction, subject: subject}).isolating() {
 		for other := range eachRule(p) {
@@ -101,16 +111,16 @@ func (l *linter) widerPeer(r rule, peer policy.Peer, subject pod) (wider rule, t
 				continue
 			}
 			if other.AllPeers {
-				return other, "everyone", true
+				return other, -1, true
 			}
-			for _, wide := range other.Peers {
+			for i, wide := range other.Peers {
 				if l.containsPeer(wide, peer, namespace) && !l.containsPeer(peer, wide, namespace) {
-					return other, describeWidePeer(wide), true
+					return other, i, true
 				}
 			}
 		}
 	}
-	return rule{}, "", false
+	return rule{}, 0, false
 }
 
 // containsPeer reports whether one peer of a namespace's policies matches everything that another does.
@@ -120,7 +130,8 @@ func (l *linter) containsPeer(wide, narrow policy.Peer, namespace string) bool {
 		a, b := wide.Block, narrow.Block.CIDR
 		return a.CIDR.Bits() <= b.Bits() && a.CIDR.Overlaps(b) && !slices.ContainsFunc(a.Except, b.Overlaps)
 	case wide.Block != nil:
-		return narrow.OfPods() && wide.Block.CIDR.Bits() == 0 && wide.Block.CIDR.Addr().Is4() && len(wide.Block.Except) == 0
+		isEverything := wide.Block.CIDR.Bits() == 0 && wide.Block.CIDR.Addr().Is4() && len(wide.Block.Except) == 0
+		return isEverything && narrow.OfPods() && !l.Plugins.mayEnforce(Cilium)
 	case !wide.OfPods() || !narrow.OfPods() || !implies(narrow.Pods, wide.Pods):
 		return false
 	}

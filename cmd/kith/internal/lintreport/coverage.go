@@ -20,7 +20,7 @@ const nextStep = "Next step: write a first policy (docs/policy/network-policy.md
 // coverage returns the lines that say how much was checked, and which workloads are open.
 func coverage(r lint.Report) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Checked %s and %s.\n", phrase.Count(r.Workloads, "workload"), phrase.Count(r.Connections, "declared connection"))
+	fmt.Fprintf(&b, "Checked %s and %s.\n", phrase.Count(r.Workloads, "workload"), phrase.Count(r.Connections, "connection"))
 	if len(r.Unisolated) > 0 {
 		b.WriteString("Open, because no policy isolates them:\n")
 	}
