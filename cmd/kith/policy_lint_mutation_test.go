@@ -20,6 +20,9 @@ import (
 const (
 	closingMutants = "close a declared connection"
 	openingMutants = "open traffic"
+	// A deleted restriction leaves a policy that someone could have written on purpose, such as a rule with only ports.
+	// Lint cannot report it without reporting working policies too, so its rate is logged and has no threshold.
+	looserMutants = "open traffic by a deletion"
 )
 
 // TestLintReportsMostMutantsOfWorkingPolicies makes one slip at a time in working policies, and keeps the mutants for
@@ -73,6 +76,9 @@ func (a *mutationApp) checkSample(t *testing.T, mutants []mutant, size int, rate
 		class, evidence := a.classify(m)
 		if class == "" {
 			continue
+		}
+		if class == openingMutants && strings.HasPrefix(m.operator, "deleted ") {
+			class = looserMutants
 		}
 		size--
 		found := a.lint(t, m.policies)
@@ -149,10 +155,15 @@ func (rates mutationRates) add(operator, class string, found []lint.Finding) {
 func (rates mutationRates) String() string {
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(table, "\t%s\t%s\n", closingMutants, openingMutants)
+	classes := []string{closingMutants, openingMutants, looserMutants}
+	fmt.Fprintf(table, "\t%s\n", strings.Join(classes, "\t"))
 	for _, operator := range append(mutationOperators(), mutationOperator{name: allOperators}) {
-		closing, opening := rates[mutationGroup{operator.name, closingMutants}], rates[mutationGroup{operator.name, openingMutants}]
-		fmt.Fprintf(table, "%s\t%d of %d\t%d of %d\n", operator.name, closing.reported, closing.total, opening.reported, opening.total)
+		fmt.Fprint(table, operator.name)
+		for _, class := range classes {
+			r := rates[mutationGroup{operator.name, class}]
+			fmt.Fprintf(table, "\t%d of %d", r.reported, r.total)
+		}
+		fmt.Fprintln(table)
 	}
 	_ = table.Flush()
 	return strings.ReplaceAll(text.String(), " 0 of 0", " -     ")
