@@ -80,14 +80,9 @@ func (o lintObject) routeClass(group string, gateways []string) string {
 	return group
 }
 
-// unreadBackendKinds returns the last words of the other projects' kinds that declare backends.
-func unreadBackendKinds() map[string]lint.Code {
-	return map[string]lint.Code{"Route": lint.RouteDenied, "HTTPProxy": lint.RouteDenied, "Scrape": lint.ScrapeDenied}
-}
-
 // unreadBackends returns a skipped backend for a route or monitor whose fields lint does not know.
 func (o lintObject) unreadBackends() []lint.Backend {
-	for suffix, code := range unreadBackendKinds() {
+	for suffix, code := range lint.UnreadBackendKinds() {
 		if strings.HasSuffix(o.Kind, suffix) {
 			return []lint.Backend{{Location: o.locate(o.at.node.Line), Code: code, Namespace: o.Namespace, IsSkipped: true}}
 		}

@@ -9,37 +9,16 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 )
 
-// configurationKindSuffixes returns the last words of the kinds that configure a running program, and start none.
-func configurationKindSuffixes() []string {
-	return []string{
-		"Policy", "Plugin", "Filter", "Config", "Configuration", "Class", "Rule", "Route", "Backend", "Upstream", "Scrape", "Probe",
-		"Issuer", "Authentication", "Binding", "User", "Topic", "Dashboard", "Repository", "Autoscaler",
-	}
-}
-
-// configurationFields returns the fields that only a route or an autoscaler has.
-func configurationFields() []string {
-	return []string{"spec.routes", "spec.rules", "spec.scaleTargetRef"}
-}
-
-// installerFields returns the fields in which Flux, Argo CD and similar tools name or hold the manifests that they apply.
-func installerFields() []string {
-	return []string{
-		"spec.chart", "spec.chartRef", "spec.source", "spec.sources", "spec.sourceRef", "spec.template.spec.source", "spec.template.spec.sources",
-		"spec.repo", "spec.fetch", "spec.forProvider", "spec.manifests", "spec.resources.kind", "spec.resourcesTemplate", "objects",
-	}
-}
-
 // generators returns a custom resource as a lint.Generator, unless it only configures something else.
 func (o lintObject) generators(group string) []lint.Generator {
 	node := o.at.node
-	if len(nodesAt(node, installerFields()...)) > 0 {
+	if len(nodesAt(node, lint.InstallerFields()...)) > 0 {
 		return []lint.Generator{{Object: o.Object, IsInstaller: true}}
 	}
-	hasSuffix := slices.ContainsFunc(configurationKindSuffixes(), func(word string) bool { return strings.HasSuffix(o.Kind, word) })
+	hasSuffix := slices.ContainsFunc(lint.ConfigurationKindSuffixes(), func(word string) bool { return strings.HasSuffix(o.Kind, word) })
 	const commonFields = 3 // apiVersion, kind and metadata
 	hasSettingsWithoutSpec := valueAt(node, "spec") == nil && len(node.Content)/2 > commonFields
-	isConfiguration := hasSuffix || hasSettingsWithoutSpec || len(nodesAt(node, configurationFields()...)) > 0
+	isConfiguration := hasSuffix || hasSettingsWithoutSpec || len(nodesAt(node, lint.ConfigurationFields()...)) > 0
 	if isConfiguration && !hasContainers(node) {
 		return nil
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -83,7 +82,7 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 		in.Endpoints[service] = append(in.Endpoints[service], o.endpoints()...)
 	case group == "rbac.authorization.k8s.io" && t.Kind == "Role":
 		in.ConfigReaders[o.Object] = hasOnly(nodesAt(at.node, "rules.resources", "rules.verbs"), "configmaps", "secrets", "get", "list", "watch")
-	case group == "rbac.authorization.k8s.io" && !admissionRole.MatchString(textAt(at.node, "roleRef.name")):
+	case group == "rbac.authorization.k8s.io" && !lint.IsAdmissionRole(textAt(at.node, "roleRef.name")):
 		for _, s := range nodesAt(at.node, "subjects") {
 			account := lint.Object{Kind: textAt(s, "kind"), Namespace: cmp.Or(textAt(s, "namespace"), o.Namespace), Name: textAt(s, "name")}
 			in.Roles[account] = append(in.Roles[account], lint.Object{Kind: textAt(at.node, "roleRef.kind"), Namespace: o.Namespace, Name: textAt(at.node, "roleRef.name")})
@@ -110,9 +109,6 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 		}
 	}
 }
-
-// admissionRole matches the roles that only let a pod start, and are no sign that it calls the API server.
-var admissionRole = regexp.MustCompile(`scc|psp|privileged|anyuid|image-puller`)
 
 // mayCreatePods reports whether a type is a custom resource whose controller may create pods or policies.
 func mayCreatePods(t metav1.TypeMeta) bool {

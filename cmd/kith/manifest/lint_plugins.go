@@ -7,30 +7,17 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 )
 
-// pluginNames maps the names of the network plugins' DaemonSets and charts to the plugins.
-func pluginNames() map[string]lint.Plugins {
-	return map[string]lint.Plugins{
-		"kith": lint.Kith, "cilium": lint.Cilium, "rke2-cilium": lint.Cilium, "anetd": lint.Cilium, // GKE Dataplane V2
-		"aws-node": lint.AmazonVPC, "aws-vpc-cni": lint.AmazonVPC,
-	}
-}
-
-// pluginPolicyGroups maps the API groups of the network plugins' own policies to the plugins.
-func pluginPolicyGroups() map[string]lint.Plugins {
-	return map[string]lint.Plugins{"cilium.io": lint.Cilium, "networking.k8s.aws": lint.AmazonVPC}
-}
-
 // addPluginSigns records what an object shows about the plugin that enforces policies.
 func (o lintObject) addPluginSigns(signs *lint.PluginSigns, group string) {
 	node := o.at.node
 	var plugin lint.Plugins
 	switch {
 	case isForeignPolicy(group, o.Kind):
-		signs.WithPolicies |= pluginPolicyGroups()[group]
+		signs.WithPolicies |= lint.PluginPolicyGroups()[group]
 	case group == "apps" && o.Kind == "DaemonSet":
 		signs.HasSystemDaemonSets = signs.HasSystemDaemonSets || o.at.fromAPIServer && o.Namespace == "kube-system"
 		if !o.at.fromAPIServer || textAt(node, "status.desiredNumberScheduled") != "0" {
-			plugin = pluginNames()[o.Name]
+			plugin = lint.PluginNames()[o.Name]
 		}
 	case group == "" && o.Kind == "ConfigMap":
 		if agentConfig(o.at) != "" {
@@ -40,7 +27,7 @@ func (o lintObject) addPluginSigns(signs *lint.PluginSigns, group string) {
 		}
 	case strings.Contains(group, "."):
 		for _, chart := range nodesAt(node, "spec.chart", "spec.chart.spec.chart", "spec.chartRef.name", "spec.source.chart", "spec.sources.chart") {
-			plugin |= pluginNames()[path.Base(chart.Value)]
+			plugin |= lint.PluginNames()[path.Base(chart.Value)]
 		}
 	}
 	// Amazon's plugin enforces policies only on request. Otherwise another plugin may run beside it for that.

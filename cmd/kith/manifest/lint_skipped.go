@@ -29,9 +29,6 @@ var (
 	templateValue = regexp.MustCompile(`\{\{.*?\}\}|\$\{.*?\}|<%.*?%>`)
 )
 
-// secretFileWords returns the words in the paths of encrypted files that hold credentials instead of policies.
-func secretFileWords() []string { return []string{"secret", "credential", "vault", "values"} }
-
 // collectSkippedPath records the policies in a file or a linked directory that is not read as manifests.
 func (r *reader) collectSkippedPath(path string) {
 	if r.lint == nil || slices.Contains(strings.Split(filepath.ToSlash(path), "/"), ".github") {
@@ -57,7 +54,7 @@ func (r *reader) collectSkippedFile(name string, data []byte) {
 	}
 	if ciphertext.Match(data) {
 		ending := strings.ToLower(filepath.Join(filepath.Base(filepath.Dir(name)), filepath.Base(name)))
-		if !slices.ContainsFunc(secretFileWords(), func(word string) bool { return strings.Contains(ending, word) }) {
+		if !slices.ContainsFunc(lint.SecretFileWords(), func(word string) bool { return strings.Contains(ending, word) }) {
 			r.addSkippedPolicies(name, anyPolicy(lint.Object{}))
 		}
 		return

@@ -3,23 +3,11 @@ package lint
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
-)
-
-// These patterns match the names and labels of pods that may be the client of a Backend.
-var (
-	proxyName        = regexp.MustCompile(`(?i)ingress|gateway|proxy|traefik|nginx|envoy|istio|contour|kong|apisix|caddy|cloudflare|tailscale|kube-system`)
-	istioGatewayName = regexp.MustCompile(`(in|e)gress|\bistio[:=]|istio-(system|gateway)|^\S*gateway`)
-	apiProxyName     = regexp.MustCompile(`konnectivity|kube-system`)
-	scraperName      = regexp.MustCompile(`(?i)prom|monitor|observ|scrape|alloy|otel|collector|telegraf|datadog|agent\b|victoria`)
-	// These match only pods that have no other job.
-	monitoringName = regexp.MustCompile(`prometheus|monitoring|observability`)
-	controllerName = regexp.MustCompile(`ingress|traefik`)
 )
 
 // checkBackends finds the backends that no possible client may reach.
@@ -170,9 +158,9 @@ func (b Backend) isForOtherClients(scope policy.Policy) bool {
 		return false
 	}
 	if b.Code == ScrapeDenied {
-		return strings.HasSuffix(b.Object.Kind, "Monitor") && controllerName.MatchString(text) && !scraperName.MatchString(text)
+		return strings.HasSuffix(b.Object.Kind, "Monitor") && controllerWords.occursIn(text) && !scraperWords.occursIn(text)
 	}
-	return b.IsForTraefik && strings.Contains(text, "ingress-nginx") || monitoringName.MatchString(text) && !proxyName.MatchString(text)
+	return b.IsForTraefik && ingressNginxWords.occursIn(text) || monitoringWords.occursIn(text) && !proxyWords.occursIn(text)
 }
 
 // knownScraper returns a scraper in another namespace that a server admits on other ports, or else the zero pod.
@@ -180,7 +168,7 @@ func (l *linter) knownScraper(server pod) pod {
 	for _, r := range server.rules(policy.Ingress) {
 		for _, peer := range r.Peers {
 			namespace := withRequired(nil, peer.Namespaces)[identity.NameLabel]
-			if r.Action == policy.Accept && namespace != server.Namespace && scraperName.MatchString(namespace) {
+			if r.Action == policy.Accept && namespace != server.Namespace && scraperWords.occursIn(namespace) {
 				return l.standIn(namespace, withRequired(nil, peer.Pods))
 			}
 		}
@@ -190,26 +178,28 @@ func (l *linter) knownScraper(server pod) pod {
 
 // possibleNeighbors returns the pods of a backend's own namespace that may be its client.
 func (l *linter) possibleNeighbors(b Backend) []pod {
-	namespace, clientName := b.Namespace, proxyName
+	namespace, namesClient, isForProxy := b.Namespace, proxyWords.occursIn, false
 	switch {
 	case b.Code == ScrapeDenied:
-		clientName = scraperName
+		namesClient = scraperWords.occursIn
 	case b.Code == WebhookDenied:
-		clientName = apiProxyName
+		namesClient = apiProxyWords.occursIn
 	case b.Object.Kind == "VirtualService":
-		clientName = istioGatewayName
+		namesClient = istioGateway.MatchString
+	default:
+		isForProxy = true
 	}
 	// An installer's name tells what it installs. The name of any other resource tells only what it is for.
 	mayCreateClient := func(g Generator) bool {
-		return clientName.MatchString(g.Kind) || g.IsInstaller && clientName.MatchString(g.Name)
+		return namesClient(g.Kind) || g.IsInstaller && namesClient(g.Name)
 	}
-	if clientName.MatchString(namespace) || slices.ContainsFunc(l.Generators[namespace], mayCreateClient) {
+	if namesClient(namespace) || slices.ContainsFunc(l.Generators[namespace], mayCreateClient) {
 		return []pod{l.standIn(namespace, nil)}
 	}
 	all := where(l.pods[namespace], func(p pod) bool {
-		hasName := clientName.MatchString(fmt.Sprint(p, p.Labels))
+		hasName := namesClient(fmt.Sprint(p, p.Labels))
 		// A controller under any other name still needs a role, to find the routes.
-		hasRole := clientName == proxyName && l.Roles[Object{"ServiceAccount", namespace, p.workload.ServiceAccount}] != nil
+		hasRole := isForProxy && l.Roles[Object{"ServiceAccount", namespace, p.workload.ServiceAccount}] != nil
 		if b.Code == RouteDenied && hasName != hasRole {
 			return !l.isBehindRoute(p, b.Object.Kind)
 		}
@@ -217,7 +207,7 @@ func (l *linter) possibleNeighbors(b Backend) []pod {
 	})
 	for _, p := range l.policies[namespace] {
 		for _, peer := range p.AllPeers() {
-			if peer.OwnNamespace && isNamed(peer) && clientName.MatchString(peer.Pods.String()) {
+			if peer.OwnNamespace && isNamed(peer) && namesClient(peer.Pods.String()) {
 				all = append(all, l.standIn(namespace, withRequired(nil, peer.Pods)))
 			}
 		}

@@ -190,6 +190,6 @@ func (l *linter) usesProxy(p pod) bool {
 
 // mayReachIngressController reports whether an outside name may be that of an Ingress which the input lacks.
 func (p pod) mayReachIngressController() bool {
-	isController := func(peer policy.Peer) bool { return requiresWord(peer, "ingress") || requiresWord(peer, "traefik") }
+	isController := func(peer policy.Peer) bool { return requiresWord(peer, controllerWords) }
 	return slices.ContainsFunc(p.rules(policy.Egress), func(r policy.Rule) bool { return slices.ContainsFunc(r.Peers, isController) })
 }

@@ -11,11 +11,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-const (
-	dnsNamespace     = "kube-system"
-	dnsPort          = 53
-	openShiftDNSPort = 5353
-)
+const dnsPort = 53
 
 // checkDNS finds the policies that keep a pod which uses names from reaching DNS.
 func (l *linter) checkDNS() {
@@ -101,8 +97,8 @@ func hasDNS(r policy.Rule) bool {
 
 // dnsServer returns a pod of the cluster's DNS Service and its port, or else the usual ones.
 func (l *linter) dnsServer() (pod, policy.Port) {
-	for _, s := range slices.Concat(l.services[dnsNamespace], l.services["openshift-dns"]) {
-		isClusterDNS := slices.Contains([]string{"kube-dns", "coredns", "rke2-coredns-rke2-coredns", "dns-default"}, s.Object.Name)
+	for _, s := range slices.Concat(l.services[dnsNamespace], l.services[openShiftDNSNamespace]) {
+		isClusterDNS := slices.Contains(dnsServiceNames(), s.Object.Name)
 		for _, sp := range s.Ports {
 			if !isClusterDNS || len(s.backends) == 0 || sp.Number != dnsPort || sp.Target.Protocol != identity.UDP {
 				continue
@@ -112,7 +108,7 @@ func (l *linter) dnsServer() (pod, policy.Port) {
 			}
 		}
 	}
-	return l.standIn(dnsNamespace, labels.Set{"k8s-app": "kube-dns"}), onePort(identity.UDP, dnsPort)
+	return l.standIn(dnsNamespace, usualDNSLabels()), onePort(identity.UDP, dnsPort)
 }
 
 // hasOtherResolver reports whether the subject may use a DNS server other than the side's peer, such as a node's cache.
@@ -128,7 +124,7 @@ func (l *linter) hasOtherResolver(s side) bool {
 		if peer.Block != nil {
 			return peer.Block.CIDR.Addr().IsLinkLocalUnicast()
 		}
-		return mayBeResolver(peer) && requiresWord(peer, "dns")
+		return mayBeResolver(peer) && requiresWord(peer, resolverWords)
 	}
 	return slices.ContainsFunc(s.subject.rules(policy.Egress), func(r policy.Rule) bool {
 		if r.AllPorts {

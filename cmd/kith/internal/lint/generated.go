@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
@@ -30,7 +29,7 @@ func (l *linter) checkDatabase(db Database) {
 	instance := l.standIn(db.Object.Namespace, db.Labels)
 	instance.cannotMatch = func(scope policy.Policy) bool {
 		name := appName(withRequired(nil, scope.Subject))
-		return name != "" && appName(db.Labels) == "" && !strings.Contains(name, "postgres") && name != db.Object.Name
+		return name != "" && appName(db.Labels) == "" && !postgresWords.occursIn(name) && name != db.Object.Name
 	}
 	server, ports := l.apiServer()
 	l.declare(db.Object, apiServerName, declaredConnection{instance, []pod{server}, ports})

@@ -9,10 +9,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-const (
-	apiServerName = "kubernetes.default"
-	usualAPIPort  = 6443
-)
+const apiServerName = "kubernetes.default"
 
 // host is a destination outside the pod network.
 type host struct {
@@ -57,7 +54,7 @@ func (l *linter) apiServer() (server pod, ports []policy.Port) {
 		}
 		return externalHost(apiServerName, ips...), ports
 	}
-	for _, n := range []uint16{usualAPIPort, policy.APIServicePort, 8443, 16443} { // the last are minikube's and MicroK8s's
+	for _, n := range apiServerPorts() {
 		ports = append(ports, onePort(identity.TCP, n))
 	}
 	if slices.ContainsFunc(l.Cluster.Policies, showsUsualAPIPort) {
@@ -68,10 +65,8 @@ func (l *linter) apiServer() (server pod, ports []policy.Port) {
 	}}}, ports
 }
 
-// isOpenShiftAPIServer reports whether a peer selects the API server's pods on OpenShift, whose plugin may match them
-// although they use the host's network.
 func isOpenShiftAPIServer(peer policy.Peer) bool {
-	return requiresWord(peer, "openshift-kube-apiserver")
+	return requiresWord(peer, openShiftAPIServerWords)
 }
 
 // showsUsualAPIPort reports whether a policy relies on usualAPIPort. A policy for any cluster also allows port 443.
@@ -82,8 +77,8 @@ func showsUsualAPIPort(p policy.Policy) bool {
 		})
 	}
 	for _, peer := range p.AllPeers() {
-		if peer.Block != nil && peer.Block.CIDR.Bits() >= 16 && peer.Block.CIDR.Contains(netip.MustParseAddr("10.43.0.1")) {
-			return true // the Service IPs of k3s and RKE2
+		if peer.Block != nil && isForFirstIP(peer.Block.CIDR, k3sServiceRange()) {
+			return true
 		}
 	}
 	return has(usualAPIPort) && !has(policy.APIServicePort)
@@ -97,13 +92,17 @@ func (p pod) isUnknownAPIServer() bool {
 // that Service in the input, it assumes the default range of kubeadm, k3s or MicroK8s.
 func (l *linter) isAPIServiceBlock(block netip.Prefix) bool {
 	s, known := l.findService("default", "kubernetes")
-	for _, text := range []string{"10.96.0.0/12", "10.43.0.0/16", "10.152.183.0/24"} {
-		usual := netip.MustParsePrefix(text)
-		if ip := usual.Addr().Next(); block.Contains(ip) && block.Bits() >= usual.Bits() && (!known || s.ClusterIP == ip.String()) {
+	for _, usual := range usualServiceRanges() {
+		if isForFirstIP(block, usual) && (!known || s.ClusterIP == usual.Addr().Next().String()) {
 			return true
 		}
 	}
 	return block.IsSingleIP() && block.Addr().String() == s.ClusterIP
+}
+
+// isForFirstIP reports whether a block lies within a Service range and has its first IP, which is the API server's.
+func isForFirstIP(block, serviceRange netip.Prefix) bool {
+	return block.Bits() >= serviceRange.Bits() && block.Contains(serviceRange.Addr().Next())
 }
 
 // sharesNodeWithAPIServer reports whether a pod runs on an API server's node, whose traffic no NetworkPolicy denies.

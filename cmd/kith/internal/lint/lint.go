@@ -224,7 +224,7 @@ func newLinter(in Input) *linter {
 	l.names = slices.Sorted(maps.Keys(names))
 	l.addOns = l.findAddOns()
 	l.hasMonitors = slices.ContainsFunc(l.Backends, func(b Backend) bool { return strings.HasSuffix(b.Object.Kind, "Monitor") })
-	l.hasScraper = l.hasMonitors || slices.ContainsFunc(l.names, scraperName.MatchString)
+	l.hasScraper = l.hasMonitors || slices.ContainsFunc(l.names, scraperWords.occursIn)
 	return l
 }
 

@@ -114,11 +114,6 @@ func (l *linter) beforeDNAT(s side) (all []side) {
 	return all
 }
 
-// amazonServiceIPs returns an IP of each default Service range of EKS.
-func amazonServiceIPs() []netip.Addr {
-	return []netip.Addr{netip.MustParseAddr("10.100.0.1"), netip.MustParseAddr("172.20.0.1")}
-}
-
 // serviceIP returns a stand-in for a Service's IP on EKS. If the IP is unknown, any private block may contain it.
 func serviceIP(text string) pod {
 	if ip, err := netip.ParseAddr(text); err == nil {

@@ -3,7 +3,6 @@ package lint
 import (
 	"cmp"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -134,20 +133,13 @@ func exactLabels(s labels.Selector) (labels.Set, bool) {
 	})
 }
 
-// requiresWord reports whether a peer requires a label whose value contains a word.
-func requiresWord(peer policy.Peer, word string) bool {
-	for _, s := range []labels.Selector{peer.Namespaces, peer.Pods} {
-		for _, value := range withRequired(nil, s) {
-			if strings.Contains(value, word) {
-				return true
-			}
-		}
-	}
-	return false
+// requiresWord reports whether a peer requires a label whose value has one of the words.
+func requiresWord(peer policy.Peer, words wordList) bool {
+	return hasValue(words, withRequired(nil, peer.Namespaces), withRequired(nil, peer.Pods))
 }
 
-func hasValue(pattern *regexp.Regexp, namespace, pod labels.Set) bool {
-	return slices.ContainsFunc(slices.AppendSeq(slices.Collect(maps.Values(namespace)), maps.Values(pod)), pattern.MatchString)
+func hasValue(words wordList, namespace, pod labels.Set) bool {
+	return slices.ContainsFunc(slices.AppendSeq(slices.Collect(maps.Values(namespace)), maps.Values(pod)), words.occursIn)
 }
 
 func appName(set labels.Set) string { return cmp.Or(set["app"], set["app.kubernetes.io/name"]) }

@@ -2,14 +2,10 @@ package lint
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/kithnet/kith/policy"
 )
-
-// injectedPort matches the port names of sidecars that a webhook adds, and that a pod template therefore lacks.
-var injectedPort = regexp.MustCompile(`^(http-envoy-prom$|linkerd-|dapr-)`)
 
 // checkPorts finds the ports of a policy's rules that belong to a Service, or to nothing, instead of the pods.
 func (l *linter) checkPorts(p policy.Policy) {
@@ -109,14 +105,13 @@ func (l *linter) intendedPort(server pod, port policy.Port) (target policy.Port,
 // checkUndeclaredPorts finds the ingress rules that allow only ports which their one workload does not declare, while
 // no client may reach the ports of that workload's Services.
 func (l *linter) checkUndeclaredPorts(p policy.Policy) {
-	const istioTunnelPort, linkerdProxyPort = 15008, 4143
 	servers := l.selected(p)
 	if p.Tier != policy.NetworkPolicy || len(servers) != 1 || p.Subject.Empty() {
 		return
 	}
 	server := servers[0]
 	mayServe := func(port policy.Port) bool {
-		return port.Name != "" || port.First == istioTunnelPort || port.First == linkerdProxyPort || l.serves(server, port)
+		return port.Name != "" || slices.Contains(meshTunnelPorts(), port.First) || l.serves(server, port)
 	}
 	var targets []policy.Port
 	for _, s := range l.servicesOf(server) {

@@ -102,7 +102,7 @@ func isNamed(peer policy.Peer) bool {
 }
 
 func isMonitoring(peer policy.Peer) bool {
-	return hasValue(monitoringName, withRequired(nil, peer.Namespaces), withRequired(nil, peer.Pods))
+	return requiresWord(peer, monitoringWords)
 }
 
 // isConfinedController reports whether the subject is an ingress controller with a route into the peer's namespace, and
@@ -110,7 +110,7 @@ func isMonitoring(peer policy.Peer) bool {
 func (l *linter) isConfinedController(s side) bool {
 	isForBackend := func(r policy.Rule) bool { return !hasDNS(r) && slices.ContainsFunc(r.Peers, isNamed) }
 	isRoute := func(b Backend) bool { return b.Code == RouteDenied && b.Namespace == s.peer.Namespace }
-	return s.direction == policy.Egress && hasValue(controllerName, s.subject.namespaceLabels, s.subject.Labels) &&
+	return s.direction == policy.Egress && hasValue(controllerWords, s.subject.namespaceLabels, s.subject.Labels) &&
 		slices.ContainsFunc(s.subject.rules(policy.Egress), isForBackend) && slices.ContainsFunc(l.Backends, isRoute)
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,9 +12,6 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
-
-// injectedLabel matches the label keys that a service mesh adds to a pod, and that a pod template therefore lacks.
-var injectedLabel = regexp.MustCompile(`(service\.istio|security\.istio|linkerd)\.io/`)
 
 // checkSelectors finds the selectors of a NetworkPolicy that match nothing.
 func (l *linter) checkSelectors(p policy.Policy) {
@@ -65,12 +61,12 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 	wanted, exact := exactLabels(peer.Pods)
 	meant, own := maps.Clone(wanted), l.Policies[p.Key()].Labels
 	maps.DeleteFunc(meant, func(key, value string) bool {
-		return own[key] == value && !slices.Contains([]string{"controller", "Helm"}, value) && !proxyName.MatchString(value)
+		return own[key] == value && !slices.Contains([]string{"controller", "Helm"}, value) && !proxyWords.occursIn(value)
 	})
 	if !exact || peer.OwnNamespace || len(meant) == len(wanted) || len(meant) == 0 || len(l.selected(scopeOf(p, peer))) > 0 {
 		return nil
 	}
-	if meant["k8s-app"] != "kube-dns" && !hasValue(controllerName, withRequired(nil, peer.Namespaces), meant) {
+	if !usualDNSLabels().AsSelector().Matches(meant) && !hasValue(controllerWords, withRequired(nil, peer.Namespaces), meant) {
 		return nil
 	}
 	message := fmt.Sprintf("selects %s only together with the policy's own labels", meant)
@@ -143,75 +139,6 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound 
 	}
 	l.add(f)
 	return meant.AsSelector()
-}
-
-// fit says whether a selector that matches nothing is meant for a workload with similar labels. The alternative is that
-// it is meant for pods outside the input, which a corrected selector would cut off.
-type fit int
-
-const (
-	contradicted fit = iota
-	plausible
-	confirmed
-)
-
-// fitOf weighs the evidence that a selector is meant for a workload. inbound holds the rules that treat it as a server.
-func (l *linter) fitOf(p pod, wanted labels.Set, inbound policy.Rules) fit {
-	if p.workload.File == "" {
-		return confirmed // a cluster lacks no pods
-	}
-	var ports []policy.Port
-	for _, r := range inbound {
-		ports = append(ports, r.Ports...)
-	}
-	servesRule := slices.ContainsFunc(ports, func(port policy.Port) bool { return l.serves(p, port) })
-	servesOnlyOthers := len(ports) > 0 && !servesRule && len(p.workload.Ports)+len(l.servicesOf(p)) > 0
-	isJob := strings.HasSuffix(p.workload.Object.Kind, "Job")
-	// Another workload of that name cannot exist beside this one, and a chart sets no misspelled label.
-	hasName := slices.Contains(slices.Collect(maps.Values(wanted)), p.workload.Object.Name)
-	meant := corrected(wanted, p.Labels)
-	isMisspelled := meant != nil && hasAllKeys(meant, wanted.AsSelector())
-	switch {
-	case isJob && len(inbound) > 0 && !servesRule:
-		return contradicted
-	case hasName && !isJob && !servesOnlyOthers:
-		return confirmed
-	case l.namesMissingService(p.Namespace, wanted):
-		return contradicted
-	case isJob || servesOnlyOthers:
-		if isMisspelled || resembles(wanted, p) {
-			return plausible
-		}
-		return contradicted
-	case servesRule || isMisspelled:
-		return confirmed
-	}
-	return plausible
-}
-
-// namesMissingService reports whether an address or a route leads to a Service that the namespace lacks, and that is
-// named after one of the label values.
-func (l *linter) namesMissingService(namespace string, wanted labels.Set) bool {
-	isMissing := func(name string) bool {
-		isNamesake := func(value string) bool { return strings.HasSuffix("-"+name, "-"+value) }
-		if !slices.ContainsFunc(slices.Collect(maps.Values(wanted)), isNamesake) {
-			return false
-		}
-		_, found := l.findService(namespace, name)
-		return !found
-	}
-	leadsToMissing := func(a Address) bool {
-		name, rest, _ := strings.Cut(a.Host, ".")
-		isInNamespace := rest == "" && a.Object.Namespace == namespace || strings.HasPrefix(rest+".", namespace+".")
-		return isInNamespace && isMissing(name)
-	}
-	for _, addresses := range l.ConfigMaps {
-		if slices.ContainsFunc(addresses, leadsToMissing) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(l.Workloads, func(w Workload) bool { return slices.ContainsFunc(w.Addresses, leadsToMissing) }) ||
-		slices.ContainsFunc(l.Backends, func(b Backend) bool { return b.Namespace == namespace && b.Service != "" && isMissing(b.Service) })
 }
 
 // resembles reports whether a workload's name ends in one of the wanted values, and none of its labels contradicts the others.

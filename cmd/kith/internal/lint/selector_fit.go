@@ -1,0 +1,80 @@
+package lint
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// fit says whether a selector that matches nothing is meant for a workload with similar labels. The alternative is that
+// it is meant for pods outside the input, which a corrected selector would cut off.
+type fit int
+
+const (
+	contradicted fit = iota
+	plausible
+	confirmed
+)
+
+// fitOf weighs the evidence that a selector is meant for a workload. inbound holds the rules that treat it as a server.
+func (l *linter) fitOf(p pod, wanted labels.Set, inbound policy.Rules) fit {
+	if p.workload.File == "" {
+		return confirmed // a cluster lacks no pods
+	}
+	var ports []policy.Port
+	for _, r := range inbound {
+		ports = append(ports, r.Ports...)
+	}
+	servesRule := slices.ContainsFunc(ports, func(port policy.Port) bool { return l.serves(p, port) })
+	servesOnlyOthers := len(ports) > 0 && !servesRule && len(p.workload.Ports)+len(l.servicesOf(p)) > 0
+	isJob := strings.HasSuffix(p.workload.Object.Kind, "Job")
+	// Another workload of that name cannot exist beside this one, and a chart sets no misspelled label.
+	hasName := slices.Contains(slices.Collect(maps.Values(wanted)), p.workload.Object.Name)
+	meant := corrected(wanted, p.Labels)
+	isMisspelled := meant != nil && hasAllKeys(meant, wanted.AsSelector())
+	switch {
+	case isJob && len(inbound) > 0 && !servesRule:
+		return contradicted
+	case hasName && !isJob && !servesOnlyOthers:
+		return confirmed
+	case l.namesMissingService(p.Namespace, wanted):
+		return contradicted
+	case isJob || servesOnlyOthers:
+		if isMisspelled || resembles(wanted, p) {
+			return plausible
+		}
+		return contradicted
+	case servesRule || isMisspelled:
+		return confirmed
+	}
+	return plausible
+}
+
+// namesMissingService reports whether an address or a route leads to a Service that the namespace lacks, and that is
+// named after one of the label values.
+func (l *linter) namesMissingService(namespace string, wanted labels.Set) bool {
+	isMissing := func(name string) bool {
+		isNamesake := func(value string) bool { return strings.HasSuffix("-"+name, "-"+value) }
+		if !slices.ContainsFunc(slices.Collect(maps.Values(wanted)), isNamesake) {
+			return false
+		}
+		_, found := l.findService(namespace, name)
+		return !found
+	}
+	leadsToMissing := func(a Address) bool {
+		name, rest, _ := strings.Cut(a.Host, ".")
+		isInNamespace := rest == "" && a.Object.Namespace == namespace || strings.HasPrefix(rest+".", namespace+".")
+		return isInNamespace && isMissing(name)
+	}
+	for _, addresses := range l.ConfigMaps {
+		if slices.ContainsFunc(addresses, leadsToMissing) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(l.Workloads, func(w Workload) bool { return slices.ContainsFunc(w.Addresses, leadsToMissing) }) ||
+		slices.ContainsFunc(l.Backends, func(b Backend) bool { return b.Namespace == namespace && b.Service != "" && isMissing(b.Service) })
+}
