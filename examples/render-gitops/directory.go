@@ -3,14 +3,17 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/kithnet/kith/internal/render"
 )
 
 // source holds the settings with which a path is rendered.
@@ -62,7 +65,7 @@ func (r *renderer) render(path string, s source) (out []object) {
 			err = errors.New("the directory is empty, and may be a submodule")
 		case !isRoot && s.includes != nil && entry.IsDir():
 			return nil
-		case kustomizationIn(name) != "":
+		case render.KustomizationIn(name) != "":
 			parse = r.parseOrFail
 			data, err = kustomize(name)
 		case hasFile(name, "Chart.yaml"):
@@ -98,27 +101,26 @@ func (r *renderer) parseOrSkip(name string, data []byte, err error) (objects []o
 	return objects
 }
 
-func runTool(name string, args ...string) ([]byte, error) {
-	var stderr bytes.Buffer
-	cmd := exec.Command(name, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("%s %s: %w: %s", name, args[0], err, bytes.TrimSpace(stderr.Bytes()))
+// runner gives each program enough time to download bases and charts.
+func runner() render.Runner { return render.Runner{Timeout: 15 * time.Minute} }
+
+// withStderr adds a program's own message to its error.
+func withStderr(out []byte, err error) ([]byte, error) {
+	if failure, ok := errors.AsType[*render.Error](err); ok {
+		return nil, fmt.Errorf("%w: %s", err, failure.Stderr)
 	}
-	return out, nil
+	return out, err
 }
 
 func (r *renderer) renderChart(dir string, s source) ([]byte, error) {
 	// --dependency-update only adds missing charts, so it keeps an earlier run's copy of a local dependency.
 	chart, _ := os.ReadFile(filepath.Join(dir, "Chart.yaml")) // helm reports an unreadable file
 	if bytes.Contains(chart, []byte("file://")) {
-		if _, err := runTool("helm", "dependency", "update", dir); err != nil {
+		if _, err := withStderr(runner().Run(context.Background(), "helm", "dependency", "update", dir)); err != nil {
 			return nil, err
 		}
 	}
-	args := append([]string{"template", "--skip-tests", "--dependency-update", "--namespace=" + cmp.Or(s.namespace, "default")}, s.helmFlags...)
-	args = append(args, "--api-versions=networking.k8s.io/v1/NetworkPolicy") // without a cluster, helm knows no kinds
+	args := append([]string{"--dependency-update"}, s.helmFlags...)
 	for i, values := range s.values {
 		file := filepath.Join(r.tempDir, fmt.Sprint("values-", i))
 		if err := os.WriteFile(file, []byte(values), 0o600); err != nil {
@@ -126,7 +128,8 @@ func (r *renderer) renderChart(dir string, s source) ([]byte, error) {
 		}
 		args = append(args, "--values="+file)
 	}
-	return runTool("helm", append(args, "--", cmp.Or(s.release, filepath.Base(dir)), dir)...)
+	release := render.Release{Name: cmp.Or(s.release, filepath.Base(dir)), Namespace: cmp.Or(s.namespace, "default")}
+	return withStderr(runner().Template(context.Background(), dir, release, args...))
 }
 
 // readValues returns the content of a file, which the Helm settings may declare optional. It does not expand patterns,

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"os"
@@ -11,21 +12,13 @@ import (
 	"strings"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/internal/render"
 )
 
 // kustomize allows files outside the directory, as Flux does.
 func kustomize(dir string) ([]byte, error) {
-	return runTool("kubectl", "kustomize", "--load-restrictor=LoadRestrictionsNone", "--enable-helm", dir)
-}
-
-// kustomizationIn returns the name of a directory's kustomization file, or "".
-func kustomizationIn(dir string) string {
-	for _, name := range []string{"kustomization.yaml", "kustomization.yml", "Kustomization"} {
-		if hasFile(dir, name) {
-			return name
-		}
-	}
-	return ""
+	return withStderr(runner().Kustomize(context.Background(), dir, "--load-restrictor=LoadRestrictionsNone", "--enable-helm"))
 }
 
 // kustomizationFields returns those of a controller's settings for a path that are fields of a kustomization.
@@ -51,7 +44,7 @@ func (r *renderer) renderWithSettings(path string, s source, settings object) []
 	switch {
 	case r.isSkipped(dir) || !hasFile(dir, ".") || len(fields) == 0:
 		return r.render(path, s)
-	case kustomizationIn(dir) == "":
+	case render.KustomizationIn(dir) == "":
 		return r.overlay(path, r.render(path, s), settings)
 	}
 	data, err := r.kustomizeEdited(dir, fields)
@@ -60,7 +53,7 @@ func (r *renderer) renderWithSettings(path string, s source, settings object) []
 
 // kustomizeEdited builds the kustomization in dir with further fields. It does not modify the checkout.
 func (r *renderer) kustomizeEdited(dir string, fields object) ([]byte, error) {
-	file, k := filepath.Join(dir, kustomizationIn(dir)), object{}
+	file, k := filepath.Join(dir, render.KustomizationIn(dir)), object{}
 	text, err := os.ReadFile(file)
 	var own object
 	if err = cmp.Or(err, yaml.Unmarshal(text, &own)); err != nil {
