@@ -9,8 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/interrupt"
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	"github.com/kithnet/kith/cmd/kith/internal/lintreport"
+	"github.com/kithnet/kith/cmd/kith/internal/repository"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/identity"
 )
@@ -31,12 +33,15 @@ func (c console) policyLintCommand(cluster *clusterFlags) *cobra.Command {
 Each finding has a code, the evidence and a fix. The annotation ` + lint.IgnoreKey + `: CODE silences it on an object.
 Warnings point out policies that allow more than they seem to, and the summary names the workloads that no policy isolates.
 
+In a directory, lint renders kustomizations and charts with your kubectl and helm, and checks alternatives, such as
+overlays, separately. It fetches nothing and runs no plugin.
+
 Without -f, lint reads all namespaces of the cluster, or the current one if you may read no others. With -n, it reports
 only the findings that involve that namespace. The cluster does not need Kith, and no Secret is read.
 
 The exit code is 0 without findings, 1 with findings, and 2 after an error. Warnings count only with --strict.`,
 		Example: c.examples(
-			"policy lint -f deploy/             # policies, with their workloads and Services",
+			"policy lint -f .                   # a repository, with its kustomizations and charts",
 			"policy lint -f deploy/ -o sarif    # for code scanning",
 			"policy lint -n shop                # in the cluster",
 		),
@@ -48,37 +53,50 @@ The exit code is 0 without findings, 1 with findings, and 2 after an error. Warn
 }
 
 func (c console) runPolicyLint(ctx context.Context, f *lintFlags) error {
-	in, err := c.readLintInput(ctx, &f.objectFlags)
+	result, err := c.lintInput(ctx, &f.objectFlags)
 	if err != nil {
 		return err
 	}
-	if f.usesCluster() {
-		in.Only = f.cluster.overrides.Context.Namespace
-	}
-	if in.Only != "" && !slices.ContainsFunc(in.Cluster.Namespaces, func(ns identity.Namespace) bool { return ns.Name == in.Only }) {
-		return fmt.Errorf("-n %s: the namespace does not exist", in.Only)
-	}
-	report := lint.Run(in)
+	report := result.Report
 	if err := lintreport.Print(c.out, report, f.output.Format); err != nil {
 		return err
 	}
 	if len(report.Findings) > 0 || f.strict && len(report.Warnings) > 0 {
 		return exitError{code: exitDifferent}
 	}
-	return nil
+	return result.Err
 }
 
-func (c console) readLintInput(ctx context.Context, f *objectFlags) (in lint.Input, err error) {
+// lintInput checks the cluster or the files. It splits a directory into parts only if it cannot be read as a whole.
+func (c console) lintInput(ctx context.Context, f *objectFlags) (result repository.Result, err error) {
 	source := manifest.Source{Paths: f.files, Stdin: c.in, Lint: true, AllowHostBits: true}
 	if source.Namespace, err = f.namespace(); err != nil {
-		return in, err
+		return result, err
 	}
 	if err := checkNamespace(source.Namespace); err != nil {
-		return in, err
+		return result, err
 	}
 	if source.PodCIDRs, err = f.parsePodCIDRs(); err != nil {
-		return in, err
+		return result, err
 	}
+	in, err := readLintInput(ctx, f, source)
+	if _, isRefused := errors.AsType[*manifest.Mistake](err); isRefused && repository.CanSplit(source) {
+		defer interrupt.Cleanup(ctx, "removing temporary files")()
+		return repository.Lint(ctx, source)
+	}
+	if err != nil {
+		return result, err
+	}
+	if f.usesCluster() {
+		in.Only = f.cluster.overrides.Context.Namespace
+	}
+	if in.Only != "" && !slices.ContainsFunc(in.Cluster.Namespaces, func(ns identity.Namespace) bool { return ns.Name == in.Only }) {
+		return result, fmt.Errorf("-n %s: the namespace does not exist", in.Only)
+	}
+	return repository.Result{Report: lint.Run(in)}, nil
+}
+
+func readLintInput(ctx context.Context, f *objectFlags, source manifest.Source) (in lint.Input, err error) {
 	var declared cluster.Declarations
 	if f.usesCluster() {
 		k, err := f.cluster.connect()

@@ -31,7 +31,7 @@ type packageRule struct {
 
 // packageRules has a rule for every product package.
 var packageRules = map[string]packageRule{
-	"examples/render-gitops":          {},
+	"examples/render-gitops":          {imports: []string{"internal/render"}},
 	"identity":                        {pure: true, imports: []string{"internal/peerkeys"}},
 	"identity/announce":               {imports: []string{"identity"}},
 	"identity/kube":                   {imports: []string{"identity", "internal/apiwatch", "internal/paging"}},
@@ -149,6 +149,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/nodepod":       {imports: []string{"cmd/kith/connectivity/echo", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/nodetask", "internal/oldagent", "overlay/kube", "policy"}},
 	"cmd/kith/internal/preflight":     {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "config", "internal/nodetask", "internal/problems", "overlay", "overlay/kube"}},
 	"cmd/kith/internal/install":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/nodepaths", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/status", "config", "deploy", "internal/configvalues", "internal/nodetask", "internal/problems", "overlay", "overlay/claim"}},
+	"cmd/kith/internal/repository":    {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/lint", "cmd/kith/manifest", "internal/render", "policy"}},
 	"cmd/kith/internal/nodepaths":     {imports: []string{"cmd/kith/connectivity/echo", "cmd/kith/internal/cluster", "internal/oldagent", "overlay"}},
 	"cmd/kith/internal/migrate":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/install", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/preflight", "cmd/kith/internal/status", "internal/nodetask", "internal/problems", "overlay/kube"}},
 	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "internal/peerkeys", "policy"}},
@@ -178,6 +179,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/localpod":      {pure: true, imports: []string{"agentapi", "cni", "internal/problems"}},
 	"cmd/kith-agent/internal/localpod/kube": {edge: true, imports: []string{"cmd/kith-agent/internal/localpod", "cni", "internal/apiwatch"}},
 	"internal/phrase":                       {pure: true},
+	"internal/render":                       {shared: true},
 	"internal/nldump":                       {shared: true},
 	"internal/sockdiag":                     {shared: true, imports: []string{"internal/nfnetlink"}},
 	"internal/tcpprobe":                     {shared: true, imports: []string{"internal/checksum"}},

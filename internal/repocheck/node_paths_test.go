@@ -16,6 +16,9 @@ func TestCLIUsesFilepathOnlyForLocalFiles(t *testing.T) {
 		"cmd/kith/main.go", "cmd/kith/manifest/file_list.go", "cmd/kith/manifest/unrendered.go",
 		"cmd/kith/internal/impact/revision.go", "cmd/kith/internal/lintreport/sarif.go", "cmd/kith/internal/sysdump/archive.go", "config/parse.go",
 		"cmd/kith/manifest/lint_skipped.go",
+		"cmd/kith/internal/repository/chart.go", "cmd/kith/internal/repository/groups.go", "cmd/kith/internal/repository/kustomization_copy.go",
+		"cmd/kith/internal/repository/kustomize.go", "cmd/kith/internal/repository/repository.go", "cmd/kith/internal/repository/scan.go",
+		"internal/render/render.go",
 	}
 	files := map[string][]*goFile{}
 	for _, f := range goFiles(t) {

@@ -52,6 +52,8 @@ type Source struct {
 	// Listed holds object lists from an API server, to be read in addition to Paths. Unlike Live, it leaves Stdin
 	// available for manifests.
 	Listed []byte
+	// Objects are read in addition to Paths. They come from an earlier call of Intercept.
+	Objects []Object
 	// Namespace is the namespace of objects that specify none. It defaults to "default".
 	Namespace string
 	// PodCIDRs supply placeholder IPs for pods that have no IP and whose node has no known pod CIDR. There is one per
@@ -120,7 +122,7 @@ func Read(s Source) (Manifests, error) {
 	if err != nil {
 		return Manifests{}, err
 	}
-	if !slices.ContainsFunc(files, func(f inputFile) bool { return !f.skipped }) {
+	if len(s.Objects) == 0 && !slices.ContainsFunc(files, func(f inputFile) bool { return !f.skipped }) {
 		return Manifests{}, fmt.Errorf("read manifests: no .yaml, .yml or .json file in %s", strings.Join(s.Paths, ", "))
 	}
 	r := newReader(s)
@@ -180,6 +182,9 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 
 func (r *reader) loadFiles(s Source, files []inputFile, once pipeCache) error {
 	r.readLiveObjects(s.Listed)
+	for _, o := range s.Objects {
+		r.readObject(objectLocation{file: o.File, node: o.Node, lineOffset: o.LineOffset}, o.TypeMeta)
+	}
 	for _, f := range files {
 		if f.skipped {
 			r.notes.skippedPaths = append(r.notes.skippedPaths, f.name)

@@ -44,6 +44,8 @@ type Report struct {
 	Unisolated  []Unisolated `json:"unisolated,omitempty"` // sorted by namespace
 	// Unknown describes what could not be checked.
 	Unknown []string `json:"unknown,omitempty"`
+	// Repository is set if the input was split into parts.
+	Repository *Repository `json:"repository,omitempty"`
 }
 
 // Finding is one mistake.
@@ -57,6 +59,8 @@ type Finding struct {
 	// Edits fix the mistake together. Advice describes any part of the fix that only the user can decide.
 	Edits  []Edit `json:"edits,omitempty"`
 	Advice string `json:"advice,omitempty"`
+	// Alternatives names those that have the finding, unless all alternatives with its file do.
+	Alternatives []string `json:"alternatives,omitempty"`
 	// key tells the findings of one code and object apart. It does not depend on lines or on the order of rules.
 	key string
 	// cause, if set, is equal for the findings that are reported as one.
@@ -116,12 +120,19 @@ type linter struct {
 }
 
 // Run checks the enforced policies.
-func Run(in Input) Report {
+func Run(in Input) Report { return condense(runChecks(in)) }
+
+// condense reports each cause once.
+func condense(r Report) Report {
+	r.Findings, r.Warnings = mergeByCause(r.Findings), mergeByCause(r.Warnings)
+	return r
+}
+
+func runChecks(in Input) Report {
 	l := newLinter(in)
 	l.findDenials()
 	l.findOpenTraffic()
 	l.summarizeIsolation()
-	l.report.Findings, l.report.Warnings = mergeByCause(l.report.Findings), mergeByCause(l.report.Warnings)
 	l.report.Unknown = l.unknown()
 	return l.report
 }

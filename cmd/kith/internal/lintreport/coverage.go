@@ -31,7 +31,7 @@ func coverage(r lint.Report) string {
 		}
 		fmt.Fprintf(&b, "  %s\n", output.OneLine(u.Namespace+": "+describeOpen(u)))
 	}
-	if r.Policies == 0 && len(r.Unisolated) > 0 {
+	if r.Policies == 0 && len(r.Unisolated) > 0 && !lacksAllPolicies(r) {
 		b.WriteString(nextStep)
 	}
 	return b.String()

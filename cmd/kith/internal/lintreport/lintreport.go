@@ -22,7 +22,9 @@ const commentBudget = 60_000
 // Print writes a report in the given format.
 func Print(w io.Writer, r lint.Report, format output.Format) error {
 	unknown := ""
-	if len(r.Unknown) > 0 {
+	if r.Repository != nil {
+		unknown = describeRepository(*r.Repository, r.Unknown)
+	} else if len(r.Unknown) > 0 {
 		unknown = output.OneLine("Unknown, and not checked: "+strings.Join(r.Unknown, "; ")) + "\n"
 	}
 	all := slices.Concat(r.Findings, r.Warnings)
@@ -41,6 +43,9 @@ func Print(w io.Writer, r lint.Report, format output.Format) error {
 }
 
 func summary(r lint.Report) string {
+	if lacksAllPolicies(r) {
+		return "No policy was checked, because the policies are in what could not be read or rendered."
+	}
 	text := "No findings"
 	if len(r.Findings) > 0 {
 		text = phrase.Count(len(r.Findings), "finding")
@@ -114,6 +119,9 @@ func paragraph(f lint.Finding) string {
 func body(f lint.Finding) string {
 	var b strings.Builder
 	b.WriteString(output.OneLine(f.Object.String()+" "+f.Message) + "\n")
+	if len(f.Alternatives) > 0 {
+		fmt.Fprintf(&b, "  Only in: %s\n", output.OneLine(phrase.ListWithOthers(f.Alternatives, maxAlternatives)))
+	}
 	label := "Fix"
 	for _, e := range f.Edits {
 		target := e.Field

@@ -1,0 +1,198 @@
+package lint
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// Repository says how a directory was read that is not the manifests of exactly one cluster.
+type Repository struct {
+	Rendered     []string `json:"rendered,omitempty"`     // the directories of the kustomizations and charts
+	Alternatives []string `json:"alternatives,omitempty"` // the names of the clusters, if there are several
+	Assumed      []string `json:"assumed,omitempty"`
+	// HasUnreadPolicies means that some policies are in what Report.Unknown lists.
+	HasUnreadPolicies bool `json:"hasUnreadPolicies,omitempty"`
+}
+
+// Merger checks the alternative clusters of one repository, and combines their reports. Its zero value is ready for use.
+type Merger struct {
+	report    Report
+	findings  []sharedFinding
+	indexes   map[string]int // of findings, by identityOf
+	policies  map[policy.Name]bool
+	workloads map[string]map[string]bool // the names, by namespace
+	open      map[string]Unisolated
+	clusters  map[string]int // the number of alternatives with each file
+}
+
+// sharedFinding is a finding with the names of all alternatives that have it.
+type sharedFinding struct {
+	Finding
+	names []string
+}
+
+// Alternative is one of the clusters that a repository describes.
+type Alternative struct {
+	Name  string
+	Files []string // without duplicates
+	Input Input
+	// Uncertain has further policies that the cluster may have. A denial that they would lift is unknown.
+	Uncertain Input
+}
+
+// Add checks an alternative.
+func (m *Merger) Add(a Alternative) {
+	if m.indexes == nil {
+		m.indexes, m.clusters = map[string]int{}, map[string]int{}
+		m.policies, m.open = map[policy.Name]bool{}, map[string]Unisolated{}
+		m.workloads = map[string]map[string]bool{}
+	}
+	r := a.run()
+	occurrences := map[string]int{}
+	for _, f := range slices.Concat(r.Findings, r.Warnings) {
+		id := identityOf(f, path.Base(a.Name))
+		occurrences[id]++
+		id = fmt.Sprint(id, occurrences[id])
+		if _, seen := m.indexes[id]; !seen {
+			m.indexes[id], m.findings = len(m.findings), append(m.findings, sharedFinding{Finding: f})
+		}
+		shared := &m.findings[m.indexes[id]]
+		shared.names = append(shared.names, a.Name)
+	}
+	for _, file := range a.Files {
+		m.clusters[file]++
+	}
+	for _, p := range a.Input.Cluster.Policies {
+		m.policies[p.Key()] = true
+	}
+	m.addWorkloads(a.Input.Workloads, r.Unisolated)
+	// A report does not name what these fields count, so the largest alternative stands for all.
+	m.report.Connections = max(m.report.Connections, r.Connections)
+	m.report.Silenced = max(m.report.Silenced, r.Silenced)
+	m.report.Unknown = append(m.report.Unknown, r.Unknown...)
+}
+
+// run checks the alternative, and drops the results that depend on whether it has the uncertain policies.
+func (a Alternative) run() Report {
+	r := runChecks(a.Input)
+	if len(a.Uncertain.Policies)+len(a.Uncertain.Foreign) > 0 {
+		in := a.Input
+		in.Cluster.Policies = slices.Concat(in.Cluster.Policies, a.Uncertain.Cluster.Policies)
+		in.Foreign = slices.Concat(in.Foreign, a.Uncertain.Foreign)
+		in.Policies = maps.Clone(in.Policies)
+		maps.Copy(in.Policies, a.Uncertain.Policies)
+		wider, found := runChecks(in), len(r.Findings)
+		stillDenied, stillWarned := map[string]bool{}, map[Location]bool{}
+		for _, f := range where(wider.Findings, func(f Finding) bool { return f.Connection != nil }) {
+			stillDenied[f.Connection.key()] = true
+		}
+		for _, f := range wider.Warnings {
+			stillWarned[f.Location] = true
+		}
+		r.Findings = where(r.Findings, func(f Finding) bool { return f.Connection == nil || stillDenied[f.Connection.key()] })
+		r.Warnings = where(r.Warnings, func(f Finding) bool { return stillWarned[f.Location] })
+		r.Unisolated = openInBoth(r.Unisolated, wider.Unisolated)
+		if len(r.Findings) < found {
+			r.Unknown = append(r.Unknown, "connections that only the policies of another alternative allow: in "+a.Name)
+		}
+	}
+	return condense(r)
+}
+
+// openInBoth returns the workloads of the first list that the second has too.
+func openInBoth(first, second []Unisolated) (both []Unisolated) {
+	common := func(a, b []string) []string {
+		return where(a, func(name string) bool { return slices.Contains(b, name) })
+	}
+	for _, u := range first {
+		for _, other := range where(second, func(other Unisolated) bool { return other.Namespace == u.Namespace }) {
+			u.Ingress, u.Egress = common(u.Ingress, other.Ingress), common(u.Egress, other.Egress)
+			if len(u.Ingress)+len(u.Egress)+len(u.HostNetwork) > 0 {
+				both = append(both, u)
+			}
+		}
+	}
+	return both
+}
+
+// identityOf is equal for the findings of two overlays that differ only in their namespace, and in having the overlay's
+// name as a prefix or suffix.
+func identityOf(f Finding, overlay string) string {
+	message := f.Message
+	if ns := f.Object.Namespace; ns != "" {
+		message = strings.NewReplacer(ns+"/", "/", "."+ns, ".", "namespace "+ns, "namespace").Replace(message)
+	}
+	message = strings.NewReplacer(overlay+"-", "", "-"+overlay, "").Replace(message)
+	return fmt.Sprintln(f.Code, f.File, f.Line, f.Object.Kind, message)
+}
+
+// addWorkloads counts a workload once, and as open if any alternative leaves it open.
+func (m *Merger) addWorkloads(workloads []Workload, open []Unisolated) {
+	for _, w := range where(workloads, func(w Workload) bool { return !w.Finished }) {
+		if m.workloads[w.Pod.Namespace] == nil {
+			m.workloads[w.Pod.Namespace] = map[string]bool{}
+		}
+		m.workloads[w.Pod.Namespace][w.Object.Name] = true
+	}
+	union := func(a, b []string) []string { return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b)))) }
+	for _, u := range open {
+		known := m.open[u.Namespace]
+		u.Ingress, u.Egress = union(u.Ingress, known.Ingress), union(u.Egress, known.Egress)
+		u.HostNetwork = union(u.HostNetwork, known.HostNetwork)
+		m.open[u.Namespace] = u
+	}
+}
+
+// Report returns the combined report.
+func (m *Merger) Report() Report {
+	r := m.report
+	r.Findings, r.Policies = []Finding{}, len(m.policies)
+	for _, f := range slices.SortedStableFunc(slices.Values(m.findings), func(a, b sharedFinding) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
+	}) {
+		if len(f.names) < m.clusters[f.File] {
+			f.Alternatives = slices.Sorted(slices.Values(f.names))
+		}
+		if f.Code.IsWarning() {
+			r.Warnings = append(r.Warnings, f.Finding)
+		} else {
+			r.Findings = append(r.Findings, f.Finding)
+		}
+	}
+	for _, namespace := range slices.Sorted(maps.Keys(m.workloads)) {
+		r.Workloads += len(m.workloads[namespace])
+		if u, isOpen := m.open[namespace]; isOpen {
+			u.Workloads = len(m.workloads[namespace])
+			r.Unisolated = append(r.Unisolated, u)
+		}
+	}
+	r.Unknown = variedFirst(r.Unknown)
+	return r
+}
+
+// variedFirst removes duplicates, and moves a text to the end if an earlier one starts with the same words. A reader of
+// only the first entries then sees each kind of text.
+func variedFirst(texts []string) []string {
+	const leadingWords = 4
+	var first, later []string
+	seen, seenStarts := map[string]bool{}, map[string]bool{}
+	for _, text := range texts {
+		words := strings.Fields(text)
+		start := strings.Join(words[:min(len(words), leadingWords)], " ")
+		switch {
+		case seen[text]:
+		case seenStarts[start]:
+			later = append(later, text)
+		default:
+			first = append(first, text)
+		}
+		seen[text], seenStarts[start] = true, true
+	}
+	return append(first, later...)
+}

@@ -1,0 +1,47 @@
+package lintreport
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/kithnet/kith/cmd/kith/internal/lint"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
+)
+
+// The limits of the lists about a repository. JSON has all entries.
+const (
+	maxAlternatives = 4
+	maxUnknown      = 10
+)
+
+func lacksAllPolicies(r lint.Report) bool {
+	return r.Policies == 0 && r.Repository != nil && r.Repository.HasUnreadPolicies
+}
+
+// describeRepository returns the lines that say how a repository was read, and what was not checked.
+func describeRepository(r lint.Repository, unknown []string) string {
+	var b strings.Builder
+	line := func(format string, args ...any) { b.WriteString(output.OneLine(fmt.Sprintf(format, args...)) + "\n") }
+	if len(r.Rendered) > 0 {
+		line("Rendered: %s", phrase.ListWithOthers(r.Rendered, maxAlternatives))
+	}
+	if len(r.Alternatives) > 0 {
+		line("Checked separately, as alternatives: %s", phrase.ListWithOthers(r.Alternatives, maxAlternatives))
+	}
+	if len(r.Assumed) > 0 {
+		line("Assumed: %s", phrase.Join(r.Assumed, "; ", maxAlternatives))
+	}
+	if len(unknown) > 0 {
+		line("Unknown, and not checked:")
+	}
+	for i, text := range unknown {
+		if i == maxUnknown {
+			fmt.Fprintf(&b, "  and %d more; -o json lists all\n", len(unknown)-i)
+			break
+		}
+		b.WriteString("  ")
+		line("%s", text)
+	}
+	return b.String()
+}

@@ -1,0 +1,141 @@
+package repository
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// testPart returns a part for "PATH: OBJECT...". An object is KIND/NAMESPACE/NAME, where KIND is app or policy. It may be
+// followed by @FILE, which is its source, and by =VERSION, which changes its content.
+func testPart(t *testing.T, text string) *part {
+	t.Helper()
+	path, names, _ := strings.Cut(text, ":")
+	p := &part{path: path}
+	for name := range strings.FieldsSeq(names) {
+		name, version, _ := strings.Cut(name, "=")
+		name, file, hasFile := strings.Cut(name, "@")
+		if !hasFile {
+			file = path + "/" + name
+		}
+		id := strings.Split(name, "/")
+		format := "{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s}, spec: {hostname: v%s}}"
+		if id[0] == "policy" {
+			format = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: %s, name: %s}, spec: {ingress: [{ports: [{port: v%s}]}]}}"
+		}
+		objects, err := parseObjects(file, fmt.Appendf(nil, format, id[1], id[2], version))
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.objects = append(p.objects, objects...)
+	}
+	p.hasAssumedNamespace = strings.HasPrefix(path, "charts/")
+	return p
+}
+
+// describeGroups returns the members of each group, and then its uncertain parts with a question mark.
+func describeGroups(groups []group) (all []string) {
+	for _, g := range groups {
+		var paths []string
+		for _, p := range g.members {
+			paths = append(paths, p.path)
+		}
+		for _, p := range g.uncertain {
+			paths = append(paths, p.path+"?")
+		}
+		all = append(all, strings.Join(paths, " "))
+	}
+	return slices.Sorted(slices.Values(all))
+}
+
+func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
+	for name, tt := range map[string]struct{ parts, want []string }{
+		"policies beside apps": {
+			[]string{"apps: app/a/web", "policies: policy/a/deny"},
+			[]string{"apps policies"},
+		},
+		"overlays in different namespaces": {
+			[]string{"k/dev: app/dev/web@base", "k/prod: app/prod/web@base", "policies: policy/prod/deny"},
+			[]string{"k/dev policies", "k/prod policies"},
+		},
+		"overlays with a prefix": {
+			[]string{"overlays/a: app/a/a-web@base", "overlays/b: app/a/b-web@base"},
+			[]string{"overlays/a", "overlays/b"},
+		},
+		"applications from one template": {
+			[]string{"apps/a: app/a/a@base policy/a/deny@shared", "apps/b: app/b/b@base policy/b/deny@shared"},
+			[]string{"apps/a apps/b"},
+		},
+		"environments across directories": {
+			[]string{"a/dev: app/a/a", "a/prod: app/a/a", "b/prod: app/b/b", "infra/dev: policy/a/x=1", "infra/prod: policy/a/x=2", "shared: app/c/c"},
+			[]string{"a/dev infra/dev shared", "a/prod b/prod infra/prod shared"},
+		},
+		"clusters": {
+			[]string{"clusters/x/flux: app/f/f", "clusters/x/net: policy/a/deny", "clusters/y/apps: app/a/web", "clusters/y/flux: app/f/f"},
+			[]string{"clusters/x/flux clusters/x/net", "clusters/y/apps clusters/y/flux"},
+		},
+		"a chart and plain manifests of one application": {
+			[]string{"helm/shop: app/a/web", "k8s/apps: app/a/web", "k8s/policies: policy/a/deny"},
+			[]string{"helm/shop k8s/apps? k8s/policies?", "k8s/apps k8s/policies helm/shop?"},
+		},
+		"a copy of one workload": {
+			[]string{"k8s/apps: app/a/web app/a/api policy/a/allow", "k8s/canary: app/a/web", "k8s/policies: policy/a/deny"},
+			[]string{"k8s/apps k8s/policies k8s/canary?", "k8s/canary k8s/policies k8s/apps?"},
+		},
+		"applications that share a policy": {
+			[]string{"a: app/a/a policy/a/deny", "b: app/a/b policy/a/deny"},
+			[]string{"a b"},
+		},
+		"applications that disagree on a policy": {
+			[]string{"a: app/a/a policy/a/x=1", "b: app/a/b policy/a/x=2"},
+			[]string{"a b?", "b a?"},
+		},
+		"a chart that isolates an assumed namespace": {
+			[]string{"charts/a: app/a/a policy/a/deny", "charts/b: app/a/b", "policies: policy/a/dns"},
+			[]string{"charts/a policies charts/b?", "charts/b policies charts/a?"},
+		},
+	} {
+		var parts []*part
+		for _, text := range tt.parts {
+			parts = append(parts, testPart(t, text))
+		}
+		if got := describeGroups(groupParts(parts)); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: got groups %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestManyAlternativesDoNotRepeatUnrelatedParts(t *testing.T) {
+	const tenants = 50
+	parts := []*part{testPart(t, "platform: app/platform/proxy")}
+	for i := range tenants {
+		parts = append(parts, testPart(t, fmt.Sprintf("tenants/t%d: app/t%[1]d/web@base", i)))
+	}
+	groups, repeats := groupParts(parts), 0
+	for _, g := range groups {
+		if slices.Contains(g.members, parts[0]) {
+			repeats++
+		} else if !slices.Contains(g.uncertain, parts[0]) {
+			t.Errorf("%s: the platform is neither a member nor uncertain", g.name)
+		}
+	}
+	if len(groups) != tenants || repeats != maxFullGroups {
+		t.Errorf("got %d groups, %d with the platform, want %d and %d", len(groups), repeats, tenants, maxFullGroups)
+	}
+}
+
+func TestRootsAreIncludedOnlyByKustomizationsThatFailed(t *testing.T) {
+	base, component := &kustomization{dir: "base"}, &kustomization{dir: "component", isComponent: true}
+	dev, prod := &kustomization{dir: "dev", includes: []*kustomization{base}}, &kustomization{dir: "prod", includes: []*kustomization{base}}
+	failure := fmt.Errorf("failed")
+	for want, failures := range map[string]map[*kustomization]error{"dev prod": nil, "prod": {dev: failure}, "base": {dev: failure, prod: failure}} {
+		var got []string
+		for _, k := range roots([]*kustomization{base, component, dev, prod}, failures, nil) {
+			got = append(got, k.dir)
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("got roots %q, want %q", got, want)
+		}
+	}
+}

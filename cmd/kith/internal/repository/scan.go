@@ -1,0 +1,214 @@
+package repository
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/kithnet/kith/cmd/kith/internal/input"
+	"github.com/kithnet/kith/internal/render"
+)
+
+// contents lists what the directories contain.
+type contents struct {
+	kustomizations, charts []string // directories
+	files                  []string // that may be manifests
+	skipped                []string // hidden files, templates and linked directories
+}
+
+// scan walks the paths. It also collects r.destinations.
+func (r *repository) scan(paths []string) (c contents, err error) {
+	seen := map[string]bool{}
+	for _, path := range paths {
+		root := filepath.Clean(path)
+		if isDirectory(root) {
+			path = root + string(filepath.Separator) // WalkDir then follows a symbolic link
+		}
+		err = cmp.Or(err, filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
+			if name = filepath.Clean(name); err != nil || seen[name] {
+				return err
+			}
+			seen[name] = true
+			return c.add(root, name, entry)
+		}))
+	}
+	for _, name := range c.files {
+		data, _ := input.ReadFile(name, input.MaxDocument) // addPlainFiles or kustomize reports the error
+		if bytes.Contains(data, []byte("argoproj.io/")) || bytes.Contains(data, []byte("toolkit.fluxcd.io/")) {
+			objects, _ := parseObjects(name, data)
+			for _, o := range objects {
+				r.destinations = append(r.destinations, destinationsOf(o)...)
+			}
+		}
+	}
+	return c, err
+}
+
+// add records an entry below root. It returns filepath.SkipDir for a directory whose files are no parts of their own.
+func (c *contents) add(root, name string, entry fs.DirEntry) error {
+	relative, _ := filepath.Rel(root, name) // name starts with root
+	isHidden := name != root && slices.ContainsFunc(elements(relative), func(e string) bool { return strings.HasPrefix(e, ".") })
+	isManifest := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
+	switch {
+	case entry.IsDir() && entry.Name() == ".git":
+		return filepath.SkipDir
+	case name != root && !isHidden && isPartOfChart(name) && entry.IsDir():
+		return filepath.SkipDir
+	case entry.IsDir() && !isHidden:
+		if isFile(filepath.Join(name, "Chart.yaml")) {
+			c.charts = append(c.charts, name)
+		}
+		if render.KustomizationIn(name) != "" {
+			c.kustomizations = append(c.kustomizations, name)
+		}
+	case entry.Type() == fs.ModeSymlink && !isHidden && isDirectory(name):
+		c.skipped = append(c.skipped, name)
+	case !isFile(name) || name != root && isPartOfChart(name):
+	case name == root || isManifest && !isHidden:
+		c.files = append(c.files, name)
+	case input.HasManifestExtension(entry.Name()):
+		c.skipped = append(c.skipped, name)
+	}
+	return nil
+}
+
+// isPartOfChart reports whether a file or directory is one that the chart beside it uses.
+func isPartOfChart(name string) bool {
+	base := filepath.Base(name)
+	isUsed := slices.Contains([]string{"Chart.yaml", "charts", "ci", "crds", "files", "templates", "tests"}, base) || strings.HasPrefix(base, "values")
+	return isUsed && isFile(filepath.Join(filepath.Dir(name), "Chart.yaml"))
+}
+
+// addPlainFiles adds the files that no kustomization or chart uses.
+func (r *repository) addPlainFiles(files []string) {
+	var parts []*part
+	for _, name := range files {
+		data, err := input.ReadFile(name, input.MaxManifests)
+		if err != nil {
+			r.gaps = append(r.gaps, gap{reason: "files that cannot be read", path: name})
+		}
+		if !bytes.Contains(data, []byte("apiVersion")) && !policyText.Match(data) {
+			continue
+		}
+		namespace := cmp.Or(r.destinationOf(filepath.Dir(name)).Namespace, r.source.Namespace)
+		objects, err := parseObjects(name, data)
+		if err != nil {
+			g, invalid := gapOfMistakes(data, err, placement{namespace, allNamespaces})
+			if r.invalidPolicies[name] = errors.Join(invalid...); g.isRelevant() {
+				r.gaps = append(r.gaps, g.named("files that are templates or invalid", name))
+			}
+		}
+		if p := r.newPart(name, objects, namespace); len(p.objects) > 0 {
+			parts = append(parts, p)
+		} else {
+			r.gaps = append(r.gaps, p.gaps...)
+		}
+	}
+	r.parts = append(r.parts, joinDirectories(parts)...)
+}
+
+func (r *repository) addSkippedFiles(files []string) {
+	for _, name := range files {
+		if g := gapOfFiles([]string{name}, placement{r.source.Namespace, allNamespaces}); g.isRelevant() || isDirectory(name) {
+			r.gaps = append(r.gaps, g.named("hidden files, templates and linked directories", name))
+		}
+	}
+}
+
+// destination says where Flux or Argo CD installs the directories that match a pattern.
+type destination struct {
+	pattern string // relative to the root of the repository
+	render.Release
+}
+
+// directoryName, as the namespace of a destination, stands for the last element of the path.
+const directoryName = "*"
+
+func destinationsOf(o object) (all []destination) {
+	add := func(path *yaml.Node, name, namespace string) {
+		if strings.Contains(namespace, "basename") {
+			namespace = directoryName
+		} else if !namespaceName.MatchString(namespace) {
+			return
+		}
+		if pattern := filepath.Clean(strings.TrimPrefix(path.Value, "/")); pattern != "." {
+			all = append(all, destination{pattern, render.Release{Name: name, Namespace: namespace}})
+		}
+	}
+	text := func(path string) string { return textAt(o.Node, path) }
+	switch o.Kind {
+	case "Application":
+		for _, source := range slices.Concat(nodesAt(o.Node, "spec.source"), nodesAt(o.Node, "spec.sources")) {
+			for _, path := range nodesAt(source, "path") {
+				add(path, cmp.Or(textAt(source, "helm.releaseName"), text("metadata.name")), text("spec.destination.namespace"))
+			}
+		}
+	case "ApplicationSet":
+		for _, path := range slices.Concat(nodesAt(o.Node, "spec.generators.git.directories.path"), nodesAt(o.Node, "spec.template.spec.source.path")) {
+			add(path, "", text("spec.template.spec.destination.namespace"))
+		}
+	case "Kustomization":
+		for _, path := range nodesAt(o.Node, "spec.path") {
+			add(path, "", text("spec.targetNamespace"))
+		}
+	case "HelmRelease":
+		for _, path := range nodesAt(o.Node, "spec.chart.spec.chart") {
+			if strings.Contains(path.Value, "/") { // otherwise it is the name of a chart in a Helm repository
+				add(path, cmp.Or(text("spec.releaseName"), text("metadata.name")), cmp.Or(text("spec.targetNamespace"), text("metadata.namespace")))
+			}
+		}
+	}
+	return all
+}
+
+// destinationOf returns the first destination of a directory, or of its closest parent that has one.
+func (r *repository) destinationOf(dir string) render.Release {
+	if len(r.destinations) == 0 {
+		return render.Release{}
+	}
+	for names := elements(pathInCheckout(dir)); len(names) > 0; names = names[:len(names)-1] {
+		for _, d := range r.destinations {
+			if matches, _ := filepath.Match(d.pattern, filepath.Join(names...)); !matches {
+				continue
+			}
+			if d.Namespace == directoryName {
+				d.Namespace = names[len(names)-1]
+			}
+			if namespaceName.MatchString(d.Namespace) {
+				return d.Release
+			}
+		}
+	}
+	return render.Release{}
+}
+
+// pathInCheckout returns the path of a directory below the root of its git checkout, or else as it is given.
+func pathInCheckout(dir string) string {
+	full := absolute(dir)
+	for root := full; root != filepath.Dir(root); root = filepath.Dir(root) {
+		if _, err := os.Stat(filepath.Join(root, ".git")); err == nil {
+			relative, _ := filepath.Rel(root, full) // both paths are absolute
+			return relative
+		}
+	}
+	return dir
+}
+
+func elements(path string) []string { return strings.Split(path, string(filepath.Separator)) }
+
+func isFile(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && info.Mode().IsRegular()
+}
+
+func isDirectory(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && info.IsDir()
+}
