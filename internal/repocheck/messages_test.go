@@ -30,7 +30,6 @@ var otherTextReaders = map[string]string{
 	"main.explainNotFound":                           "the CLI",
 	"least.classifyTraffic":                          "the CLI",
 	"impact.otherNotes":                              "the CLI; it only skips a repetition",
-	"lint.possibleNeighbors":                         "the user; it is a name or a label",
 	"impact.rulesOf":                                 "the CLI",
 	"install.ownershipWarnings":                      "the CLI",
 	"install.RemoveNodeMarkers":                      "a condition's reason, which is a code",

@@ -43,11 +43,15 @@ type Check struct {
 }
 
 // Checks returns the documentation of all codes.
-func Checks() []Check {
+func Checks() []Check { return append(findingChecks(), warningChecks()...) }
+
+func findingChecks() []Check {
 	return []Check{
 		{AddressDenied, "A workload's environment, arguments or ConfigMap name a Service or host that it may not reach.",
-			"An address is a URL, `HOST:PORT`, a name with `.svc`, or the value of a setting such as `DB_HOST`. Comments, settings such as `NO_PROXY`, and `NAME_*` beside `NAME_ENABLED=false` do not count. " +
-				"If workloads share a whole ConfigMap, it is enough that one of them reaches the Service. " +
+			"An address is a URL, `HOST:PORT`, a name with `.svc`, or the value of a setting such as `DB_HOST`. Comments, and `NAME_*` beside `NAME_ENABLED=false`, do not count. " +
+				"A setting such as `NO_PROXY` or `CORS_ORIGIN` gives no finding, and one such as `IMAGE_SERVICE_URL` counts only if it names a Service. " +
+				"If workloads share a whole ConfigMap, it is enough that one of them, other than the server, reaches the Service. " +
+				"If a Service has one port for both protocols, UDP is required for DNS, for `udp://`, and where a rule lists the TCP port twice. " +
 				"The `values` of a HelmRelease and the `valuesObject` of an Application count for Services in other namespaces. The replicas of a CloudNativePG Cluster must reach their primary."},
 		{OneSidedRule, "A rule allows a named peer, and the peer's own policies deny all of that traffic.",
 			"A connection needs both egress from the client and ingress to the server. Add the other half, or remove the rule if it is unused. " +
@@ -55,7 +59,7 @@ func Checks() []Check {
 		{ServicePortInRule, "A rule has a Service's port instead of the pod's.",
 			"Policies apply after the Service's port is translated, so a rule needs the `targetPort`."},
 		{RouteDenied, "An Ingress, a route or a load balancer leads to a port that its controller, or any client outside its namespace, may not reach.",
-			"Routes are those of the Gateway API and Traefik, and Istio VirtualServices with a gateway. " +
+			"Routes are those of the Gateway API and Traefik, and Istio VirtualServices with a gateway. A route whose parents are Services is for a mesh, and is listed as unknown. " +
 				"A pod of the same namespace counts as the client of an Ingress or a route if it has a role, or is named like a proxy. It needs both if it is itself behind such a route. " +
 				"For a VirtualService, it must be named or labeled like a gateway. A peer for monitoring does not count, nor does ingress-nginx for a route of Traefik. " +
 				"The controller's own egress is checked if the input has its pods or its policy. Lint knows the labels of Traefik, NGINX, HAProxy, Kong, APISIX, Istio and the pods of a Gateway, and matches them with the route's class. " +
@@ -65,7 +69,7 @@ func Checks() []Check {
 		{ScrapeDenied, "No scraper may reach a port that is declared for metrics.",
 			"A ServiceMonitor, a PodMonitor, a Service port with `metrics` in its name, or the annotations `prometheus.io/scrape` and `prometheus.io/port` declare the port. " +
 				"A port's name counts only if the input has no monitors. If the input has no sign of a scraper, a port that is open to its whole namespace is exempt. " +
-				"The egress of Prometheus or vmagent is checked for the targets of monitors, or for annotated ports if there are no monitors. Targets that are no pods or use `hostNetwork` are listed as unknown."},
+				"The egress of Prometheus or vmagent is checked for the targets of monitors, or for annotated ports if there are no monitors. Targets that are no pods or use `hostNetwork`, Probes and ScrapeConfigs are listed as unknown."},
 		{APIServerDenied, "A ServiceAccount has a role, but none of its pods may reach the API server.",
 			"Without the EndpointSlice `default/kubernetes` in the input, any `ipBlock` with port 443, 6443, 8443 or 16443 counts as access. " +
 				"Only 6443 counts if another policy relies on that port or has the Service IPs of k3s. A Role that only reads ConfigMaps and Secrets is exempt. " +
@@ -75,9 +79,11 @@ func Checks() []Check {
 		{DNSDenied, "A pod uses names, but may not reach the cluster's DNS servers.",
 			"A pod uses names if its configuration has a host name, or if its egress rules allow a domain or other pods. " +
 				"A namespace-wide rule for other pods does not count where DNS is granted pod by pod. No rule for other pods counts for Traefik, an NGINX or HAProxy controller, or a scraper, because they dial pod IPs. " +
+				"A rule that admits the DNS server's clients only over TCP is also reported. " +
 				"A pod with its own name servers, or with a rule for another resolver, is exempt."},
 		{SelectorMatchesNone, "A selector matches no pod or namespace.",
 			"Lint reports it only where the input has all pods, and one of them has a similar name or labels. A workload without replicas counts as a pod. " +
+				"In files, the fix is an edit only if the workload's name, the rule's port or a misspelling shows that the selector is not for pods outside the input. " +
 				"It also reports a peer for DNS or an ingress controller that requires the policy's own labels, which kustomize's `commonLabels` adds."},
 		{UnknownPortName, "A rule has a port name that none of its destination pods has.",
 			"The name and protocol must be those of a container port. The name of a Service's port does not match."},
@@ -89,15 +95,21 @@ func Checks() []Check {
 			"The peer selects pods by that label, instead of a domain or the API server."},
 		{PriorityConflict, "Two ClusterNetworkPolicies have the same tier and priority, and different actions for a pod.",
 			"The API leaves their order undefined. Kith sorts them by name."},
+	}
+}
+
+func warningChecks() []Check {
+	return []Check{
 		{DependsOnNode, "An outside client of a Service is allowed or denied depending on the node that receives it.",
 			"This is a warning. With `externalTrafficPolicy: Cluster`, a policy sees the client's IP if the receiving node runs the pod, " +
 				"and otherwise that node's IP. The policies must admit either the nodes and all clients of the Service, or neither. A cluster with a single node is exempt."},
 		{UnprotectedWorkload, "A policy selects no pod, and a workload that it seems to be meant for is not isolated.",
 			"This is a warning. That workload serves a port of the policy's ingress rules, or matches its selector in another namespace. " +
-				"A policy for all pods counts if its namespace is missing or misspelled. A policy is exempt if its pods may come from a chart or an operator."},
+				"A policy for all pods counts if its namespace is missing or misspelled. A policy is exempt if a chart, an operator, a Service or an address shows that the input lacks its pods."},
 		{VoidRule, "A rule names its peers, but a wider rule allows other peers on the same ports.",
 			"This is a warning. Policies only add up, so the narrow rule restricts nothing. The wider rule may be in another policy. " +
-				"An extra dash before `ports` has the same effect, because it makes one rule for all ports and one for all peers."},
+				"An extra dash before `ports` has the same effect, because it makes one rule for all ports and one for all peers. " +
+				"A wide rule is exempt if a declared connection of the same pods needs it."},
 		{SplitPeer, "A namespaceSelector and a podSelector are two peers, although they seem to be meant as one.",
 			"This is a warning. With a dash before each selector, the rule allows all pods of that namespace, and the matching pods of the policy's own namespace. " +
 				"Lint reports it if the policy's namespace has no such pod."},

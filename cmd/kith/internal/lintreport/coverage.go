@@ -15,7 +15,7 @@ const (
 	maxWorkloads  = 3
 )
 
-const nextStep = "Next step: write a first policy (docs/policy/network-policy.md) or, with Kith's agents, draft policies from traffic with kith policy suggest.\n"
+const nextStep = "Next step: write a first policy (docs/policy/first-policy.md) or, with Kith's agents, draft policies from traffic with kith policy suggest.\n"
 
 // coverage returns the lines that say how much was checked, and which workloads are open.
 func coverage(r lint.Report) string {
