@@ -138,7 +138,10 @@ func allMistakes(ips addresses) []mistake {
 // package lint.
 func TestEveryCodeThatPredictsADenialHasACase(t *testing.T) {
 	// A finding with one of these codes has neither a connection nor an edit.
-	got := []string{"DependsOnReceivingNode", "LabelWithoutValue", "MisspelledPeerKey", "PriorityConflict"}
+	got := []string{"DependsOnReceivingNode", "LabelWithoutValue", "MisspelledNamespace", "MisspelledPeerKey", "PriorityConflict"}
+	for _, o := range allOpenings() {
+		got = append(got, o.code)
+	}
 	for _, m := range allMistakes(addresses{}) {
 		got = append(got, m.code)
 	}
@@ -151,6 +154,6 @@ func TestEveryCodeThatPredictsADenialHasACase(t *testing.T) {
 	slices.Sort(got)
 	slices.Sort(want)
 	if diff := cmp.Diff(want, slices.Compact(got)); diff != "" {
-		t.Errorf("codes that have a case in allMistakes or are exempt (-want +got):\n%s", diff)
+		t.Errorf("codes that have a case in allMistakes or allOpenings, or are exempt (-want +got):\n%s", diff)
 	}
 }

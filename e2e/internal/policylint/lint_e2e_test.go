@@ -51,6 +51,9 @@ func TestLintPredictsDenialsAndItsEditsFixThem(t *testing.T) {
 	for _, m := range mistakes {
 		c.Step(m.name(), func(c *fixture.Cluster) { confirm(c, m, withoutKith[m.name()]) })
 	}
+	for _, o := range allOpenings() {
+		c.Step(o.code, o.confirm)
+	}
 	c.Step("guide", followGuide)
 }
 

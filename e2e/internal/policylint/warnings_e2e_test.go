@@ -1,0 +1,41 @@
+//go:build e2e
+
+package policylint
+
+import (
+	"strings"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
+)
+
+// opening is a policy that allows an unwanted connection. Replacing slip with meant corrects it.
+type opening struct {
+	code, policy, slip, meant string
+	unwanted                  probe
+}
+
+func allOpenings() []opening {
+	webToAPI, edgeToAPI := dialFromPod("shop", "web", "api", "80"), dialFromPod("edge", "client", "api.shop", "80")
+	const ports = "ports: [{port: 8080}]"
+	return []opening{
+		{code: "UnprotectedWorkload", unwanted: edgeToAPI, slip: "backend", meant: "api",
+			policy: networkPolicy("api", "podSelector: {matchLabels: {app: backend}}, ingress: [{"+fromWeb+", "+ports+"}]")},
+		{code: "VoidRule", unwanted: edgeToAPI, slip: "}, {ports", meant: ", ports",
+			policy: apiIngress("{" + fromWeb + "}, {" + ports + "}")},
+		{code: "SplitPeer", unwanted: webToAPI, slip: "}, {podSelector", meant: ", podSelector",
+			policy: apiIngress("{from: [{namespaceSelector: {}}, {podSelector: {matchLabels: {app: client}}}]}")},
+	}
+}
+
+// confirm checks that lint warns while the unwanted connection succeeds, and that following the advice ends both.
+func (o opening) confirm(c *fixture.Cluster) {
+	createForTest(c, o.policy)
+	c.MustKith("policy lint --strict", 1, "warning: "+o.code)
+	c.MustKith("policy lint", 0)
+	c.MustKith("status --wait --request-timeout=1m", 0)
+	o.unwanted.awaitSuccess(c)
+
+	c.MustKubectl("replace", "-f", fixture.WriteTempFile(c.T, strings.Replace(o.policy, o.slip, o.meant, 1)))
+	o.unwanted.awaitDenial(c)
+	c.MustKith("policy lint --strict", 0)
+}
