@@ -123,10 +123,11 @@ func isForeignPolicy(r Resource) bool {
 	return strings.HasSuffix(r.Resource, "networkpolicies") && r.Group != "policy.networking.k8s.io"
 }
 
-// isUnavailable reports whether err means that the server of an add-on's API group is down, such as an aggregated API
-// server or a conversion webhook. The same error in a built-in group means that the API server itself is failing.
+// isUnavailable reports whether the error of a list means that the server of an add-on's API group is down, such as an
+// aggregated API server or a conversion webhook. The API server answers 429 while it cannot fill its cache. The same
+// error in a built-in group means that the API server itself is failing.
 func isUnavailable(group string, err error) bool {
-	isServerError := apierrors.IsServiceUnavailable(err) || apierrors.IsInternalError(err) || apierrors.IsTimeout(err)
+	isServerError := apierrors.IsServiceUnavailable(err) || apierrors.IsInternalError(err) || apierrors.IsTimeout(err) || apierrors.IsTooManyRequests(err)
 	return isServerError && !scheme.Scheme.IsGroupRegistered(group)
 }
 
@@ -145,7 +146,9 @@ func (c *Client) served(ctx context.Context, wanted map[string][]string) (all, u
 				break
 			}
 			var list metav1.APIResourceList
-			if err := c.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list); isUnavailable(group.Name, err) {
+			err := c.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list)
+			// Any error counts, because the request can time out before the API server gives up on an unreachable server.
+			if err != nil && ctx.Err() == nil && !scheme.Scheme.IsGroupRegistered(group.Name) {
 				isDown = true
 			} else if err != nil {
 				return nil, nil, fmt.Errorf("discover API %s: %w", v.GroupVersion, err)

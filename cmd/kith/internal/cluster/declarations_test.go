@@ -12,15 +12,21 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// clientWithFailingPaths returns a client of an empty cluster that has the given API groups, and answers 503 for paths.
-func clientWithFailingPaths(t *testing.T, groups, paths []string) *Client {
+// clientWithFailingPaths returns a client of an empty cluster that has the given API groups, and answers paths with
+// status. If status is 0, the answer breaks off.
+func clientWithFailingPaths(t *testing.T, status int, groups, paths []string) *Client {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		var items []string
 		switch group := path.Base(path.Dir(r.URL.Path)); {
 		case slices.Contains(paths, strings.TrimPrefix(r.URL.Path, "/apis/")):
-			http.Error(w, "service unavailable", http.StatusServiceUnavailable)
+			if status == 0 {
+				w.Header().Set("Content-Length", "1")
+				return
+			}
+			w.Header().Set("Retry-After", "0")
+			http.Error(w, "down", status)
 		case r.URL.Path == "/apis":
 			for _, name := range groups {
 				items = append(items, fmt.Sprintf(`{"name": %q, "versions": [{"groupVersion": "%[1]s/v1", "version": "v1"}]}`, name))
@@ -60,16 +66,30 @@ func TestDeclarationsNameAnUnavailableAPI(t *testing.T) {
 		{"apps", "apps/v1", "[] discover API apps/v1", false},
 		{"apps", "apps/v1/deployments", "[] list deployments.apps", false},
 	} {
-		d, err := clientWithFailingPaths(t, strings.Fields(tt.groups), strings.Fields(tt.failing)).Declarations(t.Context())
+		d, err := clientWithFailingPaths(t, http.StatusServiceUnavailable, strings.Fields(tt.groups), strings.Fields(tt.failing)).Declarations(t.Context())
 		if got := fmt.Sprint(d.Unread, err); !strings.Contains(got, tt.want) || d.LacksForeignPolicies != tt.lacksPolicies {
 			t.Errorf("%s: got %s and LacksForeignPolicies %t, want %s and %t", tt.failing, got, d.LacksForeignPolicies, tt.want, tt.lacksPolicies)
 		}
 	}
 }
 
+func TestDeclarationsNameAnAPIThatFailsInOtherWays(t *testing.T) {
+	for failing, statuses := range map[string][]int{
+		"traefik.io/v1":               {0, http.StatusUnauthorized, http.StatusNotFound, http.StatusTooManyRequests},
+		"traefik.io/v1/ingressroutes": {http.StatusInternalServerError, http.StatusTooManyRequests},
+	} {
+		for _, status := range statuses {
+			d, err := clientWithFailingPaths(t, status, []string{"traefik.io"}, []string{failing}).Declarations(t.Context())
+			if got, want := fmt.Sprint(d.Unread, err), "unavailable: ingressroutes.traefik.io"; !strings.Contains(got, want) {
+				t.Errorf("%s: status %d: got %s, want %s", failing, status, got, want)
+			}
+		}
+	}
+}
+
 func TestFrontendsNameAnUnavailableAPI(t *testing.T) {
 	for _, failing := range []string{"traefik.io/v1", "traefik.io/v1/ingressroutes"} {
-		_, unchecked, err := clientWithFailingPaths(t, []string{"traefik.io"}, []string{failing}).Frontends(t.Context(), nil)
+		_, unchecked, err := clientWithFailingPaths(t, http.StatusServiceUnavailable, []string{"traefik.io"}, []string{failing}).Frontends(t.Context(), nil)
 		if want := "ingressroutes.traefik.io (the API is unavailable)"; err != nil || !slices.Contains(unchecked, want) {
 			t.Errorf("%s: got %q and %v, want %q", failing, unchecked, err, want)
 		}
