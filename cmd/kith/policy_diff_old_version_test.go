@@ -94,10 +94,8 @@ func TestDiffIsInconclusiveIfAValidPlaceholderHidesTheEffect(t *testing.T) {
 		labDeployment("a", "«$APP→front»", "1", "80"),
 		labDeployment("a", "«front→$APP»", "1", "80"),
 		labDeployment("a", "$«OLD→NEW»", "1", "80"),
-		service("port: $PORT, targetPort: «80→81»"),
 		service("port: 80, targetPort: «$PORT→81»"),
 		labPolicy("a«, annotations: {kith.network/mode: $MODE}→»", selectsFront),
-		labPolicy("a, annotations: {kith.network/mode: $MODE}", selectsStore) + "«" + labPolicy("b", selectsStore) + "→»",
 	} {
 		args := diffOfEdit(t, "a.yaml", closed+text)
 		checkOutput(t, args, exitUsage, "The effect of the change is unknown.", "Not compared: the effect of a placeholder in")

@@ -98,8 +98,8 @@ type Manifests struct {
 	// UnevaluatedChanges names the documents and files that differ from the other version, and whose effect the other
 	// fields do not show. ReadVersions sets it. The first version lists only what the second does not.
 	UnevaluatedChanges []string
-	// UnknownChanges names the fields whose placeholders hide the effect of a change. ReadVersions sets it in the second
-	// version.
+	// UnknownChanges names the fields in which a placeholder was added, removed or replaced, so that the effect is
+	// unknown. ReadVersions sets it in the second version.
 	UnknownChanges []string
 	// Refused maps each policy that the agents would not enforce as written to its first error.
 	Refused map[policy.Name]string
@@ -150,7 +150,7 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		}
 		r := newReader(shared)
 		r.unevaluated = &unevaluatedInput{seed: seed, root: path, scalars: map[string]bool{}}
-		r.unevaluated.deciding = decidingFields{byName: map[string]decidingField{}, selectorWords: map[string]bool{}}
+		r.unevaluated.deciding = decidingFields{byName: map[string]decidingField{}, objects: map[string]bool{}, selectorWords: map[string]bool{}}
 		r.decoder.readsOldVersion = v == 0
 		if err := r.loadFiles(shared, files, once); err != nil {
 			return out, err
@@ -176,7 +176,8 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		out[v].Notes = append(assumptionsNote(readers[0].notes.assumed, readers[1].notes.assumed), out[v].Notes...)
 	}
 	out[0].UnevaluatedChanges, out[1].UnevaluatedChanges = unevaluatedChanges(readers[0].unevaluated, readers[1].unevaluated)
-	out[1].UnknownChanges = unknownChanges(readers[0].unevaluated.deciding, readers[1].unevaluated.deciding)
+	unknown, unevaluated := placeholderChanges(readers[0].unevaluated.deciding, readers[1].unevaluated.deciding)
+	out[1].UnknownChanges, out[1].UnevaluatedChanges = unknown, append(out[1].UnevaluatedChanges, unevaluated...)
 	return out, nil
 }
 

@@ -51,11 +51,15 @@ func (r *reader) readOldObject(at objectLocation, t metav1.TypeMeta) (evaluated 
 	d, since, without := r.decoder, len(r.decoder.validationErrors), *r.objects
 	evaluated = r.readByKind(at, t)
 	for _, err := range d.validationErrors[since:] {
-		if m, ok := err.(*Mistake); ok && isCausedByPlaceholder(m, at.node, t.Kind) {
+		switch m, ok := err.(*Mistake); {
+		case !ok:
+		case m.Field == "sops": // decryption removes the field
+			d.outcomes[err] = objectStored
+		case valueAt(at.node, "sops") != nil || isCausedByPlaceholder(m, at.node, t.Kind):
 			d.outcomes[err] = objectUnknown
 		}
 	}
-	if !d.isUsable(since) {
+	if !at.fromAPIServer && !d.isUsable(since) {
 		*r.objects = without // readByKind only appends to the lists
 	}
 	return evaluated
@@ -66,6 +70,12 @@ func isCausedByPlaceholder(m *Mistake, object *yaml.Node, kind string) bool {
 	_, value := closestField(object, m.Field)
 	if m.Field == "" && valueAt(object, "spec") != nil { // an EgressGateway's errors name no field
 		value = valueAt(object, "spec")
+	}
+	// Text that only contains a placeholder, such as "echo $HOME", never becomes a list or a mapping.
+	if strings.HasSuffix(m.Problem, "want a list") || strings.HasSuffix(m.Problem, "want a mapping") {
+		if at := placeholderPattern.FindStringIndex(value.Value); at != nil && at[0] > 0 {
+			return false
+		}
 	}
 	// A larger part of a workload often has $(NAME) in a command, which is meant for the kubelet.
 	isSpecific := resolveAlias(value).Kind == yaml.ScalarNode || m.Field == "metadata.labels" || mayShowValues(kind)

@@ -93,7 +93,7 @@ func (r *reader) readDocuments(f inputFile, data []byte) {
 			r.readDocument(at, p.preset)
 		}
 		if p.err != nil {
-			m := yamlSyntaxError(f.name, p.err)
+			m := yamlSyntaxError(f.name, p.text, p.err)
 			if m.Line += p.lineOffset; bytes.Contains(p.text, []byte("{{")) {
 				m.Problem = templateProblem
 			}

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"bytes"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -36,7 +37,7 @@ func escapeNewlines(text string) string {
 }
 
 // yamlSyntaxError converts an error of the YAML library ("yaml: line 3: …") to a Mistake.
-func yamlSyntaxError(file string, err error) *Mistake {
+func yamlSyntaxError(file string, input []byte, err error) *Mistake {
 	text := strings.TrimPrefix(withoutQuotedInput(err), "yaml: ")
 	m := &Mistake{File: file, Line: 1, Problem: "not YAML: " + text}
 	if part := regexp.MustCompile(`^line (\d+): (.*)`).FindStringSubmatch(text); part != nil {
@@ -44,6 +45,11 @@ func yamlSyntaxError(file string, err error) *Mistake {
 		if line, err := strconv.Atoi(part[1]); err == nil {
 			m.Line = line
 		}
+	}
+	// The library gives no line for an unknown anchor, and the message omits its name.
+	if part := regexp.MustCompile(`unknown anchor '(.*)'`).FindStringSubmatch(err.Error()); part != nil {
+		before, _, _ := bytes.Cut(input, []byte("*"+part[1]))
+		m.Line += bytes.Count(before, []byte("\n"))
 	}
 	return m
 }
