@@ -28,7 +28,7 @@ func TestLintSplitsADirectoryThatCannotBeReadAsAWhole(t *testing.T) {
 		},
 		"the allowing policy is in another group": {
 			map[string]string{"new/shop/a.yaml": apps, "old/a.yaml": otherVersion + allow, "policies/p.yaml": closed},
-			0, []string{"only the policies of another alternative allow: in new/shop"},
+			0, []string{"the objects of another alternative would remove: in new/shop"},
 		},
 		"two versions of a file share the rest of their directory": {
 			map[string]string{"a.yaml": apps, "b.yaml": otherVersion, "p.yaml": closed},

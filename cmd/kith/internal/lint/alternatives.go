@@ -42,8 +42,8 @@ type Alternative struct {
 	Name  string
 	Files []string // without duplicates
 	Input Input
-	// Uncertain has further policies that the cluster may have. A denial that they would lift is unknown.
-	Uncertain Input
+	// Wider, if set, is Input with further policies and workloads that the cluster may have.
+	Wider *Input
 }
 
 // Add checks an alternative.
@@ -78,30 +78,34 @@ func (m *Merger) Add(a Alternative) {
 	m.report.Unknown = append(m.report.Unknown, r.Unknown...)
 }
 
-// run checks the alternative, and drops the results that depend on whether it has the uncertain policies.
+// run checks the alternative. A result that the wider input does not confirm becomes unknown.
 func (a Alternative) run() Report {
 	r := runChecks(a.Input)
-	if len(a.Uncertain.Policies)+len(a.Uncertain.Foreign) > 0 {
-		in := a.Input
-		in.Cluster.Policies = slices.Concat(in.Cluster.Policies, a.Uncertain.Cluster.Policies)
-		in.Foreign = slices.Concat(in.Foreign, a.Uncertain.Foreign)
-		in.Policies = maps.Clone(in.Policies)
-		maps.Copy(in.Policies, a.Uncertain.Policies)
-		wider, found := runChecks(in), len(r.Findings)
-		stillDenied, stillWarned := map[string]bool{}, map[Location]bool{}
-		for _, f := range where(wider.Findings, func(f Finding) bool { return f.Connection != nil }) {
-			stillDenied[f.Connection.key()] = true
-		}
-		for _, f := range wider.Warnings {
-			stillWarned[f.Location] = true
-		}
-		r.Findings = where(r.Findings, func(f Finding) bool { return f.Connection == nil || stillDenied[f.Connection.key()] })
-		r.Warnings = where(r.Warnings, func(f Finding) bool { return stillWarned[f.Location] })
-		r.Unisolated = openInBoth(r.Unisolated, wider.Unisolated)
-		if len(r.Findings) < found {
-			r.Unknown = append(r.Unknown, "connections that only the policies of another alternative allow: in "+a.Name)
-		}
+	if a.Wider == nil {
+		return condense(r)
 	}
+	subject := func(f Finding) string {
+		if f.Connection != nil {
+			return f.Connection.key()
+		}
+		return fmt.Sprint(f.Code, f.Location)
+	}
+	wider, confirmed := runChecks(*a.Wider), map[string]bool{}
+	for _, f := range slices.Concat(wider.Findings, wider.Warnings) {
+		confirmed[subject(f)] = true
+	}
+	isConfirmed := func(f Finding) bool {
+		if !confirmed[subject(f)] {
+			r.Unknown = append(r.Unknown, "findings that the objects of another alternative would remove: in "+a.Name)
+		}
+		return confirmed[subject(f)]
+	}
+	r.Findings, r.Warnings = where(r.Findings, isConfirmed), where(r.Warnings, isConfirmed)
+	open := openInBoth(r.Unisolated, wider.Unisolated)
+	if fmt.Sprint(open) != fmt.Sprint(r.Unisolated) {
+		r.Unknown = append(r.Unknown, "workloads that only the policies of another alternative isolate: in "+a.Name)
+	}
+	r.Unisolated = open
 	return condense(r)
 }
 
@@ -158,6 +162,9 @@ func (m *Merger) Report() Report {
 	}) {
 		if len(f.names) < m.clusters[f.File] {
 			f.Alternatives = slices.Sorted(slices.Values(f.names))
+		}
+		if slices.ContainsFunc(f.Edits, func(e Edit) bool { return e.Op == Replace && len(f.names) < m.clusters[e.File] }) {
+			f.Edits, f.Advice = nil, "correct the policy in a way that suits the other alternatives that use its file"
 		}
 		if f.Code.IsWarning() {
 			r.Warnings = append(r.Warnings, f.Finding)

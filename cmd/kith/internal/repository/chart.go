@@ -207,12 +207,8 @@ func readMapping(file string) (*yaml.Node, error) {
 // templates returns the template files of the chart and of its dependencies.
 func (c *chart) templates() (files []string) {
 	for _, dir := range append([]string{c.dir}, c.subcharts...) {
-		_ = filepath.WalkDir(dir+string(filepath.Separator), func(name string, _ fs.DirEntry, _ error) error {
-			if slices.Contains(elements(strings.TrimPrefix(name, dir)), "templates") && isFile(name) {
-				files = append(files, name)
-			}
-			return nil // helm reports an unreadable directory
-		})
+		isTemplate := func(name string) bool { return slices.Contains(elements(strings.TrimPrefix(name, dir)), "templates") }
+		files = append(files, filesBelow(dir, isTemplate)...)
 	}
 	return files
 }

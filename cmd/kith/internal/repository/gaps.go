@@ -41,28 +41,25 @@ func (g gap) addTo(in *lint.Input) {
 		in.Generators[namespace] = append(in.Generators[namespace], installer)
 		in.HasChart[namespace] = true
 	}
-	in.Foreign = append(in.Foreign, g.foreignPolicies()...)
-}
-
-func (g gap) foreignPolicies() (all []lint.ForeignPolicy) {
 	for _, namespace := range g.policiesIn {
 		name := lint.Object{Kind: "unread policies in namespace", Name: cmp.Or(namespace, "*")}
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			all = append(all, lint.ForeignPolicy{Object: name, Namespace: namespace, Pods: labels.Everything(), Direction: d})
+			in.Foreign = append(in.Foreign, lint.ForeignPolicy{Object: name, Namespace: namespace, Pods: labels.Everything(), Direction: d})
 		}
 	}
-	return all
 }
 
 // Patterns that guess what a file contains which cannot be parsed or rendered.
 var (
-	policyText         = regexp.MustCompile(`(?m)^[\s{"'-]*kind["']?:[\s"']*\w*NetworkPolicy\b|, kind: \w*NetworkPolicy\b`)
-	clusterPolicyText  = regexp.MustCompile(`kind\W+\w*(Cluster|Global|Admin)\w*NetworkPolicy\b`)
-	standardPolicyText = regexp.MustCompile(`(?m)^kind: (Cluster)?NetworkPolicy\b`)
-	workloadText       = regexp.MustCompile(`(?m)^[\s"']*kind\W+(Pod|Deployment|StatefulSet|DaemonSet|(Cron)?Job|Rollout)\b`)
-	namespaceText      = regexp.MustCompile(`(?m)(?:^|[{,])[ \t"]*namespace"?:[ \t"']*([^\s"',}]+)`)
-	placeholderText    = regexp.MustCompile(`ENC\[|\{\{|\{%|\$[({A-Za-z_]|<[\w -]+>|__\w+__|%\w+%|\b[A-Z]{2,}_[A-Z_]{2,}\b`)
-	namespaceName      = regexp.MustCompile(`^[a-z0-9-]+$`)
+	policyText        = regexp.MustCompile(`(?m)^[\s{"'-]*kind["']?:[\s"']*\w*NetworkPolicy\b|, kind: \w*NetworkPolicy\b`)
+	clusterPolicyText = regexp.MustCompile(`kind\W+\w*(Cluster|Global|Admin)\w*NetworkPolicy\b`)
+	workloadText      = regexp.MustCompile(`(?m)^[\s"']*kind\W+(Pod|Deployment|StatefulSet|DaemonSet|(Cron)?Job|Rollout)\b`)
+	namespaceText     = regexp.MustCompile(`(?m)(?:^|[{,])[ \t"]*namespace"?:[ \t"']*([^\s"',}]+)`)
+	placeholderText   = regexp.MustCompile(`ENC\[|\{\{|\{%|\$[({A-Za-z_]|<[\w -]+>|__\w+__|%\w+%|\b[A-Z]{2,}_[A-Z_]{2,}\b`)
+	namespaceName     = regexp.MustCompile(`^[a-z0-9-]+$`)
+	commentText       = regexp.MustCompile(`(?m)(^|\s)#.*`)
+	// enforcedText matches a document that is meant to be a policy that Kith enforces, and does not only embed one.
+	enforcedText = regexp.MustCompile(`(?ims)^( ?kind| {0,4}"kind"):[ "']*((Cluster)?NetworkPolic|NodeFirewall|EgressGateway)|^apiVersion: networking\.k8s\.io/.*podSelector`)
 )
 
 // placement gives the namespaces of unread objects that have none, and of those that have a variable.
@@ -98,8 +95,8 @@ func gapOfMistakes(data []byte, err error, p placement) (g gap, invalidPolicies 
 		for end = m.Line; end < len(lines) && !bytes.HasPrefix(lines[end], []byte("---")); {
 			end++
 		}
-		document := bytes.Join(lines[start:end], nil)
-		if g.include(document, p); standardPolicyText.Match(document) && !placeholderText.Match(document) {
+		document := commentText.ReplaceAll(bytes.Join(lines[start:end], nil), nil)
+		if g.include(document, p); enforcedText.Match(document) && !placeholderText.Match(document) {
 			invalidPolicies = append(invalidPolicies, m)
 		}
 	}
@@ -164,6 +161,21 @@ func describeGaps(gaps []gap) (texts []string) {
 		texts = append(texts, reason+": "+phrase.ListWithOthers(paths[reason], maxPaths))
 	}
 	return texts
+}
+
+// describeIsolation names the namespaces whose workloads are not listed as open, because a gap may isolate them.
+func describeIsolation(gaps []gap) []string {
+	var namespaces []string
+	for _, g := range gaps {
+		namespaces = append(namespaces, g.policiesIn...)
+	}
+	switch namespaces = sortedSet(namespaces); {
+	case len(namespaces) == 0:
+		return nil
+	case namespaces[0] == allNamespaces:
+		return []string{"which workloads are open"}
+	}
+	return []string{"which workloads are open, in " + phrase.Plural(len(namespaces), "namespace") + " " + phrase.ListWithOthers(namespaces, maxPaths)}
 }
 
 func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }

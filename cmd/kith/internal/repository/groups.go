@@ -372,8 +372,9 @@ func (g group) objects() (all []object) {
 	return undisputed
 }
 
-// uncertainPolicies returns the policies of the uncertain parts that the group does not define, for its namespaces.
-func (g group) uncertainPolicies() (all []object) {
+// uncertainObjects returns the policies and workloads of the uncertain parts that the group does not define, for its
+// namespaces.
+func (g group) uncertainObjects() (all []object) {
 	isDefined, hasNamespace := map[objectKey]bool{}, map[string]bool{allNamespaces: true}
 	for _, p := range g.members {
 		for _, o := range p.objects {
@@ -382,7 +383,7 @@ func (g group) uncertainPolicies() (all []object) {
 	}
 	for _, p := range g.uncertain {
 		for _, o := range p.objects {
-			if o.isPolicy() && !isDefined[o.key] && hasNamespace[o.key.namespace] {
+			if !isDefined[o.key] && hasNamespace[o.key.namespace] && (o.isPolicy() || o.isWorkload()) {
 				isDefined[o.key], all = true, append(all, o)
 			}
 		}

@@ -58,6 +58,15 @@ type originalFile struct {
 	HelmCharts []chartEntry `json:"helmCharts"`
 }
 
+// knownFile adds the fields that do not affect lint, and those that originalFile reads only in part.
+type knownFile struct {
+	originalFile
+	APIVersion, Metadata, Crds, OpenAPI, SortOptions, Validators, HelmGlobals any
+
+	HelmCharts      any `json:"helmCharts"`
+	SecretGenerator any `json:"secretGenerator"`
+}
+
 type chartEntry struct {
 	Namespace    string          `json:"namespace"`
 	ValuesFile   string          `json:"valuesFile"`
@@ -97,9 +106,10 @@ type kustomization struct {
 	isComponent bool
 	err         error // why there is no copy
 
-	includes []*kustomization
-	files    []string          // the files that it names, and its own
-	sources  map[string]string // the original of each file in copyDir
+	includes  []*kustomization
+	files     []string          // the files that it names, and its own
+	manifests []string          // the files among its resources
+	sources   map[string]string // the original of each file in copyDir
 	// omissions describes what the copy lacks. A namespace of inheritedNamespace is that of the rendered objects.
 	omissions []gap
 	// lacksObjects is set if the copy, or one that it includes, lacks objects that a patch may refer to.
@@ -125,6 +135,9 @@ func (r *repository) copyKustomization(dir string) *kustomization {
 	data, err := input.ReadFile(file, input.MaxDocument)
 	if k.err = cmp.Or(err, yaml.Unmarshal(data, &original), os.Mkdir(k.copyDir, 0o700)); k.err != nil {
 		return k
+	}
+	if yaml.Unmarshal(data, &knownFile{}, yaml.DisallowUnknownFields) != nil {
+		k.omitAnything("unknown fields of kustomizations")
 	}
 	f := original.kustomizationFile
 	k.namespace, k.isComponent = f.Namespace, f.Kind == "Component"
@@ -153,7 +166,7 @@ func (r *repository) copyResources(k *kustomization, paths []string) (copies []s
 			k.includes, copies = append(k.includes, included), append(copies, "../"+filepath.Base(included.copyDir))
 			k.lacksObjects = k.lacksObjects || included.lacksObjects
 		} else if name := k.copyFile(path); name != "" {
-			copies = append(copies, name)
+			copies, k.manifests = append(copies, name), append(k.manifests, k.resolve(path))
 		} else {
 			k.omitFile(path)
 			k.lacksObjects = true

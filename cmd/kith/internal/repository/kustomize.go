@@ -113,6 +113,10 @@ func (r *repository) addUnrendered(k *kustomization, err error) {
 		unset = cmp.Or(k.namespace, allNamespaces) // Flux and Argo CD can add it to any kustomization
 	}
 	g := gapOfFiles(k.files, placement{unset, allNamespaces})
+	for _, name := range k.manifests {
+		data, _ := input.ReadFile(name, input.MaxManifests) // the copy was made from it
+		r.parseFile(name, data, unset)
+	}
 	// The kustomization would also move the policies of its bases into its namespace.
 	for _, each := range withIncluded(k) {
 		own := gapOfFiles(each.files, placement{cmp.Or(each.namespace, r.source.Namespace), allNamespaces})

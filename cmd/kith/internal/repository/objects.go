@@ -30,7 +30,11 @@ func parseObjects(name string, data []byte) (all []object, err error) {
 		isForKustomize := group == "kustomize.config.k8s.io" || o.APIVersion == "builtin"
 		if !isForKustomize && o.Kind != "CustomResourceDefinition" && o.Kind != "Secret" {
 			key := objectKey{group, o.Kind, textAt(o.Node, "metadata.namespace"), textAt(o.Node, "metadata.name")}
-			all = append(all, object{o, key, digestOf(o)})
+			fields := []string{"spec", "data"}
+			if o.Kind == "Namespace" {
+				fields = []string{"metadata.labels", "metadata.annotations"}
+			}
+			all = append(all, object{o, key, digestOf(o.Node, fields...)})
 		}
 		return true
 	}})
@@ -54,14 +58,15 @@ func (o object) position() string { return fmt.Sprintf("%s:%d", o.File, o.LineOf
 // differsFrom reports whether two definitions of an object differ in a field that lint may read.
 func (o object) differsFrom(other object) bool { return o.digest != other.digest }
 
-func digestOf(o manifest.Object) [sha256.Size]byte {
-	fields := []string{"spec", "data"}
-	if o.Kind == "Namespace" {
-		fields = []string{"metadata.labels", "metadata.annotations"}
-	}
+// repeats returns the error for a second definition of an object.
+func (o object) repeats(earlier object) error {
+	return &manifest.Mistake{File: o.File, Line: o.LineOffset + o.Node.Line, Object: o.Kind + " " + o.key.name, Problem: "is already defined at " + earlier.position()}
+}
+
+func digestOf(root *yaml.Node, fields ...string) [sha256.Size]byte {
 	var text []byte
 	for _, field := range fields {
-		for _, node := range nodesAt(o.Node, field) {
+		for _, node := range nodesAt(root, field) {
 			var value any
 			err := node.Decode(&value)
 			text = fmt.Appendln(text, field, value, err)
@@ -101,7 +106,7 @@ func (r *repository) newPart(path string, objects []object, namespace string) *p
 		_, err := r.read([]object{o})
 		earlier, isRepeated := first[o.key]
 		if err == nil && isRepeated && earlier.differsFrom(o) {
-			err = &manifest.Mistake{File: o.File, Line: o.LineOffset + o.Node.Line, Object: o.Kind + " " + o.key.name, Problem: "is already defined at " + earlier.position()}
+			err = o.repeats(earlier)
 		}
 		if err != nil {
 			p.gaps = append(p.gaps, r.gapOfInvalid(o, err))
@@ -129,14 +134,18 @@ func (r *repository) gapOfInvalid(o object, err error) gap {
 	}
 	if hasPlaceholder(o.Node) {
 		g.reason, g.path = "objects that have placeholders or are encrypted", o.File
-	} else if o.isPolicy() {
+	} else if o.isPolicy() || enforcedText.MatchString("kind: "+o.Kind) {
 		r.invalidPolicies[o.position()] = err
 	}
 	return g
 }
 
+// hasPlaceholder ignores annotations, because any text is valid there.
 func hasPlaceholder(node *yaml.Node) bool {
-	return placeholderText.MatchString(node.Value) || slices.ContainsFunc(node.Content, hasPlaceholder)
+	annotations := child(node, "annotations")
+	return placeholderText.MatchString(node.Value) || slices.ContainsFunc(node.Content, func(each *yaml.Node) bool {
+		return each != annotations && hasPlaceholder(each)
+	})
 }
 
 // moveTo gives the object the file and lines of its source. Fields that the source lacks get the line of their parent.

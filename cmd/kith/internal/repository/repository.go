@@ -94,9 +94,13 @@ func Lint(ctx context.Context, s manifest.Source) (Result, error) {
 		return Result{}, fmt.Errorf("read manifests: %w", err)
 	}
 	used := r.addKustomizations(ctx, found.kustomizations)
-	r.addPlainFiles(slices.DeleteFunc(found.files, func(name string) bool { return used[absolute(name)] }))
+	plain := slices.DeleteFunc(found.files, func(name string) bool { return used[absolute(name)] })
+	r.addPlainFiles(plain)
 	r.addCharts(ctx, found.charts)
-	r.addSkippedFiles(slices.DeleteFunc(found.skipped, func(name string) bool { return used[absolute(name)] }))
+	for _, name := range plain {
+		used[absolute(name)] = true
+	}
+	r.addSkippedFiles(found.skipped, used)
 	return r.check(ctx)
 }
 
@@ -105,7 +109,9 @@ func isolatedEnvironment(tempDir string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "HELM_") || strings.HasPrefix(v, "KUBE") || strings.HasPrefix(v, "KUSTOMIZE_")
 	})
-	env = append(env, "KUBECONFIG="+os.DevNull, "KUBERC=off", "GIT_ALLOW_PROTOCOL=none")
+	// Google Cloud's kubectl asks the server for its version before every command. Without a kubeconfig, that server is
+	// localhost:8080, unless KUBERNETES_MASTER has an invalid address.
+	env = append(env, "KUBECONFIG="+os.DevNull, "KUBERNETES_MASTER=://", "KUBERC=off", "GIT_ALLOW_PROTOCOL=none")
 	for _, name := range []string{"HELM_PLUGINS", "HELM_CACHE_HOME", "HELM_CONFIG_HOME", "HELM_DATA_HOME", "KUSTOMIZE_PLUGIN_HOME"} {
 		env = append(env, name+"="+filepath.Join(tempDir, "home"))
 	}
@@ -138,7 +144,7 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 		gaps = append(gaps, p.gaps...)
 	}
 	report, notRead := merger.Report(), describeGaps(gaps)
-	report.Unknown, report.Repository = append(notRead, report.Unknown...), &r.summary
+	report.Unknown, report.Repository = slices.Concat(notRead, describeIsolation(gaps), report.Unknown), &r.summary
 	slices.Sort(r.summary.Rendered)
 	slices.Sort(r.summary.Alternatives)
 	var failures []error
@@ -167,25 +173,34 @@ func (r *repository) alternative(g group) (a lint.Alternative, err error) {
 	if a.Input, err = r.read(objects); err != nil {
 		return a, err
 	}
-	for _, missing := range r.gaps {
+	gaps := slices.Clone(r.gaps)
+	for _, p := range g.members {
+		gaps = append(gaps, p.gaps...)
+	}
+	for _, missing := range gaps {
 		missing.addTo(&a.Input)
 	}
-	for _, p := range g.members {
-		for _, missing := range p.gaps {
-			missing.addTo(&a.Input)
-		}
-	}
+	certainGaps := len(gaps)
 	for _, p := range g.uncertain {
 		for _, missing := range p.gaps {
-			a.Uncertain.Foreign = append(a.Uncertain.Foreign, missing.foreignPolicies()...)
+			if len(missing.policiesIn) > 0 {
+				gaps = append(gaps, gap{policiesIn: missing.policiesIn})
+			}
 		}
 	}
-	if borrowed := g.uncertainPolicies(); len(borrowed) > 0 {
-		fromGaps := a.Uncertain.Foreign
-		a.Uncertain, err = r.read(borrowed)
-		a.Uncertain.Foreign = append(a.Uncertain.Foreign, fromGaps...)
+	borrowed := g.uncertainObjects()
+	if len(borrowed) == 0 && len(gaps) == certainGaps {
+		return a, nil
 	}
-	return a, err
+	wider, err := r.read(append(objects, borrowed...))
+	if err != nil {
+		return a, err
+	}
+	for _, missing := range gaps {
+		missing.addTo(&wider)
+	}
+	a.Wider = &wider
+	return a, nil
 }
 
 // read returns the input of lint for a list of objects, which must not be empty.

@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kithnet/kith/cmd/kith/internal/input"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/render"
 )
 
@@ -98,12 +99,9 @@ func (r *repository) addPlainFiles(files []string) {
 			continue
 		}
 		namespace := cmp.Or(r.destinationOf(filepath.Dir(name)).Namespace, r.source.Namespace)
-		objects, err := parseObjects(name, data)
-		if err != nil {
-			g, invalid := gapOfMistakes(data, err, placement{namespace, allNamespaces})
-			if r.invalidPolicies[name] = errors.Join(invalid...); g.isRelevant() {
-				r.gaps = append(r.gaps, g.named("files that are templates or invalid", name))
-			}
+		objects, g := r.parseFile(name, data, namespace)
+		if g.isRelevant() {
+			r.gaps = append(r.gaps, g.named("files that are templates or invalid", name))
 		}
 		if p := r.newPart(name, objects, namespace); len(p.objects) > 0 {
 			parts = append(parts, p)
@@ -111,15 +109,78 @@ func (r *repository) addPlainFiles(files []string) {
 			r.gaps = append(r.gaps, p.gaps...)
 		}
 	}
+	r.rejectReusedNames(parts)
+	r.noteUnlistedPolicies(parts)
 	r.parts = append(r.parts, joinDirectories(parts)...)
 }
 
-func (r *repository) addSkippedFiles(files []string) {
-	for _, name := range files {
-		if g := gapOfFiles([]string{name}, placement{r.source.Namespace, allNamespaces}); g.isRelevant() || isDirectory(name) {
-			r.gaps = append(r.gaps, g.named("hidden files, templates and linked directories", name))
+// parseFile returns the objects in a file, and the gap for its other documents. It records the invalid policies.
+func (r *repository) parseFile(name string, data []byte, namespace string) ([]object, gap) {
+	objects, err := parseObjects(name, data)
+	if err == nil {
+		return objects, gap{}
+	}
+	g, invalid := gapOfMistakes(data, err, placement{namespace, allNamespaces})
+	r.invalidPolicies[name] = errors.Join(invalid...)
+	return objects, g
+}
+
+// rejectReusedNames records the policies that have the name of another in their directory, but select other pods. They
+// are not versions of one policy, and the later one would overwrite the earlier.
+func (r *repository) rejectReusedNames(files []*part) {
+	type place struct {
+		dir string
+		key objectKey
+	}
+	first := map[place]object{}
+	for _, file := range files {
+		for _, o := range file.objects {
+			at := place{filepath.Dir(file.path), o.key}
+			if earlier, isRepeated := first[at]; !isRepeated {
+				first[at] = o
+			} else if o.isPolicy() && digestOf(o.Node, "spec.podSelector") != digestOf(earlier.Node, "spec.podSelector") {
+				r.invalidPolicies[o.position()] = o.repeats(earlier)
+			}
 		}
 	}
+}
+
+// noteUnlistedPolicies names the files with policies that the kustomization beside them may have forgotten.
+func (r *repository) noteUnlistedPolicies(files []*part) {
+	var unlisted []string
+	for _, file := range files {
+		if slices.ContainsFunc(file.objects, object.isPolicy) && render.KustomizationIn(filepath.Dir(file.path)) != "" {
+			unlisted = append(unlisted, file.path)
+		}
+	}
+	if len(unlisted) > 0 {
+		r.summary.Assumed = append(r.summary.Assumed, "policies are applied although no kustomization lists them: "+phrase.ListWithOthers(unlisted, maxPaths))
+	}
+}
+
+// addSkippedFiles adds a gap for each file or linked directory with objects, unless they were read by another path.
+func (r *repository) addSkippedFiles(paths []string, isRead map[string]bool) {
+	for _, path := range paths {
+		files := []string{path}
+		if isDirectory(path) {
+			files = filesBelow(path, func(name string) bool { return input.HasManifestExtension(filepath.Base(name)) })
+		}
+		files = slices.DeleteFunc(files, func(name string) bool { return isRead[absolute(name)] })
+		if g := gapOfFiles(files, placement{r.source.Namespace, allNamespaces}); g.isRelevant() {
+			r.gaps = append(r.gaps, g.named("hidden files, templates and linked directories", path))
+		}
+	}
+}
+
+// filesBelow returns the matching files that can be listed below a directory, which may be a symbolic link.
+func filesBelow(dir string, matches func(name string) bool) (files []string) {
+	_ = filepath.WalkDir(dir+string(filepath.Separator), func(name string, _ fs.DirEntry, _ error) error {
+		if matches(name) && isFile(name) {
+			files = append(files, name)
+		}
+		return nil
+	})
+	return files
 }
 
 // destination says where Flux or Argo CD installs the directories that match a pattern.
