@@ -52,7 +52,7 @@ func TestLintSplitsADirectoryThatCannotBeReadAsAWhole(t *testing.T) {
 		},
 		"an invalid policy still fails": {
 			map[string]string{"a.yaml": apps + closed, "b.yaml": lintPolicy("typo", "podSelector: {}, ingres: []")},
-			2, []string{"No findings in 1 policy", "b.yaml:2: NetworkPolicy shop/typo: spec.ingres: unknown field"},
+			2, []string{"Some policies are invalid, and were not checked. No findings in 1 policy", "b.yaml:2: NetworkPolicy shop/typo: spec.ingres: unknown field"},
 		},
 		"only unrendered parts have policies": {
 			map[string]string{"a.yaml": apps, "k/kustomization.yaml": "resources: [p.yaml]", "k/p.yaml": closed},

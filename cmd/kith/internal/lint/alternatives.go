@@ -18,6 +18,8 @@ type Repository struct {
 	Assumed      []string `json:"assumed,omitempty"`
 	// HasUnreadPolicies means that some policies are in what Report.Unknown lists.
 	HasUnreadPolicies bool `json:"hasUnreadPolicies,omitempty"`
+	// HasInvalidPolicies means that some of those policies have an error.
+	HasInvalidPolicies bool `json:"hasInvalidPolicies,omitempty"`
 }
 
 // Merger checks the alternative clusters of one repository, and combines their reports. Its zero value is ready for use.

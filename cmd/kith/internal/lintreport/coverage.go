@@ -22,7 +22,7 @@ func coverage(r lint.Report) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Checked %s and %s.\n", phrase.Count(r.Workloads, "workload"), phrase.Count(r.Connections, "connection"))
 	if len(r.Unisolated) > 0 {
-		b.WriteString("Open, because no policy isolates them:\n")
+		b.WriteString("Open, because no policy restricts them:\n")
 	}
 	for i, u := range r.Unisolated {
 		if i == maxNamespaces {

@@ -44,7 +44,7 @@ func Print(w io.Writer, r lint.Report, format output.Format) error {
 
 func summary(r lint.Report) string {
 	if lacksAllPolicies(r) {
-		return "No policy was checked, because the policies are in what could not be read or rendered."
+		return failure(r)
 	}
 	text := "No findings"
 	if len(r.Findings) > 0 {
@@ -61,7 +61,7 @@ func summary(r lint.Report) string {
 	if r.Silenced > 0 {
 		text += fmt.Sprintf(" (%d silenced)", r.Silenced)
 	}
-	return text + "."
+	return strings.TrimSpace(failure(r) + " " + text + ".")
 }
 
 // Introduction returns the line that precedes the findings of a change.

@@ -19,6 +19,17 @@ func lacksAllPolicies(r lint.Report) bool {
 	return r.Policies == 0 && r.Repository != nil && r.Repository.HasUnreadPolicies
 }
 
+// failure says why a report is no success even without findings, or returns "".
+func failure(r lint.Report) string {
+	switch {
+	case r.Repository != nil && r.Repository.HasInvalidPolicies:
+		return "Some policies are invalid, and were not checked."
+	case lacksAllPolicies(r):
+		return "No policy was checked, because all are turned off, or in what could not be read or rendered."
+	}
+	return ""
+}
+
 // describeRepository returns the lines that say how a repository was read, and what was not checked.
 func describeRepository(r lint.Repository, unknown []string) string {
 	var b strings.Builder

@@ -32,12 +32,15 @@ func sarif(r lint.Report) object {
 		}
 		results = append(results, object{"ruleId": f.Code, "level": level, "message": sarifMessage(body(f)), "locations": []object{location}})
 	}
+	if text := failure(r); text != "" {
+		notifications = append(notifications, object{"level": "error", "message": sarifMessage(text)})
+	}
 	for _, text := range r.Unknown {
 		notifications = append(notifications, object{"level": "note", "message": sarifMessage("Unknown, and not checked: " + text + "\n")})
 	}
 	return object{"$schema": "https://json.schemastore.org/sarif-2.1.0.json", "version": "2.1.0", "runs": []object{{
 		"tool":        object{"driver": object{"name": "kith policy lint", "rules": rules}},
-		"invocations": []object{{"executionSuccessful": true, "toolExecutionNotifications": notifications}},
+		"invocations": []object{{"executionSuccessful": failure(r) == "", "toolExecutionNotifications": notifications}},
 		"results":     results,
 	}}}
 }

@@ -26,3 +26,15 @@ func TestSARIFLocatesEveryResultAndDoublesBraces(t *testing.T) {
 		}
 	}
 }
+
+func TestSARIFReportsAFailedRunIfAPolicyIsInvalid(t *testing.T) {
+	got, err := json.Marshal(sarif(lint.Report{Policies: 1, Repository: &lint.Repository{HasInvalidPolicies: true}}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{`"executionSuccessful":false`, `"level":"error"`} {
+		if !strings.Contains(string(got), want) {
+			t.Errorf("got a log without %s", want)
+		}
+	}
+}

@@ -155,6 +155,7 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 		lines := append([]string{"found no policy, workload or pod that could be checked"}, notRead...)
 		return Result{}, errors.Join(append(failures, errors.New(strings.Join(lines, "\n  ")))...)
 	}
+	r.summary.HasInvalidPolicies = errors.Join(failures...) != nil
 	r.summary.HasUnreadPolicies = slices.ContainsFunc(gaps, func(g gap) bool { return g.hasPolicies })
 	if report.Policies == 0 && r.summary.HasUnreadPolicies {
 		failures = append(failures, errors.New("none of the policies could be checked"))
