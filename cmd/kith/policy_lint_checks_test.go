@@ -259,7 +259,8 @@ func lintCasesThatResembleMistakes() []lintCase {
 }
 
 func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
-	cases := slices.Concat(lintCases(), lintCasesWithMissingPods(), lintCasesThatResembleMistakes(), lintCasesWithAddOns(), lintCasesWithOpenTraffic())
+	cases := slices.Concat(lintCases(), lintCasesWithMissingPods(), lintCasesThatResembleMistakes(), lintCasesWithAddOns(), lintCasesWithOpenTraffic(),
+		lintCasesWithCorrectIdioms())
 	for _, tt := range cases {
 		t.Run(tt.name, func(t *testing.T) {
 			input := lintServer() + tt.input

@@ -83,6 +83,11 @@ func TestLintNamesTheWorkloadsThatAreOpen(t *testing.T) {
 		{"audit mode", both + strings.Replace(closed, "}", ", annotations: {kith.network/mode: audit}}", 1), "ingress and egress of api, web", ""},
 		{"host network", strings.Replace(both, "spec: {serviceAccountName: web", "spec: {hostNetwork: true", 1) + closed, "shop: the host network of web\n", ""},
 		{"another plugin's policy", both + lintObject("cilium.io/v2", "CiliumNetworkPolicy", "c", "spec: {endpointSelector: {}, ingress: [{}]}"), "shop: egress of api, web\n", "ingress of"},
+		{"Calico's default deny", both + lintObject("projectcalico.org/v3", "GlobalNetworkPolicy", "c", "spec: {selector: all(), types: [Ingress, Egress]}"),
+			"which pods are isolated by GlobalNetworkPolicy c", "Open"},
+		{"Cilium's deny rule", both + lintObject("cilium.io/v2", "CiliumNetworkPolicy", "c", "spec: {endpointSelector: {}, ingressDeny: [{}]}"), "shop: egress of api, web\n", "ingress of"},
+		{"denial beside another plugin's default deny", lintServer() + lintClient("api:80") + lintAPIIngress("") +
+			lintObject("projectcalico.org/v3", "NetworkPolicy", "c", "spec: {types: [Ingress]}"), "AddressDenied", ""},
 		{"many namespaces", many, "and workloads in 2 other namespaces", "team9"},
 	} {
 		_, stdout, stderr := runKith(t, "policy", "lint", "-f", lintFile(t, "all.yaml", tt.input))

@@ -32,7 +32,7 @@ func (o lintObject) generators(group string) []lint.Generator {
 	for i, mark := range marks {
 		marks[i] = strings.ToLower(mark)
 	}
-	return []lint.Generator{{Object: o.Object, Marks: slices.DeleteFunc(marks, func(mark string) bool { return mark == "" })}}
+	return []lint.Generator{{Object: o.Object, Labels: labelsAt(node, "metadata.labels"), Marks: slices.DeleteFunc(marks, func(mark string) bool { return mark == "" })}}
 }
 
 // labelValuesBelow returns the values in all fields such as labels or podLabels. It does not follow aliases.

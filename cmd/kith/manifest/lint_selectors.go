@@ -55,7 +55,7 @@ func selectorOf(conditions []condition) (selector labels.Selector, complete bool
 // subject holds conditions that all pods of a policy meet. It omits the conditions that lint cannot evaluate.
 type subject struct{ namespaces, pods []condition }
 
-// foreignPolicies returns the directions in which a policy that Kith does not evaluate has rules.
+// foreignPolicies returns the directions in which a policy that Kith does not evaluate has rules, or isolates pods.
 func (o lintObject) foreignPolicies() (all []lint.ForeignPolicy) {
 	for _, spec := range nodesAt(o.at.node, "spec", "specs") {
 		for _, s := range o.subjects(spec) {
@@ -64,8 +64,10 @@ func (o lintObject) foreignPolicies() (all []lint.ForeignPolicy) {
 				f.Namespaces, _ = selectorOf(s.namespaces)
 			}
 			for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-				if rules := nodesAt(spec, d.String()); len(rules) > 0 {
-					f.Direction, f.OnlyHosts = d, !slices.ContainsFunc(rules, mayAllowPods)
+				rules := nodesAt(spec, d.String())
+				isolates := hasAny(nodesAt(spec, "types", "policyTypes"), d.String()) || len(nodesAt(spec, d.String()+"Deny")) > 0
+				if len(rules) > 0 || isolates {
+					f.Direction, f.OnlyHosts, f.OnlyDenies = d, !slices.ContainsFunc(rules, mayAllowPods), len(rules) == 0
 					all = append(all, f)
 				}
 			}

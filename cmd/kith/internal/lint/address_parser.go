@@ -21,6 +21,7 @@ type Address struct {
 	isEndpoint bool
 	isOneLine  bool
 	isHTTP     bool
+	isTCP      bool
 	isUDP      bool
 	isResolver bool // the address has no port, and its setting or its host suggests a DNS server
 	usage      usage
@@ -28,7 +29,7 @@ type Address struct {
 
 // mayUse reports whether the address's scheme admits a protocol.
 func (a Address) mayUse(protocol identity.Protocol) bool {
-	return (!a.isHTTP || protocol == identity.TCP) && (!a.isUDP || protocol == identity.UDP)
+	return (!a.isTCP || protocol == identity.TCP) && (!a.isUDP || protocol == identity.UDP)
 }
 
 // ports returns the ports that the address may have, the most likely one first.
@@ -172,6 +173,7 @@ func parseAddress(previous, word string) (Address, bool) {
 		return Address{}, false
 	}
 	a.isHTTP, a.isUDP = strings.HasPrefix(scheme, "http"), strings.HasSuffix(strings.TrimRight(scheme, "46"), "udp")
+	a.isTCP = a.isHTTP || scheme == "tcp"
 	a.isResolver = port == 0 && resolverSetting.MatchString(settingWords(previous+" "+host))
 	return a, true
 }

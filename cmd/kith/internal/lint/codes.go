@@ -105,11 +105,11 @@ func warningChecks() []Check {
 				"and otherwise that node's IP. The policies must admit either the nodes and all clients of the Service, or neither. A cluster with a single node is exempt."},
 		{UnprotectedWorkload, "A policy selects no pod, and a workload that it seems to be meant for is not isolated.",
 			"This is a warning. That workload serves a port of the policy's ingress rules, or matches its selector in another namespace. " +
-				"A policy for all pods counts if its namespace is missing or misspelled. A policy is exempt if a chart, an operator, a Service or an address shows that the input lacks its pods."},
+				"A policy for all pods counts if its namespace is missing or misspelled. A policy is exempt if a chart, an operator, a Service or an address shows that the input lacks its pods, or if it selects an opt-in label with the value `true`."},
 		{VoidRule, "A rule names its peers, but a wider rule allows other peers on the same ports.",
 			"This is a warning. Policies only add up, so the narrow rule restricts nothing. The wider rule may be in another policy. " +
 				"An extra dash before `ports` has the same effect, because it makes one rule for all ports and one for all peers. " +
-				"A wide rule is exempt if a declared connection of the same pods needs it."},
+				"A wide rule is exempt if a declared connection of the same pods needs it. A rule without ports is exempt if a Service of its pods has a port that no rule lists."},
 		{SplitPeer, "A namespaceSelector and a podSelector are two peers, although they seem to be meant as one.",
 			"This is a warning. With a dash before each selector, the rule allows all pods of that namespace, and the matching pods of the policy's own namespace. " +
 				"Lint reports it if the policy's namespace has no such pod."},

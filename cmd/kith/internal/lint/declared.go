@@ -27,10 +27,10 @@ func (l *linter) declare(by Object, destination string, c declaredConnection) {
 	}
 }
 
-// isNeeded reports whether a declared connection of the subjects would be denied if a rule had only the given peers.
-func (l *linter) isNeeded(r rule, peers []policy.Peer, subjects []pod) bool {
+// isNeeded reports whether a declared connection of the subjects would be denied if another rule replaced r.
+func (l *linter) isNeeded(r rule, replacement policy.Rule, subjects []pod) bool {
 	rules := slices.Clone(rulesOf(r.policy, r.direction))
-	rules[r.index].AllPeers, rules[r.index].Peers = false, peers
+	rules[r.index] = replacement
 	narrowed := withRules(r.policy, r.direction, rules)
 	isSubject := func(p pod) bool { return !p.isStandIn() && slices.ContainsFunc(subjects, p.isSame) }
 	narrow := func(p pod) pod {

@@ -100,7 +100,7 @@ func (l *linter) deniesLikeKith(s side) bool {
 }
 
 func (s side) isAffectedBy(f ForeignPolicy) bool {
-	if f.Direction != s.direction || f.Namespace != "" && f.Namespace != s.subject.Namespace {
+	if f.OnlyDenies || f.Direction != s.direction || f.Namespace != "" && f.Namespace != s.subject.Namespace {
 		return false
 	}
 	scope := policy.Policy{Namespace: s.subject.Namespace, Subject: f.Pods}

@@ -23,10 +23,10 @@ func (w wordList) occursIn(text string) bool { return w.pattern.MatchString(sett
 
 // The words in the names and labels of pods that may be the client of a Backend.
 var (
-	proxyWords = newWordList("ingress", "ingresscontroller", "*gateway", "*proxy", "traefik", "nginx", "envoy", "istio", "*contour", "kong", "apisix",
+	proxyWords = newWordList("ingress", "ingresscontroller", "*gateway", "*proxy", "traefik", "*nginx", "envoy", "istio", "*contour", "kong", "apisix",
 		"caddy", "cloudflared?", "tailscale", "kube system")
 	apiProxyWords = newWordList("konnectivity", "kube system")
-	scraperWords  = newWordList("prom", "*prometheus", "monitor", "monitoring", "observe", "observability", "scrape", "scraper", "alloy", "otel", "otelcol",
+	scraperWords  = newWordList("prom", "promxy", "*prometheus", "monitor", "monitoring", "observe", "observability", "scrape", "scraper", "alloy", "otel", "otelcol",
 		"*collector", "telegraf", "datadog", "*agent", "victoria", "victoriametrics")
 )
 

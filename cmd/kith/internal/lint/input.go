@@ -112,6 +112,8 @@ type Generator struct {
 	IsInstaller bool
 	// Marks holds the lowercase texts of which the labels of any other resource's pods probably contain one.
 	Marks []string
+	// Labels are the resource's own, which many operators copy to its pods.
+	Labels labels.Set
 }
 
 // DatabaseLabel has the name of a Database on each of its pods.
@@ -178,8 +180,9 @@ type ForeignPolicy struct {
 	Namespaces, Pods labels.Selector
 	Direction        policy.Direction
 	// File is set if the policy is in a file that was skipped. Object may then be incomplete.
-	File      string
-	OnlyHosts bool // none of its destinations is a pod
+	File       string
+	OnlyHosts  bool // none of its destinations is a pod
+	OnlyDenies bool // it may isolate its pods, but has no rule that allows
 }
 
 func (f ForeignPolicy) String() string {

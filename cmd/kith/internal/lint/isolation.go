@@ -54,7 +54,7 @@ func (l *linter) isOpen(p pod, d policy.Direction) bool {
 	stranger := pod{Pod: identity.Pod{Namespace: "*"}, namespaceLabels: map[string]string{identity.NameLabel: "*"}}
 	s := side{d, p, stranger, anyPort(identity.TCP)}
 	mayBeSelected := func(f ForeignPolicy) bool {
-		f.OnlyHosts = false // such a policy isolates the pod too
+		f.OnlyHosts, f.OnlyDenies = false, false // such a policy isolates the pod too
 		return s.isAffectedBy(f)
 	}
 	if !p.isActive() || p.isHostNetwork() || l.LacksForeignPolicies || slices.ContainsFunc(l.Foreign, mayBeSelected) {

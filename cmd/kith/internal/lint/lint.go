@@ -117,6 +117,8 @@ type linter struct {
 	hasMonitors   bool               // the input has a ServiceMonitor or a PodMonitor
 	addOns        []pod              // the ingress controllers and scrapers
 	hasScraper    bool               // the input has a monitor, or a namespace for monitoring
+
+	missingServices map[Object]bool // caches findMissingServices
 }
 
 // Run checks the enforced policies.
@@ -279,7 +281,11 @@ func (l *linter) addUnknown(text, name string) {
 
 func (l *linter) unknown() (texts []string) {
 	for _, f := range l.Foreign {
-		l.addUnknown("connections that may be allowed by", f.String())
+		if f.OnlyDenies {
+			l.addUnknown("which pods are isolated by", f.String())
+		} else {
+			l.addUnknown("connections that may be allowed by", f.String())
+		}
 	}
 	for _, p := range l.Cluster.Audited {
 		l.addUnknown("policies that are not enforced:", p.Key().String())

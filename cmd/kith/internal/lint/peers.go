@@ -2,11 +2,11 @@ package lint
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -49,7 +49,9 @@ func (l *linter) signOfSplit(r rule, i int) string {
 		}
 		namespaces := l.namespacesOf(joined)
 		isOutsideInput := len(namespaces) == 0 || !slices.ContainsFunc(namespaces, l.hasAllPods)
-		if l.hasAllPods(namespace) && isOutsideInput {
+		// A group of namespaces, such as a team's, is often meant as a whole.
+		isGroup := !other.Namespaces.Empty() && !selectsByName(other.Namespaces)
+		if l.hasAllPods(namespace) && isOutsideInput && !isGroup && !maySelectOtherPods(r.policy, withRequired(nil, peer.Pods)) {
 			return "it matches no pod in namespace " + namespace
 		}
 	}
@@ -85,11 +87,11 @@ func (l *linter) similarNamespace(wanted labels.Set) (name string, meant labels.
 	for _, name := range append(where(l.names, l.exists), dnsNamespace) {
 		all, _ := l.labelsOf(name)
 		meant := corrected(wanted, all)
-		hasOtherKey := meant.Has(identity.NameLabel) && !wanted.Has(identity.NameLabel)
-		if hasOtherKey && !slices.ContainsFunc(requirements(wanted.AsSelector()), func(r labels.Requirement) bool { return isTypo(r.Key(), identity.NameLabel) }) {
-			continue // the namespace may have that label too; checkNamespaceSelector decides
+		// An equal value under an unrelated key, such as "enabled", is no typo.
+		isUnrelated := func(key string) bool {
+			return !slices.ContainsFunc(slices.Collect(maps.Keys(meant)), func(other string) bool { return isTypo(key, other) })
 		}
-		if meant != nil {
+		if meant != nil && !slices.ContainsFunc(slices.Collect(maps.Keys(wanted)), isUnrelated) {
 			return name, meant
 		}
 	}

@@ -218,7 +218,8 @@ func (l *linter) hasAllPodsWith(namespace string, podLabels labels.Set) bool {
 // mayCreate reports whether a chart or a custom resource may create pods with the given labels.
 func (g Generator) mayCreate(podLabels labels.Set) bool {
 	text := strings.ToLower(podLabels.String())
-	return g.IsInstaller || slices.ContainsFunc(g.Marks, func(mark string) bool { return strings.Contains(text, mark) })
+	areCopied := len(podLabels) > 0 && podLabels.AsSelector().Matches(g.Labels)
+	return g.IsInstaller || areCopied || slices.ContainsFunc(g.Marks, func(mark string) bool { return strings.Contains(text, mark) })
 }
 
 // service is a Service with its pods. It has a stand-in if its selector matches no pod of the input.

@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -57,24 +58,43 @@ func (l *linter) fitOf(p pod, wanted labels.Set, inbound policy.Rules) fit {
 // namesMissingService reports whether an address or a route leads to a Service that the namespace lacks, and that is
 // named after one of the label values.
 func (l *linter) namesMissingService(namespace string, wanted labels.Set) bool {
-	isMissing := func(name string) bool {
-		isNamesake := func(value string) bool { return strings.HasSuffix("-"+name, "-"+value) }
-		if !slices.ContainsFunc(slices.Collect(maps.Values(wanted)), isNamesake) {
-			return false
-		}
-		_, found := l.findService(namespace, name)
-		return !found
+	if l.missingServices == nil {
+		l.missingServices = l.findMissingServices()
 	}
-	leadsToMissing := func(a Address) bool {
-		name, rest, _ := strings.Cut(a.Host, ".")
-		isInNamespace := rest == "" && a.Object.Namespace == namespace || strings.HasPrefix(rest+".", namespace+".")
-		return isInNamespace && isMissing(name)
-	}
-	for _, addresses := range l.ConfigMaps {
-		if slices.ContainsFunc(addresses, leadsToMissing) {
+	for _, value := range wanted {
+		if l.missingServices[Object{"Service", namespace, value}] {
 			return true
 		}
 	}
-	return slices.ContainsFunc(l.Workloads, func(w Workload) bool { return slices.ContainsFunc(w.Addresses, leadsToMissing) }) ||
-		slices.ContainsFunc(l.Backends, func(b Backend) bool { return b.Namespace == namespace && b.Service != "" && isMissing(b.Service) })
+	return false
+}
+
+// findMissingServices returns the Services that an address or a route names and the input lacks. It also has each
+// ending of their names, such as db for shop-db.
+func (l *linter) findMissingServices() map[Object]bool {
+	missing := map[Object]bool{}
+	add := func(namespace, name string) {
+		if _, found := l.findService(namespace, name); !found {
+			for ; name != ""; _, name, _ = strings.Cut(name, "-") {
+				missing[Object{"Service", namespace, name}] = true
+			}
+		}
+	}
+	addAll := func(addresses []Address) {
+		for _, a := range addresses {
+			name, rest, _ := strings.Cut(a.Host, ".")
+			namespace, _, _ := strings.Cut(rest, ".")
+			add(cmp.Or(namespace, a.Object.Namespace), name)
+		}
+	}
+	for _, addresses := range l.ConfigMaps {
+		addAll(addresses)
+	}
+	for _, w := range l.Workloads {
+		addAll(w.Addresses)
+	}
+	for _, b := range l.Backends {
+		add(b.Namespace, b.Service)
+	}
+	return missing
 }

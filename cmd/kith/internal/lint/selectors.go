@@ -94,7 +94,7 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound 
 		}
 	}
 	wanted, exact := exactLabels(scope.Subject)
-	if slices.ContainsFunc(slices.Collect(maps.Keys(wanted)), injectedLabel.MatchString) {
+	if hasInjectedLabel(wanted) {
 		markUnknown()
 		maps.DeleteFunc(wanted, func(key, _ string) bool { return injectedLabel.MatchString(key) })
 		return wanted.AsSelector()
@@ -159,7 +159,11 @@ func maySelectOtherPods(scope policy.Policy, wanted labels.Set) bool {
 	isOptIn := slices.Contains(slices.Collect(maps.Values(wanted)), "true") // such as redis-client=true
 	isOneReplica := len(identity.WorkloadLabels(wanted)) < len(wanted)
 	spansNamespaces := scope.Namespaces != nil && !selectsByName(scope.Namespaces)
-	return isOptIn || isOneReplica || spansNamespaces
+	return isOptIn || isOneReplica || spansNamespaces || hasInjectedLabel(wanted)
+}
+
+func hasInjectedLabel(wanted labels.Set) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(wanted)), injectedLabel.MatchString)
 }
 
 func selectsByName(namespaces labels.Selector) bool {

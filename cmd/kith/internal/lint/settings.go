@@ -36,8 +36,8 @@ var (
 	// partSetting matches the names of an application's parts and of configuration files.
 	partSetting = regexp.MustCompile(`\b(api|backend|upstream|database|db|conf|ya?ml|json|toml|ini|properties)$`)
 	// linkSetting matches the settings whose URL is usually for browsers, if it has a default port.
-	linkSetting = wholeWords(`^url$|base|root|(web)?(site|app|ui)|(store|cloud)?front(end)?|web|home(page)?|domain|(deep)?link|` +
-		`logo|docs|portal|cdn|asset|authoriz(e|ation)|login|hostname|js$`)
+	linkSetting = wholeWords(`^url$|base|root|\w*(site|app|ui|domain|link)|(store|cloud)?front(end)?|web|home(page)?|` +
+		`logo|docs|portal|cdn|asset|authoriz(e|ation)|log(in|out)|hostname|js$`)
 	resolverSetting = wholeWords(`(core)?dns|resolver|nameserver`)
 )
 
@@ -75,6 +75,8 @@ func usageOf(setting string) usage {
 	switch {
 	case isSecret && !endsWith(serverSetting, serviceSetting), documentSetting.MatchString(words) && strings.Contains(setting, "."):
 		return opaque
+	case strings.Contains(strings.ToLower(setting), "server_name"): // a virtual host, or the name in a certificate
+		return passive
 	case passiveSetting.MatchString(words):
 		if namesPassiveService(words) {
 			return ambiguous

@@ -18,7 +18,7 @@ func (l *linter) checkUnprotected(p policy.Policy) {
 	}
 	if meant, found := l.openNamesake(p); found {
 		f.Message = fmt.Sprintf("selects no pod in namespace %s, while %s matches its selector and is not isolated", p.Namespace, meant)
-		f.Advice = "move the policy to namespace " + meant.Namespace + " if it is meant for that workload"
+		f.Advice = "put both in one namespace if the policy is meant for that workload"
 		l.add(f, meant.workload.Object)
 	} else if meant, port, found := l.openServer(p); found {
 		f.Message = fmt.Sprintf("selects no pod, while %s serves %s and is not isolated", meant, portText(port))
@@ -27,8 +27,8 @@ func (l *linter) checkUnprotected(p policy.Policy) {
 	}
 }
 
-// maySelectMissingPods reports whether a chart, an operator, a Service or an address shows that p may select pods
-// outside the input.
+// maySelectMissingPods reports whether its labels, a chart, an operator, a Service or an address show that p may select
+// pods outside the input.
 func (l *linter) maySelectMissingPods(p policy.Policy) bool {
 	isForSubject := func(s service) bool {
 		return slices.ContainsFunc(s.backends, func(b pod) bool { return b.isStandIn() && b.isSelectedBy(p) })
@@ -36,7 +36,7 @@ func (l *linter) maySelectMissingPods(p policy.Policy) bool {
 	wanted := withRequired(nil, p.Subject)
 	mayCreate := func(g Generator) bool { return len(wanted) == 0 || g.mayCreate(wanted) }
 	return slices.ContainsFunc(l.Generators[p.Namespace], mayCreate) || slices.ContainsFunc(l.services[p.Namespace], isForSubject) ||
-		l.namesMissingService(p.Namespace, wanted)
+		maySelectOtherPods(p, wanted) || l.namesMissingService(p.Namespace, wanted)
 }
 
 // openServer returns an open workload of p's namespace that serves a port of an ingress rule and is none of its clients.

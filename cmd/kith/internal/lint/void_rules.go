@@ -12,7 +12,8 @@ import (
 
 // checkVoidRules finds the peers of a NetworkPolicy that restrict nothing, because a wider peer has the same ports.
 func (l *linter) checkVoidRules(p policy.Policy) {
-	if p.Tier != policy.NetworkPolicy {
+	// Without another plugin's policies, no connection was checked, so any wide rule may be needed.
+	if p.Tier != policy.NetworkPolicy || l.LacksForeignPolicies {
 		return
 	}
 	subjects, rules := l.selected(p), slices.Collect(eachRule(p))
@@ -20,9 +21,10 @@ func (l *linter) checkVoidRules(p policy.Policy) {
 		if !slices.ContainsFunc(r.Peers, isSpecific) || l.isSplit(r) {
 			continue
 		}
-		isOtherHalf := func(other rule) bool { return l.isOtherHalf(r, other) }
+		isOtherHalf := func(other rule) bool { return l.isOtherHalf(r, other, subjects) }
 		if halves := where(rules[max(i-1, 0):min(i+2, len(rules))], isOtherHalf); halves != nil {
-			if l.isNeeded(halves[0], r.Peers, subjects) {
+			joined := policy.Rule{Action: r.Action, Peers: r.Peers, Ports: halves[0].Ports}
+			if l.isNeeded(halves[0], joined, subjects) || l.isNeeded(r, joined, subjects) {
 				continue
 			}
 			l.add(Finding{
@@ -50,11 +52,11 @@ func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 			continue
 		}
 		wider, wide, _ := l.widerPeer(r, peer, subjects[0])
-		text, others := "everyone", []policy.Peer(nil)
-		if wide >= 0 {
-			text, others = describeWidePeer(wider.Peers[wide]), slices.Delete(slices.Clone(wider.Peers), wide, wide+1)
+		text, narrowed := "everyone", wider.Rule
+		if narrowed.AllPeers = false; wide >= 0 {
+			text, narrowed.Peers = describeWidePeer(wider.Peers[wide]), slices.Delete(slices.Clone(wider.Peers), wide, wide+1)
 		}
-		if l.isNeeded(wider, others, subjects) {
+		if l.isNeeded(wider, narrowed, subjects) {
 			continue
 		}
 		owner := l.locate(wider.policy, "").Object
@@ -83,29 +85,46 @@ func (l *linter) isSplit(r rule) bool {
 }
 
 // isOtherHalf reports whether a rule with only ports seems to belong to r, which has only peers. Many egress policies
-// allow DNS to everyone in that way, so one of the destinations must serve one of the ports.
-func (l *linter) isOtherHalf(r, other rule) bool {
+// allow DNS to everyone in that way, so each destination must serve one of the ports. Many ingress policies allow
+// metrics in that way, so no Service may depend on r alone.
+func (l *linter) isOtherHalf(r, other rule, subjects []pod) bool {
 	if other.direction != r.direction || !r.AllPorts || !other.AllPeers || len(other.Ports) == 0 {
 		return false
 	}
 	if r.direction == policy.Ingress {
-		return true
+		return !slices.ContainsFunc(subjects, l.hasUnlistedPort)
 	}
 	dnsServer, _ := l.dnsServer()
-	return slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool {
+	return !slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool {
 		scope := scopeOf(r.policy, peer)
 		serves := func(server pod) bool {
 			return slices.ContainsFunc(other.Ports, func(port policy.Port) bool { return l.serves(server, port) })
 		}
-		return isNamed(peer) && (hasDNS(other.Rule) && dnsServer.isSelectedBy(scope) || slices.ContainsFunc(l.selected(scope), serves))
+		isServer := isNamed(peer) && (hasDNS(other.Rule) && dnsServer.isSelectedBy(scope) || slices.ContainsFunc(l.selected(scope), serves))
+		return !isServer
 	})
+}
+
+// hasUnlistedPort reports whether a Service leads to a port of the server that none of its ingress rules lists.
+func (l *linter) hasUnlistedPort(server pod) bool {
+	listed := rule{}
+	for _, r := range server.rules(policy.Ingress) {
+		listed.Ports = append(listed.Ports, r.Ports...)
+	}
+	isUnlisted := func(sp ServicePort) bool {
+		return !coversPorts(listed, rule{Rule: policy.Rule{Ports: []policy.Port{sp.Target}}, direction: policy.Ingress}, server)
+	}
+	return slices.ContainsFunc(l.servicesOf(server), func(s service) bool { return slices.ContainsFunc(s.Ports, isUnlisted) })
 }
 
 // widerPeer returns a rule of the subject's NetworkPolicies that allows more than a peer of r, on all ports of r. It
 // also returns the index of the wider peer, or -1 if the rule allows everyone.
 func (l *linter) widerPeer(r rule, peer policy.Peer, subject pod) (wider rule, index int, found bool) {
 	namespace := r.policy.Namespace
-	for _, p := range (side{direction: r.direction, subject: subject}).isolating() {
+	for _, p := range subject.policies {
+		if p.Tier != policy.NetworkPolicy {
+			continue
+		}
 		for other := range eachRule(p) {
 			if other.direction != r.direction || !coversPorts(other, r, subject) {
 				continue
