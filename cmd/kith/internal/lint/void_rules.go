@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -56,7 +57,9 @@ func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 		if narrowed.AllPeers = false; wide >= 0 {
 			text, narrowed.Peers = describeWidePeer(wider.Peers[wide]), slices.Delete(slices.Clone(wider.Peers), wide, wide+1)
 		}
-		if l.isNeeded(wider, narrowed, subjects) {
+		// A block for the nodes may lie within one for outside clients, as in what `kith policy suggest` writes.
+		mayBeNodes := r.direction == policy.Ingress && peer.Block != nil && wide >= 0 && l.isExternal(subjects[0])
+		if mayBeNodes || l.isNeeded(wider, narrowed, subjects) {
 			continue
 		}
 		owner := l.locate(wider.policy, "").Object
@@ -67,6 +70,11 @@ func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 		}, owner)
 		return
 	}
+}
+
+// isExternal reports whether a Service offers a pod to clients outside the cluster.
+func (l *linter) isExternal(p pod) bool {
+	return slices.ContainsFunc(l.Frontends, func(f frontend.Port) bool { return f.IsExternal && f.NumberOn(p.Pod) != 0 })
 }
 
 // isSpecific reports whether a peer names particular pods, namespaces or IPs.
