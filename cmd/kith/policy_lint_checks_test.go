@@ -97,6 +97,8 @@ func lintCases() []lintCase {
 		{"overridden variable", lintApp("web", reads+", env: [{name: API_HOST, value: localhost}]") + config + closed, ""},
 		{"disabled feature", lintApp("web", "env: [{name: API_HOST, value: api}, {name: API_ENABLED, value: 'false'}]") + closed, ""},
 		{"other replicas", lintQuorum("2") + closed, lint.AddressDenied},
+		{"one pod behind the client's own headless Service", strings.NewReplacer("name: web}", "name: replica}", "app: web}", "app: web, role: replica}", "web-0.web:7000,web-1.web", "web-0.web").
+			Replace(strings.Split(lintQuorum("1"), "\n---")[0]+"\n") + lintQuorum("1") + lintPolicy("p", "podSelector: {matchLabels: {role: replica}}, policyTypes: [Egress], egress: ["+dns+"]"), lint.AddressDenied},
 		{"only replica", lintQuorum("1") + closed, ""},
 		{"namespace named like a country", lintClient("redis.db:6379") + out(dns+"{to: [{"+strings.Replace(edge, "edge", "db", 1)+"}]}"), ""},
 		{"outside name behind the cluster's proxy", lintClient("https://pay.shop.net") + out(dns+"{to: [{"+strings.Replace(edge, "edge", "traefik", 1)+"}]}"), ""},
@@ -233,6 +235,8 @@ func lintCasesWithMissingPods() []lintCase {
 		{"controller without egress to a backend", confined + route, lint.OneSidedRule},
 		{"controller without a route", confined, ""},
 		{"labels copied to the DNS peer", labeled(out("{to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns, env: prod}}}]}")), lint.SelectorMatchesNone},
+		{"labels copied to a peer in another namespace", strings.Replace(lintApp("export", ""), "shop", "reports", 1) + labeled(lintAPIIngress(
+			"{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: reports}}, podSelector: {matchLabels: {app: export, env: prod}}}]}")), lint.SelectorMatchesNone},
 		{"labels shared with another application", labeled(lintAPIIngress("{from: [{namespaceSelector: {}, podSelector: {matchLabels: {app: blog, env: prod}}}]}")), ""},
 		{"API server of k3s", apiClient + out("{ports: [{port: 443}]}, {to: [{ipBlock: {cidr: 10.43.0.1/32}}]}"), lint.ServiceIPInRule},
 		{"role that reads Secrets", apiClient + out(dns) + secretsRole("get"), ""},

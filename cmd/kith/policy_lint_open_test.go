@@ -20,6 +20,8 @@ func lintCasesWithOpenTraffic() []lintCase {
 		{"policy for nothing beside an isolated server", idle + stray + in(fromWeb), ""},
 		{"policy for nothing with another port", idle + strings.Replace(stray, "8080", "5432", 1), ""},
 		{"policy for nothing whose client has the port", lintPolicy("p", "podSelector: {matchLabels: {app: backend}}, ingress: ["+strings.Replace(fromWeb, "web", "api", 1)+"]"), ""},
+		{"policy for nothing without ports", idle + lintPolicy("p", "podSelector: {matchLabels: {app: backend}}, ingress: [{from: ["+web+"]}]"), ""},
+		{"policy without ports that is named after a server", idle + lintPolicy("to-api", "podSelector: {matchLabels: {app: backend}}, ingress: [{from: ["+web+"]}]"), lint.UnprotectedWorkload},
 		{"policy for the pods of a Service", idle + stray + lintObject("v1", "Service", "b", "spec: {selector: {app: backend}, ports: [{port: 8080}]}"), ""},
 		{"policy for a chart's pods", idle + stray + lintObject("helm.toolkit.fluxcd.io/v2", "HelmRelease", "h", "spec: {chart: {}}"), ""},
 		{"policy for nothing beside an unrelated resource", idle + stray + lintObject("example.com/v1", "Queue", "q", "spec: {}"), lint.UnprotectedWorkload},
@@ -50,6 +52,7 @@ func lintCasesWithOpenTraffic() []lintCase {
 		{"dash between the selectors", exporter + in("{from: ["+edge+", "+export+"]}"), lint.SplitPeer},
 		{"dash between the selectors for DNS", idle + out("{to: [{namespaceSelector: {}}, {podSelector: {matchLabels: {k8s-app: kube-dns}}}]}"), lint.SplitPeer},
 		{"dash before the pods of a missing namespace", in("{from: [" + edge + ", " + export + "]}"), lint.SplitPeer},
+		{"whole namespace that a client needs", exporter + strings.Replace(lintClient("api.shop:80"), "shop", "edge", 1) + in("{from: ["+edge+", "+export+"]}"), ""},
 		{"a namespace and a neighbor", idle + exporter + in("{from: ["+edge+", "+web+"]}"), ""},
 
 		{"misspelled namespace", exporter + in("{from: ["+lintNamespacePeer("egde")+"]}"), lint.MisspelledNamespace},
@@ -94,5 +97,17 @@ func TestLintNamesTheWorkloadsThatAreOpen(t *testing.T) {
 		if !strings.Contains(stdout, tt.want) || tt.unwanted != "" && strings.Contains(stdout, tt.unwanted) {
 			t.Errorf("%s: want %q and not %q, got\n%s%s", tt.name, tt.want, tt.unwanted, stdout, stderr)
 		}
+	}
+}
+
+func TestLintAdvisesSelectingOnlyAWorkloadThatFits(t *testing.T) {
+	const stray = "podSelector: {matchLabels: {app: backend}}"
+	servers := lintServer() + lintApp("admin", "ports: [{containerPort: 8080}]")
+	for _, tt := range []struct{ policy, want string }{
+		{lintPolicy("to-api", stray+", ingress: [{ports: [{port: 8080}]}]"), "select app=api if"},
+		{lintPolicy("p", stray+", ingress: [{ports: [{port: 8080}]}]"), "select the intended pods if"},
+		{lintPolicy("to-api", stray+", ingress: [{from: [{"+stray+"}]}]"), "select app=api, also in the peers"},
+	} {
+		checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", servers+tt.policy), exitReady, tt.want)
 	}
 }

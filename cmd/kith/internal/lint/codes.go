@@ -84,7 +84,7 @@ func findingChecks() []Check {
 		{SelectorMatchesNone, "A selector matches no pod or namespace.",
 			"Lint reports it only where the input has all pods, and one of them has a similar name or labels. A workload without replicas counts as a pod. " +
 				"In files, the fix is an edit only if the workload's name, the rule's port or a misspelling shows that the selector is not for pods outside the input. " +
-				"It also reports a peer for DNS or an ingress controller that requires the policy's own labels, which kustomize's `commonLabels` adds."},
+				"It also reports a peer for DNS, an ingress controller or a workload of another namespace that requires the policy's own labels, which kustomize's `commonLabels` adds."},
 		{UnknownPortName, "A rule has a port name that none of its destination pods has.",
 			"The name and protocol must be those of a container port. The name of a Service's port does not match."},
 		{UndeclaredPort, "A policy allows only ports that its workload does not declare, and no client may reach that workload's Services.",
@@ -104,7 +104,7 @@ func warningChecks() []Check {
 			"This is a warning. With `externalTrafficPolicy: Cluster`, a policy sees the client's IP if the receiving node runs the pod, " +
 				"and otherwise that node's IP. The policies must admit either the nodes and all clients of the Service, or neither. A cluster with a single node is exempt."},
 		{UnprotectedWorkload, "A policy selects no pod, and a workload that it seems to be meant for is not isolated.",
-			"This is a warning. That workload serves a port of the policy's ingress rules, or matches its selector in another namespace. " +
+			"This is a warning. That workload serves a port of the policy's ingress rules, or matches its selector in another namespace. For a rule without ports, the policy must mention the workload's name. " +
 				"A policy for all pods counts if its namespace is missing or misspelled. A policy is exempt if a chart, an operator, a Service or an address shows that the input lacks its pods, or if it selects an opt-in label with the value `true`."},
 		{VoidRule, "A rule names its peers, but a wider rule allows other peers on the same ports.",
 			"This is a warning. Policies only add up, so the narrow rule restricts nothing. The wider rule may be in another policy. " +
@@ -112,7 +112,7 @@ func warningChecks() []Check {
 				"A wide rule is exempt if a declared connection of the same pods needs it. A rule without ports is exempt if a Service of its pods has a port that no rule lists."},
 		{SplitPeer, "A namespaceSelector and a podSelector are two peers, although they seem to be meant as one.",
 			"This is a warning. With a dash before each selector, the rule allows all pods of that namespace, and the matching pods of the policy's own namespace. " +
-				"Lint reports it if the policy's namespace has no such pod."},
+				"Lint reports it if the policy's namespace has no such pod, and no declared connection needs the wider peer."},
 		{MisspelledNamespace, "A peer matches no namespace, and differs from a namespace's name or label by one letter.",
 			"This is a warning. The peer may be right, if the input lacks its namespace."},
 	}

@@ -66,8 +66,21 @@ func (p pod) mayAnnounce(s service, a Address) bool {
 	return !namesSecondReplica && slices.ContainsFunc(s.backends, p.isSame)
 }
 
-// serviceAt returns the Service that a client resolves an address to.
+// serviceAt returns the Service that a client resolves an address to. If the address names a pod of a StatefulSet, that
+// StatefulSet is the only backend.
 func (l *linter) serviceAt(client pod, a Address) (service, bool) {
+	s, found := l.resolveService(client, a)
+	podName, _, _ := strings.Cut(a.Host, ".")
+	owner := Object{"StatefulSet", s.Object.Namespace, strings.TrimSuffix(strings.TrimRight(podName, "0123456789"), "-")}
+	if s.ClusterIP == "None" && podName != s.Object.Name {
+		if named := where(s.backends, func(p pod) bool { return !p.isStandIn() && p.workload.Object == owner }); named != nil {
+			s.backends = named
+		}
+	}
+	return s, found
+}
+
+func (l *linter) resolveService(client pod, a Address) (service, bool) {
 	if a.Host == "" {
 		return service{}, false
 	}

@@ -17,8 +17,14 @@ func (l *linter) checkSplitPeers(p policy.Policy) {
 	}
 	for r := range eachRule(p) {
 		for i, peer := range r.Peers {
-			evidence := l.signOfSplit(r, i)
+			evidence, other := l.signOfSplit(r, i)
 			if evidence == "" {
+				continue
+			}
+			joined := r.Rule
+			joined.Peers = slices.Clone(r.Peers)
+			joined.Peers[other].Pods = peer.Pods
+			if l.isNeeded(r, joined, l.selected(p)) {
 				continue
 			}
 			l.add(Finding{
@@ -31,31 +37,32 @@ func (l *linter) checkSplitPeers(p policy.Policy) {
 }
 
 // signOfSplit describes the evidence that peer i of a rule belongs to the namespaceSelector beside it, or returns "".
-func (l *linter) signOfSplit(r rule, i int) string {
+// It also returns the index of that other peer.
+func (l *linter) signOfSplit(r rule, i int) (evidence string, index int) {
 	peer, namespace := r.Peers[i], r.policy.Namespace
 	if !peer.OwnNamespace || !namesPods(peer) || misspelledKey(peer) != "" || len(l.selected(scopeOf(r.policy, peer))) > 0 {
-		return ""
+		return "", 0
 	}
 	dnsServer, _ := l.dnsServer()
-	for _, other := range r.Peers[max(i-1, 0):min(i+2, len(r.Peers))] {
-		if !other.OfPods() || other.OwnNamespace || !other.Pods.Empty() {
+	for j, other := range r.Peers {
+		if isAdjacent := j == i-1 || j == i+1; !isAdjacent || !other.OfPods() || other.OwnNamespace || !other.Pods.Empty() {
 			continue
 		}
 		other.Pods = peer.Pods
 		joined := scopeOf(r.policy, other)
 		matches := append(l.selected(joined), where([]pod{dnsServer}, func(p pod) bool { return p.isSelectedBy(joined) })...)
 		if len(matches) > 0 {
-			return fmt.Sprintf("it matches no pod in namespace %s, but would match %s", namespace, matches[0])
+			return fmt.Sprintf("it matches no pod in namespace %s, but would match %s", namespace, matches[0]), j
 		}
 		namespaces := l.namespacesOf(joined)
 		isOutsideInput := len(namespaces) == 0 || !slices.ContainsFunc(namespaces, l.hasAllPods)
 		// A group of namespaces, such as a team's, is often meant as a whole.
 		isGroup := !other.Namespaces.Empty() && !selectsByName(other.Namespaces)
 		if l.hasAllPods(namespace) && isOutsideInput && !isGroup && !maySelectOtherPods(r.policy, withRequired(nil, peer.Pods)) {
-			return "it matches no pod in namespace " + namespace
+			return "it matches no pod in namespace " + namespace, j
 		}
 	}
-	return ""
+	return "", 0
 }
 
 // checkNamespaceSpelling finds a peer that matches no namespace, and differs by a typo from one that the input has.

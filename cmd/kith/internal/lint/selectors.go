@@ -55,8 +55,8 @@ func (l *linter) hasAlternative(r rule, peer policy.Peer) bool {
 	})
 }
 
-// checkCopiedLabels finds a peer for DNS servers or an ingress controller that also requires the policy's own labels.
-// It returns the selector without those labels.
+// checkCopiedLabels finds a peer for DNS servers, an ingress controller or the pods of another namespace that also requires
+// the policy's own labels. It returns the selector without those labels.
 func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field string) labels.Selector {
 	wanted, exact := exactLabels(peer.Pods)
 	meant, own := maps.Clone(wanted), l.Policies[p.Key()].Labels
@@ -66,14 +66,21 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 	if !exact || peer.OwnNamespace || len(meant) == len(wanted) || len(meant) == 0 || len(l.selected(scopeOf(p, peer))) > 0 {
 		return nil
 	}
-	if !usualDNSLabels().AsSelector().Matches(meant) && !hasValue(controllerWords, withRequired(nil, peer.Namespaces), meant) {
+	corrected := peer
+	corrected.Pods = meant.AsSelector()
+	lacksCopiedKeys := func(other pod) bool {
+		return !slices.ContainsFunc(slices.Collect(maps.Keys(other.Labels)), func(key string) bool { return wanted.Has(key) && !meant.Has(key) })
+	}
+	isForAddOn := usualDNSLabels().AsSelector().Matches(meant) || hasValue(controllerWords, withRequired(nil, peer.Namespaces), meant)
+	isForOtherNamespace := selectsByName(peer.Namespaces) && !slices.Contains(l.namespacesOf(scopeOf(p, peer)), p.Namespace)
+	if !isForAddOn && !(isForOtherNamespace && slices.ContainsFunc(l.selected(scopeOf(p, corrected)), lacksCopiedKeys)) {
 		return nil
 	}
 	message := fmt.Sprintf("selects %s only together with the policy's own labels", meant)
 	l.add(Finding{
 		Code: SelectorMatchesNone, Location: l.locate(p, field), Message: message, key: message, cause: p.Namespace + message,
 		Edits:  []Edit{l.edit(p, Replace, field, selectorFields(meant))},
-		Advice: "with kustomize, keep commonLabels and includeSelectors away from this policy",
+		Advice: "if a kustomization adds those labels, use labels with includeTemplates there, instead of commonLabels or includeSelectors",
 	})
 	return meant.AsSelector()
 }

@@ -2,7 +2,9 @@ package lint
 
 import (
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/kithnet/kith/policy"
 )
@@ -20,9 +22,16 @@ func (l *linter) checkUnprotected(p policy.Policy) {
 		f.Message = fmt.Sprintf("selects no pod in namespace %s, while %s matches its selector and is not isolated", p.Namespace, meant)
 		f.Advice = "put both in one namespace if the policy is meant for that workload"
 		l.add(f, meant.workload.Object)
-	} else if meant, port, found := l.openServer(p); found {
-		f.Message = fmt.Sprintf("selects no pod, while %s serves %s and is not isolated", meant, portText(port))
-		f.Advice = fmt.Sprintf("select %s if the policy is meant for that workload", l.shortLabels(meant))
+	} else if servers := l.openServers(p); len(servers) > 0 {
+		meant, target := servers[0], "the intended pods"
+		if len(servers) == 1 {
+			target = l.shortLabels(meant).String()
+		}
+		if slices.ContainsFunc(p.AllPeers(), func(peer policy.Peer) bool { return peer.OfPods() && peer.Pods.String() == p.Subject.String() }) {
+			target += ", also in the peers with the same labels,"
+		}
+		f.Message = fmt.Sprintf("selects no pod, while %s fits its ingress rules and is not isolated", meant)
+		f.Advice = fmt.Sprintf("select %s if the policy is meant for a workload of the input", target)
 		l.add(f, meant.workload.Object)
 	}
 }
@@ -39,19 +48,24 @@ func (l *linter) maySelectMissingPods(p policy.Policy) bool {
 		maySelectOtherPods(p, wanted) || l.namesMissingService(p.Namespace, wanted)
 }
 
-// openServer returns an open workload of p's namespace that serves a port of an ingress rule and is none of its clients.
-func (l *linter) openServer(p policy.Policy) (server pod, port policy.Port, found bool) {
-	for _, r := range rulesOf(p, policy.Ingress) {
-		for _, port := range portsOf(r) {
-			for _, candidate := range l.pods[p.Namespace] {
-				isClient := func(peer policy.Peer) bool { return namesPods(peer) && candidate.isSelectedBy(scopeOf(p, peer)) }
-				if l.serves(candidate, port) && !slices.ContainsFunc(r.Peers, isClient) && l.isOpen(candidate, policy.Ingress) {
-					return candidate, port, true
-				}
-			}
-		}
+// openServers returns the open workloads of p's namespace that serve a port of an ingress rule and are none of its
+// clients. It prefers those whose name p mentions, and requires that for a rule without ports.
+func (l *linter) openServers(p policy.Policy) []pod {
+	text := " " + settingWords(fmt.Sprint(p.Name, " ", slices.Sorted(maps.Values(withRequired(nil, p.Subject))))) + " "
+	isMentioned := func(server pod) bool {
+		return strings.Contains(text, " "+settingWords(server.workload.Object.Name)+" ")
 	}
-	return pod{}, policy.Port{}, false
+	all := where(l.pods[p.Namespace], func(server pod) bool {
+		return slices.ContainsFunc(rulesOf(p, policy.Ingress), func(r policy.Rule) bool {
+			isServed := func(port policy.Port) bool { return l.serves(server, port) }
+			isClient := func(peer policy.Peer) bool { return namesPods(peer) && server.isSelectedBy(scopeOf(p, peer)) }
+			return slices.ContainsFunc(portsOf(r), isServed) && !slices.ContainsFunc(r.Peers, isClient) && (!r.AllPorts || isMentioned(server))
+		}) && l.isOpen(server, policy.Ingress)
+	})
+	if mentioned := where(all, isMentioned); mentioned != nil {
+		return mentioned
+	}
+	return all
 }
 
 // openNamesake returns an open workload that p would isolate if p were in that workload's namespace. A policy for all
@@ -81,15 +95,3 @@ func (l *linter) exists(namespace string) bool {
 
 // namesPods reports whether a peer requires a pod label.
 func namesPods(peer policy.Peer) bool { return len(withRequired(nil, peer.Pods)) > 0 }
-
-func portText(port policy.Port) string {
-	switch {
-	case port.Name != "":
-		return port.Name
-	case port == anyPort(port.Protocol):
-		return port.Protocol.String()
-	case port.First != port.Last:
-		return fmt.Sprintf("%d-%d/%s", port.First, port.Last, port.Protocol)
-	}
-	return fmt.Sprintf("%d/%s", port.First, port.Protocol)
-}

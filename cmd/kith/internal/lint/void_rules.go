@@ -85,7 +85,7 @@ func isSpecific(peer policy.Peer) bool {
 // isSplit reports whether checkSplitPeers explains why a rule is too wide.
 func (l *linter) isSplit(r rule) bool {
 	for i := range r.Peers {
-		if l.signOfSplit(r, i) != "" {
+		if evidence, _ := l.signOfSplit(r, i); evidence != "" {
 			return true
 		}
 	}
@@ -207,4 +207,14 @@ func describeWidePeer(peer policy.Peer) string {
 		return "all pods of the cluster"
 	}
 	return "a whole namespace"
+}
+
+func portText(port policy.Port) string {
+	switch {
+	case port.Name != "":
+		return port.Name
+	case port.First != port.Last:
+		return fmt.Sprintf("%d-%d/%s", port.First, port.Last, port.Protocol)
+	}
+	return fmt.Sprintf("%d/%s", port.First, port.Protocol)
 }
