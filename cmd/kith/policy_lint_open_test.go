@@ -47,6 +47,11 @@ func lintCasesWithOpenTraffic() []lintCase {
 		{"all addresses beside a pod", idle + in("{from: ["+web+", {ipBlock: {cidr: 0.0.0.0/0}}]}"), lint.VoidRule},
 		{"all addresses beside a pod on Cilium", idle + in("{from: ["+web+", {ipBlock: {cidr: 0.0.0.0/0}}]}") +
 			lintObject("helm.toolkit.fluxcd.io/v2", "HelmRelease", "kube-system/c", "spec: {chart: {spec: {chart: cilium}}}"), ""},
+		{"everything beside a rule for the API server", idle + out("{to: [{podSelector: {matchLabels: {kith.network/peer: api-server}}}]}, {}"), lint.VoidRule},
+		{"everything that a client needs for DNS", lintClient("api:80") + out("{to: [{podSelector: {matchLabels: {app: api}}}]}, {}"), ""},
+		{"everything beside a default deny", lintPolicy("deny", "podSelector: {}") + lintPolicy("debug", "podSelector: {}, ingress: [{}]"), lint.VoidRule},
+		{"everything for one pod beside a default deny", lintPolicy("deny", "podSelector: {}") + in("{}"), ""},
+		{"all egress beside a default deny", lintPolicy("deny", "podSelector: {}, policyTypes: [Ingress, Egress]") + lintPolicy("out", "podSelector: {}, egress: [{}]"), ""},
 		{"equal rules", idle + in(fromWeb+", "+fromWeb), ""},
 
 		{"dash between the selectors", exporter + in("{from: ["+edge+", "+export+"]}"), lint.SplitPeer},
@@ -58,6 +63,7 @@ func lintCasesWithOpenTraffic() []lintCase {
 		{"misspelled namespace", exporter + in("{from: ["+lintNamespacePeer("egde")+"]}"), lint.MisspelledNamespace},
 		{"misspelled namespace label", strings.Replace(lintObject("v1", "Namespace", "edge", ""), "}", ", labels: {team: routing}}", 1) +
 			in("{from: [{namespaceSelector: {matchLabels: {team: ruoting}}}]}"), lint.MisspelledNamespace},
+		{"default deny in a misspelled namespace without open pods", lintPolicy("shpo/p", "podSelector: {}") + in(""), lint.MisspelledNamespace},
 		{"two namespaces with similar names", exporter + in("{from: ["+edge+", "+lintNamespacePeer("edges")+"]}"), ""},
 	}
 }

@@ -172,9 +172,8 @@ func (l *linter) skip(list string, a Address) {
 
 // mayDeny reports whether a policy could deny an address whose server is unknown.
 func (l *linter) mayDeny(client pod, a Address) bool {
-	allowsAll := func(r policy.Rule) bool { return r.AllPeers && r.AllPorts }
 	isIsolated := len(side{direction: policy.Egress, subject: client}.isolating()) > 0
-	if isIsolated && !slices.ContainsFunc(client.rules(policy.Egress), allowsAll) {
+	if isIsolated && !slices.ContainsFunc(client.rules(policy.Egress), allowsEverything) {
 		return !client.isHostNetwork()
 	}
 	// A placeholder may stand for a Service of the client's namespace.

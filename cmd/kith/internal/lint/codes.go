@@ -107,13 +107,13 @@ func warningChecks() []Check {
 			"This is a warning. That workload serves a port of the policy's ingress rules, or matches its selector in another namespace. For a rule without ports, the policy must mention the workload's name. " +
 				"A policy for all pods counts if its namespace is missing or misspelled. A policy is exempt if a chart, an operator, a Service or an address shows that the input lacks its pods, or if it selects an opt-in label with the value `true`."},
 		{VoidRule, "A rule names its peers, but a wider rule allows other peers on the same ports.",
-			"This is a warning. Policies only add up, so the narrow rule restricts nothing. The wider rule may be in another policy. " +
+			"This is a warning. Policies only add up, so the narrow rule restricts nothing. The wider rule may be in another policy. A default deny is void beside a rule that allows everything for the same pods, unless it still denies ingress. " +
 				"An extra dash before `ports` has the same effect, because it makes one rule for all ports and one for all peers. " +
 				"A wide rule is exempt if a declared connection of the same pods needs it. A rule without ports is exempt if a Service of its pods has a port that no rule lists."},
 		{SplitPeer, "A namespaceSelector and a podSelector are two peers, although they seem to be meant as one.",
 			"This is a warning. With a dash before each selector, the rule allows all pods of that namespace, and the matching pods of the policy's own namespace. " +
 				"Lint reports it if the policy's namespace has no such pod, and no declared connection needs the wider peer."},
-		{MisspelledNamespace, "A peer matches no namespace, and differs from a namespace's name or label by one letter.",
-			"This is a warning. The peer may be right, if the input lacks its namespace."},
+		{MisspelledNamespace, "A policy or a peer is for a namespace that the input lacks, and that differs from another by one letter.",
+			"This is a warning. It also covers the labels of namespaces. The name may be right, if that namespace is defined elsewhere."},
 	}
 }

@@ -53,6 +53,11 @@ func (l *linter) isNeeded(r rule, replacement policy.Rule, subjects []pod) bool 
 		default:
 			return false
 		}
-		return l.deniedSides(client, servers, c.ports) != nil && l.deniedSides(c.client, c.servers, c.ports) == nil
+		if l.deniedSides(client, servers, c.ports) == nil || l.deniedSides(c.client, c.servers, c.ports) != nil {
+			return false
+		}
+		// DNS is checked for every workload, but not every workload uses it.
+		dnsServer, _ := l.dnsServer()
+		return !c.servers[0].isSame(dnsServer) || l.signOfNames(c.client) != ""
 	})
 }

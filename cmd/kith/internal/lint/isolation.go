@@ -60,8 +60,7 @@ func (l *linter) isOpen(p pod, d policy.Direction) bool {
 	if !p.isActive() || p.isHostNetwork() || l.LacksForeignPolicies || slices.ContainsFunc(l.Foreign, mayBeSelected) {
 		return false
 	}
-	allowsAll := func(r policy.Rule) bool { return r.AllPeers && r.AllPorts }
-	if len(s.isolating()) > 0 && !slices.ContainsFunc(p.rules(d), allowsAll) {
+	if len(s.isolating()) > 0 && !slices.ContainsFunc(p.rules(d), allowsEverything) {
 		return false
 	}
 	return s.decision().Allowed

@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -65,8 +66,11 @@ func (l *linter) signOfSplit(r rule, i int) (evidence string, index int) {
 	return "", 0
 }
 
-// checkNamespaceSpelling finds a peer that matches no namespace, and differs by a typo from one that the input has.
+// checkNamespaceSpelling finds a policy or a peer for a namespace that differs by a typo from one that the input has.
 func (l *linter) checkNamespaceSpelling(p policy.Policy) {
+	if p.Tier == policy.NetworkPolicy && !l.exists(p.Namespace) {
+		l.checkOwnNamespace(p)
+	}
 	for r := range eachRule(p) {
 		for i, peer := range r.Peers {
 			wanted, exact := exactLabels(peer.Namespaces)
@@ -81,6 +85,19 @@ func (l *linter) checkNamespaceSpelling(p policy.Policy) {
 				})
 			}
 		}
+	}
+}
+
+// checkOwnNamespace reports the only policy of a namespace that the input lacks, if that name seems misspelled.
+func (l *linter) checkOwnNamespace(p policy.Policy) {
+	if _, isUnprotected := l.openNamesake(p); isUnprotected || len(l.policies[p.Namespace]) > 1 || p.Namespace == "default" {
+		return
+	}
+	if name, meant := l.similarNamespace(labels.Set{identity.NameLabel: p.Namespace}); meant.Has(identity.NameLabel) && name != p.Namespace {
+		l.add(Finding{
+			Code: MisspelledNamespace, Location: l.locate(p, "metadata.namespace"), Advice: "correct the name if the policy is meant for that namespace",
+			Message: "is the only object of its namespace, whose name resembles " + name,
+		})
 	}
 }
 

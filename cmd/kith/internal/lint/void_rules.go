@@ -37,7 +37,38 @@ func (l *linter) checkVoidRules(p policy.Policy) {
 		}
 		l.checkVoidPeers(r, subjects)
 	}
+	// Many clusters deny both directions everywhere, and then allow all egress on purpose.
+	d := policy.Ingress
+	if p.Ingress == nil {
+		d = policy.Egress
+	}
+	if p.In(d) != nil && len(rulesOf(p, d)) == 0 {
+		l.checkVoidDeny(p, d, subjects)
+	}
 }
+
+// checkVoidDeny reports a policy that denies a whole direction, if another allows everything for all of its pods.
+func (l *linter) checkVoidDeny(p policy.Policy, d policy.Direction, subjects []pod) {
+	for _, other := range l.policies[p.Namespace] {
+		if !slices.ContainsFunc(rulesOf(other, d), allowsEverything) || !implies(p.Subject, other.Subject) {
+			continue
+		}
+		for r := range eachRule(other) {
+			if r.direction == d && allowsEverything(r.Rule) && !l.isNeeded(r, policy.Rule{}, subjects) {
+				owner := l.locate(other, "").Object
+				l.add(Finding{
+					Code: VoidRule, Location: l.locate(p, "spec.podSelector"), cause: fmt.Sprint(VoidRule, owner, r.field),
+					Message: fmt.Sprintf("denies no %s, because %s of %s allows everything", d, r.field, owner), Advice: narrowAdvice,
+				}, owner)
+				return
+			}
+		}
+	}
+}
+
+const narrowAdvice = "rules only add up, so narrow the wider one if it is not meant to apply"
+
+func allowsEverything(r policy.Rule) bool { return r.AllPeers && r.AllPorts }
 
 // checkVoidPeers reports the first peer of a rule for which every subject has a wider one that no connection needs.
 func (l *linter) checkVoidPeers(r rule, subjects []pod) {
@@ -66,7 +97,7 @@ func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 		l.add(Finding{
 			Code: VoidRule, Location: l.locate(r.policy, r.peerField(i)), cause: fmt.Sprint(VoidRule, owner, wider.field),
 			Message: fmt.Sprintf("restricts nothing with %s, because %s of %s allows %s", r.peerField(i), wider.field, owner, text),
-			Advice:  "rules only add up, so narrow the wider one if only the named peers should connect",
+			Advice:  narrowAdvice,
 		}, owner)
 		return
 	}
@@ -77,9 +108,12 @@ func (l *linter) isExternal(p pod) bool {
 	return slices.ContainsFunc(l.Frontends, func(f frontend.Port) bool { return f.IsExternal && f.NumberOn(p.Pod) != 0 })
 }
 
-// isSpecific reports whether a peer names particular pods, namespaces or IPs.
+// isSpecific reports whether a peer names particular pods, namespaces, IPs or hosts.
 func isSpecific(peer policy.Peer) bool {
-	return isNamed(peer) || peer.Block != nil && peer.Block.CIDR.Bits() > 0
+	if peer.Block != nil {
+		return peer.Block.CIDR.Bits() > 0
+	}
+	return isNamed(peer) || !peer.OfPods()
 }
 
 // isSplit reports whether checkSplitPeers explains why a rule is too wide.
