@@ -79,6 +79,12 @@ func renderingCases() map[string]repositoryCase {
 			"api/templates/deny.yaml":   strings.Replace(shopDeny, "deny", "local", 1),
 			"policies/deny.yaml":        strings.Replace(shopDeny, "deny}", "deny, namespace: shop}", 1),
 		}, 1, []string{"chart/templates/apps.yaml:2: AddressDenied", "in 2 policies", "Rendered: chart\n", "chart is release shop in namespace shop"}},
+		"a local chart that a kustomization installs": {map[string]string{
+			"app/kustomization.yaml": "{namespace: shop, helmGlobals: {chartHome: ..}, helmCharts: [{name: chart, releaseName: store}]}",
+			"chart/Chart.yaml":       shopChart, "chart/templates/apps.yaml": shopApps,
+			"policies/a.yaml": strings.Replace(shopDeny, "deny}", "deny, namespace: shop}", 1),
+			"policies/b.yaml": strings.Replace(shopDeny, "deny}", "deny, namespace: other}", 1),
+		}, 1, []string{"AddressDenied: Deployment shop/web", "chart is release store in namespace shop"}},
 		"policies that are off": {map[string]string{
 			"Chart.yaml": shopChart, "values.yaml": "networkPolicy: {enabled: false}", "templates/apps.yaml": shopApps,
 			"templates/deny.yaml": "{{ if .Values.networkPolicy.enabled }}\n" + shopDeny + "{{ end }}",

@@ -56,18 +56,22 @@ type originalFile struct {
 	Bases      []string     `json:"bases"`
 	Generators []string     `json:"generators"`
 	HelmCharts []chartEntry `json:"helmCharts"`
+	// HelmGlobals has the directory of the local charts.
+	HelmGlobals map[string]string `json:"helmGlobals"`
 }
 
 // knownFile adds the fields that do not affect lint, and those that originalFile reads only in part.
 type knownFile struct {
 	originalFile
-	APIVersion, Metadata, Crds, OpenAPI, SortOptions, Validators, HelmGlobals any
+	APIVersion, Metadata, Crds, OpenAPI, SortOptions, Validators any
 
 	HelmCharts      any `json:"helmCharts"`
 	SecretGenerator any `json:"secretGenerator"`
 }
 
 type chartEntry struct {
+	Name         string          `json:"name"`
+	ReleaseName  string          `json:"releaseName"`
 	Namespace    string          `json:"namespace"`
 	ValuesFile   string          `json:"valuesFile"`
 	ValuesInline json.RawMessage `json:"valuesInline"`
@@ -145,6 +149,12 @@ func (r *repository) copyKustomization(dir string) *kustomization {
 	f.Resources = r.copyResources(k, slices.Concat(f.Resources, original.Bases))
 	f.Components = r.copyResources(k, f.Components)
 	k.omitGenerators(original)
+	for _, chart := range original.HelmCharts {
+		dir := filepath.Join(k.resolve(cmp.Or(original.HelmGlobals["chartHome"], "charts")), chart.Name)
+		if namespace := cmp.Or(k.namespace, chart.Namespace); namespaceName.MatchString(namespace) {
+			r.chartReleases[absolute(dir)] = render.Release{Name: chart.ReleaseName, Namespace: namespace}
+		}
+	}
 	f.Configurations, f.Transformers = k.copyFiles(f.Configurations), k.copyTransformers(f.Transformers)
 	f.ConfigMapGenerator = k.copyGenerators(f.ConfigMapGenerator)
 	for i, g := range f.SecretGenerator {

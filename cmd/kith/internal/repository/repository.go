@@ -49,6 +49,7 @@ type repository struct {
 
 	kustomizations map[string]*kustomization // by absolute directory
 	destinations   []destination
+	chartReleases  map[string]render.Release // of the local charts that a kustomization installs, by absolute directory
 
 	parts           []*part
 	gaps            []gap
@@ -86,7 +87,8 @@ func Lint(ctx context.Context, s manifest.Source) (Result, error) {
 	defer func() { _ = os.RemoveAll(tempDir) }()
 	r := &repository{
 		source: s, tempDir: tempDir, kustomizations: map[string]*kustomization{}, invalidPolicies: map[string]error{},
-		runner: render.Runner{Timeout: renderTimeout, Env: isolatedEnvironment(tempDir)},
+		chartReleases: map[string]render.Release{},
+		runner:        render.Runner{Timeout: renderTimeout, Env: isolatedEnvironment(tempDir)},
 	}
 	r.source.Paths, r.source.Stdin = nil, nil
 	found, err := r.scan(s.Paths)

@@ -231,8 +231,8 @@ func destinationsOf(o object) (all []destination) {
 
 // destinationOf returns the first destination of a directory, or of its closest parent that has one.
 func (r *repository) destinationOf(dir string) render.Release {
-	if len(r.destinations) == 0 {
-		return render.Release{}
+	if release, found := r.chartReleases[absolute(dir)]; found || len(r.destinations) == 0 {
+		return release
 	}
 	for names := elements(pathInCheckout(dir)); len(names) > 0; names = names[:len(names)-1] {
 		for _, d := range r.destinations {
