@@ -146,6 +146,8 @@ func (l *linter) dial(client pod, a Address) (denied []side, mayReach bool) {
 	}
 	if d.doubt == "" {
 		l.declare(a.Object, a.String(), declaredConnection{client, d.servers, d.ports})
+	} else if a.usage == dialed && len(d.ports) > 0 { // too doubtful for a finding, but it may need a wide rule
+		l.declared = append(l.declared, declaredConnection{client, d.servers, d.ports})
 	}
 	if denied = l.deniedSides(client, d.servers, d.ports); denied == nil && d.doubt == "" {
 		denied = l.deniedOverUDP(client, a, d)

@@ -51,13 +51,13 @@ func findingChecks() []Check {
 			"An address is a URL, `HOST:PORT`, a name with `.svc`, or the value of a setting such as `DB_HOST`. Comments, and `NAME_*` beside `NAME_ENABLED=false`, do not count. " +
 				"A setting such as `NO_PROXY` or `CORS_ORIGIN` gives no finding, and one such as `IMAGE_SERVICE_URL` counts only if it names a Service. " +
 				"If workloads share a whole ConfigMap, it is enough that one of them, other than the server, reaches the Service. " +
-				"If a Service has one port for both protocols, UDP is required for DNS, for `udp://`, and where a rule lists the TCP port twice. " +
+				"If a Service has one port for both protocols, UDP is required for DNS without `tcp://`, for `udp://`, and where a rule lists the TCP port twice. " +
 				"The `values` of a HelmRelease and the `valuesObject` of an Application count for Services in other namespaces. The replicas of a CloudNativePG Cluster must reach their primary."},
 		{OneSidedRule, "A rule allows a named peer, and the peer's own policies deny all of that traffic.",
 			"A connection needs both egress from the client and ingress to the server. Add the other half, or remove the rule if it is unused. " +
 				"A rule is exempt if the client may come from an operator and is not in the input, if the server seems to be gone, or if it admits a whole monitoring namespace."},
 		{ServicePortInRule, "A rule has a Service's port instead of the pod's.",
-			"Policies apply after the Service's port is translated, so a rule needs the `targetPort`."},
+			"Policies apply after the Service's port is translated, so a rule needs the `targetPort`. The fix keeps the old port if the rule may lead to other pods."},
 		{RouteDenied, "An Ingress, a route or a load balancer leads to a port that its controller, or any client outside its namespace, may not reach.",
 			"Routes are those of the Gateway API and Traefik, and Istio VirtualServices with a gateway. A route whose parents are Services is for a mesh, and is listed as unknown. " +
 				"A pod of the same namespace counts as the client of an Ingress or a route if it has a role, or is named like a proxy. It needs both if it is itself behind such a route. " +
@@ -107,9 +107,11 @@ func warningChecks() []Check {
 			"This is a warning. That workload serves a port of the policy's ingress rules, or matches its selector in another namespace. For a rule without ports, the policy must mention the workload's name. " +
 				"A policy for all pods counts if its namespace is missing or misspelled. A policy is exempt if a chart, an operator, a Service or an address shows that the input lacks its pods, or if it selects an opt-in label with the value `true`."},
 		{VoidRule, "A rule names its peers, but a wider rule allows other peers on the same ports.",
-			"This is a warning. Policies only add up, so the narrow rule restricts nothing. The wider rule may be in another policy. A default deny is void beside a rule that allows everything for the same pods, unless it still denies ingress. " +
+			"This is a warning. Policies only add up, so the narrow rule restricts nothing. The wider rule may be in another policy. " +
 				"An extra dash before `ports` has the same effect, because it makes one rule for all ports and one for all peers. " +
-				"A wide rule is exempt if a declared connection of the same pods needs it. A rule without ports is exempt if a Service of its pods has a port that no rule lists."},
+				"At ingress, that dash is not reported if a Service of the pods has a port that no rule lists. " +
+				"A default deny is void beside a rule that allows everything for the same pods, unless it still denies ingress. " +
+				"A wide rule is exempt if a declared connection of the same pods needs it, or the outside clients of their Service do."},
 		{SplitPeer, "A namespaceSelector and a podSelector are two peers, although they seem to be meant as one.",
 			"This is a warning. With a dash before each selector, the rule allows all pods of that namespace, and the matching pods of the policy's own namespace. " +
 				"Lint reports it if the policy's namespace has no such pod, and no declared connection needs the wider peer."},

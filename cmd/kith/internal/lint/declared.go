@@ -27,6 +27,16 @@ func (l *linter) declare(by Object, destination string, c declaredConnection) {
 	}
 }
 
+// declareOutsideClients records the connections to NodePorts and external IPs. They give no finding, but may need a wide rule.
+func (l *linter) declareOutsideClients() {
+	for _, f := range l.Frontends {
+		servers := where(l.pods[f.Namespace], func(p pod) bool { return f.IsExternal && f.NumberOn(p.Pod) != 0 })
+		if servers != nil {
+			l.declared = append(l.declared, declaredConnection{pod{}, servers, []policy.Port{f.Target}})
+		}
+	}
+}
+
 // isNeeded reports whether a declared connection of the subjects would be denied if another rule replaced r.
 func (l *linter) isNeeded(r rule, replacement policy.Rule, subjects []pod) bool {
 	rules := slices.Clone(rulesOf(r.policy, r.direction))

@@ -162,6 +162,7 @@ func (l *linter) findDenials() []Finding {
 
 // findOpenTraffic runs the checks that give warnings. They use the results of findDenials, but not those of each other.
 func (l *linter) findOpenTraffic() {
+	l.declareOutsideClients()
 	l.checkEachPolicy(l.checkUnprotected, l.checkVoidRules, l.checkSplitPeers, l.checkNamespaceSpelling)
 	// A selector that is known to be wrong needs no warning.
 	l.report.Warnings = slices.DeleteFunc(l.report.Warnings, func(w Finding) bool {

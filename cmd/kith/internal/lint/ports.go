@@ -72,8 +72,15 @@ func (l *linter) checkUnservedPort(r rule, i int, clients, servers []pod) {
 			if service == (Object{}) && len(servers) > 1 {
 				break // one workload's only port does not show what the rule means for the others
 			}
-			f.Connection, f.Edits = connectionOf(s), []Edit{l.edit(r.policy, Replace, field, portFields(target))}
-			if port.Name == "" {
+			isComplete := l.hasAllServers(r)
+			if port.Name != "" && !isComplete {
+				f.Advice = fmt.Sprintf("add port %d to the rule, and remove the name unless pods outside the input have it", connectionOf(s).Port)
+			} else if port.Name != "" || isComplete && len(servers) == 1 {
+				f.Edits = []Edit{l.edit(r.policy, Replace, field, portFields(target))}
+			} else { // another server may listen on the rule's port without declaring it
+				f.Edits = []Edit{l.edit(r.policy, Add, r.field+".ports", portFields(target))}
+			}
+			if f.Connection = connectionOf(s); port.Name == "" {
 				f.Message = fmt.Sprintf("allows port %d of %s, but policies see the pod's port, %d", port.First, service, f.Connection.Port)
 			}
 			l.add(f)
@@ -84,6 +91,19 @@ func (l *linter) checkUnservedPort(r rule, i int, clients, servers []pod) {
 		f.Advice = "use the port's number, or give a container port that name"
 		l.add(f)
 	}
+}
+
+// hasAllServers reports whether the input has all pods to which a rule leads.
+func (l *linter) hasAllServers(r rule) bool {
+	hasAll := func(scope policy.Policy) bool {
+		namespaces := l.namespacesOf(scope)
+		isOneNamespace := len(namespaces) == 1 && (scope.Namespaces == nil || selectsByName(scope.Namespaces))
+		return isOneNamespace && len(l.selected(scope)) > 0 && l.hasAllPodsWith(namespaces[0], withRequired(nil, scope.Subject))
+	}
+	if r.direction == policy.Ingress {
+		return hasAll(r.policy)
+	}
+	return !slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool { return !hasAll(scopeOf(r.policy, peer)) })
 }
 
 // intendedPort returns the server's port that a rule's port probably means: the target of a Service port with that

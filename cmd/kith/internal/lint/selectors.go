@@ -68,12 +68,13 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 	}
 	corrected := peer
 	corrected.Pods = meant.AsSelector()
-	lacksCopiedKeys := func(other pod) bool {
-		return !slices.ContainsFunc(slices.Collect(maps.Keys(other.Labels)), func(key string) bool { return wanted.Has(key) && !meant.Has(key) })
+	isMeant := func(other pod) bool {
+		isCopied := func(key string) bool { return wanted.Has(key) && !meant.Has(key) }
+		return !slices.ContainsFunc(slices.Collect(maps.Keys(other.Labels)), isCopied) && l.hasAllPodsWith(other.Namespace, wanted)
 	}
 	isForAddOn := usualDNSLabels().AsSelector().Matches(meant) || hasValue(controllerWords, withRequired(nil, peer.Namespaces), meant)
 	isForOtherNamespace := selectsByName(peer.Namespaces) && !slices.Contains(l.namespacesOf(scopeOf(p, peer)), p.Namespace)
-	if !isForAddOn && !(isForOtherNamespace && slices.ContainsFunc(l.selected(scopeOf(p, corrected)), lacksCopiedKeys)) {
+	if !isForAddOn && !(isForOtherNamespace && slices.ContainsFunc(l.selected(scopeOf(p, corrected)), isMeant)) {
 		return nil
 	}
 	message := fmt.Sprintf("selects %s only together with the policy's own labels", meant)
@@ -139,13 +140,23 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound 
 	best := slices.MaxFunc(similar, func(a, b pod) int { return cmp.Compare(fitOf(a), fitOf(b)) })
 	meant := corrected(wanted, best.Labels)
 	f.Message += fmt.Sprintf("; %s has %s", best, meant)
+	f.Advice = fmt.Sprintf("correct the labels if they are meant for %s, and not for pods that are installed separately", best)
 	if fitOf(best) == confirmed {
-		f.Edits = []Edit{l.edit(p, Replace, field, selectorFields(meant))}
-	} else {
-		f.Advice = fmt.Sprintf("correct the labels if they are meant for %s, and not for pods that are installed separately", best)
+		f.Edits, f.Advice = []Edit{l.edit(p, Replace, field, selectorFields(meant))}, isolationAdvice(p, field, best)
 	}
 	l.add(f)
 	return meant.AsSelector()
+}
+
+// isolationAdvice returns a caution if a field of p would isolate a workload by selecting it, or "".
+func isolationAdvice(p policy.Policy, field string, workload pod) string {
+	wouldIsolate := func(d policy.Direction) bool {
+		return p.In(d) != nil && len(side{direction: d, subject: workload}.isolating()) == 0
+	}
+	if field == "spec.podSelector" && (wouldIsolate(policy.Ingress) || wouldIsolate(policy.Egress)) {
+		return "check the rules first, because the pods then lose the traffic that no rule allows"
+	}
+	return ""
 }
 
 // resembles reports whether a workload's name ends in one of the wanted values, and none of its labels contradicts the others.
@@ -191,11 +202,17 @@ func (l *linter) checkNamespaceSelector(p policy.Policy, peer policy.Peer, field
 		return nil
 	}
 	meant := labels.Set{identity.NameLabel: name}
-	l.add(Finding{
+	f := Finding{
 		Code: SelectorMatchesNone, Location: l.locate(p, field), key: wanted.String(),
 		Message: fmt.Sprintf("selects namespaces with %s, but Namespace %s lacks that label", wanted, name),
-		Edits:   []Edit{l.edit(p, Replace, field, selectorFields(meant))},
-	})
+	}
+	// Namespaces outside the files may share a label such as environment=prod.
+	if f.File == "" || selectsByName(peer.Namespaces) {
+		f.Edits = []Edit{l.edit(p, Replace, field, selectorFields(meant))}
+	} else {
+		f.Advice = fmt.Sprintf("give the Namespace that label, or select %s if no other namespace has the label", meant)
+	}
+	l.add(f)
 	return meant.AsSelector()
 }
 
