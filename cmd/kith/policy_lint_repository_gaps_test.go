@@ -70,7 +70,7 @@ func TestLintSaysWhatTheSplitOfADirectoryLeavesUnknown(t *testing.T) {
 			"which workloads are open, in namespace shop",
 		},
 		"the allowing policy is in a linked directory": {
-			map[string]string{"repo/a.yaml": apps + closed, "shared/p.yaml": allow, "repo/link": "->../shared"},
+			map[string]string{"repo/a.yaml": apps + closed, "common/p.yaml": allow, "repo/link": "->../common"},
 			"linked directories: repo/link",
 		},
 		"a kustomization does not list a policy": {

@@ -45,8 +45,8 @@ spec: {template: {metadata: {labels: {app: api}}, spec: {containers: [{name: api
 	shopChart = "{apiVersion: v2, name: shop, version: 1.0.0}"
 )
 
-// repositoryCase is a repository, with what `kith policy lint -f .` must print. In its files, SERVER stands for the URL of a
-// server that must get no request, and PLUGIN for a program that must not run.
+// repositoryCase is a repository, with what `kith policy lint -f .` must print. In its files, the test replaces
+// SERVER with the URL of a server that must get no request, and PLUGIN with a program that must not run.
 type repositoryCase struct {
 	files map[string]string
 	code  int

@@ -178,7 +178,7 @@ func (l *linter) mayDeny(client pod, a Address) bool {
 	if isIsolated && !slices.ContainsFunc(client.rules(policy.Egress), allowsEverything) {
 		return !client.isHostNetwork()
 	}
-	// A placeholder may stand for a Service of the client's namespace.
+	// A placeholder may be replaced by the name of a Service in the client's namespace.
 	return a.Host == "" && slices.ContainsFunc(l.policies[client.Namespace], func(p policy.Policy) bool { return p.Ingress != nil })
 }
 

@@ -74,7 +74,7 @@ func (m *Merger) Add(a Alternative) {
 		m.policies[p.Key()] = true
 	}
 	m.addWorkloads(a.Input.Workloads, r.Unisolated)
-	// A report does not name what these fields count, so the largest alternative stands for all.
+	// Alternatives share connections and findings, so a sum would count those twice. The report has the maximum.
 	m.report.Connections = max(m.report.Connections, r.Connections)
 	m.report.Silenced = max(m.report.Silenced, r.Silenced)
 	m.report.Unknown = append(m.report.Unknown, r.Unknown...)

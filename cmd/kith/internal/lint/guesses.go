@@ -11,8 +11,8 @@ import (
 // This file has what lint assumes about particular software. No API object states these facts, so each is a guess.
 // Package software has the labels of ingress controllers and scrapers, which `kith policy suggest` also uses.
 
-// wordList matches the whole words of a text, such as "proxy" in oauth2-proxy or HTTPProxy. A leading * stands for the
-// start of a compound word.
+// wordList matches the whole words of a text, such as "proxy" in oauth2-proxy or HTTPProxy. A leading * matches any
+// prefix, so *proxy also matches haproxy.
 type wordList struct{ pattern *regexp.Regexp }
 
 func newWordList(words ...string) wordList {

@@ -20,7 +20,7 @@ import (
 // maxPaths limits the paths in the description of one kind of gap.
 const maxPaths = 3
 
-// allNamespaces stands for a namespace that is not known.
+// allNamespaces is used if the namespace is not known.
 const allNamespaces = ""
 
 // gap is a piece of the repository that lint does not see.

@@ -222,7 +222,7 @@ func scalar(value string, line int) *yaml.Node {
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: value, Line: line}
 }
 
-// nodesAt returns the values at a path of keys. A list stands for its items.
+// nodesAt returns the values at a path of keys. If a value is a list, the path continues in each of its items.
 func nodesAt(node *yaml.Node, path string) []*yaml.Node {
 	nodes := []*yaml.Node{node}
 	for name := range strings.SplitSeq(path, ".") {

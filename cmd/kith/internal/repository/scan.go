@@ -189,7 +189,7 @@ type destination struct {
 	render.Release
 }
 
-// directoryName, as the namespace of a destination, stands for the last element of the path.
+// directoryName is the namespace of a destination that names each namespace after its directory.
 const directoryName = "*"
 
 func destinationsOf(o object) (all []destination) {
