@@ -85,7 +85,9 @@ func (l crossNodeLab) measureConnections(w workload) float64 {
 	time.Sleep(settleTime) // a report ends with a garbage collection
 	total := l.withOtherProcesses(func() time.Duration {
 		used := l.run(w)
-		time.Sleep(w.interval) // the last connection's final packets still need their conntrack entries
+		// The last connection needs its conntrack entries to close. Otherwise its sockets linger, and a later connection
+		// from the same port is reset once and gets a second record.
+		time.Sleep(w.interval)
 		used += l.flushConntrack() - emptyFlush
 		time.Sleep(settleTime)
 		return used
@@ -95,9 +97,8 @@ func (l crossNodeLab) measureConnections(w workload) float64 {
 		want = 0
 	}
 	for i, after := range l.recorderReports() {
-		// The recorder counts conntrack entries, and a connection can have a second one.
-		if got := after.Connections - before[i].Connections; got < want {
-			l.Fatalf("%s recorded %d connections, want at least %d", l.nodes[i].apiNode.Name, got, want)
+		if got := after.Connections - before[i].Connections; got != want {
+			l.Fatalf("%s recorded %d connections, want %d", l.nodes[i].apiNode.Name, got, want)
 		}
 		total += after.GarbageCost
 	}
