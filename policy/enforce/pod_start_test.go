@@ -17,23 +17,27 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/task"
 )
 
 const queryTime = 10 * time.Millisecond
 
-// queryLog is a set of fake watches that record each query, and respond with err after queryTime.
+// queryLog is a set of fake watches that record each query, and respond with err after queryTime. Like a real
+// watch, it returns when its context is canceled, because a bubble's clock stops when the test function returns.
 type queryLog struct {
 	mu      sync.Mutex
 	queries []string
 	err     error
 }
 
-func (l *queryLog) record(query string) error {
+func (l *queryLog) record(ctx context.Context, query string) error {
 	l.mu.Lock()
 	l.queries = append(l.queries, query)
 	err := l.err
 	l.mu.Unlock()
-	time.Sleep(queryTime)
+	if !task.Sleep(ctx, queryTime) {
+		return ctx.Err()
+	}
 	return err
 }
 
@@ -50,12 +54,16 @@ func (l *queryLog) take() []string {
 	return slices.Sorted(slices.Values(l.queries))
 }
 
-func (l *queryLog) CatchUpIn(_ context.Context, n string) error { return l.record("policies " + n) }
-func (l *queryLog) CatchUpAll(context.Context) error            { return l.record("all") }
-func (l *queryLog) CatchUpNamespace(_ context.Context, n string) error {
-	return l.record("namespace " + n)
+func (l *queryLog) CatchUpAll(ctx context.Context) error        { return l.record(ctx, "all") }
+func (l *queryLog) CatchUpNamespaces(ctx context.Context) error { return l.record(ctx, "namespaces") }
+
+func (l *queryLog) CatchUpIn(ctx context.Context, n string) error {
+	return l.record(ctx, "policies "+n)
 }
-func (l *queryLog) CatchUpNamespaces(context.Context) error { return l.record("namespaces") }
+
+func (l *queryLog) CatchUpNamespace(ctx context.Context, n string) error {
+	return l.record(ctx, "namespace "+n)
+}
 
 // startThrottledGate returns the gate of a node in a cluster of 1,000 nodes, whose barrier has used up its burst.
 func startThrottledGate(t *testing.T) (gate, *queryLog) {
@@ -135,6 +143,23 @@ func TestFailedADDLeavesLabelsToBarrier(t *testing.T) {
 		synctest.Wait()
 		if g.barrier.hasDeferred(pod.Key()) {
 			t.Error("the labels are still deferred after a minute")
+		}
+	})
+}
+
+func TestCanceledADDLeavesLabelsToBarrier(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := startThrottledGate(t)
+		pod := deferStartingPod(g.barrier, "1")
+		ctx, cancel := context.WithTimeout(t.Context(), queryTime/2)
+		defer cancel()
+		start := time.Now()
+		if err := g.barrier.catchUpFor(ctx, pod.Key()); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != queryTime/2 {
+			t.Errorf("got %v after %v, want %v after %v", err, time.Since(start), context.DeadlineExceeded, queryTime/2)
+		}
+		synctest.Wait()
+		if !g.barrier.hasDeferred(pod.Key()) {
+			t.Error("the labels were applied without confirmation")
 		}
 	})
 }
