@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
 )
 
-const (
-	testPort       = 17948
-	receiveTimeout = 60 * time.Second
-)
+const receiveTimeout = 60 * time.Second
+
+var testPort uint16
+
+func TestMain(m *testing.M) { kithtest.RunWithPort(m, &testPort) }
 
 // testNode returns a Node with one mesh IP, which must be a loopback address, and one pod CIDR.
 func testNode(name, mesh, cidr string) Node {
@@ -112,27 +114,30 @@ func TestAnnouncementsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
 	foreign.Addresses = []netip.Addr{mustParseAddr("10.3.0.5")}
 	mixed.Addresses = []netip.Addr{mustParseAddr("10.2.0.5"), mustParseAddr("10.3.0.5")}
 	for _, tt := range []struct {
-		from, to string
+		from     netip.AddrPort
+		to       string
 		packet   []byte
 		receiver <-chan identity.Hint
 	}{
-		{"127.41.0.3:17948", "127.41.0.1", mustEncode(t, valid), hints},
-		{"127.41.0.2:17949", "127.41.0.1", mustEncode(t, valid), hints},
-		{"127.41.0.2:17948", "127.41.0.1", mustEncode(t, foreign), hints},
-		{"127.41.0.2:17948", "127.41.0.1", mustEncode(t, mixed), hints},
-		{"127.41.0.2:17948", "127.41.0.1", append(mustEncode(t, valid), 0), hints},
-		{"127.41.0.2:17948", "127.41.0.9", mustEncode(t, valid), outside},
+		{withTestPort("127.41.0.3"), "127.41.0.1", mustEncode(t, valid), hints},
+		{netip.MustParseAddrPort("127.41.0.2:0"), "127.41.0.1", mustEncode(t, valid), hints},
+		{withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, foreign), hints},
+		{withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, mixed), hints},
+		{withTestPort("127.41.0.2"), "127.41.0.1", append(mustEncode(t, valid), 0), hints},
+		{withTestPort("127.41.0.2"), "127.41.0.9", mustEncode(t, valid), outside},
 	} {
 		sendUDP(t, tt.from, tt.to, tt.packet)
 		expectNoHint(t, tt.receiver)
 	}
-	sendUDP(t, "127.41.0.2:17948", "127.41.0.1", mustEncode(t, valid))
+	sendUDP(t, withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, valid))
 	awaitHint(t, hints, 0)
 }
 
-func sendUDP(t *testing.T, from, to string, packet []byte) {
+func withTestPort(ip string) netip.AddrPort { return netip.AddrPortFrom(mustParseAddr(ip), testPort) }
+
+func sendUDP(t *testing.T, from netip.AddrPort, to string, packet []byte) {
 	t.Helper()
-	conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(from)), &net.UDPAddr{IP: net.ParseIP(to), Port: testPort})
+	conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(from), net.UDPAddrFromAddrPort(withTestPort(to)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,7 +219,7 @@ func TestDirectMessageReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = receiver.close() })
 	}
-	sendUDP(t, "127.42.0.9:17948", "127.42.0.3", []byte(noteMagic+"I am nobody"))
+	sendUDP(t, withTestPort("127.42.0.9"), "127.42.0.3", []byte(noteMagic+"I am nobody"))
 	for _, pod := range []string{"10.3.0.7", "10.2.0.7"} {
 		if err := a.Tell(mustParseAddr(pod), []byte("no")); err != nil {
 			t.Fatal(err)

@@ -120,8 +120,8 @@ func (c *testCluster) startMaliciousMember(name string, number int, record []byt
 	config := memberlist.DefaultLANConfig()
 	config.Name = name
 	config.BindAddr = c.addr(number)
-	config.BindPort = testPort
-	config.AdvertisePort = testPort
+	config.BindPort = int(testPort)
+	config.AdvertisePort = int(testPort)
 	config.SecretKey = testKey('s')
 	config.GossipInterval, config.EnableCompression = 20*time.Millisecond, false
 	config.LogOutput = discardWriter{}

@@ -11,13 +11,15 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 )
 
-const (
-	testPort    = 17946
-	testTimeout = 90 * time.Second
-)
+const testTimeout = 90 * time.Second
+
+var testPort uint16
+
+func TestMain(m *testing.M) { kithtest.RunWithPort(m, &testPort) }
 
 // testMember is one node's Gossip and Verifier on its own loopback address.
 type testMember struct {

@@ -8,13 +8,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay/path"
 )
 
-const (
-	testPort    = 17947
-	testTimeout = 60 * time.Second
-)
+const testTimeout = 60 * time.Second
+
+var testPort uint16
+
+func TestMain(m *testing.M) { kithtest.RunWithPort(m, &testPort) }
 
 func mustParseAddr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
@@ -70,8 +72,8 @@ func TestProberRespondsOnlyToItsTargets(t *testing.T) {
 // expects no response.
 func TestProbesFromUnknownSourcesAreIgnored(t *testing.T) {
 	startProber(t, mustParseAddr("127.31.0.1"), newDestination("b", "127.31.0.2"))
-	for _, from := range []string{"127.31.0.3:17947", "127.31.0.2:17948"} {
-		conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(from)), &net.UDPAddr{IP: net.IPv4(127, 31, 0, 1), Port: testPort})
+	for _, from := range []*net.UDPAddr{{IP: net.IPv4(127, 31, 0, 3), Port: int(testPort)}, {IP: net.IPv4(127, 31, 0, 2)}} {
+		conn, err := net.DialUDP("udp", from, &net.UDPAddr{IP: net.IPv4(127, 31, 0, 1), Port: int(testPort)})
 		if err != nil {
 			t.Fatal(err)
 		}
