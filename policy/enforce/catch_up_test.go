@@ -223,6 +223,27 @@ func TestPodWithConstantLabelChangesIsNotDeferredForever(t *testing.T) {
 	})
 }
 
+// TestStoppingBarrierAppliesNoUnconfirmedChange stops the barrier before the enforcer, as the agent does.
+func TestStoppingBarrierAppliesNoUnconfirmedChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := countingSource{&atomic.Int64{}, neverRespond}
+		e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
+		b := newLabelBarrier(e.log, e, newPodIPFilter(), Sources{source, source, source}, func() int { return 1 })
+		go func() { _ = e.Run(t.Context()) }()
+		b.deferPodChange("api", "data")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := b.run(ctx)
+		synctest.Wait()
+		if err != nil || source.calls.Load() == 0 {
+			t.Fatalf("got error %v after %d queries, want no error after at least one", err, source.calls.Load())
+		}
+		if !b.hasDeferred(identity.PodKey{Namespace: "shop", Name: "api"}) {
+			t.Error("the labels were applied without confirmation")
+		}
+	})
+}
+
 func TestLabelChangesWaitInOrderForLateAnswerAndAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64

@@ -22,8 +22,8 @@ import (
 
 const queryTime = 10 * time.Millisecond
 
-// queryLog is a set of fake watches that record each query, and respond with err after queryTime. Like a real
-// watch, it returns when its context is canceled, because a bubble's clock stops when the test function returns.
+// queryLog is a set of fake watches that record each query, and respond with err after queryTime. A query ends
+// when its context is canceled. A plain sleep would never end after the test returns, because synctest stops the clock.
 type queryLog struct {
 	mu      sync.Mutex
 	queries []string

@@ -30,6 +30,11 @@ func labelBarrierMutants() []mutant {
 			pkg: pkg, test: "TestStartupWaitsForPolicyWatches",
 		},
 		{
+			name: "a stopping agent treats its canceled queries as confirmed", file: "policy/enforce/catch_up.go",
+			right: "err := q.catchUp(ctx)", wrong: "err := task.IgnoreCanceled(ctx, q.catchUp(ctx))",
+			pkg: pkg, test: "TestStoppingBarrierAppliesNoUnconfirmedChange",
+		},
+		{
 			name: "a node ignores the new pods that other nodes check for", file: "policy/enforce/label_barrier.go",
 			right: "b.share.newPods.Add(1)", wrong: "b.share.newPods.Add(0)",
 			pkg: pkg, test: "TestRoundsForNewPodsShareTheClustersRate",
