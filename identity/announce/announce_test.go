@@ -120,7 +120,7 @@ func TestAnnouncementsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
 		receiver <-chan identity.Hint
 	}{
 		{withTestPort("127.41.0.3"), "127.41.0.1", mustEncode(t, valid), hints},
-		{netip.MustParseAddrPort("127.41.0.2:0"), "127.41.0.1", mustEncode(t, valid), hints},
+		{netip.MustParseAddrPort("127.41.0.2:0"), "127.41.0.1", mustEncode(t, valid), hints}, // an ephemeral port
 		{withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, foreign), hints},
 		{withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, mixed), hints},
 		{withTestPort("127.41.0.2"), "127.41.0.1", append(mustEncode(t, valid), 0), hints},

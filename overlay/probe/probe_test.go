@@ -68,8 +68,8 @@ func TestProberRespondsOnlyToItsTargets(t *testing.T) {
 	}
 }
 
-// TestProbesFromUnknownSourcesAreIgnored sends probes from an unknown IP and from the wrong port of a known IP, and
-// expects no response.
+// TestProbesFromUnknownSourcesAreIgnored sends probes from an unknown IP and from an ephemeral port of a known IP,
+// and expects no response.
 func TestProbesFromUnknownSourcesAreIgnored(t *testing.T) {
 	startProber(t, mustParseAddr("127.31.0.1"), newDestination("b", "127.31.0.2"))
 	for _, from := range []*net.UDPAddr{{IP: net.IPv4(127, 31, 0, 3), Port: int(testPort)}, {IP: net.IPv4(127, 31, 0, 2)}} {
@@ -83,7 +83,7 @@ func TestProbesFromUnknownSourcesAreIgnored(t *testing.T) {
 		}
 		_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
 		if n, err := conn.Read(make([]byte, 100)); err == nil {
-			t.Errorf("%s got a response of %d bytes, want none", from, n)
+			t.Errorf("%s got a response of %d bytes, want none", conn.LocalAddr(), n)
 		}
 	}
 }
