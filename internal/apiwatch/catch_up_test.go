@@ -18,12 +18,14 @@ import (
 )
 
 // TestCatchUpWaitsForLaggingWatch changes objects before and during CatchUp. When it returns, the store must have a
-// state that the server had since the call.
+// state that the server had since the call. The watch trickles, so that the store does not change while the test reads
+// it: a store that equals the server by coincidence still passes through the states that it has missed.
 func TestCatchUpWaitsForLaggingWatch(t *testing.T) {
 	for seed := range testscale.Seeds(t, 100) {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			server, informer, _ := startInformer(t, 3)
+			server.do(func() { server.faults.trickles = true })
 			change := func() {
 				server.write([]watch.EventType{watch.Modified, watch.Deleted}[r.IntN(2)], strconv.Itoa(r.IntN(3)))
 			}

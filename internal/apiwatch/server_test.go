@@ -23,6 +23,7 @@ type serverFaults struct {
 	listErr, watchErr error
 	dropsEvents       bool // watches end on time, but deliver nothing
 	hangs             bool // watches deliver nothing and never end
+	trickles          bool // watches deliver one event per second
 	noBookmarks       bool
 	fullListErr       error
 	failingChecks     int // the number of requests for the version that fail
@@ -125,9 +126,10 @@ func (s *modelServer) Watch(ctx context.Context, o metav1.ListOptions) (watch.In
 		if s.restarts != restarts || s.faults.hangs {
 			return s.restarts == restarts
 		}
-		for ; position < len(s.log) && !s.faults.dropsEvents; position++ {
+		for paused := s.faults.dropsEvents; position < len(s.log) && !paused; position++ {
 			if s.log[position].Object != nil {
 				events <- s.log[position]
+				paused = s.faults.trickles
 			}
 		}
 		if remaining--; remaining == 2 && position == len(s.log) && !s.faults.noBookmarks && !s.faults.dropsEvents {
