@@ -173,7 +173,7 @@ func TestRebuiltNodeReconnectsIfItsPeerCannotInstallTheFirstKey(t *testing.T) {
 				s.inject(0, 2*time.Second, rebuilt.packetLoss(0.2))
 				interrupt(s, requester, rebuilt)
 				s.verifyRecovery(recoveryLimit)
-			})
+			}, 70, 72, 881) // these seeds lose the first response
 		})
 	}
 }

@@ -91,7 +91,7 @@ func keyRecoveryMutants() []mutant {
 		{
 			name: "nodes whose generations are far apart get no preshared key", file: keys,
 			right: "aboutToRekey = false", wrong: "_ = aboutToRekey",
-			pkg: pkg, test: "TestPairRegainsPresharedKeyAfterMissedRotations",
+			pkg: pkg, test: "TestNodesAheadOfMajorityRegainPresharedKey",
 		},
 		{
 			name: "the last-resort key discard considers only one lane's handshakes", file: keys,
