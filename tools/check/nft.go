@@ -9,11 +9,15 @@ import (
 )
 
 const (
-	// nftCompatProbeRuleset tests whether the installed nft can load Kith's kind of rules. For this lookup, nft 1.0.6
-	// emits a two-byte byteorder conversion of the one-byte protocol, which newer kernels reject. The agent does not
-	// use nft, but tests load its printed table with nft.
-	nftCompatProbeRuleset = "table inet try { set s { type inet_service . inet_proto; flags interval; }; chain c { th dport . meta l4proto @s; }; }"
-	// newerDebianRelease has an nft that does not emit the faulty byteorder conversion.
+	// nftCompatProbeRuleset tests whether the installed nft can load Kith's kind of table. The agent does not use nft,
+	// but tests load its printed table with nft. nft 1.0.6 cannot parse the flag persist or the second lookup. For the
+	// first lookup, it emits a two-byte byteorder conversion of the one-byte protocol, which newer kernels reject.
+	nftCompatProbeRuleset = `table inet try {
+		flags persist
+		set s { type inet_service . inet_proto; flags interval; }
+		chain c { th dport . meta l4proto @s; ct reply proto-src . ct protocol @s; }
+	}`
+	// newerDebianRelease has an nft that loads nftCompatProbeRuleset.
 	newerDebianRelease = "trixie"
 	// oldestDebianRelease has nft 0.9.8, which must keep working on a node that has Kith's table.
 	oldestDebianRelease = "bullseye"
@@ -25,7 +29,7 @@ func (r runner) findCompatibleNft(ctx context.Context) (string, error) {
 	if exec.CommandContext(ctx, "unshare", "--net", "nft", nftCompatProbeRuleset).Run() == nil {
 		return "nft", nil
 	}
-	fmt.Fprintf(r.out, "This kernel rejects rules from this machine's nft: tests load printed tables with that of Debian %s.\n", newerDebianRelease)
+	fmt.Fprintf(r.out, "This machine's nft cannot load Kith's table: tests load printed tables with that of Debian %s.\n", newerDebianRelease)
 	return r.unpackNft(ctx, newerDebianRelease)
 }
 

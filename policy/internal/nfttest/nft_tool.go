@@ -17,8 +17,7 @@ import (
 )
 
 // RequireNft returns the nft binary to use. If the environment variable KITH_NFT is "absent", the test is skipped. Any
-// other value names the binary. The override exists because new kernels reject the netlink messages that nft 1.0.6
-// generates from Kith's printed rules.
+// other value names the binary. The override exists because nft 1.0.6 cannot load Kith's printed rules.
 func RequireNft(t testing.TB) string {
 	t.Helper()
 	program := cmp.Or(os.Getenv("KITH_NFT"), "nft")
