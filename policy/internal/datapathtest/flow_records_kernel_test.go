@@ -5,6 +5,7 @@ package datapathtest
 import (
 	"context"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -91,6 +92,9 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at egress\n")
 		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at ingress\n")
 		job := l.openTCP(l.newFlow(l.remotePods[0], l.pods[1].endpoint, family, identity.TCP, 4322))
+		// With SO_LINGER, Close waits for the server's delayed ACK. A kernel without CONFIG_NETFILTER_NETLINK_GLUE_CT
+		// gives no sign that this ACK follows a FIN, so it would be recorded if the new policy denied it.
+		must(t, "set SO_LINGER", job.client.(*net.TCPConn).SetLinger(int(longTimeout.Seconds())))
 		must(t, "close the job's end", job.client.Close())
 		finishedPod = l.remotePods[0].name
 		enforce(isolatingPolicy("pod0", policy.Ingress), isolatingPolicy("pod1", policy.Ingress), over)
