@@ -13,6 +13,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -64,6 +65,8 @@ type Spec struct {
 	Owner    Process           // once this process exits, the next Up may remove the cluster; zero keeps the cluster until Down
 	// GuestProxy, if set, replaces Proxy on a node that MoveToSystemdGuest has moved.
 	GuestProxy Proxy
+	// PodRange, if set, replaces the IPv4 range of the pod CIDRs.
+	PodRange netip.Prefix
 	// SmallStateDisks gives each node a small file system for /var/lib/kith, so that FillStateDisk can fill it.
 	SmallStateDisks bool
 	// AuditAgentLists makes the API server log the agents' list requests, for AgentLists.
@@ -234,7 +237,7 @@ func (c *Cluster) PodCIDRs() []netip.Prefix {
 	if c.Profile == K3s {
 		return []netip.Prefix{netip.MustParsePrefix("10.42.0.0/16")}
 	}
-	return c.selectFamilies(netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10:244::/56"))
+	return c.selectFamilies(cmp.Or(c.PodRange, netip.MustParsePrefix("10.244.0.0/16")), netip.MustParsePrefix("fd00:10:244::/56"))
 }
 
 func (c *Cluster) serviceCIDRs() []netip.Prefix {

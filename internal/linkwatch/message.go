@@ -2,6 +2,7 @@ package linkwatch
 
 import (
 	"encoding/binary"
+	"net/netip"
 	"syscall"
 
 	"github.com/mdlayher/netlink"
@@ -69,6 +70,24 @@ func (m Message) Index() int {
 		return 0
 	}
 	return int(int32(binary.NativeEndian.Uint32(value)))
+}
+
+// Destination returns the destination of a unicast route. It returns false for any other notification.
+func (m Message) Destination() (netip.Prefix, bool) {
+	const familyOffset, prefixLenOffset, typeOffset = 0, 1, 7 // in struct rtmsg
+	isRoute := m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE
+	if !isRoute || len(m.Data) < unix.SizeofRtMsg || m.Data[typeOffset] != unix.RTN_UNICAST {
+		return netip.Prefix{}, false
+	}
+	addr, ok := netip.AddrFromSlice(m.Attribute(unix.RTA_DST))
+	switch {
+	case ok:
+	case m.Data[familyOffset] == unix.AF_INET: // a default route lacks the attribute
+		addr = netip.IPv4Unspecified()
+	default:
+		addr = netip.IPv6Unspecified()
+	}
+	return netip.PrefixFrom(addr, int(m.Data[prefixLenOffset])), true
 }
 
 // LinkName returns the interface name in a link notification.

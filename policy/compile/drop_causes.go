@@ -17,6 +17,7 @@ const (
 	ComesInClear  Cause = base.ComesInClear  // from or to a pod IP, but received outside the tunnel
 	Untranslated  Cause = base.Untranslated  // about to leave the cluster with a pod's source IP, without SNAT
 	NodeDeleted   Cause = base.NodeDeleted   // for a pod CIDR that no Node has any more
+	NodeUnknown   Cause = base.NodeUnknown   // for the cluster's pod range, but for no pod CIDR of a known Node
 	UnassignedIP  Cause = base.Unassigned    // a SYN for an IP of this node's pod CIDRs that no pod has
 	// sent by a pod with a forged source address, as a router advertisement or redirect, or to the node's loopback
 	// address
@@ -40,7 +41,7 @@ const (
 func Causes() []Cause {
 	return []Cause{
 		LeavesInClear, ComesInClear, Untranslated, Spoofed, LinkLocal, NotOpen, NotHere, MeshPort, ICMPError, CutProbe, NoConnection, Limited,
-		NoGateway, Unsolicited, NodeDeleted, UnassignedIP, OtherCause,
+		NoGateway, Unsolicited, NodeDeleted, NodeUnknown, UnassignedIP, OtherCause,
 	}
 }
 

@@ -23,6 +23,7 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 	in := clusterWithNodeLabels()
 	in.Network.Exceptions = allExceptions()
 	in.Network.Vacated = []netip.Prefix{netip.MustParsePrefix("10.244.9.0/24"), netip.MustParsePrefix("fd00:9::/64")}
+	in.Network.PodRanges = []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00::/24")}
 	in.Network.Egress = gatewayRulesOf(gatewayFor("coffeeshop", "one", "0.0.0.0/0", "::/0"))
 	everyone := mustSelector(t, "*")
 	pods := policy.Peer{Namespaces: everyone, Pods: everyone}

@@ -35,7 +35,10 @@ type Network struct {
 	Nodes     []policy.Node
 	APIServer []netip.AddrPort // endpoints of the Service default/kubernetes
 	// pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
-	Vacated      []netip.Prefix
+	Vacated []netip.Prefix
+	// PodRanges are the addresses that only pods can have, including those of Nodes that are not in Nodes yet. Traffic
+	// to them leaves only through the tunnel.
+	PodRanges    []netip.Prefix
 	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports
 	Resets       bool // the kernel can reject with a TCP RST; used for lost conntrack entries and unassigned pod IPs

@@ -123,6 +123,7 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 		x.addOwnNodePortRules(f)
 		x.addPreviousPluginRules(f)
 		x.addDeletedNodeRule(f)
+		x.addUnknownNodeRules(f)
 		x.addUnassignedIPRules(f)
 	}
 	for _, chain := range base.GuardAndNATChains(mesh, x.outsideMesh) {

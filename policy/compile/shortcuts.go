@@ -11,10 +11,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// podSupernet returns a prefix of family f that contains all pod CIDRs and, if possible, no node's address. It returns
-// the zero Prefix if there is none.
+// podSupernet returns a prefix of family f that contains all pod CIDRs and pod ranges and, if possible, no node's
+// address. It returns the zero Prefix if there is none.
 func (n Network) podSupernet(f ipFamily) netip.Prefix {
-	pods, nodes := slices.Clone(n.Vacated), slices.Concat(n.Exceptions.NodeGuard.Addresses, n.Exceptions.NodeAddresses)
+	pods := slices.Concat(n.Vacated, n.PodRanges)
+	nodes := slices.Concat(n.Exceptions.NodeGuard.Addresses, n.Exceptions.NodeAddresses)
 	for _, node := range n.Nodes {
 		pods, nodes = append(pods, node.PodCIDRs...), append(nodes, node.Addresses...)
 	}

@@ -40,6 +40,7 @@ func newTestNode() Node {
 		}},
 	}
 	in := sim.Input(c, "n-1")
+	in.Network.PodRanges = kithtest.Prefixes("10.244.0.0/16")
 	rules := compile.Compile(in)
 	return Node{
 		Network: func() compile.Network { return compile.Network{Node: "n-1", Nodes: c.Nodes} },
@@ -56,6 +57,15 @@ func newTestNode() Node {
 		Log:       slog.New(slog.DiscardHandler),
 
 		HasAddress: func(ip netip.Addr) bool { return ip.String() == "169.254.20.10" },
+	}
+}
+
+// TestGuardOfThePodRangeIsNoPolicyVerdict checks that the guard's drop raises no alarm about the kernel. A check of
+// Node.Inspect explains it.
+func TestGuardOfThePodRangeIsNoPolicyVerdict(t *testing.T) {
+	flow := policy.Flow{Source: netip.MustParseAddr("10.244.1.2"), Destination: netip.MustParseAddr("10.244.9.5"), Protocol: identity.TCP, Port: 80}
+	if got, err := newTestNode().Pass([]policy.Flow{flow}); err != nil || !got[0].Passes {
+		t.Errorf("got %+v (%v), want the flow to pass the policies", got, err)
 	}
 }
 

@@ -136,6 +136,7 @@ func e2eStages() []stage {
 		e2eStage("why-services", "kith why against real connections, for each kind of client and Service, with both kube-proxy modes", "./internal/whyservices"),
 		e2eStage("dual-stack", "a conversion to dual stack", "./internal/dualstack"),
 		e2eStage("reregister", "a Node that registers again with another pod CIDR", "./internal/reregister"),
+		e2eStage("pod-range", "a node that joins beside a stopped agent, and real hosts in the pod range", "./internal/podrange"),
 		e2eStage("inputs", "kith status under churn, with stale agents, without a CRD and without the API server's ClusterIP; a slow API server", "./internal/inputs"),
 		e2eStage("safeguards", "tenants' audit annotations, widened objects, a refused rollback and a deleted namespace", "./internal/safeguards"),
 

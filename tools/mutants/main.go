@@ -58,7 +58,7 @@ func allMutants() []mutant {
 		presharedKeyMutants(), addressConflictMutants(), reservedRangeMutants(), meshComputeMutants(), meshJoinMutants(),
 		forgedICMPMTUMutants(), meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),
 		namespaceDeletionMutants(), setSizeAndHashMutants(), unknownPodMutants(), portDispatchAndPolicyLimitMutants(),
-		antiSpoofingMutants(), underlayLeakMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(),
+		antiSpoofingMutants(), underlayLeakMutants(), podRangeMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(),
 		meshPortMutants(), nodeHardeningMutants(), dnsMutants(), dnsNamespaceMutants(), conntrackLimitMutants(), conntrackFairShareMutants(),
 		pathMTUMutants(), vethRepairMutants(), driftWatchMutants(), mtuConfirmationMutants(), selfCheckMutants(),
 		auditModeMutants(), directDigestMutants(), fastPathMutants(), shortcutMutants(), podDetachMutants(), nodeReportingMutants(),

@@ -5,13 +5,21 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// withoutGatewayChains hides the base chains of egress gateways.
-type withoutGatewayChains struct{ Table }
+// withoutRouteGuards hides the base chains of egress gateways, and the guard of the pod range. Their verdicts depend
+// on routes, and not on policies.
+type withoutRouteGuards struct{ Table }
 
-func (t withoutGatewayChains) Bases() []ruleset.ChainSpec {
+func (t withoutRouteGuards) Rules(chain string) ([]ruleset.Rule, error) {
+	rules, err := t.Table.Rules(chain)
+	guardsPodRange := func(r ruleset.Rule) bool { return r.Comment == string(compile.NodeUnknown) }
+	return slices.DeleteFunc(slices.Clone(rules), guardsPodRange), err
+}
+
+func (t withoutRouteGuards) Bases() []ruleset.ChainSpec {
 	return slices.DeleteFunc(t.Table.Bases(), func(c ruleset.ChainSpec) bool { return strings.HasPrefix(c.Name, ruleset.GatewayChainPrefix) })
 }
 

@@ -9,15 +9,15 @@ import (
 )
 
 // Local returns a simulator for a single node, built from what that node's agent knows: the network, the local
-// attachments and the kernel's table. Other nodes are assumed to pass every packet. The chains of egress gateways are
-// skipped, because their verdict depends on routes: see Forward.
+// attachments and the kernel's table. Other nodes are assumed to pass every packet. The chains of egress gateways and
+// the guard of the pod range are skipped, because their verdict depends on routes: see Forward.
 func Local(network compile.Network, attached []compile.Attachment, table Table) *Paths {
 	p := &Paths{nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}, tunneledNodeIPs: network.Exceptions.NodeGuard.Addresses}
 	for _, n := range network.Nodes {
 		p.nodes[n.Name] = &simulatedNode{Node: n}
 	}
 	if own := p.nodes[network.Node]; own != nil {
-		own.table = withoutGatewayChains{table}
+		own.table = withoutRouteGuards{table}
 	}
 	for _, a := range attached {
 		for _, address := range a.Addresses {

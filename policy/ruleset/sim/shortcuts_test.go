@@ -79,6 +79,7 @@ func randomNetwork(r *rand.Rand) compile.Network {
 		func() { *own = append(*own, kithtest.Addrs("192.0.2.3", "2001:db8::3")...) },
 		func() { *peer = append(*peer, kithtest.Addrs("10.244.3.2", "fd00:1:1::2")...) },
 		func() { n.Vacated = kithtest.Prefixes("10.250.0.0/24", "fd77::/64") },
+		func() { n.PodRanges = kithtest.Prefixes("10.240.0.0/12", "fd00::/8") },
 		func() { n.NoMasquerade = kithtest.Prefixes("198.51.100.0/24", "2001:db8:5::/64") },
 		func() { n.Exceptions.Relay = overlay.RelayRange() },
 		func() { n.Exceptions.LaneMarks = overlay.LaneMarks() },

@@ -30,6 +30,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/bootrules"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/podrange"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/events"
 	"github.com/kithnet/kith/internal/apiwatch"
@@ -72,6 +73,7 @@ type agent struct {
 	egress   *egressComponent
 	firewall *firewallComponent
 	boot     *bootrules.Keeper
+	podRange podrange.Tracker
 
 	client       kubernetes.Interface
 	apiState     apiReachability
@@ -264,6 +266,7 @@ func (a *agent) tasks() map[string]task.Func {
 	return map[string]task.Func{
 		"gather input":      a.awaitInitialSync,
 		"follow nodes":      a.followNodes,
+		"follow routes":     a.followPodRangeRoutes,
 		"serve":             a.serveSocket,
 		"limit heap growth": limitHeapGrowth,
 		"answer probes": func(ctx context.Context) error {

@@ -22,6 +22,7 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), a.policy.hasSynced, a.pods.podWatch.HasSynced, a.egress.watch.HasSynced) {
 		return nil
 	}
+	a.awaitPodRange(ctx)
 	a.propagateNodes() // the first table must reflect all watches that have synced since the call above
 	if err := a.policy.input.Complete(ctx); err != nil {
 		return err
@@ -35,14 +36,15 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 	return nil
 }
 
-// followNodes calls propagateNodes whenever the Nodes or their validated pod CIDRs change. It runs even if this node
-// cannot join the mesh (missing gossip key, port in use). Otherwise nftables would not learn the pod CIDRs of new
-// nodes, and would let traffic to their pods leave unencrypted.
+// followNodes calls propagateNodes whenever the Nodes, their validated pod CIDRs or the routes into the pod range
+// change. It runs even if this node cannot join the mesh (missing gossip key, port in use). Otherwise nftables would
+// not learn the pod CIDRs of new nodes, and could let traffic to their pods leave unencrypted.
 func (a *agent) followNodes(ctx context.Context) error {
 	if err := a.mesh.validatedNodes.Wait(ctx); err != nil {
 		return nil
 	}
 	nodes, claims := a.mesh.validatedNodes.Changed(), a.mesh.claims.Changed()
+	routes := a.podRange.Changed.Subscribe()
 	for {
 		a.propagateNodes()
 		select {
@@ -50,6 +52,7 @@ func (a *agent) followNodes(ctx context.Context) error {
 			return nil
 		case <-nodes:
 		case <-claims:
+		case <-routes:
 		}
 	}
 }
@@ -64,6 +67,7 @@ func (a *agent) propagateNodes() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := compilerNetwork(a.node, nodes, a.noMasquerade())
+	n.PodRanges = a.guardedPodRanges(nodes)
 	n.APIServer = a.policy.apiServerWatch.Endpoints()
 	n.Resets = a.policy.conntrackLimiter.CanReset()
 	n.Reports = a.policy.flowRecorder.Reports()

@@ -69,9 +69,9 @@ type Keeper struct {
 	// Changed must be notified when the result of Firewall or Guard may have changed.
 	Changed task.Signal
 
-	nftOptions    []nft.Option
-	guardGone     bool
-	hiddenGateway atomic.Bool
+	nftOptions []nft.Option
+	guardGone  bool
+	routes     atomic.Pointer[routeHistory]
 
 	mu       sync.Mutex
 	coverage agentapi.BootCoverage // empty until the kernel has been inspected
@@ -131,7 +131,7 @@ func (k *Keeper) content() (text string, complete bool) {
 	guard, guardKnown := k.Guard()
 	firewall, _, firewallKnown := k.Firewall()
 	if guardKnown {
-		guard.Pods.hiddenGateway = k.hiddenGateway.Load()
+		guard.Pods.hiddenGateway = k.routes.Load().hidesGatewayOf(guard.Pods.podCIDRs)
 		guardPart = fileHeader + guardScript(guard, guardLifetime)
 	} else if !found {
 		guardPart = fileHeader

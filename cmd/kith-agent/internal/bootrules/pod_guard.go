@@ -14,10 +14,11 @@ import (
 
 // PodGuard describes the pod traffic that must not follow a rebooted node's default route.
 type PodGuard struct {
-	// hiddenGateway ends the exemption of attached networks. See HasHiddenGateway.
+	// hiddenGateway ends the exemption of attached networks. See routeHistory.
 	hiddenGateway bool
 
-	cidrs []netip.Prefix // disjoint
+	cidrs    []netip.Prefix // disjoint
+	podCIDRs []netip.Prefix // of each node
 	// nextHops are the node IPs through which only another CNI plugin would route a pod CIDR.
 	nextHops []netip.Addr
 	// previousInterfaces belong to the plugin that a migration replaces.
@@ -39,6 +40,7 @@ func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.
 		for _, cidr := range n.PodCIDRs {
 			guarded.AddPrefix(cidr)
 		}
+		g.podCIDRs = append(g.podCIDRs, n.PodCIDRs...)
 		if migration.Pending(n) {
 			exempt = append(exempt, n.PodCIDRs...)
 		}

@@ -52,6 +52,8 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 		{"point-to-point default route", "tuntap add wan0 mode tun\nlink set wan0 up\n" + defaultRoutes("dev wan0", "dev wan0"), "dropped"},
 		{"proxy ARP", defaultRoutes("dev eth0", "via 2001:db8::fe"), "dropped"},
 		{"proxy NDP", defaultRoutes("via 192.0.2.254", "dev eth0"), "dropped"},
+		{"wide route with proxy ARP", "route add 10.0.0.0/8 dev eth0", "dropped"},
+		{"pod range with proxy NDP", "route add fd00::/24 dev eth0", "dropped"},
 		{"IPv6 next hop", "route replace 0.0.0.0/0 via inet6 fe80::1 dev eth0", "dropped"},
 		{"two IPv6 next hops", "route replace 0.0.0.0/0 nexthop via inet6 fe80::1 dev eth0 nexthop via inet6 fe80::2 dev other0", "dropped"},
 		{"tunnel", "tuntap add kith1 mode tun\nlink set kith1 up\n" + podRoutes("dev kith1", "dev kith1"), "sent"},

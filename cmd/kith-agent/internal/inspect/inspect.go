@@ -119,6 +119,10 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 	if to.location != localNode && n.inspectGateway(ctx, f, from, p) {
 		return
 	}
+	if to.location == externalHost && anyPrefixContains(network.PodRanges, to.address) {
+		p.Checks = append(p.Checks, unknownNodeCheck(to.address))
+		return
+	}
 	if keepsNodeIP(network.Exceptions.NodeGuard, f, from) {
 		from.interfaces, p.Source = compile.Devices[:], from.address
 	} else {

@@ -41,6 +41,14 @@ func (n Node) checkUnsupportedTraffic(f agentapi.Flow) (agentapi.Check, bool) {
 	return agentapi.Check{}, false
 }
 
+// unknownNodeCheck describes the drop of a packet for the part of the pod range that no known Node has.
+func unknownNodeCheck(ip netip.Addr) agentapi.Check {
+	check := newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is in the cluster's pod range, but in no pod CIDR that this node knows, so Kith drops "+
+		"packets for it: if it is a pod, run kith status; if it is another host, add a route to its network on each node, or narrow podCIDRs", ip)
+	check.Cause = agentapi.CauseDroppedByGuard
+	return check
+}
+
 func isOnLink(r netlink.Route) bool { return r.Gw == nil && r.Via == nil }
 
 // misrouted describes a route that sends an external IP to a pod's interface. ending applies if the pod is its gateway.

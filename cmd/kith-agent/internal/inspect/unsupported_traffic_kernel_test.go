@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/compile"
 )
 
 func TestInspectReportsTrafficDroppedByDesign(t *testing.T) {
@@ -18,11 +20,15 @@ func TestInspectReportsTrafficDroppedByDesign(t *testing.T) {
 		if out, err := exec.Command("sh", "-ec", "ip route add 192.168.82.0/24 via 10.1.0.2; ip route add 169.254.0.0/16 dev kith-a").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
+		network := n.Network()
+		network.PodRanges = kithtest.Prefixes("10.1.0.0/16")
+		n.Network = func() compile.Network { return network }
 		for _, tt := range []struct{ from, to, want string }{
 			{"192.168.82.5", "10.1.0.1", "192.168.82.5 is routed through pod shop/web"},
 			{"10.1.0.1", "192.168.82.5", "so no reply arrives"},
 			{"10.1.0.1", "169.254.77.7", "keep the node's DHCP client"},
 			{"10.1.0.2", "169.254.77.7", "keep the node's DHCP client"},
+			{"10.1.0.2", "10.1.9.5", "add a route to its network"},
 			{"10.1.0.2", "239.1.2.3", "does not forward multicast"},
 			{"10.1.0.2", "192.168.82.5", ""}, // allowed: the traffic belongs to the pod that is the next hop
 			{"192.168.82.5", "10.1.0.2", ""},

@@ -113,6 +113,7 @@
 
 # CIDRs that contain the pod CIDRs of all nodes. A Node's pod CIDR outside them is rejected. If empty, kubeadm's `podSubnet` is
 # used when available. Pod CIDRs that overlap node, Service or link-local addresses are always rejected.
+# Kith drops packets for the part that no Node has, unless the node has a specific route to it.
 #podCIDRs: []
 
 # Pin each node's signing key for the lifetime of its Node object. A new key then requires `kith mesh accept NODE`. Set this to

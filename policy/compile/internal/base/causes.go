@@ -13,6 +13,7 @@ const (
 	ComesInClear  = "comes-in-clear"
 	Untranslated  = "untranslated"
 	NodeDeleted   = "node-deleted"
+	NodeUnknown   = "node-unknown"
 	Unassigned    = "unassigned"
 	Spoofed       = "spoofed"
 	LinkLocal     = "link-local"
@@ -43,7 +44,10 @@ func CauseOf(chain string, sets []string) (cause string, ok bool) {
 	case chain == "postrouting" && (slices.Contains(sets, ruleset.SetOwn4) || slices.Contains(sets, ruleset.SetOwn6)):
 		return Untranslated, true
 	case chain == "postrouting" && slices.ContainsFunc(sets, isPrefixList):
-		// In this chain, only the drop rule for deleted Nodes' pod CIDRs looks up a list of prefixes.
+		// In this chain, only the rules for unknown and deleted Nodes look up a list of prefixes.
+		if slices.Contains(sets, ruleset.SetCluster4) || slices.Contains(sets, ruleset.SetCluster6) {
+			return NodeUnknown, true
+		}
 		return NodeDeleted, true
 	case chain == chainFromPod && slices.Contains(sets, ruleset.SetOpened):
 		return NotOpen, true

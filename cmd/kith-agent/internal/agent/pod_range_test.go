@@ -1,0 +1,78 @@
+package agent
+
+import (
+	"context"
+	"net/netip"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/policy/ruleset/sim"
+)
+
+// kubeadmRanges has ranges for documentation, to which the machine that runs the tests has no specific route.
+func kubeadmRanges() overlay.ClusterAddresses {
+	return overlay.ClusterAddresses{Pods: kithtest.Prefixes("203.0.113.0/24", "2001:db8:244::/56")}
+}
+
+func newAgentInPodRange(t *testing.T) *agent {
+	return newAgentWithNodes(t, newAPINode("n1", 1, "192.0.2.1", "203.0.113.0/26", "2001:db8:244::/64"),
+		newAPINode("n2", 2, "192.0.2.2", "203.0.113.64/26", "2001:db8:244:1::/64"))
+}
+
+func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
+	a := newAgentInPodRange(t)
+	a.mesh.reservedRanges.SetCluster(kubeadmRanges())
+	a.propagateNodes()
+	var table ruleset.Ruleset
+	a.withCompiler(func(c *compile.Compiler) { table = c.Ruleset() })
+	first := sim.Conn{State: ruleset.StateNew, Direction: ruleset.Original}
+	for _, tt := range []struct {
+		name, from, to string
+		conn           sim.Conn
+		wantCause      string
+	}{
+		{"pod", "203.0.113.5", "203.0.113.200", first, "node-unknown"},
+		{"pod with IPv6", "2001:db8:244::5", "2001:db8:244:9::5", first, "node-unknown"},
+		{"node", "192.0.2.1", "203.0.113.200", first, "node-unknown"},
+		{"node with IPv6", "2001:db8::1", "2001:db8:244:9::5", first, "node-unknown"},
+		{"untracked packet", "192.0.2.1", "203.0.113.200", sim.Conn{State: ruleset.StateUntracked}, "node-unknown"},
+		{"misrouted packet for a known node", "192.0.2.1", "203.0.113.70", first, "leaves-in-clear"},
+		{"reply to a host in the range", "192.0.2.1", "203.0.113.200", sim.Conn{State: ruleset.StateEstablished, Direction: ruleset.Reply}, ""},
+		{"host outside the range", "203.0.113.5", "203.0.114.5", first, ""},
+	} {
+		p := sim.Packet{Out: "eth0", Source: netip.MustParseAddr(tt.from), Destination: netip.MustParseAddr(tt.to), Protocol: 17, Conn: tt.conn}
+		p.Address = netip.MustParseAddr("192.0.2.1")
+		if p.Source.Is6() {
+			p.Address = netip.MustParseAddr("2001:db8::1")
+		}
+		got, err := sim.Hook(table, "postrouting", p)
+		if err != nil || got.Dropped != (tt.wantCause != "") || !strings.Contains(got.By, tt.wantCause) {
+			t.Errorf("%s: got a drop by %q (%v), want the cause %q", tt.name, got.By, err, tt.wantCause)
+		}
+	}
+}
+
+func TestFirstWriteWaitsBrieflyForThePodRange(t *testing.T) {
+	for _, tt := range []struct{ answerAfter, want time.Duration }{{time.Second, time.Second}, {time.Hour, podRangeTimeout}} {
+		synctest.Test(t, func(t *testing.T) {
+			a, start := newAgentInPodRange(t), time.Now()
+			go a.mesh.reservedRanges.Run(t.Context(), a.mesh.nodeWatch, func(ctx context.Context) (overlay.ClusterAddresses, error) {
+				select {
+				case <-time.After(tt.answerAfter):
+				case <-ctx.Done():
+				}
+				return kubeadmRanges(), ctx.Err()
+			})
+			a.awaitPodRange(t.Context())
+			if got := time.Since(start); got != tt.want {
+				t.Errorf("an answer after %s: got a wait of %s, want %s", tt.answerAfter, got, tt.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,28 @@
+package main
+
+// podRangeMutants returns faults in the guard of the part of the pod range that no known Node has.
+func podRangeMutants() []mutant {
+	const (
+		agent, podRange = "./cmd/kith-agent/internal/agent", "./cmd/kith-agent/internal/podrange"
+		dropTest        = "TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel"
+		rangeTest       = "TestOnlyAddressesWithoutSignsOfHostsAreGuarded"
+	)
+	return []mutant{
+		{
+			name: "the agent does not guard the pod range", file: "cmd/kith-agent/internal/agent/nodes.go",
+			right: "n.PodRanges = a.guardedPodRanges(nodes)", wrong: "", pkg: agent, test: dropTest, says: "pod with IPv6",
+		},
+		{
+			name: "the guard of the pod range drops replies", file: "policy/compile/pod_range.go",
+			right: "ruleset.Original", wrong: "ruleset.Reply", pkg: agent, test: dropTest, says: "reply to a host",
+		},
+		{
+			name: "the guard of the pod range cuts home networks", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
+			right: "!isConfigured && r.Overlaps(homeNetworks)", wrong: "!isConfigured && false", pkg: podRange, test: rangeTest, says: "home network",
+		},
+		{
+			name: "a route for the whole pod range ends its guard", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
+			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, says: "whole range",
+		},
+	}
+}
