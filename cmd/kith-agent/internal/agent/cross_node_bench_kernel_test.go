@@ -207,6 +207,7 @@ func (l crossNodeLab) enforce(objects crossNodeObjects, adjust func(*tunnelNode,
 		network.Ports = compile.Ports{Gossip: 7950, WireGuard: 51820, Probe: 7951, Announce: 7952}
 		mustDo(l, "probe the kernel", n.do(func() error { return errors.Join(nft.CanReport(), nft.CanReset()) }))
 		network.Reports, network.Resets = true, true
+		network.PodRanges = kithtest.Prefixes("10.244.0.0/16", "fd00:244::/32")
 		if adjust != nil {
 			adjust(n, &network)
 		}
