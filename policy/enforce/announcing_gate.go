@@ -72,7 +72,7 @@ func announceAttachmentIPs(log *slog.Logger, to Announcer, a compile.Attachment)
 // AnnounceAgain announces the IPs of local pods whose status does not list them yet, in case the previous agent stopped
 // before it announced them.
 func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
-	_ = e.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool { // fails only when ctx is done
+	_ = e.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool { // fails only when the agent stops
 		e.announceUnstated(c, to)
 		return true
 	})
@@ -98,7 +98,7 @@ func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interva
 			return
 		case <-ticker.C:
 		}
-		_ = e.Ask(ctx, func(c *compile.Compiler) { // fails only when ctx is done
+		_ = e.Ask(ctx, func(c *compile.Compiler) { // fails only when the agent stops
 			// Until the initial list of pods has arrived, every pod would seem to lack IPs in its status.
 			if e.Completed() {
 				e.announceUnstated(c, to)

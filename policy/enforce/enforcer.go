@@ -8,7 +8,8 @@
 // Invariants:
 //   - Until all watches have synced, the enforcer only preserves the table found at startup, or installs a deny-all
 //     table if there is none.
-//   - Await returns only after the change has been committed to the kernel.
+//   - Await succeeds only after the change has been committed to the kernel.
+//   - No call blocks once Run has returned.
 //   - A label change that could widen access waits for earlier policy changes, however long that takes. A new pod
 //     without an IP, whose labels have no effect yet, may instead wait until it is bound to another node or starts.
 //   - Once the watches have synced, a label change revokes access within five seconds, even while it waits.
@@ -19,6 +20,7 @@
 package enforce
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,6 +97,8 @@ type Enforcer struct {
 	wakeup           task.Signal     // signaled when pendingChanges is not empty
 	startupTableRead chan struct{}   // closed once the table has been read at startup
 	inputComplete    chan struct{}   // closed once the compiler has received the initial input of all sources
+	stopped          chan struct{}   // closed when Run returns
+	stopErr          error           // why Run has returned; set before stopped is closed
 	compiler         *compile.Compiler
 	waiters          []queuedUpdate
 	needResync       bool // kernel state is unknown: read and diff it before the next write
@@ -128,12 +132,21 @@ const maxUpdatesPerWrite = 4096
 func New(log *slog.Logger, t Table, o Options) *Enforcer {
 	return &Enforcer{
 		log: log, table: t, options: o, startupTableRead: make(chan struct{}), inputComplete: make(chan struct{}), updates: make(chan queuedUpdate, maxUpdatesPerWrite),
-		queries: make(chan func(*compile.Compiler)), compiler: o.newCompiler(), fastPath: fastPathState{mask: fastpath.Mask(o.FastPath.Mask)},
+		stopped: make(chan struct{}), queries: make(chan func(*compile.Compiler)), compiler: o.newCompiler(), fastPath: fastPathState{mask: fastpath.Mask(o.FastPath.Mask)},
 	}
 }
 
-// Update queues a change of the compiler's input. It blocks only if the queue is full.
-func (e *Enforcer) Update(change func(*compile.Compiler)) { e.updates <- queuedUpdate{change: change} }
+// Update queues a change of the compiler's input. It blocks only while the queue is full and Run has not returned.
+func (e *Enforcer) Update(change func(*compile.Compiler)) { e.enqueue(queuedUpdate{change: change}) }
+
+// enqueue queues u, unless its caller stops waiting or Run returns first.
+func (e *Enforcer) enqueue(u queuedUpdate) {
+	select {
+	case e.updates <- u:
+	case <-u.canceled:
+	case <-e.stopped:
+	}
+}
 
 // Put queues a change of an API object, and replaces any queued change of the same object. It never blocks.
 func (e *Enforcer) Put(object any, change func(*compile.Compiler)) {
@@ -154,7 +167,7 @@ func (e *Enforcer) PutAll(changes map[any]func(*compile.Compiler)) {
 // Complete signals that all watches have delivered their initial state, so that the enforcer may start writing. It must
 // be called exactly once. The signal goes through the update queue, so it takes effect only after all earlier updates.
 func (e *Enforcer) Complete() {
-	e.updates <- queuedUpdate{change: func(*compile.Compiler) {}, completesInput: true}
+	e.enqueue(queuedUpdate{change: func(*compile.Compiler) {}, completesInput: true})
 }
 
 // Completed reports whether Complete has taken effect: all watches have synced, and the enforcer writes the compiler's
@@ -168,20 +181,18 @@ func (e *Enforcer) Completed() bool {
 	}
 }
 
-// Await queues a change, and returns after the first successful write for which settled returns true, or when ctx is
-// done.
+// Await queues a change, and returns after the first successful write for which settled returns true. It fails if ctx
+// is done or Run returns first.
 func (e *Enforcer) Await(ctx context.Context, change func(*compile.Compiler), settled func(*compile.Compiler) bool) error {
 	done := make(chan struct{})
-	select {
-	case e.updates <- queuedUpdate{change: change, isApplied: settled, done: done, canceled: ctx.Done()}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	e.enqueue(queuedUpdate{change: change, isApplied: settled, done: done, canceled: ctx.Done()})
 	select {
 	case <-done:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
+	case <-e.stopped:
+		return e.stopErr
 	}
 }
 
@@ -192,8 +203,17 @@ func (e *Enforcer) Enforcement() Enforcement {
 	return e.status
 }
 
-// Run reconciles the table until ctx is done. If it returns an error, a restart may help.
+// Run reconciles the table until ctx is done. It must be called at most once. If it returns an error, a restart of the
+// agent may help.
 func (e *Enforcer) Run(ctx context.Context) error {
+	err := e.reconcile(ctx)
+	// The callers' error includes the cause, because one of them may be the first task to report its failure.
+	e.stopErr = fmt.Errorf("the policy enforcer has stopped: %w", cmp.Or(err, ctx.Err()))
+	close(e.stopped)
+	return err
+}
+
+func (e *Enforcer) reconcile(ctx context.Context) error {
 	for _, omitted := range e.options.Unsupported {
 		e.log.Info("the kernel refuses an optional nftables rule, as it may in a user namespace; continuing without it", "rule", omitted.String())
 	}

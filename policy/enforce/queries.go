@@ -7,7 +7,7 @@ import (
 )
 
 // Ask runs a read-only query on the compiler between two writes, and returns when it has finished. It triggers no
-// write. The query does not see changes that are still queued.
+// write. The query does not see changes that are still queued. Ask fails if ctx is done or Run returns first.
 func (e *Enforcer) Ask(ctx context.Context, question func(*compile.Compiler)) error {
 	done := make(chan struct{})
 	select {
@@ -16,6 +16,8 @@ func (e *Enforcer) Ask(ctx context.Context, question func(*compile.Compiler)) er
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
+	case <-e.stopped:
+		return e.stopErr
 	}
 }
 

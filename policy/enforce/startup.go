@@ -37,11 +37,12 @@ func (e *Enforcer) inheritPathMTUs(all []ruleset.Proof) {
 }
 
 // Proved returns the confirmed path MTUs that the previous agent left in the table. It blocks until the table has been
-// read at startup, or ctx is done.
+// read at startup, ctx is done or Run has returned.
 func (e *Enforcer) Proved(ctx context.Context) []ruleset.Proof {
 	select {
 	case <-e.startupTableRead:
 	case <-ctx.Done():
+	case <-e.stopped:
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()

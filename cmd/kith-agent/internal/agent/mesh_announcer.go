@@ -79,7 +79,7 @@ func (mc *meshComponent) verifyPodIPs(ctx context.Context) {
 // readAssignments calls use only once the watches have synced. Until then, the IP of a running pod may seem to be free.
 func (mc *meshComponent) readAssignments(ctx context.Context, use func(identity.Assignments)) {
 	if mc.enforcer.Completed() {
-		_ = mc.enforcer.Ask(ctx, func(c *compile.Compiler) { use(c.Assignments()) }) // fails only when ctx is done
+		_ = mc.enforcer.Ask(ctx, func(c *compile.Compiler) { use(c.Assignments()) }) // fails only when the agent stops
 	}
 }
 
