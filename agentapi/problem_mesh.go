@@ -35,7 +35,7 @@ const (
 	CodeNodeWriteRefused Code = "NodeWriteRefused"
 	// CodeNodeMissing means that the reporting node has no Node object. The severity is error.
 	CodeNodeMissing Code = "NodeMissing"
-	// CodePodCIDRMissing means that the reporting node has no usable pod CIDR. The severity is error.
+	// CodePodCIDRMissing means that the reporting node has not been assigned a pod CIDR. The severity is error.
 	CodePodCIDRMissing Code = "PodCIDRMissing"
 	// CodePodCIDRRefused means that a Node's pod CIDR is out of range or overlaps addresses that are in use.
 	CodePodCIDRRefused Code = "PodCIDRRefused"

@@ -205,6 +205,8 @@ func TestComputeReportsIncompleteOrConflictingNodes(t *testing.T) {
 			[]Problem{{OwnKeyDiffers, "a", "the published claim does not contain this node's current keys"}}, []string{"b", "c"}},
 		{"no pod CIDR", func(n []Node, _ []claim.Claim) []Node { n[0].PodCIDRs = nil; return n },
 			[]Problem{{NoPodCIDR, "a", "no pod CIDR yet"}}, []string{"b", "c"}},
+		{"refused pod CIDR", func(n []Node, _ []claim.Claim) []Node { n[0].Requested, n[0].PodCIDRs = n[0].PodCIDRs, nil; return n },
+			nil, []string{"b", "c"}},
 		{"no claim yet", func(n []Node, c []claim.Claim) []Node { c[1] = claim.Claim{}; return n },
 			[]Problem{{ClaimMissing, "b", "no valid claim yet, so it is not part of the mesh"}}, []string{"c"}},
 		{"no address", func(n []Node, _ []claim.Claim) []Node { n[1].InternalIPs = nil; return n },

@@ -49,7 +49,7 @@ var tunnelProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodePodCIDRMissing, Severity: agentapi.SeverityError,
-		Meaning: "The node has no usable pod CIDR.",
+		Meaning: "The Node has no pod CIDR.",
 		Effect:  "Pods cannot start on it.",
 		Remedy:  "Check that kube-controller-manager runs with --allocate-node-cidrs and --cluster-cidr.",
 	},

@@ -76,7 +76,7 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 		return unavailableAgentProblems(n)
 	}
 	r := oldagent.Report(*n.Report)
-	all := slices.Clone(r.Diagnostics)
+	all := withoutFalseMissingCIDR(r.Diagnostics)
 	if len(all) == 0 {
 		for _, text := range r.Problems {
 			all = append(all, problems.WithDefaults(agentapi.Problem{Code: problems.CodeUnclassified, Detail: text}))
@@ -106,6 +106,17 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 		}))
 	}
 	return all
+}
+
+// withoutFalseMissingCIDR returns a copy of one agent's problems. It omits the PodCIDRMissing that older agents report
+// beside the refusal of their own pod CIDR. Such an agent is not ready, which remains an error.
+func withoutFalseMissingCIDR(all []agentapi.Problem) []agentapi.Problem {
+	return slices.DeleteFunc(slices.Clone(all), func(p agentapi.Problem) bool {
+		isRefusal := func(other agentapi.Problem) bool {
+			return other.Code == agentapi.CodePodCIDRRefused && other.Object == p.Object
+		}
+		return p.Code == agentapi.CodePodCIDRMissing && slices.ContainsFunc(all, isRefusal)
+	})
 }
 
 // unavailableAgentProblems returns the problems of a node without a current report.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 // TestFaultsAreListedOnceWithSeverity varies what n1 and n2 report about n3. It checks that each fault is listed once,
@@ -136,5 +137,34 @@ func TestProblemOfManyNodesDoesNotHideOthers(t *testing.T) {
 	got := out.String()
 	if strings.Count(got, "Common: node") != maxPrintedPerCode || !strings.Contains(got, "Common: 987 more") || !strings.Contains(got, "Rare: once") {
 		t.Errorf("got:\n%s\nwant ten of the common problems, the number of the rest, and the rare one", got)
+	}
+}
+
+func TestRefusedPodCIDRIsNotReportedAsMissing(t *testing.T) {
+	problem := func(code agentapi.Code, node string) agentapi.Problem {
+		return problems.WithDefaults(agentapi.Problem{Code: code, Object: "node " + node})
+	}
+	missing, refused := problem(agentapi.CodePodCIDRMissing, "a"), problem(agentapi.CodePodCIDRRefused, "a")
+	for name, tt := range map[string]struct {
+		reported []agentapi.Problem
+		want     string
+	}{
+		"current agent": {[]agentapi.Problem{refused}, "error AgentNotReady, warning PodCIDRRefused"},
+		"older agent":   {[]agentapi.Problem{refused, missing}, "error AgentNotReady, warning PodCIDRRefused"},
+		"another node's CIDR is refused": {
+			[]agentapi.Problem{problem(agentapi.CodePodCIDRRefused, "b"), missing},
+			"error AgentNotReady, error PodCIDRMissing, warning PodCIDRRefused",
+		},
+	} {
+		r := healthyReport("a")
+		r.Ready, r.Diagnostics = false, tt.reported
+		status := New([]cluster.NodeStatus{{Node: "a", Report: &r}}, time.Now())
+		var codes []string
+		for _, p := range status.Problems {
+			codes = append(codes, string(p.Severity)+" "+string(p.Code))
+		}
+		if got := strings.Join(codes, ", "); got != tt.want || status.Healthy {
+			t.Errorf("%s: got %q and healthy %t, want %q and false", name, got, status.Healthy, tt.want)
+		}
 	}
 }
