@@ -183,7 +183,9 @@ const (
 type Keys struct {
 	Generation uint32 `json:"generation"`
 	// Settled is the latest key generation that the node has started to use with all live nodes.
-	Settled uint32    `json:"settled"`
+	Settled uint32 `json:"settled"`
+	// Rotated is when the node last generated a key, or zero if that is unknown. Generation also rises without a new
+	// key, when the node catches up with the others.
 	Rotated time.Time `json:"rotated"`
 	// Next is when the next rotation is due. It is zero if keys are rotated only on request.
 	Next time.Time `json:"next"`

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // tempMarker is part of the name of every temporary file. It must not change: after an upgrade or a rollback, Sweep has
@@ -24,12 +25,20 @@ const tempMarker = ".tmp-"
 // Errors name path instead of the temporary file, so that a repeated failure always has the same text. If only the
 // final sync of the directory fails, the file has already been replaced.
 func Write(path string, data []byte, perm fs.FileMode) error {
+	return WriteDated(path, data, perm, time.Time{})
+}
+
+// WriteDated is like Write, but the new file has the given modification time from the start, unless that time is zero.
+func WriteDated(path string, data []byte, perm fs.FileMode, modified time.Time) error {
 	dir := filepath.Dir(path)
 	tmp, err := os.CreateTemp(dir, "."+filepath.Base(path)+tempMarker)
 	if err != nil {
 		return withPath(err, path)
 	}
 	_, err = tmp.Write(data)
+	if err == nil && !modified.IsZero() {
+		err = os.Chtimes(tmp.Name(), time.Time{}, modified)
+	}
 	if err = errors.Join(err, tmp.Chmod(perm), tmp.Sync(), tmp.Close()); err == nil {
 		err = os.Rename(tmp.Name(), path)
 	}

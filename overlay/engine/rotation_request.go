@@ -14,25 +14,40 @@ type RotationRequestStore interface {
 // other nodes then rotate too. If RequestRotation returns an error, no rotation starts.
 func (l *Lanes) RequestRotation() (uint32, error) {
 	_, current := l.keys.Public()
-	if l.requests != nil {
-		if err := l.requests.SaveRotationRequest(current + 1); err != nil {
-			return 0, fmt.Errorf("store the key rotation request: %w", err)
-		}
+	if err := l.saveRotationRequest(current + 1); err != nil {
+		return 0, err
 	}
 	return l.Rotate(), nil
 }
 
-// requestRotationAfterRenumbering makes this node rotate even if the peer that is ahead disappears. The new number has
-// restarted the rotation interval without replacing a key. A request for a later generation is kept.
-func (l *Lanes) requestRotationAfterRenumbering(generation uint32) error {
-	l.mu.Lock()
-	requested := l.requestedGeneration
-	l.mu.Unlock()
-	if requested > generation {
+func (l *Lanes) saveRotationRequest(generation uint32) error {
+	if l.requests == nil {
 		return nil
 	}
-	_, err := l.RequestRotation()
-	return err
+	if err := l.requests.SaveRotationRequest(generation); err != nil {
+		return fmt.Errorf("store the key rotation request: %w", err)
+	}
+	return nil
+}
+
+// renumberKeys gives the current keys a later generation. Operators take a higher generation for a rotation, so it also
+// requests one, which takes place even if the peer that is ahead disappears. The request is stored first, so that no
+// crash leaves the new number without it. A request for a later generation is kept.
+func (l *Lanes) renumberKeys(generation uint32) error {
+	l.mu.Lock()
+	requested := max(l.requestedGeneration, generation+1)
+	l.mu.Unlock()
+	if err := l.saveRotationRequest(requested); err != nil {
+		return err
+	}
+	if err := l.keys.Label(generation); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.requestedGeneration = max(l.requestedGeneration, requested)
+	l.changed.Notify()
+	return nil
 }
 
 // Rotate is like [Lanes.RequestRotation], but does not store the request, so a restart can lose it.

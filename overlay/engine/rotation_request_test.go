@@ -1,11 +1,14 @@
 package engine
 
 import (
+	"cmp"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/rotation"
 	"github.com/kithnet/kith/overlay/wireguard"
@@ -85,6 +88,100 @@ func TestRotationRequestForDiscardedKeysIsIgnored(t *testing.T) {
 	}
 	if got := all[0].Rotate(); got != claim.FirstGeneration+1 {
 		t.Errorf("a new request is for generation %d, want %d", got, claim.FirstGeneration+1)
+	}
+}
+
+// nodeWithOldKeys returns a node, its only peer, and the time a day ago at which the node generated its keys.
+func nodeWithOldKeys(t *testing.T, now *time.Time) (n, peer *laneTestNode, rotated time.Time) {
+	t.Helper()
+	all := newLaneTestNodes(t, true, true)
+	awaitRotationComplete(t, all, now, claim.FirstGeneration, PresharedAgreed)
+	rotated = now.Add(-24 * time.Hour).Truncate(time.Second)
+	if err := os.Chtimes(all[0].stateDir.File(wireguard.KeyFile).String(), rotated, rotated); err != nil {
+		t.Fatal(err)
+	}
+	return all[0], all[1], rotated
+}
+
+// stepBeside runs one Step of n, which sees peer alive and with its current claim.
+func (n *laneTestNode) stepBeside(t *testing.T, peer *laneTestNode, now time.Time) error {
+	seen := Observation{
+		now: now, nodes: []overlay.Node{n.node, peer.node}, claims: []claim.Claim{n.claim, peer.claim},
+		members: []overlay.Member{{Name: peer.node.Name, Alive: true}}, deviceState: n.deviceState,
+	}
+	seen.sites = overlay.NewSites(n.node.Name, seen.nodes)
+	_, _, err := n.Step(t.Context(), seen)
+	return err
+}
+
+// TestRenumberingDoesNotShowAsRotation lets a peer keep claiming generations far ahead.
+func TestRenumberingDoesNotShowAsRotation(t *testing.T) {
+	now := time.Now()
+	n, peer, rotated := nodeWithOldKeys(t, &now)
+	keys, _ := n.keys.Public()
+	for range 3 {
+		n.restart()
+		n.rotationInterval = 48 * time.Hour
+		peer.claim.Generation += 52
+		if err := n.stepBeside(t, peer, now); err != nil {
+			t.Fatal(err)
+		}
+		status := n.Status()
+		if want := peer.claim.Generation - 2; status.Generation != want || n.claim.Keys != keys {
+			t.Fatalf("got generation %d and keys %v, want %d and %v", status.Generation, n.claim.Keys, want, keys)
+		}
+		if !status.Rotated.Equal(rotated) {
+			t.Errorf("got the last rotation at %s, want %s", status.Rotated, rotated)
+		}
+		if latest := rotated.Add(n.rotationInterval); status.Next.After(latest) {
+			t.Errorf("got the next rotation at %s, want it by %s", status.Next, latest)
+		}
+		if status.Requested != status.Generation+1 {
+			t.Errorf("got a request for generation %d, want %d", status.Requested, status.Generation+1)
+		}
+	}
+}
+
+var errCrashed = errors.New("the agent has crashed")
+
+// crashAfterLabel is a Keyring whose agent does nothing more after it has renumbered the keys.
+type crashAfterLabel struct{ Keyring }
+
+func (k crashAfterLabel) Label(generation uint32) error {
+	return cmp.Or(k.Keyring.Label(generation), errCrashed)
+}
+
+// TestRotationFollowsCrashAfterRenumbering deletes the only peer that was ahead before the agent restarts.
+func TestRotationFollowsCrashAfterRenumbering(t *testing.T) {
+	now := time.Now()
+	n, peer, rotated := nodeWithOldKeys(t, &now)
+	peer.claim.Generation += 52
+	n.keys = crashAfterLabel{n.keys}
+	if err := n.stepBeside(t, peer, now); !errors.Is(err, errCrashed) {
+		t.Fatalf("got %v, want %v", err, errCrashed)
+	}
+	n.restart()
+	alone, skippedTo := []*laneTestNode{n}, peer.claim.Generation-2
+	stepAllNodes(t, alone, now)
+	if got := n.Status(); got.Generation != skippedTo || got.Requested != skippedTo+1 || !got.Rotated.Equal(rotated) {
+		t.Errorf("got generation %d, requested %d, rotated at %s; want %d, %d, %s",
+			got.Generation, got.Requested, got.Rotated, skippedTo, skippedTo+1, rotated)
+	}
+	awaitRotationComplete(t, alone, &now, skippedTo+1, PresharedAgreed)
+	if got := n.Status().Rotated; !got.After(rotated) {
+		t.Errorf("got the last rotation at %s after a new key, want a later time", got)
+	}
+}
+
+func TestRenumberingAfterLossOfKeyFileLeavesLastRotationUnknown(t *testing.T) {
+	now := time.Now()
+	n, peer, _ := nodeWithOldKeys(t, &now)
+	peer.claim.Generation += 52
+	if err := errors.Join(os.Remove(n.stateDir.File(wireguard.KeyFile).String()), n.stepBeside(t, peer, now)); err != nil {
+		t.Fatal(err)
+	}
+	if got := n.Status().Rotated; !got.IsZero() {
+		t.Errorf("got the last rotation at %s, want none", got)
 	}
 }
 

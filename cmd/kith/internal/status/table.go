@@ -135,7 +135,7 @@ func formatDevice(d agentapi.Device) string {
 
 // formatKeyGeneration formats a node's WireGuard key generation, which increases with each key rotation. While a
 // rotation is in progress, it also shows the settled generation: the newest one that the node uses with all live peers.
-// A requested rotation that has not started takes precedence.
+// A requested rotation that has not started takes precedence. A node requests one when it skips generations.
 func formatKeyGeneration(k agentapi.Keys) string {
 	switch {
 	case k.Generation == 0:

@@ -68,7 +68,7 @@ export function Mesh({ state, act }) {
     <table class="list"><thead><tr><th>Node</th><th>Device</th><th>MTU</th><th>Key generation</th><th>Last rotation</th><th>Next rotation</th><th>Pods</th><th>Policies</th><th>Version</th></tr></thead>
     <tbody>${nodes.map(({ node, report: r, error }) => html`<tr key=${node}><th scope="row"><${Sign} of=${r?.ready ? "passes" : r ? "stops" : "unclear"} /> ${node}</th>
       ${r ? html`<td>${r.device.name} (${r.device.kind})</td><td>${r.device.mtu}</td><td>${r.keys.generation}${r.keys.settled < r.keys.generation && `, settled ${r.keys.settled}`}</td>
-        <td>${since(r.keys.rotated)}</td><td>${never(r.keys.next) ? "manual" : r.keys.next.slice(0, 10)}</td><td>${r.attachments}</td><td>${r.policies}</td><td>${r.version}</td>` : html`<td colspan="8">${error}</td>`}</tr>`)}</tbody></table>
+        <td>${never(r.keys.rotated) ? "unknown" : since(r.keys.rotated)}</td><td>${never(r.keys.next) ? "manual" : r.keys.next.slice(0, 10)}</td><td>${r.attachments}</td><td>${r.policies}</td><td>${r.version}</td>` : html`<td colspan="8">${error}</td>`}</tr>`)}</tbody></table>
     <h2>Node-to-node connectivity</h2><p class="muted">Round-trip time, active lane (0 or 1), and any relaying hub, packet loss or reduced path MTU.</p>
     ${reports.some((n) => n.report.summary) ? html`<${Summaries} reports=${reports} paths=${state.paths} act=${act} />` : html`<div class="wide"><table class="matrix"><thead><tr><th>from \\ to</th>${nodes.map((n) => html`<th key=${n.node} scope="col">${n.node}</th>`)}</tr></thead>
     <tbody>${reports.map(({ node, report }) => html`<tr key=${node}><th scope="row">${node}</th>${nodes.map((to) => html`<${Way} key=${to.node} report=${report} to=${to.node} />`)}</tr>`)}</tbody></table></div>`}`;
