@@ -53,7 +53,7 @@ type mutant struct {
 func allMutants() []mutant {
 	return slices.Concat(
 		policySemanticsMutants(), manifestAndCNIConfigMutants(), policyBypassMutants(), claimForgeryMutants(),
-		hostFirewallMutants(),
+		hostFirewallMutants(), stoppedEnforcerMutants(), falseReportMutants(),
 		claimReplayMutants(), signingKeyMutants(), admissionCheckMutants(), untrustedInputMutants(),
 		presharedKeyMutants(), addressConflictMutants(), reservedRangeMutants(), meshComputeMutants(), meshJoinMutants(),
 		forgedICMPMTUMutants(), meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),
