@@ -35,7 +35,7 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 	_, err := c.OutsideRun(t.Context(), "ip", "address", "add", homeHost+"/32", "dev", "lo")
 	c.Must(err)
 	for _, router := range c.OutsideAddresses() {
-		c.RunOnNode(0, "ip route flush exact "+netip.PrefixFrom(router, 0).Masked().String()+"; ip route add default via "+router.String())
+		c.RunOnNode(0, "ip route replace default via "+router.String())
 	}
 	c.MustApply(fixture.IdlePod("client", c.NodeName(0)))
 	client := c.PodNetns(c.NodeName(0), "client")
