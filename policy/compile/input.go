@@ -41,7 +41,7 @@ type Network struct {
 	PodRanges    []netip.Prefix
 	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports
-	Resets       bool // the kernel can reject with a TCP RST; used for lost conntrack entries and unassigned pod IPs
+	Resets       bool // the kernel can reject with a TCP RST; used for lost conntrack entries and for IPs without a pod
 	Reports      bool // packets that policies deny are logged to NFLOG
 	Exceptions   Exceptions
 	Egress       egress.Rules // the cluster's EgressGateways

@@ -130,6 +130,9 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 		chain.Rules = append(x.rulesByChain[chain.Name], chain.Rules...)
 		w.desired.putChain(chain)
 	}
+	for _, chain := range base.IngressHookChains(x.deletedNodeRefusals()) {
+		w.desired.putChain(chain)
+	}
 	for _, name := range w.exceptionLists {
 		w.lists.release(name)
 	}

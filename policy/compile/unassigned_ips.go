@@ -1,6 +1,8 @@
 package compile
 
 import (
+	"go4.org/netipx"
+
 	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -16,13 +18,48 @@ func (r *exceptionRules) addUnassignedIPRules(f ipFamily) {
 	if !network.Resets || r.writer.cannotRejectUnroutable {
 		return
 	}
-	self := byFamily(f.unspecified(), ruleset.SetSelf4, ruleset.SetSelf6)
-	notOpen := ruleset.Lookup{Fields: []ruleset.Field{f.destination, f.destination}, Op: ruleset.NotEqual, Set: self}
 	for _, cidr := range network.LocalNode().PodCIDRs {
 		if f.isInFamily(cidr.Addr()) {
-			reject := rule.New(ruleset.InPrefix{Field: f.destination, Prefix: cidr.Masked()}, notOpen, ruleset.SYNFlag{}, ruleset.Unroutable{}, ruleset.Counter{}, ruleset.Reset{})
+			reject := rule.New(ruleset.InPrefix{Field: f.destination, Prefix: cidr.Masked()}, notToOpenPod(f), ruleset.SYNFlag{}, ruleset.Unroutable{}, ruleset.Counter{}, ruleset.Reset{})
 			reject.Comment = base.Unassigned
 			r.add(base.ChainReservedPrerouting, reject)
 		}
 	}
+}
+
+// deletedNodeRefusals returns the rules that answer a SYN for a deleted Node's pod CIDR with a RST. The guard drops all
+// other packets, so an open connection survives if the Node registers again in time.
+//
+// The rules test addresses, because after DNAT the output hook still sees the interface of the original destination.
+func (r *exceptionRules) deletedNodeRefusals() (rules []ruleset.Rule) {
+	network := r.writer.current
+	// Without its own Node, this node cannot tell its mesh IP from those of other deleted Nodes.
+	if !network.Resets || len(network.Vacated) == 0 || len(network.LocalNode().PodCIDRs) == 0 {
+		return nil
+	}
+	var unowned netipx.IPSetBuilder
+	for _, cidr := range network.Vacated {
+		unowned.AddPrefix(cidr)
+	}
+	for _, n := range network.Nodes {
+		for _, cidr := range n.PodCIDRs {
+			unowned.RemovePrefix(cidr) // a new Node's pod CIDR may overlap a deleted one
+		}
+	}
+	ips, _ := unowned.IPSet() // the error only reports invalid prefixes, which the builder has skipped
+	for _, f := range ipFamilies() {
+		if list, ok := r.acquirePrefixList(f, ips.Prefixes()); ok {
+			// Local pods keep their IPs if this node registers again with another pod CIDR.
+			reject := rule.New(ruleset.State{States: ruleset.StateNew}, ruleset.SYNFlag{}, rule.InSet(list, f.destination), notToOpenPod(f), ruleset.Counter{}, ruleset.Reset{})
+			reject.Comment = base.NodeDeleted
+			rules = append(rules, reject)
+		}
+	}
+	return rules
+}
+
+// notToOpenPod matches a destination that is not the IP of an unblocked local pod.
+func notToOpenPod(f ipFamily) ruleset.Lookup {
+	self := byFamily(f.unspecified(), ruleset.SetSelf4, ruleset.SetSelf6)
+	return ruleset.Lookup{Fields: []ruleset.Field{f.destination, f.destination}, Op: ruleset.NotEqual, Set: self}
 }

@@ -65,7 +65,7 @@ const (
 // known. The fast path starts suspended, so policies evaluate every packet until the enforcer enables it.
 func Chains() []ruleset.Chain {
 	return slices.Concat(
-		GuardAndNATChains(nil, nil), PolicyPathChains(), NoConnectionChains(KernelFeatures{}),
+		GuardAndNATChains(nil, nil), PolicyPathChains(), IngressHookChains(nil), NoConnectionChains(KernelFeatures{}),
 		dispatchChains(), fastpath.Mask(0).Chains(fastpath.Suspended),
 		[]ruleset.Chain{
 			untrackedChain(), fragmentedProbeChain(), masqueradeChain(), rule.RegularChain(ChainRateLimits, nil),

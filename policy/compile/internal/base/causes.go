@@ -53,6 +53,8 @@ func CauseOf(chain string, sets []string) (cause string, ok bool) {
 		return NotOpen, true
 	case chain == chainFromPod && slices.Contains(sets, ruleset.SetLinkLocal):
 		return LinkLocal, true
+	case chain == chainOutputIngress, chain == chainForwardIngress && slices.ContainsFunc(sets, isPrefixList):
+		return NodeDeleted, true
 	}
 	cause, ok = causeOfChain[chain]
 	return cause, ok

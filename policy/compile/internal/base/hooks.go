@@ -77,8 +77,8 @@ func guardChains(outsideMesh []ruleset.Rule) []ruleset.Chain {
 	}
 }
 
-// enforcementChains returns the chains that send every forwarded packet through the client's egress policies and then
-// the server's ingress policies. These are two base chains, so that an accept in the first does not skip the second.
+// enforcementChains returns the chains that send every forwarded packet through the client's egress policies and then,
+// from IngressHookChains, through the server's ingress policies.
 // Traffic between a pod and its own node is subject only to the pod's ClusterNetworkPolicy egress rules. Packets of
 // established connections take the shortest path, which is one lookup per direction for a pod that no policy selects.
 func enforcementChains() []ruleset.Chain {
@@ -103,19 +103,6 @@ func enforcementChains() []ruleset.Chain {
 			rule.New(ruleset.ClampMSS{}),
 		}),
 		rule.RegularChain(chainEgressDispatch, append(egressDispatcher().entryRules(), rule.Goto(ruleset.ChainStampEgress))),
-		rule.BaseChain("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngressPolicies}, []ruleset.Rule{
-			rule.Jump(ruleset.ChainFastPath),
-			rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),
-			// Check that the pod's interface is unblocked before evaluating policies, although the postrouting hook
-			// checks it too. Otherwise a packet could arrive before the pod is attached, find no policies, and then
-			// pass postrouting just after the pod was attached.
-			rule.Goto(chainIngressDispatch, ruleset.ToEthernet{}, rule.InSet(ruleset.SetOpened, ruleset.OutInterface)),
-			rule.Drop(NotOpen, rule.OutInterface(veths)),
-			// Keep pods from reaching Kith's ports on other nodes. Packets between local pods skip this check, which is
-			// safe because they cannot be addressed to a node.
-			rule.Jump(chainMeshPortsForward, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
-			rule.Goto(chainIngressDispatch),
-		}),
 		rule.RegularChain(chainIngressDispatch, ingressPolicyRules()),
 		inputChain(),
 		rule.BaseChain("output", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityFilter}, []ruleset.Rule{

@@ -32,7 +32,6 @@ func ipvsChains() []ruleset.Chain {
 			dropFromBlockedPodIP(ruleset.IPSource, ruleset.SetOwn4, ruleset.SetMesh4, ruleset.SetSelf4),
 			dropFromBlockedPodIP(ruleset.IP6Source, ruleset.SetOwn6, ruleset.SetMesh6, ruleset.SetSelf6),
 		}),
-		rule.BaseChain("output_ingress", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityIngressPolicies}, []ruleset.Rule{rule.Goto(chainIPVSIngress, ruleset.Arrived{}, rule.OutInterface(VethPrefix+"*"))}),
 		rule.RegularChain(chainIPVSIngress, append([]ruleset.Rule{
 			rule.Accept(ruleset.Direction{Of: ruleset.Reply}),
 			rule.Drop(NotOpen, rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),

@@ -1,0 +1,111 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/nfttest"
+)
+
+// enforceWithVacated applies policies in a cluster that retains the given pod CIDRs of deleted Nodes.
+func (l *lab) enforceWithVacated(network compile.Network, vacated []netip.Prefix, policies ...policy.Policy) {
+	cluster := l.cluster()
+	network.Vacated = vacated
+	nfttest.Reconcile(l, l.table, compile.Compile(compile.Input{
+		Pods: cluster.Pods, Namespaces: cluster.Namespaces, Attachments: l.attachments(), Network: network, Policies: policies,
+	}))
+	l.resumeFastPath()
+}
+
+// addServiceForAllClients translates a Service's address for forwarded and for local clients, as kube-proxy does.
+func (l *lab) addServiceForAllClients(service, server netip.AddrPort) {
+	for name, hook := range map[string]*nftables.ChainHook{"forwarded": nftables.ChainHookPrerouting, "local": nftables.ChainHookOutput} {
+		nat := l.addForeignChain(name, nftables.ChainTypeNAT, hook, -100)
+		nat.addDNAT(identity.TCP, service, server)
+		must(l, "add a Service", nat.conn.Flush())
+	}
+}
+
+func (l *lab) dialError(from endpoint, to netip.AddrPort, timeout time.Duration) (err error) {
+	kithtest.Inside(l.TB, from.ns, func() {
+		var conn net.Conn
+		if conn, err = net.DialTimeout("tcp", to.String(), timeout); err == nil {
+			conn.Close()
+		}
+	})
+	return err
+}
+
+//kith:guest
+func TestSYNForDeletedNodeIsRefused(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		vacated := kithtest.Prefixes("10.244.3.0/24", "fd00:3::/64")
+		l.addRoute(l.router, underlayLink, vacated[family], externalIPs[family]) // in place of a default route
+		server := netip.AddrPortFrom(vacated[family].Addr().Next(), 80)
+		nodePort := netip.AddrPortFrom(localNodeIPs[family], firstNodePort)
+		l.addServiceForAllClients(nodePort, server)
+		l.enforceWithVacated(l.network(), vacated,
+			isolatingPolicy("pod1", policy.Egress, policy.Rule{AllPeers: true, AllPorts: true}), isolatingPolicy("pod1", policy.Ingress),
+			isolatingPolicy("pod2", policy.Egress))
+		requireRefusals := func(from endpoint, to netip.AddrPort) {
+			for range 30 { // more than the kernel's burst of ICMP errors
+				if err := l.dialError(from, to, longTimeout); !errors.Is(err, unix.ECONNREFUSED) {
+					t.Fatalf("from %s: got %v, want a refusal", from.name, err)
+				}
+			}
+		}
+		for _, from := range []endpoint{l.pods[0].endpoint, l.pods[1].endpoint, l.router.endpoint} {
+			requireRefusals(from, server)
+			requireRefusals(from, nodePort)
+		}
+		requireRefusals(l.outside.endpoint, nodePort)
+		if err := l.dialError(l.pods[2].endpoint, server, shortTimeout); errors.Is(err, unix.ECONNREFUSED) {
+			t.Error("got a refusal for a pod whose policy denies the connection, want silence")
+		}
+	})
+}
+
+// TestLivePodsInPodCIDRsOfDeletedNodesAreNotRefused dials through a Service, for which the output hook does not see the
+// interface that leads to the pod.
+func TestLivePodsInPodCIDRsOfDeletedNodesAreNotRefused(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		renumbered := l.network()
+		renumbered.Nodes[0].PodCIDRs = kithtest.Prefixes("10.244.3.0/24", "fd00:3::/64")
+		for i, c := range []struct {
+			name    string
+			network compile.Network
+			vacated []netip.Prefix
+			server  endpoint
+		}{
+			{"a new Node has a part of the range", l.network(), kithtest.Prefixes("10.244.2.0/23", "fd00:2::/63"), l.remotePods[0]},
+			{"this node has another pod CIDR", renumbered, localPodCIDRs, l.pods[1].endpoint},
+		} {
+			server := netip.AddrPortFrom(c.server.addresses[family], 90)
+			kithtest.Inside(t, c.server.ns, func() {
+				listener, err := net.Listen("tcp", server.String())
+				must(t, "listen", err)
+				t.Cleanup(func() { listener.Close() })
+			})
+			dialed := netip.AddrPortFrom(externalIPs[family], uint16(80+i))
+			l.addServiceForAllClients(dialed, server)
+			l.enforceWithVacated(c.network, c.vacated)
+			if err := l.dialError(l.router.endpoint, dialed, longTimeout); err != nil {
+				t.Errorf("%s: got %v, want a connection", c.name, err)
+			}
+		}
+	})
+}
