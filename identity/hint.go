@@ -107,6 +107,9 @@ func (t *Table) Released(a netip.Addr) bool {
 	return known && !w.settled && w.pod == Pin{} && t.Lookup(a) == nil
 }
 
+// Announced reports whether the stored hint for an IP assigns it to a pod, which the table may not have yet.
+func (t *Table) Announced(a netip.Addr) bool { return t.hintByAddress[a].pod != Pin{} }
+
 // DropHints is ExpireHints for a table whose pods are current.
 func (t *Table) DropHints(now time.Time) { t.ExpireHints(now, now) }
 

@@ -32,6 +32,15 @@ func (t *Table) At(a netip.Addr) (Pod, bool) {
 	return p, known && t.Lookup(a) != nil
 }
 
+// NodeAt returns the node of the pod that has an IP according to statuses and hints, and whether there is such a pod.
+func (t *Table) NodeAt(a netip.Addr) (string, bool) {
+	owner := t.owner(a)
+	if owner == nil {
+		return "", false
+	}
+	return owner.node.Value(), true
+}
+
 // SameLabels reports whether the table has p with the same UID, labels and named ports.
 func (t *Table) SameLabels(p Pod) bool {
 	r := t.pods[p.Key()]

@@ -73,3 +73,13 @@ func (s *Screen) Doubted() []Pod {
 	slices.SortFunc(out, func(a, b Pod) int { return cmp.Compare(a.Key().String(), b.Key().String()) })
 	return out
 }
+
+// Unverified returns the IPs that are rejected because their pod's node has no known pod CIDRs, as after its deletion.
+func (s *Screen) Unverified() (ips []netip.Addr) {
+	for _, p := range s.rejectedPods {
+		if p.Node != "" && len(s.podCIDRs[p.Node]) == 0 {
+			ips = append(ips, p.Addresses...)
+		}
+	}
+	return ips
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -21,6 +22,15 @@ func (c *Compiler) Opened(name string) bool {
 // Claimed reports whether the API server assigns any of the attachment's IPs to another pod.
 func (c *Compiler) Claimed(a Attachment) bool {
 	return slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return c.identities.Claimed(addr, a.Pod) })
+}
+
+// Announced reports whether another node has announced that a pod has the IP. The Compiler may not have that pod yet.
+func (c *Compiler) Announced(a netip.Addr) bool { return c.identities.Announced(a) }
+
+// Stranded reports whether a pod has the IP although its Node is deleted, or no longer has the IP in its pod CIDRs.
+func (c *Compiler) Stranded(a netip.Addr) bool {
+	node, hasPod := c.identities.NodeAt(a)
+	return hasPod && !slices.ContainsFunc(c.network.current.Nodes, func(n policy.Node) bool { return n.Name == node && supernet.AnyContains(n.PodCIDRs, a) })
 }
 
 // Assignments returns a view of which pod has each IP. It must not be used concurrently with the Compiler.

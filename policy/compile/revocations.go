@@ -22,6 +22,8 @@ type Revocations struct {
 	Orphaned []netip.Addr
 	// Replaced has the IPs that other nodes' pods have given up for new ones, even if the ruleset did not change.
 	Replaced []netip.Addr
+	// Vacated has the pod CIDRs that were added to Network.Vacated, even if the ruleset did not change.
+	Vacated []netip.Prefix
 }
 
 // revocationLog holds the revocations of the next Commit, and of the last one.
@@ -29,7 +31,7 @@ type revocationLog struct{ pending, committed Revocations }
 
 func (l *revocationLog) commit(t ruleset.Transaction) {
 	if t.Empty() {
-		l.pending = Revocations{Replaced: l.pending.Replaced}
+		l.pending = Revocations{Replaced: l.pending.Replaced, Vacated: l.pending.Vacated}
 	}
 	l.committed, l.pending = l.pending, Revocations{}
 }
@@ -50,6 +52,25 @@ func (c *Compiler) noteRevocations(changes identity.Changes, oldPolicies map[pol
 	}
 	r.Orphaned = c.appendRemote(r.Orphaned, changes.Orphaned)
 	r.Replaced = c.appendRemote(r.Replaced, changes.Replaced)
+}
+
+// noteVacated records the pod CIDRs that lose their Node with the next network. It omits those of another CNI plugin,
+// which may use any of their IPs for the node itself.
+func (c *Compiler) noteVacated(next Network) {
+	old, isSkipped := c.network.current, map[netip.Prefix]bool{}
+	for _, cidr := range old.Vacated {
+		isSkipped[cidr] = true
+	}
+	for _, n := range old.Nodes {
+		for _, cidr := range n.PodCIDRs {
+			isSkipped[cidr] = slices.Contains(old.Exceptions.PreviousNodes, n.Name)
+		}
+	}
+	for _, cidr := range next.Vacated {
+		if !isSkipped[cidr] {
+			c.revocations.pending.Vacated = append(c.revocations.pending.Vacated, cidr)
+		}
+	}
 }
 
 // subjectsOfChanges returns the IPs of the local pods whose policies have changed, or that other policies select now.

@@ -77,7 +77,10 @@ func (c *Compiler) DeleteAttachment(name string) { c.attachments.delete(name) }
 func (c *Compiler) ReplaceAttachments(all []Attachment) { c.attachments.replace(all) }
 
 // SetNetwork replaces the node addresses and settings from which the anti-spoofing and NAT chains are built.
-func (c *Compiler) SetNetwork(n Network) { c.network.set(n) }
+func (c *Compiler) SetNetwork(n Network) {
+	c.noteVacated(n)
+	c.network.set(n)
+}
 
 // SetRate limits the new connections per second of each local pod. Zero means unlimited.
 func (c *Compiler) SetRate(perPod uint32) { c.limits.setPerPod(perPod) }

@@ -52,6 +52,12 @@ func (pi *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
 	}
 }
 
+func (pi *podIPFilter) unverifiedIPs() []netip.Addr {
+	pi.mu.Lock()
+	defer pi.mu.Unlock()
+	return pi.filter.Unverified()
+}
+
 // maxReportedPods limits how many pods with untrusted IPs Problems lists, so that a user cannot flood the status by
 // creating many such pods.
 const maxReportedPods = 8

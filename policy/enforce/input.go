@@ -166,3 +166,9 @@ func (in *Input) Problems() []string { return agentapi.ProblemTexts(in.Diagnosti
 func (in *Input) Diagnostics() []agentapi.Problem {
 	return slices.Concat(in.ipFilter.Problems(), in.barrier.Problems(), in.invalidModes.Problems())
 }
+
+// WithheldIPs returns the IPs that pods' statuses list, and that the compiler may lack: those of deferred pods, and those
+// of pods whose Node is missing.
+func (in *Input) WithheldIPs() []netip.Addr {
+	return slices.Concat(in.barrier.deferredIPs(), in.ipFilter.unverifiedIPs())
+}

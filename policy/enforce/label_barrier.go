@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -101,6 +102,20 @@ func (b *labelBarrier) hasDeferred(pod identity.PodKey) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.defers(keyOfPod(pod)) || b.defers(keyOfNamespace(namespaceKey, pod.Namespace))
+}
+
+// deferredIPs returns the IPs in the statuses of the pods that have a deferred change.
+func (b *labelBarrier) deferredIPs() (ips []netip.Addr) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, all := range b.allDeferred() {
+		for _, c := range all {
+			if c.pod != nil {
+				ips = append(ips, c.pod.Addresses...)
+			}
+		}
+	}
+	return ips
 }
 
 func (b *labelBarrier) defers(k objectKey) bool {

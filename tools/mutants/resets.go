@@ -3,7 +3,7 @@ package main
 // resetMutants returns faults that remove a guard or a limit of connection resets.
 func resetMutants() []mutant {
 	const agent, controller = "./cmd/kith-agent/internal/agent", "./internal/reset/controller"
-	return []mutant{
+	return append([]mutant{
 		{
 			name: "a reset does not wait for the API server", file: "cmd/kith-agent/internal/agent/policy_resets.go",
 			right: "CatchUp: pc.catchUpPods", wrong: "CatchUp: func(context.Context, []identity.PodKey) error { return nil }",
@@ -58,6 +58,33 @@ func resetMutants() []mutant {
 			name: "a notice resets another node's connections", file: "internal/reset/controller/notices.go",
 			right: "supernet.AnyContains(m.from.PodCIDRs, n.Remote.Addr()) && ", wrong: "",
 			pkg: controller, test: "TestNoticeEndsOnlyConnectionsOfItsSender",
+		},
+	}, lostIPMutants()...)
+}
+
+// lostIPMutants returns faults in the resets that follow a reboot or the deletion of a Node.
+func lostIPMutants() []mutant {
+	const controller, lostIPs = "./internal/reset/controller", "internal/reset/controller/lost_ips.go"
+	return []mutant{
+		{
+			name: "an announced IP is vacant", file: lostIPs,
+			right: "c.Announced(a), withheld[a]", wrong: "withheld[a]",
+			pkg: controller, test: "TestConnectionToIPThatMayBeInUseIsNotReset",
+		},
+		{
+			name: "the IP of a deferred pod is vacant", file: lostIPs,
+			right: "c.Announced(a), withheld[a]", wrong: "c.Announced(a)",
+			pkg: controller, test: "TestConnectionToIPThatMayBeInUseIsNotReset",
+		},
+		{
+			name: "a pod that outlives its Node is forgotten", file: lostIPs,
+			right: "case c.Stranded(a):", wrong: "case false:",
+			pkg: controller, test: "TestPeerOfDeletedNodeIsResetAfterItsPodIsRemoved",
+		},
+		{
+			name: "a node whose own Node is deleted resets its pods' connections", file: "internal/reset/controller/rules.go",
+			right: "|| isAttached ||", wrong: "|| isAttached && false ||",
+			pkg: controller, test: "TestConnectionThatMaySurviveDeletionOfNodeIsNotReset",
 		},
 	}
 }

@@ -14,7 +14,8 @@ import (
 )
 
 // A reboot clears a node's conntrack table, so CNI DEL on that node cannot find and reset the peers of its pods. Every
-// other node therefore scans its own table for connections to the pods' former IPs, with or without policies.
+// other node therefore scans its own table for connections to the pods' former IPs, with or without policies. The
+// same applies to a deleted Node, whose machine may have been terminated without any DEL.
 const (
 	// lostScanDelay lets a rebooted node and its returning pods share a scan.
 	lostScanDelay = 15 * time.Second
@@ -39,8 +40,9 @@ type reboot struct {
 // lostIPs holds the IPs whose pod may have ended without a reset of its peers.
 type lostIPs struct {
 	replaced map[netip.Addr]bool
-	reboots  []reboot  // oldest first
-	scanAt   time.Time // for the additions since the last scan
+	vacated  []netip.Prefix // the pod CIDRs of the Nodes that were deleted since the last scan
+	reboots  []reboot       // oldest first
+	scanAt   time.Time      // for the additions since the last scan
 }
 
 // SetBoots must be called with the current boots of all other nodes, by name, whenever they change. It never blocks.
@@ -56,12 +58,13 @@ func (w *Watcher) SetBoots(boots map[string]Boot) {
 	w.boots = boots
 }
 
-func (l *lostIPs) add(replaced []netip.Addr, rebooted []Boot) {
-	if len(replaced)+len(rebooted) == 0 {
+func (l *lostIPs) add(replaced []netip.Addr, vacated []netip.Prefix, rebooted []Boot) {
+	if len(replaced)+len(vacated)+len(rebooted) == 0 {
 		return
 	}
 	l.scanAt = earlier(l.scanAt, time.Now().Add(lostScanDelay))
 	l.replaced = addAll(l.replaced, replaced)
+	l.vacated = append(l.vacated, vacated...)
 	for _, b := range rebooted {
 		l.reboots = slices.DeleteFunc(l.reboots, func(r reboot) bool { return slices.Equal(r.podCIDRs, b.PodCIDRs) })
 		l.reboots = append(l.reboots, reboot{b.PodCIDRs, time.Now().Add(lateScanDelay)})
@@ -76,10 +79,11 @@ func (l *lostIPs) nextScan() time.Time {
 	return earlier(l.scanAt, l.reboots[0].lastScan)
 }
 
-func (l *lostIPs) isEmpty() bool { return len(l.replaced)+len(l.reboots) == 0 }
+func (l *lostIPs) isEmpty() bool { return len(l.replaced)+len(l.vacated)+len(l.reboots) == 0 }
 
 func (l *lostIPs) has(a netip.Addr) bool {
-	return l.replaced[a] || slices.ContainsFunc(l.reboots, func(r reboot) bool { return supernet.AnyContains(r.podCIDRs, a) })
+	isRebooted := slices.ContainsFunc(l.reboots, func(r reboot) bool { return supernet.AnyContains(r.podCIDRs, a) })
+	return l.replaced[a] || isRebooted || supernet.AnyContains(l.vacated, a)
 }
 
 // of returns the lost IP of a conntrack entry whose other end waits, or the zero IP.
@@ -99,15 +103,35 @@ func withoutIP(ends []reset.End, a netip.Addr) []reset.End {
 
 // scanned forgets what needs no scan after the one that started at the given time.
 func (l *lostIPs) scanned(start time.Time) {
-	l.replaced, l.scanAt = nil, time.Time{}
+	l.replaced, l.vacated = nil, nil
+	l.scanAt = time.Time{}
 	l.reboots = slices.DeleteFunc(l.reboots, func(r reboot) bool { return r.lastScan.Before(start.Add(lostScanDelay)) })
 }
 
-// isVacant reports whether no pod and no node has an IP, according to attachments, statuses, announcements and Nodes.
-func isVacant(c *compile.Compiler, a netip.Addr) bool {
+// occupancy is what has become of a lost IP.
+type occupancy int
+
+const (
+	vacant   occupancy = iota
+	occupied           // by a pod or a node
+	// unsettled means that a later change decides: the IP's pod has not reached the rules yet, or has outlived its Node,
+	// which may register again.
+	unsettled
+)
+
+// occupancyOf looks an IP up in the pods' statuses, the announcements and the Nodes.
+func occupancyOf(c *compile.Compiler, a netip.Addr, withheld map[netip.Addr]bool) occupancy {
 	part := c.Part(a)
-	isOfNode := slices.ContainsFunc(part.Nodes, func(n policy.Node) bool { return slices.Contains(n.Mesh, a) || slices.Contains(n.All(), a) })
-	return !isOfNode && len(part.Pods) == 0 && !c.Claimed(compile.Attachment{Addresses: []netip.Addr{a}})
+	isNodeIP := func(n policy.Node) bool { return slices.Contains(n.Mesh, a) || slices.Contains(n.All(), a) }
+	switch {
+	case c.Stranded(a):
+		return unsettled
+	case len(part.Pods) > 0, slices.ContainsFunc(part.Nodes, isNodeIP), c.Claimed(compile.Attachment{Addresses: []netip.Addr{a}}):
+		return occupied
+	case c.Announced(a), withheld[a]:
+		return unsettled
+	}
+	return vacant
 }
 
 // addAll adds IPs to a set, which may be nil, and returns the set.

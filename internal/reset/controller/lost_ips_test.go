@@ -19,6 +19,18 @@ func (n *watchedNode) bootPeer(id string) {
 func (n *watchedNode) rebootPeer() { n.bootPeer("first"); n.bootPeer("second") }
 func (n *watchedNode) moveWeb()    { n.putPod(webPod("web", remoteIP.Next())) }
 
+// announce assigns remoteIP to a pod that the compiler lacks.
+func (n *watchedNode) announce() {
+	pod := identity.Pin{Pod: identity.PodKey{Namespace: "shop", Name: "next"}, UID: "next"}
+	n.change(func(c *compile.Compiler) {
+		c.Hint(identity.Hint{Pin: pod, Node: "n2", Addresses: []netip.Addr{remoteIP}, Sequence: 2, Until: time.Now().Add(time.Minute)})
+	})
+}
+
+func (n *watchedNode) withhold(ips ...netip.Addr) {
+	n.change(func(*compile.Compiler) { n.withheld = ips })
+}
+
 // withAndWithoutPolicy runs each event on a node whose pod has a policy, and on one without policies.
 func withAndWithoutPolicy(events map[string]func(*watchedNode)) map[string]func(*watchedNode) {
 	all := map[string]func(*watchedNode){}
@@ -83,6 +95,9 @@ func TestConnectionToIPThatMayBeInUseIsNotReset(t *testing.T) {
 			n.moveWeb()
 			n.putPod(identity.Pod{Namespace: "new", Name: "next", Addresses: []netip.Addr{remoteIP}})
 		},
+		"announced IP":      func(n *watchedNode) { n.moveWeb(); n.announce() },
+		"announced in time": func(n *watchedNode) { n.moveWeb(); time.Sleep(lostScanDelay + lostDelay - time.Second); n.announce() },
+		"labels that wait longer than the announcement": func(n *watchedNode) { n.moveWeb(); n.withhold(remoteIP) },
 		"mesh IP": func(n *watchedNode) { n.table.set(established(remoteMeshIP, unlistedIP)); n.rebootPeer() },
 		"peer has the FIN": func(n *watchedNode) {
 			n.table.set(func(c conntrack.Connection) conntrack.Connection { c.ClientClosedFirst = true; return c }(established(remoteIP, localIP)))

@@ -36,6 +36,8 @@ type Rules struct {
 	Enforcer Enforcer
 	// LabelsWait reports whether a label change of a pod or its namespace is not applied yet.
 	LabelsWait func(identity.PodKey) bool
+	// WithheldIPs returns the IPs that pods' statuses list, and that the enforcer may lack.
+	WithheldIPs func() []netip.Addr
 	// OwnIPs returns the IPs of the node's interfaces.
 	OwnIPs func() ([]netip.Addr, error)
 	// Look calls its argument with the kernel's nftables table, which has the IPs of domain rules.
@@ -118,14 +120,21 @@ func (e *evaluation) knowsAllowed(f policy.Flow) bool {
 	return isKnown && known.verdict == reset.Allowed
 }
 
-// checkLostIPs treats the connections whose lost IP is in use like any other.
+// checkLostIPs updates the occupancy of each lost IP, and treats the connections whose IP is in use like any other.
 func (e *evaluation) checkLostIPs(ctx context.Context, all []*denial) error {
 	if !slices.ContainsFunc(all, (*denial).isLost) {
 		return nil
 	}
 	return e.ask(ctx, func(c *compile.Compiler) {
+		attached, withheld := c.AttachedIPs(), addAll(nil, e.WithheldIPs())
 		for _, d := range all {
-			if d.isLost() && !isVacant(c, d.lostIP) {
+			if !d.isLost() {
+				continue
+			}
+			// If this node's own Node is deleted, its pods and its mesh IP keep their local connections.
+			_, isAttached := attached[d.lostIP]
+			d.occupancy = occupancyOf(c, d.lostIP, withheld)
+			if d.occupancy == occupied || isAttached || e.ownIPs[d.lostIP] {
 				d.lostIP, d.due = netip.Addr{}, time.Time{}
 			}
 		}

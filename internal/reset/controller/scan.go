@@ -69,7 +69,11 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 	hasSubjects := slices.Contains(slices.Collect(maps.Values(subjects)), true)
 	isLossDue := !w.lost.isEmpty() && !w.lost.nextScan().After(start)
 	if err == nil && (isLossDue || hasSubjects && (!w.scanAt.IsZero() || len(abandoned) > 0)) {
-		err = w.scan(ctx, subjects, abandoned)
+		lost := w.lost
+		if !isLossDue {
+			lost.vacated = nil // the deletion of a Node is also a revocation, whose scan must not shorten its time to return
+		}
+		err = w.scan(ctx, subjects, abandoned, lost)
 		w.scanPausedUntil = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
 	}
 	if err != nil && !errors.Is(err, conntrack.ErrAbsent) { // the conntrack limiter reports an absent table
@@ -83,7 +87,7 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 	return nil
 }
 
-func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]bool) error {
+func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]bool, lost lostIPs) error {
 	e, err := w.Rules.newEvaluation()
 	e.learned = map[string]learnedSet{}
 	var batch []*denial
@@ -100,7 +104,7 @@ func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]b
 		batch = batch[:0]
 	}
 	dumpErr := w.Conntrack.Each(func(c conntrack.Connection, name func() conntrack.Name) {
-		f, lostIP := reset.FlowOf(c), w.lost.of(c)
+		f, lostIP := reset.FlowOf(c), lost.of(c)
 		isAbandoned := abandoned[c.Opener] || abandoned[c.Answerer]
 		mayBeDenied := (subjects[c.Opener] || subjects[c.Answerer]) && (w.toScan.has(c) || isAbandoned) && !e.knowsAllowed(f)
 		if !mayBeDenied && !lostIP.IsValid() {
@@ -133,14 +137,12 @@ func (w *Watcher) record(d *denial) bool {
 		d.isAbandoned = d.isAbandoned || old.isAbandoned
 		if old.isLost() {
 			d.lostIP, d.lostSince = old.lostIP, old.lostSince
+			d.occupancy = old.occupancy
 		}
 	} else if len(w.denials) >= maxDenials {
 		return false
 	}
 	d.seen = time.Now()
-	if d.isLost() && d.lostSince.IsZero() {
-		d.lostSince, d.due = d.seen, d.seen.Add(lostDelay)
-	}
 	if w.scanAt.IsZero() { // no revocation has caused this scan
 		since = d.seen
 	}

@@ -50,7 +50,7 @@ type WatcherOptions struct {
 }
 
 // Watcher finds the open TCP connections that this node's policies deny, and ends those that stay denied. It also ends
-// the connections to IPs that another node has lost in a reboot.
+// the connections to IPs that another node has lost in a reboot, or with its Node.
 type Watcher struct {
 	WatcherOptions
 	wakeup chan struct{}
@@ -79,6 +79,7 @@ type events struct {
 	orphaned, replaced []netip.Addr
 	written            bool
 	deleted            []netip.Addr
+	vacated            []netip.Prefix
 	rebooted           []Boot
 }
 
@@ -91,10 +92,11 @@ type denial struct {
 	ends        []reset.End     // the ends that wait
 	isAbandoned bool            // the peer's pod was deleted at least Watcher.Delay ago
 	mayBeGone   bool            // the peer had no identity when it was found, and its deletion may have gone unseen
-	lostIP      netip.Addr      // the IP of one end, if it is in Watcher.lost and has been vacant since lostSince
-	lostSince   time.Time
-	seen        time.Time // when a scan last found the entry
-	due         time.Time // when to end the connection; zero while its denial may end by itself
+	lostIP      netip.Addr      // the IP of one end, if a scan found it in Watcher.lost and it is not occupied
+	occupancy   occupancy       // of lostIP
+	lostSince   time.Time       // since when lostIP has been vacant; zero if it is not
+	seen        time.Time       // when a scan last found the entry
+	due         time.Time       // when to end the connection; zero while its denial may end by itself
 }
 
 // confirmation is the result of CatchUp for the denials that were due at a time.
@@ -113,7 +115,7 @@ func (w *Watcher) Committed(r compile.Revocations) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	revokes := r.Rules && (!r.Limited || len(r.Affected) > 0)
-	if w.isIdle && !revokes && len(r.Orphaned)+len(r.Replaced) == 0 {
+	if w.isIdle && !revokes && len(r.Orphaned)+len(r.Replaced)+len(r.Vacated) == 0 {
 		return
 	}
 	w.events.written = true
@@ -123,6 +125,7 @@ func (w *Watcher) Committed(r compile.Revocations) {
 	}
 	w.events.orphaned = append(w.events.orphaned, r.Orphaned...)
 	w.events.replaced = append(w.events.replaced, r.Replaced...)
+	w.events.vacated = append(w.events.vacated, r.Vacated...)
 	task.Wake(w.wakeup)
 }
 
@@ -201,7 +204,7 @@ func (w *Watcher) takeEvents() []netip.Addr {
 	for _, a := range e.orphaned {
 		w.orphans[a] = time.Now().Add(w.Delay)
 	}
-	w.lost.add(e.replaced, e.rebooted)
+	w.lost.add(e.replaced, e.vacated, e.rebooted)
 	return e.deleted
 }
 
@@ -238,7 +241,12 @@ func (w *Watcher) review(ctx context.Context, confirmed time.Time) error {
 // schedule starts or stops the delay of a connection, according to the verdict that it has had since a time.
 func (w *Watcher) schedule(d *denial, since time.Time) {
 	switch {
-	case d.isLost(): // record has started the delay
+	case d.isLost() && d.occupancy == unsettled:
+		d.lostSince, d.due = time.Time{}, time.Time{}
+	case d.isLost():
+		if d.lostSince.IsZero() {
+			d.lostSince, d.due = time.Now(), time.Now().Add(lostDelay)
+		}
 	case d.verdict == reset.Denied:
 		d.due = earlier(d.due, since.Add(w.Delay))
 	case d.verdict == reset.PeerUnknown && d.isAbandoned:

@@ -102,6 +102,7 @@ type watchedNode struct {
 	compiler   *compile.Compiler
 	lagging    []policy.Policy // the API server has them, and the watch delivers them only when it must catch up
 	learned    []ruleset.ElementChange
+	withheld   []netip.Addr
 }
 
 func webPod(app string, addresses ...netip.Addr) identity.Pod {
@@ -116,13 +117,22 @@ func admitting(app string) policy.Policy {
 	}
 }
 
+// networkWithPeer returns two nodes, of which the named one has remoteIP.
+func networkWithPeer(name string) compile.Network {
+	return compile.Network{Node: "n1", Nodes: []policy.Node{
+		{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")},
+		{Name: name, PodCIDRs: kithtest.Prefixes("10.244.2.0/24"), Mesh: []netip.Addr{remoteMeshIP}},
+	}}
+}
+
 func startWatchedNode(t *testing.T) *watchedNode {
 	n := startWithPeer(t, webPod("web", remoteIP))
 	time.Sleep(time.Minute)
 	return n
 }
 
-func startWithPeer(t *testing.T, peer identity.Pod) *watchedNode {
+// newWatchedNode returns a running node whose compiler is empty.
+func newWatchedNode(t *testing.T) *watchedNode {
 	n := &watchedNode{compiler: compile.NewCompiler()}
 	n.Watcher = NewWatcher(WatcherOptions{
 		Log: slog.New(slog.DiscardHandler), Delay: testDelay, Conntrack: &n.table, CatchUp: n.catchUp,
@@ -134,19 +144,22 @@ func startWithPeer(t *testing.T, peer identity.Pod) *watchedNode {
 				}
 				return n.labelsWait.Load()
 			},
-			OwnIPs: func() ([]netip.Addr, error) { return []netip.Addr{unlistedIP}, nil },
+			WithheldIPs: func() []netip.Addr { return n.withheld },
+			OwnIPs:      func() ([]netip.Addr, error) { return []netip.Addr{unlistedIP}, nil },
 		},
 		PodsConfirmed: func() time.Time { return map[bool]time.Time{false: time.Now()}[n.podsStale.Load()] },
 		IsProxied:     func(reset.Socket) bool { return n.hasProxy.Load() },
 		Reset:         func(_ reset.Cause, ends []reset.End) { n.resetEnds.Add(int32(len(ends))) },
 	})
 	go n.Run(t.Context())
+	return n
+}
+
+func startWithPeer(t *testing.T, peer identity.Pod) *watchedNode {
+	n := newWatchedNode(t)
 	n.table.set(established(remoteIP, localIP))
 	n.change(func(c *compile.Compiler) {
-		c.SetNetwork(compile.Network{Node: "n1", Nodes: []policy.Node{
-			{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")},
-			{Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24"), Mesh: []netip.Addr{remoteMeshIP}},
-		}})
+		c.SetNetwork(networkWithPeer("n2"))
 		c.PutNamespace(identity.Namespace{Name: "shop"})
 		c.PutPod(identity.Pod{Namespace: "shop", Name: "db", UID: "db"})
 		c.PutAttachment(compile.Attachment{Pod: identity.PodKey{Namespace: "shop", Name: "db"}, Interface: "kith-0000000001", Addresses: []netip.Addr{localIP}})

@@ -53,7 +53,9 @@ func TestRebootResetsPeersOnlyIfTheNodeUsesKith(t *testing.T) {
 						Opener: client.Addr(), Answerer: server.Addr(), Client: client, SeenClient: client, Dialed: server, Server: server,
 						Class: conntrack.Class{Protocol: 6, State: 3},
 					}},
-					Rules:     resetcontroller.Rules{Enforcer: a.policy.enforcer, OwnIPs: func() ([]netip.Addr, error) { return nil, nil }},
+					Rules: resetcontroller.Rules{
+						Enforcer: a.policy.enforcer, WithheldIPs: a.policy.input.WithheldIPs, OwnIPs: func() ([]netip.Addr, error) { return nil, nil },
+					},
 					CatchUp:   func(context.Context, []identity.PodKey) error { return nil },
 					IsProxied: func(reset.Socket) bool { return false },
 					Reset:     func(_ reset.Cause, ends []reset.End) { isReset.CompareAndSwap(false, len(ends) > 0) },

@@ -49,7 +49,7 @@ func (pc *policyComponent) wireResets() {
 		Log: pc.log, Delay: pc.cfg.Connections.ResetAfter, Conntrack: pc.conntrack,
 		Rules: resetcontroller.Rules{
 			Enforcer: pc.enforcer, LabelsWait: pc.input.LabelsWait, OwnIPs: pc.conntrack.Own,
-			Look: withKernelTable, Learned: pc.learnedElements,
+			WithheldIPs: pc.input.WithheldIPs, Look: withKernelTable, Learned: pc.learnedElements,
 		},
 		CatchUp: pc.catchUpPods, IsProxied: isProxied, Reset: pc.resets.Reset,
 		PodsConfirmed: pc.podsConfirmed,

@@ -138,6 +138,31 @@ func TestResetWaitsForDeferredLabels(t *testing.T) {
 	}
 }
 
+func TestResetWaitsForPodsThatTheRulesLack(t *testing.T) {
+	ip := clientIP(simulatedClients)
+	for name, withhold := range map[string]func(*apiSimulation){
+		"late policies": func(s *apiSimulation) { s.answer(only(outcome{delayed: 5 * time.Second}, smallQuery)) },
+		"missing Node": func(s *apiSimulation) {
+			s.policy.input.Network(compile.Network{Node: "n1", Nodes: s.network.Nodes[:1]}, func(netip.Prefix) bool { return true })
+		},
+	} {
+		simulateAPI(t, name, func(s *apiSimulation) {
+			s.allow("server", 1, 0)
+			s.startAgentWithResets()
+			withhold(s)
+			s.putClient(simulatedClients, 1)
+			withheld := s.policy.denialWatcher.Rules.WithheldIPs
+			if time.Sleep(time.Second); !slices.Contains(withheld(), ip) {
+				s.Errorf("got the withheld IPs %v, want the new pod's %s", withheld(), ip)
+			}
+			s.policy.input.Network(s.network, func(netip.Prefix) bool { return true })
+			if time.Sleep(time.Minute); len(withheld()) > 0 {
+				s.Errorf("got the withheld IPs %v after the wait, want none", withheld())
+			}
+		})
+	}
+}
+
 func TestResetAfterOffDisablesEachSourceOfResets(t *testing.T) {
 	for name, isActive := range map[string]func(*testing.T, *agent) bool{
 		"denials": func(_ *testing.T, a *agent) bool {

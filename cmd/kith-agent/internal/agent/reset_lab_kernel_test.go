@@ -79,7 +79,7 @@ func (l resetLab) start(n, other *resetNode) {
 		Log: log, Delay: time.Second, Conntrack: table, IsProxied: isProxied, Reset: n.sender.Reset, PodsConfirmed: time.Now,
 		Rules: resetcontroller.Rules{
 			Enforcer: n.enforcer, LabelsWait: func(identity.PodKey) bool { return false }, OwnIPs: table.Own,
-			Look: withKernelTable, Learned: n.table.SetWriter().Remaining,
+			WithheldIPs: func() []netip.Addr { return nil }, Look: withKernelTable, Learned: n.table.SetWriter().Remaining,
 		},
 		CatchUp: func(context.Context, []identity.PodKey) error { return nil },
 	})
