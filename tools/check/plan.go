@@ -131,7 +131,7 @@ func e2eStages() []stage {
 		e2eStage("conformance", "the ClusterNetworkPolicy conformance suite", "./internal/conformance"),
 		e2eStage("sig-network", "Kubernetes' networking specs, with and without node encryption", "./internal/signetwork"),
 		e2eStage("faults", "seeded random faults", "./internal/faults"),
-		e2eStage("ends", "what applications see when a pod ends, a node reboots or a policy denies connections, with Kith and on a plain routed network", "./internal/ends"),
+		e2eStage("ends", "what applications see when a pod ends, a node reboots or is deleted, or a policy denies connections, with Kith and on a plain routed network", "./internal/ends"),
 		e2eStage("ipv6", "an IPv6-only cluster", "./internal/ipv6"),
 		e2eStage("why-services", "kith why against real connections, for each kind of client and Service, with both kube-proxy modes", "./internal/whyservices"),
 		e2eStage("dual-stack", "a conversion to dual stack", "./internal/dualstack"),

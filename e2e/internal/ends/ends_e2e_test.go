@@ -30,11 +30,11 @@ func TestApplicationsLearnOfEndedConnections(t *testing.T) {
 	c.Must(c.InstallKith(t.Context()))
 	c.CLI.RequestTimeout = time.Minute
 	c.Step("without policies", func(c *fixture.Cluster) {
-		runWithCapture(c, Scenario{Events: EventsWithoutPolicies(), Node: 1})
+		runWithCapture(c, Scenario{Events: EventsWithoutPolicies(), Node: 1}.Run)
 		checkResetsAreReported(c, 1, "pod-deleted")
 	})
 	c.Step("with policies", func(c *fixture.Cluster) {
-		runWithCapture(c, Scenario{Events: EventsWithPolicies(), Node: 1})
+		runWithCapture(c, Scenario{Events: EventsWithPolicies(), Node: 1}.Run)
 		checkResetsAreReported(c, 1, "denied")
 	})
 	step := loadDebian(c, Scenario{}, "haproxy", "redis-server", "postgresql-"+postgresVersion)
@@ -48,7 +48,7 @@ func TestApplicationsLearnOfEndedConnections(t *testing.T) {
 		c.AwaitKith("status", 0, "2 of 2 also encrypt traffic to node IPs")
 		run := func(events []Event) func(*fixture.Cluster) {
 			return func(c *fixture.Cluster) {
-				runWithCapture(c, Scenario{Events: events, Node: 1, ResetAfter: resetAfter, Gateway: true})
+				runWithCapture(c, Scenario{Events: events, Node: 1, ResetAfter: resetAfter, Gateway: true}.Run)
 			}
 		}
 		c.Step("without policies", run(EventsWithoutPolicies()))
@@ -59,7 +59,7 @@ func TestApplicationsLearnOfEndedConnections(t *testing.T) {
 }
 
 // runWithCapture also checks that no probe or reset with a pod's IP crosses the underlay unencrypted.
-func runWithCapture(c *fixture.Cluster, s Scenario) {
+func runWithCapture(c *fixture.Cluster, scenario func(*fixture.Cluster)) {
 	capture, err := c.Capture()
 	c.Must(err)
 	defer func() {
@@ -69,7 +69,7 @@ func runWithCapture(c *fixture.Cluster, s Scenario) {
 			c.T.Errorf("%v\n%s", err, seen)
 		}
 	}()
-	s.Run(c)
+	scenario(c)
 }
 
 func checkResetsAreReported(c *fixture.Cluster, node int, cause string) {
