@@ -106,6 +106,24 @@ func TestLaterCIStagesRepeatNoTestOfPrecheck(t *testing.T) {
 	}
 }
 
+func TestCIRunsNoraceTestsOnlyWithoutTheRaceDetector(t *testing.T) {
+	ci, marked := mustSelect(t, quickPlan+" "+extendedPlan), 0
+	for _, f := range mustFindTestFiles(t, os.DirFS("../..")) {
+		for _, test := range f.tests {
+			if !f.hasDirective(test, "norace") {
+				continue
+			}
+			marked++
+			if got := stageNames(stagesOf(ci, f, test)); !slices.Equal(got, []string{"unit:quick"}) {
+				t.Errorf("got %s in %q, want it only in unit:quick", test, got)
+			}
+		}
+	}
+	if marked == 0 {
+		t.Error("got no test with //kith:norace, want some")
+	}
+}
+
 // TestKernelPartsShareNoTest compares names, because go test selects a name in all packages.
 func TestKernelPartsShareNoTest(t *testing.T) {
 	files, parts := mustFindTestFiles(t, os.DirFS("../..")), mustSelect(t, "kernel")

@@ -98,7 +98,7 @@ func hostStages() []stage {
 			{packages: []string{"./internal/repocheck"}, flags: uncached},
 		}},
 		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", needs: gcc(), tests: []goTest{
-			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, race: true},
+			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "norace", race: true},
 			{module: "tools", packages: all, exceptNames: mutantListTests, flags: uncached},
 			{module: "e2e", packages: all, flags: uncached},
 		}},
