@@ -44,6 +44,16 @@ type Pod struct {
 	ProbeRates map[uint16]float64
 }
 
+// hasName reports whether p has the namespace and name of the runtime's pod.
+func (p Pod) hasName(pod cni.Pod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name }
+
+// Is reports whether p is the pod that the runtime names, and not another with the same name. The name decides if the
+// runtime passes no UID, and for a static pod, whose mirror pod has a UID of its own.
+func (p Pod) Is(pod cni.Pod) bool {
+	hasComparableUID := pod.UID != "" && !isStaticPod(pod)
+	return p.hasName(pod) && (!hasComparableUID || p.UID == pod.UID)
+}
+
 // Node is a snapshot of the local node's pods and attachments.
 type Node struct {
 	Pods        []Pod
@@ -204,7 +214,7 @@ func (n Node) outsideCIDRProblems() []agentapi.Problem {
 func isStaticPod(p cni.Pod) bool { return len(p.UID) == 32 && !strings.Contains(p.UID, "-") }
 
 func containsPod(pods []Pod, pod cni.Pod) bool {
-	return slices.ContainsFunc(pods, func(p Pod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name })
+	return slices.ContainsFunc(pods, func(p Pod) bool { return p.Is(pod) })
 }
 
 func podObjectName(namespace, name string) string { return "pod " + namespace + "/" + name }

@@ -78,7 +78,10 @@ func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem 
 		// The ADD of a pod that was deleted meanwhile also times out, but the kubelet does not retry it. So a pod that
 		// is missing from the API is reported only if it is static or has had several attempts.
 		wanted := inAPI || isStaticPod(pod) || a.failures+a.running > 1
+		hasSuccessor := !inAPI && slices.ContainsFunc(listed, func(other Pod) bool { return other.hasName(pod) })
 		switch {
+		case hasSuccessor: // the problem would name the successor
+			continue
 		case !wanted || !a.runningOrRecentlyFailed(now):
 			continue
 		case a.lastErr != nil && now.Sub(a.firstStart) >= grace:

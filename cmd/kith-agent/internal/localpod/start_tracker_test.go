@@ -76,3 +76,26 @@ func TestStaticPodWithoutAMirrorPodIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedAddOfForceDeletedPodIsNotReportedForItsSuccessor(t *testing.T) {
+	for _, attempts := range []int{1, 2} {
+		var tracker StartTracker
+		pod, start := cni.Pod{Namespace: "shop", Name: "db-0", UID: "old"}, time.Unix(1000, 0)
+		now := start.Add(time.Minute)
+		for range attempts {
+			tracker.Start(pod, start)
+		}
+		check := func(state string) {
+			for listedUID, want := range map[string]int{"old": 1, "new": 0} {
+				if got := tracker.Problems([]Pod{{Namespace: "shop", Name: "db-0", UID: listedUID}}, now); len(got) != want {
+					t.Errorf("%d attempts, %s, the %s pod is listed: got %v, want %d problems", attempts, state, listedUID, got, want)
+				}
+			}
+		}
+		check("hanging")
+		for range attempts {
+			tracker.Finish(pod, errors.New("timed out"), now)
+		}
+		check("failed")
+	}
+}
