@@ -1,14 +1,15 @@
 // Package hostport restores host ports whose NAT rules were deleted, for example by `nft flush ruleset`. The portmap
-// plugin writes those rules only once, during ADD, with tools of the node that the agent cannot run.
+// plugin, or CRI-O in its place, writes those rules only once per sandbox, with tools of the node that the agent cannot
+// run.
 //
 // Input: the host ports that must be forwarded. Output: equivalent rules in the table inet kith_hostports, for the host
-// ports that are missing from portmap's tables.
+// ports that are missing from the tables of portmap and CRI-O.
 //
 // Invariants:
 //   - The table exists only while it is needed.
-//   - Its chains run after portmap's, so a new pod's rules take precedence.
+//   - Its chains run after those of portmap and CRI-O, so a new pod's rules take precedence.
 //   - Nothing is written if nothing differs.
-//   - portmap's tables are only read.
+//   - The tables of portmap and CRI-O are only read.
 package hostport
 
 import (
@@ -34,8 +35,8 @@ const (
 )
 
 // Sync updates the table kith_hostports in the calling thread's network namespace, so that it has rules for the forwards
-// whose portmap rules are missing. restored is the number of host ports in the table if Sync rewrote it, and else zero.
-// needsPolling is true if portmap has rules in iptables-legacy, because the kernel sends no event when they are deleted.
+// whose original rules are missing. restored is the number of host ports in the table if Sync rewrote it, and else zero.
+// needsPolling is true if some rules are in iptables-legacy, because the kernel sends no event when they are deleted.
 func Sync(forwards []localpod.Forward) (restored int, needsPolling bool, err error) {
 	conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetReadBuffer(1 << 20) }))
 	if err != nil {
@@ -43,9 +44,11 @@ func Sync(forwards []localpod.Forward) (restored int, needsPolling bool, err err
 	}
 	defer func() { err = errors.Join(err, conn.CloseLasting()) }()
 	table := &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}
-	rules := chainReader{conn: conn, cache: map[chainKey][]string{}}
+	rules := chainReader{conn: conn, cache: map[chainKey][]string{}, crioSandboxes: map[nftables.TableFamily][]string{}}
 	current := rules.ruleComments(chainKey{table.Family, table.Name, "prerouting"})
-	notInNftables := slices.DeleteFunc(slices.Clone(forwards), rules.hasPortmapRules)
+	notInNftables := slices.DeleteFunc(slices.Clone(forwards), func(f localpod.Forward) bool {
+		return rules.hasPortmapRules(f) || rules.hasCRIORules(f)
+	})
 	if rules.err != nil {
 		return 0, false, fmt.Errorf("read the NAT rules of host ports: %w", rules.err)
 	}
@@ -64,7 +67,7 @@ func Sync(forwards []localpod.Forward) (restored int, needsPolling bool, err err
 	return len(lost), needsPolling, deleteUntranslatedFlows(lost)
 }
 
-// withoutLegacyRules returns the forwards that have no rules in iptables-legacy. It recognizes a rule by portmap's
+// withoutLegacyRules returns the forwards that have no rules in iptables-legacy. It recognizes a rule by its
 // comment, because a flush leaves the chains in place.
 func withoutLegacyRules(forwards []localpod.Forward) (lost []localpod.Forward, err error) {
 	tables := map[nftables.TableFamily][]byte{}
@@ -76,7 +79,8 @@ func withoutLegacyRules(forwards []localpod.Forward) (lost []localpod.Forward, e
 				return nil, err
 			}
 		}
-		if !bytes.Contains(tables[family], fmt.Appendf(nil, "dnat name: %q id: %q", f.Network, f.ContainerID)) {
+		hasPortmapRules := bytes.Contains(tables[family], fmt.Appendf(nil, "dnat name: %q id: %q", f.Network, f.ContainerID))
+		if !hasPortmapRules && !hasLegacyCRIORules(tables[family], f) {
 			lost = append(lost, f)
 		}
 	}
@@ -92,7 +96,9 @@ type chainKey struct {
 type chainReader struct {
 	conn  *nftables.Conn
 	cache map[chainKey][]string
-	err   error
+	// crioSandboxes caches the result of readCRIOSandboxes.
+	crioSandboxes map[nftables.TableFamily][]string
+	err           error
 }
 
 // ruleComments returns a possibly empty comment for each rule of a chain. A missing chain has no rules.
