@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -34,6 +36,8 @@ type fakeNode struct {
 	overlapCount       int
 	gateCloseErr       error
 	readyErr           error
+	availableErr       error
+	endedSandboxes     map[string]bool // by path
 }
 
 func newFakeNode() *fakeNode {
@@ -57,7 +61,7 @@ func (n *fakeNode) Release(k cni.Key) error {
 	return nil
 }
 
-func (n *fakeNode) Available() error { return nil }
+func (n *fakeNode) Available() error { return n.availableErr }
 
 func (n *fakeNode) Get(k cni.Key) (cni.Attachment, bool) {
 	n.mu.Lock()
@@ -103,8 +107,13 @@ func (l fakeLinks) Delete(_ context.Context, name string) error {
 	return nil
 }
 
-func (l fakeLinks) List(context.Context) ([]string, error) { return nil, nil }
-func (l fakeLinks) SandboxExists(string) bool              { return true }
+func (l fakeLinks) List(context.Context) ([]string, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Keys(l.links)), nil
+}
+
+func (l fakeLinks) SandboxExists(netns string) bool { return !l.endedSandboxes[netns] }
 
 type fakeConnections struct{}
 

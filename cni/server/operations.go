@@ -51,6 +51,7 @@ func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
 			return nil, err
 		}
 	}
+	s.releaseAbandoned(ctx, r)
 	deps, last := s.Deps, time.Now()
 	if s.Stepped != nil {
 		deps.Passed = func(step cni.Step) {
@@ -91,7 +92,14 @@ func (s *Server) gc(ctx context.Context, r cni.Request) (any, error) {
 		return nil, err
 	}
 	defer unlock()
-	return nil, cni.GC(ctx, s.Deps, r)
+	before := s.Deps.Records.List()
+	err = cni.GC(ctx, s.Deps, r)
+	for _, a := range before {
+		if _, kept := s.Deps.Records.Get(a.Key); !kept {
+			s.logAbout(a).Warn("the runtime's CNI GC deleted an attachment")
+		}
+	}
+	return nil, err
 }
 
 func (s *Server) status(ctx context.Context, _ cni.Request) (any, error) {

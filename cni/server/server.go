@@ -248,6 +248,10 @@ func (s *Server) logOperation(r cni.Request, elapsed time.Duration, err error) {
 	}
 }
 
+func (s *Server) logAbout(a cni.Attachment) *slog.Logger {
+	return s.Log.With("attachment", a.Key.String(), "pod", a.Pod.Namespace+"/"+a.Pod.Name, "ips", a.Addresses)
+}
+
 func writeReply(w http.ResponseWriter, result any, err *types.Error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {

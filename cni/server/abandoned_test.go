@@ -1,0 +1,77 @@
+package server
+
+import (
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/cni"
+)
+
+func TestAddReleasesOnlyAbandonedAttachments(t *testing.T) {
+	web := cni.Pod{Namespace: "ns", Name: "web", UID: "1"}
+	namesake, withoutUID := cni.Pod{Namespace: "ns", Name: "web", UID: "2"}, cni.Pod{Namespace: "ns", Name: "web"}
+	for _, tt := range []struct {
+		name           string
+		oldPod, newPod cni.Pod
+		oldInterface   string
+		state          string // any of the words sandbox, veth, locked and exhausted
+		wantReleased   bool
+	}{
+		{"earlier attempt", web, web, "eth0", "", true},
+		{"sandbox that exists", web, web, "eth0", "sandbox", false},
+		{"running sandbox without a mount", web, web, "eth0", "veth", false},
+		{"operation in progress", web, web, "eth0", "locked", false},
+		{"secondary interface", web, web, "net1", "", false},
+		{"another pod with the same name", namesake, web, "eth0", "", false},
+		{"no UIDs", withoutUID, withoutUID, "eth0", "", false},
+		{"another pod, and no free IP", cni.Pod{Name: "job"}, web, "eth0", "exhausted", true},
+		{"another running pod, and no free IP", cni.Pod{Name: "job"}, web, "eth0", "exhausted sandbox veth", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			has := func(word string) bool { return slices.Contains(strings.Fields(tt.state), word) }
+			old := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "old", IfName: tt.oldInterface}, Netns: "/old", Pod: tt.oldPod}, 1420)
+			old.Complete = true
+			n := newFakeNode()
+			n.records[old.Key] = old
+			n.endedSandboxes = map[string]bool{old.Netns: !has("sandbox")}
+			if has("veth") {
+				n.links[old.HostInterface] = true
+			}
+			if has("exhausted") {
+				n.availableErr = cni.ErrExhausted
+			}
+			s := n.newServer(0)
+			if has("locked") {
+				release, _ := s.TryHold(old.Key)
+				defer release()
+			}
+			if _, err := s.add(t.Context(), cni.Request{Key: cni.Key{ContainerID: "new", IfName: "eth0"}, Pod: tt.newPod}); err != nil {
+				t.Fatal(err)
+			}
+			if _, kept := n.Get(old.Key); kept == tt.wantReleased {
+				t.Errorf("got released %t, want %t", !kept, tt.wantReleased)
+			}
+		})
+	}
+}
+
+func TestGCLogsEachAttachmentThatItDeletes(t *testing.T) {
+	n := newFakeNode()
+	for _, name := range []string{"valid", "first", "second"} {
+		key := cni.Key{ContainerID: name, IfName: "eth0"}
+		n.records[key] = cni.NewAttachment(cni.Request{Key: key, Pod: cni.Pod{Namespace: "ns", Name: name}}, 1420)
+	}
+	var log strings.Builder
+	s := n.newServer(0)
+	s.Log = slog.New(slog.NewTextHandler(&log, nil))
+	if _, err := s.gc(t.Context(), cni.Request{Config: cni.NetConf{ValidAttachments: []cni.Key{{ContainerID: "valid", IfName: "eth0"}}}}); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]int{"valid": 0, "first": 1, "second": 1} {
+		if got := strings.Count(log.String(), "pod=ns/"+name); got != want {
+			t.Errorf("got %d lines for the pod %s, want %d:\n%s", got, name, want, &log)
+		}
+	}
+}
