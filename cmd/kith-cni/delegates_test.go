@@ -208,6 +208,7 @@ func TestDelegatesRunOnlyForPodsThatNeedThem(t *testing.T) {
 	if err := runtime.GetStatusNetworkList(t.Context(), list); err != nil {
 		t.Error(err)
 	}
+	list.DisableGC = false
 	if err := runtime.GCNetworkList(t.Context(), list, &libcni.GCArgs{}); err != nil {
 		t.Error(err)
 	}

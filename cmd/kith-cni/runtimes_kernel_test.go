@@ -3,6 +3,9 @@
 package main
 
 import (
+	"fmt"
+	"log/slog"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
@@ -35,7 +38,7 @@ func newNodeWithDelegates(t *testing.T) (n *testNode, file string) {
 }
 
 // TestConflistWorksWithOldAndNewRuntimes checks that the conflist works for runtimes that know only CNI 1.0.0, that
-// runtimes with CNI 1.1.0 get GC and STATUS, and that an attachment survives an upgrade of the runtime.
+// runtimes with CNI 1.1.0 get STATUS, and that an attachment survives an upgrade of the runtime.
 func TestConflistWorksWithOldAndNewRuntimes(t *testing.T) {
 	if !reexecInNamespaces(t) {
 		return
@@ -77,6 +80,7 @@ func (n *testNode) checkUpgradedRuntime(t *testing.T, attachedNetns, freeNetns s
 	if err != nil || result.Version() != "1.1.0" {
 		t.Fatalf("ADD: %v %v", result, err)
 	}
+	n.confList.DisableGC = false
 	valid := []types.GCAttachment{{ContainerID: "bbb", IfName: "eth0"}, {ContainerID: "ccc", IfName: "eth0"}}
 	if err := n.runtime.GCNetworkList(t.Context(), n.confList, &libcni.GCArgs{ValidAttachments: valid}); err != nil {
 		t.Errorf("GC: %v", err)
@@ -97,4 +101,34 @@ func (n *testNode) checkUpgradedRuntime(t *testing.T, attachedNetns, freeNetns s
 		t.Errorf("STATUS without an agent: %v", err)
 	}
 	n.startAgent(t)
+}
+
+// TestPodsStartBehindThinMultusOnOldRuntime puts a script between libcni 1.1.2 and Kith. Like thin Multus 4.2, the
+// script calls Kith with the version that the current libcni selects from the list, and returns the result unconverted.
+func TestPodsStartBehindThinMultusOnOldRuntime(t *testing.T) {
+	if !reexecInNamespaces(t) {
+		return
+	}
+	n := newTestNode(t, "1.1.0")
+	earlierPod := n.addPod(t, "aaa", kithtest.Sandbox(t))
+	keeper := &conflist.Keeper{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: filepath.Join(n.dir, "run", "agent.sock")}
+	keeper.Runtime = func() string { return "containerd://1.7.27" }
+	done := make(chan error)
+	go func() { done <- keeper.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	kithtest.Eventually(t, "the list is written", func() bool {
+		n.confList, _ = libcni.NetworkConfFromFile(filepath.Join(keeper.Dir, conflist.FileName))
+		return n.confList != nil
+	})
+	bin := n.runtime.Path[0]
+	old, file := filepath.Join(bin, "runtime"), filepath.Join(bin, "multus.conflist")
+	runCommand(t, "go", "-C", "testdata/runtime", "build", "-o", old, ".")
+	conf := fmt.Sprintf(`{"cniVersion":%q,"name":"kith","type":"kith-cni","socket":%q}`, n.confList.CNIVersion, keeper.Socket)
+	must(t, os.WriteFile(filepath.Join(bin, "multus"), []byte("#!/bin/sh\necho '"+conf+"' | $CNI_PATH/kith-cni\n"), 0o755))
+	must(t, os.WriteFile(file, []byte(`{"cniVersion":"1.0.0","name":"multus","plugins":[{"type":"multus"}]}`), 0o644))
+	runCommand(t, old, "ADD", file, bin, t.TempDir(), "bbb", kithtest.Sandbox(t))
+	runCommand(t, "ping", "-c1", "-W20", "10.1.0.3")
+	// The earlier pod's cached result has a version that the list no longer offers.
+	runCommand(t, "ping", "-c1", "-W20", "10.1.0.2")
+	must(t, n.runtime.DelNetworkList(t.Context(), n.confList, earlierPod))
 }

@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/atomicfile"
@@ -37,14 +38,33 @@ const (
 	newestCNIVersion = "1.1.0"
 )
 
+func allVersions() []string { return []string{oldestCNIVersion, newestCNIVersion} }
+
+// offeredVersions returns the cniVersions for a runtime, which is named as in a Node's status: "containerd://2.1.0".
+// Only a runtime that is known to read results of CNI 1.1.0 is offered that version. Thin Multus 4.2 and later calls
+// Kith with the highest version, and returns the result to the runtime unconverted.
+func offeredVersions(runtime string) []string {
+	name, release, _ := strings.Cut(runtime, "://")
+	var major, minor int
+	_, err := fmt.Sscanf(strings.TrimPrefix(release, "v"), "%d.%d", &major, &minor)
+	first, known := map[string][]int{"containerd": {2, 0}, "cri-o": {1, 31}}[name]
+	if err != nil || !known || slices.Compare([]int{major, minor}, first) < 0 {
+		return []string{oldestCNIVersion}
+	}
+	return allVersions()
+}
+
 type configList struct {
 	CNIVersion  string   `json:"cniVersion"`
 	CNIVersions []string `json:"cniVersions"`
 	Name        string   `json:"name"`
 	// DisableCheck stops runtimes from calling CHECK. CRI-O checks every pod when it starts, and would recreate all
 	// pods if the agent were down at that moment, as during an upgrade.
-	DisableCheck bool           `json:"disableCheck"`
-	Plugins      []pluginConfig `json:"plugins"`
+	DisableCheck bool `json:"disableCheck"`
+	// DisableGC stops runtimes from collecting attachments. When CRI-O starts, it collects every list in the directory,
+	// and counts all pods toward the first one. Behind Multus, every pod would thus lose its interface.
+	DisableGC bool           `json:"disableGC"`
+	Plugins   []pluginConfig `json:"plugins"`
 }
 
 type pluginConfig struct {
@@ -56,16 +76,21 @@ type pluginConfig struct {
 // Render returns the configuration list for an agent that listens on socket. The list has only kith-cni, which itself
 // calls portmap and bandwidth for the pods that need them. If those two plugins were listed, they would run for every
 // pod, and a failure of either during DEL would stop the runtime from calling kith-cni.
-func Render(socket string) ([]byte, error) {
+//
+// The list offers every CNI version. A Keeper offers only those that the node's runtime can use.
+func Render(socket string) ([]byte, error) { return render(socket, allVersions()) }
+
+func render(socket string, versions []string) ([]byte, error) {
 	kith := pluginConfig{Type: pluginType, Capabilities: map[string]bool{"portMappings": true, "bandwidth": true}}
 	if socket != cni.DefaultSocket {
 		kith.Socket = socket
 	}
 	data, err := json.MarshalIndent(configList{
 		CNIVersion:   oldestCNIVersion,
-		CNIVersions:  []string{oldestCNIVersion, newestCNIVersion},
+		CNIVersions:  versions,
 		Name:         "kith",
 		DisableCheck: true,
+		DisableGC:    true,
 		Plugins:      []pluginConfig{kith},
 	}, "", "  ")
 	if err != nil {
@@ -74,16 +99,16 @@ func Render(socket string) ([]byte, error) {
 	return append(data, '\n'), nil
 }
 
-// Write writes Kith's entry into the list in the runtime's directory. Plugins that other programs have chained there
-// are kept.
+// Write writes the result of Render into the list in the runtime's directory. Plugins that other programs have chained
+// there are kept.
 func Write(dir, socket string) error {
-	_, _, err := updateList(dir, socket, nil)
+	_, _, err := updateList(dir, socket, allVersions(), nil)
 	return err
 }
 
 // updateList is like Write, but if the existing file is missing or invalid, it merges Kith's entry into fallback
 // instead. It returns the file's new content and whether the file was rewritten.
-func updateList(dir, socket string, fallback []byte) (data []byte, changed bool, err error) {
+func updateList(dir, socket string, versions []string, fallback []byte) (data []byte, changed bool, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, false, fmt.Errorf("create CNI configuration directory: %w", err)
 	}
@@ -96,7 +121,7 @@ func updateList(dir, socket string, fallback []byte) (data []byte, changed bool,
 	if decodeObject(old) == nil {
 		base = fallback
 	}
-	if data, err = merge(base, socket); err != nil || bytes.Equal(old, data) {
+	if data, err = merge(base, socket, versions); err != nil || bytes.Equal(old, data) {
 		return data, false, err
 	}
 	if err := replaceFile(path, data, 0o644); err != nil {

@@ -31,13 +31,17 @@ const (
 type Keeper struct {
 	Log         *slog.Logger
 	Dir, Socket string
+	// Runtime returns the container runtime as the Node's status names it, and RuntimeChanged signals a new result.
+	// Both may be nil. The list offers only CNI 1.0.0 to an unknown runtime.
+	Runtime        func() string
+	RuntimeChanged <-chan struct{}
 
 	lastValidList []byte // used to restore chained plugins if the file is deleted or corrupted
 	mu            sync.Mutex
 	problems      []agentapi.Problem
 }
 
-// Run writes the list, and reconciles it after each change in the directory, until ctx is canceled.
+// Run writes the list, and reconciles it after each change of the directory or the runtime, until ctx is canceled.
 func (k *Keeper) Run(ctx context.Context) error {
 	for warned := false; ctx.Err() == nil; {
 		err := k.reconcileAndWait(ctx)
@@ -70,12 +74,20 @@ func (k *Keeper) reconcileAndWait(ctx context.Context) error {
 	if _, err := unix.InotifyAddWatch(fd, k.Dir, unix.IN_CREATE|unix.IN_CLOSE_WRITE|unix.IN_DELETE|unix.IN_MOVE|unix.IN_MOVE_SELF); err != nil {
 		return fmt.Errorf("add inotify watch: %w", err)
 	}
-	defer context.AfterFunc(ctx, func() { _ = events.Close() })()
 	if !k.reconcile() {
 		task.Sleep(ctx, retryDelay)
 		return nil
 	}
-	_, err = events.Read(make([]byte, 4096))
+	read := make(chan error, 1)
+	go func() { // ends when events is closed
+		_, err := events.Read(make([]byte, 4096))
+		read <- err
+	}()
+	select {
+	case err = <-read:
+	case <-k.RuntimeChanged:
+	case <-ctx.Done():
+	}
 	task.Sleep(ctx, settleDelay)
 	return err
 }
@@ -83,12 +95,16 @@ func (k *Keeper) reconcileAndWait(ctx context.Context) error {
 func (k *Keeper) reconcile() (ok bool) {
 	listPath := filepath.Join(k.Dir, FileName)
 	k.backUpIfInvalid(listPath)
-	list, changed, errWrite := updateList(k.Dir, k.Socket, k.lastValidList)
+	var runtime string
+	if k.Runtime != nil {
+		runtime = k.Runtime()
+	}
+	list, changed, errWrite := updateList(k.Dir, k.Socket, offeredVersions(runtime), k.lastValidList)
 	if errWrite == nil {
 		k.lastValidList = list
 	}
 	if changed {
-		k.Log.Info("wrote CNI configuration", "file", listPath)
+		k.Log.Info("wrote CNI configuration", "file", listPath, "runtime", runtime)
 	}
 	paths, errList := shadowingFiles(k.Dir)
 	var found []agentapi.Problem

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -56,7 +57,7 @@ func writeAtomically(t *testing.T, path, text string) {
 
 func TestMergeKeepsChainedPluginsAndCompatibleVersion(t *testing.T) {
 	for existing, want := range mergeCases {
-		got, err := merge([]byte(existing), cni.DefaultSocket)
+		got, err := merge([]byte(existing), cni.DefaultSocket, allVersions())
 		if err != nil || versionAndPlugins(got) != want || existing == listWithChainedPlugin && !bytes.Contains(got, []byte("9007199254740993")) {
 			t.Errorf("%s became %s, want %s: %v", existing, got, want, err)
 		}
@@ -70,7 +71,7 @@ func FuzzMerge(f *testing.F) {
 		f.Add([]byte(existing))
 	}
 	f.Fuzz(func(t *testing.T, existing []byte) {
-		merged, err := merge(existing, cni.DefaultSocket)
+		merged, err := merge(existing, cni.DefaultSocket, allVersions())
 		if err != nil && strings.Contains(err.Error(), "limit") {
 			return
 		}
@@ -78,7 +79,7 @@ func FuzzMerge(f *testing.F) {
 		if err != nil || json.Compact(&compact, merged) != nil || !callsKith(pluginEntries(decodeObject(merged))) {
 			t.Fatalf("got %s: %v", merged, err)
 		}
-		if again, err := merge(compact.Bytes(), cni.DefaultSocket); err != nil || !bytes.Equal(again, compact.Bytes()) {
+		if again, err := merge(compact.Bytes(), cni.DefaultSocket, allVersions()); err != nil || !bytes.Equal(again, compact.Bytes()) {
 			t.Errorf("%s was rewritten as %s: %v", &compact, again, err)
 		}
 	})
@@ -124,6 +125,7 @@ func TestCNIConfigThatTakesPrecedenceOverKithIsDetected(t *testing.T) {
 
 func TestConflistIsRestoredAndShadowingFilesAreReported(t *testing.T) {
 	k := &Keeper{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: cni.DefaultSocket}
+	k.Runtime = func() string { return "containerd://2.1.0" }
 	done := make(chan error)
 	go func() { done <- k.Run(t.Context()) }()
 	t.Cleanup(func() { <-done })
@@ -153,4 +155,64 @@ func TestConflistIsRestoredAndShadowingFilesAreReported(t *testing.T) {
 	kithtest.Eventually(t, "the other file is reported", func() bool { return strings.Contains(fmt.Sprint(k.Diagnostics()), other) })
 	remove(other)
 	kithtest.Eventually(t, "the problem clears", func() bool { return len(k.Diagnostics()) == 0 })
+}
+
+// listOfRelease639240e9 offers CNI 1.1.0 to every runtime, and allows GC.
+const listOfRelease639240e9 = `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"name":"kith","disableCheck":true,
+	"plugins":[{"type":"kith-cni","capabilities":{"bandwidth":true,"portMappings":true}}]}`
+
+func TestUpgradeDisablesGCInExistingList(t *testing.T) {
+	for _, existing := range []string{"", listOfRelease639240e9, listWithChainedPlugin} {
+		k := Keeper{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: cni.DefaultSocket}
+		path := filepath.Join(k.Dir, FileName)
+		writeAtomically(t, path, existing)
+		k.reconcile()
+		if list, err := libcni.NetworkConfFromFile(path); err != nil || !list.DisableGC {
+			t.Errorf("%s: disableGC is not set (%v): behind Multus, a restart of CRI-O would detach every pod", existing, err)
+		}
+	}
+}
+
+func TestNewestCNIVersionIsOfferedOnlyToRuntimesThatReadIt(t *testing.T) {
+	for runtime, want := range map[string]string{
+		"containerd://1.6.20~ds1": "1.0.0", "containerd://1.7.27-k3s1": "1.0.0", "containerd://2.0.0": "1.1.0",
+		"containerd://v2.1.4+unknown": "1.1.0", "containerd://10.0.0": "1.1.0",
+		"cri-o://1.9.0": "1.0.0", "cri-o://1.30.14": "1.0.0", "cri-o://1.31.0-5.rhaos4.18": "1.1.0", "cri-o://2.0.0": "1.1.0",
+		"docker://28.1.1": "1.0.0", "containerd://Unknown": "1.0.0", "containerd://3": "1.0.0", "": "1.0.0",
+	} {
+		k := Keeper{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: cni.DefaultSocket, Runtime: func() string { return runtime }}
+		writeAtomically(t, filepath.Join(k.Dir, FileName), listOfRelease639240e9)
+		k.reconcile()
+		if got := versionAndPlugins(k.lastValidList); got != want+" kith-cni" {
+			t.Errorf("runtime %q: got %s, want %s", runtime, got, want)
+		}
+	}
+}
+
+func TestConflistFollowsChangeOfRuntime(t *testing.T) {
+	var runtime atomic.Value
+	runtime.Store("")
+	changed := make(chan struct{})
+	k := &Keeper{
+		Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: cni.DefaultSocket,
+		Runtime: func() string { return runtime.Load().(string) }, RuntimeChanged: changed,
+	}
+	done := make(chan error)
+	go func() { done <- k.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	for _, step := range [][2]string{{"containerd://2.1.0", "1.1.0"}, {"containerd://1.7.27", "1.0.0"}} {
+		runtime.Store(step[0])
+		kithtest.Eventually(t, "the keeper receives the signal", func() bool {
+			select {
+			case changed <- struct{}{}:
+				return true
+			default:
+				return false
+			}
+		})
+		kithtest.Eventually(t, "the list has version "+step[1], func() bool {
+			data, _ := os.ReadFile(filepath.Join(k.Dir, FileName))
+			return versionAndPlugins(data) == step[1]+" kith-cni"
+		})
+	}
 }

@@ -53,8 +53,8 @@ func decodeObject(data []byte) jsonObject {
 // merge returns the existing list with Kith's entry and settings replaced. If only the formatting would change, it
 // returns existing unmodified. Otherwise Kith and another installer could keep reformatting the file, each triggered by
 // the other's write.
-func merge(existing []byte, socket string) ([]byte, error) {
-	rendered, err := Render(socket)
+func merge(existing []byte, socket string, versions []string) ([]byte, error) {
+	rendered, err := render(socket, versions)
 	if err != nil {
 		return nil, err
 	}

@@ -90,7 +90,7 @@ func collectFiles(t *testing.T, dir string) {
 		"cni/kith-portmap": filepath.Join(set.CNI(), "portmap"), "cni/kith-bandwidth": filepath.Join(set.CNI(), "bandwidth"),
 		"cni/loopback": filepath.Join(set.CNI(), "loopback"), "bin/runc": set.Bin("runc"), "bin/runc-clamp": set.Bin("runc-clamp"),
 		"pause.tar": filepath.Join(set.Images(), "pause.tar"),
-		// A test in cni/conflist checks that the agent writes exactly this file.
+		// A test in cni/conflist checks that this is the list with every CNI version, as after a runtime downgrade.
 		"net.d/05-kith.conflist": filepath.Join(root, "cni", "conflist", "testdata", "default.conflist"),
 	} {
 		fixture.MustDo(t, name, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))

@@ -50,6 +50,8 @@ type Nodes struct {
 	selfChanged task.Signal
 	// policyDigestChanged fires when the result of Enforced may have changed.
 	policyDigestChanged task.Signal
+	// runtimeChanged fires when the result of Runtime has changed.
+	runtimeChanged task.Signal
 	// refusals maps each call of annotateWithRetry that is in progress to the API server's last refusal.
 	refusals sync.Map
 }
@@ -64,6 +66,9 @@ func New(client kubernetes.Interface, self string, log *slog.Logger) (*Nodes, er
 // handleChange notifies the subscribers that a change concerns. before is nil for a new Node, and after for a deleted one.
 func (n *Nodes) handleChange(before, after any) {
 	n.notifyIfSelf(after)
+	if containerRuntime(before) != containerRuntime(after) {
+		n.runtimeChanged.Notify()
+	}
 	if before == nil || after == nil || policyDigest(before) != policyDigest(after) {
 		n.policyDigestChanged.Notify()
 	}
@@ -142,6 +147,23 @@ func (n *Nodes) EnforcedChanged() <-chan struct{} { return n.policyDigestChanged
 func policyDigest(object any) string {
 	if node, ok := object.(*corev1.Node); ok {
 		return node.Annotations[EnforcedAnnotation]
+	}
+	return ""
+}
+
+// Runtime returns the local Node's container runtime, such as "containerd://2.1.0", or "" if it is unknown.
+func (n *Nodes) Runtime() string {
+	object, _, _ := n.informer.GetStore().GetByKey(n.self)
+	return containerRuntime(object)
+}
+
+// RuntimeChanged returns a new subscription to changes in the result of Runtime.
+func (n *Nodes) RuntimeChanged() <-chan struct{} { return n.runtimeChanged.Subscribe() }
+
+// containerRuntime returns the runtime of a cached Node. The cache has it only for the local Node.
+func containerRuntime(object any) string {
+	if node, ok := object.(*corev1.Node); ok {
+		return node.Status.NodeInfo.ContainerRuntimeVersion
 	}
 	return ""
 }

@@ -32,6 +32,7 @@ func (n *Nodes) stripNode(object any) (any, error) {
 	}
 	out.Status.NodeInfo.BootID = node.Status.NodeInfo.BootID
 	if node.Name == n.self {
+		out.Status.NodeInfo.ContainerRuntimeVersion = node.Status.NodeInfo.ContainerRuntimeVersion
 		out.Spec.Taints, out.Status.Conditions = filterSlice(node.Spec.Taints, isNotReadyTaint), filterSlice(node.Status.Conditions, isNetworkCondition)
 	}
 	return out, nil

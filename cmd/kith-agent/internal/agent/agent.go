@@ -229,6 +229,8 @@ func (a *agent) wireComponents() {
 		firewalls:       a.policy.firewalls.keeper,
 		validatedNodes:  a.mesh.validatedNodes,
 		notReadyReasons: a.notReadyReasons,
+		runtime:         a.mesh.nodeWatch.Runtime,
+		runtimeChanged:  a.mesh.nodeWatch.RuntimeChanged(),
 	}
 	a.wireOptionalComponents(conntrack)
 }

@@ -53,6 +53,8 @@ type podDeps struct {
 	firewalls       *firewall.Keeper // signals firewall changes, which may have removed the NAT rules of host ports
 	validatedNodes  *engine.Nodes
 	notReadyReasons func() []string
+	runtime         func() string // the container runtime, as the Node's status names it
+	runtimeChanged  <-chan struct{}
 }
 
 // newPodComponent opens or rebuilds the IPAM journal, and creates the repairers that restore modified veths.
@@ -135,13 +137,13 @@ func (pc *podComponent) restoreAttachments() {
 func (pc *podComponent) reconcileAttachments(ctx context.Context, deps cni.Deps) {
 	orphans, err := cni.Reconcile(ctx, deps)
 	if err != nil {
-		pc.log.Error("failed to reconcile attachments with the kernel; stale ones remain until CNI DEL, GC or the next agent start", "error", err)
+		pc.log.Error("failed to reconcile attachments with the kernel; stale ones remain until CNI DEL or the next agent start", "error", err)
 	}
 	for _, released := range orphans.Released {
 		pc.log.Info("released an attachment whose sandbox ended while the agent was not running", "attachment", released.Key, "pod", released.Pod.Namespace+"/"+released.Pod.Name)
 	}
 	for _, name := range orphans.Unknown {
-		pc.log.Warn("veth has no IPAM record; leaving it for the runtime's CNI GC", "interface", name)
+		pc.log.Warn("veth has no IPAM record; it remains until its sandbox ends", "interface", name)
 	}
 	if err := pc.links.IgnoreARP(ctx); err != nil {
 		pc.log.Error("failed to set arp_ignore; pods attached by an older agent can fill the node's neighbor table", "error", err)
@@ -162,6 +164,7 @@ func (pc *podComponent) writeCNIConfig(ctx context.Context) error {
 			continue
 		}
 		pc.log.Info("node is ready: policies are enforced and pods can start", "after", time.Since(pc.started).Round(time.Millisecond))
+		pc.conflist.Runtime, pc.conflist.RuntimeChanged = pc.runtime, pc.runtimeChanged
 		return pc.conflist.Run(ctx)
 	}
 }
