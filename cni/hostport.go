@@ -1,6 +1,7 @@
 package cni
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -43,9 +44,27 @@ func (all ReservedPorts) Setting(p HostPort) string {
 	return ""
 }
 
-// checkHostPorts returns an error if the pod's port mappings in conf use a reserved port as a hostPort.
-func (all ReservedPorts) checkHostPorts(conf NetConf) error {
-	for _, d := range conf.Delegates {
+// checkHostPorts returns an error if the request's port mappings or the pod's spec use a reserved port as a hostPort.
+func checkHostPorts(ctx context.Context, d Deps, r Request) error {
+	ports := r.Config.mappedPorts()
+	if len(ports) == 0 && d.HostPorts != nil {
+		var err error
+		if ports, err = d.HostPorts(ctx, r.Pod); err != nil {
+			return fmt.Errorf("read the host ports of pod %s/%s: %w", r.Pod.Namespace, r.Pod.Name, err)
+		}
+	}
+	for _, port := range ports {
+		if setting := d.ReservedPorts.Setting(port); setting != "" {
+			return types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("hostPort %s is used by Kith", port),
+				"use another hostPort, or change "+setting+" in Kith's configuration")
+		}
+	}
+	return nil
+}
+
+// mappedPorts returns the protocol and host port of each port mapping that the runtime has passed.
+func (c NetConf) mappedPorts() (ports []HostPort) {
+	for _, d := range c.Delegates {
 		var mappings []struct {
 			HostPort uint16
 			Protocol string
@@ -54,12 +73,8 @@ func (all ReservedPorts) checkHostPorts(conf NetConf) error {
 			continue // not the portmap delegate, or malformed mappings that portmap will reject
 		}
 		for _, m := range mappings {
-			port := HostPort{Protocol: m.Protocol, Port: m.HostPort}
-			if setting := all.Setting(port); setting != "" {
-				return types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("hostPort %s is used by Kith", port),
-					"use another hostPort, or change "+setting+" in Kith's configuration")
-			}
+			ports = append(ports, HostPort{Protocol: m.Protocol, Port: m.HostPort})
 		}
 	}
-	return nil
+	return ports
 }

@@ -77,6 +77,9 @@ type Deps struct {
 	EndsConnectionsFirst func() bool
 	// ReservedPorts lists the ports that ADD rejects as host ports.
 	ReservedPorts ReservedPorts
+	// HostPorts, if not nil, returns the host ports in a pod's spec. ADD rejects reserved ones among them too, because
+	// CRI-O passes no port mappings.
+	HostPorts func(context.Context, Pod) ([]HostPort, error)
 	// Ready returns the reason why the agent cannot serve an ADD now, or nil.
 	Ready func(context.Context) error
 	// MTU returns the MTU of new attachments.
@@ -126,7 +129,7 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 	if err := d.Ready(ctx); err != nil {
 		return nil, types.NewError(types.ErrTryAgainLater, "the node is not ready", err.Error())
 	}
-	if err := d.ReservedPorts.checkHostPorts(r.Config); err != nil {
+	if err := checkHostPorts(ctx, d, r); err != nil {
 		return nil, err
 	}
 	if old, ok := d.Records.Get(r.Key); ok {
@@ -217,6 +220,9 @@ func Del(ctx context.Context, d Deps, k Key) error {
 
 // GC deletes every attachment of the request's network that the runtime does not list as valid, and every pod veth that
 // has no attachment. It continues after an error, and returns all errors.
+//
+// A request that lists nothing does not detach a running sandbox. Behind Multus, CRI-O sends such a request to any
+// configuration that lacks disableGC, such as one that an older agent wrote.
 func GC(ctx context.Context, d Deps, r Request) error {
 	keep := map[string]bool{}
 	for _, k := range r.Config.ValidAttachments {
@@ -224,7 +230,8 @@ func GC(ctx context.Context, d Deps, r Request) error {
 	}
 	var errs []error
 	for _, a := range d.Records.List() {
-		if a.Network != r.Config.Name {
+		mayBeBehindMultus := len(r.Config.ValidAttachments) == 0 && a.Complete && d.Links.SandboxExists(a.Netns)
+		if a.Network != r.Config.Name || mayBeBehindMultus {
 			keep[a.HostInterface] = true
 		}
 		if !keep[a.HostInterface] {
@@ -273,7 +280,7 @@ func Status(ctx context.Context, d Deps) error {
 type Orphans struct {
 	// Released lists the attachments that were deleted because neither their veth nor their sandbox exists.
 	Released []Attachment
-	// Unknown lists the host-side veths that have no record. They are left for GC and DEL.
+	// Unknown lists the host-side veths that have no record. They are left for DEL, or end with their sandbox.
 	Unknown []string
 }
 

@@ -388,7 +388,39 @@ func nodeWithThreePodsAndStrayVeth(t *testing.T) *fakeNode {
 }
 
 func gcRequestKeepingNothing() Request {
-	return Request{Command: CommandGC, Config: NetConf{Name: "kith"}}
+	return Request{Command: CommandGC, Config: NetConf{Name: "kith", ValidAttachments: []Key{{ContainerID: "unknown", IfName: "eth0"}}}}
+}
+
+func TestGCThatListsNothingKeepsRunningSandboxes(t *testing.T) {
+	w := nodeWithThreePodsAndStrayVeth(t) // only the sandbox of a exists
+	if err := GC(t.Context(), w.deps(), Request{Command: CommandGC, Config: NetConf{Name: "kith"}}); err != nil {
+		t.Fatal(err)
+	}
+	a := addRequest("a").Key
+	if len(w.records) != 1 || len(w.hostVeths) != 1 || !w.hostVeths[a.HostInterface()] || !w.unblockedPods[a] {
+		t.Errorf("got records %v, links %v and open gates %v, want only those of the running sandbox", w.records, w.hostVeths, w.unblockedPods)
+	}
+}
+
+func TestAddWithoutPortMappingsChecksHostPortsOfPodSpec(t *testing.T) {
+	w := newFakeNode()
+	d := w.deps()
+	d.ReservedPorts = ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}}
+	d.HostPorts = func(_ context.Context, p Pod) ([]HostPort, error) {
+		if p.Name == "unlisted" {
+			return nil, context.DeadlineExceeded
+		}
+		return []HostPort{{Protocol: p.Name, Port: 51820}}, nil
+	}
+	_, err := Add(t.Context(), d, addRequest("udp"))
+	expectError(t, err, types.ErrInvalidNetworkConfig, "hostPort 51820/UDP is used by Kith")
+	if _, err := Add(t.Context(), d, addRequest("unlisted")); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a pod whose spec is unknown: got %v, want a timeout", err)
+	}
+	w.expectEmpty(t)
+	if _, err := Add(t.Context(), d, addRequest("tcp")); err != nil {
+		t.Errorf("a port that is not reserved: %v", err)
+	}
 }
 
 func TestGCKeepsAttachmentsOfOtherNetworks(t *testing.T) {

@@ -56,7 +56,7 @@ func TestDelAndGCSucceedOnAFullDisk(t *testing.T) {
 	n.startAgent(t)
 	must(t, n.runtime.DelNetworkList(t.Context(), n.confList, deleted))
 	withoutCache := libcni.NewCNIConfigWithCacheDir(n.runtime.Path, t.TempDir(), nil)
-	must(t, withoutCache.GCNetworkList(t.Context(), n.confList, &libcni.GCArgs{}))
+	must(t, withoutCache.GCNetworkList(t.Context(), n.confList, gcOfEveryPod()))
 	n.stopAgent(t, syscall.SIGKILL)
 	free()
 	n.startAgent(t)

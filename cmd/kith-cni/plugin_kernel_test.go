@@ -86,12 +86,17 @@ func TestGCRemovesOnlyStaleAttachments(t *testing.T) {
 			t.Error(out)
 		}
 	}
-	if err := n.runtime.GCNetworkList(t.Context(), n.confList, &libcni.GCArgs{}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, n.runtime.GCNetworkList(t.Context(), n.confList, &libcni.GCArgs{}))
+	runCommand(t, "ping", "-c1", "-W20", "10.1.0.3") // a GC that lists nothing spares a running sandbox
+	must(t, n.runtime.GCNetworkList(t.Context(), n.confList, gcOfEveryPod()))
 	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
+}
+
+// gcOfEveryPod returns the arguments of a GC that lists only an attachment which Kith does not have.
+func gcOfEveryPod() *libcni.GCArgs {
+	return &libcni.GCArgs{ValidAttachments: []types.GCAttachment{{ContainerID: "unknown", IfName: "eth0"}}}
 }
 
 func TestExhaustedCIDRFailsAddButNotStatus(t *testing.T) {
@@ -100,10 +105,11 @@ func TestExhaustedCIDRFailsAddButNotStatus(t *testing.T) {
 	}
 	n := newTestNode(t, "1.1.0")
 	var elapsed []time.Duration
+	var last *libcni.RuntimeConf
 	for i := range 13 {
 		netns, idle := kithtest.Sandbox(t), pluginStartupTime(t)
 		start := time.Now()
-		n.addPod(t, fmt.Sprint("c", i), netns)
+		last = n.addPod(t, fmt.Sprint("c", i), netns)
 		elapsed = append(elapsed, time.Since(start)-4*idle)
 	}
 	slices.Sort(elapsed)
@@ -120,6 +126,10 @@ func TestExhaustedCIDRFailsAddButNotStatus(t *testing.T) {
 	if cniErrorCode(t, err) != types.ErrTryAgainLater || !strings.Contains(err.Error(), "10.1.0.0/28 (13 of 13 in use)") {
 		t.Errorf("ADD: %v", err)
 	}
+	// A sandbox that ends without a DEL makes room, although no GC follows.
+	runInNetns(t, last.NetNS, "ip", "link", "delete", "eth0")
+	must(t, syscall.Unmount(last.NetNS, syscall.MNT_DETACH))
+	n.addPod(t, "more", kithtest.Sandbox(t))
 }
 
 func TestDelIsDeferredWhileAgentIsDown(t *testing.T) {

@@ -64,7 +64,7 @@ func allMutants() []mutant {
 		auditModeMutants(), directDigestMutants(), fastPathMutants(), shortcutMutants(), podDetachMutants(), nodeReportingMutants(),
 		scaleMutants(), inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(),
 		apiOutageMutants(), routingMutants(), podEnvironmentMutants(), egressGatewayMutants(), nodeFirewallMutants(),
-		secondaryInterfaceMutants(), resetMutants(),
+		secondaryInterfaceMutants(), runtimeMutants(), resetMutants(),
 		staleInputMutants(), safeguardMutants(), recoveryMutants(), lapseReportingMutants(),
 		recordedNameMutants(), historyMutants(), suggestionMutants(),
 	)

@@ -2,8 +2,10 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"k8s.io/client-go/tools/cache"
@@ -99,6 +101,28 @@ func (pc *podComponent) runOnPodChange(ctx context.Context, extraTrigger <-chan 
 func (pc *podComponent) podCIDRs() []netip.Prefix {
 	self, _ := pc.validatedNodes.Get(pc.node)
 	return self.PodCIDRs
+}
+
+// hostPortsOf returns the host ports in the spec of a pod whose ADD has no port mappings. Only CRI-O omits the mappings
+// that a pod has, so no other runtime's ADD waits until the watch has delivered the pod.
+func (pc *podComponent) hostPortsOf(ctx context.Context, pod cni.Pod) ([]cni.HostPort, error) {
+	if !strings.HasPrefix(pc.runtime(), "cri-o://") {
+		return nil, nil
+	}
+	changed := pc.changed.Subscribe()
+	defer pc.changed.Unsubscribe(changed)
+	for {
+		for _, p := range pc.podWatch.List() {
+			if p.Is(pod) {
+				return p.HostPorts, nil
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for the agent to see the pod: %w", ctx.Err())
+		case <-changed:
+		}
+	}
 }
 
 // ReservedPorts returns the host ports that an agent with the given configuration uses, and that pods may not take.

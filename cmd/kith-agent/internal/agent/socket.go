@@ -22,7 +22,7 @@ func (a *agent) cniDeps() cni.Deps {
 	return cni.Deps{
 		Addresses: a.pods.ipam, Records: a.pods.ipam, Links: a.pods.links,
 		Gate: watchedGate{a.policy.newGate(a.mesh.announcer), a.policy.denialWatcher}, MTU: a.mesh.podMTU, Connections: a.policy.conntrackLimiter,
-		ReservedPorts: ReservedPorts(a.cfg), AdoptMAC: a.pods.podRepairer.AdoptMAC,
+		ReservedPorts: ReservedPorts(a.cfg), HostPorts: a.pods.hostPortsOf, AdoptMAC: a.pods.podRepairer.AdoptMAC,
 		// Until the watches have synced, closing the gate blocks nothing.
 		EndsConnectionsFirst: func() bool { return a.resetsConnections() && a.policy.enforcer.Completed() },
 		Ready: func(context.Context) error {
