@@ -48,6 +48,15 @@ func (l *lab) dialError(from endpoint, to netip.AddrPort, timeout time.Duration)
 	return err
 }
 
+func (l *lab) requireRefusals(from endpoint, to netip.AddrPort) {
+	l.Helper()
+	for range 30 { // more than the kernel's burst of ICMP errors
+		if err := l.dialError(from, to, longTimeout); !errors.Is(err, unix.ECONNREFUSED) {
+			l.Fatalf("from %s: got %v, want a refusal", from.name, err)
+		}
+	}
+}
+
 //kith:guest
 func TestSYNForDeletedNodeIsRefused(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
@@ -60,20 +69,33 @@ func TestSYNForDeletedNodeIsRefused(t *testing.T) {
 		l.enforceWithVacated(l.network(), vacated,
 			isolatingPolicy("pod1", policy.Egress, policy.Rule{AllPeers: true, AllPorts: true}), isolatingPolicy("pod1", policy.Ingress),
 			isolatingPolicy("pod2", policy.Egress))
-		requireRefusals := func(from endpoint, to netip.AddrPort) {
-			for range 30 { // more than the kernel's burst of ICMP errors
-				if err := l.dialError(from, to, longTimeout); !errors.Is(err, unix.ECONNREFUSED) {
-					t.Fatalf("from %s: got %v, want a refusal", from.name, err)
-				}
-			}
-		}
 		for _, from := range []endpoint{l.pods[0].endpoint, l.pods[1].endpoint, l.router.endpoint} {
-			requireRefusals(from, server)
-			requireRefusals(from, nodePort)
+			l.requireRefusals(from, server)
+			l.requireRefusals(from, nodePort)
 		}
-		requireRefusals(l.outside.endpoint, nodePort)
+		l.requireRefusals(l.outside.endpoint, nodePort)
 		if err := l.dialError(l.pods[2].endpoint, server, shortTimeout); errors.Is(err, unix.ECONNREFUSED) {
 			t.Error("got a refusal for a pod whose policy denies the connection, want silence")
+		}
+	})
+}
+
+// TestSYNForDeletedNodeIsRefusedThroughIPVS also shows that no RST leaves with the pod's IP, because a client accepts one
+// only from the address that it has dialed.
+//
+//kith:guest
+func TestSYNForDeletedNodeIsRefusedThroughIPVS(t *testing.T) {
+	requireIPVS(t)
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		l.addIPVSServices()
+		server, network := l.remotePods[0].addresses[family], l.network()
+		network.Nodes = network.Nodes[:1]
+		l.enforceWithVacated(network, remotePodCIDRs)
+		service := netip.AddrPortFrom(serviceIPFor(server), echoPorts[0])
+		l.addRoute(l.outside, "eth0", hostPrefix(service.Addr()), localNodeIPs[family])
+		for _, from := range []endpoint{l.pods[0].endpoint, l.router.endpoint, l.outside.endpoint} {
+			l.requireRefusals(from, service)
 		}
 	})
 }
