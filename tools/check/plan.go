@@ -165,7 +165,7 @@ func e2eStages() []stage {
 		e2eStage("neighbors", "real firewalld, ufw, systemd-networkd, NetworkManager and dockerd", "./internal/neighbors"),
 		e2eStage("versions", "Kubernetes 1.30, 1.32, 1.34 and 1.37, and kine as the datastore", "./internal/versions"),
 		e2eStage("ipvs", "kube-proxy in IPVS mode, on Linux 5.10 in QEMU", "./internal/ipvs"),
-		e2eStage("multus", "pods with a macvlan interface on the nodes' network", "./internal/multus"),
+		e2eStage("multus", "pods with a macvlan interface on the nodes' network, CRI-O's calls, and a missing chained plugin", "./internal/multus"),
 
 		e2eStage("runtime", "the CNI plugin under an older containerd, and the harness's machine check, namespaces, seal and packages",
 			"./olderruntime", "./debian", "./cluster", "./internal/nsenter"),

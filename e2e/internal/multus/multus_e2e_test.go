@@ -21,6 +21,11 @@ func TestPodsWithSecondaryInterfacesKeepWorking(t *testing.T) {
 	c.Step("clients keep their source IPs", checkClients)
 	c.Step("kubelet and API server", checkProbeAndProxy)
 	c.AwaitKith("status", 0)
+	installCRIOCalls(c)
+	c.Step("restart of CRI-O", checkCRIORestart)
+	c.Step("change of the runtime", checkRuntimeChange)
+	c.Step("reserved hostPort on CRI-O", checkReservedHostPort)
+	c.Step("missing chained plugin", checkMissingChainedPlugin)
 	c.Step("egress gateway", checkBypassedGateway)
 	c.Step("cleanup", func(c *fixture.Cluster) {
 		// This file sorts after Kith's, because the node has no Multus for the runtime to call.
