@@ -54,6 +54,7 @@ func allMutants() []mutant {
 	return slices.Concat(
 		policySemanticsMutants(), manifestAndCNIConfigMutants(), policyBypassMutants(), claimForgeryMutants(),
 		hostFirewallMutants(), stoppedEnforcerMutants(), falseReportMutants(),
+		joinWiringMutants(), protectionWiringMutants(), repairScanMutants(), suggestedRuleMutants(),
 		claimReplayMutants(), signingKeyMutants(), admissionCheckMutants(), untrustedInputMutants(),
 		presharedKeyMutants(), addressConflictMutants(), reservedRangeMutants(), meshComputeMutants(), meshJoinMutants(),
 		forgedICMPMTUMutants(), meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),

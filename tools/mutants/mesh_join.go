@@ -25,6 +25,21 @@ func meshJoinMutants() []mutant {
 			pkg: pkg, test: "TestFirstPodOfNewNodeLosesNoPacket",
 		},
 		{
+			name: "a joining node's readiness ignores the second lane", file: join,
+			right: " && o.hasSession[1-sending]", wrong: "",
+			pkg: pkg, test: "TestNewNodeIsNotReadyUntilBothLanesHaveASession",
+		},
+		{
+			name: "a quiet peer stays quiet forever", file: newPeers,
+			right: " || h.firstContact.isOverdue(now, l.keyWait(len(peerViews)))", wrong: "",
+			pkg: pkg, test: "TestIdleNewPeerIsNotQuietForever/no_preshared_key",
+		},
+		{
+			name: "a quiet peer with a preshared key stays quiet forever", file: newPeers,
+			right: "return now.Sub(cmp.Or(", wrong: "return c.keyedAt.IsZero() && now.Sub(cmp.Or(",
+			pkg: pkg, test: "TestIdleNewPeerIsNotQuietForever/no_session",
+		},
+		{
 			name: "a rebooted node counts as a joining node", file: newPeers,
 			right: "l.knownPeers == nil && !l.join.pending", wrong: "false",
 			pkg: pkg, test: "TestRebootedNodeWaitsForNoPeer",

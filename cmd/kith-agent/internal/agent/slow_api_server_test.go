@@ -63,6 +63,7 @@ type loggedEvent struct {
 func modelKinds() map[string]metav1.TypeMeta {
 	return map[string]metav1.TypeMeta{
 		"pods": {APIVersion: "v1", Kind: "Pod"}, "namespaces": {APIVersion: "v1", Kind: "Namespace"}, "nodes": {APIVersion: "v1", Kind: "Node"},
+		"secrets":                {APIVersion: "v1", Kind: "Secret"},
 		"networkpolicies":        {APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
 		"clusternetworkpolicies": {APIVersion: "policy.networking.k8s.io/v1alpha2", Kind: "ClusterNetworkPolicy"},
 	}
