@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/kithnet/kith/internal/supernet"
 )
 
 // Bounds are the cluster's address ranges, which restrict the pod CIDRs that [Grant] accepts.
@@ -202,10 +204,14 @@ func (g *grantBuilder) nodeIPsIn(cidr netip.Prefix) []nodeAddress {
 	return g.nodeIPs[first:last]
 }
 
-// Fits reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes.
+// Fits reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes. An IP in a node's own
+// pod CIDRs does not count, because some kubelets also list the mesh IP.
 func (b Bounds) Fits(cidr netip.Prefix, nodes []Node) bool {
 	why, _ := b.cidrViolation(cidr)
-	return why == "" && !slices.ContainsFunc(nodes, func(n Node) bool { return slices.ContainsFunc(n.Underlay(), cidr.Contains) })
+	coversNode := func(n Node) bool {
+		return slices.ContainsFunc(n.Underlay(), func(ip netip.Addr) bool { return cidr.Contains(ip) && !supernet.AnyContains(n.PodCIDRs, ip) })
+	}
+	return why == "" && !slices.ContainsFunc(nodes, coversNode)
 }
 
 // cidrViolation returns the reason why the bounds forbid cidr as a pod CIDR, and the remedy. It returns two empty

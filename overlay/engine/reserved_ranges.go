@@ -72,6 +72,16 @@ func (b *Bounds) Wait(ctx context.Context) {
 	}
 }
 
+// HasRead reports whether Run has read the cluster's ranges.
+func (b *Bounds) HasRead() bool {
+	select {
+	case <-b.clusterRead:
+		return true
+	default:
+		return false
+	}
+}
+
 func (b *Bounds) refreshLocalReserved() {
 	local, err := b.readLocalReserved()
 	if err != nil {
@@ -130,10 +140,11 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 		if cluster.Incomplete {
 			cluster = b.withKnownRanges(cluster)
 		}
-		if b.SetCluster(dropUnusedPodRange(cluster, b.node, nodes.List())) {
+		changed := b.SetCluster(dropUnusedPodRange(cluster, b.node, nodes.List())) || !b.HasRead()
+		responded()
+		if changed {
 			nodes.Touch()
 		}
-		responded()
 		if !task.Sleep(ctx, clusterRangesInterval) {
 			return nil
 		}

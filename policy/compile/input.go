@@ -37,7 +37,7 @@ type Network struct {
 	// pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
 	Vacated []netip.Prefix
 	// PodRanges are the addresses that only pods can have, including those of Nodes that are not in Nodes yet. Traffic
-	// to them leaves only through the tunnel.
+	// to them leaves only through the tunnel. For enforce.Input, nil means "unknown", and keeps the table's ranges.
 	PodRanges    []netip.Prefix
 	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports

@@ -13,15 +13,7 @@ import (
 func (n Network) Unassigned(table ruleset.Ruleset) []netip.Prefix {
 	var unassigned netipx.IPSetBuilder
 	for _, name := range []string{ruleset.SetCluster4, ruleset.SetCluster6} {
-		set := table.Sets[name]
-		if set == nil {
-			continue
-		}
-		for key := range set.Elements {
-			from, _ := netip.AddrFromSlice([]byte(key.Low))
-			to, _ := netip.AddrFromSlice([]byte(key.High))
-			unassigned.AddRange(netipx.IPRangeFrom(from, to))
-		}
+		addIntervals(&unassigned, table, name)
 	}
 	for _, node := range n.Nodes {
 		for _, cidr := range node.PodCIDRs {
@@ -32,4 +24,35 @@ func (n Network) Unassigned(table ruleset.Ruleset) []netip.Prefix {
 	// process has replaced the set with a set of another type.
 	ips, _ := unassigned.IPSet()
 	return ips.Prefixes()
+}
+
+// GuardedPodRanges returns the Network.PodRanges that a table was compiled from.
+func GuardedPodRanges(table ruleset.Ruleset) []netip.Prefix {
+	chain := table.Chains["postrouting"]
+	if chain == nil {
+		return nil
+	}
+	var guarded netipx.IPSetBuilder
+	for _, r := range chain.Rules {
+		for _, e := range r.Exprs {
+			if lookup, ok := e.(ruleset.Lookup); ok && r.Comment == string(NodeUnknown) && lookup.Op != ruleset.NotEqual {
+				addIntervals(&guarded, table, lookup.Set)
+			}
+		}
+	}
+	ips, _ := guarded.IPSet() // as in Unassigned
+	return ips.Prefixes()
+}
+
+// addIntervals adds the elements of an interval set of addresses, if the table has that set.
+func addIntervals(to *netipx.IPSetBuilder, table ruleset.Ruleset, name string) {
+	set := table.Sets[name]
+	if set == nil {
+		return
+	}
+	for key := range set.Elements {
+		low, _ := netip.AddrFromSlice([]byte(key.Low))
+		high, _ := netip.AddrFromSlice([]byte(key.High))
+		to.AddRange(netipx.IPRangeFrom(low, high))
+	}
 }

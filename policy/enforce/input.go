@@ -104,13 +104,17 @@ func coalescingKey[T any, K comparable](c identity.Change[T, K], key func(T) K) 
 
 // Network queues an update of the cluster's nodes and pod CIDRs. After a pod CIDR is removed from its Node, or the Node
 // is deleted, the ruleset keeps treating the CIDR as part of the cluster for an hour. The callback fits reports whether
-// a removed CIDR may be kept in this way.
+// a removed CIDR may be kept in this way. If n.PodRanges is nil, the previous ranges stay, even those of the previous agent.
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	in.node.Store(n.Node)
 	// This uses the same queue as policy changes, so a policy that is queued later never sees older Node labels.
 	in.enforcer.Put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {
 		if in.isValidCIDR == nil {
 			in.releasedCIDRs.inherit(n.Unassigned(in.enforcer.startupRuleset), time.Now())
+			in.network.PodRanges = compile.GuardedPodRanges(in.enforcer.startupRuleset)
+		}
+		if n.PodRanges == nil {
+			n.PodRanges = in.network.PodRanges
 		}
 		in.network, in.isValidCIDR = n, fits
 		in.barrier.setNode(n.Node)

@@ -68,13 +68,16 @@ func interfaceAddresses() ([]netip.Addr, error) {
 
 // watchInterfaces calls onChange once, and then whenever an interface goes up or down, or gains or loses an IP.
 func watchInterfaces(ctx context.Context, onChange func()) error {
+	return watchRtnetlink(ctx, []uint{unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR}, changesNodeInterface, onChange)
+}
+
+// changesNodeInterface reports whether the notification of a link or an address is about more than a pod's veth.
+func changesNodeInterface(m linkwatch.Message) bool {
 	const scopeOffset = 3 // in struct ifaddrmsg; link scope is ignored, because every pod's veth has such an IP
-	return watchRtnetlink(ctx, []uint{unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR}, func(m linkwatch.Message) bool {
-		if m.Header.Type == unix.RTM_NEWLINK || m.Header.Type == unix.RTM_DELLINK {
-			return !bytes.Contains(m.Data, []byte(compile.VethPrefix)) // ignore pods' veths, by name
-		}
-		return len(m.Data) > scopeOffset && m.Data[scopeOffset] != unix.RT_SCOPE_LINK
-	}, onChange)
+	if m.Header.Type == unix.RTM_NEWLINK || m.Header.Type == unix.RTM_DELLINK {
+		return !bytes.Contains(m.Data, []byte(compile.VethPrefix))
+	}
+	return len(m.Data) > scopeOffset && m.Data[scopeOffset] != unix.RT_SCOPE_LINK
 }
 
 // watchRtnetlink calls onChange once, and then after each relevant notification of the groups.

@@ -22,7 +22,6 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), a.policy.hasSynced, a.pods.podWatch.HasSynced, a.egress.watch.HasSynced) {
 		return nil
 	}
-	a.awaitPodRange(ctx)
 	a.propagateNodes() // the first table must reflect all watches that have synced since the call above
 	if err := a.policy.input.Complete(ctx); err != nil {
 		return err

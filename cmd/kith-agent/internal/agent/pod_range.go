@@ -12,36 +12,38 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// podRangeTimeout is how long the first write of the table waits for kubeadm's pod range. Policies must not wait longer.
-const podRangeTimeout = 5 * time.Second
-
-// awaitPodRange waits until the pod range has been read, so that the first write keeps the previous agent's guard.
-func (a *agent) awaitPodRange(ctx context.Context) {
-	if len(a.cfg.PodCIDRs) == 0 {
-		limited, cancel := context.WithTimeout(ctx, podRangeTimeout)
-		defer cancel()
-		a.mesh.reservedRanges.Wait(limited)
-	}
-}
-
-// guardedPodRanges returns the addresses that only pods can have.
+// guardedPodRanges returns the addresses that only pods can have. The result is nil only while the cluster's pod range
+// has not been read, so that the enforcer keeps the previous agent's guard.
 func (a *agent) guardedPodRanges(nodes []overlay.Node) []netip.Prefix {
-	ranges, err := a.podRange.Guarded(&a.cfg, a.mesh.reservedRanges.Get(), nodes)
+	hasRead := a.mesh.reservedRanges.HasRead() // before Get, so that the bounds are not older
+	bounds := a.mesh.reservedRanges.Get()
+	if !hasRead && len(bounds.Within) == 0 {
+		return nil
+	}
+	// The bounds may not have the API server's current IPs, and an agent that is cut off from it cannot recover.
+	for _, endpoint := range a.policy.apiServerWatch.Endpoints() {
+		bounds.Reserved = append(bounds.Reserved, overlay.Reserve(endpoint.Addr(), overlay.APIServer))
+	}
+	ranges, err := a.podRange.Guarded(&a.cfg, bounds, nodes)
 	if err != nil {
 		a.log.Warn("failed to look for networks in the pod range; packets for a new one are dropped", "error", err)
 	}
-	return ranges
+	return append([]netip.Prefix{}, ranges...)
 }
 
 // followPodRangeRoutes updates the guard of the pod range when a route into that range changes, as with a VPN.
 func (a *agent) followPodRangeRoutes(ctx context.Context) error {
-	return watchRoutes(ctx, a.podRange.Concerns, func() {
+	groups := []uint{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR}
+	isRelevant := func(m linkwatch.Message) bool {
+		if m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE {
+			return a.podRange.Concerns(m)
+		}
+		// The kernel does not report the IPv4 routes that go with an interface or its address.
+		return changesNodeInterface(m) && a.podRange.HasSpecificRoutes()
+	}
+	return watchRtnetlink(ctx, groups, isRelevant, func() {
+		// The kernel deletes those routes after its notification. The pause also limits the dumps while routes flap.
+		task.Sleep(ctx, 500*time.Millisecond)
 		a.podRange.RoutesChanged()
-		task.Sleep(ctx, time.Second) // limits the dumps while routes flap
 	})
-}
-
-// watchRoutes calls onChange once, and then after each relevant notification of a route.
-func watchRoutes(ctx context.Context, relevant func(linkwatch.Message) bool, onChange func()) error {
-	return watchRtnetlink(ctx, []uint{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE}, relevant, onChange)
 }

@@ -3,15 +3,11 @@
 package agent
 
 import (
-	"errors"
-	"net"
 	"net/netip"
 	"testing"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/nft"
@@ -47,24 +43,4 @@ func TestTrafficForAnUnknownNodeNeverLeavesUnencrypted(t *testing.T) {
 	alone.PodRanges = nil
 	mustDo(t, "remove the guard", n.loadRuleset(t.Context(), l.rulesetWithoutPolicies(alone)))
 	l.waitUntil("pod packets appear on the underlay without the guard", func() bool { return seen[0].Load() > 0 && seen[1].Load() > 0 })
-}
-
-func TestAgentGuardsThePodRangeExceptWhileARouteLeadsIntoIt(t *testing.T) {
-	inAgentLab(t, func(l agentLab) {
-		sendsWith := func(want error) func() bool {
-			return func() bool {
-				conn, err := net.Dial("udp", "10.244.77.5:53")
-				mustDo(l, "open a socket", err)
-				defer conn.Close()
-				_, err = conn.Write([]byte("cleartext"))
-				return errors.Is(err, want)
-			}
-		}
-		l.startAgent(l.options("podCIDRs: [10.244.0.0/16]"))
-		kithtest.Eventually(l, "the datagram is dropped", sendsWith(unix.EPERM))
-		l.runProgram("", "ip", "route", "add", "10.244.77.0/24", "via", "192.0.2.7")
-		kithtest.Eventually(l, "the datagram follows the new route", sendsWith(nil))
-		l.runProgram("", "ip", "route", "delete", "10.244.77.0/24")
-		kithtest.Eventually(l, "the datagram is dropped again", sendsWith(unix.EPERM))
-	})
 }

@@ -1,12 +1,9 @@
 package agent
 
 import (
-	"context"
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
@@ -55,24 +52,5 @@ func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
 		if err != nil || got.Dropped != (tt.wantCause != "") || !strings.Contains(got.By, tt.wantCause) {
 			t.Errorf("%s: got a drop by %q (%v), want the cause %q", tt.name, got.By, err, tt.wantCause)
 		}
-	}
-}
-
-func TestFirstWriteWaitsBrieflyForThePodRange(t *testing.T) {
-	for _, tt := range []struct{ answerAfter, want time.Duration }{{time.Second, time.Second}, {time.Hour, podRangeTimeout}} {
-		synctest.Test(t, func(t *testing.T) {
-			a, start := newAgentInPodRange(t), time.Now()
-			go a.mesh.reservedRanges.Run(t.Context(), a.mesh.nodeWatch, func(ctx context.Context) (overlay.ClusterAddresses, error) {
-				select {
-				case <-time.After(tt.answerAfter):
-				case <-ctx.Done():
-				}
-				return kubeadmRanges(), ctx.Err()
-			})
-			a.awaitPodRange(t.Context())
-			if got := time.Since(start); got != tt.want {
-				t.Errorf("an answer after %s: got a wait of %s, want %s", tt.answerAfter, got, tt.want)
-			}
-		})
 	}
 }

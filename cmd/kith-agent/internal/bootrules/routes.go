@@ -27,11 +27,11 @@ func (h *routeHistory) hidesGatewayOf(podCIDRs []netip.Prefix) bool {
 	if h == nil {
 		return false
 	}
-	return h.hasHiddenGateway || slices.ContainsFunc(h.onLink, func(route netip.Prefix) bool { return IsWiderThanAny(route, podCIDRs) })
+	return h.hasHiddenGateway || slices.ContainsFunc(h.onLink, func(route netip.Prefix) bool { return isWiderThanAny(route, podCIDRs) })
 }
 
-// IsWiderThanAny reports whether a route's destination contains one of the pod CIDRs, and more.
-func IsWiderThanAny(route netip.Prefix, podCIDRs []netip.Prefix) bool {
+// isWiderThanAny reports whether a route's destination contains one of the pod CIDRs, and more.
+func isWiderThanAny(route netip.Prefix, podCIDRs []netip.Prefix) bool {
 	return slices.ContainsFunc(podCIDRs, func(cidr netip.Prefix) bool { return route.Bits() < cidr.Bits() && route.Contains(cidr.Addr()) })
 }
 

@@ -119,7 +119,8 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 	if to.location != localNode && n.inspectGateway(ctx, f, from, p) {
 		return
 	}
-	if to.location == externalHost && anyPrefixContains(network.PodRanges, to.address) {
+	// An earlier rule, such as that for a deleted Node, has another remedy.
+	if p.DroppedBy == "" && to.location == externalHost && anyPrefixContains(network.PodRanges, to.address) {
 		p.Checks = append(p.Checks, unknownNodeCheck(to.address))
 		return
 	}

@@ -38,6 +38,18 @@ func rangesWithoutHosts(cfg *config.Config, bounds overlay.Bounds, nodes []overl
 	return all
 }
 
+// nodeIPsIn returns the nodes' external and secondary IPs in the ranges.
+func nodeIPsIn(ranges []netip.Prefix, nodes []overlay.Node) (hosts []netip.Prefix) {
+	for _, n := range nodes {
+		for _, ip := range slices.Concat(n.Addresses, n.Secondary) {
+			if host := netip.PrefixFrom(ip, ip.BitLen()); isNarrowerPart(host, ranges) {
+				hosts = append(hosts, host)
+			}
+		}
+	}
+	return hosts
+}
+
 // isNarrowerPart reports whether one of the ranges contains network and is wider than it.
 func isNarrowerPart(network netip.Prefix, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Bits() < network.Bits() && r.Contains(network.Addr()) })

@@ -41,14 +41,18 @@ func (t *Tracker) Guarded(cfg *config.Config, bounds overlay.Bounds, nodes []ove
 	if len(ranges) == 0 {
 		return nil, nil
 	}
-	t.podCIDRs = t.podCIDRs[:0]
+	var podCIDRs []netip.Prefix
 	for _, n := range nodes {
-		t.podCIDRs = append(t.podCIDRs, n.PodCIDRs...)
+		podCIDRs = append(podCIDRs, n.PodCIDRs...)
 	}
+	if len(podCIDRs) < len(t.podCIDRs) { // a route in a deleted Node's pod CIDR is specific now
+		t.isCurrent = false
+	}
+	t.podCIDRs = podCIDRs
 	if !t.isCurrent {
 		err = t.readRoutes()
 	}
-	return withoutNetworks(ranges, slices.Concat(t.routed, cfg.NonMasqueradeCIDRs)), err
+	return withoutNetworks(ranges, slices.Concat(t.routed, cfg.NonMasqueradeCIDRs, nodeIPsIn(ranges, nodes))), err
 }
 
 func (t *Tracker) readRoutes() error {
@@ -81,6 +85,13 @@ func (t *Tracker) Concerns(route linkwatch.Message) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return ok && (t.isSpecific(destination) || slices.Contains(t.routed, destination))
+}
+
+// HasSpecificRoutes reports whether a route exempts a network from the guard.
+func (t *Tracker) HasSpecificRoutes() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.routed) > 0
 }
 
 // RoutesChanged makes the next call of Guarded read the routes again.

@@ -33,7 +33,11 @@ func runIP(t *testing.T, commands string) {
 }
 
 func testNodes() []overlay.Node {
-	return []overlay.Node{{InternalIPs: kithtest.Addrs("192.0.2.1"), PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:0:1::/64")}}
+	return []overlay.Node{{
+		InternalIPs: kithtest.Addrs("192.0.2.1", "10.244.1.1"), // some kubelets also list the mesh IP
+		Addresses:   kithtest.Addrs("192.0.2.1", "10.244.88.1"), Secondary: kithtest.Addrs("10.244.88.2"),
+		PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:0:1::/64"),
+	}}
 }
 
 func testBounds() overlay.Bounds {
@@ -62,6 +66,8 @@ func TestOnlyAddressesWithoutSignsOfHostsAreGuarded(t *testing.T) {
 		{name: "unused part", ip: "10.244.9.5", want: true},
 		{name: "unused part with IPv6", ip: "fd00:0:0:9::5", want: true},
 		{name: "outside the range", ip: "10.245.9.5"},
+		{name: "a node's external IP", ip: "10.244.88.1"},
+		{name: "a node's secondary IP", ip: "10.244.88.2"},
 		{name: "unknown range", ip: "10.244.9.5", bounds: &overlay.Bounds{}},
 		{name: "range with the nodes", ip: "192.0.9.5", bounds: &overlay.Bounds{Within: kithtest.Prefixes("192.0.0.0/16")}},
 		{name: "range with a gateway", ip: "10.244.9.5", bounds: &withGateway},
@@ -124,6 +130,20 @@ func TestOnlySpecificRoutesCauseAnotherDump(t *testing.T) {
 			if guarded := isGuarded(t, &tracker, config.Config{}, testBounds(), "10.244.9.5"); got != step.wantConcerned || guarded != step.wantGuarded {
 				t.Errorf("%s: got concerned %t and guarded %t, want %t and %t", step.command, got, guarded, step.wantConcerned, step.wantGuarded)
 			}
+		}
+	})
+}
+
+func TestNetworkIsNotGuardedOnceTheNodeThatOverlappedItIsDeleted(t *testing.T) {
+	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+		runIP(t, nodeNetwork+"address add 10.244.9.1/24 dev eth1")
+		var tracker Tracker
+		overlapping := overlay.Node{PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}
+		if _, err := tracker.Guarded(&config.Config{}, testBounds(), append(testNodes(), overlapping)); err != nil {
+			t.Fatal(err)
+		}
+		if isGuarded(t, &tracker, config.Config{}, testBounds(), "10.244.9.5") {
+			t.Error("got the attached network guarded, want it reachable")
 		}
 	})
 }
