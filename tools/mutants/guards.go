@@ -96,7 +96,7 @@ func meshPortMutants() []mutant {
 	const file, pkg, test = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest", "TestPodsCannotReachMeshPorts/IPv4"
 	return []mutant{
 		{
-			name: "pods reach other nodes' mesh ports", file: file, tags: kernelTag,
+			name: "pods reach other nodes' mesh ports", file: "policy/compile/internal/base/ingress_hooks.go", tags: kernelTag,
 			right: "rule.Jump(chainMeshPortsForward, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to another node, UDP port 7946: arrives true",
 		},

@@ -74,8 +74,8 @@ func policySemanticsMutants() []mutant {
 func policyBypassMutants() []mutant {
 	return []mutant{
 		{
-			name: "CVE-2022-0567, an egress allow bypasses the destination's ingress policy", file: "policy/compile/internal/base/hooks.go",
-			right: "priorityIngressPolicies}, []ruleset.Rule{", wrong: "priorityIngressPolicies}, []ruleset.Rule{\nrule.Accept(rule.InSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
+			name: "CVE-2022-0567, an egress allow bypasses the destination's ingress policy", file: "policy/compile/internal/base/ingress_hooks.go",
+			right: "forward := []ruleset.Rule{", wrong: "forward := []ruleset.Rule{\nrule.Accept(rule.InSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
 			pkg: knownBugsPkg, test: "TestEgressAllowDoesNotBypassIngress",
 		},
 		{
@@ -85,8 +85,8 @@ func policyBypassMutants() []mutant {
 			pkg:   knownBugsPkg, test: "TestPolicyAppliesBetweenPodsOnSameNode",
 		},
 		{
-			name: "ICMP echo replies bypass policy", file: "policy/compile/internal/base/hooks.go",
-			right: "rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// Check that the pod's interface is unblocked before evaluating policies, although the postrouting hook\n\t\t\t// checks it too. Otherwise a packet could arrive before the pod is attached, find no policies, and then\n\t\t\t// pass postrouting just after the pod was attached.\n\t\t\trule.Goto", wrong: "rule.Accept(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\trule.Goto",
+			name: "ICMP echo replies bypass policy", file: "policy/compile/internal/base/ingress_hooks.go",
+			right: "rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),", wrong: "rule.Accept(ruleset.ICMPType{Protocol: 1, Type: 0}),",
 			pkg: knownBugsPkg, test: "TestICMPIsAllowedOnlyByRulesWithoutPorts",
 		},
 		{
@@ -105,7 +105,7 @@ func policyBypassMutants() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
-			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/internal/base/hooks.go",
+			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/internal/base/ingress_hooks.go",
 			right: "rule.Drop(NotOpen, rule.OutInterface(veths)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestForwardHookDropsPacketsToBlockedVeth",
 		},

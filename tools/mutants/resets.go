@@ -86,5 +86,10 @@ func lostIPMutants() []mutant {
 			right: "|| isAttached ||", wrong: "|| isAttached && false ||",
 			pkg: controller, test: "TestConnectionThatMaySurviveDeletionOfNodeIsNotReset",
 		},
+		{
+			name: "a new Node's pods are refused in a deleted Node's range", file: "policy/compile/unassigned_ips.go", tags: kernelTag,
+			right: "unowned.RemovePrefix(cidr)", wrong: "unowned.AddPrefix(cidr)",
+			pkg: "./policy/internal/datapathtest", test: "TestLivePodsInPodCIDRsOfDeletedNodesAreNotRefused",
+		},
 	}
 }
