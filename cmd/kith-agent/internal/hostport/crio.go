@@ -47,9 +47,12 @@ func (r *chainReader) readCRIOSandboxes(family nftables.TableFamily) (hashes []s
 }
 
 // hasLegacyCRIORules reports whether the entries of iptables-legacy's NAT table include CRI-O's rules for the forward.
-// Only the chain's name identifies the sandbox, and only the comment shows that the rules were not flushed.
+// A flush leaves the chain in place, so the chain must contain CRI-O's comment. Each chain starts with an entry that has
+// the target ERROR and the chain's name.
 func hasLegacyCRIORules(entries []byte, f localpod.Forward) bool {
-	return bytes.Contains(entries, []byte(crioChain(f))) && bytes.Contains(entries, fmt.Appendf(nil, " hostport %d\x00", f.Port))
+	_, fromChain, _ := bytes.Cut(entries, []byte(crioChain(f)))
+	rules, _, _ := bytes.Cut(fromChain, []byte("ERROR\x00"))
+	return bytes.Contains(rules, fmt.Appendf(nil, " hostport %d\x00", f.Port))
 }
 
 // crioChain returns the name of the chain in which CRI-O's iptables backend translates the forward.

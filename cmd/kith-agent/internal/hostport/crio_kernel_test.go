@@ -56,7 +56,8 @@ func TestHostPortsOfCRIOAreRestoredOnlyWhenMissing(t *testing.T) {
 	}
 	successor := forwards[0]
 	successor.ContainerID = "successor"
-	const flushIPTables = "iptables-$0 -w -t nat -F; ip6tables-$0 -w -t nat -F"
+	const flushIPTables = `iptables-$0 -w -t nat -F; ip6tables-$0 -w -t nat -F
+iptables-$0 -w -t nat -N KUBE-HP-ZZ; iptables-$0 -w -t nat -A KUBE-HP-ZZ -m comment --comment "k8s_later-udp-pod hostport 8080"`
 	for _, backend := range []struct{ name, variant, add, flush string }{
 		{"nft", "", crioNftablesScript, "nft flush table ip crio-hostports; nft delete table ip6 crio-hostports"},
 		{"iptables-nft", "nft", crioIPTablesScript, flushIPTables},
