@@ -32,7 +32,7 @@ func runtimeMutants() []mutant {
 		},
 		{
 			name: "a force-deleted pod's failed start is reported for its successor", file: localpod + "/localpod.go",
-			right: "p.UID == pod.UID", wrong: "true",
+			right: "pod.UID == cmp.Or(p.StaticUID, p.UID)", wrong: "true",
 			pkg: "./" + localpod, test: "TestFailedAddOfForceDeletedPodIsNotReportedForItsSuccessor",
 		},
 	}

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -104,25 +103,12 @@ func (pc *podComponent) podCIDRs() []netip.Prefix {
 }
 
 // hostPortsOf returns the host ports in the spec of a pod whose ADD has no port mappings. Only CRI-O omits the mappings
-// that a pod has, so no other runtime's ADD waits until the watch has delivered the pod.
+// that a pod has, so no other runtime's ADD needs the spec.
 func (pc *podComponent) hostPortsOf(ctx context.Context, pod cni.Pod) ([]cni.HostPort, error) {
 	if !strings.HasPrefix(pc.runtime(), "cri-o://") {
 		return nil, nil
 	}
-	changed := pc.changed.Subscribe()
-	defer pc.changed.Unsubscribe(changed)
-	for {
-		for _, p := range pc.podWatch.List() {
-			if p.Is(pod) {
-				return p.HostPorts, nil
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return nil, fmt.Errorf("wait for the agent to see the pod: %w", ctx.Err())
-		case <-changed:
-		}
-	}
+	return pc.podWatch.HostPorts(ctx, pod)
 }
 
 // ReservedPorts returns the host ports that an agent with the given configuration uses, and that pods may not take.

@@ -1,11 +1,9 @@
 package agent
 
 import (
-	"context"
 	"errors"
+	"fmt"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,36 +13,31 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func TestOnlyAddOfCRIOWaitsForHostPortsOfPodSpec(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "vpn", UID: "old"}}
-		client, pc := fake.NewClientset(pod), newTestAgent().pods
-		var err error
-		if pc.podWatch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
-			t.Fatal(err)
+func TestAddOfCRIOFindsHostPortsOfPodSpecDespiteSilentWatch(t *testing.T) {
+	spec := corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{HostPort: 51820, Protocol: corev1.ProtocolUDP}}}}}
+	client := fake.NewClientset(
+		&corev1.Pod{Spec: spec, ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "vpn", UID: "1"}},
+		&corev1.Pod{Spec: spec, ObjectMeta: metav1.ObjectMeta{
+			Namespace: "ns", Name: "static", UID: "2", Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "3"},
+		}})
+	pc := newTestAgent().pods
+	var err error
+	if pc.podWatch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil { // is not run
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		runtime, name, uid, want string
+		wantErr                  error
+	}{
+		{"cri-o://1.33.0", "vpn", "1", "[51820/UDP]", nil},
+		{"cri-o://1.33.0", "static", "3", "[51820/UDP]", nil},
+		{"cri-o://1.33.0", "vpn", "deleted", "[]", cni.ErrUnavailable},
+		{"containerd://2.1.0", "vpn", "deleted", "[]", nil},
+	} {
+		pc.runtime = func() string { return tt.runtime }
+		got, err := pc.hostPortsOf(t.Context(), cni.Pod{Namespace: "ns", Name: tt.name, UID: tt.uid})
+		if fmt.Sprint(got) != tt.want || !errors.Is(err, tt.wantErr) {
+			t.Errorf("%s, pod %s with UID %s: got %v and error %v, want %s and %v", tt.runtime, tt.name, tt.uid, got, err, tt.want, tt.wantErr)
 		}
-		go func() { _ = pc.podWatch.Run(t.Context()) }()
-		hostPorts := func(runtime string) ([]cni.HostPort, error) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			pc.runtime = func() string { return runtime }
-			return pc.hostPortsOf(ctx, cni.Pod{Namespace: "ns", Name: "vpn", UID: "new"})
-		}
-		if _, err := hostPorts("containerd://2.1.0"); err != nil {
-			t.Errorf("containerd: got %v, want no wait", err)
-		}
-		if _, err := hostPorts("cri-o://1.33.0"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("CRI-O, while the watch has only the pod's predecessor: got %v, want a timeout", err)
-		}
-		pod.UID = "new"
-		pod.Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{HostPort: 51820, Protocol: corev1.ProtocolUDP}}}}
-		time.AfterFunc(time.Second, func() {
-			if _, err := client.CoreV1().Pods("ns").Update(t.Context(), pod, metav1.UpdateOptions{}); err != nil {
-				t.Error(err)
-			}
-		})
-		if got, err := hostPorts("cri-o://1.33.0"); len(got) != 1 || got[0].String() != "51820/UDP" {
-			t.Errorf("CRI-O, with a late watch: got %v and error %v, want 51820/UDP", got, err)
-		}
-	})
+	}
 }

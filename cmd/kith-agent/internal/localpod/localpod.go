@@ -32,8 +32,10 @@ const (
 type Pod struct {
 	Namespace, Name string
 	UID             string
-	Addresses       []netip.Addr
-	HostPorts       []cni.HostPort
+	// StaticUID is set for a mirror pod. It is the UID by which the runtime knows the static pod.
+	StaticUID string
+	Addresses []netip.Addr
+	HostPorts []cni.HostPort
 	// NeedsAttachment is false for a pod that is terminating, has no sandbox, or selects another default network with
 	// Multus.
 	NeedsAttachment bool
@@ -44,14 +46,11 @@ type Pod struct {
 	ProbeRates map[uint16]float64
 }
 
-// hasName reports whether p has the namespace and name of the runtime's pod.
-func (p Pod) hasName(pod cni.Pod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name }
-
-// Is reports whether p is the pod that the runtime names, and not another with the same name. The name decides if the
-// runtime passes no UID, and for a static pod, whose mirror pod has a UID of its own.
+// Is reports whether p is the pod that the runtime names, and not another with the same name. The name alone decides if
+// the runtime passes no UID.
 func (p Pod) Is(pod cni.Pod) bool {
-	hasComparableUID := pod.UID != "" && !isStaticPod(pod)
-	return p.hasName(pod) && (!hasComparableUID || p.UID == pod.UID)
+	hasUID := pod.UID == "" || pod.UID == cmp.Or(p.StaticUID, p.UID)
+	return p.Namespace == pod.Namespace && p.Name == pod.Name && hasUID
 }
 
 // Node is a snapshot of the local node's pods and attachments.
@@ -214,7 +213,7 @@ func (n Node) outsideCIDRProblems() []agentapi.Problem {
 func isStaticPod(p cni.Pod) bool { return len(p.UID) == 32 && !strings.Contains(p.UID, "-") }
 
 func containsPod(pods []Pod, pod cni.Pod) bool {
-	return slices.ContainsFunc(pods, func(p Pod) bool { return p.Is(pod) })
+	return slices.ContainsFunc(pods, func(p Pod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name })
 }
 
 func podObjectName(namespace, name string) string { return "pod " + namespace + "/" + name }

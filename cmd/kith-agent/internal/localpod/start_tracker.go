@@ -28,6 +28,7 @@ type addHistory struct {
 	firstStart, lastStart, lastFailure time.Time
 	running, failures                  int
 	lastErr                            error // error of the last ADD that finished
+	hasSuccessor                       bool  // another pod with the same name has had a later ADD
 }
 
 func (a addHistory) runningOrRecentlyFailed(now time.Time) bool {
@@ -40,6 +41,12 @@ func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
 		t.pods = map[cni.Pod]addHistory{}
 	}
 	maps.DeleteFunc(t.pods, func(_ cni.Pod, a addHistory) bool { return !a.runningOrRecentlyFailed(now) })
+	for other, a := range t.pods {
+		if other.Namespace == pod.Namespace && other.Name == pod.Name {
+			a.hasSuccessor = other.UID != pod.UID
+			t.pods[other] = a
+		}
+	}
 	a := t.pods[pod]
 	a.firstStart = cmp.Or(a.firstStart, now)
 	a.lastStart = now
@@ -73,14 +80,13 @@ func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem 
 	var all []agentapi.Problem
 	grace := problems.Of(agentapi.CodePodStartFailing).Grace
 	for pod, a := range t.pods {
-		inAPI := containsPod(listed, pod)
+		inAPI := slices.ContainsFunc(listed, func(p Pod) bool { return p.Is(pod) })
 		p := problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePodStartFailing, Object: podObjectName(pod.Namespace, pod.Name)})
 		// The ADD of a pod that was deleted meanwhile also times out, but the kubelet does not retry it. So a pod that
 		// is missing from the API is reported only if it is static or has had several attempts.
 		wanted := inAPI || isStaticPod(pod) || a.failures+a.running > 1
-		hasSuccessor := !inAPI && slices.ContainsFunc(listed, func(other Pod) bool { return other.hasName(pod) })
 		switch {
-		case hasSuccessor: // the problem would name the successor
+		case a.hasSuccessor: // the problem would name the successor
 			continue
 		case !wanted || !a.runningOrRecentlyFailed(now):
 			continue

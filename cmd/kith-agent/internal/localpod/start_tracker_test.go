@@ -78,24 +78,28 @@ func TestStaticPodWithoutAMirrorPodIsReported(t *testing.T) {
 }
 
 func TestFailedAddOfForceDeletedPodIsNotReportedForItsSuccessor(t *testing.T) {
-	for _, attempts := range []int{1, 2} {
+	for _, tt := range []struct {
+		name      string
+		adds      []string // the UID of each ADD; only those of the pod "failing" fail
+		listedUID string
+		want      int
+	}{
+		{"not deleted", []string{"failing"}, "failing", 1},
+		{"successor before its ADD", []string{"failing"}, "healthy", 0},
+		{"successor after several attempts", []string{"failing", "failing", "healthy"}, "healthy", 0},
+		{"predecessor in an outdated list", []string{"healthy", "failing", "failing"}, "healthy", 1},
+	} {
 		var tracker StartTracker
-		pod, start := cni.Pod{Namespace: "shop", Name: "db-0", UID: "old"}, time.Unix(1000, 0)
-		now := start.Add(time.Minute)
-		for range attempts {
-			tracker.Start(pod, start)
+		start, now := time.Unix(1000, 0), time.Unix(1060, 0)
+		pod := func(uid string) cni.Pod { return cni.Pod{Namespace: "shop", Name: "db-0", UID: uid} }
+		for _, uid := range tt.adds {
+			tracker.Start(pod(uid), start)
 		}
-		check := func(state string) {
-			for listedUID, want := range map[string]int{"old": 1, "new": 0} {
-				if got := tracker.Problems([]Pod{{Namespace: "shop", Name: "db-0", UID: listedUID}}, now); len(got) != want {
-					t.Errorf("%d attempts, %s, the %s pod is listed: got %v, want %d problems", attempts, state, listedUID, got, want)
-				}
-			}
+		for _, uid := range tt.adds {
+			tracker.Finish(pod(uid), map[string]error{"failing": errors.New("timed out")}[uid], now)
 		}
-		check("hanging")
-		for range attempts {
-			tracker.Finish(pod, errors.New("timed out"), now)
+		if got := tracker.Problems([]Pod{{Namespace: "shop", Name: "db-0", UID: tt.listedUID}}, now); len(got) != tt.want {
+			t.Errorf("%s: got %v, want %d problems", tt.name, got, tt.want)
 		}
-		check("failed")
 	}
 }

@@ -11,6 +11,7 @@ package kube
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -28,7 +29,10 @@ import (
 const multusDefaultNetworkAnnotation = "v1.multus-cni.io/default-network"
 
 // Watch watches the pods of a node. It is safe for concurrent use.
-type Watch struct{ pods *apiwatch.Informer }
+type Watch struct {
+	client kubernetes.Interface
+	pods   *apiwatch.Informer
+}
 
 // cacheEntry replaces a Pod in the cache, to save memory.
 type cacheEntry struct {
@@ -41,7 +45,7 @@ func New(client kubernetes.Interface, node string, changed func()) (*Watch, erro
 	options := apiwatch.Options{
 		Name: "pods/local", FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(), Transform: toCacheEntry, Auxiliary: true,
 	}
-	return &Watch{apiwatch.NewInformer(client.CoreV1().Pods(metav1.NamespaceAll), options, func(_, _ any) { changed() })}, nil
+	return &Watch{client, apiwatch.NewInformer(client.CoreV1().Pods(metav1.NamespaceAll), options, func(_, _ any) { changed() })}, nil
 }
 
 // Run watches until ctx ends.
@@ -65,6 +69,28 @@ func (w *Watch) List() []localpod.Pod {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return all
+}
+
+// HostPorts returns the host ports in the spec of a starting pod. It asks the API server if the watch has not delivered
+// that pod, so that a late watch neither hides a port nor stops the pod.
+func (w *Watch) HostPorts(ctx context.Context, pod cni.Pod) ([]cni.HostPort, error) {
+	for _, p := range w.List() {
+		if p.Is(pod) {
+			return p.HostPorts, nil
+		}
+	}
+	// The agent's RBAC role allows list, but not get.
+	byName := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, pod.Name).String()}
+	list, err := w.client.CoreV1().Pods(pod.Namespace).List(ctx, byName)
+	if err != nil {
+		return nil, fmt.Errorf("ask the API server (%w): %w", cni.ErrUnavailable, err)
+	}
+	for i := range list.Items {
+		if p := toLocalPod(&list.Items[i]); p != nil && p.Is(pod) {
+			return p.HostPorts, nil
+		}
+	}
+	return nil, fmt.Errorf("the API server does not list the pod: %w", cni.ErrUnavailable)
 }
 
 // AddressesOfOthers returns the IPs in the status of all pods other than except.
@@ -98,7 +124,7 @@ func toLocalPod(p *corev1.Pod) *localpod.Pod {
 		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionFalse
 	})
 	pod := &localpod.Pod{
-		Namespace: p.Namespace, Name: p.Name, UID: string(p.UID),
+		Namespace: p.Namespace, Name: p.Name, UID: string(p.UID), StaticUID: p.Annotations[corev1.MirrorPodAnnotationKey],
 		NeedsAttachment: p.DeletionTimestamp == nil && !noSandbox && p.Annotations[multusDefaultNetworkAnnotation] == "",
 		Ready: p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == corev1.ContainersReady && c.Status == corev1.ConditionTrue
