@@ -4557,7 +4557,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: aa1c43657190f112fc3caf2c1733a80e37152c39b4f7d697263f134aeeada149
+        checksum/config: c730cae27f83b7eb986bba8ab6b5f6fa84efe172edd923767aa1bf1f17c29aed
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4652,7 +4652,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: aa1c43657190f112fc3caf2c1733a80e37152c39b4f7d697263f134aeeada149
+        checksum/config: c730cae27f83b7eb986bba8ab6b5f6fa84efe172edd923767aa1bf1f17c29aed
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
