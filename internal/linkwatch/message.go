@@ -12,6 +12,9 @@ import (
 // AllLinks is what Message.Index returns for an RTM_NEWNETCONF notification about the sysctls under conf/all.
 const AllLinks = -1
 
+// OwnProtocol is the routing protocol number that marks the mesh's routes and rules, as routing daemons mark theirs.
+const OwnProtocol = 0x4b
+
 // Constants from linux/netconf.h, which package unix lacks.
 const (
 	sizeofNetconfMsg   = 4
@@ -72,11 +75,17 @@ func (m Message) Index() int {
 	return int(int32(binary.NativeEndian.Uint32(value)))
 }
 
-// Destination returns the destination of a unicast route. It returns false for any other notification.
-func (m Message) Destination() (netip.Prefix, bool) {
+// IsOwnRoute reports whether the notification of a route has OwnProtocol.
+func (m Message) IsOwnRoute() bool {
+	const protocolOffset = 5 // in struct rtmsg
+	return len(m.Data) >= unix.SizeofRtMsg && m.Data[protocolOffset] == OwnProtocol
+}
+
+// Destination returns the destination of a route, and whether it is a unicast route.
+func (m Message) Destination() (_ netip.Prefix, isUnicast bool) {
 	const familyOffset, prefixLenOffset, typeOffset = 0, 1, 7 // in struct rtmsg
 	isRoute := m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE
-	if !isRoute || len(m.Data) < unix.SizeofRtMsg || m.Data[typeOffset] != unix.RTN_UNICAST {
+	if !isRoute || len(m.Data) < unix.SizeofRtMsg {
 		return netip.Prefix{}, false
 	}
 	addr, ok := netip.AddrFromSlice(m.Attribute(unix.RTA_DST))
@@ -87,7 +96,7 @@ func (m Message) Destination() (netip.Prefix, bool) {
 	default:
 		addr = netip.IPv6Unspecified()
 	}
-	return netip.PrefixFrom(addr, int(m.Data[prefixLenOffset])), true
+	return netip.PrefixFrom(addr, int(m.Data[prefixLenOffset])), m.Data[typeOffset] == unix.RTN_UNICAST
 }
 
 // LinkName returns the interface name in a link notification.

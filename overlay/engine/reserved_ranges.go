@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kithnet/kith/overlay"
@@ -22,6 +23,7 @@ type Bounds struct {
 	readLocalReserved   func() ([]overlay.Reserved, error)
 
 	clusterRead chan struct{} // closed once the cluster's ranges have been read from the API server
+	hasRead     atomic.Bool
 
 	mu            sync.Mutex
 	localReserved []overlay.Reserved // this node's gateways and DNS servers
@@ -72,15 +74,8 @@ func (b *Bounds) Wait(ctx context.Context) {
 	}
 }
 
-// HasRead reports whether Run has read the cluster's ranges.
-func (b *Bounds) HasRead() bool {
-	select {
-	case <-b.clusterRead:
-		return true
-	default:
-		return false
-	}
-}
+// HasRead reports whether Run has read the cluster's ranges, or has been denied access for about a minute.
+func (b *Bounds) HasRead() bool { return b.hasRead.Load() }
 
 func (b *Bounds) refreshLocalReserved() {
 	local, err := b.readLocalReserved()
@@ -131,21 +126,26 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 		return nil
 	}
 	responded := sync.OnceFunc(func() { close(b.clusterRead) })
+	afterDenial := task.Backoff{First: 2 * time.Second, Last: clusterRangesInterval}
 	for {
 		cluster, err := task.Retry(ctx, b.log, "cluster's address ranges", func() (overlay.ClusterAddresses, error) { return read(ctx) })
 		if err != nil {
 			return task.IgnoreCanceled(ctx, err)
 		}
 		b.refreshLocalReserved()
-		if cluster.Incomplete {
-			cluster = b.withKnownRanges(cluster)
+		pause := clusterRangesInterval
+		if cluster.Incomplete { // a starting API server denies requests until it has loaded the roles
+			cluster, pause = b.withKnownRanges(cluster), afterDenial.Next()
+		} else {
+			afterDenial.Reset()
 		}
-		changed := b.SetCluster(dropUnusedPodRange(cluster, b.node, nodes.List())) || !b.HasRead()
-		responded()
-		if changed {
+		changed := b.SetCluster(dropUnusedPodRange(cluster, b.node, nodes.List()))
+		isFirstResult := pause >= time.Minute && !b.hasRead.Swap(true)
+		if changed || isFirstResult {
 			nodes.Touch()
 		}
-		if !task.Sleep(ctx, clusterRangesInterval) {
+		responded()
+		if !task.Sleep(ctx, pause) {
 			return nil
 		}
 	}

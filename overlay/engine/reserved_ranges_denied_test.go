@@ -41,3 +41,21 @@ func TestDeniedReadKeepsTheClusterRangesThatAreInUse(t *testing.T) {
 		})
 	}
 }
+
+// A starting API server denies requests until it has loaded the roles.
+func TestDeniedReadIsRepeatedSoonAndCountsOnlyIfItLasts(t *testing.T) {
+	for _, tt := range []struct{ deniedFor, want time.Duration }{{0, 0}, {time.Second, 2 * time.Second}, {time.Hour, 62 * time.Second}} {
+		synctest.Test(t, func(t *testing.T) {
+			b, start := NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil }), time.Now()
+			go b.Run(t.Context(), &countingWatch{}, func(context.Context) (overlay.ClusterAddresses, error) {
+				return overlay.ClusterAddresses{Incomplete: time.Since(start) < tt.deniedFor}, nil
+			})
+			for synctest.Wait(); !b.HasRead(); synctest.Wait() {
+				time.Sleep(time.Second)
+			}
+			if got := time.Since(start); got != tt.want {
+				t.Errorf("denied for %s: got a result after %s, want %s", tt.deniedFor, got, tt.want)
+			}
+		})
+	}
+}

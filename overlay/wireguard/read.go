@@ -12,13 +12,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/linkwatch"
 	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 )
 
 // routeProtocol is the routing protocol number that marks Kith's routes and rules, as routing daemons mark theirs.
-const routeProtocol = netlink.RouteProtocol(0x4b)
+const routeProtocol = netlink.RouteProtocol(linkwatch.OwnProtocol)
 
 // Read returns the mesh that is currently in the kernel. If a WireGuard device cannot be configured, as when
 // wireguard-go is not running, its Lane has an empty Device field, but its addresses and routes are still returned.

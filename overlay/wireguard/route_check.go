@@ -87,7 +87,7 @@ func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
 	switch {
 	case selectors != nil && slices.ContainsFunc(*selectors, func(p netip.Prefix) bool { return p.Contains(dst) }):
 		return true
-	case isOwnRoute(m), bits > 0 && !slices.ContainsFunc(*cidrs, netip.PrefixFrom(dst, bits).Overlaps):
+	case m.IsOwnRoute(), bits > 0 && !slices.ContainsFunc(*cidrs, netip.PrefixFrom(dst, bits).Overlaps):
 		return false
 	case table != unix.RT_TABLE_MAIN:
 		// even for a deletion, because a deleted throw route may have been exempting the pods from this table

@@ -33,10 +33,10 @@ func (d *Device) affectedBy(m linkwatch.Message) bool {
 		priority := m.Attribute(unix.FRA_PRIORITY)
 		return len(priority) == 4 && mustPrecedeRuleAt(int(binary.NativeEndian.Uint32(priority)))
 	case unix.RTM_DELROUTE:
-		return isOwnRoute(m)
+		return m.IsOwnRoute()
 	case unix.RTM_NEWROUTE:
 		// Another process may have replaced one of our routes.
-		return m.Header.Flags&unix.NLM_F_REPLACE != 0 && !isOwnRoute(m)
+		return m.Header.Flags&unix.NLM_F_REPLACE != 0 && !m.IsOwnRoute()
 	case unix.RTM_NEWNETCONF:
 		return m.Index() == linkwatch.AllLinks || d.ownsLinkIndex(m.Index())
 	}
@@ -45,8 +45,4 @@ func (d *Device) affectedBy(m linkwatch.Message) bool {
 
 func (d *Device) ownsLinkIndex(index int) bool {
 	return slices.ContainsFunc(d.lanes[:], func(l *lane) bool { return int(l.linkIndex.Load()) == index })
-}
-
-func isOwnRoute(m linkwatch.Message) bool {
-	return len(m.Data) >= unix.SizeofRtMsg && m.Data[5] == byte(routeProtocol)
 }

@@ -21,6 +21,10 @@ func podRangeMutants() []mutant {
 			right: "!isConfigured && r.Overlaps(homeNetworks)", wrong: "!isConfigured && false", pkg: podRange, test: rangeTest, says: "home network",
 		},
 		{
+			name: "the routes to an egress gateway end the guard of the pod range", file: "cmd/kith-agent/internal/podrange/tracker.go", tags: kernelTag,
+			right: " || r.Protocol == linkwatch.OwnProtocol", wrong: "", pkg: agent, test: "TestPodRangeStaysGuardedBesideAnEgressGateway",
+		},
+		{
 			name: "a route for the whole pod range ends its guard", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
 			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, says: "whole range",
 		},

@@ -13,8 +13,14 @@ import (
 )
 
 func TestHiddenGatewayThatAppearsLaterIsNoticed(t *testing.T) {
-	podCIDRs := func() []netip.Prefix { return kithtest.Prefixes("10.244.1.0/24", "fd00:0:0:1::/64") }
-	for _, route := range []string{"-4 route add default via inet6 fe80::1", "route add 10.244.16.0/20", "route add fd00::/56"} {
+	known := kithtest.Prefixes("10.244.1.0/24", "fd00:0:0:1::/64")
+	for route, own := range map[string][]netip.Prefix{
+		"-4 route add default via inet6 fe80::1": known,
+		"route add 10.244.16.0/20":               known,
+		"route add fd00::/56":                    known,
+		"route add 10.244.0.0/20":                nil, // before the agent has seen its Node
+	} {
+		podCIDRs := func() []netip.Prefix { return own }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		ns, inspections := kithtest.NewNamespace(t), 0

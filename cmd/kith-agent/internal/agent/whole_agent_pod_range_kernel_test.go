@@ -15,6 +15,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"os"
+	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,11 +23,13 @@ import (
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/kithnet/kith/agentapi"
 	agentclient "github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
 )
 
 const (
@@ -177,6 +180,47 @@ func TestWhyAsksForARouteOnlyWhereItHelps(t *testing.T) {
 			if got := strings.Contains(fmt.Sprint(p.Checks), "add a route"); got != want || p.Passes != want {
 				l.Errorf("%s: got the checks %v and the drop %q, want a request for a route: %t", to, p.Checks, p.DroppedBy, want)
 			}
+		}
+	})
+}
+
+// The routes to a gateway for 0.0.0.0/0 omit the known pod CIDRs, so many of them are narrower than the pod range.
+func TestPodRangeStaysGuardedBesideAnEgressGateway(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		const gateway = `{"apiVersion": "kith.network/v1alpha1", "kind": "EgressGateway", "metadata": {"name": "out", "uid": "out", "resourceVersion": "1"},
+			"spec": {"subject": {"namespaces": {"matchLabels": {"team": "a"}}}, "destinations": ["0.0.0.0/0"], "nodes": ["n2"], "addresses": ["192.0.2.2"]}}`
+		l.serveAPIBehindService("198.51.100.10", func(w http.ResponseWriter, r *http.Request) {
+			if !strings.HasSuffix(r.URL.Path, "/egressgateways") || r.URL.Query().Has("watch") {
+				l.answerAPIRequest(w, r)
+				return
+			}
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprintf(w, `{"apiVersion": "kith.network/v1alpha1", "kind": "EgressGatewayList", "metadata": {"resourceVersion": "1"}, "items": [%s]}`, gateway)
+		})
+		l.startAgent(l.options(withPodRange))
+		l.awaitDrop(inPodRange, true)
+		l.addSilentPeer(0)
+		var peer *unstructured.Unstructured
+		l.api.do(func() {
+			for _, node := range l.api.objects("nodes") {
+				if node.GetName() == "n2" {
+					peer = node.DeepCopy()
+				}
+			}
+		})
+		annotations := peer.GetAnnotations()
+		annotations[overlay.EgressAddressesAnnotation] = "192.0.2.2"
+		peer.SetAnnotations(annotations)
+		l.api.write(watch.Modified, "nodes", peer)
+		kithtest.Eventually(l, "the agent routes to the gateway", func() bool {
+			routes, _ := exec.Command("ip", "route", "show", "table", fmt.Sprint(overlay.EgressTable)).Output() // the table is missing at first
+			return strings.Contains(string(routes), "10.244.64.0/18")
+		})
+		// Once the agent has followed this route, it has also read the gateway's.
+		l.ip("route add 10.244.200.0/24 via 192.0.2.254")
+		l.awaitDrop("10.244.200.5", false)
+		if !l.drops(inPodRange) {
+			l.Error("got a datagram for the pod range on the default route, want it dropped")
 		}
 	})
 }

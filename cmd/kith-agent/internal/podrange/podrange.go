@@ -7,7 +7,7 @@
 //   - A network that the node has a specific route to is never guarded. A route is specific if it is narrower than
 //     the pod range and not part of a Node's pod CIDR. A route for the whole range, or a wider one, would carry the
 //     packets for new pods.
-//   - Routes of pods and of known Nodes cause no dump of the routing tables.
+//   - Kith's own routes, including those of pods, exempt nothing and cause no dump of the routing tables.
 //
 // Out of scope: the pod CIDRs of known Nodes, which are always guarded, and the rules (policy/compile).
 package podrange
@@ -41,7 +41,7 @@ func rangesWithoutHosts(cfg *config.Config, bounds overlay.Bounds, nodes []overl
 // nodeIPsIn returns the nodes' external and secondary IPs in the ranges.
 func nodeIPsIn(ranges []netip.Prefix, nodes []overlay.Node) (hosts []netip.Prefix) {
 	for _, n := range nodes {
-		for _, ip := range slices.Concat(n.Addresses, n.Secondary) {
+		for _, ip := range slices.Concat(n.Addresses, n.Stated, n.Secondary) {
 			if host := netip.PrefixFrom(ip, ip.BitLen()); isNarrowerPart(host, ranges) {
 				hosts = append(hosts, host)
 			}

@@ -62,7 +62,8 @@ func (t *Tracker) readRoutes() error {
 	}
 	t.routed, t.isCurrent = nil, true
 	for _, r := range routes {
-		if r.Type != unix.RTN_UNICAST || r.Dst == nil {
+		// Kith's routes to an egress gateway cover everything around the known pod CIDRs.
+		if r.Type != unix.RTN_UNICAST || r.Dst == nil || r.Protocol == linkwatch.OwnProtocol {
 			continue
 		}
 		if destination, ok := netipx.FromStdIPNet(r.Dst); ok && t.isSpecific(destination) {
@@ -81,10 +82,14 @@ func (t *Tracker) isSpecific(destination netip.Prefix) bool {
 
 // Concerns reports whether the notification of a route may change the result of Guarded.
 func (t *Tracker) Concerns(route linkwatch.Message) bool {
-	destination, ok := route.Destination()
+	if route.IsOwnRoute() {
+		return false
+	}
+	destination, isUnicast := route.Destination()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return ok && (t.isSpecific(destination) || slices.Contains(t.routed, destination))
+	mayAddRoute := isUnicast && t.isSpecific(destination)
+	return mayAddRoute || slices.Contains(t.routed, destination)
 }
 
 // HasSpecificRoutes reports whether a route exempts a network from the guard.

@@ -35,7 +35,7 @@ func runIP(t *testing.T, commands string) {
 func testNodes() []overlay.Node {
 	return []overlay.Node{{
 		InternalIPs: kithtest.Addrs("192.0.2.1", "10.244.1.1"), // some kubelets also list the mesh IP
-		Addresses:   kithtest.Addrs("192.0.2.1", "10.244.88.1"), Secondary: kithtest.Addrs("10.244.88.2"),
+		Stated:      kithtest.Addrs("10.244.88.1"), Secondary: kithtest.Addrs("10.244.88.2"),
 		PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:0:1::/64"),
 	}}
 }
@@ -121,6 +121,9 @@ func TestOnlySpecificRoutesCauseAnotherDump(t *testing.T) {
 			{"route add 10.244.9.0/24 dev eth1", true, false},
 			{"route delete default", false, false},
 			{"route delete 10.244.9.0/24", true, true},
+			{"route add 10.244.8.0/22 dev eth1 table 7953 protocol 75", false, true},
+			{"route add 10.244.9.0/24 dev eth1", true, false},
+			{"route replace unreachable 10.244.9.0/24", true, true},
 		} {
 			runIP(t, step.command)
 			got := <-concerned
