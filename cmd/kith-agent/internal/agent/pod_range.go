@@ -39,7 +39,8 @@ func (a *agent) followPodRangeRoutes(ctx context.Context) error {
 			return a.podRange.Concerns(m)
 		}
 		// The kernel does not report the IPv4 routes that go with an interface or its address.
-		return changesNodeInterface(m) && a.podRange.HasSpecificRoutes()
+		mayDeleteRoutes := m.Header.Type == unix.RTM_DELLINK || changesNodeInterface(m)
+		return mayDeleteRoutes && a.podRange.HasSpecificRoutes()
 	}
 	return watchRtnetlink(ctx, groups, isRelevant, func() {
 		// The kernel deletes those routes after its notification. The pause also limits the dumps while routes flap.

@@ -224,3 +224,17 @@ func TestPodRangeStaysGuardedBesideAnEgressGateway(t *testing.T) {
 		}
 	})
 }
+
+// A Node that registers again gets another pod CIDR, while its pods keep their IPs until they are recreated.
+func TestPodRangeIsGuardedAgainAfterAPodOfAFormerCIDRIsGone(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		l.startAgent(l.options(withPodRange))
+		l.awaitDrop(inPodRange, true)
+		l.ip("link add kith-old up type veth peer name kith-peer\nlink set kith-peer up\nroute add " + inPodRange + " dev kith-old")
+		l.ip("route add 10.244.200.0/24 via 192.0.2.254")
+		l.awaitDrop("10.244.200.5", false) // the agent has read both routes
+		time.Sleep(time.Second)            // a pending dump would hide the fault
+		l.ip("link delete kith-old")
+		l.awaitDrop(inPodRange, true)
+	})
+}

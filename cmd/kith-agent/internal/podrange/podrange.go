@@ -7,7 +7,7 @@
 //   - A network that the node has a specific route to is never guarded. A route is specific if it is narrower than
 //     the pod range and not part of a Node's pod CIDR. A route for the whole range, or a wider one, would carry the
 //     packets for new pods.
-//   - Kith's own routes, including those of pods, exempt nothing and cause no dump of the routing tables.
+//   - The mesh's routes, and those inside a Node's pod CIDR, exempt nothing and cause no dump of the routing tables.
 //
 // Out of scope: the pod CIDRs of known Nodes, which are always guarded, and the rules (policy/compile).
 package podrange
