@@ -30,7 +30,7 @@ const extendedPlan = `compat unit:extended mesh-simulation chart manual ui guest
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
 const fullPlan = `lint vuln compat:full workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
-	smoke first-run neighbors multus versions ipvs kind runtime ipv6 reregister inputs safeguards k3s
+	smoke first-run neighbors multus versions ipvs kind runtime ipv6 reregister pod-range inputs safeguards k3s
 	installer:full preflight rollout uninstall upgrade:full node-encryption site-status sites:full egress firewall tenants policy-lint
 	addons databases why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
 
