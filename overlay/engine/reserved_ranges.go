@@ -140,6 +140,7 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 			afterDenial.Reset()
 		}
 		changed := b.SetCluster(dropUnusedPodRange(cluster, b.node, nodes.List()))
+		// The pause is this long after a complete read, or after about a minute of denials.
 		isFirstResult := pause >= time.Minute && !b.hasRead.Swap(true)
 		if changed || isFirstResult {
 			nodes.Touch()

@@ -28,7 +28,7 @@ func (a *agent) guardedPodRanges(nodes []overlay.Node) []netip.Prefix {
 	if err != nil {
 		a.log.Warn("failed to look for networks in the pod range; packets for a new one are dropped", "error", err)
 	}
-	return append([]netip.Prefix{}, ranges...)
+	return append([]netip.Prefix{}, ranges...) // not nil, so that an empty result ends the guard
 }
 
 // followPodRangeRoutes updates the guard of the pod range when a route into that range changes, as with a VPN.
@@ -38,7 +38,8 @@ func (a *agent) followPodRangeRoutes(ctx context.Context) error {
 		if m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE {
 			return a.podRange.Concerns(m)
 		}
-		// The kernel does not report the IPv4 routes that go with an interface or its address.
+		// The kernel does not report the IPv4 routes that go with an interface or its address. A pod's veth counts
+		// too, because its route is specific if the Node has registered again with another pod CIDR.
 		mayDeleteRoutes := m.Header.Type == unix.RTM_DELLINK || changesNodeInterface(m)
 		return mayDeleteRoutes && a.podRange.HasSpecificRoutes()
 	}
