@@ -111,7 +111,7 @@ func checkOutput(t *testing.T, args string, wantCode int, texts ...string) (stdo
 	code, stdout, stderr := runKith(t, strings.Fields(args)...)
 	for _, text := range texts {
 		text, isUnwanted := strings.CutPrefix(text, "!")
-		if strings.Contains(stdout+stderr, text) == isUnwanted {
+		if containsText(stdout+stderr, text) == isUnwanted {
 			t.Errorf("%s: contains %q: got %t, want %t\n%s%s", args, text, isUnwanted, !isUnwanted, stdout, stderr)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -31,6 +32,7 @@ func (c console) policyLintCommand(cluster *clusterFlags) *cobra.Command {
 		Short: "Find mistakes in network policies",
 		Long: `Find connections that a workload, a route or a rule declares and that the policies deny, and rules that cannot match.
 Each finding has a code, the evidence and a fix. The annotation ` + lint.IgnoreKey + `: CODE silences it on an object.
+A finding that an unread file or another plugin's policy could remove is listed as a possible denial.
 Warnings point out policies that allow more than they seem to, and the summary names the workloads that no policy isolates.
 
 In a directory, lint renders kustomizations and charts with your kubectl and helm, and checks alternatives, such as
@@ -80,7 +82,9 @@ func (c console) lintInput(ctx context.Context, f *objectFlags) (result reposito
 		return result, err
 	}
 	in, err := readLintInput(ctx, f, source)
-	if _, isRefused := errors.AsType[*manifest.Mistake](err); isRefused && repository.CanSplit(source) {
+	_, isRefused := errors.AsType[*manifest.Mistake](err)
+	_, isUnreadable := errors.AsType[*fs.PathError](err)
+	if (isRefused || isUnreadable) && repository.CanSplit(source) {
 		defer interrupt.Cleanup(ctx, "removing temporary files")()
 		return repository.Lint(ctx, source)
 	}
@@ -110,7 +114,7 @@ func readLintInput(ctx context.Context, f *objectFlags, source manifest.Source) 
 	}
 	found, err := manifest.Read(source)
 	// A renderer that fails in a pipeline leaves empty input, which must not pass.
-	if err == nil && !f.usesCluster() && len(found.Lint.Policies)+len(found.Lint.Workloads)+len(found.Lint.Generators)+len(found.Omissions) == 0 {
+	if err == nil && !f.usesCluster() && found.Lint.IsEmpty() {
 		return in, errors.New("the input contains no policy, workload or pod")
 	}
 	found.Lint.Unread = append(found.Lint.Unread, declared.Unread...)

@@ -72,7 +72,7 @@ func TestLintFailsOnWarningsOnlyIfStrict(t *testing.T) {
 	file := lintFile(t, "all.yaml", lintServer()+lintPolicy("shpo/p", "podSelector: {}"))
 	checkOutput(t, "policy lint -o json -f "+file, exitReady, `"findings": []`)
 	checkOutput(t, "policy lint --strict -f "+file, exitDifferent, "warning: UnprotectedWorkload")
-	checkOutput(t, "policy lint --strict -f "+lintFile(t, "all.yaml", lintServer()), exitReady, "No findings")
+	checkOutput(t, "policy lint --strict -f "+lintFile(t, "all.yaml", lintServer()), exitReady, "No policy was checked")
 }
 
 func TestLintNamesTheWorkloadsThatAreOpen(t *testing.T) {

@@ -143,7 +143,7 @@ func TestLintSuggestsNarrowFixesAndNamesWhatIsUnknown(t *testing.T) {
 		{lintPolicy("p", "podSelector: {matchLabels: {app: database}}"), "select no pod in the input: shop/p"},
 		{closed + lintApp("web", "envFrom: [{configMapRef: {name: c}}]"), "ConfigMaps that are not in the input: shop/c"},
 	} {
-		if _, stdout, stderr := runKith(t, "policy", "lint", "-f", lintFile(t, "all.yaml", lintServer()+tt.input)); !strings.Contains(stdout, tt.want) {
+		if _, stdout, stderr := runKith(t, "policy", "lint", "-f", lintFile(t, "all.yaml", lintServer()+tt.input)); !containsText(stdout, tt.want) {
 			t.Errorf("want %q, got\n%s%s", tt.want, stdout, stderr)
 		}
 	}

@@ -135,7 +135,10 @@ func (r *reader) finishLint(assumed []string) lint.Input {
 	unread.addList("workloads of an unknown form", slices.Sorted(slices.Values(r.notes.unreadWorkloads)))
 	unread.addList("kinds", r.notes.omittedKinds())
 	unread.addList("invalid objects", r.notes.toleratedErrors)
-	in.Unread = unread
+	in.Unread, in.OtherPluginPolicies = unread, len(r.notes.foreignPolicies)
+	withObjects := *r.notes
+	withObjects.unreadFiles = nil
+	in.HasUnreadObjects = len(withObjects.omissions()) > 0
 	return in
 }
 

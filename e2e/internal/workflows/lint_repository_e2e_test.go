@@ -174,6 +174,17 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 	}
 }
 
+// TestNoDoubtOfARendererHidesAMutant runs the CLI's test of doubts with those that need kubectl and Helm.
+func TestNoDoubtOfARendererHidesAMutant(t *testing.T) {
+	const test = "TestDoubtNeverGivesAMutantTheReportOfItsOriginal"
+	path := []string{filepath.Dir(fixture.ToolPath(t, "helm")), filepath.Dir(fixture.ToolPath(t, "kubectl")), os.Getenv("PATH")}
+	env := []string{"PATH=" + strings.Join(path, ":"), "KITH_MUTATION_RENDERERS=1", "KITH_MUTATION_DOUBTS=100"}
+	out := fixture.RunCommand(t, fixture.RepoPath(t), env, "go", "test", "-count=1", "-v", "-run", test, "./cmd/kith")
+	if t.Log(out); !strings.Contains(out, "--- PASS: "+test) {
+		t.Errorf("got no result of %s", test)
+	}
+}
+
 // describeTree lists everything below a directory, with its size and time.
 func describeTree(t *testing.T, dir string) (list string) {
 	t.Helper()

@@ -130,8 +130,9 @@ func (l *linter) lacksRule(s side) bool {
 	if !exists || s.subject.isHostNetwork() || s.peer.isHostNetwork() || !slices.ContainsFunc(s.subject.policies, isolates) {
 		return false
 	}
-	return !slices.ContainsFunc(s.subject.policies, hasRule) && !slices.ContainsFunc(l.Foreign, s.isAffectedBy) &&
-		!slices.ContainsFunc(l.fixes[s.subject.Namespace], func(p policy.Policy) bool { return s.subject.isSelectedBy(p) && hasRule(p) })
+	isFix := func(p policy.Policy) bool { return s.subject.isSelectedBy(p) && hasRule(p) }
+	isFixed := slices.ContainsFunc(l.fixes[s.subject.Namespace], isFix) || slices.ContainsFunc(l.newRules[s.subject.Namespace], isFix)
+	return !isFixed && !slices.ContainsFunc(s.subject.policies, hasRule) && !slices.ContainsFunc(l.Foreign, s.isAffectedBy)
 }
 
 // dial returns the sides that deny a client's connection to an address. If the denial rests on a guess, dial lists the

@@ -15,7 +15,9 @@ import (
 type Repository struct {
 	Rendered     []string `json:"rendered,omitempty"`     // the directories of the kustomizations and charts
 	Alternatives []string `json:"alternatives,omitempty"` // the names of the clusters, if there are several
-	Assumed      []string `json:"assumed,omitempty"`
+	// Groups has the parts that were checked together: kustomizations, charts, and plain files or their directories.
+	Groups  [][]string `json:"groups,omitempty"`
+	Assumed []string   `json:"assumed,omitempty"`
 	// HasUnreadPolicies means that some policies are in what Report.Unknown lists.
 	HasUnreadPolicies bool `json:"hasUnreadPolicies,omitempty"`
 	// HasInvalidPolicies means that some of those policies have an error.
@@ -26,7 +28,7 @@ type Repository struct {
 type Merger struct {
 	report    Report
 	findings  []sharedFinding
-	indexes   map[string]int // of findings, by identityOf
+	indexes   map[findingKey]int // of findings
 	policies  map[policy.Name]bool
 	workloads map[string]map[string]bool // the names, by namespace
 	open      map[string]Unisolated
@@ -37,6 +39,14 @@ type Merger struct {
 type sharedFinding struct {
 	Finding
 	names []string
+}
+
+// addEditsOf adds the edits that the finding needs in another alternative, unless they are in files that it already edits.
+func (s *sharedFinding) addEditsOf(other Finding) {
+	isNew := func(e Edit) bool {
+		return !slices.ContainsFunc(s.Edits, func(known Edit) bool { return known.place() == e.place() })
+	}
+	s.Edits = append(s.Edits, where(other.Edits, isNew)...)
 }
 
 // Alternative is one of the clusters that a repository describes.
@@ -51,21 +61,22 @@ type Alternative struct {
 // Add checks an alternative.
 func (m *Merger) Add(a Alternative) {
 	if m.indexes == nil {
-		m.indexes, m.clusters = map[string]int{}, map[string]int{}
+		m.indexes, m.clusters = map[findingKey]int{}, map[string]int{}
 		m.policies, m.open = map[policy.Name]bool{}, map[string]Unisolated{}
 		m.workloads = map[string]map[string]bool{}
 	}
 	r := a.run()
-	occurrences := map[string]int{}
-	for _, f := range slices.Concat(r.Findings, r.Warnings) {
-		id := identityOf(f, path.Base(a.Name))
+	occurrences := map[findingKey]int{}
+	for _, f := range slices.Concat(r.Findings, r.Warnings, r.PossibleDenials) {
+		id := keyAcrossOverlays(f, path.Base(a.Name))
 		occurrences[id]++
-		id = fmt.Sprint(id, occurrences[id])
+		id.occurrence = occurrences[id]
 		if _, seen := m.indexes[id]; !seen {
 			m.indexes[id], m.findings = len(m.findings), append(m.findings, sharedFinding{Finding: f})
 		}
 		shared := &m.findings[m.indexes[id]]
 		shared.names = append(shared.names, a.Name)
+		shared.addEditsOf(f)
 	}
 	for _, file := range a.Files {
 		m.clusters[file]++
@@ -77,38 +88,33 @@ func (m *Merger) Add(a Alternative) {
 	// Alternatives share connections and findings, so a sum would count those twice. The report has the maximum.
 	m.report.Connections = max(m.report.Connections, r.Connections)
 	m.report.Silenced = max(m.report.Silenced, r.Silenced)
+	m.report.UncheckedPolicies = max(m.report.UncheckedPolicies, r.UncheckedPolicies)
 	m.report.Unknown = append(m.report.Unknown, r.Unknown...)
 }
 
-// run checks the alternative. A result that the wider input does not confirm becomes unknown.
+// run checks the alternative. A finding that the wider input does not confirm becomes a possible denial, and any
+// other such result becomes unknown.
 func (a Alternative) run() Report {
 	r := runChecks(a.Input)
 	if a.Wider == nil {
-		return condense(r)
+		return condense(withPossibleDenials(r, a.Input))
 	}
-	subject := func(f Finding) string {
-		if f.Connection != nil {
-			return f.Connection.key()
-		}
-		return fmt.Sprint(f.Code, f.Location)
-	}
-	wider, confirmed := runChecks(*a.Wider), map[string]bool{}
-	for _, f := range slices.Concat(wider.Findings, wider.Warnings) {
-		confirmed[subject(f)] = true
-	}
+	wider := runChecks(*a.Wider)
+	confirmed := subjectsOf(slices.Concat(wider.Findings, wider.Warnings))
 	isConfirmed := func(f Finding) bool {
-		if !confirmed[subject(f)] {
+		if !confirmed[f.subject()] {
 			r.Unknown = append(r.Unknown, "findings that the objects of another alternative would remove: in "+a.Name)
 		}
-		return confirmed[subject(f)]
+		return confirmed[f.subject()]
 	}
+	r.PossibleDenials = append(r.PossibleDenials, r.Findings...) // withPossibleDenials removes the confirmed ones
 	r.Findings, r.Warnings = where(r.Findings, isConfirmed), where(r.Warnings, isConfirmed)
 	open := openInBoth(r.Unisolated, wider.Unisolated)
 	if fmt.Sprint(open) != fmt.Sprint(r.Unisolated) {
 		r.Unknown = append(r.Unknown, "workloads that only the policies of another alternative isolate: in "+a.Name)
 	}
 	r.Unisolated = open
-	return condense(r)
+	return condense(withPossibleDenials(r, a.Input))
 }
 
 // openInBoth returns the workloads of the first list that the second has too.
@@ -127,15 +133,23 @@ func openInBoth(first, second []Unisolated) (both []Unisolated) {
 	return both
 }
 
-// identityOf is equal for the findings of two overlays that differ only in their namespace, and in having the overlay's
+// findingKey identifies a finding among those of all alternatives.
+type findingKey struct {
+	code                Code
+	file, kind, message string
+	line, occurrence    int
+	isPossible          bool
+}
+
+// keyAcrossOverlays is equal for the findings of two overlays that differ only in their namespace, and in having the overlay's
 // name as a prefix or suffix.
-func identityOf(f Finding, overlay string) string {
+func keyAcrossOverlays(f Finding, overlay string) findingKey {
 	message := f.Message
 	if ns := f.Object.Namespace; ns != "" {
 		message = strings.NewReplacer(ns+"/", "/", "."+ns, ".", "namespace "+ns, "namespace").Replace(message)
 	}
 	message = strings.NewReplacer(overlay+"-", "", "-"+overlay, "").Replace(message)
-	return fmt.Sprintln(f.Code, f.File, f.Line, f.Object.Kind, message)
+	return findingKey{code: f.Code, file: f.File, line: f.Line, kind: f.Object.Kind, message: message, isPossible: f.isPossible}
 }
 
 // addWorkloads counts a workload once, and as open if any alternative leaves it open.
@@ -168,9 +182,18 @@ func (m *Merger) Report() Report {
 		if slices.ContainsFunc(f.Edits, func(e Edit) bool { return e.Op == Replace && len(f.names) < m.clusters[e.File] }) {
 			f.Edits, f.Advice = nil, "correct the policy in a way that suits the other alternatives that use its file"
 		}
-		if f.Code.IsWarning() {
+		for i, e := range f.Edits {
+			// An overlay may patch a shared policy, so that it isolates the pods only there.
+			if e.Op == Create && len(f.names) < m.clusters[e.place()] {
+				f.Edits[i].IsolatedBy, f.Alternatives = nil, slices.Sorted(slices.Values(f.names))
+			}
+		}
+		switch {
+		case f.isPossible:
+			r.PossibleDenials = append(r.PossibleDenials, f.Finding)
+		case f.Code.IsWarning():
 			r.Warnings = append(r.Warnings, f.Finding)
-		} else {
+		default:
 			r.Findings = append(r.Findings, f.Finding)
 		}
 	}

@@ -96,7 +96,15 @@ func (l *linter) deniesLikeKith(s side) bool {
 	if s.subject.isStandIn() {
 		candidates = append(candidates, l.policies[s.subject.Namespace]...)
 	}
+	candidates = append(candidates, where(l.newRules[s.subject.Namespace], s.isPeerOf)...)
 	return !slices.ContainsFunc(candidates, s.mayBeAllowedBy)
+}
+
+// isPeerOf reports whether the rule of a fix is known to be for the side's peer. An unknown client, such as an ingress
+// controller, might have any labels. But the fix for another client is no evidence that it has that client's.
+func (s side) isPeerOf(fix policy.Policy) bool {
+	isForOtherPods := func(peer policy.Peer) bool { return peer.OfPods() && !s.peer.isSelectedBy(scopeOf(fix, peer)) }
+	return !slices.ContainsFunc(fix.AllPeers(), isForOtherPods)
 }
 
 func (s side) isAffectedBy(f ForeignPolicy) bool {

@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"cmp"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -32,29 +31,39 @@ func (l *linter) checkDNS() {
 			if sign == "" || l.mayBeFromChart(client) {
 				continue
 			}
-			if l.extendsUnknownBaseline(s) {
-				l.addUnknown("DNS, which is denied unless a policy outside the input allows it, in", client.Namespace)
-				continue
-			}
-			// The policy with the widest selector is the cause that the most pods share.
-			cause := slices.MinFunc(s.isolating(), func(a, b policy.Policy) int {
-				return cmp.Compare(len(requirements(a.Subject)), len(requirements(b.Subject)))
-			})
+			cause := widest(s.isolating()) // the cause that the most pods share
 			e := client.endpoint()
 			workload := Object{e.Kind, e.Namespace, e.Name}
 			if l.ignores(workload, DNSDenied) {
 				cause.Subject = labels.SelectorFromSet(client.Labels) // the policy's other pods still get the finding
 			}
-			l.add(Finding{
+			f := Finding{
 				Code: DNSDenied, Location: l.locate(cause, "spec.egress"), Connection: connectionOf(s),
 				Message: "keeps " + client.String() + " from reaching DNS over UDP, although " + sign,
-				Edits:   []Edit{l.addRule(cause, s, port, onePort(identity.TCP, port.First))},
-			}, workload)
+			}
+			if f.isPossible = l.extendsUnknownBaseline(s); f.isPossible {
+				l.addUnknown("whether a policy outside the input allows DNS in", client.Namespace)
+			} else {
+				f.Edits = l.allowDNS(cause, s)
+			}
+			l.add(f, workload)
 		}
 	}
 	for _, p := range server.policies {
 		l.checkDNSServer(p, server, port)
 	}
+}
+
+// allowDNS returns the edits that let the pods of a policy reach the DNS server, at both ends.
+func (l *linter) allowDNS(p policy.Policy, egress side) []Edit {
+	ports := []policy.Port{egress.port, onePort(identity.TCP, egress.port.First)}
+	edits := []Edit{l.addRule(p, egress, ports...)}
+	server, ingress := egress.peer, egress.otherEnd()
+	if l.denies(ingress) && ingress.decision().Policy.Name == "" && !l.mayBeFromChart(server) {
+		ingress.peer = l.standIn(p.Namespace, withRequired(nil, p.Subject))
+		edits = append(edits, l.addRule(policy.Policy{Namespace: server.Namespace, Subject: l.shortLabels(server).AsSelector()}, ingress, ports...))
+	}
+	return edits
 }
 
 // checkDNSServer finds the rules of a policy that admit a client to the DNS server's port only over TCP.

@@ -22,8 +22,19 @@ type Edit struct {
 	Op    string `json:"op"`
 	Path  string `json:"path,omitempty"`
 	Value any    `json:"value"`
+	// IsolatedBy is set for Create. It is a policy that already isolates the pods. The new policy isolates them too, so
+	// it must be applied only where that policy is.
+	IsolatedBy *Location `json:"isolatedBy,omitempty"`
 	// Field is the changed field or list, in the notation of messages.
 	Field string `json:"-"`
+}
+
+// place returns the file that an edit changes, or beside which it creates a policy.
+func (e Edit) place() string {
+	if e.IsolatedBy != nil {
+		return e.IsolatedBy.File
+	}
+	return e.File
 }
 
 // The operations of an Edit. Add appends to a list, so that it does not move the targets of other edits.
@@ -49,6 +60,11 @@ func (l *linter) assumeFixed(p policy.Policy, d policy.Direction, rules ...polic
 	if p.Tier == policy.NetworkPolicy {
 		l.fixes[p.Namespace] = append(l.fixes[p.Namespace], withRules(p, d, rules))
 	}
+}
+
+// assumeNewRule is like assumeFixed, but only for the peers that the rule certainly matches.
+func (l *linter) assumeNewRule(p policy.Policy, d policy.Direction, rule policy.Rule) {
+	l.newRules[p.Namespace] = append(l.newRules[p.Namespace], withRules(p, d, policy.Rules{rule}))
 }
 
 func withRules(p policy.Policy, d policy.Direction, rules policy.Rules) policy.Policy {
@@ -119,7 +135,7 @@ func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
 	}
 	text["ports"] = portList
 	if len(rulesOf(p, s.direction)) > 0 {
-		l.assumeFixed(p, s.direction, model)
+		l.assumeNewRule(p, s.direction, model)
 		return l.edit(p, Add, "spec."+s.direction.String(), text)
 	}
 	subject, exact := exactLabels(p.Subject)
@@ -127,13 +143,24 @@ func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
 		subject = l.shortLabels(s.subject)
 	}
 	p.Subject = subject.AsSelector()
-	l.assumeFixed(p, s.direction, model)
+	l.assumeNewRule(p, s.direction, model)
 	spec := fields{"podSelector": selectorFields(subject), "policyTypes": []string{policyType(s.direction)}, s.direction.String(): []fields{text}}
 	// The checksum keeps the policies of different findings from replacing each other.
 	name := fmt.Sprintf("allow-%s-%s-%06x", peersField(s.direction), cmp.Or(s.peer.endpoint().Name, s.peer.Namespace, "outside"), crc32.ChecksumIEEE(fmt.Append(nil, spec))>>8)
-	return Edit{Location: Location{Object: Object{"NetworkPolicy", p.Namespace, name}}, Op: Create, Value: fields{
+	e := Edit{Location: Location{Object: Object{"NetworkPolicy", p.Namespace, name}}, Op: Create, Value: fields{
 		"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": fields{"namespace": p.Namespace, "name": name}, "spec": spec,
 	}}
+	if isolating := s.isolating(); len(isolating) > 0 {
+		e.IsolatedBy = new(l.locate(widest(isolating), ""))
+	}
+	return e
+}
+
+// widest returns the policy whose pod selector has the fewest requirements.
+func widest(policies []policy.Policy) policy.Policy {
+	return slices.MinFunc(policies, func(a, b policy.Policy) int {
+		return cmp.Compare(len(requirements(a.Subject)), len(requirements(b.Subject)))
+	})
 }
 
 // peersFor returns the peers that match p in a rule of the given namespace, and their manifests. It returns none if p

@@ -47,12 +47,21 @@ type Input struct {
 	OwnHosts map[string]bool
 	Foreign  []ForeignPolicy
 	Plugins  PluginSigns
+	// OtherPluginPolicies counts the policies of other plugins, including those that have no entry in Foreign.
+	OtherPluginPolicies int
 	// LacksForeignPolicies means that another plugin may have policies which could not be read.
 	LacksForeignPolicies bool
 	// Unread describes the input that could not be read.
 	Unread []string
+	// HasUnreadObjects means that Unread has more than files without any sign of an object.
+	HasUnreadObjects bool
 	// Only, if set, limits the report to the findings that involve this namespace.
 	Only string
+}
+
+// IsEmpty reports whether the input has no policy and no pod, and no sign of one in what was not read.
+func (in Input) IsEmpty() bool {
+	return len(in.Policies)+len(in.Workloads)+len(in.Generators)+len(in.Foreign) == 0 && !in.HasUnreadObjects
 }
 
 // Object identifies an API object.
@@ -110,6 +119,8 @@ type Generator struct {
 	Object
 	// IsInstaller is set if the resource applies manifests from elsewhere, so that its pods may have any labels.
 	IsInstaller bool
+	// IsUnread means that the generator is no resource, but stands for files that were not read.
+	IsUnread bool
 	// Marks holds the lowercase texts of which the labels of any other resource's pods probably contain one.
 	Marks []string
 	// Labels are the resource's own, which many operators copy to its pods.

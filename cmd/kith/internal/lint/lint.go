@@ -5,7 +5,9 @@
 // Warnings are about policies that allow more than they seem to. They have no edit, because it could cut traffic.
 //
 // Invariants:
-//   - A connection counts as denied only if no label, port name or IP that the input lacks could allow it.
+//   - A connection counts as denied only if no label, port name or IP that the input lacks could allow it, and no
+//     policy that lint cannot read or evaluate.
+//   - A finding that such a doubt withholds is listed as a possible denial (doubts.go).
 //   - One cause gives one finding, because later checks assume that the earlier findings are fixed.
 //   - A finding contains no part of a configuration value except a host and a port.
 //
@@ -35,8 +37,13 @@ type Report struct {
 	Findings []Finding `json:"findings"`
 	// Warnings change the exit code only with --strict.
 	Warnings []Finding `json:"warnings,omitempty"`
-	Policies int       `json:"policies"` // the number of checked policies
-	Silenced int       `json:"silenced"` // the number of findings that IgnoreKey removed
+	// PossibleDenials would be findings if the input had nothing that lint cannot read or evaluate. They have no fix, and
+	// do not change the exit code.
+	PossibleDenials []Finding `json:"possibleDenials,omitempty"`
+	Policies        int       `json:"policies"` // the number of checked policies
+	// UncheckedPolicies counts the policies that were read, but belong to another plugin or are not enforced.
+	UncheckedPolicies int `json:"uncheckedPolicies,omitempty"`
+	Silenced          int `json:"silenced"` // the number of findings that IgnoreKey removed
 	// Workloads and Connections count what was checked. A connection counts if an object declares it, and so does DNS
 	// for each workload whose egress is restricted.
 	Workloads   int          `json:"workloads"`
@@ -67,6 +74,8 @@ type Finding struct {
 	cause string
 	// policies together cause a warning.
 	policies []policy.Name
+	// isPossible means that an object outside the input may allow the connection.
+	isPossible bool
 }
 
 // Connection is a connection that the policies deny.
@@ -108,6 +117,7 @@ type linter struct {
 	servicesByPod map[*Workload][]service
 	policies      map[string][]policy.Policy // the ClusterNetworkPolicies have the key ""
 	fixes         map[string][]policy.Policy // what the fixes of the findings so far would allow
+	newRules      map[string][]policy.Policy // the same for the fixes that add a rule
 	lacksPods     map[string]bool            // set if a policy refers to pods that may exist outside the input
 	unchecked     map[string][]string        // the names of other unknown things, by the text that introduces them
 	reported      map[string]bool            // by Connection.key
@@ -122,7 +132,7 @@ type linter struct {
 }
 
 // Run checks the enforced policies.
-func Run(in Input) Report { return condense(runChecks(in)) }
+func Run(in Input) Report { return condense(withPossibleDenials(runChecks(in), in)) }
 
 // condense reports each cause once.
 func condense(r Report) Report {
@@ -212,7 +222,9 @@ func newLinter(in Input) *linter {
 		namespaces: map[string]identity.Namespace{}, pods: map[string][]pod{}, services: map[string][]service{},
 		policies: map[string][]policy.Policy{}, fixes: map[string][]policy.Policy{}, lacksPods: map[string]bool{}, unchecked: map[string][]string{},
 		servicesByPod: map[*Workload][]service{}, reported: map[string]bool{}, counted: map[string]bool{}, hasProxy: map[*Workload]bool{},
+		newRules: map[string][]policy.Policy{},
 	}
+	l.report.UncheckedPolicies = in.OtherPluginPolicies + len(in.Cluster.Audited)
 	names := map[string]bool{}
 	for _, ns := range in.Cluster.Namespaces {
 		l.namespaces[ns.Name], names[ns.Name] = ns, true
@@ -260,9 +272,12 @@ func (l *linter) add(f Finding, related ...Object) {
 			return
 		}
 	}
-	if f.Code.IsWarning() {
+	switch {
+	case f.isPossible:
+		l.report.PossibleDenials = append(l.report.PossibleDenials, f)
+	case f.Code.IsWarning():
 		l.report.Warnings = append(l.report.Warnings, f)
-	} else {
+	default:
 		l.report.Findings = append(l.report.Findings, f)
 	}
 }

@@ -2,10 +2,10 @@ package lintreport
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
-	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/phrase"
 )
 
@@ -29,9 +29,9 @@ func coverage(r lint.Report) string {
 			fmt.Fprintf(&b, "  and workloads in %s; -o json lists all\n", phrase.Count(len(r.Unisolated)-i, "other namespace"))
 			break
 		}
-		fmt.Fprintf(&b, "  %s\n", output.OneLine(u.Namespace+": "+describeOpen(u)))
+		b.WriteString(wrap("  "+u.Namespace+": "+describeOpen(u), "    ", lineWidth))
 	}
-	if r.Policies == 0 && len(r.Unisolated) > 0 && !lacksAllPolicies(r) {
+	if r.Policies+r.UncheckedPolicies == 0 && len(r.Unisolated) > 0 && !lacksAllPolicies(r) {
 		b.WriteString(nextStep)
 	}
 	return b.String()
@@ -46,7 +46,7 @@ func describeOpen(u lint.Unisolated) string {
 			parts = append(parts, prefix+" "+phrase.ListWithOthers(names, maxWorkloads))
 		}
 	}
-	if fmt.Sprint(u.Ingress) == fmt.Sprint(u.Egress) {
+	if slices.Equal(u.Ingress, u.Egress) {
 		add("ingress and egress of", u.Ingress)
 	} else {
 		add("ingress of", u.Ingress)

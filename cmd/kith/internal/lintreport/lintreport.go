@@ -1,11 +1,12 @@
 // Package lintreport prints the findings of package lint as text, Markdown, JSON or SARIF.
 //
-// Invariant: no name from the input can start a line, or become markup.
+// Invariant: no name from the input can start a line of its own, or become markup.
 package lintreport
 
 import (
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -19,13 +20,16 @@ import (
 // commentBudget limits the bytes of findings in Markdown. GitHub allows 65,536 characters in a comment.
 const commentBudget = 60_000
 
+// maxPossibleDenials limits that list in text and Markdown.
+const maxPossibleDenials = 50
+
 // Print writes a report in the given format.
 func Print(w io.Writer, r lint.Report, format output.Format) error {
-	unknown := ""
+	details := describePossibleDenials(r.PossibleDenials) + coverage(r)
 	if r.Repository != nil {
-		unknown = describeRepository(*r.Repository, r.Unknown)
+		details += describeRepository(*r.Repository, r.Unknown)
 	} else if len(r.Unknown) > 0 {
-		unknown = output.OneLine("Unknown, and not checked: "+strings.Join(r.Unknown, "; ")) + "\n"
+		details += wrap("Unknown, and not checked: "+strings.Join(r.Unknown, "; "), "  ", lineWidth)
 	}
 	all := slices.Concat(r.Findings, r.Warnings)
 	var err error
@@ -35,9 +39,9 @@ func Print(w io.Writer, r lint.Report, format output.Format) error {
 	case "sarif":
 		err = output.JSON.Write(w, sarif(r))
 	case "markdown":
-		_, err = fmt.Fprintf(w, "**Network policy lint.** %s\n%s%s", summary(r), Markdown(all, commentBudget), codeBlock(coverage(r)+unknown))
+		_, err = fmt.Fprintf(w, "**Network policy lint.** %s\n%s%s", summary(r), Markdown(all, commentBudget-len(details)), codeBlock(details))
 	default:
-		_, err = fmt.Fprintf(w, "%s%s\n%s%s", Text(all), summary(r), coverage(r), unknown)
+		_, err = fmt.Fprintf(w, "%s%s\n%s", Text(all), summary(r), details)
 	}
 	return err
 }
@@ -45,6 +49,13 @@ func Print(w io.Writer, r lint.Report, format output.Format) error {
 func summary(r lint.Report) string {
 	if lacksAllPolicies(r) {
 		return failure(r)
+	}
+	unchecked := ""
+	if r.UncheckedPolicies > 0 {
+		unchecked = fmt.Sprintf(" Lint does not check the policies of other plugins or in audit mode, and the input has %d.", r.UncheckedPolicies)
+	}
+	if r.Policies == 0 && len(r.Findings)+len(r.Warnings) == 0 {
+		return strings.TrimSpace(failure(r) + " No policy was checked." + unchecked)
 	}
 	text := "No findings"
 	if len(r.Findings) > 0 {
@@ -61,7 +72,32 @@ func summary(r lint.Report) string {
 	if r.Silenced > 0 {
 		text += fmt.Sprintf(" (%d silenced)", r.Silenced)
 	}
-	return strings.TrimSpace(failure(r) + " " + text + ".")
+	if len(r.PossibleDenials) > 0 {
+		text += ", but " + phrase.Count(len(r.PossibleDenials), "possible denial")
+	}
+	return strings.TrimSpace(failure(r) + " " + text + "." + unchecked)
+}
+
+func describePossibleDenials(all []lint.Finding) string {
+	if len(all) == 0 {
+		return ""
+	}
+	text := "Denied by the policies that were checked, unless something in the list of unknowns allows it:\n"
+	for i, f := range all {
+		if i == maxPossibleDenials {
+			return text + fmt.Sprintf("  and %d more; -o json lists all\n", len(all)-i)
+		}
+		text += "  " + wrap(possibleDenial(f), "    ", lineWidth-2)
+	}
+	return text
+}
+
+func possibleDenial(f lint.Finding) string {
+	text := position(f) + f.Object.String() + " " + f.Message
+	if len(f.Alternatives) > 0 {
+		text += "; only in " + phrase.ListWithOthers(f.Alternatives, maxAlternatives)
+	}
+	return text
 }
 
 // Introduction returns the line that precedes the findings of a change.
@@ -104,23 +140,28 @@ func codeBlock(text string) string {
 	return "\n" + fence + "text\n" + text + fence + "\n"
 }
 
-func paragraph(f lint.Finding) string {
-	position := ""
-	if f.File != "" {
-		position = fmt.Sprintf("%s:%d: ", output.OneLine(f.File), f.Line)
+func position(f lint.Finding) string {
+	if f.File == "" {
+		return ""
 	}
-	if f.Code.IsWarning() {
-		position += "warning: "
-	}
-	return fmt.Sprintf("%s%s: %s", position, f.Code, body(f))
+	return fmt.Sprintf("%s:%d: ", f.File, f.Line)
 }
 
-// body returns the evidence and the fix.
-func body(f lint.Finding) string {
+func paragraph(f lint.Finding) string {
+	prefix := position(f)
+	if f.Code.IsWarning() {
+		prefix += "warning: "
+	}
+	return body(f, fmt.Sprintf("%s%s: ", prefix, f.Code), lineWidth)
+}
+
+// body returns the evidence after a prefix, and then the fix. It wraps the prose at a width.
+func body(f lint.Finding, prefix string, width int) string {
 	var b strings.Builder
-	b.WriteString(output.OneLine(f.Object.String()+" "+f.Message) + "\n")
+	b.WriteString(wrap(prefix+f.Object.String()+" "+f.Message, "  ", width))
+	item := func(label, text string) { b.WriteString(wrap("  "+label+": "+text, "       ", width)) }
 	if len(f.Alternatives) > 0 {
-		fmt.Fprintf(&b, "  Only in: %s\n", output.OneLine(phrase.ListWithOthers(f.Alternatives, maxAlternatives)))
+		item("Only in", phrase.ListWithOthers(f.Alternatives, maxAlternatives))
 	}
 	label := "Fix"
 	for _, e := range f.Edits {
@@ -131,23 +172,38 @@ func body(f lint.Finding) string {
 		if e.File != "" && e.Location != f.Location {
 			target += fmt.Sprintf(" (%s:%d)", e.File, e.Line)
 		}
-		action, value := "create this policy", snippet(e.Value, 2)
+		action, value := "create this policy"+placeOf(e, f), snippet(e.Value, 2)
 		switch e.Op {
 		case lint.Add:
 			action, value = "add to "+target, snippet([]any{e.Value}, 2)
 		case lint.Replace:
 			action, value = "replace "+target+" with", snippet(e.Value, 0)
 		}
-		fmt.Fprintf(&b, "  %s: %s:\n", label, output.OneLine(action))
+		item(label, action+":")
 		for line := range strings.Lines(value) {
 			b.WriteString("    " + line)
 		}
 		label = "And"
 	}
 	if f.Advice != "" {
-		fmt.Fprintf(&b, "  %s: %s\n", label, output.OneLine(f.Advice))
+		item(label, f.Advice)
 	}
 	return b.String()
+}
+
+// placeOf says where a new policy belongs. Elsewhere, it would isolate pods that are open.
+func placeOf(e lint.Edit, f lint.Finding) string {
+	switch {
+	case e.IsolatedBy != nil && filepath.Ext(e.IsolatedBy.File) != "": // a pipe or a cluster has no directory
+		dir := filepath.Dir(e.IsolatedBy.File)
+		if dir == "." {
+			dir = "the current directory"
+		}
+		return " in " + dir + ", and apply it only together with NetworkPolicy " + e.IsolatedBy.Object.Name
+	case len(f.Alternatives) > 0:
+		return " only for " + strings.Join(f.Alternatives, " and ")
+	}
+	return ""
 }
 
 // snippet returns a value as YAML. The outer levels have a line per entry, and the rest is in flow style.

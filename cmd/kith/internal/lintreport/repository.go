@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
-	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/phrase"
 )
 
@@ -13,6 +12,8 @@ import (
 const (
 	maxAlternatives = 4
 	maxUnknown      = 10
+	maxGroups       = 10
+	maxParts        = 12
 )
 
 func lacksAllPolicies(r lint.Report) bool {
@@ -33,12 +34,19 @@ func failure(r lint.Report) string {
 // describeRepository returns the lines that say how a repository was read, and what was not checked.
 func describeRepository(r lint.Repository, unknown []string) string {
 	var b strings.Builder
-	line := func(format string, args ...any) { b.WriteString(output.OneLine(fmt.Sprintf(format, args...)) + "\n") }
+	line := func(format string, args ...any) { b.WriteString(wrap(fmt.Sprintf(format, args...), "    ", lineWidth)) }
 	if len(r.Rendered) > 0 {
 		line("Rendered: %s", phrase.ListWithOthers(r.Rendered, maxAlternatives))
 	}
 	if len(r.Alternatives) > 0 {
 		line("Checked separately, as alternatives: %s", phrase.ListWithOthers(r.Alternatives, maxAlternatives))
+	}
+	for i, parts := range r.Groups {
+		if i == maxGroups {
+			line("Checked together: %s; -o json lists all", phrase.Count(len(r.Groups)-i, "other group"))
+			break
+		}
+		line("Checked together: %s", phrase.ListWithOthers(parts, maxParts))
 	}
 	if len(r.Assumed) > 0 {
 		line("Assumed: %s", phrase.Join(r.Assumed, "; ", maxAlternatives))
@@ -51,8 +59,7 @@ func describeRepository(r lint.Repository, unknown []string) string {
 			fmt.Fprintf(&b, "  and %d more; -o json lists all\n", len(unknown)-i)
 			break
 		}
-		b.WriteString("  ")
-		line("%s", text)
+		line("  %s", text)
 	}
 	return b.String()
 }

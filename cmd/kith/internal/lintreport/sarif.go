@@ -1,6 +1,7 @@
 package lintreport
 
 import (
+	"math"
 	"net/url"
 	"path"
 	"path/filepath"
@@ -30,17 +31,23 @@ func sarif(r lint.Report) object {
 			"logicalLocations": []object{{"fullyQualifiedName": f.Object.String(), "kind": "resource"}},
 			"physicalLocation": object{"artifactLocation": object{"uri": artifactURI(f.Location)}, "region": object{"startLine": max(f.Line, 1)}},
 		}
-		results = append(results, object{"ruleId": f.Code, "level": level, "message": sarifMessage(body(f)), "locations": []object{location}})
+		results = append(results, object{"ruleId": f.Code, "level": level, "message": sarifMessage(body(f, "", math.MaxInt)), "locations": []object{location}})
 	}
 	if text := failure(r); text != "" {
 		notifications = append(notifications, object{"level": "error", "message": sarifMessage(text)})
 	}
+	for _, f := range r.PossibleDenials {
+		notifications = append(notifications, object{"level": "warning", "message": sarifMessage("Possible denial: " + possibleDenial(f))})
+	}
 	for _, text := range r.Unknown {
 		notifications = append(notifications, object{"level": "note", "message": sarifMessage("Unknown, and not checked: " + text + "\n")})
 	}
+	// GitHub discards the results of an unsuccessful run. That is right only if no policy was checked, because an empty
+	// log would close all alerts.
+	isSuccessful := r.Policies > 0 || failure(r) == ""
 	return object{"$schema": "https://json.schemastore.org/sarif-2.1.0.json", "version": "2.1.0", "runs": []object{{
 		"tool":        object{"driver": object{"name": "kith policy lint", "rules": rules}},
-		"invocations": []object{{"executionSuccessful": failure(r) == "", "toolExecutionNotifications": notifications}},
+		"invocations": []object{{"executionSuccessful": isSuccessful, "toolExecutionNotifications": notifications}},
 		"results":     results,
 	}}}
 }

@@ -27,14 +27,16 @@ func TestSARIFLocatesEveryResultAndDoublesBraces(t *testing.T) {
 	}
 }
 
-func TestSARIFReportsAFailedRunIfAPolicyIsInvalid(t *testing.T) {
-	got, err := json.Marshal(sarif(lint.Report{Policies: 1, Repository: &lint.Repository{HasInvalidPolicies: true}}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{`"executionSuccessful":false`, `"level":"error"`} {
-		if !strings.Contains(string(got), want) {
-			t.Errorf("got a log without %s", want)
+func TestSARIFReportsAFailedRunOnlyIfNoPolicyWasChecked(t *testing.T) {
+	for policies, outcome := range []string{`"executionSuccessful":false`, `"executionSuccessful":true`} {
+		got, err := json.Marshal(sarif(lint.Report{Policies: policies, Repository: &lint.Repository{HasInvalidPolicies: true}}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []string{outcome, `"level":"error"`} {
+			if !strings.Contains(string(got), want) {
+				t.Errorf("with %d valid policies: got a log without %s", policies, want)
+			}
 		}
 	}
 }

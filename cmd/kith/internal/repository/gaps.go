@@ -37,7 +37,7 @@ type gap struct {
 // addTo tells lint what the gap may contain.
 func (g gap) addTo(in *lint.Input) {
 	for _, namespace := range g.podsIn {
-		installer := lint.Generator{Object: lint.Object{Kind: "Directory", Name: g.path}, IsInstaller: true}
+		installer := lint.Generator{Object: lint.Object{Kind: "Directory", Name: g.path}, IsInstaller: true, IsUnread: true}
 		in.Generators[namespace] = append(in.Generators[namespace], installer)
 		in.HasChart[namespace] = true
 	}

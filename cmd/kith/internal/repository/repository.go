@@ -8,7 +8,7 @@
 // Invariants:
 //   - Nothing is fetched, no plugin runs, and the directories are not modified. A renderer sees only a temporary copy
 //     that lacks the means for all three.
-//   - A denial is not reported if a policy in a gap, or in a part that may belong to the cluster, could lift it.
+//   - A denial is only a possible one if a policy in a gap, or in a part that may belong to the cluster, could lift it.
 //   - Every location is in a source file, and no message quotes a renderer.
 //
 // Out of scope: the values, patches and variables that Flux and Argo CD apply (examples/render-gitops).
@@ -134,6 +134,7 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 			return Result{}, err
 		}
 		merger.Add(a)
+		r.summary.Groups = append(r.summary.Groups, pathsOf(g))
 		if len(groups) > 1 {
 			r.summary.Alternatives = append(r.summary.Alternatives, g.name)
 		}
@@ -149,6 +150,7 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 	report.Unknown, report.Repository = slices.Concat(notRead, describeIsolation(gaps), report.Unknown), &r.summary
 	slices.Sort(r.summary.Rendered)
 	slices.Sort(r.summary.Alternatives)
+	slices.SortFunc(r.summary.Groups, slices.Compare)
 	var failures []error
 	for _, source := range slices.Sorted(maps.Keys(r.invalidPolicies)) {
 		failures = append(failures, r.invalidPolicies[source])
@@ -163,6 +165,17 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 		failures = append(failures, errors.New("none of the policies could be checked"))
 	}
 	return Result{Report: report, Err: errors.Join(failures...)}, nil
+}
+
+// pathsOf returns the paths of a group's parts. The one after which the group is named comes first.
+func pathsOf(g group) []string {
+	paths := []string{g.name}
+	for _, p := range g.members {
+		if p.path != g.name {
+			paths = append(paths, p.path)
+		}
+	}
+	return paths
 }
 
 // alternative returns the input of lint for a group.

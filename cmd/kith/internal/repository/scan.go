@@ -31,7 +31,12 @@ func (r *repository) scan(paths []string) (c contents, err error) {
 			path = root + string(filepath.Separator) // WalkDir then follows a symbolic link
 		}
 		err = cmp.Or(err, filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
-			if name = filepath.Clean(name); err != nil || seen[name] {
+			name = filepath.Clean(name)
+			if err != nil && name != root {
+				r.gaps = append(r.gaps, gap{reason: "directories that cannot be read", path: name})
+				return nil
+			}
+			if err != nil || seen[name] {
 				return err
 			}
 			seen[name] = true
@@ -61,6 +66,8 @@ func (c *contents) add(root, name string, entry fs.DirEntry) error {
 		}
 	case entry.Type() == fs.ModeSymlink && !isHidden && isDirectory(name):
 		c.skipped = append(c.skipped, name)
+	case isManifest && !isHidden && isDanglingLink(name):
+		c.files = append(c.files, name) // addPlainFiles lists it as unreadable
 	case !isFile(name) || name != root && isPartOfChart(name):
 	case name == root || isManifest && !isHidden:
 		c.files = append(c.files, name)
@@ -178,6 +185,11 @@ func elements(path string) []string { return strings.Split(path, string(filepath
 func isFile(name string) bool {
 	info, err := os.Stat(name)
 	return err == nil && info.Mode().IsRegular()
+}
+
+func isDanglingLink(name string) bool {
+	_, err := os.Stat(name)
+	return err != nil
 }
 
 func isDirectory(name string) bool {

@@ -1,0 +1,157 @@
+package main
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/cmd/kith/internal/lint"
+)
+
+func isFinding(f lint.Finding) bool { return !f.Code.IsWarning() }
+
+// containsText reports whether an output has a text, which may be wrapped onto indented lines.
+func containsText(output, text string) bool {
+	return strings.Contains(output, text) || strings.Contains(regexp.MustCompile(`\n +`).ReplaceAllString(output, " "), text)
+}
+
+func lintCiliumPolicy(name string) string {
+	return lintObject("cilium.io/v2", "CiliumNetworkPolicy", name, "spec: {endpointSelector: {}, ingress: [{fromEndpoints: [{}]}]}")
+}
+
+func TestLintNamesAndCountsTheDenialsThatADoubtWithholds(t *testing.T) {
+	apps, closed := lintServer()+lintClient("http://api"), lintPolicy("closed", "podSelector: {}")
+	allow := lintPolicy("allow", "podSelector: {}, ingress: [{from: [{podSelector: {}}]}]")
+	settings := func(value string) string { return lintObject("v1", "ConfigMap", "settings", "data: {a: "+value+"}") }
+	release := lintObject("helm.toolkit.fluxcd.io/v2", "HelmRelease", "api", "spec: {chart: {spec: {chart: api}}}")
+	for name, files := range map[string]map[string]string{
+		"an encrypted file":        {"repo/a.yaml": apps + closed, "repo/b.yml": "$ANSIBLE_VAULT;1.1;AES256\n31\n"},
+		"another plugin's policy":  {"repo/a.yaml": apps + closed + lintCiliumPolicy("c")},
+		"a template":               {"repo/a.yaml": apps + closed, "repo/t.yaml": lintPolicy("t", "podSelector: {{ .Pods }}")},
+		"a chart that is not here": {"repo/a.yaml": lintClient("http://api.shop.svc:8080") + closed + release},
+		"another alternative":      {"repo/a/a.yaml": apps + closed + settings("a"), "repo/b/a.yaml": allow + settings("b") + lintPolicy("closed", "podSelector: {}, policyTypes: [Ingress]")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			code, got := lintTree(t, files)
+			first, rest, _ := strings.Cut(got, "\n")
+			if code != 0 || !strings.Contains(first, ", but 1 possible denial") || !containsText(rest, "Deployment shop/web names api") {
+				t.Errorf("got exit code %d, want 0, a count in the first line, and the denial\n%s", code, got)
+			}
+			for _, format := range []string{"markdown", "sarif", "json"} {
+				if _, got, _ := runKith(t, "policy", "lint", "-f", "repo", "-o", format); !strings.Contains(got, "names api") || strings.Contains(got, "create") {
+					t.Errorf("%s: want the denial without a fix, got\n%.2000s", format, got)
+				}
+			}
+		})
+	}
+}
+
+func TestLintListsNoPossibleDenialThatIsAllowedSilencedOrReported(t *testing.T) {
+	closed, doubt := lintPolicy("closed", "podSelector: {}"), lintCiliumPolicy("c")
+	silenced := strings.Replace(lintClient("http://api"), "name: web}", "name: web, annotations: {"+lint.IgnoreKey+": AddressDenied}}", 1)
+	for input, code := range map[string]int{
+		lintClient("http://api") + closed + doubt + lintAPIIngress("{}"): 0,
+		silenced + closed + doubt: 0,
+		lintClient("http://api") + closed + lintCiliumPolicy("other/c"): 1,
+	} {
+		checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", lintServer()+input), code, "!possible denial")
+	}
+}
+
+func TestLintSaysThatItCheckedNoPolicy(t *testing.T) {
+	audited := strings.Replace(lintPolicy("p", "podSelector: {}"), "name: p}", "name: p, annotations: {kith.network/mode: audit}}", 1)
+	for _, policies := range []string{lintCiliumPolicy("other/a") + lintCiliumPolicy("other/b"), audited + lintCiliumPolicy("other/b")} {
+		checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", lintServer()+policies), 0, "No policy was checked.", "the input has 2", "!No findings", "!first policy")
+	}
+	checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", lintAPIIngress("{}")+lintCiliumPolicy("a")), 0, "No findings in 1 policy", "the input has 1")
+}
+
+func TestLintRefusesADirectoryWithoutObjects(t *testing.T) {
+	for name, text := range map[string]string{"repo/tsconfig.json": "{\n// comment\n\"strict\": true,\n}", "repo/a.yaml": "a: [", "repo/secrets.yaml": "$ANSIBLE_VAULT;1.1;AES256\n31\n"} {
+		if code, got := lintTree(t, map[string]string{name: text}); code != 2 || !strings.Contains(got, "no policy") {
+			t.Errorf("%s: got exit code %d, want 2\n%s", name, code, got)
+		}
+	}
+}
+
+func TestLintNamesThePartsThatItCheckedTogether(t *testing.T) {
+	apps := lintServer() + lintClient("http://api")
+	_, got := lintTree(t, map[string]string{
+		"repo/dev/a.yaml": apps, "repo/prod/a.yaml": strings.ReplaceAll(apps, "8080", "80"), "repo/common/p.yaml": lintAPIIngress("{}"),
+	})
+	for _, want := range []string{"Checked together: repo/dev, repo/common\n", "Checked together: repo/prod, repo/common\n"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q, got\n%s", want, got)
+		}
+	}
+}
+
+// The fix for one client must not pass for a rule that admits the unknown ingress controller or scraper.
+func TestFixForOneClientHidesNoDenialOfAnother(t *testing.T) {
+	route := lintObject("networking.k8s.io/v1", "Ingress", "api", "spec: {defaultBackend: {service: {name: api, port: {number: 80}}}}")
+	remoteClient := strings.Replace(lintClient("http://api.shop.svc"), "namespace: shop", "namespace: front", 1)
+	for _, client := range []string{lintClient("http://api"), remoteClient} {
+		for _, isolation := range []string{lintPolicy("closed", "podSelector: {}"), lintAPIIngress("{from: [{podSelector: {}}], ports: [{port: 8080, protocol: UDP}]}")} {
+			checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", lintServer()+client+route+isolation), 1, "RouteDenied")
+		}
+	}
+}
+
+// TestOneRoundOfEditsRepairsADefaultDeny replaces the policies of each application with a default deny.
+func TestOneRoundOfEditsRepairsADefaultDeny(t *testing.T) {
+	for _, source := range mutationSources(t) {
+		app := loadMutationApp(t, source)
+		for _, types := range []string{"[Ingress]", "[Egress]", "[Ingress, Egress]"} {
+			var policies []jsonObject
+			for _, namespace := range app.namespaces {
+				policies = append(policies, parseManifests(t, "\n"+lintPolicy(namespace+"/deny", "podSelector: {}, policyTypes: "+types))...)
+			}
+			found := app.lint(t, policies)
+			var edits []lint.Edit
+			for _, f := range found {
+				edits = append(edits, f.Edits...)
+			}
+			edited, err := patchPolicies(policies, edits)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, f := range app.lint(t, edited) {
+				if isFinding(f) && (len(f.Edits) > 0 || countSameFindings(found, f) == 0) {
+					t.Errorf("%s with %s: got %s only in the second run: %s %s", app.name, types, f.Code, f.Object, f.Message)
+				}
+			}
+		}
+	}
+}
+
+func TestNewPolicyGoesBesideEachPolicyThatIsolatesThePods(t *testing.T) {
+	closed := lintPolicy("closed", "podSelector: {}")
+	server := func(port string) string { return strings.ReplaceAll(lintServer(), "8080", port) }
+	other := func(value string) string { return lintApp("other", "image: "+value) }
+	for name, tt := range map[string]struct {
+		files map[string]string
+		want  []string
+	}{
+		"one cluster": {
+			map[string]string{"repo/app/a.yaml": lintServer(), "repo/net/p.yaml": closed},
+			[]string{"Fix: create this policy in repo/net, and apply it only together with NetworkPolicy closed:"},
+		},
+		"each alternative has its own": {
+			map[string]string{"repo/a.yaml": lintServer(), "repo/dev/p.yaml": closed + other("a"), "repo/prod/p.yaml": closed + other("b")},
+			[]string{"Fix: create this policy in repo/dev,", "And: create this policy in repo/prod,"},
+		},
+		"an alternative without the finding shares the policy": {
+			map[string]string{"repo/net/p.yaml": closed, "repo/dev/a.yaml": server("81") + lintAPIIngress("{}"), "repo/prod/a.yaml": server("82") + lintAPIIngress("")},
+			[]string{"Fix: create this policy only for repo/prod:"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			tt.files["repo/web.yaml"] = lintClient("http://api")
+			code, got := lintTree(t, tt.files)
+			if isMissing := func(want string) bool { return !strings.Contains(got, want) }; code != 1 || slices.ContainsFunc(tt.want, isMissing) {
+				t.Errorf("got exit code %d, want 1 and %q\n%s", code, tt.want, got)
+			}
+		})
+	}
+}
