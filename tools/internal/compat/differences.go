@@ -85,7 +85,7 @@ func jsonDifferences(path string, before, now any) (all []difference) {
 
 // isProse reports whether the field at path has sentences for people.
 func isProse(path string) bool {
-	return slices.ContainsFunc([]string{".reason", ".notes", ".causes[].before", ".causes[].now"}, func(field string) bool {
+	return slices.ContainsFunc([]string{".reason", ".notes", ".unknown", ".causes[].before", ".causes[].now"}, func(field string) bool {
 		return strings.HasSuffix(path, field)
 	})
 }

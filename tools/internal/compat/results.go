@@ -37,7 +37,8 @@ type correction struct {
 const exitUsage = 2
 
 func allInvocations() []invocation {
-	return slices.Concat(matrixInvocations(), checkInvocations(), diffInvocations(), suggestInvocations(), convertInvocations(), topInvocations())
+	return slices.Concat(matrixInvocations(), checkInvocations(), diffInvocations(), suggestInvocations(), convertInvocations(), topInvocations(),
+		lintInvocations())
 }
 
 // result is what a script observes.
