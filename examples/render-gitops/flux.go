@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/kithnet/kith/internal/render"
 )
 
 func (r *renderer) renderFluxKustomization(o object) []object {
@@ -132,7 +134,7 @@ func (r *renderer) renderHelmRelease(o object) []object {
 	}
 	target := o.text("spec.targetNamespace")
 	s := source{
-		release:   cmp.Or(o.text("spec.releaseName"), strings.TrimPrefix(target+"-"+o.text("metadata.name"), "-")),
+		release:   render.FluxReleaseName(o.text("spec.releaseName"), target, o.text("metadata.name")),
 		namespace: cmp.Or(target, o.text("metadata.namespace")),
 	}
 	for _, file := range listOf[string](chart["valuesFiles"]) {

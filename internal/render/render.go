@@ -9,13 +9,20 @@ package render
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
+	"strings"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes/scheme"
 )
 
 // maxOutput limits the bytes of each of a program's two outputs.
@@ -65,13 +72,39 @@ func (r Runner) Kustomize(ctx context.Context, dir string, flags ...string) ([]b
 	return r.Run(ctx, "kustomize", append([]string{"build", dir}, flags...)...)
 }
 
+// MaxReleaseName is the length of the longest release name that helm accepts.
+const MaxReleaseName = 53
+
 // Release is an installation of a chart.
 type Release struct{ Name, Namespace string }
+
+// FluxReleaseName returns the release name for the fields of a HelmRelease, as helm-controller's GetReleaseName and
+// ShortenName do.
+func FluxReleaseName(releaseName, targetNamespace, name string) string {
+	name = cmp.Or(releaseName, strings.TrimPrefix(targetNamespace+"-"+name, "-"))
+	if len(name) <= MaxReleaseName {
+		return name
+	}
+	return fmt.Sprintf("%.40s-%.6x", name, sha256.Sum256([]byte(name)))
+}
+
+// BuiltInAPIs returns the stable kinds of Kubernetes, as GROUP/VERSION/KIND. Without a cluster, helm knows no kinds.
+func BuiltInAPIs() []string {
+	// client-go lacks these two groups.
+	apis := []string{"apiextensions.k8s.io/v1/CustomResourceDefinition", "apiregistration.k8s.io/v1", "apiregistration.k8s.io/v1/APIService"}
+	for kind, goType := range scheme.Scheme.AllKnownTypes() {
+		_, isResource := reflect.New(goType).Interface().(metav1.Object)
+		if isResource && !strings.Contains(kind.Version, "alpha") && !strings.Contains(kind.Version, "beta") {
+			apis = append(apis, kind.GroupVersion().String()+"/"+kind.Kind)
+		}
+	}
+	return apis
+}
 
 // Template renders a chart without its tests.
 func (r Runner) Template(ctx context.Context, dir string, release Release, flags ...string) ([]byte, error) {
 	args := append([]string{"template", "--skip-tests", "--namespace=" + release.Namespace}, flags...)
-	args = append(args, "--api-versions=networking.k8s.io/v1/NetworkPolicy") // without a cluster, helm knows no kinds
+	args = append(args, "--api-versions="+strings.Join(BuiltInAPIs(), ","))
 	return r.Run(ctx, "helm", append(args, "--", release.Name, dir)...)
 }
 
