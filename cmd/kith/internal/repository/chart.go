@@ -1,6 +1,7 @@
 package repository
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -21,6 +22,9 @@ import (
 // skipSchemas keeps helm from downloading the schemas that a chart's schema refers to. Helm 3.16 added the flag.
 const skipSchemas = "--skip-schema-validation"
 
+// kubeVersion names a supported release. Helm's default depends on its build, and is 1.20 after go install.
+const kubeVersion = "--kube-version=1.36.0"
+
 var errNoHelm = errors.New("helm is missing or too old")
 
 // chart is a chart of the repository, and its copy.
@@ -31,6 +35,7 @@ type chart struct {
 	// subcharts has the absolute directories of the dependencies with a file:// repository.
 	subcharts         []string
 	lacksDependencies bool
+	unknownAPIs       gap   // has no path if the chart tests only for built-in APIs
 	err               error // why there is no copy
 }
 
@@ -53,7 +58,13 @@ func (r *repository) addCharts(ctx context.Context, dirs []string) {
 		}
 	}
 	fallback := r.chartNamespace()
-	outputs := renderAll(charts, func(c *chart) ([]byte, error) { return r.renderChart(ctx, c, fallback) })
+	outputs := renderAll(charts, func(c *chart) ([]byte, error) {
+		data, err := r.renderChart(ctx, c, fallback)
+		if err == nil {
+			c.unknownAPIs = r.gapOfAPIs(ctx, c, data)
+		}
+		return data, err
+	})
 	for i, c := range charts {
 		if outputs[i].err != nil {
 			r.gaps = append(r.gaps, c.gap().named(c.describeFailure(outputs[i].err), c.dir))
@@ -91,7 +102,7 @@ func (r *repository) renderChart(ctx context.Context, c *chart, fallback string)
 		return nil, c.err
 	}
 	template := func() ([]byte, error) {
-		return r.runner.Template(ctx, c.copyDir, c.release, skipSchemas)
+		return r.runner.Template(ctx, c.copyDir, c.release, skipSchemas, kubeVersion)
 	}
 	data, err := template()
 	if err != nil || known.Namespace != "" || r.source.Namespace != "default" {
@@ -114,9 +125,8 @@ func (r *repository) renderChart(ctx context.Context, c *chart, fallback string)
 
 // releaseName returns the first candidate that helm accepts.
 func releaseName(candidates ...string) string {
-	const maxLength = 53
 	for _, name := range candidates {
-		if namespaceName.MatchString(name) && len(name) <= maxLength {
+		if namespaceName.MatchString(name) && len(name) <= render.MaxReleaseName {
 			return name
 		}
 	}
@@ -142,6 +152,7 @@ func (c *chart) copy(dir, to string, parents []string) error {
 		if file == "Chart.yaml" && len(parents) == 0 {
 			c.release.Name, c.isLibrary = textAt(node, "name"), textAt(node, "type") == "library"
 		}
+		remove(node, "kubeVersion") // the user's cluster may have another release than kubeVersion
 		if dependencies := child(node, "dependencies"); dependencies != nil {
 			dependencies.Content = slices.DeleteFunc(dependencies.Content, func(d *yaml.Node) bool { return !c.provide(d, dir, to, parents) })
 		}
@@ -223,10 +234,12 @@ var policyCondition = regexp.MustCompile(`\{\{-? *if [^}]*\.Values\.([\w.]*(?i:n
 
 // describeSwitch returns the chart's directory, with the flag that probably turns its policies on.
 func (c *chart) describeSwitch() string {
-	for _, name := range c.templates() {
-		data, _ := input.ReadFile(name, input.MaxDocument) // helm has read the file
-		if match := policyCondition.FindSubmatch(data); match != nil && policyText.Match(data) {
-			return fmt.Sprintf("%s (--set %s=true)", c.dir, match[1])
+	for _, t := range readTemplates(c.copyDir, "") {
+		if match := policyCondition.FindSubmatch(t.text); match != nil && policyText.Match(t.text) && !t.isPacked {
+			if bytes.HasPrefix(match[1], []byte("global.")) {
+				t.valuePrefix = ""
+			}
+			return fmt.Sprintf("%s (--set %s%s=true)", c.dir, t.valuePrefix, match[1])
 		}
 	}
 	return c.dir
@@ -267,13 +280,16 @@ func (r *repository) addChart(c *chart, data []byte) {
 	p.hasAssumedNamespace = r.destinationOf(c.dir).Namespace == ""
 	if err != nil {
 		p.gaps = append(p.gaps, c.gap().named("invalid output of charts", c.dir))
-	} else if !slices.ContainsFunc(objects, object.isPolicy) && c.gap().hasPolicies {
+	} else if !slices.ContainsFunc(objects, object.isPolicy) && !c.unknownAPIs.hasPolicies && c.gap().hasPolicies {
 		const reason = "policies that are off in a chart's default values (use helm template DIR --set VALUE | kith policy lint -f -)"
 		g := gap{reason: reason, path: c.describeSwitch(), hasPolicies: true}
 		if r.hasPoliciesIn(c.release.Namespace) { // the installation may turn on the policies that lift a denial
 			g.policiesIn = []string{c.release.Namespace}
 		}
 		p.gaps = append(p.gaps, g)
+	}
+	if c.unknownAPIs.path != "" {
+		p.gaps = append(p.gaps, c.unknownAPIs)
 	}
 	if c.lacksDependencies {
 		p.gaps = append(p.gaps, gap{reason: "dependencies of charts (run helm dependency build DIR)", path: c.dir, podsIn: []string{c.release.Namespace}})

@@ -18,6 +18,8 @@ import (
 type destination struct {
 	pattern string // relative to the root of the repository
 	render.Release
+	// overrides is set for the targetNamespace of a Flux Kustomization. Other destinations only supply a missing namespace.
+	overrides bool
 }
 
 // directoryName is the namespace of a destination that names each namespace after its directory.
@@ -38,13 +40,14 @@ func (r *repository) findDestinations(files []string) {
 
 func destinationsOf(o object) (all []destination) {
 	add := func(path *yaml.Node, name, namespace string) {
+		hasOnlyName := namespace == "" && o.Kind == "HelmRelease"
 		if strings.Contains(namespace, "basename") {
 			namespace = directoryName
-		} else if !namespaceName.MatchString(namespace) {
+		} else if !namespaceName.MatchString(namespace) && !hasOnlyName {
 			return
 		}
 		if pattern := filepath.Clean(strings.TrimPrefix(path.Value, "/")); pattern != "." {
-			all = append(all, destination{pattern, render.Release{Name: name, Namespace: namespace}})
+			all = append(all, destination{pattern, render.Release{Name: name, Namespace: namespace}, o.Kind == "Kustomization"})
 		}
 	}
 	text := func(path string) string { return textAt(o.Node, path) }
@@ -66,7 +69,8 @@ func destinationsOf(o object) (all []destination) {
 	case "HelmRelease":
 		for _, path := range nodesAt(o.Node, "spec.chart.spec.chart") {
 			if strings.Contains(path.Value, "/") { // otherwise it is the name of a chart in a Helm repository
-				add(path, cmp.Or(text("spec.releaseName"), text("metadata.name")), cmp.Or(text("spec.targetNamespace"), text("metadata.namespace")))
+				name := render.FluxReleaseName(text("spec.releaseName"), text("spec.targetNamespace"), text("metadata.name"))
+				add(path, name, cmp.Or(text("spec.targetNamespace"), text("metadata.namespace")))
 			}
 		}
 	}
@@ -74,11 +78,11 @@ func destinationsOf(o object) (all []destination) {
 }
 
 // destinationOf returns the first destination of a directory, or of its closest parent that has one.
-func (r *repository) destinationOf(dir string) render.Release {
+func (r *repository) destinationOf(dir string) destination {
 	if release, found := r.chartReleases[absolute(dir)]; found || len(r.destinations) == 0 {
-		return release
+		return destination{Release: release}
 	}
-	for names := elements(pathInCheckout(dir)); len(names) > 0; names = names[:len(names)-1] {
+	for names, up := elements(pathInCheckout(dir)), "."; len(names) > 0; names, up = names[:len(names)-1], filepath.Join(up, "..") {
 		for _, d := range r.destinations {
 			if matches, _ := filepath.Match(d.pattern, filepath.Join(names...)); !matches {
 				continue
@@ -86,12 +90,58 @@ func (r *repository) destinationOf(dir string) render.Release {
 			if d.Namespace == directoryName {
 				d.Namespace = names[len(names)-1]
 			}
-			if namespaceName.MatchString(d.Namespace) {
-				return d.Release
+			if d.Namespace == "" || namespaceName.MatchString(d.Namespace) {
+				// Flux applies the subdirectories only of a path that has no kustomization.
+				d.overrides = d.overrides && (up == "." || render.KustomizationIn(filepath.Join(absolute(dir), up)) == "")
+				return d
 			}
 		}
 	}
-	return render.Release{}
+	return destination{}
+}
+
+// overrideNamespaces applies Flux's targetNamespace to plain files, as the kustomization that Flux generates does.
+func (r *repository) overrideNamespaces(files []*part) {
+	byTarget, gaps := map[string][]*object{}, [][]gap{r.gaps}
+	for _, file := range files {
+		gaps = append(gaps, file.gaps)
+		if d := r.destinationOf(filepath.Dir(file.path)); d.overrides {
+			for i := range file.objects {
+				byTarget[d.Namespace] = append(byTarget[d.Namespace], &file.objects[i])
+			}
+		}
+	}
+	for _, each := range gaps {
+		for i, g := range each {
+			if d := r.destinationOf(filepath.Dir(g.path)); d.overrides && len(g.policiesIn) > 0 {
+				each[i].policiesIn = sortedSet(append(g.policiesIn, d.Namespace))
+			}
+		}
+	}
+	for target, objects := range byTarget {
+		isMoved := map[objectKey]bool{}
+		for _, o := range objects {
+			if o.Kind == "Namespace" {
+				o.key.name = target
+				set(child(o.Node, "metadata"), "name", target)
+			} else if !o.isClusterScoped() {
+				isMoved[o.key], o.key.namespace = true, target
+				set(child(o.Node, "metadata"), "namespace", target)
+			}
+		}
+		for _, o := range objects {
+			for _, to := range slices.Concat(nodesAt(o.Node, "subjects"), nodesAt(o.Node, "webhooks.clientConfig.service"), nodesAt(o.Node, "spec.service")) {
+				key := objectKey{"", cmp.Or(textAt(to, "kind"), "Service"), textAt(to, "namespace"), textAt(to, "name")}
+				if !isMoved[key] && cmp.Or(key.namespace, "default") == "default" {
+					key.namespace = target // where newPart has put an object without a namespace
+				}
+				isAlwaysMoved := key.name == "default" || o.Kind == "APIService"
+				if isMoved[key] || isAlwaysMoved {
+					set(to, "namespace", target)
+				}
+			}
+		}
+	}
 }
 
 // pathInCheckout returns the path of a directory below the root of its git checkout, or else as it is given.

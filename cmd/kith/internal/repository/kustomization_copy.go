@@ -48,6 +48,8 @@ type kustomizationFile struct {
 	Replacements          []replacement `json:"replacements,omitempty"`
 	ConfigMapGenerator    []generator   `json:"configMapGenerator,omitempty"`
 	SecretGenerator       []generator   `json:"secretGenerator,omitempty"`
+
+	OpenAPI map[string]string `json:"openapi,omitempty"`
 }
 
 // originalFile adds the fields that are read, and not passed on.
@@ -63,7 +65,7 @@ type originalFile struct {
 // knownFile adds the fields that do not affect lint, and those that originalFile reads only in part.
 type knownFile struct {
 	originalFile
-	APIVersion, Metadata, Crds, OpenAPI, SortOptions, Validators any
+	APIVersion, Metadata, Crds, SortOptions, Validators any
 
 	HelmCharts      any `json:"helmCharts"`
 	SecretGenerator any `json:"secretGenerator"`
@@ -106,6 +108,7 @@ type generator struct {
 type kustomization struct {
 	dir, file   string
 	copyDir     string
+	fields      kustomizationFile // of the copy
 	namespace   string
 	isComponent bool
 	err         error // why there is no copy
@@ -156,6 +159,7 @@ func (r *repository) copyKustomization(dir string) *kustomization {
 		}
 	}
 	f.Configurations, f.Transformers = k.copyFiles(f.Configurations), k.copyTransformers(f.Transformers)
+	f.OpenAPI = k.copySchema(f.OpenAPI["path"])
 	f.ConfigMapGenerator = k.copyGenerators(f.ConfigMapGenerator)
 	for i, g := range f.SecretGenerator {
 		f.SecretGenerator[i] = generator{Name: g.Name, Namespace: g.Namespace, Behavior: g.Behavior, Options: g.Options, Literals: g.Literals}
@@ -164,9 +168,25 @@ func (r *repository) copyKustomization(dir string) *kustomization {
 	if k.lacksObjects {
 		k.tolerateMissingObjects(&f)
 	}
-	data, err = json.Marshal(f)
-	k.err = cmp.Or(k.err, err, os.WriteFile(filepath.Join(k.copyDir, "kustomization.yaml"), data, 0o600))
+	k.fields = f
+	k.save()
 	return k
+}
+
+func (k *kustomization) save() {
+	data, err := json.Marshal(k.fields)
+	k.err = cmp.Or(k.err, err, os.WriteFile(filepath.Join(k.copyDir, "kustomization.yaml"), data, 0o600))
+}
+
+// copySchema returns the copy's openapi field. Kustomize resolves a schema's $ref only within that schema.
+func (k *kustomization) copySchema(path string) map[string]string {
+	if path == "" {
+		return nil
+	}
+	if copies := k.copyFiles([]string{path}); len(copies) > 0 {
+		return map[string]string{"path": copies[0]}
+	}
+	return nil
 }
 
 func (r *repository) copyResources(k *kustomization, paths []string) (copies []string) {

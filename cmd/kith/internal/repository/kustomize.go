@@ -52,6 +52,10 @@ func (r *repository) addKustomizations(ctx context.Context, dirs []string) (used
 	failures, isRendered := map[*kustomization]error{}, map[*kustomization]bool{}
 	for next := roots(all, failures, isRendered); len(next) > 0; next = roots(all, failures, isRendered) {
 		outputs := renderAll(next, func(k *kustomization) ([]byte, error) {
+			if d := r.destinationOf(k.dir); d.overrides { // Flux edits the field too
+				k.namespace, k.fields.Namespace = d.Namespace, d.Namespace
+				k.save()
+			}
 			for _, included := range withIncluded(k) {
 				if included.err != nil {
 					return nil, included.err

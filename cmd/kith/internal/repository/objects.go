@@ -86,8 +86,7 @@ func (r *repository) newPart(path string, objects []object, namespace string) *p
 			o.key.namespace = namespace // the manifest stays as it is, so that lint knows that it has no namespace
 		case o.key.namespace == "" && metadata != nil:
 			o.key.namespace = namespace
-			remove(metadata, "namespace")
-			metadata.Content = append(metadata.Content, scalar("namespace", metadata.Line), scalar(namespace, metadata.Line))
+			set(metadata, "namespace", namespace)
 		}
 		if o.isWorkload() {
 			o.key.group = "" // package manifest tells workloads apart only by kind
@@ -215,6 +214,13 @@ func remove(node *yaml.Node, name string) {
 	if key, _ := entry(node, name); key != nil {
 		i := slices.Index(node.Content, key)
 		node.Content = slices.Delete(node.Content, i, i+2)
+	}
+}
+
+func set(node *yaml.Node, name, value string) {
+	if node != nil {
+		remove(node, name)
+		node.Content = append(node.Content, scalar(name, node.Line), scalar(value, node.Line))
 	}
 }
 
