@@ -18,6 +18,7 @@ func TestCLIUsesFilepathOnlyForLocalFiles(t *testing.T) {
 		"cmd/kith/manifest/lint_skipped.go",
 		"cmd/kith/internal/repository/chart.go", "cmd/kith/internal/repository/groups.go", "cmd/kith/internal/repository/kustomization_copy.go",
 		"cmd/kith/internal/repository/kustomize.go", "cmd/kith/internal/repository/repository.go", "cmd/kith/internal/repository/scan.go",
+		"cmd/kith/internal/repository/chart_templates.go", "cmd/kith/internal/repository/destinations.go",
 		"internal/render/render.go",
 	}
 	files := map[string][]*goFile{}
