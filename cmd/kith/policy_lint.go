@@ -69,7 +69,8 @@ func (c console) runPolicyLint(ctx context.Context, f *lintFlags) error {
 	return result.Err
 }
 
-// lintInput checks the cluster or the files. It splits a directory into parts only if it cannot be read as a whole.
+// lintInput checks the cluster or the files. It splits a directory into parts only if it cannot be read as a whole,
+// or if Flux moves objects to another namespace.
 func (c console) lintInput(ctx context.Context, f *objectFlags) (result repository.Result, err error) {
 	source := manifest.Source{Paths: f.files, Stdin: c.in, Lint: true, AllowHostBits: true}
 	if source.Namespace, err = f.namespace(); err != nil {
@@ -84,7 +85,7 @@ func (c console) lintInput(ctx context.Context, f *objectFlags) (result reposito
 	in, err := readLintInput(ctx, f, source)
 	_, isRefused := errors.AsType[*manifest.Mistake](err)
 	_, isUnreadable := errors.AsType[*fs.PathError](err)
-	if (isRefused || isUnreadable) && repository.CanSplit(source) {
+	if (isRefused || isUnreadable || repository.HasTargetNamespace(in)) && repository.CanSplit(source) {
 		defer interrupt.Cleanup(ctx, "removing temporary files")()
 		return repository.Lint(ctx, source)
 	}

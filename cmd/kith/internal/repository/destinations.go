@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kithnet/kith/cmd/kith/internal/input"
+	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	"github.com/kithnet/kith/internal/render"
 )
 
@@ -98,6 +99,16 @@ func (r *repository) destinationOf(dir string) destination {
 		}
 	}
 	return destination{}
+}
+
+// HasTargetNamespace reports whether plain manifests have a Flux Kustomization for another namespace than its own.
+func HasTargetNamespace(in lint.Input) bool {
+	for target, generators := range in.Generators {
+		if slices.ContainsFunc(generators, func(g lint.Generator) bool { return g.Kind == "Kustomization" && g.Namespace != target }) {
+			return true
+		}
+	}
+	return false
 }
 
 // overrideNamespaces applies Flux's targetNamespace to plain files, as the kustomization that Flux generates does.

@@ -106,6 +106,7 @@ func (r *repository) addPlainFiles(files []string) {
 			r.gaps = append(r.gaps, p.gaps...)
 		}
 	}
+	r.overrideNamespaces(parts)
 	r.rejectReusedNames(parts)
 	r.noteUnlistedPolicies(parts)
 	r.parts = append(r.parts, joinDirectories(parts)...)
