@@ -144,7 +144,7 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 	plugin := filepath.Join(bin, "plugin")
 	fixture.MustDo(t, "write the plugin", os.WriteFile(plugin, []byte("#!/bin/sh\ntouch "+plugin+".ran\n"), 0o700))
 
-	for _, cases := range []map[string]repositoryCase{renderingCases(), isolationCases()} {
+	for _, cases := range []map[string]repositoryCase{renderingCases(), isolationCases(), capabilityCases(t), switchCases(), fluxCases(), schemaCases()} {
 		for name, tt := range cases {
 			dir, temp, files := t.TempDir(), t.TempDir(), fstest.MapFS{}
 			for name, text := range tt.files {
