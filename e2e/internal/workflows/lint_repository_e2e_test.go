@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -44,6 +45,9 @@ spec: {template: {metadata: {labels: {app: api}}, spec: {containers: [{name: api
 	shopAllow = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: allow}\nspec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}\n"
 	shopChart = "{apiVersion: v2, name: shop, version: 1.0.0}"
 )
+
+// continuation matches the line break in a wrapped text.
+var continuation = regexp.MustCompile(`\n +`)
 
 // repositoryCase is a repository, with what `kith policy lint -f .` must print. In its files, the test replaces
 // SERVER with the URL of a server that must get no request, and PLUGIN with a program that must not run.
@@ -160,7 +164,7 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 				t.Errorf("%s: got exit code %d, want %d, and no password or temporary file\n%s", name, code, tt.code, got)
 			}
 			for _, want := range tt.want {
-				if !strings.Contains(got, want) {
+				if !strings.Contains(got, want) && !strings.Contains(continuation.ReplaceAllString(got, " "), want) {
 					t.Errorf("%s: got %s\nwant %q", name, got, want)
 				}
 			}

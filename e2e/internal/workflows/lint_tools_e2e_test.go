@@ -60,13 +60,13 @@ func capabilityCases(t *testing.T) map[string]repositoryCase {
 	cilium, oldIngress := hasAPI("cilium.io/v2"), strings.Replace(shopIngress, "/v1", "/v1beta1", 1)
 	helper := `{{ define "hasCilium" }}{{ if ` + cilium + ` }}yes{{ end }}{{ end }}`
 	return map[string]repositoryCase{
-		"a built-in kind": {chart(when(hasAPI("networking.k8s.io/v1/Ingress"), shopIngress)), 1, []string{"2 workloads and 2 connections"}},
+		"a built-in kind": {chart(when(hasAPI("networking.k8s.io/v1/Ingress"), shopIngress)), 1, []string{"RouteDenied"}},
 		"a removed kind":  {chart(when(hasAPI("policy/v1beta1/PodSecurityPolicy"), shopAllow)), 1, []string{"AddressDenied"}},
 		"a removed version that helm claims": {
 			chart(when(hasAPI("networking.k8s.io/v1beta1"), oldIngress)), 1, []string{". (networking.k8s.io/v1beta1)"}},
 		"a supported release": {
 			withFile(chart(when(`semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version`, shopIngress)), "Chart.yaml", strings.Replace(shopChart, "}", ", kubeVersion: '1.30 - 1.31'}", 1)),
-			1, []string{"2 workloads and 2 connections"}},
+			1, []string{"RouteDenied"}},
 		"a gated monitor": {chart(when(hasAPI("monitoring.coreos.com/v1"), shopMonitor)), 1, []string{"AddressDenied", ". (monitoring.coreos.com/v1)"}},
 		"a gated policy":  {chart(when(cilium, shopCilium)), 0, []string{". (cilium.io/v2)", unreadPolicies}},
 		"a gated rule": {
