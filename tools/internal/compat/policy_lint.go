@@ -17,8 +17,8 @@ func lintInvocations() []invocation {
 			until: v070, differences: []string{"exit 2 became 1"},
 			wrongResult: "A path that could not be read ended the run.",
 		}}},
-		{args: lint + "lint/no-objects", since: v060, isRefused: true, corrections: []correction{{
-			until: v070, differences: []string{"exit 0 became 2", "$"},
+		{args: "policy lint -f lint/no-objects", since: v060, isRefused: true, corrections: []correction{{
+			until: v070, differences: []string{"exit 0 became 2"},
 			wrongResult: "A directory without any manifest had no findings.",
 		}}},
 	}
