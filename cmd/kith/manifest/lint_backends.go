@@ -25,11 +25,15 @@ func (o lintObject) declaredBackends(group string) (all []lint.Backend) {
 	case "networking.k8s.io":
 		refs = nodesAt(node, "spec.defaultBackend.service", "spec.rules.http.paths.backend.service", "spec.defaultBackend.resource", "spec.rules.http.paths.backend.resource")
 	case "gateway.networking.k8s.io":
-		refs = nodesAt(node, "spec.rules.backendRefs")
+		refs = gatewayBackendRefs(node)
 	case "traefik.io", "traefik.containo.us":
 		refs = nodesAt(node, "spec.routes.services")
 	case "admissionregistration.k8s.io", "apiregistration.k8s.io":
 		code, refs = lint.WebhookDenied, nodesAt(node, "webhooks.clientConfig.service", "spec.service")
+	case "apiextensions.k8s.io":
+		if needsConversion := len(nodesAt(node, "spec.versions")) > 1; needsConversion {
+			code, refs = lint.WebhookDenied, nodesAt(node, "spec.conversion.webhook.clientConfig.service")
+		}
 	case "networking.istio.io":
 		return o.gatewayDestinations()
 	case "monitoring.coreos.com":
@@ -45,6 +49,8 @@ func (o lintObject) declaredBackends(group string) (all []lint.Backend) {
 		b.IsForTraefik = strings.HasPrefix(cmp.Or(textAt(o.at.node, "spec.ingressClassName"), group), "traefik")
 		if b.Port = portAt(ref, "port.number", "port.name", "port"); code == lint.WebhookDenied {
 			b.Port.First = cmp.Or(b.Port.First, 443)
+		} else if strings.Contains(o.Kind, "UDP") {
+			b.Port.Protocol = identity.UDP
 		}
 		if b.IsSkipped = isForMesh; cmp.Or(textAt(ref, "kind"), "Service") != "Service" {
 			b.IsSkipped, b.Service = true, ""
@@ -55,6 +61,19 @@ func (o lintObject) declaredBackends(group string) (all []lint.Backend) {
 		}
 	}
 	return all
+}
+
+// gatewayBackendRefs returns the backends of a Gateway API route, including those of the filters that get requests.
+func gatewayBackendRefs(route *yaml.Node) []*yaml.Node {
+	refs := nodesAt(route, "spec.rules.backendRefs")
+	for _, owner := range slices.Concat(nodesAt(route, "spec.rules"), refs) {
+		for _, filter := range nodesAt(owner, "filters.requestMirror", "filters.externalAuth") {
+			if textAt(owner, "weight") != "0" && textAt(filter, "percent", "fraction.numerator") != "0" {
+				refs = append(refs, nodesAt(filter, "backendRef")...)
+			}
+		}
+	}
+	return refs
 }
 
 // parentGateways returns the names of a route's Gateways. A route whose only parents are Services is for a mesh: its

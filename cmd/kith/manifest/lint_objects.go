@@ -36,7 +36,7 @@ func (r *reader) lintObject(at objectLocation, kind string) lintObject {
 }
 
 func isClusterScopedKind(kind string) bool {
-	return slices.ContainsFunc([]string{"Cluster", "Global", "Admin", "WebhookConfiguration", "APIService"}, func(word string) bool {
+	return slices.ContainsFunc([]string{"Cluster", "Global", "Admin", "WebhookConfiguration", "APIService", "CustomResourceDefinition"}, func(word string) bool {
 		return kind != "Cluster" && strings.Contains(kind, word)
 	})
 }

@@ -10,8 +10,10 @@ import (
 	"strings"
 	"sync"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/kubernetes/scheme"
 )
@@ -26,6 +28,7 @@ func declaringResources() map[string][]string {
 		"monitoring.coreos.com":        {"servicemonitors", "podmonitors"},
 		"admissionregistration.k8s.io": {"validatingwebhookconfigurations", "mutatingwebhookconfigurations"},
 		"apiregistration.k8s.io":       {"apiservices"},
+		"apiextensions.k8s.io":         {crdResource},
 		"rbac.authorization.k8s.io":    {"roles", "rolebindings", "clusterrolebindings"},
 		"discovery.k8s.io":             {"endpointslices"},
 		"policy.networking.k8s.io":     {"adminnetworkpolicies"},
@@ -68,7 +71,9 @@ func (c *Client) Declarations(ctx context.Context, fallback ...string) (d Declar
 	var group sync.WaitGroup
 	for i, r := range resources {
 		group.Go(func() {
-			if lists[i], errs[i] = c.List(ctx, r); apierrors.IsForbidden(errs[i]) && len(fallback) > 0 {
+			if r.Resource == crdResource {
+				lists[i], errs[i] = c.listWithoutSchemas(ctx, r)
+			} else if lists[i], errs[i] = c.List(ctx, r); apierrors.IsForbidden(errs[i]) && len(fallback) > 0 {
 				lists[i], errs[i] = c.listInNamespaces(ctx, r, fallback)
 				usedFallback[i] = errs[i] == nil
 			}
@@ -81,7 +86,7 @@ func (c *Client) Declarations(ctx context.Context, fallback ...string) (d Declar
 		if err := errs[i]; apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			forbidden = append(forbidden, r.Resource)
 			d.LacksForeignPolicies = d.LacksForeignPolicies || isForeignPolicy(r)
-		} else if isUnavailable(r.Group, err) {
+		} else if isUnavailable(r.Group, err) || err != nil && r.Resource == crdResource { // the CRDs can be too large for the timeout
 			unavailable = append(unavailable, r)
 		} else if err != nil {
 			return d, err
@@ -97,6 +102,28 @@ func (c *Client) Declarations(ctx context.Context, fallback ...string) (d Declar
 	d.Lists = io.MultiReader(parts...)
 	d.describeUnread(forbidden, unavailable)
 	return d, nil
+}
+
+const crdResource = "customresourcedefinitions"
+
+// listWithoutSchemas lists the CRDs that have a conversion webhook. The schemas of a cluster can have hundreds of
+// megabytes, and no selector excludes them, so it reads small pages and drops the schemas.
+func (c *Client) listWithoutSchemas(ctx context.Context, crds Resource) ([]byte, error) {
+	var list jsonList
+	err := EachItem(ctx, c.Dynamic(crds).List, metav1.ListOptions{Limit: 50}, func(u *unstructured.Unstructured) error {
+		if strategy, _, _ := unstructured.NestedString(u.Object, "spec", "conversion", "strategy"); strategy != "Webhook" {
+			return nil
+		}
+		versions, _, _ := unstructured.NestedFieldNoCopy(u.Object, "spec", "versions")
+		items, _ := versions.([]any)
+		for _, item := range items {
+			version, _ := item.(map[string]any)
+			delete(version, "schema")
+		}
+		unstructured.RemoveNestedField(u.Object, "metadata", "annotations", corev1.LastAppliedConfigAnnotation)
+		return list.add(u)
+	})
+	return list.bytes(), RequestError("list", crds, err)
 }
 
 func (d *Declarations) describeUnread(forbidden []string, unavailable []Resource) {

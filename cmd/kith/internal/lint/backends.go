@@ -61,8 +61,7 @@ func (l *linter) checkTargets(b Backend) (found bool) {
 		}
 		var ports []policy.Port
 		if !b.IsContainerPort {
-			// A load balancer needs each protocol of a port.
-			ports = where(s.targetsOf(b.Port), func(port policy.Port) bool { return !b.IsLoadBalancer || port.Protocol == b.Port.Protocol })
+			ports = where(s.targetsOf(b.Port), func(port policy.Port) bool { return port.Protocol == b.Port.Protocol })
 		} else if s.backends = where(s.backends, hasPort); len(s.backends) > 0 {
 			ports = []policy.Port{b.Port}
 		}
