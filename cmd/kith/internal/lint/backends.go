@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
@@ -177,14 +179,15 @@ func (l *linter) knownScraper(server pod) pod {
 
 // possibleNeighbors returns the pods of a backend's own namespace that may be its client.
 func (l *linter) possibleNeighbors(b Backend) []pod {
-	namespace, namesClient, isForProxy := b.Namespace, proxyWords.occursIn, false
+	namespace, isForProxy := b.Namespace, false
+	namesClient, labelsClient := proxyWords.occursIn, proxyWords.occursIn
 	switch {
 	case b.Code == ScrapeDenied:
-		namesClient = scraperWords.occursIn
+		namesClient, labelsClient = scraperWords.occursIn, scraperWords.occursIn
 	case b.Code == WebhookDenied:
-		namesClient = apiProxyWords.occursIn
+		namesClient, labelsClient = apiProxyWords.occursIn, apiProxyWords.occursIn
 	case b.Object.Kind == "VirtualService":
-		namesClient = istioGateway.MatchString
+		namesClient, labelsClient = istioGatewayName.MatchString, istioGatewayLabels.MatchString
 	default:
 		isForProxy = true
 	}
@@ -196,7 +199,7 @@ func (l *linter) possibleNeighbors(b Backend) []pod {
 		return []pod{l.standIn(namespace, nil)}
 	}
 	all := where(l.pods[namespace], func(p pod) bool {
-		hasName := namesClient(fmt.Sprint(p, p.Labels))
+		hasName := namesClient(p.String()) || labelsClient(labels.Set(p.Labels).String())
 		// A controller under any other name still needs a role, to find the routes.
 		hasRole := isForProxy && l.Roles[Object{"ServiceAccount", namespace, p.workload.ServiceAccount}] != nil
 		if b.Code == RouteDenied && hasName != hasRole {

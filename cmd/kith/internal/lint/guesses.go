@@ -30,9 +30,11 @@ var (
 		"*collector", "telegraf", "datadog", "*agent", "victoria", "victoriametrics")
 )
 
-// istioGateway matches a pod's name, followed by its labels. Istio's gateways have the label key "istio", but the keys of
-// every sidecar contain that word too.
-var istioGateway = regexp.MustCompile(`\b(in|e)gress(gateway)?\b|\bistio[:=]|\bistio-(system|gateway)\b|^\S*gateway\b`)
+// Istio's gateways have the label key "istio", but the keys of every sidecar contain that word too.
+var (
+	istioGatewayLabels = regexp.MustCompile(`\b(in|e)gress(gateway)?\b|\bistio=|\bistio-(system|gateway)\b`)
+	istioGatewayName   = regexp.MustCompile(istioGatewayLabels.String() + `|^\S*gateway\b`)
+)
 
 // The words in the names and labels of pods that have only one job.
 var (
