@@ -269,6 +269,7 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 		// the kubelet's port, and the boundaries of source port ranges
 		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"},
 		"docs/install/sites.md":            {"6443"},
+		"docs/install/k0s.md":              {"9443"},
 		"docs/policy/node-firewall.md":     {"6443", "4501", "2222"},
 		"docs/reference/node-firewall.md":  {"6443", "9345", "50000"},
 		"docs/reference/cli.md":            {"30080"},

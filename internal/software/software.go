@@ -1,4 +1,4 @@
-// Package software recognizes ingress controllers and metrics scrapers by the labels of their pods.
+// Package software recognizes ingress controllers, metrics scrapers and Konnectivity by the labels of their pods.
 //
 // No API object links a route or a monitor to the pods that act on it, so these tables are guesses. They hold the labels
 // that each program's own chart or operator sets, and they match whole words.
@@ -78,6 +78,12 @@ func IsScraper(labels map[string]string) bool { return isApplication(labels, scr
 // MayScrape reports whether a pod is a scraper, or a collector that can be configured as one.
 func MayScrape(labels map[string]string) bool {
 	return IsScraper(labels) || isApplication(labels, collectorNames()...)
+}
+
+// IsKonnectivityAgent reports whether a pod can relay the API server's connections into the cluster. The agents in
+// other namespaces belong to hosted control planes. No API object shows whether the API server uses the agents.
+func IsKonnectivityAgent(namespace string, labels map[string]string) bool {
+	return namespace == "kube-system" && isApplication(labels, "konnectivity-agent")
 }
 
 // DialsPodIPs reports whether a pod gets its servers' IPs from the API server, and so needs no DNS to reach them. The

@@ -24,6 +24,9 @@ func (t Target) IsAPIServer() bool {
 		t.Kind == "" && t.Name == apiServiceName+"."+apiServiceNamespace
 }
 
+// IsFromAPIServer reports whether the question named the API server as the source.
+func (j Journey) IsFromAPIServer() bool { return j.query.From.IsAPIServer() }
+
 // withAPIService adds the Service default/kubernetes, for a user who may not read it. Its backends are the cluster's
 // API server endpoints, which may be placeholders. Its ClusterIP is unknown.
 func (w World) withAPIService() World {
@@ -41,7 +44,9 @@ func (w World) withAPIService() World {
 // apiServerEndpoints returns the endpoints from which the API server connects to webhooks.
 func (w World) apiServerEndpoints() (all []endpoint) {
 	for _, e := range w.Cluster.APIServer {
-		all = append(all, w.endpointAt(e.Addr()))
+		server := w.endpointAt(e.Addr())
+		server.isAPIServer = true
+		all = append(all, server)
 	}
 	return all
 }
@@ -83,5 +88,5 @@ func (j Journey) peerIsAPIServer(d policy.Direction, f policy.Flow) bool {
 	if d == policy.Egress {
 		return j.path.cluster.IsToAPIServer(f)
 	}
-	return j.query.From.IsAPIServer()
+	return j.IsFromAPIServer()
 }

@@ -72,6 +72,10 @@ func (w World) pathsFromOutside(a serviceAccess, from endpoint) (all []connectio
 	family := familyOf(from.address)
 	outer := slices.DeleteFunc(slices.Clone(a.Outer), func(ip netip.Addr) bool { return familyOf(ip) != family })
 	switch {
+	case from.isAPIServer && !a.hasUsableBackend():
+		return nil, a.stops("%s", w.noEndpointsReason(a))
+	case from.isAPIServer:
+		return nil, a.unclear("has a ClusterIP, and the API server is on no known node: trace from its proxy, or to a pod if it dials endpoints")
 	case a.address.IsValid(), len(a.Outer) == 0 && a.port.Node == 0 && !a.IsLoadBalancer:
 		return nil, a.stops("has a ClusterIP, which is reachable only from inside the cluster, unless a host routes it to a node")
 	case a.Proxy == "" && !a.hasUsableBackend():

@@ -93,6 +93,34 @@ func (l *linter) withController(b Backend, denied []side, servers []pod, ports [
 	return denied
 }
 
+// checkKonnectivity lists a webhook that Konnectivity's agents may not reach. That is no finding, because the API server
+// may call webhooks directly.
+func (l *linter) checkKonnectivity(b Backend, servers []pod, ports []policy.Port) {
+	if b.Code != WebhookDenied || l.Only != "" && b.Namespace != l.Only {
+		return
+	}
+	for _, agent := range where(l.pods["kube-system"], func(p pod) bool { return software.IsKonnectivityAgent(p.Namespace, p.Labels) }) {
+		client, targets := agent, slices.Clone(servers)
+		if agent.isHostNetwork() { // it may connect from any node, so only a rule for everyone certainly admits it
+			client = pod{}
+			for i := range targets {
+				targets[i].policies = withoutIngressPeers(targets[i].policies)
+			}
+		}
+		if l.deniedSides(client, targets, ports) != nil {
+			l.addUnknown("webhooks that may fail if the API server calls them through "+agent.String()+":", b.Object.String())
+		}
+	}
+}
+
+// withoutIngressPeers returns the ingress policies with only their rules for everyone.
+func withoutIngressPeers(policies []policy.Policy) (all []policy.Policy) {
+	for _, p := range where(policies, func(p policy.Policy) bool { return p.Ingress != nil }) {
+		all = append(all, withRules(p, policy.Ingress, where(*p.Ingress, func(r policy.Rule) bool { return r.AllPeers })))
+	}
+	return all
+}
+
 // scrapesOnlyOwnNamespace reports whether a scraper has egress rules for pods, and all but those for DNS stay in its
 // namespace. It is then probably a team's own, which ignores the annotations of the rest of the cluster.
 func (p pod) scrapesOnlyOwnNamespace() bool {

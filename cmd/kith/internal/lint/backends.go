@@ -113,6 +113,7 @@ func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []p
 		denied = l.withController(b, l.deniedToAnyClient(b, servers, ports), servers, ports)
 	}
 	if denied == nil {
+		l.checkKonnectivity(b, servers, ports)
 		return
 	}
 	verb := map[Code]string{RouteDenied: "leads to", WebhookDenied: "calls", ScrapeDenied: "declares metrics on"}[b.Code]

@@ -53,7 +53,11 @@ func Parse(from, to, namespace string) (q why.Question, err error) {
 // Run plans the path of a connection from the cluster's objects and queries the agents along it.
 func Run(ctx context.Context, k *cluster.Client, q why.Question) (Report, error) {
 	agents := newAgentClient(ctx, k)
-	return run(ctx, agents, q, agents.lookUp)
+	r, err := run(ctx, agents, q, agents.lookUp)
+	if err != nil || !r.plannedPath.IsFromAPIServer() || endsOutside(r.Result) {
+		return r, err
+	}
+	return throughKonnectivity(ctx, q, r)
 }
 
 func run(ctx context.Context, agents agentClient, q why.Question, lookUp lookupFunc) (r Report, err error) {
