@@ -71,6 +71,9 @@ type Spec struct {
 	SmallStateDisks bool
 	// AuditAgentLists makes the API server log the agents' list requests, for AgentLists.
 	AuditAgentLists bool
+	// KonnectivityServer is the path of that program. If it is set, the API server reaches pods and kubelets only through
+	// the Konnectivity agents that the test deploys.
+	KonnectivityServer string
 	// Open lets packets for any destination reach this machine, which is the nodes' default gateway and may forward
 	// them. By default, only packets for MachineAddresses reach it.
 	Open bool

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"text/template"
 
@@ -88,6 +89,11 @@ func (c *Cluster) writeNode(n Node) (string, error) {
 	if err := c.copySecrets(n, etc); err != nil {
 		return "", err
 	}
+	if c.KonnectivityServer != "" && n.Name == c.Members[0].Name {
+		if err := c.writeKonnectivityFiles(etc); err != nil {
+			return "", err
+		}
+	}
 	// Only the first boot installs the plugins. After that the directory is the node's state, which a reboot keeps.
 	if firstBoot := n.Process == (Process{}); firstBoot && c.CNI == None {
 		if err := os.CopyFS(filepath.Join(dir, "cni-bin"), os.DirFS(c.Set.CNI())); err != nil {
@@ -134,7 +140,7 @@ func (c *Cluster) nodeConfig(n Node) node.Config {
 	etc := func(name string) string { return filepath.Join(node.ConfigDir, name) }
 	config.Services = append(config.Services, node.Service{Name: "containerd", Args: []string{"containerd", "-c", etc("containerd.toml")}})
 	if n.Name == c.Members[0].Name {
-		config.Services = append(config.Services, c.controlPlane()...)
+		config.Services = slices.Concat(config.Services, c.konnectivityServices(), c.controlPlane())
 	}
 	config.Services = append(config.Services,
 		node.Service{Name: "kubelet", Args: []string{"node", "boot", "kubelet",
@@ -199,7 +205,7 @@ func (c *Cluster) controlPlane() []node.Service {
 			"--proxy-client-key-file=" + pki("front-proxy-client.key"), "--requestheader-allowed-names=front-proxy-client",
 			"--requestheader-extra-headers-prefix=X-Remote-Extra-", "--requestheader-group-headers=X-Remote-Group",
 			"--requestheader-username-headers=X-Remote-User",
-			"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction", "--allow-privileged=true"}, c.auditFlags()...)},
+			"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction", "--allow-privileged=true"}, slices.Concat(c.auditFlags(), c.konnectivityFlags())...)},
 		{Name: "kube-controller-manager", Args: append([]string{"kube-controller-manager", services,
 			"--allocate-node-cidrs=true", "--cluster-cidr=" + joinWithCommas(c.PodCIDRs()), nodeMask, "--use-service-account-credentials=true",
 			"--root-ca-file=" + pki("ca.crt"), "--service-account-private-key-file=" + pki("sa.key"),
