@@ -46,3 +46,14 @@ func TestLintChecksUDPRoutesFiltersAndConversionWebhooks(t *testing.T) {
 		})
 	}
 }
+
+func TestLintChecksAConversionWebhookInARepository(t *testing.T) {
+	const crd = `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: things.example.test}, spec: {versions: [{name: v1}, {name: v2}],
+  conversion: {strategy: Webhook, webhook: {clientConfig: {service: {namespace: shop, name: api, port: 80}}}}}}`
+	// The copy of the application makes lint split the directory.
+	app := lintServer() + lintAPIIngress("")
+	code, output := lintTree(t, map[string]string{"repo/a/crd.yaml": crd, "repo/a/app.yaml": app, "repo/b/app.yaml": strings.ReplaceAll(app, "8080", "8081")})
+	if want := "WebhookDenied: CustomResourceDefinition things.example.test"; code != 1 || !strings.Contains(output, want) {
+		t.Errorf("got exit code %d and\n%s\nwant 1 and %q", code, output, want)
+	}
+}

@@ -28,7 +28,8 @@ func parseObjects(name string, data []byte) (all []object, err error) {
 	_, err = manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(data), StdinName: name, Intercept: func(o manifest.Object) bool {
 		group := o.GroupVersionKind().Group
 		isForKustomize := group == "kustomize.config.k8s.io" || o.APIVersion == "builtin"
-		if !isForKustomize && o.Kind != "CustomResourceDefinition" && o.Kind != "Secret" {
+		isPlainCRD := o.Kind == "CustomResourceDefinition" && len(nodesAt(o.Node, "spec.conversion.webhook")) == 0
+		if !isForKustomize && !isPlainCRD && o.Kind != "Secret" {
 			key := objectKey{group, o.Kind, textAt(o.Node, "metadata.namespace"), textAt(o.Node, "metadata.name")}
 			fields := []string{"spec", "data"}
 			if o.Kind == "Namespace" {
@@ -50,7 +51,7 @@ func (o object) isWorkload() bool {
 func (o object) isClusterScoped() bool {
 	isClusterPolicy := o.isPolicy() && clusterPolicyText.MatchString("kind: "+o.Kind)
 	return isClusterPolicy || strings.HasSuffix(o.Kind, "WebhookConfiguration") || strings.HasPrefix(o.Kind, "ClusterRole") ||
-		slices.Contains([]string{"Namespace", "Node", "IngressClass", "APIService", "NodeFirewall", "EgressGateway"}, o.Kind)
+		slices.Contains([]string{"Namespace", "Node", "IngressClass", "APIService", "CustomResourceDefinition", "NodeFirewall", "EgressGateway"}, o.Kind)
 }
 
 func (o object) position() string { return fmt.Sprintf("%s:%d", o.File, o.LineOffset+o.Node.Line) }
