@@ -59,6 +59,20 @@ func TestLintListsNoPossibleDenialThatIsAllowedSilencedOrReported(t *testing.T) 
 	}
 }
 
+func TestLintCountsADenialThatAnObjectOutsideTheInputMayLift(t *testing.T) {
+	controller := strings.Replace(lintApp("traefik", ""), "namespace: shop", "namespace: infra", 1)
+	route := lintObject("networking.k8s.io/v1", "Ingress", "i", "spec: {ingressClassName: traefik, defaultBackend: {service: {name: api, port: {number: 80}}}}")
+	egress := func(name, port string) string {
+		return lintPolicy(name, "podSelector: {}, policyTypes: [Egress], egress: [{ports: [{port: "+port+"}]}]")
+	}
+	for want, input := range map[string]string{
+		"Ingress shop/i leads to port 80":  controller + route + lintAPIIngress("{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: edge}}}]}"),
+		"keeps shop/web from reaching DNS": lintClient("http://api") + egress("a", "8080") + egress("b", "443"),
+	} {
+		checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", lintServer()+input), 0, "but 1 possible denial", want, "!Fix:")
+	}
+}
+
 func TestLintSaysThatItCheckedNoPolicy(t *testing.T) {
 	audited := strings.Replace(lintPolicy("p", "podSelector: {}"), "name: p}", "name: p, annotations: {kith.network/mode: audit}}", 1)
 	for _, policies := range []string{lintCiliumPolicy("other/a") + lintCiliumPolicy("other/b"), audited + lintCiliumPolicy("other/b")} {

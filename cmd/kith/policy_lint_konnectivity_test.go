@@ -34,6 +34,9 @@ func TestLintListsAWebhookThatKonnectivityMayNotReach(t *testing.T) {
 			if code != 0 || isListed != tt.isListed {
 				t.Errorf("got exit code %d and\n%s%s\nwant 0, and the webhook listed: %t", code, stdout, stderr, tt.isListed)
 			}
+			if isCounted := strings.Contains(stdout, "possibleDenials"); isCounted != (tt.isListed && strings.Contains(tt.input, inPods)) {
+				t.Errorf("got a possible denial: %t, want one only for listed agents in the pod network\n%s", isCounted, stdout)
+			}
 		})
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -45,9 +44,6 @@ spec: {template: {metadata: {labels: {app: api}}, spec: {containers: [{name: api
 	shopAllow = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: allow}\nspec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}\n"
 	shopChart = "{apiVersion: v2, name: shop, version: 1.0.0}"
 )
-
-// continuation matches the line break in a wrapped text.
-var continuation = regexp.MustCompile(`\n +`)
 
 // repositoryCase is a repository, with what `kith policy lint -f .` must print. In its files, the test replaces
 // SERVER with the URL of a server that must get no request, and PLUGIN with a program that must not run.
@@ -97,6 +93,11 @@ func renderingCases() map[string]repositoryCase {
 			"chart/Chart.yaml": shopChart, "chart/templates/apps.yaml": shopApps, "deny.yaml": shopDeny,
 			"chart/templates/allow.yaml": "{{ if .Values.allow }}\n" + shopAllow + "{{ end }}",
 		}, 0, []string{"No findings in 1 policy", "unread policies in namespace default"}},
+		"a conversion webhook among a chart's CRDs": {map[string]string{
+			"Chart.yaml": shopChart, "templates/all.yaml": shopApps + "---\n" + shopDeny,
+			"crds/a.yaml": `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: a}, spec: {versions: [{name: v1}, {name: v2}],
+  conversion: {strategy: Webhook, webhook: {clientConfig: {service: {namespace: default, name: api, port: 8080}}}}}}`,
+		}, 1, []string{"crds/a.yaml:1: WebhookDenied"}},
 		"a chart that fails": {map[string]string{
 			"Chart.yaml": shopChart, "templates/deny.yaml": shopDeny + `{{ fail "hunter2" }}`,
 		}, 2, []string{"charts that do not render"}},
@@ -164,7 +165,7 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 				t.Errorf("%s: got exit code %d, want %d, and no password or temporary file\n%s", name, code, tt.code, got)
 			}
 			for _, want := range tt.want {
-				if !strings.Contains(got, want) && !strings.Contains(continuation.ReplaceAllString(got, " "), want) {
+				if !strings.Contains(got, want) && !strings.Contains(fixture.Unwrapped(got), want) {
 					t.Errorf("%s: got %s\nwant %q", name, got, want)
 				}
 			}

@@ -74,30 +74,31 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 
 // withController completes the result of deniedToAnyClient if the servers deny the only known controller of a route's
 // class. The fix then admits that controller instead of every client. If the servers admit other clients, one of those
-// may be a controller that the input lacks, so the route is unknown.
-func (l *linter) withController(b Backend, denied []side, servers []pod, ports []policy.Port) []side {
+// may be a controller that the input lacks, so the denial is only possible.
+func (l *linter) withController(b Backend, denied []side, servers []pod, ports []policy.Port) (_ []side, isPossible bool) {
 	hasClass := b.Class != "" || b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
 	if b.Code != RouteDenied || !hasClass || b.HasOtherGateways {
-		return denied
+		return denied, false
 	}
 	controllers := l.knownClients(b)
 	isIngress := func(s side) bool { return s.direction == policy.Ingress }
 	if len(controllers) != 1 || !slices.ContainsFunc(l.deniedSides(controllers[0], servers, ports), isIngress) {
-		return denied
+		return denied, false
 	}
 	if denied == nil {
 		l.addUnknown("whether a backend admits another controller, although it denies "+controllers[0].String()+":", b.Object.String())
-		return nil
+		return l.deniedSides(controllers[0], servers, ports), true
 	}
 	denied[0].peer = controllers[0]
-	return denied
+	return denied, false
 }
 
-// checkKonnectivity lists a webhook that Konnectivity's agents may not reach. That is no finding, because the API server
-// may call webhooks directly.
-func (l *linter) checkKonnectivity(b Backend, servers []pod, ports []policy.Port) {
-	if b.Code != WebhookDenied || l.Only != "" && b.Namespace != l.Only {
-		return
+// deniedToKonnectivity returns the sides that keep Konnectivity's agents from a webhook. That is no finding, because the
+// API server may call webhooks directly.
+func (l *linter) deniedToKonnectivity(b Backend, servers []pod, ports []policy.Port) (denied []side) {
+	isInScope := l.Only == "" || b.Namespace == l.Only
+	if b.Code != WebhookDenied || !isInScope {
+		return nil
 	}
 	for _, agent := range where(l.pods["kube-system"], func(p pod) bool { return software.IsKonnectivityAgent(p.Namespace, p.Labels) }) {
 		client, targets := agent, slices.Clone(servers)
@@ -109,8 +110,10 @@ func (l *linter) checkKonnectivity(b Backend, servers []pod, ports []policy.Port
 		}
 		if l.deniedSides(client, targets, ports) != nil {
 			l.addUnknown("webhooks that may fail if the API server calls them through "+agent.String()+":", b.Object.String())
+			denied = l.deniedSides(agent, servers, ports)
 		}
 	}
+	return denied
 }
 
 // withoutIngressPeers returns the ingress policies with only their rules for everyone.

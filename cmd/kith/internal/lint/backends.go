@@ -108,12 +108,14 @@ func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []p
 	for _, client := range append(l.knownClients(b), pod{cannotMatch: b.isForOtherClients}) {
 		l.declare(b.Object, fmt.Sprint(target, ports), declaredConnection{client, servers, ports})
 	}
-	denied := l.deniedAtKnownClients(b, servers, ports)
+	denied, isPossible := l.deniedAtKnownClients(b, servers, ports), false
 	if denied == nil {
-		denied = l.withController(b, l.deniedToAnyClient(b, servers, ports), servers, ports)
+		denied, isPossible = l.withController(b, l.deniedToAnyClient(b, servers, ports), servers, ports)
 	}
 	if denied == nil {
-		l.checkKonnectivity(b, servers, ports)
+		denied, isPossible = l.deniedToKonnectivity(b, servers, ports), true
+	}
+	if denied == nil {
 		return
 	}
 	verb := map[Code]string{RouteDenied: "leads to", WebhookDenied: "calls", ScrapeDenied: "declares metrics on"}[b.Code]
@@ -124,7 +126,7 @@ func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []p
 	if target != b.Object {
 		message += " of " + target.String()
 	}
-	l.addDenial(Finding{Code: b.Code, Location: b.Location, Message: message, key: message}, denied, target)
+	l.addDenial(Finding{Code: b.Code, Location: b.Location, Message: message, key: message, isPossible: isPossible}, denied, target)
 }
 
 // deniedToAnyClient returns the servers' side of a connection if they admit no possible client of the backend.

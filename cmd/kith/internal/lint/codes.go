@@ -64,8 +64,9 @@ func findingChecks() []Check {
 				"For a VirtualService, it must be named or labeled like a gateway. A peer for monitoring does not count, nor does ingress-nginx for a route of Traefik. " +
 				"The controller's own egress is checked if the input has its pods or its policy. Lint knows the labels of Traefik, NGINX, HAProxy, Kong, APISIX, Istio and the pods of a Gateway, and matches them with the route's class. " +
 				"If a class has one known controller, the fix admits only that controller. A backend that denies it, but may admit another, is listed as unknown."},
-		{WebhookDenied, "The API server may not reach an admission webhook or an APIService.",
-			"Any `ipBlock` counts as a possible source, and so do `kube-system` and any other namespace that is not for monitoring, because the API server may connect through a proxy."},
+		{WebhookDenied, "The API server may not reach an admission webhook, a conversion webhook or an APIService.",
+			"Any `ipBlock` counts as a possible source, and so do `kube-system` and any other namespace that is not for monitoring, because the API server may connect through a proxy. " +
+				"If the input has konnectivity-agent, a port that is closed to it is a possible denial."},
 		{ScrapeDenied, "No scraper may reach a port that is declared for metrics.",
 			"A ServiceMonitor, a PodMonitor, a Service port with `metrics` in its name, or the annotations `prometheus.io/scrape` and `prometheus.io/port` declare the port. " +
 				"A port's name counts only if the input has no monitors. If the input has no sign of a scraper, a port that is open to its whole namespace is exempt. " +

@@ -244,10 +244,12 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 	if f.Connection = connectionOf(denied...); l.reported[f.Connection.key()] {
 		return
 	}
-	l.reported[f.Connection.key()] = true
+	l.reported[f.Connection.key()] = !f.isPossible
 	var reasons []string
 	for _, s := range denied {
-		reasons = append(reasons, s.reason())
+		if reasons = append(reasons, s.reason()); f.isPossible {
+			continue // later checks must not assume a fix that the report does not show
+		}
 		if d := s.decision(); d.Policy.Name != "" {
 			f.Advice = fmt.Sprintf("accept the connection before spec.%s[%d] of ClusterNetworkPolicy %s", s.direction, d.Rule, d.Policy)
 			continue

@@ -82,7 +82,7 @@ func describePossibleDenials(all []lint.Finding) string {
 	if len(all) == 0 {
 		return ""
 	}
-	text := "Denied by the policies that were checked, unless something in the list of unknowns allows it:\n"
+	text := "Denied by the policies that were checked, but not certain, because of what is unknown below:\n"
 	for i, f := range all {
 		if i == maxPossibleDenials {
 			return text + fmt.Sprintf("  and %d more; -o json lists all\n", len(all)-i)

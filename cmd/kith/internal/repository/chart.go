@@ -102,7 +102,7 @@ func (r *repository) renderChart(ctx context.Context, c *chart, fallback string)
 		return nil, c.err
 	}
 	template := func() ([]byte, error) {
-		return r.runner.Template(ctx, c.copyDir, c.release, skipSchemas, kubeVersion)
+		return r.runner.Template(ctx, c.copyDir, c.release, skipSchemas, kubeVersion, "--include-crds")
 	}
 	data, err := template()
 	if err != nil || known.Namespace != "" || r.source.Namespace != "default" {
