@@ -22,7 +22,7 @@ func TestDiffCountsARejectedOldObjectAsAbsent(t *testing.T) {
 	for _, text := range []string{
 		labPolicy("a", "ingress: [{ports: [{port: 80, protocol: «tcp→TCP»}]}]"),
 		labPolicy("a", "policyTypes: [«ingress→Ingress»]"),
-		labPolicy("a", "policyTypes: [Egress]«, description: closed→»"),
+		labPolicy("a", "ingress: [{from: [{«podSelecter→podSelector»: {}}]}]"),
 		labPolicy("«A→a»", ""),
 		labPolicy("a", "ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8«, except: [10.0.0.0/8]→»}}]}]"),
 		labPolicy("a", "egress: [{to: [{podSelector: {matchLabels: {kith.network/domain: '«*.→»example.com'}}}]}]"),
@@ -62,6 +62,66 @@ func TestDiffCountsAStoredOldObjectAsEnforced(t *testing.T) {
 	} {
 		checkOutput(t, diffOfEdit(t, "a.yaml", pods+tt.text), tt.code, tt.want, "the invalid parts of the old version", "!count as absent")
 	}
+}
+
+func TestDiffReadsAnOldObjectWithoutItsUnknownField(t *testing.T) {
+	pods := labDeployment("front", "front", "1", "80") + labPolicy("other", selectsStore)
+	const unknown = ", description: shut"
+	for field, text := range map[string]string{
+		"NetworkPolicy lab/a: spec.description":                        labPolicy("a", "policyTypes: [Egress]"+unknown),
+		"NetworkPolicy lab/a: metadata.description":                    labPolicy("a"+unknown, ""),
+		"NetworkPolicy lab/a: spec.ingress[0].ports[0].description":    labPolicy("a", "ingress: [{ports: [{port: 81"+unknown+"}]}]"),
+		"ClusterNetworkPolicy lab/a: spec.egress[0].to[0].description": labClusterPolicy("egress: [{action: Deny, to: [{namespaces: {}" + unknown + "}]}]"),
+		"NodeFirewall lab/a: metadata.description":                     labFirewall("a"+unknown, "ingress: [{ports: [{port: 80}]}]"),
+		"NodeFirewall lab/a: spec.ingress[0].description":              labFirewall("a", "ingress: [{ports: [{port: 80}]"+unknown+"}]"),
+		"EgressGateway lab/a: spec.description":                        strings.Replace(labGateway("198.51.100.0/24", "a", "192.0.2.1"), ", nodes", unknown+", nodes", 1),
+	} {
+		deletion := func(old string) string { return diffOfEdit(t, "a.yaml", pods+"«"+old+"→»") }
+		_, want, _ := runKith(t, strings.Fields(deletion(strings.Replace(text, unknown, "", 1)))...)
+		want, _, _ = strings.Cut(want, "Changes that")
+		checkOutput(t, deletion(text), exitDifferent, want, field, "!count as absent")
+		repair := diffOfEdit(t, "a.yaml", pods+strings.Replace(text, unknown, "«"+unknown+"→»", 1))
+		for _, format := range []string{"text", "markdown", "json", "yaml"} {
+			checkOutput(t, deletion(text)+" -o "+format, exitDifferent)
+			checkOutput(t, repair+" -o "+format, exitReady, "description", "!inconclusive")
+		}
+	}
+	for text, code := range map[string]int{
+		labPolicy("a", "policyTypes: [Egress], «description: shut→egress: [{}]»"):                                                         exitDifferent,
+		labPolicy("a", "«ingres→ingress»: [{}]"):                                                                                          exitDifferent,
+		labFirewall("a", "ingress: [{«form→from»: [192.0.2.0/24], ports: [{port: 80}]}]"):                                                 exitDifferent,
+		labFirewall("a", "ingress: [{ports: [{port: 80}]}]«, explicit: true→»"):                                                           exitReady,
+		labDeployment("store«"+unknown+"→»", "store", "1", "80"):                                                                          exitReady,
+		labObject("v1 Namespace", "lab«"+unknown+"→», labels: {team: ops}", "") + labPolicy("a", "ingress: [{from: [{"+selectsOps+"}]}]"): exitReady,
+	} {
+		checkOutput(t, diffOfEdit(t, "a.yaml", pods+text), code, "unknown fields of the old version", "!count as absent")
+	}
+}
+
+func TestDiffNeverPassesAfterLeavingOutAnOldObject(t *testing.T) {
+	pods := labDeployment("front", "front", "1", "80") + labPolicy("other", selectsStore)
+	service, gateway := labObject("v1 Service", "s", "selector: {run: front}, ports: [{port: eighty}]"), labGateway("{{ partner }}", "a", "192.0.2.1")
+	for _, text := range []string{
+		labPolicy("a", "policyTypes: [egress]"),
+		labPolicy("a", "policyTypes: Egress, description: shut"),
+		labPolicy("a", "ingress: [{from: [{podSelecter: {}}]}]"),
+		labPolicy("a", "$RULES: []"),
+		labPolicy("a", "ingress: ["),
+		strings.Replace(labPolicy("a", ""), "networking.k8s.io/v1", "networking.k8s.io/v1beta1", 1),
+		labClusterPolicy("ingress: [{action: deny, from: [{namespaces: {}}]}]"),
+		labFirewall("a", "ingress: [{ports: [{port: 80, protocol: tcp}]}]"),
+		labGateway("198.51.100.0", "a", "192.0.2.1"),
+		labDeployment("store", "store", "one", "80"),
+		service,
+		gateway,
+	} {
+		args := diffOfEdit(t, "a.yaml", pods+"«"+text+"→»")
+		checkOutput(t, args, exitUsage, "The effect of the change is unknown.", "Not compared: ", "a.yaml:")
+		checkOutput(t, args+" -o markdown", exitUsage, "The effect of the change is unknown.")
+		checkOutput(t, args+" -o json", exitUsage, `"inconclusive": true`)
+		checkOutput(t, args+" -o yaml", exitUsage, "inconclusive: true")
+	}
+	checkOutput(t, diffOfEdit(t, "a.yaml", pods+service+gateway), exitReady)
 }
 
 func TestDiffRefusesAnOldVersionThatIsInvalidUntilSubstituted(t *testing.T) {

@@ -91,7 +91,7 @@ func TestPolicyDiffReadsGitRevisions(t *testing.T) {
 			{"main:deploy/ " + manifestDir, "- from default/*, 0.0.0.0/0: all ports\n", exitDifferent},
 			{"main:deploy main:deploy", "Nothing changes.", exitReady},
 			{"main:deploy/pods.yaml main:deploy", "Nothing changes.", exitReady},
-			{"wrong:deploy " + manifestDir, "wrong:deploy/inner/wrong.yaml:4: ", exitDifferent},
+			{"wrong:deploy " + manifestDir, "wrong:deploy/inner/wrong.yaml:4: ", exitReady},
 			{manifestDir + " wrong:deploy", "wrong:deploy/inner/wrong.yaml:4: ", exitUsage},
 			{"main:nothing " + manifestDir, "note: main:nothing: the path does not exist in this revision", exitDifferent},
 			{"main:nothing wrong:./nothing", "neither main:nothing nor wrong:./nothing exists", exitUsage},

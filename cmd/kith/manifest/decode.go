@@ -24,6 +24,8 @@ type strictDecoder struct {
 	lenientFields  []string
 	onUnknownField func(line int, field string)
 	fail           func(line int, field, problem string)
+	prunes         bool // the other unknown fields are no errors, and are collected in pruned
+	pruned         []unknownField
 	// These counters guard against YAML aliases that expand a small text enormously. aliasDepth is the number of
 	// aliases that enclose the current value, and aliasedValues counts the values decoded through any alias.
 	aliasDepth, aliasedValues int
@@ -127,6 +129,8 @@ func (d *strictDecoder) decodeStruct(field string, node *yaml.Node, to reflect.V
 			d.decodeValue(full, value, to.FieldByIndex(index))
 		case d.isLenient(field):
 			d.onUnknownField(key.Line, full)
+		case d.prunes && !containsPlaceholder(key):
+			d.pruned = append(d.pruned, unknownField{node, key, full})
 		default:
 			d.fail(key.Line, full, "unknown field; "+suggestField(normalizeKey(key), known))
 		}

@@ -101,6 +101,9 @@ type Manifests struct {
 	// UnknownChanges names the fields in which a placeholder was added, removed or replaced, so that the effect is
 	// unknown. ReadVersions sets it in the second version.
 	UnknownChanges []string
+	// LacksObjects means that an invalid object is left out of the first version, and the second does not repeat it.
+	// ReadVersions sets it.
+	LacksObjects bool
 	// Refused maps each policy that the agents would not enforce as written to its first error.
 	Refused map[policy.Name]string
 	// MaxElements is the limit on a policy's size that was applied.
@@ -140,7 +143,8 @@ func Read(s Source) (Manifests, error) {
 // placeholder IP in both versions. A workload that has no replicas in either version counts as one pod.
 //
 // A Mistake in only the first version is one of its Omissions, so that a change that repairs it can be compared. An
-// object that the API server would reject is then absent. A Mistake that a placeholder causes remains an error.
+// object that the API server would reject is then absent, and an unknown field is dropped. A Mistake that a placeholder
+// causes remains an error.
 func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) {
 	var readers [2]*reader
 	once, seed := pipeCache{}, maphash.MakeSeed()
@@ -178,6 +182,7 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		out[v].Notes = append(assumptionsNote(readers[0].notes.assumed, readers[1].notes.assumed), out[v].Notes...)
 	}
 	out[0].UnevaluatedChanges, out[1].UnevaluatedChanges = unevaluatedChanges(readers[0].unevaluated, readers[1].unevaluated)
+	out[0].LacksObjects = !readers[0].decoder.isUsable(0) || readers[0].unevaluated.hasChangedInvalidObject(readers[1].unevaluated)
 	unknown, unevaluated := placeholderChanges(readers[0].unevaluated.deciding, readers[1].unevaluated.deciding)
 	out[1].UnknownChanges, out[1].UnevaluatedChanges = unknown, append(out[1].UnevaluatedChanges, unevaluated...)
 	return out, nil

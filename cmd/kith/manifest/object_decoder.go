@@ -25,6 +25,7 @@ type objectDecoder struct {
 	validationErrors []error
 	readsOldVersion  bool                   // see old_version.go
 	outcomes         map[error]errorOutcome // of validationErrors
+	prunedFields     []string               // of the old version
 	seenObjects      map[string]seenObject  // keyed by objectKey
 	hashSeed         maphash.Seed           // seed for the objects' content hashes
 	fieldCache       map[reflect.Type]map[string][]int
@@ -72,7 +73,8 @@ func (d *objectDecoder) decodeObject(at *objectLocation, kind string, to metav1.
 	at.name = kindAndName(at.node, kind)
 	strict := strictDecoder{
 		fieldCache: d.fieldCache, lenientFields: lenient, allowsPlaceholders: at.allowsPlaceholders, showsValues: mayShowValues(kind),
-		fail: func(line int, field, problem string) { d.addErrorAtLine(*at, line, field, problem) },
+		prunes: d.readsOldVersion && !at.fromAPIServer,
+		fail:   func(line int, field, problem string) { d.addErrorAtLine(*at, line, field, problem) },
 		onUnknownField: func(line int, field string) {
 			field = kind + " " + withoutIndex(field)
 			if _, whole := to.(*workloadObject); !whole && d.notes.unknownFields[field] == "" {
@@ -81,6 +83,7 @@ func (d *objectDecoder) decodeObject(at *objectLocation, kind string, to metav1.
 		},
 	}
 	strict.decode(at.node, to)
+	d.prune(*at, strict.pruned)
 	duplicate := d.validateMetadata(*at, kind, to, before)
 	return !duplicate && (at.fromAPIServer || d.isUsable(before))
 }

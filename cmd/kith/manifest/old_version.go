@@ -2,9 +2,11 @@ package manifest
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,6 +15,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
+	"github.com/kithnet/kith/deploy"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/peerkeys"
@@ -21,7 +25,8 @@ import (
 )
 
 // The old version of a comparison may be invalid, so that a repair can be reviewed. It is read as the state that
-// kubectl apply would have left in an empty cluster, which depends on the outcome of each error.
+// kubectl apply would have left in an empty cluster, which depends on the outcome of each error. An unknown field is no
+// error there: unless the client asks for strict validation, the API server stores the object without the field.
 
 // errorOutcome is what becomes of an object that has a validation error.
 type errorOutcome int
@@ -49,13 +54,13 @@ func (d *objectDecoder) isUsable(since int) bool {
 // readOldObject is like readByKind, but leaves out an object that the API server would reject.
 func (r *reader) readOldObject(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
 	d, since, without := r.decoder, len(r.decoder.validationErrors), *r.objects
+	isEncrypted := valueAt(at.node, "sops") != nil                                     // readByKind prunes the field
+	if spec := valueAt(at.node, "spec"); t.Kind == kinds.NodeFirewall && spec != nil { // the decoder has no type for its spec
+		d.prune(at, firewallSchema().unknownFields("spec", spec))
+	}
 	evaluated = r.readByKind(at, t)
 	for _, err := range d.validationErrors[since:] {
-		switch m, ok := err.(*Mistake); {
-		case !ok:
-		case m.Field == "sops": // decryption removes the field
-			d.outcomes[err] = objectStored
-		case valueAt(at.node, "sops") != nil || isCausedByPlaceholder(m, at.node, t.Kind):
+		if m, ok := err.(*Mistake); ok && (isEncrypted || isCausedByPlaceholder(m, at.node, t.Kind)) {
 			d.outcomes[err] = objectUnknown
 		}
 	}
@@ -63,6 +68,46 @@ func (r *reader) readOldObject(at objectLocation, t metav1.TypeMeta) (evaluated 
 		*r.objects = without // readByKind only appends to the lists
 	}
 	return evaluated
+}
+
+// unknownField is a key of a mapping that the object's type does not have.
+type unknownField struct {
+	mapping, key *yaml.Node
+	path         string
+}
+
+// prune removes unknown fields from an object, so that validation sees what the API server validates.
+func (d *objectDecoder) prune(at objectLocation, fields []unknownField) {
+	for _, f := range fields {
+		if i := slices.IndexFunc(f.mapping.Content, func(n *yaml.Node) bool { return resolveAlias(n) == f.key }); i >= 0 && i%2 == 0 {
+			f.mapping.Content = slices.Delete(f.mapping.Content, i, i+2)
+			d.prunedFields = append(d.prunedFields, fmt.Sprintf("%s:%d: %s: %s", at.file, at.lineOffset+f.key.Line, kindAndName(at.node, stringField(at.node, "kind")), f.path))
+		}
+	}
+}
+
+// firewallSchema returns the schema of a NodeFirewall's spec. Without one, no field is pruned, and the object is rejected.
+func firewallSchema() *crdSchema {
+	_, definition, _ := strings.Cut(deploy.Manifest(), "\n  name: nodefirewalls."+kinds.Group+"\n") // only its first document is parsed
+	schema, _ := parseSpecSchema("metadata:\n"+definition, path.Base(kinds.APIVersion))
+	return cmp.Or(schema, &crdSchema{})
+}
+
+// unknownFields returns the fields in node that the schema does not have, except those that a placeholder names.
+func (s *crdSchema) unknownFields(field string, node *yaml.Node) (all []unknownField) {
+	node = resolveAlias(node)
+	for i, child := range node.Content {
+		switch key := resolveAlias(child); {
+		case node.Kind == yaml.SequenceNode && s.Items != nil:
+			all = append(all, s.Items.unknownFields(fmt.Sprintf("%s[%d]", field, i), child)...)
+		case node.Kind != yaml.MappingNode || i%2 == 1 || s.Properties == nil:
+		case s.Properties[key.Value] != nil:
+			all = append(all, s.Properties[key.Value].unknownFields(field+"."+key.Value, node.Content[i+1])...)
+		case key.Kind == yaml.ScalarNode && !containsPlaceholder(key):
+			all = append(all, unknownField{node, key, field + "." + key.Value})
+		}
+	}
+	return all
 }
 
 // isCausedByPlaceholder reports whether the invalid field of an object has a placeholder.
@@ -107,6 +152,7 @@ func (d *objectDecoder) describeOldErrors() (omissions noteList, err error) {
 	const what = "the invalid parts of the old version"
 	omissions.addList(what+", whose objects count as absent because the API server rejects them (the cluster may have earlier versions)", texts[objectRejected])
 	omissions.addList(what+", so the cluster's state before the change may differ", texts[objectStored])
+	omissions.addList("unknown fields of the old version, which the API server drops unless a strict client makes it reject the object", d.prunedFields)
 	return omissions, nil
 }
 

@@ -60,7 +60,7 @@ func (d *objectDecoder) rejectNullSelectorFields(at objectLocation, since int) {
 func (d *objectDecoder) rejectExplicitInSpec(at objectLocation, kind string) (misplaced bool) {
 	at.name = kindAndName(at.node, kind)
 	for _, field := range []string{"explicit", "matchAll"} {
-		if valueAt(at.node, "spec", field) != nil {
+		if valueAt(at.node, "spec", field) != nil && !d.readsOldVersion { // the API server prunes it
 			d.addFieldError(at, "spec."+field, "belongs beside spec, at the top level of the object")
 			misplaced = true
 		}

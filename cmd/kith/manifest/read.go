@@ -259,7 +259,7 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) (evaluated boo
 		at.name = t.Kind
 		r.decoder.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
 	case t.APIVersion == "v1" && t.Kind == "Service":
-		r.readService(at)
+		return r.readService(at)
 	case t.APIVersion == "discovery.k8s.io/v1" && t.Kind == "EndpointSlice", t.APIVersion == "v1" && t.Kind == "Endpoints":
 		r.readEndpoints(at, t.Kind)
 	case group == "autoscaling" && t.Kind == "HorizontalPodAutoscaler":

@@ -48,14 +48,15 @@ type serviceManifest struct {
 	} `yaml:"status"`
 }
 
-func (r *reader) readService(at objectLocation) {
+func (r *reader) readService(at objectLocation) (evaluated bool) {
 	r.notes.ignoredKinds["Service"]++
 	var s serviceManifest
 	if err := at.node.Decode(&s); err != nil {
-		return
+		return containsPlaceholder(at.node) // placeholderChanges accounts for such a Service
 	}
 	s.Metadata.Namespace = cmp.Or(s.Metadata.Namespace, r.decoder.defaultNamespace)
 	r.objects.services = append(r.objects.services, s)
+	return true
 }
 
 // resolveServices returns the Services, each with its IPs and those of the pods in ends that back it. IPs that also

@@ -11,6 +11,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
@@ -40,6 +41,7 @@ type unevaluatedEntry struct {
 	hash        uint64
 	isPart      bool   // the rest of the object is evaluated, and so is its addition or removal
 	dataName    string // the name of a ConfigMap or Secret that matters only if another document refers to it
+	isInvalid   bool   // a valid object of its kind is evaluated
 	isTimed     bool   // a policy that starts or ends later; any other change may matter only then
 	isReplicas  bool   // the pods of a StatefulSet beyond the two that are modeled
 }
@@ -78,6 +80,7 @@ func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
 	hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
 	e := unevaluatedEntry{name: kindAndName(at.node, t.Kind), description: at.describe(t.Kind), hash: hasher.hash(at.node)}
 	e.file = relativeName(u.root, at.file)
+	e.isInvalid = t.APIVersion == "v1" && t.Kind == "Service" || t.APIVersion == kinds.APIVersion && t.Kind == kinds.EgressGateway
 	name := valueAt(at.node, "metadata", "name")
 	switch {
 	case t.Kind == "" || name == nil:
@@ -166,6 +169,12 @@ func unevaluatedChanges(before, after *unevaluatedInput) (removed, changed []str
 		return slices.Compact(all)
 	}
 	return list(onlyBefore), list(onlyAfter)
+}
+
+// hasChangedInvalidObject reports whether other lacks or changes an object that only its errors keep from evaluation.
+func (u *unevaluatedInput) hasChangedInvalidObject(other *unevaluatedInput) bool {
+	differences := u.differencesFrom(other)
+	return slices.ContainsFunc(u.entries, func(e unevaluatedEntry) bool { return e.isInvalid && differences[e.name] != nil })
 }
 
 // qualifyRepeatedNames adds the file to each name that a version has more than once. Such documents usually belong to

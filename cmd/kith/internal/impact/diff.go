@@ -41,6 +41,9 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 		r.hasUnknownChanges = true
 		r.giveUp("the effect of a placeholder in " + field + "; substitute it in both versions")
 	}
+	if before.LacksObjects { // the omissions name them
+		r.hasUnknownChanges, r.inconclusive = true, true
+	}
 	if isEmpty(before) && isEmpty(after) {
 		problem := fmt.Errorf("neither %s nor %s contains a supported policy, a workload or a pod", o.Old, o.New)
 		if len(r.omissions) == 0 {

@@ -25,7 +25,7 @@ type DiffReport struct {
 	gatewayChanges     []Change
 	findings           []lint.Finding // those that only the new version has
 	inconclusive       bool
-	hasUnknownChanges  bool       // a placeholder hides the effect of a change
+	hasUnknownChanges  bool       // a placeholder or an invalid old object hides the effect of a change
 	omissions          []string   // input that was not compared
 	flowGaps           []string   // reasons why the counts in lineUsage may be too low
 	lineUsage          []diff.Use // recorded traffic for each of result.Lines; nil without flow records
@@ -88,7 +88,7 @@ func (r DiffReport) Changed() bool {
 }
 
 // Inconclusive reports whether the input was too complex to compare, had nothing that can be compared, or had a
-// placeholder that hides the effect of a change.
+// placeholder or an invalid old object that hides the effect of a change.
 func (r DiffReport) Inconclusive() bool { return r.inconclusive }
 
 // giveUp records what could not be compared, and makes the report inconclusive.
