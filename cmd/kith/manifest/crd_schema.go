@@ -3,7 +3,6 @@ package manifest
 import (
 	"fmt"
 	"maps"
-	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,7 +11,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/deploy"
 	policykube "github.com/kithnet/kith/policy/kube"
 )
@@ -36,11 +34,10 @@ type crdSchema struct {
 	Enum          []string              `yaml:"enum"`
 }
 
-// parseSpecSchema returns the schema of the spec of one version of a kind, whose CRD is among the manifests.
-func parseSpecSchema(manifests, kind, version string) (*crdSchema, error) {
+// parseSpecSchema returns the schema of the spec of one version in a CRD manifest.
+func parseSpecSchema(definition, version string) (*crdSchema, error) {
 	var d struct {
 		Spec struct {
-			Names    struct{ Kind string }
 			Versions []struct {
 				Name   string `yaml:"name"`
 				Schema struct {
@@ -49,10 +46,8 @@ func parseSpecSchema(manifests, kind, version string) (*crdSchema, error) {
 			} `yaml:"versions"`
 		} `yaml:"spec"`
 	}
-	for documents := yaml.NewDecoder(strings.NewReader(manifests)); d.Spec.Names.Kind != kind; {
-		if err := documents.Decode(&d); err != nil {
-			return nil, fmt.Errorf("read CRD of %s: %w", kind, err)
-		}
+	if err := yaml.Unmarshal([]byte(definition), &d); err != nil {
+		return nil, fmt.Errorf("read CRD: %w", err)
 	}
 	for _, v := range d.Spec.Versions {
 		if spec := v.Schema.Object.Properties["spec"]; v.Name == version && spec != nil {
@@ -62,26 +57,17 @@ func parseSpecSchema(manifests, kind, version string) (*crdSchema, error) {
 	return nil, fmt.Errorf("read CRD: it has no %s with a spec", version)
 }
 
-// clusterPolicySchema returns the schema of a ClusterNetworkPolicy's spec.
+// clusterPolicySchema returns the schema of a ClusterNetworkPolicy's spec. It parses the CRD on first use.
 func (d *objectDecoder) clusterPolicySchema() *crdSchema {
-	return d.specSchema(deploy.ClusterNetworkPolicies(), "ClusterNetworkPolicy", policykube.ClusterVersions()[0])
-}
-
-func (d *objectDecoder) firewallSchema() *crdSchema {
-	return d.specSchema(deploy.Manifest(), kinds.NodeFirewall, path.Base(kinds.APIVersion))
-}
-
-// specSchema returns the schema of a kind's spec, from its CRD among the manifests. It parses the CRD on first use.
-func (d *objectDecoder) specSchema(manifests, kind, version string) *crdSchema {
-	if d.specSchemas[kind] == nil {
-		found, err := parseSpecSchema(manifests, kind, version)
+	if d.specSchema == nil {
+		found, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), policykube.ClusterVersions()[0])
 		if err != nil {
 			d.validationErrors = append(d.validationErrors, err)
 			found = &crdSchema{}
 		}
-		d.specSchemas[kind] = found
+		d.specSchema = found
 	}
-	return d.specSchemas[kind]
+	return d.specSchema
 }
 
 // validateSpec reports the schema violations in the object's spec. To avoid duplicate errors, it skips fields for which

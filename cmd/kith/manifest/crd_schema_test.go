@@ -16,7 +16,7 @@ import (
 
 func clusterPolicySpecSchema(t *testing.T) *crdSchema {
 	t.Helper()
-	l, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), "ClusterNetworkPolicy", "v1beta1")
+	l, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), "v1beta1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func clusterPolicySpecSchema(t *testing.T) *crdSchema {
 // TestAllCRDVersionsHaveTheSameSchema checks that a policy is validated in the same way, whichever API version it uses.
 func TestAllCRDVersionsHaveTheSameSchema(t *testing.T) {
 	for _, version := range policykube.ClusterVersions() {
-		l, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), "ClusterNetworkPolicy", version)
+		l, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), version)
 		if err != nil {
 			t.Fatal(err)
 		}

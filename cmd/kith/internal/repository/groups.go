@@ -1,15 +1,14 @@
 package repository
 
 import (
-	"cmp"
+	"crypto/sha256"
 	"path/filepath"
 	"slices"
-	"strings"
 )
 
-// maxFullGroups is the number of groups that get every part that fits. A later group gets only the parts in the
-// namespaces of its first part, so that many alternatives do not multiply the work for the rest of the repository.
-const maxFullGroups = 6
+// maxFullGroups is the number of groups up to which each gets every part that fits. Beyond it, a group gets only the
+// parts in its namespaces, so that many alternatives do not multiply the work for the rest of the repository.
+const maxFullGroups = 16
 
 // part is a set of objects that are installed together: a kustomization, a chart, or the plain files of a directory.
 type part struct {
@@ -28,139 +27,126 @@ type group struct {
 	uncertain []*part
 }
 
-// relation says why two parts are not checked together.
+// relation says why two parts are rivals, which are never in one group.
 type relation int
 
 const (
 	compatible relation = iota
 	clashing            // they cannot be checked together, but a cluster may have both
-	variants            // they are versions of the same thing, such as two overlays, so a cluster has only one
+	repeating           // like clashing, and they install some of the same things
+	variants            // they are built from the same manifests, such as two overlays, so a cluster has only one
 )
 
-// relations holds the relation of each pair of parts, by their indexes.
-type relations [][]relation
+// rivals holds the relation of each part to the parts that it is not compatible with.
+type rivals map[*part]map[*part]relation
 
-func (r relations) raise(i, j int, to relation) {
-	r[i][j] = max(r[i][j], to)
-	r[j][i] = r[i][j]
+func (r rivals) add(p, q *part, why relation) {
+	for from, to := range map[*part]*part{p: q, q: p} {
+		if r[from] == nil {
+			r[from] = map[*part]relation{}
+		}
+		r[from][to] = max(r[from][to], why)
+	}
 }
 
-// groupParts returns groups that together contain all parts.
+// hasRival reports whether any rival of p matches.
+func (r rivals) hasRival(p *part, matches func(rival *part) bool) bool {
+	for rival := range r[p] {
+		if matches(rival) {
+			return true
+		}
+	}
+	return false
+}
+
+// groupParts returns groups that together contain all parts. Neither the order of the parts nor the names in their
+// paths decide which parts are together.
 func groupParts(parts []*part) (groups []group) {
-	related := relate(parts)
-	isCovered := make([]bool, len(parts))
-	order := byProminence(parts, related)
-	for _, seed := range order {
-		if isCovered[seed] {
-			continue
+	r := findRivals(parts)
+	hasRivals := func(p *part) bool { return r[p] != nil }
+	seeds := where(parts, hasRivals)
+	// A large part goes first, because its path is a good name for a group.
+	slices.SortStableFunc(seeds, func(p, q *part) int { return len(q.subjects()) - len(p.subjects()) })
+	for _, seed := range seeds {
+		members := r.companions(parts, seed)
+		if !slices.ContainsFunc(groups, func(g group) bool { return slices.Equal(g.members, members) }) {
+			groups = append(groups, group{name: seed.path, members: members})
 		}
-		candidates := slices.Clone(order)
-		if len(groups) >= maxFullGroups {
-			namespaces := append(parts[seed].namespaces(), allNamespaces)
-			candidates = slices.DeleteFunc(candidates, func(i int) bool { return !parts[i].touches(namespaces) })
-		}
-		slices.SortStableFunc(candidates, func(i, j int) int { return rank(isCovered, i) - rank(isCovered, j) })
-		members := []int{seed}
-		for _, i := range candidates {
-			if i != seed && related.toAny(i, members) == compatible {
-				members = append(members, i)
+	}
+	isLimited := len(groups) > maxFullGroups
+	if rest := slices.DeleteFunc(slices.Clone(parts), hasRivals); len(rest) > 0 && (isLimited || len(seeds) == 0) {
+		groups = append(groups, group{name: rest[0].path, members: rest})
+	}
+	for i, g := range groups {
+		if own := where(g.members, hasRivals); isLimited && len(own) > 0 {
+			namespaces := []string{allNamespaces}
+			for _, p := range own {
+				namespaces = append(namespaces, p.namespaces()...)
 			}
+			groups[i].members = where(g.members, func(p *part) bool { return hasRivals(p) || p.touches(namespaces) })
 		}
-		g := group{name: parts[seed].path}
-		for i, p := range parts {
-			if slices.Contains(members, i) {
-				g.members, isCovered[i] = append(g.members, p), true
-			} else if related.toAny(i, members) != variants {
-				g.uncertain = append(g.uncertain, p)
-			}
-		}
-		groups = append(groups, g)
+		groups[i].uncertain = where(parts, func(p *part) bool {
+			return !slices.ContainsFunc(groups[i].members, func(member *part) bool { return member == p || r[member][p] == variants })
+		})
 	}
 	return groups
 }
 
-// byProminence returns the indexes of the parts, in the order in which they start and join groups. A large part with
-// rivals goes first, because its path is a good name for a group.
-func byProminence(parts []*part, related relations) []int {
-	order, strongest, size := make([]int, len(parts)), make([]relation, len(parts)), make([]int, len(parts))
-	for i, p := range parts {
-		order[i], strongest[i] = i, slices.Max(related[i])
-		size[i] = p.count(object.isWorkload) + p.count(object.isPolicy)
-	}
-	slices.SortStableFunc(order, func(i, j int) int { return cmp.Or(cmp.Compare(strongest[j], strongest[i]), size[j]-size[i]) })
-	return order
+func where(parts []*part, matches func(*part) bool) []*part {
+	return slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return !matches(p) })
 }
 
-// rank orders the parts that no group has yet before the others.
-func rank(isCovered []bool, i int) int {
-	if isCovered[i] {
-		return 1
+// companions returns the seed and the parts that are checked with it. Among parts that are rivals of each other, it
+// takes one only if no other has objects in the seed's namespaces, because a wrong choice would cause false findings.
+func (r rivals) companions(parts []*part, seed *part) []*part {
+	fits, isLocal, namespaces := map[*part]bool{}, map[*part]bool{}, append(seed.namespaces(), allNamespaces)
+	for _, p := range parts {
+		if r[seed][p] == compatible {
+			// What lies beside another copy of the seed may be meant only for that copy.
+			fits[p] = !r.hasRival(seed, func(q *part) bool { return r[seed][q] >= repeating && sharedDepth(p, q) > sharedDepth(p, seed) })
+			isLocal[p] = p == seed || fits[p] && p.touches(namespaces)
+		}
 	}
-	return 0
+	return where(parts, func(p *part) bool {
+		if isLocal[p] {
+			return !r.hasRival(p, func(rival *part) bool { return isLocal[rival] })
+		}
+		return fits[p] && !r.hasRival(p, func(rival *part) bool { return fits[rival] })
+	})
 }
 
-func (r relations) toAny(i int, others []int) (strongest relation) {
-	for _, j := range others {
-		strongest = max(strongest, r[i][j])
+// sharedDepth returns the number of directories that contain both parts.
+func sharedDepth(p, q *part) (depth int) {
+	a, b := elements(p.path), elements(q.path)
+	for depth < min(len(a), len(b)) && a[depth] == b[depth] {
+		depth++
 	}
-	return strongest
+	return depth
 }
 
-// relate compares the parts by their objects, and extends the result to the directories around them.
-func relate(parts []*part) relations {
-	related := make(relations, len(parts))
-	for i := range related {
-		related[i] = make([]relation, len(parts))
-	}
-	forks := map[fork]relation{}
+// findRivals compares the parts by their objects.
+func findRivals(parts []*part) rivals {
+	r := rivals{}
 	for pair, common := range overlaps(parts) {
-		p, q := parts[pair[0]], parts[pair[1]]
-		f := forkOf(p.path, q.path)
-		shared, sizes := len(common.workloads), []int{p.count(object.isWorkload), q.count(object.isWorkload)}
-		policies := []int{p.count(object.isPolicy), q.count(object.isPolicy)}
-		if slices.Max(sizes) == 0 {
-			shared, sizes = len(common.policies), policies
-		}
-		isMostOfOne, isMostOfBoth := 2*shared > slices.Min(sizes), 2*shared > slices.Max(sizes)
-		// A copy without policies, or of only a few workloads, may rely on the policies beside the original.
-		isSelfContained := isMostOfBoth && (policies[0] > 0) == (policies[1] > 0)
-		switch {
-		case isMostOfOne && (common.hasSameSource || f.isAnywhere && isSelfContained):
-			related.raise(pair[0], pair[1], variants)
-			forks[f] = f.strongestRelation()
-		case isMostOfOne:
-			related.raise(pair[0], pair[1], clashing)
-			forks[f] = max(forks[f], clashing)
+		switch p, q := pair[0], pair[1]; {
+		case common.reusesAllOfOne():
+			r.add(p, q, variants)
+		case common.repeatsSubject:
+			r.add(p, q, repeating)
 		case common.differs:
-			related.raise(pair[0], pair[1], clashing)
+			r.add(p, q, clashing)
 		}
 	}
-	sides := sidesOf(parts)
-	for f, across := range forks {
-		left, right := sides[side{f.left, f.isAnywhere}], sides[side{f.right, f.isAnywhere}]
-		for i := range left {
-			for j := range right {
-				if !right[i] && !left[j] {
-					related.raise(i, j, across)
-				}
-			}
-		}
-	}
-	related.separateClaims(parts)
-	return related
-}
-
-// separateClaims keeps other workloads out of each namespace that a chart claims.
-func (r relations) separateClaims(parts []*part) {
-	for i, p := range parts {
+	for _, p := range parts {
 		for _, namespace := range p.claimedNamespaces() {
-			for j, q := range parts {
-				if i != j && slices.ContainsFunc(q.objects, func(o object) bool { return o.key.namespace == namespace && o.isWorkload() }) {
-					r.raise(i, j, clashing)
+			for _, q := range parts {
+				if q != p && slices.ContainsFunc(q.objects, func(o object) bool { return o.key.namespace == namespace && o.isWorkload() }) {
+					r.add(p, q, clashing)
 				}
 			}
 		}
 	}
+	return r
 }
 
 // claimedNamespaces returns the assumed namespaces in which a chart has workloads, and a policy for all pods. Other
@@ -178,48 +164,61 @@ func (p *part) claimedNamespaces() (namespaces []string) {
 	return sortedSet(namespaces)
 }
 
-// overlap describes the objects that two parts both define.
+// subjects returns the objects that say what a part installs: its workloads or, if it has none, its policies.
+func (p *part) subjects() map[objectKey]bool {
+	isSubject, keys := object.isPolicy, map[objectKey]bool{}
+	if slices.ContainsFunc(p.objects, object.isWorkload) {
+		isSubject = object.isWorkload
+	}
+	for _, o := range p.objects {
+		if isSubject(o) {
+			keys[o.key] = true
+		}
+	}
+	return keys
+}
+
+// overlap describes the objects that two parts both define, or take from one manifest.
 type overlap struct {
-	workloads, policies map[objectKey]bool // the keys in the first part
-	differs             bool               // an object has two definitions
-	hasSameSource       bool               // a workload or policy comes from the same manifest
+	differs        bool // an object has two definitions
+	repeatsSubject bool // in one namespace
+	// For each of the two parts, reused has the subjects that the other takes from the same manifest.
+	subjects, reused [2]map[objectKey]bool
 }
 
 // overlaps returns the overlap of each pair of parts that has one.
-func overlaps(parts []*part) map[[2]int]*overlap {
+func overlaps(parts []*part) map[[2]*part]*overlap {
 	type definition struct {
-		part int
+		*part
 		object
 	}
-	all, seen := map[[2]int]*overlap{}, map[objectKey][]definition{}
-	for j, p := range parts {
+	all, seen, subjects := map[[2]*part]*overlap{}, map[objectKey][]definition{}, map[*part]map[objectKey]bool{}
+	for _, p := range parts {
+		subjects[p] = p.subjects()
 		for _, o := range p.objects {
-			for _, key := range p.identities(o) {
+			for _, key := range o.identities() {
 				for _, earlier := range seen[key] {
-					pair := [2]int{earlier.part, j}
-					if earlier.part == j {
+					pair := [2]*part{earlier.part, p}
+					if earlier.part == p {
 						continue
 					}
 					if all[pair] == nil {
-						all[pair] = &overlap{workloads: map[objectKey]bool{}, policies: map[objectKey]bool{}}
+						all[pair] = &overlap{subjects: [2]map[objectKey]bool{subjects[earlier.part], subjects[p]}, reused: [2]map[objectKey]bool{{}, {}}}
 					}
 					all[pair].add(earlier.object, o)
 				}
-				seen[key] = append(seen[key], definition{j, o})
+				seen[key] = append(seen[key], definition{p, o})
 			}
 		}
 	}
 	return all
 }
 
-// identities returns the keys under which an object counts as the same in another part. A workload from one manifest is
-// the same in another namespace, and among overlays also under another name.
-func (p *part) identities(o object) []objectKey {
-	switch parent := filepath.Dir(p.path); {
-	case o.isWorkload() && filepath.Base(parent) == "overlays":
-		return []objectKey{o.key, {kind: o.position(), name: o.key.name}, {kind: o.position(), namespace: parent}}
+// identities returns the keys under which an object is compared with those of other parts.
+func (o object) identities() []objectKey {
+	switch {
 	case o.isWorkload():
-		return []objectKey{o.key, {kind: o.position(), name: o.key.name}}
+		return []objectKey{o.key, {name: o.position()}}
 	case o.decidesVerdicts():
 		return []objectKey{o.key}
 	}
@@ -232,82 +231,28 @@ func (o object) decidesVerdicts() bool {
 }
 
 func (c *overlap) add(first, second object) {
+	c.differs = c.differs || first.key == second.key && first.differsFrom(second)
 	hasSameSource := first.File == second.File && first.LineOffset+first.Node.Line == second.LineOffset+second.Node.Line
-	differs := first.key == second.key && first.differsFrom(second)
-	c.differs = c.differs || differs
-	switch {
-	case first.isWorkload():
-		c.workloads[first.key] = true
-	case first.isPolicy() && (differs || hasSameSource):
-		c.policies[first.key] = true
-	default:
+	areSubjects := c.subjects[0][first.key] && c.subjects[1][second.key]
+	if !areSubjects || first.isPolicy() && !hasSameSource {
 		return
 	}
-	c.hasSameSource = c.hasSameSource || hasSameSource
-}
-
-// fork is the point at which the paths of two versions of the same thing diverge. What lies on one side of it does not
-// belong with what lies on the other.
-type fork struct {
-	left, right string
-	// isAnywhere means that the paths differ in only one element, such as dev and prod. The sides are then these names
-	// in any path. Otherwise they are directories.
-	isAnywhere bool
-}
-
-func forkOf(p, q string) fork {
-	a, b := elements(p), elements(q)
-	i := 0
-	for i < len(a) && i < len(b) && a[i] == b[i] {
-		i++
+	c.repeatsSubject = c.repeatsSubject || first.key.namespace == second.key.namespace
+	// With another name and other labels, the manifest may be a template for different applications.
+	if hasSameSource && (first.key.name == second.key.name || first.podLabels() == second.podLabels()) {
+		c.reused[0][first.key], c.reused[1][second.key] = true, true
 	}
-	switch {
-	case i == len(a) || i == len(b) || p == "." || q == ".":
-		return fork{} // one part contains the other
-	case slices.Equal(a[i+1:], b[i+1:]):
-		return fork{a[i], b[i], true}
-	}
-	separator := string(filepath.Separator)
-	return fork{left: strings.Join(a[:i+1], separator), right: strings.Join(b[:i+1], separator)}
 }
 
-func (f fork) strongestRelation() relation {
-	if f.isAnywhere {
-		return variants
-	}
-	return clashing
+func (c *overlap) reusesAllOfOne() bool {
+	return len(c.reused[0]) > 0 && (len(c.reused[0]) == len(c.subjects[0]) || len(c.reused[1]) == len(c.subjects[1]))
 }
 
-// side is one side of a fork.
-type side struct {
-	name       string
-	isAnywhere bool
-}
-
-// sidesOf returns the set of the parts, by index, on each possible side.
-func sidesOf(parts []*part) map[side]map[int]bool {
-	all := map[side]map[int]bool{}
-	for i, p := range parts {
-		names := elements(p.path)
-		for n, name := range names {
-			for _, s := range []side{{name, true}, {strings.Join(names[:n+1], string(filepath.Separator)), false}} {
-				if all[s] == nil {
-					all[s] = map[int]bool{}
-				}
-				all[s][i] = true
-			}
-		}
+func (o object) podLabels() [sha256.Size]byte {
+	if o.Kind == "Pod" {
+		return digestOf(o.Node, "metadata.labels")
 	}
-	return all
-}
-
-func (p *part) count(matches func(object) bool) (n int) {
-	for _, o := range p.objects {
-		if matches(o) {
-			n++
-		}
-	}
-	return n
+	return digestOf(o.Node, "spec.template.metadata.labels", "spec.jobTemplate.spec.template.metadata.labels")
 }
 
 // namespaces returns those of the part's objects.
@@ -330,16 +275,16 @@ func (p *part) touches(namespaces []string) bool {
 // joinDirectories joins the files of each directory into one part. Files that define an object in different ways remain
 // parts of their own.
 func joinDirectories(files []*part) (parts []*part) {
-	isSeparate := map[int]bool{}
+	isSeparate := map[*part]bool{}
 	for pair, common := range overlaps(files) {
-		if common.differs && filepath.Dir(files[pair[0]].path) == filepath.Dir(files[pair[1]].path) {
+		if common.differs && filepath.Dir(pair[0].path) == filepath.Dir(pair[1].path) {
 			isSeparate[pair[0]], isSeparate[pair[1]] = true, true
 		}
 	}
 	joined := map[string]*part{}
-	for i, file := range files {
+	for _, file := range files {
 		path := filepath.Dir(file.path)
-		if isSeparate[i] {
+		if isSeparate[file] {
 			path = file.path
 		}
 		if joined[path] == nil {

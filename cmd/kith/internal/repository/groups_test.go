@@ -2,13 +2,14 @@ package repository
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
 
 // testPart returns a part for "PATH: OBJECT...". An object is KIND/NAMESPACE/NAME, where KIND is app or policy. It may be
-// followed by @FILE, which is its source, and by =VERSION, which changes its content.
+// followed by @FILE, which is its source, and by =VERSION, which changes its content and its labels.
 func testPart(t *testing.T, text string) *part {
 	t.Helper()
 	path, names, _ := strings.Cut(text, ":")
@@ -20,7 +21,7 @@ func testPart(t *testing.T, text string) *part {
 			file = path + "/" + name
 		}
 		id := strings.Split(name, "/")
-		format := "{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s}, spec: {hostname: v%s}}"
+		format := "{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s, labels: {v: v%s}}, spec: {hostname: v%[3]s}}"
 		if id[0] == "policy" {
 			format = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: %s, name: %s}, spec: {ingress: [{ports: [{port: v%s}]}]}}"
 		}
@@ -63,17 +64,41 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 			[]string{"overlays/a: app/a/a-web@base", "overlays/b: app/a/b-web@base"},
 			[]string{"overlays/a", "overlays/b"},
 		},
+		"overlays with a prefix and a label": {
+			[]string{"overlays/a: app/a/a-web@base=a", "overlays/b: app/a/b-web@base=b"},
+			[]string{"overlays/a overlays/b?", "overlays/b overlays/a?"},
+		},
+		"overlays that each add a workload": {
+			[]string{"k/dev: app/a/web@base app/a/debug", "k/prod: app/a/web@base app/a/backup"},
+			[]string{"k/dev k/prod?", "k/prod k/dev?"},
+		},
+		"overlays of policies": {
+			[]string{"apps: app/a/web", "dev: policy/a/deny@base policy/a/allow", "prod: policy/a/deny@base"},
+			[]string{"apps dev", "apps prod"},
+		},
+		"applications that each have a database from one manifest": {
+			[]string{"a: app/a/a app/a/db@base", "b: app/b/b app/b/db@base"},
+			[]string{"a b"},
+		},
 		"applications from one template": {
-			[]string{"apps/a: app/a/a@base policy/a/deny@shared", "apps/b: app/b/b@base policy/b/deny@shared"},
+			[]string{"apps/a: app/a/a@base=a policy/a/deny@shared", "apps/b: app/b/b@base=b policy/b/deny@shared"},
 			[]string{"apps/a apps/b"},
 		},
-		"environments across directories": {
-			[]string{"a/dev: app/a/a", "a/prod: app/a/a", "b/prod: app/b/b", "infra/dev: policy/a/x=1", "infra/prod: policy/a/x=2", "shared: app/c/c"},
-			[]string{"a/dev infra/dev shared", "a/prod b/prod infra/prod shared"},
+		"environments in their own namespaces": {
+			[]string{"a/dev: app/dev/a@a", "a/prod: app/prod/a@a", "b/dev: app/dev/b@b", "b/prod: app/prod/b@b", "shared: app/c/c"},
+			[]string{"a/dev b/dev shared", "a/prod b/prod shared"},
+		},
+		"environments that only their directories tell apart": {
+			[]string{"a/dev: app/a/a@a", "a/prod: app/a/a@a", "infra/dev: policy/a/x=1", "infra/prod: policy/a/x=2"},
+			[]string{"a/dev infra/dev? infra/prod?", "a/prod infra/dev? infra/prod?", "infra/dev a/dev? a/prod? infra/prod?", "infra/prod a/dev? a/prod? infra/dev?"},
 		},
 		"clusters": {
-			[]string{"clusters/x/flux: app/f/f", "clusters/x/net: policy/a/deny", "clusters/y/apps: app/a/web", "clusters/y/flux: app/f/f"},
-			[]string{"clusters/x/flux clusters/x/net", "clusters/y/apps clusters/y/flux"},
+			[]string{"c/x/flux: app/f/f", "c/x/net: policy/a/deny", "c/y/apps: app/a/web", "c/y/flux: app/f/f"},
+			[]string{"c/x/flux c/x/net c/y/apps? c/y/flux?", "c/y/apps c/y/flux c/x/flux? c/x/net?"},
+		},
+		"a disagreement that does not divide the directories": {
+			[]string{"apps/a: app/a/a policy/a/x=1", "platform/b: app/b/b policy/a/x=2", "platform/policies: policy/a/deny"},
+			[]string{"apps/a platform/policies platform/b?", "platform/b platform/policies apps/a?"},
 		},
 		"a chart and plain manifests of one application": {
 			[]string{"helm/shop: app/a/web", "k8s/apps: app/a/web", "k8s/policies: policy/a/deny"},
@@ -103,6 +128,27 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 		if got := describeGroups(groupParts(parts)); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: got groups %q, want %q", name, got, tt.want)
 		}
+		// Give each directory a name that no other has, and reverse the order.
+		original := map[*part]string{}
+		for _, p := range parts {
+			names := elements(p.path)
+			for i := range names {
+				names[i] = fmt.Sprintf("%x", strings.Join(elements(p.path)[:i+1], "/"))
+			}
+			original[p], p.path = p.path, filepath.Join(names...)
+		}
+		slices.Reverse(parts)
+		groups := groupParts(parts)
+		for p, path := range original {
+			p.path = path
+		}
+		for _, g := range groups {
+			slices.Reverse(g.members)
+			slices.Reverse(g.uncertain)
+		}
+		if got := describeGroups(groups); !slices.Equal(got, tt.want) {
+			t.Errorf("%s, renamed: got groups %q, want %q", name, got, tt.want)
+		}
 	}
 }
 
@@ -120,8 +166,8 @@ func TestManyAlternativesDoNotRepeatUnrelatedParts(t *testing.T) {
 			t.Errorf("%s: the platform is neither a member nor uncertain", g.name)
 		}
 	}
-	if len(groups) != tenants || repeats != maxFullGroups {
-		t.Errorf("got %d groups, %d with the platform, want %d and %d", len(groups), repeats, tenants, maxFullGroups)
+	if len(groups) != tenants+1 || repeats != 1 {
+		t.Errorf("got %d groups, %d with the platform, want %d and 1", len(groups), repeats, tenants+1)
 	}
 }
 
