@@ -28,6 +28,13 @@ func diffInvocations() []invocation {
 			since: v060, until: v060, differences: []string{"$.changes", "$.omitted[]"},
 			wrongResult: "An old policy that the API server rejects counted as enforced.",
 		}}},
+		{args: diff + "unknown-field.yaml empty.yaml -f pods.yaml", since: v060, corrections: []correction{{
+			since: v070, until: v070, differences: []string{"exit 0 became 1", "$.changes", "$.omitted[]"},
+			wrongResult: "An old policy with an unknown field counted as absent, so its deletion passed.",
+		}, {
+			since: v060, until: v060, differences: []string{"$.omitted[]"},
+			wrongResult: "The report did not say that the API server drops an unknown field.",
+		}}},
 		{args: diff + "firewall-placeholder.yaml firewall.yaml -f pods.yaml", since: v030, isRefused: true, corrections: []correction{{
 			since: v060, until: v060, differences: []string{"exit 0 became 2", "$.changes", "$.omitted"},
 			wrongResult: "An old NodeFirewall with a placeholder was compared as if the field were empty.",
