@@ -67,7 +67,7 @@ func TestLintCountsADenialThatAnObjectOutsideTheInputMayLift(t *testing.T) {
 	}
 	for want, input := range map[string]string{
 		"Ingress shop/i leads to port 80":  controller + route + lintAPIIngress("{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: edge}}}]}"),
-		"keeps shop/web from reaching DNS": lintClient("http://api") + egress("a", "8080") + egress("b", "443"),
+		"keeps shop/web from reaching DNS": lintClient("http://api") + lintApp("z", "args: ['api:80']") + egress("a", "8080") + egress("b", "443"),
 	} {
 		checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", lintServer()+input), 0, "but 1 possible denial", want, "!Fix:")
 	}
@@ -141,7 +141,7 @@ func TestOneRoundOfEditsRepairsADefaultDeny(t *testing.T) {
 
 func TestNewPolicyGoesBesideEachPolicyThatIsolatesThePods(t *testing.T) {
 	closed := lintPolicy("closed", "podSelector: {}")
-	server := func(port string) string { return strings.ReplaceAll(lintServer(), "8080", port) }
+	server := func(name string) string { return strings.ReplaceAll(lintServer(), "app: api", "instance: "+name) }
 	other := func(value string) string { return lintApp("other", "image: "+value) }
 	for name, tt := range map[string]struct {
 		files map[string]string
@@ -155,9 +155,9 @@ func TestNewPolicyGoesBesideEachPolicyThatIsolatesThePods(t *testing.T) {
 			map[string]string{"repo/a.yaml": lintServer(), "repo/dev/p.yaml": closed + other("a"), "repo/prod/p.yaml": closed + other("b")},
 			[]string{"Fix: create this policy in repo/dev,", "And: create this policy in repo/prod,"},
 		},
-		"an alternative without the finding shares the policy": {
-			map[string]string{"repo/net/p.yaml": closed, "repo/dev/a.yaml": server("81") + lintAPIIngress("{}"), "repo/prod/a.yaml": server("82") + lintAPIIngress("")},
-			[]string{"Fix: create this policy only for repo/prod:"},
+		"the alternatives share it, but need different rules": {
+			map[string]string{"repo/net/p.yaml": closed, "repo/dev/a.yaml": server("a"), "repo/prod/a.yaml": server("b")},
+			[]string{"Fix: create this policy in repo/net,", "{instance: a}", "And: create this policy in repo/net,", "{instance: b}"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -44,8 +44,12 @@ func doubtsOfRenderers() map[string]doubt {
 		}
 	}
 	return map[string]doubt{
-		"a missing resource":     {"app/kustomization.yaml": "resources: [others.yaml, policies.yaml, absent.yaml]"},
-		"a remote resource":      {"app/kustomization.yaml": "resources: [others.yaml, policies.yaml, 'https://example.invalid/a.yaml']"},
+		"a missing resource":    {"app/kustomization.yaml": "resources: [others.yaml, policies.yaml, absent.yaml]"},
+		"a remote resource":     {"app/kustomization.yaml": "resources: [others.yaml, policies.yaml, 'https://example.invalid/a.yaml']"},
+		"an encrypted resource": {"app/kustomization.yaml": "resources: [others.yaml, policies.yaml, a.yaml]", "app/a.yaml": "\x00GITCRYPT\x00\x01"},
+		"a resource that SOPS encrypted": {
+			"app/kustomization.yaml": "resources: [others.yaml, policies.yaml, a.yaml]", "app/a.yaml": "apiVersion: ENC[a]\nkind: ENC[b]\nmetadata:\n  name: ENC[c]\n",
+		},
 		"gated by a value":       gated(".Values.enabled"),
 		"gated by a cluster API": gated(`.Capabilities.APIVersions.Has "cilium.io/v2"`),
 	}
@@ -171,6 +175,15 @@ func TestLintChecksTheRestOfADirectoryWithAnUnreadablePath(t *testing.T) {
 		files["a.yaml"] = lintServer() + lintClient("http://api") + lintPolicy("closed", "podSelector: {}")
 		if code, got := lintAsUser(t, files); code != 1 || !strings.Contains(got, "AddressDenied") || !strings.Contains(got, want) {
 			t.Errorf("got exit code %d, want 1, the finding and %q\n%s", code, want, got)
+		}
+	}
+}
+
+func TestLintFailsIfTheOnlyPoliciesMayBeUnreadable(t *testing.T) {
+	for _, files := range []doubt{{"policies/" + lockedFile: ""}, {"policy.yaml": "->absent.yaml"}} {
+		files["a.yaml"] = lintServer()
+		if code, got := lintAsUser(t, files); code != 2 || !strings.HasPrefix(got, "No policy was checked") || strings.Contains(got, "first policy") {
+			t.Errorf("got exit code %d, want 2 and no advice to write a policy\n%s", code, got)
 		}
 	}
 }

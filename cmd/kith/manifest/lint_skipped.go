@@ -22,8 +22,6 @@ var (
 	documentSeparator = regexp.MustCompile(`(?m)^---.*$`)
 	// skippedPolicyText matches a policy's kind or, if SOPS has encrypted the kind, a key that only a policy has.
 	skippedPolicyText = regexp.MustCompile(`(?m)^[^#\n]*\bkind\W+\w*NetworkPolicy|(?s:\bkind\W+ENC\[.*\b(pod|endpoint)Selector\b)`)
-	// ciphertext matches the files of git-crypt, Ansible Vault, age and PGP.
-	ciphertext = regexp.MustCompile(`^(\x00GITCRYPT|\$ANSIBLE_VAULT|age-encryption\.org|-----BEGIN (AGE|PGP))`)
 	// templateLine matches a directive that can add or remove lines, and templateValue an expression within a line.
 	templateLine  = regexp.MustCompile(`(?m)^[ \t]*(\{\{.*\}\}|\{%.*%\}|%\{.*\}|<%.*%>|#@.*)[ \t\r]*$`)
 	templateValue = regexp.MustCompile(`\{\{.*?\}\}|\$\{.*?\}|<%.*?%>`)
@@ -52,7 +50,7 @@ func (r *reader) collectSkippedFile(name string, data []byte) {
 	if r.lint == nil {
 		return
 	}
-	if ciphertext.Match(data) {
+	if input.IsCiphertext(data) {
 		ending := strings.ToLower(filepath.Join(filepath.Base(filepath.Dir(name)), filepath.Base(name)))
 		if !slices.ContainsFunc(lint.SecretFileWords(), func(word string) bool { return strings.Contains(ending, word) }) {
 			r.addSkippedPolicies(name, anyPolicy(lint.Object{}))

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	identitykube "github.com/kithnet/kith/identity/kube"
 	"github.com/kithnet/kith/overlay"
@@ -77,7 +78,7 @@ func (r *reader) readFile(f inputFile, data []byte) {
 		r.notes.unreadFiles = append(r.notes.unreadFiles, f.name)
 		r.collectSkippedFile(f.name, data)
 		r.unevaluated.addFile(f.name, data)
-	} else if ciphertext.Match(data) { // such text can be a valid YAML scalar
+	} else if input.IsCiphertext(data) { // such text can be a valid YAML scalar
 		r.collectSkippedFile(f.name, data)
 	}
 }

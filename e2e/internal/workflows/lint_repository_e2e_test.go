@@ -62,7 +62,13 @@ func renderingCases() map[string]repositoryCase {
 			"overlays/stage/kustomization.yaml": "{namespace: stage, bases: [../../base]}",
 			"overlays/prod/kustomization.yaml":  "{namespace: prod, resources: [../../base], patches: [{path: patch.yaml}]}",
 			"overlays/prod/patch.yaml":          "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {template: {spec: {containers: [{name: web, env: [{name: A, value: b}]}]}}}}",
-		}, 1, []string{"base/apps.yaml:12: AddressDenied", "Only in: overlays/prod, overlays/stage\n", "1 finding in 4 policies", "Checked 6 workloads"}},
+		}, 1, []string{"base/apps.yaml:12: AddressDenied", "Only in: overlays/prod, overlays/stage\n", "in overlays/prod,", "in overlays/stage,", "1 finding in 4 policies", "Checked 6 workloads"}},
+		"an overlay that deletes the base's policy": {map[string]string{
+			"base/kustomization.yaml": "resources: [apps.yaml, deny.yaml]", "base/apps.yaml": shopApps, "base/deny.yaml": shopDeny,
+			"stage/kustomization.yaml": "{namespace: stage, resources: [../base]}",
+			"prod/kustomization.yaml":  "{namespace: prod, resources: [../base], patches: [{path: open.yaml}]}",
+			"prod/open.yaml":           "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, $patch: delete}",
+		}, 1, []string{"Fix: create this policy in stage,"}},
 		"the base of an overlay that fails": {map[string]string{
 			"base/kustomization.yaml": "resources: [all.yaml]", "base/all.yaml": shopApps + "---\n" + shopDeny,
 			"prod/kustomization.yaml": "{resources: [../base], patches: [{patch: 'hunter2: ['}]}",
@@ -97,7 +103,7 @@ func renderingCases() map[string]repositoryCase {
 			"Chart.yaml": shopChart, "templates/all.yaml": shopApps + "---\n" + shopDeny,
 			"crds/a.yaml": `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: a}, spec: {versions: [{name: v1}, {name: v2}],
   conversion: {strategy: Webhook, webhook: {clientConfig: {service: {namespace: default, name: api, port: 8080}}}}}}`,
-		}, 1, []string{"crds/a.yaml:1: WebhookDenied"}},
+		}, 1, []string{"crds/a.yaml:1: WebhookDenied", "create this policy in templates,"}},
 		"a chart that fails": {map[string]string{
 			"Chart.yaml": shopChart, "templates/deny.yaml": shopDeny + `{{ fail "hunter2" }}`,
 		}, 2, []string{"charts that do not render"}},

@@ -100,3 +100,8 @@ func Quote(path string) string {
 	}
 	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
+
+var ciphertext = regexp.MustCompile(`^(\x00GITCRYPT|\$ANSIBLE_VAULT|age-encryption\.org|-----BEGIN (AGE|PGP))`)
+
+// IsCiphertext reports whether git-crypt, Ansible Vault, age or PGP has encrypted a file.
+func IsCiphertext(data []byte) bool { return ciphertext.Match(data) }

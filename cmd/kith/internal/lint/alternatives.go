@@ -41,11 +41,9 @@ type sharedFinding struct {
 	names []string
 }
 
-// addEditsOf adds the edits that the finding needs in another alternative, unless they are in files that it already edits.
+// addEditsOf adds the edits that the finding needs in another alternative.
 func (s *sharedFinding) addEditsOf(other Finding) {
-	isNew := func(e Edit) bool {
-		return !slices.ContainsFunc(s.Edits, func(known Edit) bool { return known.place() == e.place() })
-	}
+	isNew := func(e Edit) bool { return !slices.ContainsFunc(s.Edits, e.repeats) }
 	s.Edits = append(s.Edits, where(other.Edits, isNew)...)
 }
 
@@ -181,12 +179,6 @@ func (m *Merger) Report() Report {
 		}
 		if slices.ContainsFunc(f.Edits, func(e Edit) bool { return e.Op == Replace && len(f.names) < m.clusters[e.File] }) {
 			f.Edits, f.Advice = nil, "correct the policy in a way that suits the other alternatives that use its file"
-		}
-		for i, e := range f.Edits {
-			// An overlay may patch a shared policy, so that it isolates the pods only there.
-			if e.Op == Create && len(f.names) < m.clusters[e.place()] {
-				f.Edits[i].IsolatedBy, f.Alternatives = nil, slices.Sorted(slices.Values(f.names))
-			}
 		}
 		switch {
 		case f.isPossible:

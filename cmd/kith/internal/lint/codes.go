@@ -66,7 +66,7 @@ func findingChecks() []Check {
 				"If a class has one known controller, the fix admits only that controller. A backend that denies it, but may admit another, is listed as unknown."},
 		{WebhookDenied, "The API server may not reach an admission webhook, a conversion webhook or an APIService.",
 			"Any `ipBlock` counts as a possible source, and so do `kube-system` and any other namespace that is not for monitoring, because the API server may connect through a proxy. " +
-				"If the input has konnectivity-agent, a port that is closed to it is a possible denial."},
+				"If the input has konnectivity-agent in the pod network, a port that is closed to it is a possible denial."},
 		{ScrapeDenied, "No scraper may reach a port that is declared for metrics.",
 			"A ServiceMonitor, a PodMonitor, a Service port with `metrics` in its name, or the annotations `prometheus.io/scrape` and `prometheus.io/port` declare the port. " +
 				"A port's name counts only if the input has no monitors. If the input has no sign of a scraper, a port that is open to its whole namespace is exempt. " +

@@ -96,8 +96,8 @@ func (l *linter) deniesLikeKith(s side) bool {
 	if s.subject.isStandIn() {
 		candidates = append(candidates, l.policies[s.subject.Namespace]...)
 	}
-	candidates = append(candidates, where(l.newRules[s.subject.Namespace], s.isPeerOf)...)
-	return !slices.ContainsFunc(candidates, s.mayBeAllowedBy)
+	isFix := func(p policy.Policy) bool { return s.mayBeAllowedBy(p) && s.isPeerOf(p) }
+	return !slices.ContainsFunc(candidates, s.mayBeAllowedBy) && !slices.ContainsFunc(l.newRules[s.subject.Namespace], isFix)
 }
 
 // isPeerOf reports whether the rule of a fix is known to be for the side's peer. An unknown client, such as an ingress

@@ -40,11 +40,10 @@ func (l *linter) checkDNS() {
 			f := Finding{
 				Code: DNSDenied, Location: l.locate(cause, "spec.egress"), Connection: connectionOf(s),
 				Message: "keeps " + client.String() + " from reaching DNS over UDP, although " + sign,
+				Edits:   l.allowDNS(cause, s), isPossible: l.extendsUnknownBaseline(s),
 			}
-			if f.isPossible = l.extendsUnknownBaseline(s); f.isPossible {
+			if f.isPossible {
 				l.addUnknown("whether a policy outside the input allows DNS in", client.Namespace)
-			} else {
-				f.Edits = l.allowDNS(cause, s)
 			}
 			l.add(f, workload)
 		}

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"maps"
 	"net/netip"
+	"path"
 	"slices"
 	"strings"
 
@@ -23,18 +24,19 @@ type Edit struct {
 	Path  string `json:"path,omitempty"`
 	Value any    `json:"value"`
 	// IsolatedBy is set for Create. It is a policy that already isolates the pods. The new policy isolates them too, so
-	// it must be applied only where that policy is.
-	IsolatedBy *Location `json:"isolatedBy,omitempty"`
+	// it must be applied only where that policy is. Directory is such a place, if the input has directories.
+	IsolatedBy *Object `json:"isolatedBy,omitempty"`
+	Directory  string  `json:"directory,omitempty"`
 	// Field is the changed field or list, in the notation of messages.
 	Field string `json:"-"`
 }
 
-// place returns the file that an edit changes, or beside which it creates a policy.
-func (e Edit) place() string {
-	if e.IsolatedBy != nil {
-		return e.IsolatedBy.File
+// repeats reports whether two edits, from different alternatives, need to be made only once.
+func (e Edit) repeats(other Edit) bool {
+	if e.Op == Create {
+		return e.Object == other.Object && e.Directory == other.Directory
 	}
-	return e.File
+	return e.File == other.File && e.Line == other.Line
 }
 
 // The operations of an Edit. Add appends to a list, so that it does not move the targets of other edits.
@@ -48,11 +50,11 @@ const (
 type fields = map[string]any
 
 func (l *linter) edit(p policy.Policy, op, field string, value any) Edit {
-	path := "/" + strings.NewReplacer(".", "/", "[", "/", "]", "").Replace(field)
+	pointer := "/" + strings.NewReplacer(".", "/", "[", "/", "]", "").Replace(field)
 	if op == Add {
-		path += "/-"
+		pointer += "/-"
 	}
-	return Edit{Location: l.locate(p, field), Op: op, Path: path, Value: value, Field: field}
+	return Edit{Location: l.locate(p, field), Op: op, Path: pointer, Value: value, Field: field}
 }
 
 // assumeFixed makes later checks treat the traffic of the given rules as allowed for the pods that p selects.
@@ -151,7 +153,11 @@ func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
 		"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": fields{"namespace": p.Namespace, "name": name}, "spec": spec,
 	}}
 	if isolating := s.isolating(); len(isolating) > 0 {
-		e.IsolatedBy = new(l.locate(widest(isolating), ""))
+		cause := widest(isolating)
+		at := l.locate(cause, "")
+		if e.IsolatedBy = &at.Object; path.Ext(at.File) != "" { // a pipe or a cluster has no directory
+			e.Directory = cmp.Or(l.PolicyDirectories[cause.Key()], path.Dir(at.File))
+		}
 	}
 	return e
 }

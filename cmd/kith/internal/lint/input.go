@@ -24,6 +24,9 @@ type Input struct {
 	Backends   []Backend
 	Frontends  []frontend.Port
 	ConfigMaps map[Object][]Address
+	// PolicyDirectories has the directory for a policy that must be applied together with the given one. Without an
+	// entry, that is the directory of the given policy's file.
+	PolicyDirectories map[policy.Name]string
 	// SkippedBackends holds the backends with IsSkipped, which Backends omits.
 	SkippedBackends []Backend
 	// IngressClasses has the controller of each IngressClass. The default class also has the key "".

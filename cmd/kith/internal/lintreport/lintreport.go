@@ -6,7 +6,6 @@ package lintreport
 import (
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -53,6 +52,9 @@ func summary(r lint.Report) string {
 	unchecked := ""
 	if r.UncheckedPolicies > 0 {
 		unchecked = fmt.Sprintf(" Lint does not check the policies of other plugins or in audit mode, and the input has %d.", r.UncheckedPolicies)
+	}
+	if r.Repository != nil && r.Repository.HasUnreadPolicies && failure(r) == "" {
+		unchecked += " Some policies are turned off, or could not be read or rendered."
 	}
 	if r.Policies == 0 && len(r.Findings)+len(r.Warnings) == 0 {
 		return strings.TrimSpace(failure(r) + " No policy was checked." + unchecked)
@@ -172,7 +174,7 @@ func body(f lint.Finding, prefix string, width int) string {
 		if e.File != "" && e.Location != f.Location {
 			target += fmt.Sprintf(" (%s:%d)", e.File, e.Line)
 		}
-		action, value := "create this policy"+placeOf(e, f), snippet(e.Value, 2)
+		action, value := "create this policy"+placeOf(e), snippet(e.Value, 2)
 		switch e.Op {
 		case lint.Add:
 			action, value = "add to "+target, snippet([]any{e.Value}, 2)
@@ -192,18 +194,15 @@ func body(f lint.Finding, prefix string, width int) string {
 }
 
 // placeOf says where a new policy belongs. Elsewhere, it would isolate pods that are open.
-func placeOf(e lint.Edit, f lint.Finding) string {
-	switch {
-	case e.IsolatedBy != nil && filepath.Ext(e.IsolatedBy.File) != "": // a pipe or a cluster has no directory
-		dir := filepath.Dir(e.IsolatedBy.File)
-		if dir == "." {
-			dir = "the current directory"
-		}
-		return " in " + dir + ", and apply it only together with NetworkPolicy " + e.IsolatedBy.Object.Name
-	case len(f.Alternatives) > 0:
-		return " only for " + strings.Join(f.Alternatives, " and ")
+func placeOf(e lint.Edit) string {
+	dir := e.Directory
+	switch dir {
+	case "":
+		return ""
+	case ".":
+		dir = "the current directory"
 	}
-	return ""
+	return " in " + dir + ", and apply it only together with NetworkPolicy " + e.IsolatedBy.Name
 }
 
 // snippet returns a value as YAML. The outer levels have a line per entry, and the rest is in flow style.

@@ -35,6 +35,8 @@ func sarif(r lint.Report) object {
 	}
 	if text := failure(r); text != "" {
 		notifications = append(notifications, object{"level": "error", "message": sarifMessage(text)})
+	} else if r.Policies == 0 {
+		notifications = append(notifications, object{"level": "warning", "message": sarifMessage(summary(r))})
 	}
 	for _, f := range r.PossibleDenials {
 		notifications = append(notifications, object{"level": "warning", "message": sarifMessage("Possible denial: " + possibleDenial(f))})

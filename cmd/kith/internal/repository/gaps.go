@@ -29,6 +29,8 @@ type gap struct {
 	path   string
 	// hasPolicies means that the files contain policies.
 	hasPolicies bool
+	// isUnreadable means that the path cannot be opened. That is no evidence of any object.
+	isUnreadable bool
 	// podsIn lists the namespaces that may lack pods, with the policies of those pods. policiesIn lists the namespaces
 	// that may lack any policy.
 	podsIn, policiesIn []string

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -222,13 +223,18 @@ func (k *kustomization) copyFile(path string) string {
 	return k.write(data, k.resolve(path))
 }
 
+// encryptedKind matches a manifest that SOPS has encrypted as a whole.
+var encryptedKind = regexp.MustCompile(`(?m)^kind: ENC\[`)
+
+// readFile treats an encrypted file as missing, so that the rest of the kustomization can be rendered.
 func (k *kustomization) readFile(path string) (data []byte, found bool) {
 	if path = k.resolve(path); !isFile(path) {
 		return nil, false
 	}
 	data, err := input.ReadFile(path, input.MaxManifests)
 	k.files = append(k.files, path)
-	return data, err == nil
+	isEncrypted := input.IsCiphertext(data) || encryptedKind.Match(data)
+	return data, err == nil && !isEncrypted
 }
 
 func (k *kustomization) write(data []byte, source string) string {
@@ -252,7 +258,7 @@ func (k *kustomization) copyFiles(paths []string) (copies []string) {
 
 // omitFile records a remote or missing file. It does not keep the path, because a URL may contain a password.
 func (k *kustomization) omitFile(path string) {
-	const reason = "remote or missing files of kustomizations"
+	const reason = "encrypted, remote or missing files of kustomizations"
 	if namesSecret(path) {
 		k.omissions = append(k.omissions, gap{reason: reason, path: k.dir})
 		return

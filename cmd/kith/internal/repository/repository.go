@@ -28,6 +28,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/internal/render"
+	"github.com/kithnet/kith/policy"
 )
 
 // renderTimeout limits one run of a renderer.
@@ -160,7 +161,7 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 		return Result{}, errors.Join(append(failures, errors.New(strings.Join(lines, "\n  ")))...)
 	}
 	r.summary.HasInvalidPolicies = errors.Join(failures...) != nil
-	r.summary.HasUnreadPolicies = slices.ContainsFunc(gaps, func(g gap) bool { return g.hasPolicies })
+	r.summary.HasUnreadPolicies = slices.ContainsFunc(gaps, func(g gap) bool { return g.hasPolicies || g.isUnreadable && report.Policies == 0 })
 	if report.Policies == 0 && r.summary.HasUnreadPolicies {
 		failures = append(failures, errors.New("none of the policies could be checked"))
 	}
@@ -189,6 +190,7 @@ func (r *repository) alternative(g group) (a lint.Alternative, err error) {
 	if a.Input, err = r.read(objects); err != nil {
 		return a, err
 	}
+	a.Input.PolicyDirectories = policyDirectories(g.members)
 	gaps := slices.Clone(r.gaps)
 	for _, p := range g.members {
 		gaps = append(gaps, p.gaps...)
@@ -217,6 +219,26 @@ func (r *repository) alternative(g group) (a lint.Alternative, err error) {
 	}
 	a.Wider = &wider
 	return a, nil
+}
+
+// policyDirectories returns, for each NetworkPolicy, the directory whose files are installed only together with it. For a
+// policy from a base, that is the overlay, because another overlay may patch or delete the policy.
+func policyDirectories(parts []*part) map[policy.Name]string {
+	all := map[policy.Name]string{}
+	for _, p := range parts {
+		dir := p.path
+		if isFile(filepath.Join(dir, "Chart.yaml")) {
+			dir = filepath.Join(dir, "templates")
+		} else if isFile(dir) {
+			dir = filepath.Dir(dir)
+		}
+		for _, o := range p.objects {
+			if o.Kind == "NetworkPolicy" {
+				all[policy.Name{Namespace: o.key.namespace, Name: o.key.name}] = dir
+			}
+		}
+	}
+	return all
 }
 
 // read returns the input of lint for a list of objects, which must not be empty.

@@ -33,7 +33,7 @@ func (r *repository) scan(paths []string) (c contents, err error) {
 		err = cmp.Or(err, filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
 			name = filepath.Clean(name)
 			if err != nil && name != root {
-				r.gaps = append(r.gaps, gap{reason: "directories that cannot be read", path: name})
+				r.gaps = append(r.gaps, gap{reason: "directories that cannot be read", path: name, isUnreadable: true})
 				return nil
 			}
 			if err != nil || seen[name] {
@@ -90,7 +90,7 @@ func (r *repository) addPlainFiles(files []string) {
 	for _, name := range files {
 		data, err := input.ReadFile(name, input.MaxManifests)
 		if err != nil {
-			r.gaps = append(r.gaps, gap{reason: "files that cannot be read", path: name})
+			r.gaps = append(r.gaps, gap{reason: "files that cannot be read", path: name, isUnreadable: true})
 		}
 		if !bytes.Contains(data, []byte("apiVersion")) && !policyText.Match(data) {
 			continue
