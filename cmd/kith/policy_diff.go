@@ -35,7 +35,7 @@ func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 			"Neither do the findings of kith policy lint that the change introduces, which are shown too.\n" +
 			"The cluster is contacted only with --live. Each file and each git path may have up to 256 MiB.\n" +
 			fmt.Sprintf("The exit code is 0 if no change is found, %d if one is, and %d if the input is invalid or too complex, or\n"+
-				"if placeholders hide the result. Errors in only OLD are tolerated, but the code is never 0 if they leave out an object.", exitDifferent, exitUsage),
+				"if placeholders hide the result. Errors in only OLD are tolerated, but the code is never 0 if an invalid object is left out.", exitDifferent, exitUsage),
 		Example: c.examples(
 			"policy diff main:deploy deploy                               # a branch, with its workloads",
 			"policy diff main:policies policies -f workloads/ -o markdown # for a pull request",

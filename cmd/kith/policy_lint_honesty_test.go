@@ -169,3 +169,18 @@ func TestNewPolicyGoesBesideEachPolicyThatIsolatesThePods(t *testing.T) {
 		})
 	}
 }
+
+func TestLintKeepsTheNamespacesOfAPathThatFluxAppliesTwice(t *testing.T) {
+	flux := func(name, more string) string {
+		return lintObject("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "flux/"+name, "spec: {path: ./repo/apps"+more+"}")
+	}
+	for _, prod := range []string{"", ", targetNamespace: shop"} {
+		code, got := lintTree(t, map[string]string{
+			"repo/apps/a.yaml": lintServer() + lintClient("http://api"), "repo/p.yaml": lintAPIIngress(""),
+			"repo/flux.yaml": flux("preview", ", targetNamespace: preview") + flux("prod", prod),
+		})
+		if code != 1 || strings.Contains(got, "Flux moves") {
+			t.Errorf("got exit code %d, want the finding in shop\n%s", code, got)
+		}
+	}
+}

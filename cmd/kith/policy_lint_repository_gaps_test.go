@@ -65,6 +65,10 @@ func TestLintSaysWhatTheSplitOfADirectoryLeavesUnknown(t *testing.T) {
 			map[string]string{"repo/dev/a.yaml": apps, "repo/prod/a.yaml": apps + closed + allow},
 			"workloads that only the policies of another alternative isolate: in repo/dev",
 		},
+		"nothing says which alternatives belong together": {map[string]string{
+			"repo/a/dev/a.yaml": apps, "repo/a/prod/a.yaml": strings.ReplaceAll(apps, "8080", "81"),
+			"repo/net/test/p.yaml": lintAPIIngress(""), "repo/net/live/p.yaml": lintAPIIngress("{}"),
+		}, "parts that may belong to repo/a/dev, but were not checked with it: repo/net/live, repo/net/test"},
 		"a template may isolate the workloads": {
 			map[string]string{"repo/a.yaml": apps + closed + allow, "repo/t.yaml": lintPolicy("t", "podSelector: {{ .Pods }}")},
 			"which workloads are open, in namespace shop",

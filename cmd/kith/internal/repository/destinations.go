@@ -37,14 +37,22 @@ func (r *repository) findDestinations(files []string) {
 			}
 		}
 	}
+	// Lint checks a path once. If Flux applies it to several namespaces, the objects keep their own.
+	all := slices.Clone(r.destinations)
+	r.destinations = slices.DeleteFunc(r.destinations, func(d destination) bool { return d.overrides && d.Namespace == "" })
+	for i, d := range r.destinations {
+		if slices.ContainsFunc(all, func(other destination) bool { return other.pattern == d.pattern && other.Namespace != d.Namespace }) {
+			r.destinations[i].overrides = false
+		}
+	}
 }
 
 func destinationsOf(o object) (all []destination) {
 	add := func(path *yaml.Node, name, namespace string) {
-		hasOnlyName := namespace == "" && o.Kind == "HelmRelease"
+		isUnsetByFlux := namespace == "" && !strings.HasPrefix(o.Kind, "Application")
 		if strings.Contains(namespace, "basename") {
 			namespace = directoryName
-		} else if !namespaceName.MatchString(namespace) && !hasOnlyName {
+		} else if !namespaceName.MatchString(namespace) && !isUnsetByFlux {
 			return
 		}
 		if pattern := filepath.Clean(strings.TrimPrefix(path.Value, "/")); pattern != "." {

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// maxFullGroups is the number of groups up to which each gets every part that fits. Beyond it, a group gets only the
-// parts in its namespaces, so that many alternatives do not multiply the work for the rest of the repository.
+// maxFullGroups is the number of groups that get every part that fits. A later group repeats only the parts in its
+// seed's namespaces, so that many alternatives do not multiply the work for the rest of the repository.
 const maxFullGroups = 16
 
 // part is a set of objects that are installed together: a kustomization, a chart, or the plain files of a directory.
@@ -25,6 +25,8 @@ type group struct {
 	members []*part
 	// uncertain has the other parts that may be in that cluster too.
 	uncertain []*part
+	// omitted has those of them that nothing rules out, and that only a tie or maxFullGroups keeps out.
+	omitted []*part
 }
 
 // relation says why two parts are rivals, which are never in one group.
@@ -59,35 +61,43 @@ func (r rivals) hasRival(p *part, matches func(rival *part) bool) bool {
 	return false
 }
 
-// groupParts returns groups that together contain all parts. Neither the order of the parts nor the names in their
-// paths decide which parts are together.
+// groupParts returns groups that together contain all parts.
 func groupParts(parts []*part) (groups []group) {
 	r := findRivals(parts)
 	hasRivals := func(p *part) bool { return r[p] != nil }
 	seeds := where(parts, hasRivals)
+	if len(seeds) == 0 && len(parts) > 0 {
+		return []group{{name: parts[0].path, members: parts}}
+	}
 	// A large part goes first, because its path is a good name for a group.
 	slices.SortStableFunc(seeds, func(p, q *part) int { return len(q.subjects()) - len(p.subjects()) })
+	var seen [][]*part
+	isCovered := map[*part]bool{}
 	for _, seed := range seeds {
-		members := r.companions(parts, seed)
-		if !slices.ContainsFunc(groups, func(g group) bool { return slices.Equal(g.members, members) }) {
-			groups = append(groups, group{name: seed.path, members: members})
+		fitting := where(parts, func(p *part) bool { return r.fits(p, seed) })
+		members := r.choose(fitting, seed)
+		if slices.ContainsFunc(seen, func(other []*part) bool { return slices.Equal(other, members) }) {
+			continue
 		}
-	}
-	isLimited := len(groups) > maxFullGroups
-	if rest := slices.DeleteFunc(slices.Clone(parts), hasRivals); len(rest) > 0 && (isLimited || len(seeds) == 0) {
-		groups = append(groups, group{name: rest[0].path, members: rest})
-	}
-	for i, g := range groups {
-		if own := where(g.members, hasRivals); isLimited && len(own) > 0 {
-			namespaces := []string{allNamespaces}
-			for _, p := range own {
-				namespaces = append(namespaces, p.namespaces()...)
-			}
-			groups[i].members = where(g.members, func(p *part) bool { return hasRivals(p) || p.touches(namespaces) })
+		if seen = append(seen, members); len(groups) >= maxFullGroups {
+			namespaces := append(seed.namespaces(), allNamespaces)
+			members = where(members, func(p *part) bool { return !isCovered[p] || p.touches(namespaces) })
 		}
-		groups[i].uncertain = where(parts, func(p *part) bool {
-			return !slices.ContainsFunc(groups[i].members, func(member *part) bool { return member == p || r[member][p] == variants })
+		isMember := map[*part]bool{}
+		for _, p := range members {
+			isMember[p], isCovered[p] = true, true
+		}
+		isRuledOut := func(p *part) bool {
+			return r.hasRival(p, func(q *part) bool { return isMember[q] && r[p][q] == variants })
+		}
+		isOmitted := func(p *part) bool { return !isMember[p] && !r.hasRival(p, func(q *part) bool { return isMember[q] }) }
+		groups = append(groups, group{
+			name: seed.path, members: members, omitted: where(fitting, isOmitted),
+			uncertain: where(parts, func(p *part) bool { return !isMember[p] && !isRuledOut(p) }),
 		})
+	}
+	if rest := where(parts, func(p *part) bool { return !isCovered[p] }); len(rest) > 0 {
+		groups = append(groups, group{name: rest[0].path, members: rest, uncertain: where(parts, func(p *part) bool { return isCovered[p] })})
 	}
 	return groups
 }
@@ -96,32 +106,31 @@ func where(parts []*part, matches func(*part) bool) []*part {
 	return slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return !matches(p) })
 }
 
-// companions returns the seed and the parts that are checked with it. Among parts that are rivals of each other, it
-// takes one only if no other has objects in the seed's namespaces, because a wrong choice would cause false findings.
-func (r rivals) companions(parts []*part, seed *part) []*part {
-	fits, isLocal, namespaces := map[*part]bool{}, map[*part]bool{}, append(seed.namespaces(), allNamespaces)
-	for _, p := range parts {
-		if r[seed][p] == compatible {
-			// What lies beside another copy of the seed may be meant only for that copy.
-			fits[p] = !r.hasRival(seed, func(q *part) bool { return r[seed][q] >= repeating && sharedDepth(p, q) > sharedDepth(p, seed) })
-			isLocal[p] = p == seed || fits[p] && p.touches(namespaces)
+// fits reports whether a part can be in the seed's cluster. A part whose path has more in common with another copy of
+// the seed, as policies/prod has with apps/prod, may be meant only for that copy.
+func (r rivals) fits(p, seed *part) bool {
+	isCloserCopy := func(q *part) bool { return r[seed][q] >= repeating && sharedNames(p, q) > sharedNames(p, seed) }
+	return r[seed][p] == compatible && !r.hasRival(seed, isCloserCopy)
+}
+
+// choose returns the candidates that are closer to the seed than their rivals. A part with objects in the seed's
+// namespaces is closest, and then the paths decide. A tie leaves out both, because a wrong choice causes false findings.
+func (r rivals) choose(candidates []*part, seed *part) []*part {
+	closeness, namespaces := map[*part]int{}, append(seed.namespaces(), allNamespaces)
+	for _, p := range candidates {
+		if closeness[p] = 1 + sharedNames(seed, p); p.touches(namespaces) {
+			closeness[p] += 1 + sharedNames(seed, seed)
 		}
 	}
-	return where(parts, func(p *part) bool {
-		if isLocal[p] {
-			return !r.hasRival(p, func(rival *part) bool { return isLocal[rival] })
-		}
-		return fits[p] && !r.hasRival(p, func(rival *part) bool { return fits[rival] })
+	return where(candidates, func(p *part) bool {
+		return !r.hasRival(p, func(rival *part) bool { return closeness[rival] >= closeness[p] })
 	})
 }
 
-// sharedDepth returns the number of directories that contain both parts.
-func sharedDepth(p, q *part) (depth int) {
-	a, b := elements(p.path), elements(q.path)
-	for depth < min(len(a), len(b)) && a[depth] == b[depth] {
-		depth++
-	}
-	return depth
+// sharedNames counts the names in the path of p that the path of q has too. What a name says does not matter.
+func sharedNames(p, q *part) int {
+	names := elements(q.path)
+	return len(slices.DeleteFunc(elements(p.path), func(name string) bool { return !slices.Contains(names, name) }))
 }
 
 // findRivals compares the parts by their objects.

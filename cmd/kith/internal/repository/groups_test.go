@@ -90,7 +90,15 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 		},
 		"environments that only their directories tell apart": {
 			[]string{"a/dev: app/a/a@a", "a/prod: app/a/a@a", "infra/dev: policy/a/x=1", "infra/prod: policy/a/x=2"},
-			[]string{"a/dev infra/dev? infra/prod?", "a/prod infra/dev? infra/prod?", "infra/dev a/dev? a/prod? infra/prod?", "infra/prod a/dev? a/prod? infra/dev?"},
+			[]string{"a/dev infra/dev infra/prod?", "a/prod infra/prod infra/dev?"},
+		},
+		"environments with policies of other names": {
+			[]string{"a/dev: app/a/a=1", "a/prod: app/a/a=2", "net/dev: policy/a/x", "net/prod: policy/a/y"},
+			[]string{"a/dev net/dev a/prod? net/prod?", "a/prod net/prod a/dev? net/dev?"},
+		},
+		"environments that nothing tells apart": {
+			[]string{"a/dev: app/a/a@a", "a/prod: app/a/a@a", "b/test: app/b/b@b", "b/live: app/b/b@b"},
+			[]string{"a/dev b/test? b/live?", "a/prod b/test? b/live?", "b/live a/dev? a/prod?", "b/test a/dev? a/prod?"},
 		},
 		"clusters": {
 			[]string{"c/x/flux: app/f/f", "c/x/net: policy/a/deny", "c/y/apps: app/a/web", "c/y/flux: app/f/f"},
@@ -128,12 +136,12 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 		if got := describeGroups(groupParts(parts)); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: got groups %q, want %q", name, got, tt.want)
 		}
-		// Give each directory a name that no other has, and reverse the order.
+		// Replace each name, and reverse the order.
 		original := map[*part]string{}
 		for _, p := range parts {
 			names := elements(p.path)
 			for i := range names {
-				names[i] = fmt.Sprintf("%x", strings.Join(elements(p.path)[:i+1], "/"))
+				names[i] = fmt.Sprintf("%x", names[i])
 			}
 			original[p], p.path = p.path, filepath.Join(names...)
 		}
@@ -162,12 +170,12 @@ func TestManyAlternativesDoNotRepeatUnrelatedParts(t *testing.T) {
 	for _, g := range groups {
 		if slices.Contains(g.members, parts[0]) {
 			repeats++
-		} else if !slices.Contains(g.uncertain, parts[0]) {
-			t.Errorf("%s: the platform is neither a member nor uncertain", g.name)
+		} else if !slices.Contains(g.uncertain, parts[0]) || !slices.Contains(g.omitted, parts[0]) {
+			t.Errorf("%s: the platform is neither a member, nor uncertain and listed as omitted", g.name)
 		}
 	}
-	if len(groups) != tenants+1 || repeats != 1 {
-		t.Errorf("got %d groups, %d with the platform, want %d and 1", len(groups), repeats, tenants+1)
+	if len(groups) != tenants || repeats != maxFullGroups {
+		t.Errorf("got %d groups, %d with the platform, want %d and %d", len(groups), repeats, tenants, maxFullGroups)
 	}
 }
 

@@ -27,6 +27,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/lint"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/render"
 	"github.com/kithnet/kith/policy"
 )
@@ -134,8 +135,12 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 		if err != nil {
 			return Result{}, err
 		}
+		if len(g.omitted) > 0 {
+			a.Input.Unread = append(a.Input.Unread, "parts that may belong to "+g.name+", but were not checked with it: "+phrase.ListWithOthers(pathsOf(g.omitted), maxPaths))
+		}
 		merger.Add(a)
-		r.summary.Groups = append(r.summary.Groups, pathsOf(g))
+		others := where(g.members, func(p *part) bool { return p.path != g.name })
+		r.summary.Groups = append(r.summary.Groups, append([]string{g.name}, pathsOf(others)...))
 		if len(groups) > 1 {
 			r.summary.Alternatives = append(r.summary.Alternatives, g.name)
 		}
@@ -146,6 +151,9 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 	gaps := slices.Clone(r.gaps)
 	for _, p := range r.parts {
 		gaps = append(gaps, p.gaps...)
+		if d := r.destinationOf(p.path); d.overrides {
+			r.summary.Assumed = append(r.summary.Assumed, "Flux moves "+p.path+" to namespace "+d.Namespace)
+		}
 	}
 	report, notRead := merger.Report(), describeGaps(gaps)
 	report.Unknown, report.Repository = slices.Concat(notRead, describeIsolation(gaps), report.Unknown), &r.summary
@@ -168,13 +176,9 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 	return Result{Report: report, Err: errors.Join(failures...)}, nil
 }
 
-// pathsOf returns the paths of a group's parts. The one after which the group is named comes first.
-func pathsOf(g group) []string {
-	paths := []string{g.name}
-	for _, p := range g.members {
-		if p.path != g.name {
-			paths = append(paths, p.path)
-		}
+func pathsOf(parts []*part) (paths []string) {
+	for _, p := range parts {
+		paths = append(paths, p.path)
 	}
 	return paths
 }
