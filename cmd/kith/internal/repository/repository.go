@@ -140,7 +140,7 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 		}
 		merger.Add(a)
 		others := where(g.members, func(p *part) bool { return p.path != g.name })
-		r.summary.Groups = append(r.summary.Groups, append([]string{g.name}, pathsOf(others)...))
+		r.summary.Groups = append(r.summary.Groups, append([]string{g.name}, slices.Compact(pathsOf(others))...))
 		if len(groups) > 1 {
 			r.summary.Alternatives = append(r.summary.Alternatives, g.name)
 		}
