@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/interrupt"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/internal/apiendpoints"
 )
 
 // version is set at link time in release builds.
@@ -47,7 +48,7 @@ func main() {
 	// Disable that logging: each command reports its own errors. The API server's warnings are still printed.
 	klog.SetSlogLogger(slog.New(slog.DiscardHandler))
 	c := console{name: programName(os.Args[0]), out: output.Plain(os.Stdout), err: output.Plain(os.Stderr), in: os.Stdin}
-	rest.SetDefaultWarningHandler(rest.NewWarningWriter(c.err, rest.WarningWriterOptions{Deduplicate: true}))
+	rest.SetDefaultWarningHandler(apiendpoints.WarningFilter{Next: rest.NewWarningWriter(c.err, rest.WarningWriterOptions{Deduplicate: true})})
 	os.Exit(c.run(ctx, os.Args[1:]))
 }
 

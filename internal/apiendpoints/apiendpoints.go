@@ -17,12 +17,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 )
 
 // Name is the name of both objects in namespace default. The chart's Role grants access to them by name.
@@ -50,6 +52,17 @@ func Get(ctx context.Context, client kubernetes.Interface) (*discoveryv1.Endpoin
 		return &discoveryv1.EndpointSlice{}, fmt.Errorf("%w: get Endpoints default/%s: %w", ErrNoSlice, Name, err)
 	}
 	return AsSlice(endpoints), nil
+}
+
+// WarningFilter passes the API server's warnings to Next, except the one that Endpoints is deprecated. Kith reads that
+// kind on purpose, so the user cannot act on the warning.
+type WarningFilter struct{ Next rest.WarningHandler }
+
+// HandleWarningHeader implements rest.WarningHandler.
+func (f WarningFilter) HandleWarningHeader(code int, agent, text string) {
+	if !strings.HasPrefix(text, "v1 Endpoints is deprecated") {
+		f.Next.HandleWarningHeader(code, agent, text)
+	}
 }
 
 // AsSlice converts the Endpoints object. It merges the subsets, of which k0s and the API servers write only one.

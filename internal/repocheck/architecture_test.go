@@ -96,7 +96,7 @@ var packageRules = map[string]packageRule{
 	"internal/problems":               {pure: true, imports: []string{"agentapi"}},
 	"agentapi/client":                 {imports: []string{"agentapi", "internal/busy"}},
 	"internal/busy":                   {shared: true},
-	"cmd/kith":                        {imports: []string{"agentapi/...", "cmd/kith/connectivity", "cmd/kith/internal/...", "cmd/kith/manifest", "cmd/kith/ui", "config", "identity", "internal/names", "internal/oldagent", "internal/problems", "policy", "policy/diff", "policy/flow", "policy/flow/stream", "policy/least", "policy/matrix", "policy/why"}},
+	"cmd/kith":                        {imports: []string{"agentapi/...", "cmd/kith/connectivity", "cmd/kith/internal/...", "cmd/kith/manifest", "cmd/kith/ui", "config", "identity", "internal/apiendpoints", "internal/names", "internal/oldagent", "internal/problems", "policy", "policy/diff", "policy/flow", "policy/flow/stream", "policy/least", "policy/matrix", "policy/why"}},
 	"cmd/kith/connectivity":           {imports: []string{"agentapi", "cmd/kith/connectivity/echo"}},
 	"cmd/kith/connectivity/echo":      {},
 	"cmd/kith-echo":                   {imports: []string{"cmd/kith/connectivity/echo"}},

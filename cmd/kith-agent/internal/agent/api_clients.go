@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
+	"github.com/kithnet/kith/internal/apiendpoints"
 	"github.com/kithnet/kith/internal/apiwatch"
 )
 
@@ -46,6 +47,7 @@ func newAPIClients(version string, reachability *apiReachability, endpoints func
 		return apiClients{}, fmt.Errorf("create API transport: %w", err)
 	}
 	rc = &rest.Config{Host: rc.Host, QPS: rc.QPS, Burst: rc.Burst, UserAgent: rc.UserAgent, Transport: transport}
+	rc.WarningHandler = apiendpoints.WarningFilter{Next: rest.WarningLogger{}}
 	if api.dynamic, err = dynamic.NewForConfig(rc); err != nil {
 		return apiClients{}, fmt.Errorf("create API client for ClusterNetworkPolicies: %w", err)
 	}
