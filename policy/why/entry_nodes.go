@@ -11,7 +11,7 @@ import (
 // maxEntryNodes limits the nodes through which a load balancer IP is traced.
 const maxEntryNodes = 32
 
-// excludedFromLoadBalancers is the label of the nodes to which load balancers send no traffic.
+// excludedFromLoadBalancers is the label of the nodes to which most load balancers send no traffic.
 const excludedFromLoadBalancers = "node.kubernetes.io/exclude-from-external-load-balancers"
 
 // EntryResult is the outcome of a connection if one node receives it. Its fields mean the same as those of Result.
@@ -25,21 +25,26 @@ type EntryResult struct {
 
 // eligibleNodes returns the nodes that may receive the outside clients of a path, starting with the backend's node. A
 // load balancer skips the nodes without a ready endpoint of a Local Service, but the router of an external IP does not.
-func (w World) eligibleNodes(c *connectionPath) (names []string) {
+//
+// Nodes that are not Ready or are labeled as excluded come last. MetalLB ignores the condition, and with
+// --ignore-exclude-lb also the label (speaker/layer2_controller.go). kube-vip's elections ignore both.
+func (w World) eligibleNodes(c *connectionPath) []string {
 	a := c.service
+	var names, unlikely []string
 	for _, n := range w.Cluster.Nodes {
 		_, isExcluded := n.Labels[excludedFromLoadBalancers]
 		hasEndpoint := slices.ContainsFunc(a.Backends, func(b Backend) bool { return b.Ready && b.Node == n.Name })
-		isSkipped := isExcluded || a.OuterNearOnly && !hasEndpoint
 		switch {
-		case slices.Contains(w.NotReady, n.Name), a.IsLoadBalancer && isSkipped:
+		case a.IsLoadBalancer && a.OuterNearOnly && !hasEndpoint:
 		case n.Name == c.to.node:
 			names = slices.Insert(names, 0, n.Name)
+		case isExcluded || slices.Contains(w.NotReady, n.Name):
+			unlikely = append(unlikely, n.Name)
 		default:
 			names = append(names, n.Name)
 		}
 	}
-	return names
+	return append(names, unlikely...)
 }
 
 // planEntryNodes returns j with a trace through each eligible node, if its path starts at an IP that is on no node. all

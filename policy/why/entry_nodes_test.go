@@ -32,8 +32,8 @@ func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 		"only clients":      {changes{onlyClients}, Unclear, "it passes through n-2, and stops through n-1"},
 		"Local":             {changes{onlyClients, local}, Passes, "it passes through n-2"},
 		"Local external IP": {changes{local, externalIP}, Unclear, "none of its pods is on n-1"},
-		"node is down":      {changes{onlyNodes, down}, Stops, "it stops through n-2"},
-		"node is excluded":  {changes{onlyClients, excluded}, Passes, "it passes through n-2"},
+		"node is down":      {changes{onlyNodes, down}, Unclear, "it passes through n-1, and stops through n-2"},
+		"node is excluded":  {changes{onlyClients, excluded}, Unclear, "it passes through n-2, and stops through n-1"},
 		"many nodes":        {changes{admitOnly("198.51.100.0/24"), large}, Unclear, "only 32 of 34 eligible nodes"},
 	} {
 		w := dualStackCluster()
