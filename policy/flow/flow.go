@@ -219,6 +219,9 @@ type Sight struct {
 	Connection
 	// FromHeaders is true if the kernel reported no conntrack entry, so that Service may be unset despite DNAT.
 	FromHeaders bool
+	// IsUntrackedToNode is true for a denied packet from a pod to its own node that has no conntrack entry, such as
+	// a query to NodeLocal DNSCache.
+	IsUntrackedToNode bool
 	// MidStream is true for a TCP packet that did not open its connection.
 	MidStream bool
 	// Closing is true for a TCP packet with FIN or RST, or whose connection has had one.

@@ -17,7 +17,7 @@ func strayOf(s flow.Sight, r flow.Record, nodes []policy.Node) flow.Stray {
 		return flow.StrayLateReply
 	case r.Verdict != flow.Denied:
 		return ""
-	case r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Who == nil:
+	case r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Who == nil && !s.IsUntrackedToNode:
 		return flow.StrayNoEndpoint
 	case isUnownedPodIP(r.Source, nodes) || isUnownedPodIP(r.Destination, nodes):
 		return flow.StrayNoPod

@@ -16,6 +16,8 @@ func TestSideEffectsOfRestartsAreStray(t *testing.T) {
 	midStream := func(s flow.Sight) flow.Sight { s.MidStream = true; return s }
 	lateDNS := deniedPacket(flow.Ingress, "10.244.1.5:53", "10.244.2.7:48587")
 	lateDNS.Protocol = 17
+	toCache := deniedPacket(flow.Egress, "10.244.2.7:40000", "192.0.2.96:53")
+	toCache.IsUntrackedToNode = true
 	for name, c := range map[string]struct {
 		packet flow.Sight
 		want   flow.Stray
@@ -25,6 +27,7 @@ func TestSideEffectsOfRestartsAreStray(t *testing.T) {
 		"a masqueraded client":           {deniedPacket(flow.Ingress, "172.18.0.1:2000", "10.244.2.7:50051"), ""},
 		"a deleted client":               {deniedPacket(flow.Ingress, "10.244.1.99:40000", "10.244.2.7:5432"), flow.StrayNoPod},
 		"a Service without endpoints":    {deniedPacket(flow.Egress, "10.244.2.7:40000", "192.0.2.96:80"), flow.StrayNoEndpoint},
+		"a cache with a Service's IP":    {toCache, ""},
 		"a rule that was late":           {deniedPacket(flow.Egress, "10.244.2.7:40000", "10.244.1.5:80"), flow.StrayOutdated},
 		"a late TCP reply":               {midStream(deniedPacket(flow.Ingress, "10.244.1.5:80", "10.244.2.7:40000")), flow.StrayLateReply},
 		"a late DNS reply":               {lateDNS, flow.StrayLateReply},

@@ -25,6 +25,7 @@ func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 	if s.End = flow.End(end); end == ruleset.NoGatewayNote {
 		s.End, s.NoGateway = flow.Egress, true
 	}
+	s.IsUntrackedToNode = s.FromHeaders && p.Prefix == string(flow.Egress) && p.OutInterface == 0
 	return s, ok && (s.End == flow.Egress || s.End == flow.Ingress)
 }
 
