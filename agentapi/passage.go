@@ -78,6 +78,9 @@ type Passage struct {
 	Passes bool `json:"passes"`
 	// DroppedBy names the hook, chain and rule that drop the flow if Passes is false.
 	DroppedBy string `json:"droppedBy,omitempty"`
+	// GuardCause is set if Kith drops the flow whatever the policies say. It has the values of the label "cause" of
+	// kith_guard_dropped_packets_total.
+	GuardCause string `json:"guardCause,omitempty"`
 	// Source is the source address as this node sees it. For traffic that another node originates, it is that node's
 	// address inside the WireGuard mesh, unless node encryption preserves its node IP.
 	Source netip.Addr `json:"source,omitzero"`
@@ -91,6 +94,8 @@ type Passage struct {
 	ListensOn []netip.Addr `json:"listensOn,omitempty"`
 	// IsLinkLocalOfNode is true if the destination is a link-local IP that the node itself has, such as a DNS cache's.
 	IsLinkLocalOfNode bool `json:"isLinkLocalOfNode,omitempty"`
+	// HasDialedIP is true if the flow's destination before DNAT is on one of the node's interfaces, even one that is down.
+	HasDialedIP bool `json:"hasDialedIP,omitempty"`
 	// Checks are the results of the agent's checks of routes, NAT, firewalls and interfaces for this flow, in path
 	// order. If present, they should be used instead of Obstacles, which are not specific to this flow. Older agents
 	// send no Checks.

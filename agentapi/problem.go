@@ -35,6 +35,7 @@ const (
 	CauseRepaired       Cause = "Repaired"       // the fault has ended
 	CauseKeyNotAccepted Cause = "KeyNotAccepted" // an agent uses a signing key that the other nodes refuse
 	CauseDroppedByGuard Cause = "DroppedByGuard" // Kith drops a flow for how it arrives, whatever the policies say
+	CauseUntracked      Cause = "Untracked"      // a flow is exempt from conntrack, so no NAT rule translates it
 )
 
 // Problem is something that an agent observed and that needs an operator's attention. Agents that observe the same

@@ -66,8 +66,9 @@ var packageRules = map[string]packageRule{
 	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it
 	"policy/matrix":                   {pure: true, imports: []string{"identity", "policy"}},
 	"policy/least":                    {pure: true, imports: []string{"identity", "internal/frontend", "internal/peercidrs", "internal/peerkeys", "internal/software", "internal/supernet", "policy", "policy/flow"}},
-	"policy/why":                      {pure: true, imports: []string{"agentapi", "identity", "internal/frontend", "internal/names", "internal/oldagent", "internal/peerkeys", "policy", "policy/flow"}},
-	"policy/passage":                  {imports: []string{"agentapi", "cni", "identity", "policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
+	"policy/why":                      {pure: true, imports: []string{"agentapi", "identity", "internal/frontend", "internal/names", "internal/oldagent", "internal/peerkeys", "policy", "policy/compile", "policy/flow", "policy/internal/guards"}},
+	"policy/internal/guards":          {pure: true, imports: []string{"policy/compile", "policy/ruleset"}},
+	"policy/passage":                  {imports: []string{"agentapi", "cni", "identity", "policy", "policy/compile", "policy/internal/guards", "policy/ruleset", "policy/ruleset/sim"}},
 	"policy/compile":                  {pure: true, imports: []string{"identity", "internal/egress", "internal/supernet", "policy", "policy/compile/internal/base", "policy/compile/internal/rule", "policy/ruleset"}},
 	"policy/compile/internal/base":    {pure: true, imports: []string{"cni", "policy", "policy/compile/internal/rule", "policy/internal/fastpath", "policy/ruleset"}},
 	"policy/compile/internal/rule":    {pure: true, imports: []string{"policy/ruleset"}},

@@ -27,6 +27,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/guards"
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
@@ -110,6 +111,10 @@ func Handler(n Node) http.Handler {
 // traceFlow simulates f against the kernel's table, and checks whether the destination is listening.
 func (n Node) traceFlow(f agentapi.Flow) (agentapi.Passage, error) {
 	flow := policy.Flow{Source: f.Source, Destination: f.Destination, Protocol: identity.Protocol(f.Protocol), Port: f.Port}
+	hasDialedIP := n.HasAddress != nil && n.HasAddress(f.Dialed().Addr())
+	if hasDialedIP && !f.Via.IsValid() {
+		n = n.withAddress(f.Destination)
+	}
 	all, err := n.Pass([]policy.Flow{flow})
 	if err != nil {
 		return agentapi.Passage{}, err
@@ -117,6 +122,7 @@ func (n Node) traceFlow(f agentapi.Flow) (agentapi.Passage, error) {
 	p, to := all[0], podAt(n.Pods(), f.Destination)
 	p.Source = policy.Cluster{Nodes: n.Network().Nodes}.Shown(f.Source, f.Destination)
 	p.Obstacles = n.Full()
+	p.GuardCause, p.HasDialedIP = string(guards.CauseOf(p.DroppedBy)), hasDialedIP
 	p.IsLinkLocalOfNode = f.Destination.IsLinkLocalUnicast() && n.HasAddress != nil && n.HasAddress(f.Destination)
 	toNode := p.IsLinkLocalOfNode || n.isLocalAddr(f.Destination)
 	if !n.isLocalAddr(f.Source) && !toNode {
@@ -147,6 +153,18 @@ func (n Node) traceFlow(f agentapi.Flow) (agentapi.Passage, error) {
 		p.ListensOn = others[:min(len(others), maxListenAddresses)]
 	}
 	return p, nil
+}
+
+// withAddress returns n with another IP of this node. Network lacks the IPs of interfaces that are down, such as that
+// of NodeLocal DNSCache, although the kernel delivers their packets locally.
+func (n Node) withAddress(address netip.Addr) Node {
+	network := n.Network()
+	if i := slices.IndexFunc(network.Nodes, func(node policy.Node) bool { return node.Name == network.Node }); i >= 0 {
+		network.Nodes = slices.Clone(network.Nodes)
+		network.Nodes[i].Secondary = append(slices.Clip(network.Nodes[i].Secondary), address)
+	}
+	n.Network = func() compile.Network { return network }
+	return n
 }
 
 // isLocalAddr reports whether address is one of this node's IPs.

@@ -122,7 +122,7 @@ func TestTraceCoversNodeIPsFirewallsAndFullConntrack(t *testing.T) {
 		want           string
 	}{
 		{"to the node", "10.244.1.2", "192.0.2.1", newTestNode(), `{"passes":true,"source":"10.244.1.2","listening":true}`},
-		{"to its link-local IP", "10.244.1.2", "169.254.20.10", newTestNode(), `{"passes":true,"source":"10.244.1.2","listening":true,"isLinkLocalOfNode":true}`},
+		{"to its link-local IP", "10.244.1.2", "169.254.20.10", newTestNode(), `{"passes":true,"source":"10.244.1.2","listening":true,"isLinkLocalOfNode":true,"hasDialedIP":true}`},
 		{"to another link-local IP", "10.244.1.2", "169.254.20.11", newTestNode(), `{"passes":true,"source":"10.244.1.2","obstacles":["a firewall drops"]}`},
 		{"forwarded", "10.244.1.2", "192.0.2.9", newTestNode(), `{"passes":true,"source":"10.244.1.2","obstacles":["a firewall drops"]}`},
 		{"from the node, conntrack full", "192.0.2.1", "10.244.1.3", full, `{"passes":true,"source":"192.0.2.1","obstacles":["no room"],"listening":true}`},

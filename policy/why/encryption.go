@@ -15,6 +15,8 @@ const (
 // it.
 func (c *connectionPath) encryption(h agentResponses) Encryption {
 	switch {
+	case h.first().isDroppedInPodRange():
+		return "" // no packet leaves the node
 	case c.hasAPIServerPlaceholder():
 		return EncryptionUnknown
 	case c.from.node == "" || c.to.node == "":

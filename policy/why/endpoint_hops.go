@@ -36,6 +36,8 @@ func (c *connectionPath) sourceHop(h agentResponses) Station {
 		if c.from.address.IsPrivate() {
 			s.addNote("if a pod forwards this traffic without masquerading it, that pod's node drops it as spoofed")
 		}
+	case c.usesTunnel() && c.isFromDeletedNode(h.gaps):
+		s.markStopped(s.addNote("the Node %s was deleted, so it has no tunnel: recreate the pod on another node", c.from.node))
 	case !a.hasNodeChecks():
 		s.markUnclear("")
 	default:
@@ -96,6 +98,10 @@ func (c *connectionPath) destinationHop(h agentResponses) Station {
 		return s
 	case c.to.unassignedKind != "":
 		s.markStopped(fmt.Sprintf("no %s has the address %s", c.to.unassignedKind, c.to.address))
+		return s
+	case c.to.node == "" && h.first().isDroppedInPodRange():
+		s.Says += " is in the cluster's pod range, but on no Node"
+		s.markStopped(s.Says)
 		return s
 	case c.to.node == "":
 		s.Says += " is outside the cluster"

@@ -71,6 +71,29 @@ func (c connectionPath) withLinkLocalDestination(source *agentapi.Passage) *conn
 	return &c
 }
 
+// WithLocalDestination returns the trace to the source's own node, and true, if the answer of that node shows that it
+// receives the connection itself. NodeLocal DNSCache does so with a Service's IP, by exempting that IP from conntrack.
+// The caller must then query the agents again.
+func (j Journey) WithLocalDestination(source Answer) (Journey, bool) {
+	c := j.path
+	if c == nil || c.from.node == "" || source.Passage == nil || !source.Passage.HasDialedIP {
+		return j, false
+	}
+	isUntracked := slices.ContainsFunc(source.Passage.Checks, func(check agentapi.Check) bool { return check.Cause == agentapi.CauseUntracked })
+	isUnlisted := c.service == nil && c.to.node == ""
+	if !isUntracked && !isUnlisted {
+		return j, false
+	}
+	to := endpoint{address: c.dialedAddr.Addr(), node: c.from.node, holders: []string{c.from.node}}
+	f := policy.Flow{Source: c.from.address, Destination: to.address, Protocol: c.egressFlow.Protocol, Port: c.dialedAddr.Port()}
+	local := connectionPath{from: c.from, to: to, egressFlow: f, ingressFlow: f, sendingNode: to.node, dialedAddr: c.dialedAddr}
+	j = Journey{query: j.query, nodeConditions: j.nodeConditions, gaps: j.gaps, otherFamily: j.otherFamily}
+	if c.service != nil {
+		j.otherPathsSummary = fmt.Sprintf("the path to a server on %s, such as a DNS cache, because that node has the IP and does not translate it", to.node)
+	}
+	return World{Cluster: c.cluster, Refused: c.invalidPolicies}.choosePath(j, []connectionPath{local}), true
+}
+
 // WithObservedSource returns the trace with the source IP that the source's node has reported in its answer, and true
 // if the next node does not know that IP as the source node's. The caller must then query the agents again.
 func (j Journey) WithObservedSource(source Answer) (Journey, bool) {

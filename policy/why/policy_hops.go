@@ -23,6 +23,8 @@ func (c *connectionPath) policyHop(kind Kind, h agentResponses) Station {
 	switch p := a.Passage; {
 	case p == nil, c.hasAPIServerPlaceholder(), f.Source == f.Destination && !f.Hairpin:
 	case shared && droppedAtEgress != (kind == Egress): // the other hop shows the kernel's verdict
+	case !p.Passes && a.guardCause() != "":
+		c.explainGuard(&s, a)
 	case !p.Passes && c.awaitsDNS(kind, h):
 		s.Kernel = &Kernel{DroppedBy: p.DroppedBy}
 		s.addNote("the kernel will allow %s once %s has received it in a DNS response", c.to.address, c.from.pod)

@@ -122,7 +122,9 @@ type Nearest struct {
 type Kernel struct {
 	Passes    bool   `json:"passes"`
 	DroppedBy string `json:"droppedBy,omitempty"`
-	// Differs is true if the verdict contradicts the policies.
+	// GuardCause is set if a rule outside the policies drops the connection; see agentapi.Passage.
+	GuardCause string `json:"guardCause,omitempty"`
+	// Differs is true if the verdict contradicts the policies. A drop by a guard never does.
 	Differs bool `json:"differs"`
 }
 

@@ -30,7 +30,9 @@ func TestNodeStartsPodsAfterReregisteringWithNewPodCIDR(t *testing.T) {
 		return netip.MustParseAddr(c.MustKubectl("get", "pod", name, "-o", "jsonpath={.status.podIP}"))
 	}
 	old := startPod("app", fixture.HostPortPod(node))
+	checkWhy := prepareWhyChecks(c, node)
 	c.MustKubectl("delete", "node", node)
+	checkWhy()
 	c.Must(c.Kill(node, "kubelet"))
 	c.Await("the Node has another pod CIDR", func() error {
 		text, err := c.Kubectl(t.Context(), "get", "node", node, "-o", "jsonpath={.spec.podCIDR}")

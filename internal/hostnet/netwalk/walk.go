@@ -226,7 +226,8 @@ func (w *walk) translateDestination(hook uint32) error {
 		w.choseOtherEndpoint = w.Dialed != w.Target
 		return newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s translates %s to %s, not to %s", v.rule, w.Dialed, v.dnatTarget, w.Target)
 	case w.packet.untracked:
-		return newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s is exempt from conntrack and is not translated, as with NodeLocal DNSCache", w.Dialed)
+		detail := w.Dialed.String() + " is exempt from conntrack and is not translated, as with NodeLocal DNSCache"
+		return findingError{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Cause: agentapi.CauseUntracked, Detail: detail}
 	case w.kernel.usesIPVS():
 		return newFinding(agentapi.CheckNAT, agentapi.CheckUnknown, "kube-proxy uses IPVS, whose handling of %s Kith cannot evaluate", w.Dialed)
 	default:

@@ -130,7 +130,7 @@ func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
 // meshSource returns a flow's source IP in the mesh: a node's traffic to another node uses its mesh IP.
 func (p *Paths) meshSource(f policy.Flow) netip.Addr {
 	from, to := p.nodeOf(f.Source), p.nodeOf(f.Destination)
-	if from == nil || to == nil || from == to || !slices.Contains(from.Addresses, f.Source) {
+	if from == nil || to == nil || from == to || !slices.Contains(slices.Concat(from.Addresses, from.Secondary), f.Source) {
 		return f.Source
 	}
 	return addrOfSameFamily(from.Mesh, f.Source)

@@ -115,13 +115,16 @@ func (e endpoint) podName() string {
 func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
 	network := n.Network()
 	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
+	if to.location == externalHost && p.HasDialedIP && !f.Via.IsValid() {
+		to.location, to.node = localNode, network.LocalNode()
+	}
 	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
 	if to.location != localNode && n.inspectGateway(ctx, f, from, p) {
 		return
 	}
 	// An earlier rule, such as that for a deleted Node, has another remedy.
 	if p.DroppedBy == "" && to.location == externalHost && anyPrefixContains(network.PodRanges, to.address) {
-		p.Checks = append(p.Checks, unknownNodeCheck(to.address))
+		p.Checks, p.GuardCause = append(p.Checks, unknownNodeCheck(to.address)), string(compile.NodeUnknown)
 		return
 	}
 	if keepsNodeIP(network.Exceptions.NodeGuard, f, from) {

@@ -93,7 +93,9 @@ func LocalLookup(ctx context.Context, socket, request string) (agentapi.LookupRe
 func (a agentClient) checkPath(ctx context.Context, j why.Journey) (why.Result, why.Journey) {
 	answers := a.queryAll(ctx, j.Asks())
 	if len(answers) > 0 {
-		if observed, differs := j.WithObservedSource(answers[0]); differs {
+		if local, isLocal := j.WithLocalDestination(answers[0]); isLocal {
+			j, answers = local, a.queryAll(ctx, local.Asks())
+		} else if observed, differs := j.WithObservedSource(answers[0]); differs {
 			j, answers = observed, append(answers[:1], a.queryAll(ctx, observed.Asks()[1:])...)
 		}
 	}

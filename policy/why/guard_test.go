@@ -1,0 +1,108 @@
+package why
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/guards"
+)
+
+func (a Answer) dropByGuard(cause compile.Cause) {
+	a.Passage.Passes, a.Passage.GuardCause = false, string(cause)
+}
+
+func TestDropByAGuardHasAReasonAndARemedyButNoAlarm(t *testing.T) {
+	for _, to := range []string{"api-0:8080", "api-1:8080"} { // on another node, and on the same
+		j := mustPlan(t, shopCluster(), "deploy/web", to)
+		for _, cause := range compile.Causes() {
+			for i := range j.Asks() {
+				answers, want := healthyResponses(j), guards.Explain(cause)
+				answers[i].dropByGuard(cause)
+				r := j.Arrive(answers, time.Time{})
+				text := resultText(r)
+				if r.Verdict != Stops || !strings.Contains(r.Cause, want.Reason) || !strings.Contains(text, want.Remedy) || strings.Contains(text, "DIFFERS") {
+					t.Errorf("%s in answer %d: want a stop with %q and no alarm, got:\n%s", cause, i, want, text)
+				}
+			}
+		}
+	}
+}
+
+func TestGuardCauseOfAnOlderAgentComesFromItsRule(t *testing.T) {
+	const rule = `n-1 forward forward_ingress: ct state new counter reject with tcp reset comment "node-deleted"`
+	for reported, want := range map[string]compile.Cause{"": compile.NodeDeleted, "future": "future"} {
+		if got := (Answer{Passage: &agentapi.Passage{DroppedBy: rule, GuardCause: reported}}).guardCause(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestIPInThePodRangeIsNotOutsideTheCluster(t *testing.T) {
+	j := mustPlan(t, shopCluster(), "deploy/web", "10.244.9.9:80")
+	for _, cause := range []compile.Cause{compile.NodeDeleted, compile.NodeUnknown} {
+		answers := healthyResponses(j)
+		answers[0].dropByGuard(cause)
+		if r := j.Arrive(answers, time.Time{}); r.Encryption != "" || strings.Contains(resultText(r), "outside the cluster") {
+			t.Errorf("%s: got the encryption %q and:\n%s", cause, r.Encryption, resultText(r))
+		}
+	}
+}
+
+func TestPodOfADeletedNodeHasNoTunnel(t *testing.T) {
+	w := clusterWithoutPolicies()
+	w.Cluster.Nodes = w.Cluster.Nodes[1:]
+	j := mustPlan(t, w, "deploy/web", "api-0:8080")
+	if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "the Node n-1 was deleted") {
+		t.Error(resultText(r))
+	}
+}
+
+func TestOlderAgentsDropOfAFloatingSourceIsUnknown(t *testing.T) {
+	w := clusterWithoutPolicies()
+	w.Secondary = map[netip.Addr][]string{netip.MustParseAddr("192.0.2.100"): {"n-1"}}
+	j := mustPlan(t, w, "192.0.2.100", "api-0:8080")
+	answers := healthyResponses(j)
+	answers[0].dropByGuard(compile.ComesInClear)
+	if r := j.Arrive(answers, time.Time{}); r.Verdict != Unclear || !strings.Contains(r.Cause, "too old") {
+		t.Error(resultText(r))
+	}
+}
+
+func TestIPThatTheSourcesNodeReceivesIsTracedToThatNode(t *testing.T) {
+	for _, tt := range []struct {
+		to                              string
+		hasIP, isUntracked, wantIsLocal bool
+	}{
+		{"10.96.0.1:80", true, true, true},
+		{"10.96.0.1:80", true, false, false}, // kube-proxy translates it first
+		{"10.96.0.1:80", false, true, false},
+		{"10.244.9.9:80", true, false, true},
+		{"node/n-1:80", true, false, false}, // already planned that way
+	} {
+		j := mustPlan(t, shopCluster(), "shy-0", tt.to)
+		source := healthyResponses(j)[0]
+		source.Passage.HasDialedIP = tt.hasIP
+		if tt.isUntracked {
+			source.Passage.Checks = []agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Cause: agentapi.CauseUntracked}}
+		}
+		local, isLocal := j.WithLocalDestination(source)
+		if isLocal != tt.wantIsLocal {
+			t.Errorf("%+v: got %t", tt, isLocal)
+		}
+		if !isLocal {
+			continue
+		}
+		want := Ask{"n-1", toAgentFlow(policy.Flow{Source: j.source, Destination: j.query.To.Address, Protocol: j.path.egressFlow.Protocol, Port: 80})}
+		if asks := local.Asks(); len(asks) != 1 || asks[0] != want {
+			t.Errorf("%+v: got the requests %v, want %v", tt, asks, want)
+		}
+		if local.IsDenied() {
+			t.Errorf("%+v: got a denial, but a NetworkPolicy never blocks a pod's own node", tt)
+		}
+	}
+}
