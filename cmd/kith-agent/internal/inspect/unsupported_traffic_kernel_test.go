@@ -42,3 +42,21 @@ func TestInspectReportsTrafficDroppedByDesign(t *testing.T) {
 		}
 	})
 }
+
+func TestPodRangeGuardSparesAnIPOfTheNode(t *testing.T) {
+	runInTestNode(t, "ip route add default via 10.1.0.1", func(n Node) {
+		if out, err := exec.Command("ip", "address", "add", "10.1.9.5/32", "dev", "lo").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		network := n.Network()
+		network.PodRanges = kithtest.Prefixes("10.1.0.0/16")
+		n.Network = func() compile.Network { return network }
+		for to, want := range map[string]compile.Cause{"10.1.9.5": "", "10.1.9.6": compile.NodeUnknown} {
+			p := agentapi.Passage{HasDialedIP: want == ""}
+			n.Inspect(t.Context(), newFlow("10.1.0.2", to, unix.IPPROTO_UDP, 80), &p)
+			if _, isBlocked := firstNotPassed(p.Checks); p.GuardCause != string(want) || isBlocked != (want != "") {
+				t.Errorf("%s: got the cause %q and the checks %v, want the cause %q", to, p.GuardCause, p.Checks, want)
+			}
+		}
+	})
+}
