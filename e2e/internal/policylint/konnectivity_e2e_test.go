@@ -63,7 +63,7 @@ type webhookCase struct {
 func TestWhyAndLintAgreeWithWebhookCallsThroughKonnectivity(t *testing.T) {
 	server, agentImage, err := fixture.NewBuilder(t).Konnectivity(t.Context())
 	fixture.Must(t, err)
-	c := fixture.StartForInstaller(t, cluster.Spec{Name: "konnectivity", Nodes: 3, KonnectivityServer: server})
+	c := fixture.StartForInstaller(t, cluster.Spec{Name: "konn", Nodes: 3, KonnectivityServer: server})
 	c.Must(c.Load(t.Context(), agentImage))
 	c.Must(c.InstallKith(t.Context()))
 	c.MustKubectl("create", "namespace", "shop")
@@ -108,7 +108,7 @@ func TestWhyAndLintAgreeWithWebhookCallsThroughKonnectivity(t *testing.T) {
 
 func (w webhookCase) confirm(c *fixture.Cluster) {
 	call := callWebhook()
-	call.awaitSuccess(c) // so only the policy can cause a denial
+	call.awaitSuccess(c)      // so only the policy can cause a denial
 	if w.why == getsThrough { // so the call cannot succeed only because the node lacks the policy
 		createForTest(c, networkPolicy("deny", "podSelector: {}"))
 		call.awaitDenial(c)

@@ -69,6 +69,16 @@ func renderingCases() map[string]repositoryCase {
 			"prod/kustomization.yaml":  "{namespace: prod, resources: [../base], patches: [{path: open.yaml}]}",
 			"prod/open.yaml":           "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, $patch: delete}",
 		}, 1, []string{"Fix: create this policy in stage,"}},
+		"a rule that only one overlay needs": {map[string]string{
+			"base/kustomization.yaml": "resources: [apps.yaml, api.yaml]", "base/apps.yaml": shopApps,
+			"base/api.yaml":           strings.NewReplacer("podSelector: {}}]", "podSelector: {matchLabels: {app: web}}}]", "podSelector: {},", "podSelector: {matchLabels: {app: api}},").Replace(shopAllow),
+			"prod/kustomization.yaml": "{namespace: prod, resources: [../base]}",
+			"dev/kustomization.yaml":  "{namespace: dev, resources: [../base, debug.yaml]}",
+			"dev/debug.yaml":          "{apiVersion: v1, kind: Pod, metadata: {name: debug, labels: {app: debug}}, spec: {containers: [{name: c, args: ['api:8080']}]}}",
+		}, 1, []string{"Fix: in a patch in dev, add to spec.ingress of NetworkPolicy dev/allow"}},
+		"a policy that its kustomization does not list": {map[string]string{
+			"base/kustomization.yaml": "resources: [apps.yaml]", "base/apps.yaml": shopApps, "base/deny.yaml": shopDeny,
+		}, 1, []string{"Fix: create this policy, and apply it only together with NetworkPolicy deny", "no kustomization lists them: base/deny.yaml"}},
 		"the base of an overlay that fails": {map[string]string{
 			"base/kustomization.yaml": "resources: [all.yaml]", "base/all.yaml": shopApps + "---\n" + shopDeny,
 			"prod/kustomization.yaml": "{resources: [../base], patches: [{patch: 'hunter2: ['}]}",
@@ -103,7 +113,7 @@ func renderingCases() map[string]repositoryCase {
 			"Chart.yaml": shopChart, "templates/all.yaml": shopApps + "---\n" + shopDeny,
 			"crds/a.yaml": `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: a}, spec: {versions: [{name: v1}, {name: v2}],
   conversion: {strategy: Webhook, webhook: {clientConfig: {service: {namespace: default, name: api, port: 8080}}}}}}`,
-		}, 1, []string{"crds/a.yaml:1: WebhookDenied", "create this policy in templates,"}},
+		}, 1, []string{"crds/a.yaml:1: WebhookDenied", "create this policy in templates, under the same conditions"}},
 		"a chart that fails": {map[string]string{
 			"Chart.yaml": shopChart, "templates/deny.yaml": shopDeny + `{{ fail "hunter2" }}`,
 		}, 2, []string{"charts that do not render"}},

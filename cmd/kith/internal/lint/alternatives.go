@@ -38,13 +38,8 @@ type Merger struct {
 // sharedFinding is a finding with the names of all alternatives that have it.
 type sharedFinding struct {
 	Finding
-	names []string
-}
-
-// addEditsOf adds the edits that the finding needs in another alternative.
-func (s *sharedFinding) addEditsOf(other Finding) {
-	isNew := func(e Edit) bool { return !slices.ContainsFunc(s.Edits, e.repeats) }
-	s.Edits = append(s.Edits, where(other.Edits, isNew)...)
+	names    []string
+	allEdits []Edit // of those alternatives
 }
 
 // Alternative is one of the clusters that a repository describes.
@@ -74,7 +69,7 @@ func (m *Merger) Add(a Alternative) {
 		}
 		shared := &m.findings[m.indexes[id]]
 		shared.names = append(shared.names, a.Name)
-		shared.addEditsOf(f)
+		shared.allEdits = append(shared.allEdits, f.Edits...)
 	}
 	for _, file := range a.Files {
 		m.clusters[file]++
@@ -177,6 +172,7 @@ func (m *Merger) Report() Report {
 		if len(f.names) < m.clusters[f.File] {
 			f.Alternatives = slices.Sorted(slices.Values(f.names))
 		}
+		f.Edits = m.combine(f.allEdits)
 		if slices.ContainsFunc(f.Edits, func(e Edit) bool { return e.Op == Replace && len(f.names) < m.clusters[e.File] }) {
 			f.Edits, f.Advice = nil, "correct the policy in a way that suits the other alternatives that use its file"
 		}
@@ -198,6 +194,20 @@ func (m *Merger) Report() Report {
 	}
 	r.Unknown = variedFirst(r.Unknown)
 	return r
+}
+
+// combine returns each edit once. An edit goes into a shared file only if all alternatives with that file need it, because
+// a rule for one environment's clients would admit them to the others too.
+func (m *Merger) combine(all []Edit) (edits []Edit) {
+	for _, e := range all {
+		if e.Op != Create && len(where(all, e.isSame)) >= m.clusters[e.File] {
+			e.Directory = ""
+		}
+		if !slices.ContainsFunc(edits, func(known Edit) bool { return known.isSame(e) && known.Directory == e.Directory }) {
+			edits = append(edits, e)
+		}
+	}
+	return edits
 }
 
 // variedFirst removes duplicates, and moves a text to the end if an earlier one starts with the same words. A reader of

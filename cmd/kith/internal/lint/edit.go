@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -24,19 +25,18 @@ type Edit struct {
 	Path  string `json:"path,omitempty"`
 	Value any    `json:"value"`
 	// IsolatedBy is set for Create. It is a policy that already isolates the pods. The new policy isolates them too, so
-	// it must be applied only where that policy is. Directory is such a place, if the input has directories.
+	// it must be applied only where that policy is.
 	IsolatedBy *Object `json:"isolatedBy,omitempty"`
-	Directory  string  `json:"directory,omitempty"`
+	// Directory, for Create, is such a place. For another operation it is the overlay that needs the edit as a patch,
+	// because other overlays share the policy's file.
+	Directory string `json:"directory,omitempty"`
 	// Field is the changed field or list, in the notation of messages.
 	Field string `json:"-"`
 }
 
-// repeats reports whether two edits, from different alternatives, need to be made only once.
-func (e Edit) repeats(other Edit) bool {
-	if e.Op == Create {
-		return e.Object == other.Object && e.Directory == other.Directory
-	}
-	return e.File == other.File && e.Line == other.Line
+// isSame reports whether two edits make the same change to one place in the source files.
+func (e Edit) isSame(other Edit) bool {
+	return e.File == other.File && e.Line == other.Line && reflect.DeepEqual(e.Value, other.Value)
 }
 
 // The operations of an Edit. Add appends to a list, so that it does not move the targets of other edits.
@@ -54,7 +54,11 @@ func (l *linter) edit(p policy.Policy, op, field string, value any) Edit {
 	if op == Add {
 		pointer += "/-"
 	}
-	return Edit{Location: l.locate(p, field), Op: op, Path: pointer, Value: value, Field: field}
+	e := Edit{Location: l.locate(p, field), Op: op, Path: pointer, Value: value, Field: field}
+	if dir := l.PolicyDirectories[p.Key()]; dir != path.Dir(e.File) {
+		e.Directory = dir // Merger removes it if all overlays need the edit
+	}
+	return e
 }
 
 // assumeFixed makes later checks treat the traffic of the given rules as allowed for the pods that p selects.
@@ -155,8 +159,9 @@ func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
 	if isolating := s.isolating(); len(isolating) > 0 {
 		cause := widest(isolating)
 		at := l.locate(cause, "")
-		if e.IsolatedBy = &at.Object; path.Ext(at.File) != "" { // a pipe or a cluster has no directory
-			e.Directory = cmp.Or(l.PolicyDirectories[cause.Key()], path.Dir(at.File))
+		e.IsolatedBy, e.Directory = &at.Object, l.PolicyDirectories[cause.Key()]
+		if l.PolicyDirectories == nil && path.Ext(at.File) != "" { // a pipe or a cluster has no directory
+			e.Directory = path.Dir(at.File)
 		}
 	}
 	return e

@@ -24,8 +24,8 @@ type Input struct {
 	Backends   []Backend
 	Frontends  []frontend.Port
 	ConfigMaps map[Object][]Address
-	// PolicyDirectories has the directory for a policy that must be applied together with the given one. Without an
-	// entry, that is the directory of the given policy's file.
+	// PolicyDirectories has the directory for a policy that must be applied together with the given one. If it is
+	// nil, that is the directory of the given policy's file.
 	PolicyDirectories map[policy.Name]string
 	// SkippedBackends holds the backends with IsSkipped, which Backends omits.
 	SkippedBackends []Backend

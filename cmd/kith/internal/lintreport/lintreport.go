@@ -6,6 +6,7 @@ package lintreport
 import (
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strings"
 
@@ -181,6 +182,9 @@ func body(f lint.Finding, prefix string, width int) string {
 		case lint.Replace:
 			action, value = "replace "+target+" with", snippet(e.Value, 0)
 		}
+		if e.Op != lint.Create && e.Directory != "" {
+			action = "in a patch in " + e.Directory + ", " + action
+		}
 		item(label, action+":")
 		for line := range strings.Lines(value) {
 			b.WriteString("    " + line)
@@ -195,14 +199,19 @@ func body(f lint.Finding, prefix string, width int) string {
 
 // placeOf says where a new policy belongs. Elsewhere, it would isolate pods that are open.
 func placeOf(e lint.Edit) string {
-	dir := e.Directory
-	switch dir {
-	case "":
+	if e.IsolatedBy == nil {
 		return ""
-	case ".":
-		dir = "the current directory"
 	}
-	return " in " + dir + ", and apply it only together with NetworkPolicy " + e.IsolatedBy.Name
+	together := ", and apply it only together with NetworkPolicy " + e.IsolatedBy.Name
+	switch {
+	case e.Directory == "":
+		return together
+	case e.Directory == ".":
+		return " in the current directory" + together
+	case path.Base(e.Directory) == "templates":
+		return " in " + e.Directory + ", under the same conditions as NetworkPolicy " + e.IsolatedBy.Name
+	}
+	return " in " + e.Directory + together
 }
 
 // snippet returns a value as YAML. The outer levels have a line per entry, and the rest is in flow style.

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"path/filepath"
 	"slices"
+	"strings"
 )
 
 // maxFullGroups is the number of groups that get every part that fits. A later group repeats only the parts in its
@@ -127,10 +128,12 @@ func (r rivals) choose(candidates []*part, seed *part) []*part {
 	})
 }
 
-// sharedNames counts the names in the path of p that the path of q has too. What a name says does not matter.
+// sharedNames counts the names, and the words of names, that the paths of two parts have in common. What a name says
+// does not matter.
 func sharedNames(p, q *part) int {
-	names := elements(q.path)
-	return len(slices.DeleteFunc(elements(p.path), func(name string) bool { return !slices.Contains(names, name) }))
+	isSeparator := func(c rune) bool { return c == filepath.Separator || strings.ContainsRune("-_.", c) }
+	names := strings.FieldsFunc(q.path, isSeparator)
+	return len(slices.DeleteFunc(strings.FieldsFunc(p.path, isSeparator), func(name string) bool { return !slices.Contains(names, name) }))
 }
 
 // findRivals compares the parts by their objects.

@@ -2,7 +2,7 @@ package repository
 
 import (
 	"fmt"
-	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -96,6 +96,10 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 			[]string{"a/dev: app/a/a=1", "a/prod: app/a/a=2", "net/dev: policy/a/x", "net/prod: policy/a/y"},
 			[]string{"a/dev net/dev a/prod? net/prod?", "a/prod net/prod a/dev? net/dev?"},
 		},
+		"environments in the names of files": {
+			[]string{"app-dev.yaml: app/a/a=1", "app-prod.yaml: app/a/a=2", "net/dev.yaml: policy/a/x=1", "net/prod.yaml: policy/a/x=2"},
+			[]string{"app-dev.yaml net/dev.yaml app-prod.yaml? net/prod.yaml?", "app-prod.yaml net/prod.yaml app-dev.yaml? net/dev.yaml?"},
+		},
 		"environments that nothing tells apart": {
 			[]string{"a/dev: app/a/a@a", "a/prod: app/a/a@a", "b/test: app/b/b@b", "b/live: app/b/b@b"},
 			[]string{"a/dev b/test? b/live?", "a/prod b/test? b/live?", "b/live a/dev? a/prod?", "b/test a/dev? a/prod?"},
@@ -139,11 +143,8 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 		// Replace each name, and reverse the order.
 		original := map[*part]string{}
 		for _, p := range parts {
-			names := elements(p.path)
-			for i := range names {
-				names[i] = fmt.Sprintf("%x", names[i])
-			}
-			original[p], p.path = p.path, filepath.Join(names...)
+			rename := func(name string) string { return fmt.Sprintf("%x", name) }
+			original[p], p.path = p.path, regexp.MustCompile(`[a-z]+`).ReplaceAllStringFunc(p.path, rename)
 		}
 		slices.Reverse(parts)
 		groups := groupParts(parts)

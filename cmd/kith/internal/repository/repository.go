@@ -56,6 +56,7 @@ type repository struct {
 	parts           []*part
 	gaps            []gap
 	summary         lint.Repository
+	isUnlisted      map[string]bool  // the files with policies that the kustomization beside them does not list
 	invalidPolicies map[string]error // by source, so that the overlays of one base share an entry
 }
 
@@ -89,8 +90,8 @@ func Lint(ctx context.Context, s manifest.Source) (Result, error) {
 	defer func() { _ = os.RemoveAll(tempDir) }()
 	r := &repository{
 		source: s, tempDir: tempDir, kustomizations: map[string]*kustomization{}, invalidPolicies: map[string]error{},
-		chartReleases: map[string]render.Release{},
-		runner:        render.Runner{Timeout: renderTimeout, Env: isolatedEnvironment(tempDir)},
+		chartReleases: map[string]render.Release{}, isUnlisted: map[string]bool{},
+		runner: render.Runner{Timeout: renderTimeout, Env: isolatedEnvironment(tempDir)},
 	}
 	r.source.Paths, r.source.Stdin = nil, nil
 	found, err := r.scan(s.Paths)
@@ -194,7 +195,7 @@ func (r *repository) alternative(g group) (a lint.Alternative, err error) {
 	if a.Input, err = r.read(objects); err != nil {
 		return a, err
 	}
-	a.Input.PolicyDirectories = policyDirectories(g.members)
+	a.Input.PolicyDirectories = r.policyDirectories(g.members)
 	gaps := slices.Clone(r.gaps)
 	for _, p := range g.members {
 		gaps = append(gaps, p.gaps...)
@@ -227,7 +228,7 @@ func (r *repository) alternative(g group) (a lint.Alternative, err error) {
 
 // policyDirectories returns, for each NetworkPolicy, the directory whose files are installed only together with it. For a
 // policy from a base, that is the overlay, because another overlay may patch or delete the policy.
-func policyDirectories(parts []*part) map[policy.Name]string {
+func (r *repository) policyDirectories(parts []*part) map[policy.Name]string {
 	all := map[policy.Name]string{}
 	for _, p := range parts {
 		dir := p.path
@@ -237,8 +238,10 @@ func policyDirectories(parts []*part) map[policy.Name]string {
 			dir = filepath.Dir(dir)
 		}
 		for _, o := range p.objects {
-			if o.Kind == "NetworkPolicy" {
-				all[policy.Name{Namespace: o.key.namespace, Name: o.key.name}] = dir
+			if name := (policy.Name{Namespace: o.key.namespace, Name: o.key.name}); o.Kind == "NetworkPolicy" {
+				if all[name] = dir; r.isUnlisted[o.File] {
+					all[name] = "" // the kustomization would install a new policy without this one
+				}
 			}
 		}
 	}

@@ -148,7 +148,7 @@ func (r *repository) noteUnlistedPolicies(files []*part) {
 	var unlisted []string
 	for _, file := range files {
 		if slices.ContainsFunc(file.objects, object.isPolicy) && render.KustomizationIn(filepath.Dir(file.path)) != "" {
-			unlisted = append(unlisted, file.path)
+			unlisted, r.isUnlisted[file.path] = append(unlisted, file.path), true
 		}
 	}
 	if len(unlisted) > 0 {
