@@ -128,7 +128,7 @@ func (n Node) traceFlow(f agentapi.Flow) (agentapi.Passage, error) {
 	if !n.isLocalAddr(f.Source) && !toNode {
 		p.Obstacles = append(p.Obstacles, n.Firewalls()...)
 	}
-	if to != nil && !f.Via.IsValid() && n.isExternal(f.Source) {
+	if to != nil && !f.Via.IsValid() && n.isExternal(f.Source) && p.GuardCause == "" { // another guard has another remedy
 		check, err := n.checkDirectToPod(f)
 		if err != nil {
 			return p, err

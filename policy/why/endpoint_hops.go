@@ -9,6 +9,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
 )
 
 // sourceHop returns the hop for the connection's source.
@@ -30,13 +31,16 @@ func (c *connectionPath) sourceHop(h agentResponses) Station {
 		s.markUnclear(s.addNote(apiServerUnknownNote))
 	case c.from.isPlaceholder():
 		s.markUnclear(s.addNote("you may not read namespace %s, so its pods and egress policies were not checked", c.from.pod.Namespace))
+	case c.from.node == "" && a.guardCause() == compile.ComesInClear: // such as an IP of a deleted Node's pod CIDR
+		s.Says += " is on no Node"
+		s.markUnclear("")
 	case c.from.node == "":
 		s.Says += " is outside the cluster; its path to the node was not checked"
 		s.markUnclear("")
 		if c.from.address.IsPrivate() {
 			s.addNote("if a pod forwards this traffic without masquerading it, that pod's node drops it as spoofed")
 		}
-	case c.usesTunnel() && c.isFromDeletedNode(h.gaps):
+	case c.to.node != "" && c.to.node != c.from.node && c.isFromDeletedNode(h.gaps):
 		s.markStopped(s.addNote("the Node %s was deleted, so it has no tunnel: recreate the pod on another node", c.from.node))
 	case !a.hasNodeChecks():
 		s.markUnclear("")

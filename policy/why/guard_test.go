@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -56,8 +58,16 @@ func TestIPInThePodRangeIsNotOutsideTheCluster(t *testing.T) {
 func TestPodOfADeletedNodeHasNoTunnel(t *testing.T) {
 	w := clusterWithoutPolicies()
 	w.Cluster.Nodes = w.Cluster.Nodes[1:]
-	j := mustPlan(t, w, "deploy/web", "api-0:8080")
-	if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "the Node n-1 was deleted") {
+	for _, to := range []string{"api-0:8080", "node/n-2:10250"} {
+		j := mustPlan(t, w, "deploy/web", to)
+		if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "the Node n-1 was deleted") {
+			t.Error(resultText(r))
+		}
+	}
+	j := mustPlan(t, w, "10.244.9.9", "api-0:8080")
+	answers := healthyResponses(j)
+	answers[0].dropByGuard(compile.ComesInClear)
+	if r := j.Arrive(answers, time.Time{}); r.Verdict != Stops || strings.Contains(resultText(r), "is outside the cluster") {
 		t.Error(resultText(r))
 	}
 }
@@ -103,6 +113,22 @@ func TestIPThatTheSourcesNodeReceivesIsTracedToThatNode(t *testing.T) {
 		}
 		if local.IsDenied() {
 			t.Errorf("%+v: got a denial, but a NetworkPolicy never blocks a pod's own node", tt)
+		}
+	}
+}
+
+func TestServerOnOneNodeProvesNothingForDeniedPodsOnOtherNodes(t *testing.T) {
+	w := shopCluster()
+	w.Cluster.Policies[1].Subject = labels.SelectorFromSet(labels.Set{"app": "api"}) // it denies egress to the Service
+	for from, isAssumed := range map[string]bool{"api-0": false, "sts/api": true} {
+		j := mustPlan(t, w, from, "10.96.0.1:80")
+		source := healthyResponses(j)[0]
+		source.Passage.HasDialedIP = true
+		source.Passage.Checks = []agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Cause: agentapi.CauseUntracked}}
+		local, _ := j.WithLocalDestination(source)
+		r := local.Arrive(healthyResponses(local), time.Time{})
+		if strings.Contains(r.Cause, "pods on other nodes") != isAssumed || isAssumed && r.Verdict != Unclear {
+			t.Errorf("from %s: want an unknown result for the other pods: %t, got\n%s", from, isAssumed, resultText(r))
 		}
 	}
 }

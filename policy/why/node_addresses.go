@@ -87,6 +87,9 @@ func (j Journey) WithLocalDestination(source Answer) (Journey, bool) {
 	to := endpoint{address: c.dialedAddr.Addr(), node: c.from.node, holders: []string{c.from.node}}
 	f := policy.Flow{Source: c.from.address, Destination: to.address, Protocol: c.egressFlow.Protocol, Port: c.dialedAddr.Port()}
 	local := connectionPath{from: c.from, to: to, egressFlow: f, ingressFlow: f, sendingNode: to.node, dialedAddr: c.dialedAddr}
+	if j.isDeniedElsewhere {
+		local.assumption = fmt.Sprintf("the policies deny the pods on other nodes, unless those nodes have %s too", to.address)
+	}
 	j = Journey{query: j.query, nodeConditions: j.nodeConditions, gaps: j.gaps, otherFamily: j.otherFamily}
 	if c.service != nil {
 		j.otherPathsSummary = fmt.Sprintf("the path to a server on %s, such as a DNS cache, because that node has the IP and does not translate it", to.node)

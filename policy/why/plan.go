@@ -40,6 +40,7 @@ type Journey struct {
 	path              *connectionPath // nil if the connection fails before a packet is sent
 	failedHops        []Station
 	otherPathsSummary string
+	isDeniedElsewhere bool              // the policies deny a path that starts on another node
 	nodeConditions    map[string]string // unhealthy Node conditions, by node name
 	gaps              Gaps
 	alternatives      []connectionPath // paths from the same source to other destination pods or external IPs
@@ -233,6 +234,7 @@ func (w World) choosePath(j Journey, all []connectionPath) Journey {
 	}
 	j.source = j.path.from.address
 	for _, c := range all {
+		j.isDeniedElsewhere = j.isDeniedElsewhere || !c.Allowed && c.from.node != j.path.from.node
 		entersElsewhere := c.from.node == "" && c.dialedAddr != j.path.dialedAddr
 		isOtherPath := c.to.address != j.path.to.address || entersElsewhere
 		if c.from.address == j.path.from.address && isOtherPath && c.to.node != "" {

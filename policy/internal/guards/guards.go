@@ -20,9 +20,9 @@ const runStatus = "run `kith status` to check the node"
 
 var explanations = map[compile.Cause]Explanation{
 	compile.LeavesInClear: {"it would leave the node outside the tunnel", "remove the route or routing rule that overrides Kith's"},
-	compile.ComesInClear:  {"a packet from or to a pod IP would arrive outside the tunnel", "connect through a Service or a hostPort"},
+	compile.ComesInClear:  {"a packet from or to a pod IP would arrive outside the tunnel", "if the source is a pod, check that its Node exists; otherwise use a Service or a hostPort"},
 	compile.Untranslated:  {"it would leave the cluster with a pod's IP as its source", "remove the rule that exempts it from conntrack"},
-	compile.NodeDeleted:   {"the destination is in the pod CIDR of a deleted Node", "use a pod on another node, or restart that node's kubelet to register it again"},
+	compile.NodeDeleted:   {"the destination is in the pod CIDR of a deleted Node", "use a pod on another node, or restart the deleted Node's kubelet to register it again"},
 	compile.NodeUnknown:   {"the destination is in the pod range, but in no known Node's pod CIDR", "if it is not a pod, add a route to its network, or narrow podCIDRs"},
 	compile.UnassignedIP:  {"no pod has the destination's IP", "connect to the pod's current IP, or to a Service"},
 	compile.Spoofed:       {"a pod may send only from its own IP, and not to the node's loopback", "use the pod's IP, or run the pod with hostNetwork"},

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/internal/software"
@@ -24,8 +26,11 @@ func throughKonnectivity(ctx context.Context, q why.Question, direct Report) (Re
 		return direct, nil
 	}
 	q.From = why.Target{Text: q.From.Text, Namespace: metav1.NamespaceSystem, Kind: "Pod", Name: pods[0].Name}
-	if owner := pods[0].OwnerKind; owner == "DaemonSet" || owner == "ReplicaSet" {
-		q.From.Kind, q.From.Name = owner, pods[0].OwnerName
+	switch owner := pods[0].OwnerName; pods[0].OwnerKind {
+	case "DaemonSet":
+		q.From.Kind, q.From.Name = "DaemonSet", owner
+	case "ReplicaSet": // during a rollout, the running agents may belong to another one
+		q.From.Kind, q.From.Name = "Deployment", strings.TrimSuffix(owner, "-"+pods[0].Labels[appsv1.DefaultDeploymentUniqueLabelKey])
 	}
 	r, err := run(ctx, direct.agents, q, direct.agents.lookUp)
 	r.Unchecked = append(slices.Clip(r.Unchecked), "whether the API server connects through konnectivity-agent, as this trace assumes")
