@@ -114,6 +114,13 @@ func renderingCases() map[string]repositoryCase {
 			"crds/a.yaml": `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: a}, spec: {versions: [{name: v1}, {name: v2}],
   conversion: {strategy: Webhook, webhook: {clientConfig: {service: {namespace: default, name: api, port: 8080}}}}}}`,
 		}, 1, []string{"crds/a.yaml:1: WebhookDenied", "create this policy in templates, under the same conditions"}},
+		"an encrypted template": {map[string]string{
+			"Chart.yaml": shopChart, "templates/all.yaml": shopApps + "---\n" + shopDeny, "templates/more/a.yaml": "\x00GITCRYPT\x00\x01",
+		}, 0, []string{"but 1 possible denial", "encrypted or unreadable files of charts: templates/more/a.yaml"}},
+		"an encrypted Secret whose checksum a template uses": {map[string]string{
+			"Chart.yaml": shopChart, "templates/secret.yaml": "\x00GITCRYPT\x00\x01",
+			"templates/all.yaml": shopApps + "---\n" + shopDeny + `# {{ include (print $.Template.BasePath "/secret.yaml") . | sha256sum }}`,
+		}, 1, []string{"AddressDenied", "of charts: templates/secret.yaml"}},
 		"a chart that fails": {map[string]string{
 			"Chart.yaml": shopChart, "templates/deny.yaml": shopDeny + `{{ fail "hunter2" }}`,
 		}, 2, []string{"charts that do not render"}},

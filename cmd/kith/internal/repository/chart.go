@@ -35,8 +35,9 @@ type chart struct {
 	// subcharts has the absolute directories of the dependencies with a file:// repository.
 	subcharts         []string
 	lacksDependencies bool
-	unknownAPIs       gap   // has no path if the chart tests only for built-in APIs
-	err               error // why there is no copy
+	emptied           []string // the files whose content the copy lacks
+	unknownAPIs       gap      // has no path if the chart tests only for built-in APIs
+	err               error    // why there is no copy
 }
 
 // addCharts renders the charts that are neither libraries nor dependencies, with their default values.
@@ -140,7 +141,7 @@ func (c *chart) copy(dir, to string, parents []string) error {
 		return errors.New("the chart depends on itself")
 	}
 	declarations := []string{"Chart.yaml", "requirements.yaml"}
-	err := cmp.Or(linkEntries(dir, to, append(declarations, "charts", ".git")), linkEntries(filepath.Join(dir, "charts"), filepath.Join(to, "charts"), nil))
+	err := cmp.Or(c.linkEntries(dir, to, append(declarations, "charts", ".git")), c.linkEntries(filepath.Join(dir, "charts"), filepath.Join(to, "charts"), nil))
 	for _, file := range declarations {
 		if err != nil || !isFile(filepath.Join(dir, file)) {
 			continue
@@ -190,8 +191,9 @@ func (c *chart) provide(dependency *yaml.Node, dir, to string, parents []string)
 
 var archiveVersion = regexp.MustCompile(`^v?\d.*\.tgz$`)
 
-// linkEntries creates the directory to, with a symbolic link for each entry of dir, if dir exists.
-func linkEntries(dir, to string, except []string) error {
+// linkEntries creates the directory to, with a symbolic link for each entry of dir, if dir exists. An
+// encrypted template or an unreadable file would make helm fail, so it becomes an empty file.
+func (c *chart) linkEntries(dir, to string, except []string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
@@ -199,11 +201,39 @@ func linkEntries(dir, to string, except []string) error {
 	err = cmp.Or(err, os.MkdirAll(to, 0o700))
 	for _, entry := range entries {
 		// The comparison ignores case, as some file systems do.
-		if !slices.ContainsFunc(except, func(name string) bool { return strings.EqualFold(name, entry.Name()) }) {
-			err = cmp.Or(err, os.Symlink(filepath.Join(absolute(dir), entry.Name()), filepath.Join(to, entry.Name())))
+		if slices.ContainsFunc(except, func(name string) bool { return strings.EqualFold(name, entry.Name()) }) {
+			continue
+		}
+		source, link := filepath.Join(dir, entry.Name()), filepath.Join(to, entry.Name())
+		isTemplate := slices.Contains(elements(strings.TrimPrefix(link, c.copyDir)), "templates")
+		switch {
+		case isTemplate && entry.IsDir():
+			err = cmp.Or(err, c.linkEntries(source, link, nil))
+		case isTemplate && isEncrypted(source), entry.Name() != "values.yaml" && isUnreadable(source):
+			c.emptied = append(c.emptied, source)
+			err = cmp.Or(err, os.WriteFile(link, nil, 0o600))
+		default:
+			err = cmp.Or(err, os.Symlink(filepath.Join(absolute(dir), entry.Name()), link))
 		}
 	}
 	return err
+}
+
+func isEncrypted(name string) bool {
+	if !isFile(name) {
+		return false
+	}
+	data, _ := input.ReadFile(name, input.MaxDocument) // an unreadable file is no evidence
+	return input.IsCiphertext(data)
+}
+
+// isUnreadable reports whether a path is a dangling link, or a regular file that cannot be opened.
+func isUnreadable(name string) bool {
+	if !isFile(name) {
+		return isDanglingLink(name)
+	}
+	file, err := os.Open(name)
+	return err != nil || file.Close() != nil
 }
 
 func readMapping(file string) (*yaml.Node, error) {
@@ -290,6 +320,13 @@ func (r *repository) addChart(c *chart, data []byte) {
 	}
 	if c.unknownAPIs.path != "" {
 		p.gaps = append(p.gaps, c.unknownAPIs)
+	}
+	for _, name := range c.emptied {
+		g := gap{reason: "encrypted or unreadable files of charts", path: name}
+		if !namesSecret(name) {
+			g.podsIn, g.policiesIn = []string{c.release.Namespace}, []string{c.release.Namespace}
+		}
+		p.gaps = append(p.gaps, g)
 	}
 	if c.lacksDependencies {
 		p.gaps = append(p.gaps, gap{reason: "dependencies of charts (run helm dependency build DIR)", path: c.dir, podsIn: []string{c.release.Namespace}})
