@@ -53,6 +53,16 @@ type repositoryCase struct {
 	want  []string
 }
 
+func overlaysWithDevClient() map[string]string {
+	onlyWebToAPI := strings.NewReplacer("podSelector: {}}]", "podSelector: {matchLabels: {app: web}}}]", "podSelector: {},", "podSelector: {matchLabels: {app: api}},")
+	return map[string]string{
+		"base/kustomization.yaml": "resources: [apps.yaml, api.yaml]", "base/apps.yaml": shopApps, "base/api.yaml": onlyWebToAPI.Replace(shopAllow),
+		"prod/kustomization.yaml": "{namespace: prod, resources: [../base]}",
+		"dev/kustomization.yaml":  "{namespace: dev, resources: [../base, debug.yaml]}",
+		"dev/debug.yaml":          "{apiVersion: v1, kind: Pod, metadata: {name: debug, labels: {app: debug}}, spec: {containers: [{name: c, args: ['api:8080']}]}}",
+	}
+}
+
 func renderingCases() map[string]repositoryCase {
 	return map[string]repositoryCase{
 		"overlays": {map[string]string{
@@ -69,13 +79,9 @@ func renderingCases() map[string]repositoryCase {
 			"prod/kustomization.yaml":  "{namespace: prod, resources: [../base], patches: [{path: open.yaml}]}",
 			"prod/open.yaml":           "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, $patch: delete}",
 		}, 1, []string{"Fix: create this policy in stage,"}},
-		"a rule that only one overlay needs": {map[string]string{
-			"base/kustomization.yaml": "resources: [apps.yaml, api.yaml]", "base/apps.yaml": shopApps,
-			"base/api.yaml":           strings.NewReplacer("podSelector: {}}]", "podSelector: {matchLabels: {app: web}}}]", "podSelector: {},", "podSelector: {matchLabels: {app: api}},").Replace(shopAllow),
-			"prod/kustomization.yaml": "{namespace: prod, resources: [../base]}",
-			"dev/kustomization.yaml":  "{namespace: dev, resources: [../base, debug.yaml]}",
-			"dev/debug.yaml":          "{apiVersion: v1, kind: Pod, metadata: {name: debug, labels: {app: debug}}, spec: {containers: [{name: c, args: ['api:8080']}]}}",
-		}, 1, []string{"Fix: in a patch in dev, add to spec.ingress of NetworkPolicy dev/allow"}},
+		"a rule that only one overlay needs": {overlaysWithDevClient(), 1, []string{"Fix: in a patch in dev, add to spec.ingress of NetworkPolicy dev/allow"}},
+		"a rule that only one overlay of a cluster needs": {
+			withFile(overlaysWithDevClient(), "kustomization.yaml", "resources: [dev, prod]"), 1, []string{"Fix: in a patch in the current directory, add to"}},
 		"a policy that its kustomization does not list": {map[string]string{
 			"base/kustomization.yaml": "resources: [apps.yaml]", "base/apps.yaml": shopApps, "base/deny.yaml": shopDeny,
 		}, 1, []string{"Fix: create this policy, and apply it only together with NetworkPolicy deny", "no kustomization lists them: base/deny.yaml"}},
@@ -114,6 +120,8 @@ func renderingCases() map[string]repositoryCase {
 			"crds/a.yaml": `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: a}, spec: {versions: [{name: v1}, {name: v2}],
   conversion: {strategy: Webhook, webhook: {clientConfig: {service: {namespace: default, name: api, port: 8080}}}}}}`,
 		}, 1, []string{"crds/a.yaml:1: WebhookDenied", "create this policy in templates, under the same conditions"}},
+		"only an encrypted policy": {
+			map[string]string{"Chart.yaml": shopChart, "templates/all.yaml": shopApps, "templates/a.yaml": "\x00GITCRYPT\x00\x01"}, 2, []string{"No policy was checked"}},
 		"an encrypted template": {map[string]string{
 			"Chart.yaml": shopChart, "templates/all.yaml": shopApps + "---\n" + shopDeny, "templates/more/a.yaml": "\x00GITCRYPT\x00\x01",
 		}, 0, []string{"but 1 possible denial", "encrypted or unreadable files of charts: templates/more/a.yaml"}},

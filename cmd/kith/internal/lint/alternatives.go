@@ -32,7 +32,8 @@ type Merger struct {
 	policies  map[policy.Name]bool
 	workloads map[string]map[string]bool // the names, by namespace
 	open      map[string]Unisolated
-	clusters  map[string]int // the number of alternatives with each file
+	clusters  map[string]int   // the number of alternatives with each file
+	copies    map[position]int // the number of policies that all alternatives make from each manifest
 }
 
 // sharedFinding is a finding with the names of all alternatives that have it.
@@ -56,7 +57,7 @@ func (m *Merger) Add(a Alternative) {
 	if m.indexes == nil {
 		m.indexes, m.clusters = map[findingKey]int{}, map[string]int{}
 		m.policies, m.open = map[policy.Name]bool{}, map[string]Unisolated{}
-		m.workloads = map[string]map[string]bool{}
+		m.workloads, m.copies = map[string]map[string]bool{}, map[position]int{}
 	}
 	r := a.run()
 	occurrences := map[findingKey]int{}
@@ -76,6 +77,7 @@ func (m *Merger) Add(a Alternative) {
 	}
 	for _, p := range a.Input.Cluster.Policies {
 		m.policies[p.Key()] = true
+		m.copies[a.Input.Policies[p.Key()].Locate("").position()]++
 	}
 	m.addWorkloads(a.Input.Workloads, r.Unisolated)
 	// Alternatives share connections and findings, so a sum would count those twice. The report has the maximum.
@@ -196,11 +198,11 @@ func (m *Merger) Report() Report {
 	return r
 }
 
-// combine returns each edit once. An edit goes into a shared file only if all alternatives with that file need it, because
+// combine returns each edit once. An edit goes into a shared file only if all copies of the policy need it, because
 // a rule for one environment's clients would admit them to the others too.
 func (m *Merger) combine(all []Edit) (edits []Edit) {
 	for _, e := range all {
-		if e.Op != Create && len(where(all, e.isSame)) >= m.clusters[e.File] {
+		if e.Op != Create && len(where(all, e.isSame)) >= m.copies[e.source] {
 			e.Directory = ""
 		}
 		if !slices.ContainsFunc(edits, func(known Edit) bool { return known.isSame(e) && known.Directory == e.Directory }) {

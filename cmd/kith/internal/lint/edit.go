@@ -32,7 +32,17 @@ type Edit struct {
 	Directory string `json:"directory,omitempty"`
 	// Field is the changed field or list, in the notation of messages.
 	Field string `json:"-"`
+	// source is the manifest of the changed policy.
+	source position
 }
+
+// position is a line of a file. The overlays of one base make several objects from the manifest at one position.
+type position struct {
+	file string
+	line int
+}
+
+func (l Location) position() position { return position{l.File, l.Line} }
 
 // isSame reports whether two edits make the same change to one place in the source files.
 func (e Edit) isSame(other Edit) bool {
@@ -54,8 +64,9 @@ func (l *linter) edit(p policy.Policy, op, field string, value any) Edit {
 	if op == Add {
 		pointer += "/-"
 	}
-	e := Edit{Location: l.locate(p, field), Op: op, Path: pointer, Value: value, Field: field}
-	if dir := l.PolicyDirectories[p.Key()]; dir != path.Dir(e.File) {
+	e := Edit{Location: l.locate(p, field), Op: op, Path: pointer, Value: value, Field: field, source: l.locate(p, "").position()}
+	dir := l.PolicyDirectories[p.Key()]
+	if isOverlay := dir != path.Dir(e.File) && path.Base(dir) != "templates"; isOverlay {
 		e.Directory = dir // Merger removes it if all overlays need the edit
 	}
 	return e

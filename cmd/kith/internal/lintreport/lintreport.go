@@ -183,7 +183,7 @@ func body(f lint.Finding, prefix string, width int) string {
 			action, value = "replace "+target+" with", snippet(e.Value, 0)
 		}
 		if e.Op != lint.Create && e.Directory != "" {
-			action = "in a patch in " + e.Directory + ", " + action
+			action = "in a patch in " + directoryName(e.Directory) + ", " + action
 		}
 		item(label, action+":")
 		for line := range strings.Lines(value) {
@@ -206,12 +206,17 @@ func placeOf(e lint.Edit) string {
 	switch {
 	case e.Directory == "":
 		return together
-	case e.Directory == ".":
-		return " in the current directory" + together
 	case path.Base(e.Directory) == "templates":
 		return " in " + e.Directory + ", under the same conditions as NetworkPolicy " + e.IsolatedBy.Name
 	}
-	return " in " + e.Directory + together
+	return " in " + directoryName(e.Directory) + together
+}
+
+func directoryName(dir string) string {
+	if dir == "." {
+		return "the current directory"
+	}
+	return dir
 }
 
 // snippet returns a value as YAML. The outer levels have a line per entry, and the rest is in flow style.

@@ -323,7 +323,8 @@ func (r *repository) addChart(c *chart, data []byte) {
 	}
 	for _, name := range c.emptied {
 		g := gap{reason: "encrypted or unreadable files of charts", path: name}
-		if !namesSecret(name) {
+		if isTemplate := slices.Contains(elements(strings.TrimPrefix(name, c.dir)), "templates"); isTemplate && !namesSecret(name) {
+			g.isUnreadable = true
 			g.podsIn, g.policiesIn = []string{c.release.Namespace}, []string{c.release.Namespace}
 		}
 		p.gaps = append(p.gaps, g)

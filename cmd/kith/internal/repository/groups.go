@@ -132,8 +132,11 @@ func (r rivals) choose(candidates []*part, seed *part) []*part {
 // does not matter.
 func sharedNames(p, q *part) int {
 	isSeparator := func(c rune) bool { return c == filepath.Separator || strings.ContainsRune("-_.", c) }
-	names := strings.FieldsFunc(q.path, isSeparator)
-	return len(slices.DeleteFunc(strings.FieldsFunc(p.path, isSeparator), func(name string) bool { return !slices.Contains(names, name) }))
+	countCommon := func(a, b []string) int {
+		return len(slices.DeleteFunc(a, func(name string) bool { return !slices.Contains(b, name) }))
+	}
+	words := countCommon(strings.FieldsFunc(p.path, isSeparator), strings.FieldsFunc(q.path, isSeparator))
+	return words + countCommon(elements(p.path), elements(q.path)) // prod is closer to prod than to pre-prod
 }
 
 // findRivals compares the parts by their objects.

@@ -100,6 +100,10 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 			[]string{"app-dev.yaml: app/a/a=1", "app-prod.yaml: app/a/a=2", "net/dev.yaml: policy/a/x=1", "net/prod.yaml: policy/a/x=2"},
 			[]string{"app-dev.yaml net/dev.yaml app-prod.yaml? net/prod.yaml?", "app-prod.yaml net/prod.yaml app-dev.yaml? net/dev.yaml?"},
 		},
+		"an environment whose name contains another": {
+			[]string{"a/pre-prod: app/a/a=1", "a/prod: app/a/a=2", "net/pre-prod: policy/a/x", "net/prod: policy/a/y"},
+			[]string{"a/pre-prod net/pre-prod a/prod? net/prod?", "a/prod net/prod a/pre-prod? net/pre-prod?"},
+		},
 		"environments that nothing tells apart": {
 			[]string{"a/dev: app/a/a@a", "a/prod: app/a/a@a", "b/test: app/b/b@b", "b/live: app/b/b@b"},
 			[]string{"a/dev b/test? b/live?", "a/prod b/test? b/live?", "b/live a/dev? a/prod?", "b/test a/dev? a/prod?"},
