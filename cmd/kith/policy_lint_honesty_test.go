@@ -184,3 +184,18 @@ func TestLintKeepsTheNamespacesOfAPathThatFluxAppliesTwice(t *testing.T) {
 		}
 	}
 }
+
+func TestLintFindsThatOneEnvironmentLacksThePolicyOfAnother(t *testing.T) {
+	apps, closed := lintServer()+lintClient("http://api"), lintPolicy("closed", "podSelector: {}")
+	other, allow := strings.ReplaceAll(apps, "8080", "81"), lintAPIIngress("{}")
+	for name, files := range map[string]map[string]string{
+		"policies beside applications": {
+			"repo/apps/dev/a.yaml": apps, "repo/apps/prod/a.yaml": other, "repo/net/dev/p.yaml": closed + allow, "repo/net/prod/p.yaml": closed,
+		},
+		"whole copies": {"repo/dev/a.yaml": apps + closed + allow, "repo/prod/a.yaml": other + closed},
+	} {
+		if code, got := lintTree(t, files); code != 1 || !strings.Contains(got, "prod/a.yaml:") || strings.Contains(got, "possible denial") {
+			t.Errorf("%s: got exit code %d, want 1 and a finding in prod\n%s", name, code, got)
+		}
+	}
+}

@@ -18,6 +18,8 @@ type part struct {
 	gaps    []gap
 	// hasAssumedNamespace is set for a chart whose namespace the repository does not state.
 	hasAssumedNamespace bool
+	// pathNames has the names in the path, and the words of those names. groupParts sets it.
+	pathNames [2][]string
 }
 
 // group is a set of parts that can be in one cluster.
@@ -64,18 +66,22 @@ func (r rivals) hasRival(p *part, matches func(rival *part) bool) bool {
 
 // groupParts returns groups that together contain all parts.
 func groupParts(parts []*part) (groups []group) {
+	isSeparator := func(c rune) bool { return c == filepath.Separator || strings.ContainsRune("-_.", c) }
+	for _, p := range parts {
+		p.pathNames = [2][]string{elements(p.path), strings.FieldsFunc(p.path, isSeparator)}
+	}
 	r := findRivals(parts)
 	hasRivals := func(p *part) bool { return r[p] != nil }
 	seeds := where(parts, hasRivals)
 	if len(seeds) == 0 && len(parts) > 0 {
 		return []group{{name: parts[0].path, members: parts}}
 	}
-	// A large part goes first, because its path is a good name for a group.
-	slices.SortStableFunc(seeds, func(p, q *part) int { return len(q.subjects()) - len(p.subjects()) })
+	// A large application goes first, because its path is a good name for a group.
+	slices.SortStableFunc(seeds, func(p, q *part) int { return q.count(object.isWorkload) - p.count(object.isWorkload) })
 	var seen [][]*part
 	isCovered := map[*part]bool{}
 	for _, seed := range seeds {
-		fitting := where(parts, func(p *part) bool { return r.fits(p, seed) })
+		fitting := where(parts, func(p *part) bool { return r[seed][p] == compatible && !r.belongsToOtherCopy(p, seed) })
 		members := r.choose(fitting, seed)
 		if slices.ContainsFunc(seen, func(other []*part) bool { return slices.Equal(other, members) }) {
 			continue
@@ -88,8 +94,13 @@ func groupParts(parts []*part) (groups []group) {
 		for _, p := range members {
 			isMember[p], isCovered[p] = true, true
 		}
+		ownPolicies := where(members, func(p *part) bool { return r.hasPoliciesOnlyFor(p, seed) })
+		hasPolicyPart := slices.ContainsFunc(ownPolicies, func(p *part) bool { return p != seed })
 		isRuledOut := func(p *part) bool {
-			return r.hasRival(p, func(q *part) bool { return isMember[q] && r[p][q] == variants })
+			// A group may rely on the policies of another copy, or on those beside it, unless it has such policies itself.
+			isReplacedCopy := len(ownPolicies) > 0 && r[seed][p] >= repeating
+			isReplacedNeighbor := hasPolicyPart && r.belongsToOtherCopy(p, seed)
+			return isReplacedCopy || isReplacedNeighbor || r.hasRival(p, func(q *part) bool { return isMember[q] && r[p][q] == variants })
 		}
 		isOmitted := func(p *part) bool { return !isMember[p] && !r.hasRival(p, func(q *part) bool { return isMember[q] }) }
 		groups = append(groups, group{
@@ -107,11 +118,21 @@ func where(parts []*part, matches func(*part) bool) []*part {
 	return slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return !matches(p) })
 }
 
-// fits reports whether a part can be in the seed's cluster. A part whose path has more in common with another copy of
-// the seed, as policies/prod has with apps/prod, may be meant only for that copy.
-func (r rivals) fits(p, seed *part) bool {
-	isCloserCopy := func(q *part) bool { return r[seed][q] >= repeating && sharedNames(p, q) > sharedNames(p, seed) }
-	return r[seed][p] == compatible && !r.hasRival(seed, isCloserCopy)
+// belongsToOtherCopy reports whether a part is another copy of the seed, or has a path with more in common with such a
+// copy, as policies/prod has with apps/prod.
+func (r rivals) belongsToOtherCopy(p, seed *part) bool {
+	return r.hasRival(seed, func(q *part) bool { return r[seed][q] >= repeating && isCloser(p, q, seed) })
+}
+
+// hasPoliciesOnlyFor reports whether a part has policies, and is closer to the seed than to a copy of the seed.
+func (r rivals) hasPoliciesOnlyFor(p, seed *part) bool {
+	return p.count(object.isPolicy) > 0 && r.hasRival(seed, func(q *part) bool { return r[seed][q] >= repeating && isCloser(p, seed, q) })
+}
+
+func isCloser(p, to, than *part) bool { return p == to || sharedNames(p, to) > sharedNames(p, than) }
+
+func (p *part) count(matches func(object) bool) int {
+	return len(slices.DeleteFunc(slices.Clone(p.objects), func(o object) bool { return !matches(o) }))
 }
 
 // choose returns the candidates that are closer to the seed than their rivals. A part with objects in the seed's
@@ -128,15 +149,18 @@ func (r rivals) choose(candidates []*part, seed *part) []*part {
 	})
 }
 
-// sharedNames counts the names, and the words of names, that the paths of two parts have in common. What a name says
-// does not matter.
-func sharedNames(p, q *part) int {
-	isSeparator := func(c rune) bool { return c == filepath.Separator || strings.ContainsRune("-_.", c) }
-	countCommon := func(a, b []string) int {
-		return len(slices.DeleteFunc(a, func(name string) bool { return !slices.Contains(b, name) }))
+// sharedNames measures what the paths of two parts have in common. Whole names count first, and then their words, so that
+// prod is closer to prod than to pre-prod. What a name says does not matter.
+func sharedNames(p, q *part) (score int) {
+	const nameWeight = 1000
+	for i, weight := range []int{nameWeight, 1} {
+		for _, name := range p.pathNames[i] {
+			if slices.Contains(q.pathNames[i], name) {
+				score += weight
+			}
+		}
 	}
-	words := countCommon(strings.FieldsFunc(p.path, isSeparator), strings.FieldsFunc(q.path, isSeparator))
-	return words + countCommon(elements(p.path), elements(q.path)) // prod is closer to prod than to pre-prod
+	return score
 }
 
 // findRivals compares the parts by their objects.

@@ -90,19 +90,23 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 		},
 		"environments that only their directories tell apart": {
 			[]string{"a/dev: app/a/a@a", "a/prod: app/a/a@a", "infra/dev: policy/a/x=1", "infra/prod: policy/a/x=2"},
-			[]string{"a/dev infra/dev infra/prod?", "a/prod infra/prod infra/dev?"},
+			[]string{"a/dev infra/dev", "a/prod infra/prod"},
 		},
 		"environments with policies of other names": {
 			[]string{"a/dev: app/a/a=1", "a/prod: app/a/a=2", "net/dev: policy/a/x", "net/prod: policy/a/y"},
-			[]string{"a/dev net/dev a/prod? net/prod?", "a/prod net/prod a/dev? net/dev?"},
+			[]string{"a/dev net/dev", "a/prod net/prod"},
 		},
 		"environments in the names of files": {
 			[]string{"app-dev.yaml: app/a/a=1", "app-prod.yaml: app/a/a=2", "net/dev.yaml: policy/a/x=1", "net/prod.yaml: policy/a/x=2"},
-			[]string{"app-dev.yaml net/dev.yaml app-prod.yaml? net/prod.yaml?", "app-prod.yaml net/prod.yaml app-dev.yaml? net/dev.yaml?"},
+			[]string{"app-dev.yaml net/dev.yaml", "app-prod.yaml net/prod.yaml"},
 		},
 		"an environment whose name contains another": {
 			[]string{"a/pre-prod: app/a/a=1", "a/prod: app/a/a=2", "net/pre-prod: policy/a/x", "net/prod: policy/a/y"},
-			[]string{"a/pre-prod net/pre-prod a/prod? net/prod?", "a/prod net/prod a/pre-prod? net/pre-prod?"},
+			[]string{"a/pre-prod net/pre-prod", "a/prod net/prod"},
+		},
+		"policies that lie beside only one copy": {
+			[]string{"k8s/dev: app/a/a=1 policy/a/deny", "k8s/net: policy/a/allow", "prod: app/a/a=2 policy/a/deny"},
+			[]string{"k8s/dev k8s/net", "prod k8s/net?"},
 		},
 		"environments that nothing tells apart": {
 			[]string{"a/dev: app/a/a@a", "a/prod: app/a/a@a", "b/test: app/b/b@b", "b/live: app/b/b@b"},
@@ -110,7 +114,7 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 		},
 		"clusters": {
 			[]string{"c/x/flux: app/f/f", "c/x/net: policy/a/deny", "c/y/apps: app/a/web", "c/y/flux: app/f/f"},
-			[]string{"c/x/flux c/x/net c/y/apps? c/y/flux?", "c/y/apps c/y/flux c/x/flux? c/x/net?"},
+			[]string{"c/x/flux c/x/net", "c/y/apps c/y/flux c/x/flux? c/x/net?"},
 		},
 		"a disagreement that does not divide the directories": {
 			[]string{"apps/a: app/a/a policy/a/x=1", "platform/b: app/b/b policy/a/x=2", "platform/policies: policy/a/deny"},
@@ -118,11 +122,11 @@ func TestGroupsSeparateAlternativesAndJoinTheRest(t *testing.T) {
 		},
 		"a chart and plain manifests of one application": {
 			[]string{"helm/shop: app/a/web", "k8s/apps: app/a/web", "k8s/policies: policy/a/deny"},
-			[]string{"helm/shop k8s/apps? k8s/policies?", "k8s/apps k8s/policies helm/shop?"},
+			[]string{"helm/shop k8s/apps? k8s/policies?", "k8s/apps k8s/policies"},
 		},
 		"a copy of one workload": {
 			[]string{"k8s/apps: app/a/web app/a/api policy/a/allow", "k8s/canary: app/a/web", "k8s/policies: policy/a/deny"},
-			[]string{"k8s/apps k8s/policies k8s/canary?", "k8s/canary k8s/policies k8s/apps?"},
+			[]string{"k8s/apps k8s/policies", "k8s/canary k8s/policies k8s/apps?"},
 		},
 		"applications that share a policy": {
 			[]string{"a: app/a/a policy/a/deny", "b: app/a/b policy/a/deny"},
