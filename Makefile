@@ -80,7 +80,6 @@ lint: go ## Run vet, govulncheck and the checks of make precheck
 bench: go root ## Run the benchmarks (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -benchmem ./identity/... ./overlay/... ./policy/... ./cni/...
 	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./policy/internal/datapathtest ./cmd/kith-agent/internal/agent ./internal/nodefirewall/kernel
-	@go -C e2e test -run '^$$' -bench '$(BENCH)' -tags e2e -timeout 60m ./bench/...
 
 bench-instructions: go root ## Count the instructions of traffic between two nodes with Kith, flannel and kube-router, in QEMU (KERNEL=6.12 RUNS=5)
 	@go -C e2e run ./cmd/instructions -kernel $(KERNEL) -runs $(RUNS)

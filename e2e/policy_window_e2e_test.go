@@ -40,7 +40,7 @@ const (
 	revocationRounds = 2
 	windowNamespace  = "window"
 	// maxPropagationDelay is how long a change may take to be enforced on a busy machine. A flow that the change denies
-	// may pass for that long. The test logs the real delays, and BenchmarkPolicyToLive tracks them.
+	// may pass for that long. The test logs the real delays.
 	maxPropagationDelay = 2 * time.Second
 )
 
