@@ -2,8 +2,8 @@
 # do not pull a tag that they already have:
 #   version=v0.8.0-$(git rev-parse --short HEAD)
 #   docker build -f deploy/Dockerfile --build-arg VERSION=$version -t ghcr.io/kithnet/kith:$version .
-# The base image's digest is from https://github.com/docker-library/repo-info, repos/golang/remote/1.26.8.md.
-FROM docker.io/library/golang:1.26.8@sha256:9d2f36f06329b2a141b9db99ffa32765cf695ee57b813ca29e245e8670bcbfff AS build
+# The base image's digest is from https://github.com/docker-library/repo-info, repos/golang/remote/1.27.4.md.
+FROM docker.io/library/golang:1.27.4@sha256:08bcb99a38f85a265f9a93d1d3323e2440eec333380f3ea26ee0dec9264bb41c AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

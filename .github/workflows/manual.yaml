@@ -15,7 +15,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     # The Test workflow builds the site with Debian 12's packages, so this one covers those of Debian 13.
-    container: golang:1.26-trixie
+    container: golang:1.27-trixie
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5

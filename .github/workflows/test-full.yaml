@@ -22,7 +22,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - id: list
         shell: bash
@@ -34,7 +34,7 @@ jobs:
   programs:
     runs-on: ubuntu-24.04
     # This must be the image of test.yaml, because a program's cache key includes the Go version.
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     timeout-minutes: 90
     env:
       KITH_CACHE: /root/.cache/kith

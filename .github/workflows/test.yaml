@@ -19,7 +19,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests install Debian packages, and create namespaces, mounts and cgroups.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       # --init reaps the processes of stopped nodes. Docker would disable IPv6, which dual-stack clusters need.
       options: >-
         --privileged --cgroupns=host --init
@@ -69,9 +69,12 @@ jobs:
             build/logs
             **/testdata/fuzz
 
-  # The README allows every later Go. The first-run stage covers it in a full run.
-  newest-go:
+  # The README allows the Go of go.mod, and every later one. The first-run stage covers the newest in a full run.
+  other-go:
     if: ${{ !inputs.stage }}
+    strategy:
+      matrix:
+        go: ["1.26.8", stable]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -80,7 +83,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: ${{ matrix.go }}
           check-latest: true
           cache: false
       - run: make test STAGES="unit:quick lint:quick"

@@ -308,6 +308,26 @@ func TestImageChartAndDockerfileHaveSameVersion(t *testing.T) {
 	}
 }
 
+// TestReleasesAreBuiltWithTheGoThatTestsThem checks that an update of Go misses no workflow and not the Dockerfile.
+func TestReleasesAreBuiltWithTheGoThatTestsThem(t *testing.T) {
+	mention := regexp.MustCompile(`(?:golang:|go-version: ")(1\.\d+)`)
+	var want string
+	for _, name := range []string{".github/workflows/release.yaml", ".github/workflows/test-full.yaml", ".github/workflows/test.yaml", "deploy/Dockerfile"} {
+		mentions := mention.FindAllStringSubmatch(readFile(t, name), -1)
+		if len(mentions) == 0 {
+			t.Errorf("%s names no release of Go", name)
+		}
+		for _, m := range mentions {
+			if want == "" {
+				want = m[1]
+			}
+			if m[1] != want {
+				t.Errorf("%s: got Go %s, want %s as in the release workflow", name, m[1], want)
+			}
+		}
+	}
+}
+
 func TestClaimRejectionAndGossipDropCausesAreDocumented(t *testing.T) {
 	text := readFile(t, "docs/reference/gossip.md")
 	for _, cause := range slices.Concat(stringConstants(t, "overlay/claim", "Cause"), stringConstants(t, "overlay/gossip", "Cause")) {
