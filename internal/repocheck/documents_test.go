@@ -296,6 +296,22 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 	}
 }
 
+// TestK3sPageRepeatsTheTestedCommands checks the steps that docs/install/k3s.md prints in place against their
+// originals, which the release stage runs.
+func TestK3sPageRepeatsTheTestedCommands(t *testing.T) {
+	k3s := codeSnippets(readFile(t, "docs/install/k3s.md"))
+	for _, original := range []struct{ page, heading string }{
+		{"docs/install/README.md", "Get the CLI"},
+		{"docs/install/README.md", "Build the image"},
+		{"docs/install/images.md", "Copy to a directory"},
+	} {
+		commands := fencedBlock.FindStringSubmatch(pageSection(t, original.page, original.heading))
+		if commands == nil || !strings.Contains(k3s, commands[2]) {
+			t.Errorf("docs/install/k3s.md lacks the commands of %q in %s", original.heading, original.page)
+		}
+	}
+}
+
 func TestImageChartAndDockerfileHaveSameVersion(t *testing.T) {
 	m := regexp.MustCompile(`KithVersion = "(v[^"]+)"`).FindStringSubmatch(readFile(t, "e2e/artifacts/kith.go"))
 	if m == nil {
