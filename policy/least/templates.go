@@ -71,7 +71,8 @@ func selectsByKey(policies []policy.Policy, key string) bool {
 type siblingKey struct{ service, instance, release string }
 
 // labelsOfSiblings returns the labels that a StatefulSet shares with its siblings, by kind/name, if they can be one
-// workload. pods and policies are those of one namespace.
+// workload. Siblings stay separate if a policy selects only some of them, or if their shared labels also match other
+// pods, because one policy for all would then allow too much. pods and policies are those of one namespace.
 func (cs *clusterSnapshot) labelsOfSiblings(pods []identity.Pod, policies []policy.Policy) map[string]map[string]string {
 	namespace, groups, out := pods[0].Namespace, map[siblingKey][]identity.Pod{}, map[string]map[string]string{}
 	for target, t := range cs.templates {

@@ -279,7 +279,8 @@ func isVolatileLabel(key string) bool {
 		func(word string) bool { return strings.Contains(name, word) })
 }
 
-// namesRelease reports whether a label tells the releases of a blue-green or canary deployment apart.
+// namesRelease reports whether a label tells the releases of a blue-green or canary deployment apart. A selector
+// omits such a label, because the next release has another value.
 func namesRelease(key, value string) bool {
 	return slices.Contains([]string{"blue", "green", "canary", "stable"}, value) && !slices.Contains(applicationLabels(), key)
 }
