@@ -107,6 +107,9 @@ func (l *Lanes) selectQuietLanes(o peerView, now time.Time) (quiet [claim.Lanes]
 	// The node with the lower name requests the key and installs it last, so that node initiates. On a slow link,
 	// initiations from both nodes would keep canceling each other.
 	awaitsPeer := o.Name < l.self && c.awaitsHandshake(now)
-	quiet[preferred], quiet[1-preferred] = awaitsPeer || !l.preshared.isNegotiatedAndSaved(o, preferred), true
+	hasKey := l.preshared.isNegotiatedAndSaved(o, preferred)
+	idle := 1 - preferred
+	quiet[preferred] = awaitsPeer || !hasKey
+	quiet[idle] = true
 	return quiet
 }
