@@ -57,8 +57,8 @@ func NodeDependences(c policy.Cluster, ports []Port) (all []NodeDependence) {
 			}
 			a := admission{Cluster: c, port: port, pod: pod, podRange: slices.Clip(podRange)}
 			a.addPolicies()
-			if effect, family := a.effect(); effect != "" {
-				all = append(all, NodeDependence{port, pod, a.isolating, effect, len(a.deniedNodes(family)) > 0})
+			if found, family := a.firstDependence(); found != independent {
+				all = append(all, NodeDependence{port, pod, a.isolating, a.describe(found, family), len(a.deniedNodes(family)) > 0})
 				break
 			}
 		}
@@ -170,54 +170,88 @@ func (a *admission) outside(networks []netip.Prefix, like netip.Addr) *netipx.IP
 	return &b
 }
 
-// effect returns NodeDependence.Effect and its IP family, or "" if the receiving node does not matter.
-func (a *admission) effect() (string, netip.Addr) {
+// dependence is the reason why the receiving node matters.
+type dependence int
+
+const (
+	independent dependence = iota
+	// The nodes are unknown.
+	admitsSomeIPs
+	admitsOnlySourceRanges
+	// The nodes are known.
+	admitsNodesButNotAllClients
+	admitsSomeNodes
+	admitsOnlyClients
+)
+
+// firstDependence returns the dependence of the first IP family that has one, and that family.
+func (a *admission) firstDependence() (dependence, netip.Addr) {
 	families := a.port.Families
 	if len(families) == 0 {
 		families = []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}
 	}
 	for _, family := range families {
-		if who, outcome := a.effectIn(family); who != "" {
-			return fmt.Sprintf("admits %s to %d/%s over %s, and Service %s has externalTrafficPolicy: Cluster, so %s",
-				who, a.port.NumberOn(a.pod), a.port.Target.Protocol, phrase.Family(family), a.port.Name(), outcome), family
+		if found := a.dependenceIn(family); found != independent {
+			return found, family
 		}
 	}
-	return "", netip.Addr{}
+	return independent, netip.Addr{}
 }
 
 func (a *admission) deniedNodes(family netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(NodeSources(a.Nodes, family), setOf(&a.admitted).Contains)
 }
 
-func (a *admission) effectIn(family netip.Addr) (who, outcome string) {
+func (a *admission) dependenceIn(family netip.Addr) dependence {
 	admitted, nodes := setOf(&a.admitted), NodeSources(a.Nodes, family)
 	deniedNodes := a.deniedNodes(family)
 	clients := a.outside(a.port.Clients(family), family)
 	admitsClients := setOf(clients).Overlaps(admitted)
 	clients.RemoveSet(admitted)
 	deniesClients := len(setOf(clients).Ranges()) > 0
-	const onlyOwnNode = "a client passes only if the node that receives it runs the pod"
 	switch {
 	case len(a.Nodes) == 0:
 		networks := setOf(a.outside(admitted.Prefixes(), family)).Prefixes()
 		if len(networks) > 0 && deniesClients {
-			return "only some IPs", "the policy sees a client's IP only if the receiving node runs the pod, and otherwise that node's IP"
+			return admitsSomeIPs
 		}
 		others := a.outside(networks, family)
 		others.RemoveSet(setOf(a.outside(a.port.Clients(family), family)))
 		mayAdmitNodes := len(setOf(others).Ranges()) > 0 || slices.ContainsFunc(networks, hasPrivateIPs)
 		if admitsClients && !mayAdmitNodes {
-			return "only the Service's source ranges", onlyOwnNode
+			return admitsOnlySourceRanges
 		}
 	case len(nodes) == 0: // the cluster lacks this family
 	case len(deniedNodes) == 0:
 		if deniesClients {
-			return "the nodes, but not all outside clients,", "the other clients pass unless the node that receives them runs the pod"
+			return admitsNodesButNotAllClients
 		}
 	case len(deniedNodes) < len(nodes):
-		return "only some nodes", fmt.Sprintf("every client passes through those nodes, and none is forwarded by %s", deniedNodes[0])
+		return admitsSomeNodes
 	case admitsClients:
-		return "outside clients, but no node,", onlyOwnNode
+		return admitsOnlyClients
 	}
-	return "", ""
+	return independent
+}
+
+// describe returns the text of NodeDependence.Effect.
+func (a *admission) describe(d dependence, family netip.Addr) string {
+	const onlyOwnNode = "a client passes only if the node that receives it runs the pod"
+	var who, outcome string
+	switch d {
+	case independent:
+		return ""
+	case admitsSomeIPs:
+		who, outcome = "only some IPs", "the policy sees a client's IP only if the receiving node runs the pod, and otherwise that node's IP"
+	case admitsOnlySourceRanges:
+		who, outcome = "only the Service's source ranges", onlyOwnNode
+	case admitsNodesButNotAllClients:
+		who, outcome = "the nodes, but not all outside clients,", "the other clients pass unless the node that receives them runs the pod"
+	case admitsSomeNodes:
+		who, outcome = "only some nodes", fmt.Sprintf("every client passes through those nodes, and none is forwarded by %s", a.deniedNodes(family)[0])
+	case admitsOnlyClients:
+		who, outcome = "outside clients, but no node,", onlyOwnNode
+	}
+	return fmt.Sprintf("admits %s to %d/%s over %s, and Service %s has externalTrafficPolicy: Cluster, so %s",
+		who, a.port.NumberOn(a.pod), a.port.Target.Protocol, phrase.Family(family), a.port.Name(), outcome)
 }
