@@ -46,7 +46,8 @@ func (l *linter) checkAddress(client pod, a Address, advice string) {
 	if denied == nil {
 		return
 	}
-	f := Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in %s", a, a.Setting), Advice: advice, key: fmt.Sprint(client, a)}
+	f := Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in %s", a, a.Setting), Advice: advice}
+	f.key = addressKey{client.String(), a.String()}
 	if a.Object != client.workload.Object {
 		f.Message += " for " + client.String()
 	}
@@ -146,7 +147,7 @@ func (l *linter) dial(client pod, a Address) (denied []side, mayReach bool) {
 		return nil, true
 	}
 	if d.doubt == "" {
-		l.declare(a.Object, a.String(), declaredConnection{client, d.servers, d.ports})
+		l.declare(declaration{by: a.Object, host: a.String()}, declaredConnection{client, d.servers, d.ports})
 	} else if a.usage == dialed && len(d.ports) > 0 { // too doubtful for a finding, but it may need a wide rule
 		l.declared = append(l.declared, declaredConnection{client, d.servers, d.ports})
 	}

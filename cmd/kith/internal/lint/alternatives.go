@@ -2,7 +2,6 @@ package lint
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -105,7 +104,7 @@ func (a Alternative) run() Report {
 	r.PossibleDenials = append(r.PossibleDenials, r.Findings...) // withPossibleDenials removes the confirmed ones
 	r.Findings, r.Warnings = where(r.Findings, isConfirmed), where(r.Warnings, isConfirmed)
 	open := openInBoth(r.Unisolated, wider.Unisolated)
-	if fmt.Sprint(open) != fmt.Sprint(r.Unisolated) {
+	if !slices.EqualFunc(open, r.Unisolated, Unisolated.isSame) {
 		r.Unknown = append(r.Unknown, "workloads that only the policies of another alternative isolate: in "+a.Name)
 	}
 	r.Unisolated = open

@@ -2,8 +2,8 @@ package lint
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -106,7 +106,7 @@ func (l *linter) addUnknownBackend(text string, b Backend) {
 
 func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []policy.Port) {
 	for _, client := range append(l.knownClients(b), pod{cannotMatch: b.isForOtherClients}) {
-		l.declare(b.Object, fmt.Sprint(target, ports), declaredConnection{client, servers, ports})
+		l.declare(declaration{by: b.Object, target: target}, declaredConnection{client, servers, ports})
 	}
 	denied, isPossible := l.deniedAtKnownClients(b, servers, ports), false
 	if denied == nil {
@@ -122,11 +122,12 @@ func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []p
 	if b.IsLoadBalancer {
 		verb = "has type LoadBalancer and"
 	}
-	message := fmt.Sprintf("%s port %s", verb, cmp.Or(b.Port.Name, fmt.Sprint(b.Port.First)))
+	port := cmp.Or(b.Port.Name, strconv.Itoa(int(b.Port.First)))
+	message := verb + " port " + port
 	if target != b.Object {
 		message += " of " + target.String()
 	}
-	l.addDenial(Finding{Code: b.Code, Location: b.Location, Message: message, key: message, isPossible: isPossible}, denied, target)
+	l.addDenial(Finding{Code: b.Code, Location: b.Location, Message: message, key: backendKey{target, port}, isPossible: isPossible}, denied, target)
 }
 
 // deniedToAnyClient returns the servers' side of a connection if they admit no possible client of the backend.
@@ -156,11 +157,11 @@ func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port
 
 // isForOtherClients reports whether the pods of a scope have another job than that of a backend's client.
 func (b Backend) isForOtherClients(scope policy.Policy) bool {
-	text := fmt.Sprint(scope.Namespaces, scope.Subject)
 	_, exactPods := exactLabels(scope.Subject)
 	if _, exactNamespaces := exactLabels(scope.Namespaces); !exactPods || !exactNamespaces {
 		return false
 	}
+	text := scope.Namespaces.String() + " " + scope.Subject.String()
 	if b.Code == ScrapeDenied {
 		return strings.HasSuffix(b.Object.Kind, "Monitor") && controllerWords.occursIn(text) && !scraperWords.occursIn(text)
 	}

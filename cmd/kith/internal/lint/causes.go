@@ -12,25 +12,25 @@ import (
 const maxMerged = 20
 
 // causeOf identifies the cause of a denial: a server's closed port, or the egress policies that close a namespace or host.
-func causeOf(f Finding, denied []side) string {
+func causeOf(f Finding, denied []side) any {
 	s := denied[len(denied)-1]
 	if s.direction == policy.Ingress {
-		return fmt.Sprintln(f.Code, s.reason())
+		return ingressDenialKey{f.Code, s.reason()}
 	}
-	names := []policy.Name{s.decision().Policy}
+	names := []string{s.decision().Policy.String()}
 	for _, p := range s.isolating() {
-		names = append(names, p.Key())
+		names = append(names, p.Key().String())
 	}
-	return fmt.Sprintln(f.Code, names, f.Connection.To.Namespace, f.Connection.To.Host)
+	return egressDenialKey{f.Code, strings.Join(names, ","), f.Connection.To.Namespace, f.Connection.To.Host}
 }
 
 // mergeByCause adds the connection and the fix of each finding to the first finding with the same cause.
 func mergeByCause(found []Finding) []Finding {
-	merged, indexes := []Finding{}, map[string]int{}
+	merged, indexes := []Finding{}, map[any]int{}
 	others := map[int][]string{} // describes the added findings, by index in merged
 	for _, f := range found {
 		i, seen := indexes[f.cause]
-		if !seen || f.cause == "" || len(others[i]) == maxMerged {
+		if !seen || f.cause == nil || len(others[i]) == maxMerged {
 			indexes[f.cause], merged = len(merged), append(merged, f)
 			continue
 		}

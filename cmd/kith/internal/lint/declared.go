@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/kithnet/kith/policy"
@@ -14,15 +13,23 @@ type declaredConnection struct {
 	ports   []policy.Port
 }
 
+// declaration is an object's reference to a destination. Either host or target is set.
+type declaration struct {
+	by     Object
+	host   string // with its port, if the object names one
+	target Object // of a Backend, which counts once for each list of ports
+}
+
 // declare records that a connection is checked. An object that names one destination several times counts once.
-func (l *linter) declare(by Object, destination string, c declaredConnection) {
+func (l *linter) declare(d declaration, c declaredConnection) {
 	if len(c.servers) == 0 || len(c.ports) == 0 {
 		return
 	}
 	l.declared = append(l.declared, c)
-	key := fmt.Sprint(by, " ", destination)
-	if isInScope := l.Only == "" || by.Namespace == l.Only || c.servers[0].Namespace == l.Only; isInScope && !l.counted[key] {
-		l.counted[key] = true
+	isInScope := l.Only == "" || d.by.Namespace == l.Only || c.servers[0].Namespace == l.Only
+	isSame := func(ports []policy.Port) bool { return d.host != "" || slices.Equal(ports, c.ports) }
+	if isInScope && !slices.ContainsFunc(l.counted[d], isSame) {
+		l.counted[d] = append(l.counted[d], c.ports)
 		l.report.Connections++
 	}
 }

@@ -22,7 +22,7 @@ func (l *linter) checkDNS() {
 		for _, client := range l.possible(p) {
 			s := side{policy.Egress, client, server, port}
 			if !client.isStandIn() {
-				l.declare(client.workload.Object, "DNS", declaredConnection{client, []pod{server}, []policy.Port{port}})
+				l.declare(declaration{by: client.workload.Object, host: "DNS"}, declaredConnection{client, []pod{server}, []policy.Port{port}})
 			}
 			if client.isSame(server) || !l.denies(s) || s.decision().Policy.Name != "" || l.hasOtherResolver(s) {
 				continue

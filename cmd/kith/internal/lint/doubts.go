@@ -46,7 +46,7 @@ func withPossibleDenials(r Report, in Input) Report {
 // findingSubject is what a finding is about: a connection, or else a code at a location. Two runs on different inputs
 // may explain the same subject differently.
 type findingSubject struct {
-	connection string
+	connection connectionKey
 	code       Code
 	location   Location
 }

@@ -32,7 +32,7 @@ func (l *linter) checkDatabase(db Database) {
 		return name != "" && appName(db.Labels) == "" && !postgresWords.occursIn(name) && name != db.Object.Name
 	}
 	server, ports := l.apiServer()
-	l.declare(db.Object, apiServerName, declaredConnection{instance, []pod{server}, ports})
+	l.declare(declaration{by: db.Object, host: apiServerName}, declaredConnection{instance, []pod{server}, ports})
 	if denied := l.deniedSides(instance, []pod{server}, ports); denied != nil {
 		l.addDenial(Finding{Code: APIServerDenied, Location: db.Location, Message: "has instances that call the API server"}, denied)
 	}

@@ -121,7 +121,7 @@ func (l *linter) checkAPIServer() {
 			if !hasRole || client.workload.Finished || l.WithoutToken[account] && !client.workload.MountsToken {
 				continue
 			}
-			l.declare(client.workload.Object, apiServerName, declaredConnection{client, []pod{server}, ports})
+			l.declare(declaration{by: client.workload.Object, host: apiServerName}, declaredConnection{client, []pod{server}, ports})
 			users := where(l.pods[namespace], func(p pod) bool { return p.workload.ServiceAccount == account.Name })
 			if !slices.ContainsFunc(users, mayReach) {
 				message := "has a role on the API server through ServiceAccount " + account.Name

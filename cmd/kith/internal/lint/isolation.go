@@ -17,6 +17,11 @@ type Unisolated struct {
 	HostNetwork []string `json:"hostNetwork,omitempty"`
 }
 
+func (u Unisolated) isSame(v Unisolated) bool {
+	return u.Namespace == v.Namespace && u.Workloads == v.Workloads &&
+		slices.Equal(u.Ingress, v.Ingress) && slices.Equal(u.Egress, v.Egress) && slices.Equal(u.HostNetwork, v.HostNetwork)
+}
+
 // summarizeIsolation counts the workloads, and lists those that are open.
 func (l *linter) summarizeIsolation() {
 	for _, namespace := range l.names {

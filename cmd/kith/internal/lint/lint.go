@@ -16,7 +16,6 @@ package lint
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -69,9 +68,10 @@ type Finding struct {
 	// Alternatives names those that have the finding, unless all alternatives with its file do.
 	Alternatives []string `json:"alternatives,omitempty"`
 	// key tells the findings of one code and object apart. It does not depend on lines or on the order of rules.
-	key string
-	// cause, if set, is equal for the findings that are reported as one.
-	cause string
+	// It is nil, a string or a struct of keys.go.
+	key any
+	// cause, if set, is equal for the findings that are reported as one. It is a struct of keys.go.
+	cause any
 	// policies together cause a warning.
 	policies []policy.Name
 	// isPossible means that an object outside the input may allow the connection.
@@ -85,16 +85,6 @@ type Connection struct {
 	Protocol string   `json:"protocol"`
 	Port     uint16   `json:"port,omitempty"` // the pod's port; 0 if it is unknown
 	DeniedAt []string `json:"deniedAt"`       // egress, ingress or both
-}
-
-// key identifies a connection. It omits a workload's labels, which may change with each release.
-func (c Connection) key() string {
-	for _, e := range []*Endpoint{&c.From, &c.To} {
-		if e.Name != "" {
-			e.Labels = nil
-		}
-	}
-	return fmt.Sprint(c)
 }
 
 // Endpoint is one end of a Connection. It has no kind or name if the input lacks its pods, and is empty for any client.
@@ -120,13 +110,13 @@ type linter struct {
 	newRules      map[string][]policy.Policy // the same for the fixes that add a rule
 	lacksPods     map[string]bool            // set if a policy refers to pods that may exist outside the input
 	unchecked     map[string][]string        // the names of other unknown things, by the text that introduces them
-	reported      map[string]bool            // by Connection.key
+	reported      map[connectionKey]bool
 	declared      []declaredConnection
-	counted       map[string]bool    // the declared connections, by object and destination
-	hasProxy      map[*Workload]bool // caches usesProxy
-	hasMonitors   bool               // the input has a ServiceMonitor or a PodMonitor
-	addOns        []pod              // the ingress controllers and scrapers
-	hasScraper    bool               // the input has a monitor, or a namespace for monitoring
+	counted       map[declaration][][]policy.Port // the ports of each counted connection
+	hasProxy      map[*Workload]bool              // caches usesProxy
+	hasMonitors   bool                            // the input has a ServiceMonitor or a PodMonitor
+	addOns        []pod                           // the ingress controllers and scrapers
+	hasScraper    bool                            // the input has a monitor, or a namespace for monitoring
 
 	missingServices map[Object]bool // caches findMissingServices
 }
@@ -201,7 +191,7 @@ func Introduced(before, after Input) []Finding {
 		return nil
 	}
 	// The connection identifies a finding whose object was renamed, as kustomize does with each changed ConfigMap.
-	old, wasDenied := newLinter(before).findDenials(), map[string]bool{}
+	old, wasDenied := newLinter(before).findDenials(), map[connectionKey]bool{}
 	for _, f := range old {
 		if f.Code == AddressDenied {
 			wasDenied[f.Connection.key()] = true
@@ -221,8 +211,8 @@ func newLinter(in Input) *linter {
 		Input: in, report: Report{Findings: []Finding{}, Policies: len(in.Cluster.Policies)},
 		namespaces: map[string]identity.Namespace{}, pods: map[string][]pod{}, services: map[string][]service{},
 		policies: map[string][]policy.Policy{}, fixes: map[string][]policy.Policy{}, lacksPods: map[string]bool{}, unchecked: map[string][]string{},
-		servicesByPod: map[*Workload][]service{}, reported: map[string]bool{}, counted: map[string]bool{}, hasProxy: map[*Workload]bool{},
-		newRules: map[string][]policy.Policy{},
+		servicesByPod: map[*Workload][]service{}, reported: map[connectionKey]bool{}, hasProxy: map[*Workload]bool{},
+		newRules: map[string][]policy.Policy{}, counted: map[declaration][][]policy.Port{},
 	}
 	l.report.UncheckedPolicies = in.OtherPluginPolicies + len(in.Cluster.Audited)
 	names := map[string]bool{}

@@ -29,7 +29,7 @@ func (l *linter) checkSplitPeers(p policy.Policy) {
 				continue
 			}
 			l.add(Finding{
-				Code: SplitPeer, Location: l.locate(p, r.peerField(i)), key: fmt.Sprint(r.direction, peer.Pods),
+				Code: SplitPeer, Location: l.locate(p, r.peerField(i)), key: rulePeerKey{direction: r.direction, pods: keyOfSelector(peer.Pods)},
 				Message: fmt.Sprintf("has the podSelector %s as a peer of its own, so the namespaceSelector beside it allows all pods; %s", peer.Pods, evidence),
 				Advice:  "remove the dash between the two selectors if one pod must match both",
 			})

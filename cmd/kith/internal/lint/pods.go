@@ -125,6 +125,12 @@ func withRequired(known labels.Set, s labels.Selector) labels.Set {
 	return all
 }
 
+// requiredValues returns the label values that s requires, sorted and separated by spaces. The result is empty both
+// for no requirement and for one that asks only for a key.
+func requiredValues(s labels.Selector) string {
+	return strings.Join(slices.Sorted(maps.Values(withRequired(nil, s))), " ")
+}
+
 // exactLabels returns the labels that s requires, and whether it requires nothing else.
 func exactLabels(s labels.Selector) (labels.Set, bool) {
 	all := withRequired(nil, s)

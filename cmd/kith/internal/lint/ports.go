@@ -45,7 +45,7 @@ func (l *linter) checkPorts(p policy.Policy) {
 // because a container can listen on undeclared ports.
 func (l *linter) checkUnservedPort(r rule, i int, clients, servers []pod) {
 	port, field := r.Ports[i], fmt.Sprintf("%s.ports[%d]", r.field, i)
-	f := Finding{Code: ServicePortInRule, Location: l.locate(r.policy, field), key: fmt.Sprint(r.direction, port)}
+	f := Finding{Code: ServicePortInRule, Location: l.locate(r.policy, field), key: rulePortKey{r.direction, port}}
 	if port.Name != "" {
 		f.Code = UnknownPortName
 		f.Message = fmt.Sprintf("allows the %s port %q, but %s has no container port of that name", port.Protocol, port.Name, servers[0])

@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/kithnet/kith/internal/frontend"
@@ -30,7 +29,7 @@ func (l *linter) checkReceivingNodes() {
 		}
 		l.add(Finding{
 			Code: DependsOnNode, Location: l.Policies[d.Policies[0]].Locate("spec.ingress"), Message: d.Effect, Advice: d.Remedy(),
-			key: fmt.Sprint(d.Service, d.Target), policies: d.Policies,
+			key: frontendKey{d.Service, d.Target}, policies: d.Policies,
 		}, Object{"Service", d.Namespace, d.Service})
 	}
 }

@@ -53,7 +53,8 @@ func (l *linter) checkOtherEnds(p policy.Policy) {
 			}
 			if s, ok := l.deniedAtOtherEnd(r, subjects, l.meantPeers(r, peer)); ok && !l.mayBeUnused(s) {
 				l.addDenial(Finding{
-					Code: OneSidedRule, Location: l.locate(p, r.peerField(i)), key: fmt.Sprint(r.direction, peer.Namespaces, peer.Pods),
+					Code: OneSidedRule, Location: l.locate(p, r.peerField(i)),
+					key:     rulePeerKey{r.direction, keyOfSelector(peer.Namespaces), keyOfSelector(peer.Pods)},
 					Message: fmt.Sprintf("allows %s %s %s", r.direction, peersField(r.direction), s.subject),
 				}, []side{s})
 			}

@@ -48,11 +48,16 @@ func (l *linter) checkSelectors(p policy.Policy) {
 
 // hasAlternative reports whether a peer that matches nothing is another spelling of a peer of the rule that matches.
 func (l *linter) hasAlternative(r rule, peer policy.Peer) bool {
-	values := func(s labels.Selector) string { return fmt.Sprint(slices.Sorted(maps.Values(withRequired(nil, s)))) }
 	return slices.ContainsFunc(r.Peers, func(other policy.Peer) bool {
-		isAlike := values(other.Namespaces) == values(peer.Namespaces) && values(other.Pods) == values(peer.Pods)
-		return isAlike && fmt.Sprint(other) != fmt.Sprint(peer) && len(l.possible(scopeOf(r.policy, other))) > 0
+		isAlike := requiredValues(other.Namespaces) == requiredValues(peer.Namespaces) && requiredValues(other.Pods) == requiredValues(peer.Pods)
+		return isAlike && !isSamePodPeer(other, peer) && len(l.possible(scopeOf(r.policy, other))) > 0
 	})
+}
+
+// isSamePodPeer reports whether two peers select pods, and do so with the same selectors.
+func isSamePodPeer(a, b policy.Peer) bool {
+	hasSameNamespaces := a.OwnNamespace == b.OwnNamespace && keyOfSelector(a.Namespaces) == keyOfSelector(b.Namespaces)
+	return a.OfPods() && b.OfPods() && hasSameNamespaces && keyOfSelector(a.Pods) == keyOfSelector(b.Pods)
 }
 
 // checkCopiedLabels finds a peer for DNS servers, an ingress controller or the pods of another namespace that also requires
@@ -77,11 +82,12 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 	if !isForAddOn && !(isForOtherNamespace && slices.ContainsFunc(l.selected(scopeOf(p, corrected)), isMeant)) {
 		return nil
 	}
-	message := fmt.Sprintf("selects %s only together with the policy's own labels", meant)
+	key := copiedLabelsKey{p.Namespace, meant.String()}
 	l.add(Finding{
-		Code: SelectorMatchesNone, Location: l.locate(p, field), Message: message, key: message, cause: p.Namespace + message,
-		Edits:  []Edit{l.edit(p, Replace, field, selectorFields(meant))},
-		Advice: "if a kustomization adds those labels, use labels with includeTemplates there, instead of commonLabels or includeSelectors",
+		Code: SelectorMatchesNone, Location: l.locate(p, field), key: key, cause: key,
+		Message: fmt.Sprintf("selects %s only together with the policy's own labels", meant),
+		Edits:   []Edit{l.edit(p, Replace, field, selectorFields(meant))},
+		Advice:  "if a kustomization adds those labels, use labels with includeTemplates there, instead of commonLabels or includeSelectors",
 	})
 	return meant.AsSelector()
 }
@@ -118,10 +124,10 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound 
 		return nil
 	}
 	f := Finding{
-		Code: SelectorMatchesNone, Location: l.locate(p, field), key: fmt.Sprint(namespace, scope.Subject),
+		Code: SelectorMatchesNone, Location: l.locate(p, field), key: unmatchedSelectorKey{namespace, scope.Subject.String()},
 		Message: fmt.Sprintf("selects %s, which matches no pod in namespace %s", scope.Subject, namespace),
 	}
-	f.cause = f.Message
+	f.cause = f.key
 	fitOf := func(candidate pod) fit { return l.fitOf(candidate, wanted, inbound) }
 	similar := where(l.pods[namespace], func(candidate pod) bool {
 		return exact && corrected(wanted, candidate.Labels) != nil && fitOf(candidate) != contradicted

@@ -2,7 +2,6 @@ package lint
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -51,7 +50,7 @@ func (l *linter) maySelectMissingPods(p policy.Policy) bool {
 // openServers returns the open workloads of p's namespace that serve a port of an ingress rule and are none of its
 // clients. It prefers those whose name p mentions, and requires that for a rule without ports.
 func (l *linter) openServers(p policy.Policy) []pod {
-	text := " " + settingWords(fmt.Sprint(p.Name, " ", slices.Sorted(maps.Values(withRequired(nil, p.Subject))))) + " "
+	text := " " + settingWords(p.Name+" "+requiredValues(p.Subject)) + " "
 	isMentioned := func(server pod) bool {
 		return strings.Contains(text, " "+settingWords(server.workload.Object.Name)+" ")
 	}

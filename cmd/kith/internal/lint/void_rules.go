@@ -57,7 +57,7 @@ func (l *linter) checkVoidDeny(p policy.Policy, d policy.Direction, subjects []p
 			if r.direction == d && allowsEverything(r.Rule) && !l.isNeeded(r, policy.Rule{}, subjects) {
 				owner := l.locate(other, "").Object
 				l.add(Finding{
-					Code: VoidRule, Location: l.locate(p, "spec.podSelector"), cause: fmt.Sprint(VoidRule, owner, r.field),
+					Code: VoidRule, Location: l.locate(p, "spec.podSelector"), cause: widerRuleKey{owner, r.field},
 					Message: fmt.Sprintf("denies no %s, because %s of %s allows everything", d, r.field, owner), Advice: narrowAdvice,
 				}, owner)
 				return
@@ -95,7 +95,7 @@ func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 		}
 		owner := l.locate(wider.policy, "").Object
 		l.add(Finding{
-			Code: VoidRule, Location: l.locate(r.policy, r.peerField(i)), cause: fmt.Sprint(VoidRule, owner, wider.field),
+			Code: VoidRule, Location: l.locate(r.policy, r.peerField(i)), cause: widerRuleKey{owner, wider.field},
 			Message: fmt.Sprintf("restricts nothing with %s, because %s of %s allows %s", r.peerField(i), wider.field, owner, text),
 			Advice:  narrowAdvice,
 		}, owner)
