@@ -1,7 +1,7 @@
 // Package software recognizes ingress controllers, metrics scrapers and Konnectivity by the labels of their pods.
 //
 // No API object links a route or a monitor to the pods that act on it, so these tables are guesses. They hold the labels
-// that each program's own chart or operator sets, and they match whole words.
+// that each program's own chart or operator sets, and the words that only suggest a program. Both match whole words.
 package software
 
 import (
@@ -9,25 +9,67 @@ import (
 	"strings"
 )
 
-// controllerClasses maps the application name of a proxy that serves routes to a word in the names of its classes.
-func controllerClasses() [][2]string {
-	return [][2]string{
-		{"traefik", "traefik"}, {"ingress-nginx", "nginx"}, {"nginx-ingress", "nginx"}, {"nginx-ingress-controller", "nginx"},
-		{"haproxy-ingress", "haproxy"}, {"kubernetes-ingress", "haproxy"}, {"kong", "kong"}, {"apisix", "apisix"},
-		{"istio-ingressgateway", "istio"}, {"istio-ingress", "istio"},
+// program is an ingress controller or a scraper, or a group of words that suggest one.
+type program struct {
+	// applications are the values of the name label that identify the program's pods.
+	applications []string
+	// words only suggest the program, in any name or label. Each is a regular expression for whole words in lower case,
+	// in which a leading * matches any prefix.
+	words []string
+	// hasOneJob means that a pod with one of the words does nothing else. An nginx pod, for example, may be a web server.
+	hasOneJob bool
+
+	class       string // a word in the names of an ingress controller's classes
+	dialsPodIPs bool   // the ingress controller needs no DNS
+	isCollector bool   // the scraper scrapes metrics only if it is configured to
+}
+
+var ingressControllers = []program{
+	{class: "traefik", applications: []string{"traefik"}, words: []string{"traefik"}, hasOneJob: true, dialsPodIPs: true},
+	{class: "nginx", applications: []string{"ingress-nginx", "nginx-ingress", "nginx-ingress-controller"}, words: []string{"*nginx"}, dialsPodIPs: true},
+	{class: "haproxy", applications: []string{"haproxy-ingress", "kubernetes-ingress"}, dialsPodIPs: true},
+	{class: "kong", applications: []string{"kong"}, words: []string{"kong"}},
+	{class: "apisix", applications: []string{"apisix"}, words: []string{"apisix"}},
+	{class: "istio", applications: []string{"istio-ingressgateway", "istio-ingress"}, words: []string{"istio"}},
+	{words: []string{"ingress", "ingresscontroller", "ingressgateway"}, hasOneJob: true},
+	{words: []string{"*gateway", "*proxy", "envoy", "*contour", "caddy", "cloudflared?", "tailscale", "kube system"}},
+}
+
+var scrapers = []program{
+	{applications: []string{"prometheus", "prometheus-agent"}, words: []string{"*prometheus"}, hasOneJob: true},
+	{applications: []string{"vmagent"}, words: []string{"victoria", "victoriametrics"}},
+	{applications: []string{"alloy", "alloy-metrics", "grafana-agent"}, words: []string{"alloy"}, isCollector: true},
+	{applications: []string{"opentelemetry-collector"}, words: []string{"otel", "otelcol"}, isCollector: true},
+	{applications: []string{"telegraf"}, words: []string{"telegraf"}, isCollector: true},
+	{words: []string{"monitoring", "observability"}, hasOneJob: true},
+	{words: []string{"prom", "promxy", "monitor", "observe", "scrape", "scraper", "*collector", "*agent", "datadog"}},
+}
+
+// Words holds the patterns for the names and labels that suggest a job. A leading * matches any prefix.
+type Words struct {
+	Possible  []string // the pod may have the job
+	Dedicated []string // the pod has no other job; a subset of Possible
+}
+
+// IngressControllerWords returns the words that suggest a proxy for routes.
+func IngressControllerWords() Words { return wordsOf(ingressControllers) }
+
+// ScraperWords returns the words that suggest a scraper of metrics.
+func ScraperWords() Words { return wordsOf(scrapers) }
+
+func wordsOf(programs []program) (all Words) {
+	for _, p := range programs {
+		all.Possible = append(all.Possible, p.words...)
+		if p.hasOneJob {
+			all.Dedicated = append(all.Dedicated, p.words...)
+		}
 	}
+	return all
 }
 
 // gatewayLabels returns the labels that have the name of a Gateway on the pods that were created for it.
 func gatewayLabels() []string {
 	return []string{"gateway.networking.k8s.io/gateway-name", "gateway.envoyproxy.io/owning-gateway-name"}
-}
-
-func scraperNames() []string { return []string{"prometheus", "prometheus-agent", "vmagent"} }
-
-// collectorNames returns the programs that scrape metrics only if they are configured to.
-func collectorNames() []string {
-	return []string{"alloy", "alloy-metrics", "grafana-agent", "opentelemetry-collector", "telegraf"}
 }
 
 // auxiliaryComponents returns the components that share the application name of a controller or a scraper.
@@ -64,8 +106,9 @@ func ServesClass(labels map[string]string, class string) bool {
 			return class == "" || class == gateway
 		}
 	}
-	return slices.ContainsFunc(controllerClasses(), func(entry [2]string) bool {
-		return isApplication(labels, entry[0]) && (class == "" || HasWord(class, entry[1]))
+	return slices.ContainsFunc(ingressControllers, func(p program) bool {
+		hasClass := class == "" || HasWord(class, p.class)
+		return hasClass && isApplication(labels, p.applications...)
 	})
 }
 
@@ -73,11 +116,13 @@ func ServesClass(labels map[string]string, class string) bool {
 func IsIngressController(labels map[string]string) bool { return ServesClass(labels, "") }
 
 // IsScraper reports whether a pod's main job is to scrape metrics.
-func IsScraper(labels map[string]string) bool { return isApplication(labels, scraperNames()...) }
+func IsScraper(labels map[string]string) bool {
+	return slices.ContainsFunc(scrapers, func(p program) bool { return !p.isCollector && isApplication(labels, p.applications...) })
+}
 
 // MayScrape reports whether a pod is a scraper, or a collector that can be configured as one.
 func MayScrape(labels map[string]string) bool {
-	return IsScraper(labels) || isApplication(labels, collectorNames()...)
+	return slices.ContainsFunc(scrapers, func(p program) bool { return isApplication(labels, p.applications...) })
 }
 
 // IsKonnectivityAgent reports whether a pod can relay the API server's connections into the cluster. The agents in
@@ -89,5 +134,5 @@ func IsKonnectivityAgent(namespace string, labels map[string]string) bool {
 // DialsPodIPs reports whether a pod gets its servers' IPs from the API server, and so needs no DNS to reach them. The
 // other proxies find their control plane or database by name.
 func DialsPodIPs(labels map[string]string) bool {
-	return IsScraper(labels) || slices.ContainsFunc([]string{"traefik", "nginx", "haproxy"}, func(class string) bool { return ServesClass(labels, class) })
+	return IsScraper(labels) || slices.ContainsFunc(ingressControllers, func(p program) bool { return p.dialsPodIPs && ServesClass(labels, p.class) })
 }

@@ -6,10 +6,12 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/internal/software"
 )
 
 // This file has what lint assumes about particular software. No API object states these facts, so each is a guess.
-// Package software has the labels of ingress controllers and scrapers, which `kith policy suggest` also uses.
+// Package software has the lists of ingress controllers and scrapers, which `kith policy suggest` also uses.
 
 // wordList matches the whole words of a text, such as "proxy" in oauth2-proxy or HTTPProxy. A leading * matches any
 // prefix, so *proxy also matches haproxy.
@@ -23,11 +25,9 @@ func (w wordList) occursIn(text string) bool { return w.pattern.MatchString(sett
 
 // The words in the names and labels of pods that may be the client of a Backend.
 var (
-	proxyWords = newWordList("ingress", "ingresscontroller", "*gateway", "*proxy", "traefik", "*nginx", "envoy", "istio", "*contour", "kong", "apisix",
-		"caddy", "cloudflared?", "tailscale", "kube system")
+	proxyWords    = newWordList(software.IngressControllerWords().Possible...)
 	apiProxyWords = newWordList("konnectivity", "kube system")
-	scraperWords  = newWordList("prom", "promxy", "*prometheus", "monitor", "monitoring", "observe", "observability", "scrape", "scraper", "alloy", "otel", "otelcol",
-		"*collector", "telegraf", "datadog", "*agent", "victoria", "victoriametrics")
+	scraperWords  = newWordList(software.ScraperWords().Possible...)
 )
 
 // Istio's gateways have the label key "istio", but the keys of every sidecar contain that word too.
@@ -38,8 +38,8 @@ var (
 
 // The words in the names and labels of pods that have only one job.
 var (
-	monitoringWords   = newWordList("*prometheus", "monitoring", "observability")
-	controllerWords   = newWordList("ingress", "ingresscontroller", "ingressgateway", "traefik")
+	monitoringWords   = newWordList(software.ScraperWords().Dedicated...)
+	controllerWords   = newWordList(software.IngressControllerWords().Dedicated...)
 	ingressNginxWords = newWordList("ingress nginx")
 	resolverWords     = newWordList("*dns", "dnsmasq", "dnscrypt", "dnsdist")
 	postgresWords     = newWordList("*postgres", "*postgresql")
