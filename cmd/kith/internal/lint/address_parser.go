@@ -29,7 +29,9 @@ type Address struct {
 
 // mayUse reports whether the address's scheme admits a protocol.
 func (a Address) mayUse(protocol identity.Protocol) bool {
-	return (!a.isTCP || protocol == identity.TCP) && (!a.isUDP || protocol == identity.UDP)
+	requiresTCPInstead := a.isTCP && protocol != identity.TCP
+	requiresUDPInstead := a.isUDP && protocol != identity.UDP
+	return !requiresTCPInstead && !requiresUDPInstead
 }
 
 // ports returns the ports that the address may have, the most likely one first.
@@ -133,10 +135,17 @@ func parseLine(setting, line string, u usage) (all []Address) {
 			previous = word
 		}
 	}
-	if len(all) == 0 && u < passive && (placeholderInURL.MatchString(line) || hostSetting.MatchString(setting) && placeholder.MatchString(line)) {
+	if len(all) == 0 && u < passive && hasPlaceholderForHost(setting, line) {
 		return []Address{{usage: u}}
 	}
 	return all
+}
+
+func hasPlaceholderForHost(setting, line string) bool {
+	if placeholderInURL.MatchString(line) {
+		return true
+	}
+	return hostSetting.MatchString(setting) && placeholder.MatchString(line)
 }
 
 // mayHaveAddress is a quick filter for lines, because ConfigMaps can hold megabytes of dashboards.
@@ -167,11 +176,14 @@ func parseAddress(previous, word string) (Address, bool) {
 		return Address{}, false // the name is a path, a bucket or an identity
 	}
 	isQualified := strings.Contains(host+".", ".svc.")
-	// The host is cloned so that the rest of the value can be freed.
-	a := Address{Host: strings.Clone(host), Port: uint16(port), isEndpoint: port != 0 && (scheme != "" || hostSetting.MatchString(previous))}
-	if scheme == "" && port == 0 && !isQualified && (path != "" || !hostSetting.MatchString(previous)) {
+	isMarkedAsHost := scheme != "" || hostSetting.MatchString(previous)
+	isBareName := scheme == "" && port == 0 && !isQualified
+	mayBeOtherText := path != "" || !isMarkedAsHost
+	if isBareName && mayBeOtherText {
 		return Address{}, false
 	}
+	// The host is cloned so that the rest of the value can be freed.
+	a := Address{Host: strings.Clone(host), Port: uint16(port), isEndpoint: port != 0 && isMarkedAsHost}
 	a.isHTTP, a.isUDP = strings.HasPrefix(scheme, "http"), strings.HasSuffix(strings.TrimRight(scheme, "46"), "udp")
 	a.isTCP = a.isHTTP || scheme == "tcp"
 	a.isResolver = port == 0 && resolverSetting.MatchString(settingWords(previous+" "+host))

@@ -120,11 +120,14 @@ func (l *linter) lacksRules(client pod, d destination) bool {
 func (l *linter) lacksRule(s side) bool {
 	port, exists := s.server().resolve(s.port)
 	hasPort := func(p policy.Port) bool {
-		return p.Protocol == port.Protocol && (p.Name != "" || p.First <= port.First && port.First <= p.Last)
+		isInRange := p.First <= port.First && port.First <= p.Last
+		mayHaveNumber := p.Name != "" || isInRange
+		return p.Protocol == port.Protocol && mayHaveNumber
 	}
 	hasRule := func(p policy.Policy) bool {
 		return slices.ContainsFunc(rulesOf(p, s.direction), func(r policy.Rule) bool {
-			return (r.AllPorts || slices.ContainsFunc(r.Ports, hasPort)) && len(s.peer.variantsFor(p, r)) > 0
+			isForPort := r.AllPorts || slices.ContainsFunc(r.Ports, hasPort)
+			return isForPort && len(s.peer.variantsFor(p, r)) > 0
 		})
 	}
 	isolates := func(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy && p.In(s.direction) != nil }
@@ -216,7 +219,8 @@ func (p pod) configMaps() (names []string) {
 func (p pod) reads(a Address) bool {
 	key, whole := ConfigMapUse{a.Object.Name, a.Setting}, ConfigMapUse{Name: a.Object.Name}
 	uses := p.workload.ConfigMaps
-	return slices.Contains(uses, key) || slices.Contains(uses, whole) && !slices.Contains(p.workload.Overridden, key)
+	getsWithAllKeys := slices.Contains(uses, whole) && !slices.Contains(p.workload.Overridden, key)
+	return getsWithAllKeys || slices.Contains(uses, key)
 }
 
 // addressesOf returns the addresses that a pod may dial.

@@ -38,7 +38,8 @@ func (l *linter) knownClients(b Backend) []pod {
 		return where(l.addOns, func(p pod) bool { return software.ServesClass(p.Labels, class) })
 	}
 	// A port's name makes no scraper connect, and an operator's Prometheus ignores annotations.
-	isTarget := strings.HasSuffix(b.Object.Kind, "Monitor") || b.Service == "" && !l.hasMonitors
+	isScrapedByAnnotation := b.Service == "" && !l.hasMonitors
+	isTarget := strings.HasSuffix(b.Object.Kind, "Monitor") || isScrapedByAnnotation
 	scrapers := where(l.addOns, func(p pod) bool { return software.IsScraper(p.Labels) })
 	if b.Code != ScrapeDenied || !isTarget || len(scrapers) == 0 {
 		return nil
@@ -76,7 +77,8 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 // class. The fix then admits that controller instead of every client. If the servers admit other clients, one of those
 // may be a controller that the input lacks, so the denial is only possible.
 func (l *linter) withController(b Backend, denied []side, servers []pod, ports []policy.Port) (_ []side, isPossible bool) {
-	hasClass := b.Class != "" || b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
+	hasDefaultClass := b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
+	hasClass := b.Class != "" || hasDefaultClass
 	if b.Code != RouteDenied || !hasClass || b.HasOtherGateways {
 		return denied, false
 	}

@@ -46,7 +46,8 @@ func (l *linter) inEachNamespace(b Backend) (all []Backend) {
 func (l *linter) checkTargets(b Backend) (found bool) {
 	hasPort := func(p pod) bool {
 		port, exists := p.resolve(b.Port)
-		return exists && (!b.IsContainerPort || p.isStandIn() || slices.Contains(p.workload.Ports, port))
+		isUndeclared := b.IsContainerPort && !p.isStandIn() && !slices.Contains(p.workload.Ports, port)
+		return exists && !isUndeclared
 	}
 	if b.Pods != nil {
 		for _, server := range where(l.selected(policy.Policy{Namespace: b.Namespace, Subject: b.Pods}), hasPort) {
@@ -55,7 +56,8 @@ func (l *linter) checkTargets(b Backend) (found bool) {
 		}
 	}
 	for _, s := range l.services[b.Namespace] {
-		if s.Object.Name != b.Service && (b.Services == nil || !b.Services.Matches(s.Labels)) {
+		isSelected := b.Services != nil && b.Services.Matches(s.Labels)
+		if s.Object.Name != b.Service && !isSelected {
 			continue
 		}
 		if b.Port.Name == "" && b.Port.First == 0 && len(s.Ports) == 1 {
@@ -76,11 +78,15 @@ func (l *linter) checkTargets(b Backend) (found bool) {
 // targetsOf returns the pod ports behind a Service's port with the given name or number.
 func (s Service) targetsOf(port policy.Port) (all []policy.Port) {
 	for _, sp := range s.Ports {
-		if port.Name != "" && port.Name == sp.Name || port.First == sp.Number {
+		if sp.hasNameOf(port) || port.First == sp.Number {
 			all = append(all, sp.Target)
 		}
 	}
 	return all
+}
+
+func (sp ServicePort) hasNameOf(port policy.Port) bool {
+	return port.Name != "" && port.Name == sp.Name
 }
 
 // addUnknownBackend lists a backend that was not checked, if a policy may deny its ingress or its client's egress.
@@ -165,7 +171,9 @@ func (b Backend) isForOtherClients(scope policy.Policy) bool {
 	if b.Code == ScrapeDenied {
 		return strings.HasSuffix(b.Object.Kind, "Monitor") && controllerWords.occursIn(text) && !scraperWords.occursIn(text)
 	}
-	return b.IsForTraefik && ingressNginxWords.occursIn(text) || monitoringWords.occursIn(text) && !proxyWords.occursIn(text)
+	isOtherController := b.IsForTraefik && ingressNginxWords.occursIn(text)
+	isOnlyMonitoring := monitoringWords.occursIn(text) && !proxyWords.occursIn(text)
+	return isOtherController || isOnlyMonitoring
 }
 
 // knownScraper returns a scraper in another namespace that a server admits on other ports, or else the zero pod.
@@ -197,7 +205,8 @@ func (l *linter) possibleNeighbors(b Backend) []pod {
 	}
 	// An installer's name tells what it installs. The name of any other resource tells only what it is for.
 	mayCreateClient := func(g Generator) bool {
-		return namesClient(g.Kind) || g.IsInstaller && namesClient(g.Name)
+		installsClient := g.IsInstaller && namesClient(g.Name)
+		return installsClient || namesClient(g.Kind)
 	}
 	if namesClient(namespace) || slices.ContainsFunc(l.Generators[namespace], mayCreateClient) {
 		return []pod{l.standIn(namespace, nil)}

@@ -89,7 +89,8 @@ func (l *linter) deniesLikeKith(s side) bool {
 	if d.Allowed || slices.ContainsFunc(l.Foreign, s.isAffectedBy) {
 		return false
 	}
-	if d.Tier != policy.NetworkPolicy.String() && (port.First != port.Last || s.peer.Namespace == "") {
+	hasManyPortsOrPeers := port.First != port.Last || s.peer.Namespace == ""
+	if d.Tier != policy.NetworkPolicy.String() && hasManyPortsOrPeers {
 		return false // a Deny rule says nothing about other ports and peers
 	}
 	candidates := slices.Concat(s.subject.policies, l.policies[""], l.fixes[s.subject.Namespace])
@@ -108,7 +109,8 @@ func (s side) isPeerOf(fix policy.Policy) bool {
 }
 
 func (s side) isAffectedBy(f ForeignPolicy) bool {
-	if f.OnlyDenies || f.Direction != s.direction || f.Namespace != "" && f.Namespace != s.subject.Namespace {
+	isForOtherNamespace := f.Namespace != "" && f.Namespace != s.subject.Namespace
+	if f.OnlyDenies || f.Direction != s.direction || isForOtherNamespace {
 		return false
 	}
 	scope := policy.Policy{Namespace: s.subject.Namespace, Subject: f.Pods}
@@ -187,8 +189,11 @@ func (p pod) possibleIPs(b policy.Block) []netip.Addr {
 	const longestPodNetwork = 22
 	first := b.CIDR.Addr()
 	isPrivate := first.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(first)
-	mayBePodNetwork := isPrivate && (first.Is6() || b.CIDR.Bits() <= longestPodNetwork)
-	if p.Namespace != "" && (!mayBePodNetwork || !p.isStandIn() && p.workload.HasRealIP) {
+	isLarge := first.Is6() || b.CIDR.Bits() <= longestPodNetwork
+	mayBePodNetwork := isPrivate && isLarge
+	hasRealIP := !p.isStandIn() && p.workload.HasRealIP
+	keepsOwnIPs := hasRealIP || !mayBePodNetwork
+	if p.Namespace != "" && keepsOwnIPs {
 		return p.Addresses
 	}
 	ips := []netip.Addr{first}
@@ -258,7 +263,8 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 			f.Advice = fmt.Sprintf("give the pods of %s a label, and allow the connection for that label", unlabeled[0])
 			continue
 		}
-		if s.hasUnknownPort() && (f.Code == AddressDenied || s.server().isWholeNamespace()) {
+		needsExactPort := f.Code == AddressDenied || s.server().isWholeNamespace()
+		if needsExactPort && s.hasUnknownPort() {
 			f.Advice = "allow the connection on the server's port, which the input does not show"
 			continue
 		}

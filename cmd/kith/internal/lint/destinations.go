@@ -87,8 +87,7 @@ func (l *linter) resolveService(client pod, a Address) (service, bool) {
 	name, _, isQualified := strings.Cut(a.Host+".", ".svc.")
 	parts := strings.Split(strings.TrimSuffix(name, "."), ".")
 	last := len(parts) - 1
-	// A leading label names one pod of a headless Service.
-	if s, ok := l.findService(client.Namespace, parts[last]); ok && !isQualified && (last == 0 || last == 1 && s.ClusterIP == "None") {
+	if s, ok := l.findService(client.Namespace, parts[last]); ok && !isQualified && s.resolvesWith(last) {
 		return s, true
 	}
 	if last == 0 && a.isEndpoint && a.usage == dialed && mayBeServiceName(a.Host) {
@@ -103,9 +102,16 @@ func (l *linter) resolveService(client pod, a Address) (service, bool) {
 		isQualified = true
 	}
 	if s, ok := l.findService(namespace, parts[last-1]); ok || !isQualified || l.hasAllPods(namespace) {
-		return s, ok && (last == 1 || s.ClusterIP == "None")
+		return s, ok && s.resolvesWith(last-1)
 	}
 	return l.unknownService(client, Object{"Service", namespace, parts[last-1]}, a), namespace != ""
+}
+
+// resolvesWith reports whether a host may have that many labels before the Service's name. One leading label names a pod
+// of a headless Service.
+func (s service) resolvesWith(leadingLabels int) bool {
+	namesPod := leadingLabels == 1 && s.ClusterIP == "None"
+	return leadingLabels == 0 || namesPod
 }
 
 func (l *linter) hasNamespace(name string) bool { return slices.Contains(l.names, name) }
@@ -146,7 +152,8 @@ func (r rule) leadsInto(namespace string) bool {
 		return r.policy.Namespace == namespace
 	}
 	return slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool {
-		return peer.OwnNamespace && r.policy.Namespace == namespace || withRequired(nil, peer.Namespaces)[identity.NameLabel] == namespace
+		staysInNamespace := peer.OwnNamespace && r.policy.Namespace == namespace
+		return staysInNamespace || withRequired(nil, peer.Namespaces)[identity.NameLabel] == namespace
 	})
 }
 
@@ -173,11 +180,13 @@ func (l *linter) hostDestination(client pod, a Address) destination {
 	}
 	isName := err != nil
 	switch {
-	case !a.isEndpoint || a.usage != dialed || isName && l.isForOthers(client, a):
+	case !a.isEndpoint || a.usage != dialed:
+		d.doubt = mayNotBeDialed
+	case isName && l.isForOthers(client, a):
 		d.doubt = mayNotBeDialed
 	case l.OwnHosts[a.Host] || l.OwnHosts["*."+domain] || l.usesProxy(client):
 		d.doubt = mayLeadAnywhere
-	case isName && (strings.Contains(a.Host, "example.") || client.mayReachIngressController()):
+	case isName && client.mayMeanOwnHost(a):
 		d.doubt = mayLeadAnywhere
 	}
 	return d
@@ -199,6 +208,11 @@ func (l *linter) usesProxy(p pod) bool {
 		l.hasProxy[p.workload] = uses
 	}
 	return uses
+}
+
+// mayMeanOwnHost reports whether an outside name may lead back into the cluster, or is an example that will be replaced.
+func (p pod) mayMeanOwnHost(a Address) bool {
+	return strings.Contains(a.Host, "example.") || p.mayReachIngressController()
 }
 
 // mayReachIngressController reports whether an outside name may be that of an Ingress which the input lacks.

@@ -127,7 +127,10 @@ func (l *linter) hasOtherResolver(s side) bool {
 	isDNS := func(port policy.Port) bool {
 		return port == onePort(identity.UDP, dnsPort) || port == onePort(identity.UDP, openShiftDNSPort)
 	}
-	mayBeResolver := func(peer policy.Peer) bool { return !peer.OfPods() || !peer.OwnNamespace && s.peer.isStandIn() }
+	mayBeResolver := func(peer policy.Peer) bool {
+		mayBeUnknownServer := !peer.OwnNamespace && s.peer.isStandIn()
+		return !peer.OfPods() || mayBeUnknownServer
+	}
 	isResolver := func(peer policy.Peer) bool {
 		if peer.Block != nil {
 			return peer.Block.CIDR.Addr().IsLinkLocalUnicast()
@@ -138,7 +141,8 @@ func (l *linter) hasOtherResolver(s side) bool {
 		if r.AllPorts {
 			return slices.ContainsFunc(r.Peers, isResolver)
 		}
-		return slices.ContainsFunc(r.Ports, isDNS) && (r.AllPeers || slices.ContainsFunc(r.Peers, mayBeResolver))
+		mayReachResolver := r.AllPeers || slices.ContainsFunc(r.Peers, mayBeResolver)
+		return mayReachResolver && slices.ContainsFunc(r.Ports, isDNS)
 	})
 }
 

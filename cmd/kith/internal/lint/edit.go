@@ -99,7 +99,9 @@ func (l *linter) allow(s side) Edit {
 		return l.addPort(r, s.port)
 	}
 	for _, p := range s.isolating() {
-		isDedicated := !p.Subject.Empty() && len(l.selected(p)) <= 1 || p.Subject.Empty() && len(s.subject.Labels) == 0
+		isForOneWorkload := !p.Subject.Empty() && len(l.selected(p)) <= 1
+		isForUnlabeledPods := p.Subject.Empty() && len(s.subject.Labels) == 0
+		isDedicated := isForOneWorkload || isForUnlabeledPods
 		if !isDedicated || len(rulesOf(p, s.direction)) == 0 {
 			continue
 		}
@@ -128,7 +130,8 @@ func (l *linter) hasOutdatedPort(r rule, s side) bool {
 	if s.direction != policy.Ingress || r.direction != policy.Ingress || s.subject.isStandIn() || !l.serves(s.subject, s.port) {
 		return false
 	}
-	if s.peer.Namespace != "" && (len(r.Peers) != 1 || !isNamed(r.Peers[0])) {
+	isForOneClient := len(r.Peers) == 1 && isNamed(r.Peers[0])
+	if s.peer.Namespace != "" && !isForOneClient {
 		return false // the rule would open the port to other clients too
 	}
 	isServed := func(port policy.Port) bool { return l.serves(s.subject, port) }

@@ -27,8 +27,10 @@ func (h *host) widen(policies []policy.Policy) (all []policy.Policy) {
 		}
 		rules := slices.Clone(*p.Egress)
 		for i, r := range rules {
-			rules[i].AllPeers, rules[i].Peers = r.AllPeers || r.Action != policy.Deny && slices.ContainsFunc(r.Peers, h.mayMatch), nil
-			rules[i].AllPorts = r.AllPorts || h.name == apiServerName && r.MatchesAPIServerPort(policy.APIServicePort)
+			mayAcceptHost := r.Action != policy.Deny && slices.ContainsFunc(r.Peers, h.mayMatch)
+			isForAPIPort := h.name == apiServerName && r.MatchesAPIServerPort(policy.APIServicePort)
+			rules[i].AllPeers, rules[i].Peers = r.AllPeers || mayAcceptHost, nil
+			rules[i].AllPorts = r.AllPorts || isForAPIPort
 		}
 		all = append(all, withRules(p, policy.Egress, rules))
 	}
@@ -61,7 +63,8 @@ func (l *linter) apiServer() (server pod, ports []policy.Port) {
 		ports = ports[:1]
 	}
 	return pod{host: &host{name: apiServerName, mayMatch: func(peer policy.Peer) bool {
-		return peer.APIServer || isOpenShiftAPIServer(peer) || peer.Nodes != nil || peer.Block != nil && !l.isAPIServiceBlock(peer.Block.CIDR)
+		mayHaveEndpoint := peer.Block != nil && !l.isAPIServiceBlock(peer.Block.CIDR)
+		return peer.APIServer || isOpenShiftAPIServer(peer) || peer.Nodes != nil || mayHaveEndpoint
 	}}}, ports
 }
 
@@ -93,7 +96,8 @@ func (p pod) isUnknownAPIServer() bool {
 func (l *linter) isAPIServiceBlock(block netip.Prefix) bool {
 	s, known := l.findService("default", "kubernetes")
 	for _, usual := range usualServiceRanges() {
-		if isForFirstIP(block, usual) && (!known || s.ClusterIP == usual.Addr().Next().String()) {
+		mayBeInUse := !known || s.ClusterIP == usual.Addr().Next().String()
+		if mayBeInUse && isForFirstIP(block, usual) {
 			return true
 		}
 	}
@@ -118,7 +122,8 @@ func (l *linter) checkAPIServer() {
 		for _, client := range l.pods[namespace] {
 			account := Object{"ServiceAccount", namespace, client.workload.ServiceAccount}
 			hasRole := slices.ContainsFunc(l.Roles[account], func(role Object) bool { return !l.ConfigReaders[role] })
-			if !hasRole || client.workload.Finished || l.WithoutToken[account] && !client.workload.MountsToken {
+			lacksToken := l.WithoutToken[account] && !client.workload.MountsToken
+			if !hasRole || client.workload.Finished || lacksToken {
 				continue
 			}
 			l.declare(declaration{by: client.workload.Object, host: apiServerName}, declaredConnection{client, []pod{server}, ports})
@@ -160,8 +165,10 @@ func (l *linter) checkServiceIPs(p policy.Policy) {
 
 // serviceInBlock returns the Service that a block of a rule is meant for, with its endpoints and their ports.
 func (l *linter) serviceInBlock(block netip.Prefix, r policy.Rule) (name string, servers []pod, ports []policy.Port) {
-	hasPort := func(port policy.Port) bool { return r.AllPorts && block.IsSingleIP() || slices.Contains(r.Ports, port) }
-	if l.isAPIServiceBlock(block) && (block.IsSingleIP() || hasPort(onePort(identity.TCP, policy.APIServicePort))) {
+	isForWholeIP := r.AllPorts && block.IsSingleIP()
+	hasPort := func(port policy.Port) bool { return isForWholeIP || slices.Contains(r.Ports, port) }
+	mayBeForAPIServer := block.IsSingleIP() || hasPort(onePort(identity.TCP, policy.APIServicePort))
+	if mayBeForAPIServer && l.isAPIServiceBlock(block) {
 		server, ports := l.apiServer()
 		return "default/kubernetes", []pod{server}, ports
 	}

@@ -198,7 +198,8 @@ func Introduced(before, after Input) []Finding {
 		}
 	}
 	return mergeByCause(slices.DeleteFunc(found, func(f Finding) bool {
-		return f.Code == AddressDenied && wasDenied[f.Connection.key()] || slices.ContainsFunc(old, f.isSame)
+		isOldConnection := f.Code == AddressDenied && wasDenied[f.Connection.key()]
+		return isOldConnection || slices.ContainsFunc(old, f.isSame)
 	}))
 }
 

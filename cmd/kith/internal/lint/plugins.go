@@ -36,7 +36,8 @@ type PluginSigns struct {
 
 // mayEnforce reports whether a plugin other than Kith may enforce the policies.
 func (s PluginSigns) mayEnforce(plugin Plugins) bool {
-	isUsed := s.Installed&plugin != 0 || s.WithPolicies&plugin != 0 && !s.HasSystemDaemonSets
+	hasCurrentPolicies := s.WithPolicies&plugin != 0 && !s.HasSystemDaemonSets
+	isUsed := s.Installed&plugin != 0 || hasCurrentPolicies
 	return isUsed && s.Installed&Kith == 0
 }
 
@@ -45,10 +46,12 @@ func (s PluginSigns) mayEnforce(plugin Plugins) bool {
 func (l *linter) denies(s side) bool {
 	denied := l.deniesLikeKith(s)
 	isAPIServer := s.peer.host != nil && s.peer.host.name == apiServerName
-	if l.Plugins.mayEnforce(Cilium) && !denied && (s.peer.host == nil || isAPIServer) && l.deniesLikeKith(s.withoutBlocks()) {
+	isPodOrNode := s.peer.host == nil || isAPIServer
+	if l.Plugins.mayEnforce(Cilium) && !denied && isPodOrNode && l.deniesLikeKith(s.withoutBlocks()) {
 		l.addUnknownFor(unknownOnCilium, s.subject)
 	}
-	if l.Plugins.mayEnforce(AmazonVPC) && s.direction == policy.Egress && (denied || isAPIServer) {
+	mayDependOnDNAT := denied || isAPIServer
+	if l.Plugins.mayEnforce(AmazonVPC) && s.direction == policy.Egress && mayDependOnDNAT {
 		isAllowed := func(before side) bool { return !l.deniesLikeKith(before) }
 		if slices.ContainsFunc(l.beforeDNAT(s), isAllowed) == denied {
 			l.addUnknownFor(unknownOnAmazon, s.subject)
@@ -120,7 +123,10 @@ func serviceIP(text string) pod {
 		return externalHost(text, ip)
 	}
 	return pod{host: &host{mayMatch: func(peer policy.Peer) bool {
-		return peer.Block != nil && (peer.Block.CIDR.Addr().IsPrivate() || slices.ContainsFunc(amazonServiceIPs(), peer.Block.Contains))
+		if peer.Block == nil {
+			return false
+		}
+		return peer.Block.CIDR.Addr().IsPrivate() || slices.ContainsFunc(amazonServiceIPs(), peer.Block.Contains)
 	}}}
 }
 
@@ -145,8 +151,9 @@ func (l *linter) adaptToPlugin(f *Finding) bool {
 		return true
 	}
 	isAPIServer := c.To.Host == apiServerName
+	mayBeNode := isAPIServer || l.OwnHosts[c.To.Host]
 	switch {
-	case l.Plugins.mayEnforce(Cilium) && (isAPIServer || l.OwnHosts[c.To.Host]):
+	case l.Plugins.mayEnforce(Cilium) && mayBeNode:
 		f.Edits, f.Advice = nil, "allow the connection with toEntities in a CiliumNetworkPolicy, because Cilium by default matches no node with an ipBlock"
 	case !l.Plugins.mayEnforce(AmazonVPC):
 	case f.Code == ServiceIPInRule:

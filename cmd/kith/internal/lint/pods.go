@@ -32,7 +32,8 @@ func (l *linter) newPod(from identity.Pod, w *Workload) pod {
 	p.namespaceLabels, p.knowsNamespace = l.labelsOf(from.Namespace)
 	for _, scope := range []string{"", p.Namespace} {
 		for _, candidate := range l.policies[scope] {
-			if p.isSelectedBy(candidate) && (w != nil || hasAllKeys(p.Labels, candidate.Subject)) {
+			knowsLabels := w != nil || hasAllKeys(p.Labels, candidate.Subject)
+			if knowsLabels && p.isSelectedBy(candidate) {
 				p.policies = append(p.policies, candidate)
 			}
 		}
@@ -162,6 +163,10 @@ func scopeOf(p policy.Policy, peer policy.Peer) policy.Policy {
 	return policy.Policy{Tier: policy.Admin, Namespaces: peer.Namespaces, Subject: peer.Pods}
 }
 
+func selectsAllNamespaces(scope policy.Policy) bool {
+	return scope.Namespaces != nil && scope.Namespaces.Empty()
+}
+
 // namespacesOf returns the namespaces that scope is known to select.
 func (l *linter) namespacesOf(scope policy.Policy) []string {
 	if scope.Tier == policy.NetworkPolicy {
@@ -191,10 +196,13 @@ func (l *linter) selected(scope policy.Policy) (all []pod) {
 // possible is like selected, and adds a stand-in for each namespace in which scope may mean pods outside the input.
 func (l *linter) possible(scope policy.Policy) []pod {
 	all := l.selected(scope)
-	if scope.Subject == nil || len(all) > 0 && !scope.Subject.Empty() {
+	if scope.Subject == nil {
 		return all
 	}
-	if scope.Namespaces != nil && scope.Namespaces.Empty() {
+	if len(all) > 0 && !scope.Subject.Empty() {
+		return all
+	}
+	if selectsAllNamespaces(scope) {
 		return append(all, pod{}) // the pods may be in a namespace that the input does not mention
 	}
 	required, exact := exactLabels(scope.Subject)

@@ -32,7 +32,12 @@ func (l *linter) checkPorts(p policy.Policy) {
 		}
 		for i, port := range r.Ports {
 			mayServe := func(server pod) bool {
-				return l.serves(server, port) || server.isStandIn() && (port.Name != "" || l.servicesOf(server) == nil)
+				if l.serves(server, port) {
+					return true
+				}
+				// A Service shows the numbers of a stand-in's ports, but not their names.
+				isPortUnknown := port.Name != "" || l.servicesOf(server) == nil
+				return server.isStandIn() && isPortUnknown
 			}
 			if len(servers) > 0 && !slices.ContainsFunc(servers, mayServe) && !injectedPort.MatchString(port.Name) {
 				l.checkUnservedPort(r, i, clients, servers)
@@ -73,9 +78,10 @@ func (l *linter) checkUnservedPort(r rule, i int, clients, servers []pod) {
 				break // one workload's only port does not show what the rule means for the others
 			}
 			isComplete := l.hasAllServers(r)
+			isOnlyServer := isComplete && len(servers) == 1
 			if port.Name != "" && !isComplete {
 				f.Advice = fmt.Sprintf("add port %d to the rule, and remove the name unless pods outside the input have it", connectionOf(s).Port)
-			} else if port.Name != "" || isComplete && len(servers) == 1 {
+			} else if port.Name != "" || isOnlyServer {
 				f.Edits = []Edit{l.edit(r.policy, Replace, field, portFields(target))}
 			} else { // another server may listen on the rule's port without declaring it
 				f.Edits = []Edit{l.edit(r.policy, Add, r.field+".ports", portFields(target))}
@@ -97,7 +103,8 @@ func (l *linter) checkUnservedPort(r rule, i int, clients, servers []pod) {
 func (l *linter) hasAllServers(r rule) bool {
 	hasAll := func(scope policy.Policy) bool {
 		namespaces := l.namespacesOf(scope)
-		isOneNamespace := len(namespaces) == 1 && (scope.Namespaces == nil || selectsByName(scope.Namespaces))
+		isFixedList := scope.Namespaces == nil || selectsByName(scope.Namespaces)
+		isOneNamespace := isFixedList && len(namespaces) == 1
 		return isOneNamespace && len(l.selected(scope)) > 0 && l.hasAllPodsWith(namespaces[0], withRequired(nil, scope.Subject))
 	}
 	if r.direction == policy.Ingress {
@@ -111,7 +118,7 @@ func (l *linter) hasAllServers(r rule) bool {
 func (l *linter) intendedPort(server pod, port policy.Port) (target policy.Port, service Object, found bool) {
 	for _, s := range l.servicesOf(server) {
 		for _, sp := range s.Ports {
-			if port == onePort(sp.Target.Protocol, sp.Number) || port.Name != "" && port.Name == sp.Name {
+			if port == onePort(sp.Target.Protocol, sp.Number) || sp.hasNameOf(port) {
 				return sp.Target, s.Object, true
 			}
 		}

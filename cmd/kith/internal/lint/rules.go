@@ -73,7 +73,8 @@ func (l *linter) mayBeUnused(s side) bool {
 	isMissing := server.isStandIn() && len(server.Labels) > 0 && len(l.pods[server.Namespace]) > 0
 	hasOwnPolicy := slices.ContainsFunc(server.policies, func(p policy.Policy) bool { return !p.Subject.Empty() })
 	hasNoReplica := client.isSame(server) && !client.isStandIn() && client.workload.Object.Kind == "Deployment" && !client.workload.Replicated
-	return isFromOperator || hasNoReplica || isMissing && !hasOwnPolicy && l.servicesOf(server) == nil
+	mayBeRemoved := isMissing && !hasOwnPolicy && l.servicesOf(server) == nil
+	return isFromOperator || hasNoReplica || mayBeRemoved
 }
 
 // meantPeers returns the pods for which a rule has a peer. A stand-in replaces the pods of a whole namespace if none of
@@ -140,10 +141,12 @@ func (l *linter) deniedAtOtherEnd(r rule, subjects, peers []pod) (example side, 
 				if subject.isHostNetwork() || peer.isHostNetwork() {
 					continue // no selector matches it
 				}
-				if l.mayBeFromChart(peer) && !l.isConfinedController(s) || !l.denies(s) {
+				mayBeAllowedByChart := l.mayBeFromChart(peer) && !l.isConfinedController(s)
+				if mayBeAllowedByChart || !l.denies(s) {
 					return side{}, false
 				}
-				if !found || !l.serves(*example.server(), example.port) && l.serves(*s.server(), port) {
+				isBetterExample := found && !l.serves(*example.server(), example.port) && l.serves(*s.server(), port)
+				if !found || isBetterExample {
 					example, found = s, true
 				}
 			}

@@ -96,7 +96,7 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 // pods are the servers. It returns the selector that later checks should assume instead, if any.
 func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound policy.Rules) labels.Selector {
 	namespaces := l.namespacesOf(scope)
-	if len(namespaces) != 1 || scope.Namespaces != nil && scope.Namespaces.Empty() || len(l.selected(scope)) > 0 {
+	if len(namespaces) != 1 || selectsAllNamespaces(scope) || len(l.selected(scope)) > 0 {
 		return nil
 	}
 	namespace := namespaces[0]
@@ -159,7 +159,8 @@ func isolationAdvice(p policy.Policy, field string, workload pod) string {
 	wouldIsolate := func(d policy.Direction) bool {
 		return p.In(d) != nil && len(side{direction: d, subject: workload}.isolating()) == 0
 	}
-	if field == "spec.podSelector" && (wouldIsolate(policy.Ingress) || wouldIsolate(policy.Egress)) {
+	isolatesAnew := wouldIsolate(policy.Ingress) || wouldIsolate(policy.Egress)
+	if field == "spec.podSelector" && isolatesAnew {
 		return "check the rules first, because the pods then lose the traffic that no rule allows"
 	}
 	return ""
@@ -232,7 +233,8 @@ func corrected(wanted, have labels.Set) labels.Set {
 			if have.Has(key) {
 				return other == key && isTypo(value, have[key])
 			}
-			return have[other] == value && (value != "true" || isTypo(key, other))
+			isUnrelatedFlag := value == "true" && !isTypo(key, other)
+			return have[other] == value && !isUnrelatedFlag
 		})
 		if i < 0 {
 			return nil
@@ -256,5 +258,6 @@ func isTypo(a, b string) bool {
 		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
 	isSwap := len(a) == 2 && b == a[1:]+a[:1]
-	return (isSwap || max(len(a), len(b)) <= 1) && !strings.ContainsAny(a+b, "0123456789")
+	isOneSlip := isSwap || max(len(a), len(b)) <= 1
+	return isOneSlip && !strings.ContainsAny(a+b, "0123456789")
 }

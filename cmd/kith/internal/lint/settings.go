@@ -53,7 +53,9 @@ func settingWords(name string) string {
 	var words []rune
 	for i, r := range letters {
 		// Two small letters tell a new word, as in OIDCIssuer, from a plural, as in URLs.
-		if unicode.IsUpper(r) && (isLower(i-1) || isLower(i+1) && isLower(i+2)) {
+		precedesWord := isLower(i+1) && isLower(i+2)
+		isAtBoundary := isLower(i-1) || precedesWord
+		if unicode.IsUpper(r) && isAtBoundary {
 			words = append(words, ' ')
 		}
 		if !unicode.IsLetter(r) {

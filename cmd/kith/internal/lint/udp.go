@@ -15,7 +15,10 @@ func (l *linter) deniedOverUDP(client pod, a Address, d destination) []side {
 	for _, port := range d.ports {
 		number, _ := server.resolve(port)
 		hasBoth := port.Protocol == identity.UDP && l.serves(server, number) && l.serves(server, onePort(identity.TCP, number.First))
-		if !hasBoth || a.Port == 0 && l.deniedSides(client, d.servers, []policy.Port{onePort(identity.TCP, number.First)}) != nil {
+		if !hasBoth {
+			continue
+		}
+		if a.Port == 0 && l.deniedSides(client, d.servers, []policy.Port{onePort(identity.TCP, number.First)}) != nil {
 			continue
 		}
 		denied := l.deniedSides(client, d.servers, []policy.Port{port})
@@ -45,8 +48,9 @@ func (l *linter) ruleWithoutUDP(s side) (rule, bool) {
 		for r := range eachRule(p) {
 			n := r.countOverTCP(*s.server(), s.port)
 			isForAnyClient := s.direction == policy.Ingress && s.peer.Namespace == "" && len(l.selected(p)) <= 1
-			isMeant := r.direction == s.direction && (n > 1 || n == 1 && isForAnyClient)
-			if isMeant && s.mayBeAllowedBy(withRules(p, r.direction, policy.Rules{r.onPort(s.port)})) {
+			namesWantedClients := n == 1 && isForAnyClient
+			isMeant := n > 1 || namesWantedClients
+			if r.direction == s.direction && isMeant && s.mayBeAllowedBy(withRules(p, r.direction, policy.Rules{r.onPort(s.port)})) {
 				return r, true
 			}
 		}

@@ -58,7 +58,8 @@ func (l *linter) openServers(p policy.Policy) []pod {
 		return slices.ContainsFunc(rulesOf(p, policy.Ingress), func(r policy.Rule) bool {
 			isServed := func(port policy.Port) bool { return l.serves(server, port) }
 			isClient := func(peer policy.Peer) bool { return namesPods(peer) && server.isSelectedBy(scopeOf(p, peer)) }
-			return slices.ContainsFunc(portsOf(r), isServed) && !slices.ContainsFunc(r.Peers, isClient) && (!r.AllPorts || isMentioned(server))
+			hasEvidence := !r.AllPorts || isMentioned(server)
+			return hasEvidence && slices.ContainsFunc(portsOf(r), isServed) && !slices.ContainsFunc(r.Peers, isClient)
 		}) && l.isOpen(server, policy.Ingress)
 	})
 	if mentioned := where(all, isMentioned); mentioned != nil {
@@ -71,14 +72,16 @@ func (l *linter) openServers(p policy.Policy) []pod {
 // pods fits every namespace, so it counts only if its own namespace is misspelled or missing.
 func (l *linter) openNamesake(p policy.Policy) (pod, bool) {
 	for _, namespace := range l.names {
-		isSlip := l.Policies[p.Key()].LacksNamespace || !l.exists(p.Namespace) && isTypo(p.Namespace, namespace)
+		isMisspelled := !l.exists(p.Namespace) && isTypo(p.Namespace, namespace)
+		isSlip := l.Policies[p.Key()].LacksNamespace || isMisspelled
 		if len(withRequired(nil, p.Subject)) == 0 && !isSlip {
 			continue
 		}
 		moved := p
 		moved.Namespace = namespace
 		for _, candidate := range l.selected(moved) {
-			if p.Ingress != nil && l.isOpen(candidate, policy.Ingress) || p.Egress != nil && l.isOpen(candidate, policy.Egress) {
+			wouldIsolate := func(d policy.Direction) bool { return p.In(d) != nil && l.isOpen(candidate, d) }
+			if wouldIsolate(policy.Ingress) || wouldIsolate(policy.Egress) {
 				return candidate, true
 			}
 		}

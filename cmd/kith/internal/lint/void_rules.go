@@ -138,12 +138,15 @@ func (l *linter) isOtherHalf(r, other rule, subjects []pod) bool {
 	}
 	dnsServer, _ := l.dnsServer()
 	return !slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool {
+		if !isNamed(peer) {
+			return true
+		}
 		scope := scopeOf(r.policy, peer)
 		serves := func(server pod) bool {
 			return slices.ContainsFunc(other.Ports, func(port policy.Port) bool { return l.serves(server, port) })
 		}
-		isServer := isNamed(peer) && (hasDNS(other.Rule) && dnsServer.isSelectedBy(scope) || slices.ContainsFunc(l.selected(scope), serves))
-		return !isServer
+		isDNSServer := hasDNS(other.Rule) && dnsServer.isSelectedBy(scope)
+		return !isDNSServer && !slices.ContainsFunc(l.selected(scope), serves)
 	})
 }
 
@@ -228,7 +231,10 @@ func coversPorts(wide, narrow rule, subject pod) bool {
 			return other.Protocol == port.Protocol && other.Name == port.Name && other.First <= port.First && port.Last <= other.Last
 		})
 	}
-	return wide.AllPorts || !narrow.AllPorts && len(where(narrow.Ports, isCovered)) == len(narrow.Ports)
+	if wide.AllPorts {
+		return true
+	}
+	return !narrow.AllPorts && len(where(narrow.Ports, isCovered)) == len(narrow.Ports)
 }
 
 func describeWidePeer(peer policy.Peer) string {
