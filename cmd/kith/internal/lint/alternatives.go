@@ -135,8 +135,9 @@ type findingKey struct {
 	isPossible          bool
 }
 
-// keyAcrossOverlays is equal for the findings of two overlays that differ only in their namespace, and in having the overlay's
-// name as a prefix or suffix.
+// keyAcrossOverlays is equal for the findings of two overlays that differ only in their namespace, and in having the
+// overlay's name as a prefix or suffix. The key has the whole message, because the report shows only one message for
+// equal keys. With only the peer, an overlay that another policy or port denies would lose its reason.
 func keyAcrossOverlays(f Finding, overlay string) findingKey {
 	message := f.Message
 	if ns := f.Object.Namespace; ns != "" {

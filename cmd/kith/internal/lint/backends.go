@@ -137,6 +137,7 @@ func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []p
 }
 
 // deniedToAnyClient returns the servers' side of a connection if they admit no possible client of the backend.
+// Any ipBlock counts as a client, and so does any other namespace that isForOtherClients does not exclude.
 func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port) []side {
 	if b.Code == WebhookDenied && slices.ContainsFunc(servers, l.sharesNodeWithAPIServer) {
 		return nil
@@ -189,7 +190,8 @@ func (l *linter) knownScraper(server pod) pod {
 	return pod{}
 }
 
-// possibleNeighbors returns the pods of a backend's own namespace that may be its client.
+// possibleNeighbors returns the pods of a backend's own namespace that may be its client. A pod may be a route's
+// controller if it has a role or is named like a proxy. It needs both if it is itself behind such a route.
 func (l *linter) possibleNeighbors(b Backend) []pod {
 	namespace, isForProxy := b.Namespace, false
 	namesClient, labelsClient := proxyWords.occursIn, proxyWords.occursIn

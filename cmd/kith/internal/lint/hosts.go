@@ -47,7 +47,8 @@ func externalHost(name string, ips ...netip.Addr) pod {
 	}}}
 }
 
-// apiServer returns a stand-in for the API server, and the ports that it may have.
+// apiServer returns a stand-in for the API server, and the ports that it may have. Without the EndpointSlice
+// default/kubernetes, any ipBlock that is not for Service IPs may match the stand-in.
 func (l *linter) apiServer() (server pod, ports []policy.Port) {
 	if !l.Cluster.APIServerIsPlaceholder() {
 		var ips []netip.Addr
