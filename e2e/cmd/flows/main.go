@@ -4,12 +4,10 @@
 //	flows hold COUNT ADDRESS...  keep COUNT connections to each address busy
 //	flows probe ADDRESS...       keep connecting and sending datagrams to each address
 //	flows once ADDRESS...        send one datagram to each address, then connect to each, and exit
-//	flows dial SECONDS ADDRESS   open as many connections as possible
-//	flows flood SECONDS ADDRESS  send as many datagrams as possible
 //	flows app ROLE=ADDRESS...    act as a workload; see runApplication
 //
-// dial and flood print their rate per second. hold and probe print their counters as one line of JSON every second, so
-// the last line of a pod's log is its current state.
+// hold and probe print their counters as one line of JSON every second, so the last line of a pod's log is its current
+// state.
 package main
 
 import (
@@ -31,7 +29,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) < 2 {
-		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | dial SECONDS ADDRESS | app ROLE=ADDRESS... | flood SECONDS ADDRESS")
+		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | app ROLE=ADDRESS...")
 	}
 	switch args[0] {
 	case "serve":
@@ -48,10 +46,6 @@ func run(args []string) error {
 		return runApplication(args[1:])
 	case "once":
 		return connectOnce(args[1:])
-	case "dial":
-		return measureConnectRate(args[1], args[len(args)-1])
-	case "flood":
-		return floodUDP(args[1], args[len(args)-1])
 	}
 	return fmt.Errorf("unknown command %q", args[0])
 }
