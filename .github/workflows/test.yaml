@@ -73,6 +73,7 @@ jobs:
   other-go:
     if: ${{ !inputs.stage }}
     strategy:
+      fail-fast: false
       matrix:
         go: ["1.26.8", stable]
     runs-on: ubuntu-24.04

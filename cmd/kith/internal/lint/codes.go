@@ -90,7 +90,7 @@ func findingChecks() []Check {
 			"Allow the endpoints, because policies apply after the Service's IP is translated.")},
 		{DNSDenied, "A pod uses names, but may not reach the cluster's DNS servers.", details(
 			"A pod's only egress rule is for its database.",
-			"Allow port 53 of the DNS servers over UDP and TCP.")},
+			"Allow the DNS servers' port, usually 53, over UDP and TCP.")},
 		{SelectorMatchesNone, "A selector matches no pod or namespace.", details(
 			"A peer selects `app: postgress`, and the pods have `app: postgres`.",
 			"Correct the labels. If kustomize's `commonLabels` added them to a peer, use `labels` without `includeSelectors` instead.",
@@ -126,7 +126,7 @@ func warningChecks() []Check {
 			"A policy selects `app: database`, but the pods that serve its port have `app: db`.",
 			"Correct the policy's `podSelector` or namespace.")},
 		{VoidRule, "A rule names its peers, but a wider rule allows other peers on the same ports.", details(
-			"An extra dash before `ports` makes one rule for all ports, and one for all peers. A default deny is also void beside a rule that allows everything.",
+			"An extra dash before `ports` makes one rule for all ports, and one for all peers. A default deny is also void if another rule allows all of its pods' ingress.",
 			"Remove the dash, or narrow the wider rule, which may be in another policy.")},
 		{SplitPeer, "A namespaceSelector and a podSelector are two peers, although they seem to be meant as one.", details(
 			"Each selector has its own dash, so the rule allows all pods of that namespace.",

@@ -29,7 +29,7 @@ type (
 		namespaces, pods selectorKey
 	}
 	unmatchedSelectorKey struct{ namespace, selector string }
-	copiedLabelsKey      struct{ namespace, meant string }
+	copiedLabelsKey      struct{ namespace, intendedLabels string }
 	widerRuleKey         struct {
 		owner Object
 		field string

@@ -126,8 +126,8 @@ func withRequired(known labels.Set, s labels.Selector) labels.Set {
 	return all
 }
 
-// requiredValues returns the label values that s requires, sorted and separated by spaces. The result is empty both
-// for no requirement and for one that asks only for a key.
+// requiredValues returns the label values that s requires, sorted and separated by spaces. A requirement that asks
+// only for a key has the empty value.
 func requiredValues(s labels.Selector) string {
 	return strings.Join(slices.Sorted(maps.Values(withRequired(nil, s))), " ")
 }
