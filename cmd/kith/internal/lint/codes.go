@@ -94,7 +94,7 @@ func findingChecks() []Check {
 		{SelectorMatchesNone, "A selector matches no pod or namespace.", details(
 			"A peer selects `app: postgress`, and the pods have `app: postgres`.",
 			"Correct the labels. If kustomize's `commonLabels` added them to a peer, use `labels` without `includeSelectors` instead.",
-			"Lint reports only a selector that resembles a workload's name or labels, because any other may be for pods that are started by hand.")},
+			"Lint skips a pod selector that resembles no workload's name or labels, because it may be for pods that are started by hand.")},
 		{UnknownPortName, "A rule has a port name that none of its destination pods has.", details(
 			"A rule has `port: http`, but only the Service's port has that name.",
 			"Use the number, or the name and protocol of a container port.")},
