@@ -601,13 +601,13 @@ func (ff *flowFixture) startLabelFlows(i int) (flips, never []probeFlow) {
 	if i%4 >= 2 {
 		sender, receiver = ff.podsByRole["flip"], "zoned"
 	}
-	return []probeFlow{
-			ff.startFlow(sender[here], ff.podsByRole[receiver][here], receiver, false),
-			ff.startFlow(sender[here], ff.podsByRole[receiver][there], receiver, false),
-		}, []probeFlow{
-			ff.startFlow(sender[here], ff.podsByRole["server"][here], "server", false),
-			ff.startFlow(sender[here], ff.podsByRole["server"][there], "server", false),
+	flowsTo := func(role string) []probeFlow {
+		return []probeFlow{
+			ff.startFlow(sender[here], ff.podsByRole[role][here], role, false),
+			ff.startFlow(sender[here], ff.podsByRole[role][there], role, false),
 		}
+	}
+	return flowsTo(receiver), flowsTo("server")
 }
 
 // flipLabel applies the i-th label change, which allows or denies the test's flows. Changes 0 and 1 relabel a pod,

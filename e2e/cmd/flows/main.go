@@ -29,7 +29,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) < 2 {
-		return errors.New("usage: flows serve ADDRESS | hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | app ROLE=ADDRESS...")
+		return errors.New("usage: flows hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | app ROLE=ADDRESS... | serve ADDRESS")
 	}
 	switch args[0] {
 	case "serve":
