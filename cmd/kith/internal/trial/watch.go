@@ -48,7 +48,7 @@ func readReadiness(ctx context.Context, k *cluster.Client, resources []cluster.R
 	ready := map[string]bool{}
 	for _, resource := range resources {
 		err := k.Each(ctx, resource, func(u *unstructured.Unstructured) error {
-			if isCompleting(u) {
+			if isEnding(u) {
 				return nil
 			}
 			name := strings.ToLower(u.GetKind()) + " " + path.Join(u.GetNamespace(), u.GetName())
@@ -65,6 +65,11 @@ func readReadiness(ctx context.Context, k *cluster.Client, resources []cluster.R
 		}
 	}
 	return readiness{ready: ready}
+}
+
+// isEnding reports whether an object is expected to become unready, because it is being deleted or has finished.
+func isEnding(u *unstructured.Unstructured) bool {
+	return u.GetDeletionTimestamp() != nil || isCompleting(u)
 }
 
 // isCompleting reports whether an object is a pod, such as a Job's, that is unready because it has finished its work.

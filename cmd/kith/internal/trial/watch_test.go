@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-func TestOnlyAPodThatHasFinishedItsWorkMayBecomeUnready(t *testing.T) {
+func TestOnlyAFinishedOrDeletedPodMayBecomeUnready(t *testing.T) {
 	const succeeded = "containerStatuses: [{state: {terminated: {exitCode: 0}}}]"
 	for object, want := range map[string]bool{
 		"kind: Pod, spec: {restartPolicy: Never}, status: {phase: Succeeded, " + succeeded + "}":                       true,
@@ -18,13 +18,14 @@ func TestOnlyAPodThatHasFinishedItsWorkMayBecomeUnready(t *testing.T) {
 		"kind: Pod, spec: {restartPolicy: Never}, status: {phase: Failed, " + succeeded + "}":                          false,
 		"kind: Pod, spec: {restartPolicy: Never}, status: {containerStatuses: [{state: {terminated: {exitCode: 1}}}]}": false,
 		"kind: Pod, spec: {restartPolicy: Never}, status: {containerStatuses: [{state: {running: {}}}]}":               false,
+		"kind: Pod, metadata: {deletionTimestamp: '2026-03-04T09:00:00Z'}, spec: {restartPolicy: Always}":              true,
 		"kind: Node": false,
 	} {
 		var u unstructured.Unstructured
 		if err := yaml.Unmarshal([]byte("{"+object+"}"), &u); err != nil {
 			t.Fatal(err)
 		}
-		if got := isCompleting(&u); got != want {
+		if got := isEnding(&u); got != want {
 			t.Errorf("{%s}: got %t, want %t", object, got, want)
 		}
 	}
