@@ -24,8 +24,9 @@ const readinessPollInterval = 3 * time.Second
 
 // readiness records which nodes and pods are ready.
 type readiness struct {
-	ready map[string]bool
-	err   error // error from the API server
+	ready       map[string]bool
+	terminating map[string]bool
+	err         error // error from the API server
 }
 
 // watchedResources returns the resources whose readiness the trial watches: the Nodes, and the pods in the policies'
@@ -45,13 +46,14 @@ func (t *trial) watchedResources() []cluster.Resource {
 
 // readReadiness reads the Ready condition, which has the same form for nodes and pods.
 func readReadiness(ctx context.Context, k *cluster.Client, resources []cluster.Resource) readiness {
-	ready := map[string]bool{}
+	ready, terminating := map[string]bool{}, map[string]bool{}
 	for _, resource := range resources {
 		err := k.Each(ctx, resource, func(u *unstructured.Unstructured) error {
-			if isEnding(u) {
+			if isCompleting(u) {
 				return nil
 			}
 			name := strings.ToLower(u.GetKind()) + " " + path.Join(u.GetNamespace(), u.GetName())
+			terminating[name] = u.GetDeletionTimestamp() != nil
 			conditions, _, err := unstructured.NestedSlice(u.Object, "status", "conditions")
 			for _, c := range conditions {
 				if c, _ := c.(map[string]any); c["type"] == string(corev1.PodReady) {
@@ -64,12 +66,7 @@ func readReadiness(ctx context.Context, k *cluster.Client, resources []cluster.R
 			return readiness{err: err}
 		}
 	}
-	return readiness{ready: ready}
-}
-
-// isEnding reports whether an object is expected to become unready, because it is being deleted or has finished.
-func isEnding(u *unstructured.Unstructured) bool {
-	return u.GetDeletionTimestamp() != nil || isCompleting(u)
+	return readiness{ready: ready, terminating: terminating}
 }
 
 // isCompleting reports whether an object is a pod, such as a Job's, that is unready because it has finished its work.
@@ -87,13 +84,15 @@ func isCompleting(u *unstructured.Unstructured) bool {
 }
 
 // regressionsSince returns a message for each node or pod that was ready in the earlier reading and is now unready.
-// Deleted objects do not count. If r could not be read, it returns a message about the API server instead.
+// Deleted objects do not count, nor do those that were terminating before. A pod that starts to terminate later does
+// count, because nothing watches its replacement. If r could not be read, the message is about the API server instead.
 func (r readiness) regressionsSince(before readiness) (problems []string) {
 	if r.err != nil {
 		return []string{fmt.Sprintf("the API server is not responding: %v", r.err)}
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.ready)) {
-		if !r.ready[name] && before.ready[name] {
+		shouldStayReady := before.ready[name] && !before.terminating[name]
+		if shouldStayReady && !r.ready[name] {
 			problems = append(problems, name+" is no longer ready")
 		}
 	}

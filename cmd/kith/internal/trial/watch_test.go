@@ -1,6 +1,7 @@
 package trial
 
 import (
+	"slices"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -9,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-func TestOnlyAFinishedOrDeletedPodMayBecomeUnready(t *testing.T) {
+func TestOnlyAPodThatHasFinishedItsWorkMayBecomeUnready(t *testing.T) {
 	const succeeded = "containerStatuses: [{state: {terminated: {exitCode: 0}}}]"
 	for object, want := range map[string]bool{
 		"kind: Pod, spec: {restartPolicy: Never}, status: {phase: Succeeded, " + succeeded + "}":                       true,
@@ -18,16 +19,29 @@ func TestOnlyAFinishedOrDeletedPodMayBecomeUnready(t *testing.T) {
 		"kind: Pod, spec: {restartPolicy: Never}, status: {phase: Failed, " + succeeded + "}":                          false,
 		"kind: Pod, spec: {restartPolicy: Never}, status: {containerStatuses: [{state: {terminated: {exitCode: 1}}}]}": false,
 		"kind: Pod, spec: {restartPolicy: Never}, status: {containerStatuses: [{state: {running: {}}}]}":               false,
-		"kind: Pod, metadata: {deletionTimestamp: '2026-03-04T09:00:00Z'}, spec: {restartPolicy: Always}":              true,
 		"kind: Node": false,
 	} {
 		var u unstructured.Unstructured
 		if err := yaml.Unmarshal([]byte("{"+object+"}"), &u); err != nil {
 			t.Fatal(err)
 		}
-		if got := isEnding(&u); got != want {
+		if got := isCompleting(&u); got != want {
 			t.Errorf("{%s}: got %t, want %t", object, got, want)
 		}
+	}
+}
+
+func TestOnlyAPodThatWasTerminatingBeforeTheTrialMayBecomeUnready(t *testing.T) {
+	before := readiness{
+		ready:       map[string]bool{"pod shop/old": true, "pod shop/replaced": true},
+		terminating: map[string]bool{"pod shop/old": true},
+	}
+	now := readiness{
+		ready:       map[string]bool{"pod shop/old": false, "pod shop/replaced": false},
+		terminating: map[string]bool{"pod shop/old": true, "pod shop/replaced": true},
+	}
+	if got, want := now.regressionsSince(before), []string{"pod shop/replaced is no longer ready"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
