@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
@@ -25,8 +26,8 @@ const readinessPollInterval = 3 * time.Second
 // readiness records which nodes and pods are ready.
 type readiness struct {
 	ready       map[string]bool
-	terminating map[string]bool
-	err         error // error from the API server
+	terminating map[string]types.UID // has the UID, because a StatefulSet reuses the names of its pods
+	err         error                // error from the API server
 }
 
 // watchedResources returns the resources whose readiness the trial watches: the Nodes, and the pods in the policies'
@@ -46,14 +47,16 @@ func (t *trial) watchedResources() []cluster.Resource {
 
 // readReadiness reads the Ready condition, which has the same form for nodes and pods.
 func readReadiness(ctx context.Context, k *cluster.Client, resources []cluster.Resource) readiness {
-	ready, terminating := map[string]bool{}, map[string]bool{}
+	ready, terminating := map[string]bool{}, map[string]types.UID{}
 	for _, resource := range resources {
 		err := k.Each(ctx, resource, func(u *unstructured.Unstructured) error {
 			if isCompleting(u) {
 				return nil
 			}
 			name := strings.ToLower(u.GetKind()) + " " + path.Join(u.GetNamespace(), u.GetName())
-			terminating[name] = u.GetDeletionTimestamp() != nil
+			if u.GetDeletionTimestamp() != nil {
+				terminating[name] = u.GetUID()
+			}
 			conditions, _, err := unstructured.NestedSlice(u.Object, "status", "conditions")
 			for _, c := range conditions {
 				if c, _ := c.(map[string]any); c["type"] == string(corev1.PodReady) {
@@ -91,8 +94,10 @@ func (r readiness) regressionsSince(before readiness) (problems []string) {
 		return []string{fmt.Sprintf("the API server is not responding: %v", r.err)}
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.ready)) {
-		shouldStayReady := before.ready[name] && !before.terminating[name]
-		if shouldStayReady && !r.ready[name] {
+		if uid, ok := before.terminating[name]; ok && uid == r.terminating[name] {
+			continue
+		}
+		if !r.ready[name] && before.ready[name] {
 			problems = append(problems, name+" is no longer ready")
 		}
 	}

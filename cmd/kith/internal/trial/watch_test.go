@@ -1,12 +1,18 @@
 package trial
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -31,16 +37,38 @@ func TestOnlyAPodThatHasFinishedItsWorkMayBecomeUnready(t *testing.T) {
 	}
 }
 
+// readPods returns the readiness that a trial reads from an API server that lists the given pods.
+func readPods(t *testing.T, pods ...string) readiness {
+	t.Helper()
+	list, err := yaml.YAMLToJSON([]byte("{apiVersion: v1, kind: PodList, items: [" + strings.Join(pods, ",") + "]}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write(list)
+	}))
+	defer server.Close()
+	client, err := cluster.New(&rest.Config{Host: server.URL}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := readReadiness(t.Context(), client, []cluster.Resource{cluster.Pods})
+	if r.err != nil {
+		t.Fatal(r.err)
+	}
+	return r
+}
+
 func TestOnlyAPodThatWasTerminatingBeforeTheTrialMayBecomeUnready(t *testing.T) {
-	before := readiness{
-		ready:       map[string]bool{"pod shop/old": true, "pod shop/replaced": true},
-		terminating: map[string]bool{"pod shop/old": true},
+	const deleted = "deletionTimestamp: '2026-03-04T09:00:00Z'"
+	pod := func(name, uid, metadata, ready string) string {
+		return fmt.Sprintf("{metadata: {namespace: shop, name: %s, uid: %s, %s}, status: {conditions: [{type: Ready, status: '%s'}]}}", name, uid, metadata, ready)
 	}
-	now := readiness{
-		ready:       map[string]bool{"pod shop/old": false, "pod shop/replaced": false},
-		terminating: map[string]bool{"pod shop/old": true, "pod shop/replaced": true},
-	}
-	if got, want := now.regressionsSince(before), []string{"pod shop/replaced is no longer ready"}; !slices.Equal(got, want) {
+	before := readPods(t, pod("old", "a", deleted, "True"), pod("deleted-later", "b", "", "True"), pod("reused-name", "c", deleted, "True"))
+	now := readPods(t, pod("old", "a", deleted, "False"), pod("deleted-later", "b", deleted, "False"), pod("reused-name", "d", "", "False"))
+	want := []string{"pod shop/deleted-later is no longer ready", "pod shop/reused-name is no longer ready"}
+	if got := now.regressionsSince(before); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
