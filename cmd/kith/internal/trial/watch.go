@@ -82,8 +82,10 @@ func isCompleting(u *unstructured.Unstructured) bool {
 	hasSucceeded := func(c corev1.ContainerStatus) bool {
 		return c.State.Terminated != nil && c.State.Terminated.ExitCode == 0
 	}
+	isFailing := func(c corev1.ContainerStatus) bool { return !c.Ready && !hasSucceeded(c) }
+	containers := pod.Status.ContainerStatuses
 	mayComplete := pod.Spec.RestartPolicy != corev1.RestartPolicyAlways && pod.Status.Phase != corev1.PodFailed
-	return mayComplete && slices.ContainsFunc(pod.Status.ContainerStatuses, hasSucceeded)
+	return mayComplete && slices.ContainsFunc(containers, hasSucceeded) && !slices.ContainsFunc(containers, isFailing)
 }
 
 // regressionsSince returns a message for each node or pod that was ready in the earlier reading and is now unready.

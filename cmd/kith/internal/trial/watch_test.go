@@ -18,6 +18,9 @@ import (
 
 func TestOnlyAPodThatHasFinishedItsWorkMayBecomeUnready(t *testing.T) {
 	const succeeded = "containerStatuses: [{state: {terminated: {exitCode: 0}}}]"
+	succeededBeside := func(other string) string {
+		return "kind: Pod, spec: {restartPolicy: OnFailure}, status: {containerStatuses: [{state: {terminated: {exitCode: 0}}}, " + other + "]}"
+	}
 	for object, want := range map[string]bool{
 		"kind: Pod, spec: {restartPolicy: Never}, status: {phase: Succeeded, " + succeeded + "}":                       true,
 		"kind: Pod, spec: {restartPolicy: OnFailure}, status: {phase: Running, " + succeeded + "}":                     true,
@@ -26,6 +29,11 @@ func TestOnlyAPodThatHasFinishedItsWorkMayBecomeUnready(t *testing.T) {
 		"kind: Pod, spec: {restartPolicy: Never}, status: {containerStatuses: [{state: {terminated: {exitCode: 1}}}]}": false,
 		"kind: Pod, spec: {restartPolicy: Never}, status: {containerStatuses: [{state: {running: {}}}]}":               false,
 		"kind: Node": false,
+
+		succeededBeside("{ready: true, state: {running: {}}}"):            true,
+		succeededBeside("{state: {running: {}}}"):                         false,
+		succeededBeside("{state: {waiting: {reason: CrashLoopBackOff}}}"): false,
+		succeededBeside("{state: {terminated: {exitCode: 1}}}"):           false,
 	} {
 		var u unstructured.Unstructured
 		if err := yaml.Unmarshal([]byte("{"+object+"}"), &u); err != nil {
