@@ -25,6 +25,7 @@ func TestSideEffectsOfRestartsAreStray(t *testing.T) {
 		"a denial":                       {deniedPacket(flow.Ingress, "10.244.1.5:40000", "10.244.2.7:5432"), ""},
 		"a connection that a policy cut": {midStream(deniedPacket(flow.Ingress, "10.244.1.5:40000", "10.244.2.7:5432")), ""},
 		"a masqueraded client":           {deniedPacket(flow.Ingress, "172.18.0.1:2000", "10.244.2.7:50051"), ""},
+		"a node that still runs flannel": {deniedPacket(flow.Ingress, "10.244.1.0:40000", "10.244.2.7:5432"), ""},
 		"a deleted client":               {deniedPacket(flow.Ingress, "10.244.1.99:40000", "10.244.2.7:5432"), flow.StrayNoPod},
 		"a Service without endpoints":    {deniedPacket(flow.Egress, "10.244.2.7:40000", "192.0.2.96:80"), flow.StrayNoEndpoint},
 		"a cache with a Service's IP":    {toCache, ""},
