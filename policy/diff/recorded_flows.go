@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/internal/podip"
 )
 
 // Seen summarizes the recorded connections between two endpoints on one port, and how the policy change affects their
@@ -196,8 +197,10 @@ func (s *Seen) uncertaintyReason(evaluators [numVersions]*flowEvaluator) string 
 		if p.Summary != nil && p.Summary.Unidentified && !s.policiesUnchanged(evaluators) {
 			return "the peer was a pod that its node did not know"
 		}
-		inside := slices.ContainsFunc(evaluators[0].nodesForAddr(p.Address), func(n policy.Node) bool { return !slices.Contains(n.All(), p.Address) })
-		if p.Who == nil && p.Summary == nil && inside && !s.policiesUnchanged(evaluators) {
+		isPodIP := slices.ContainsFunc(evaluators[0].nodesForAddr(p.Address), func(n policy.Node) bool {
+			return podip.IsOn(n, p.Address) && !slices.Contains(n.All(), p.Address)
+		})
+		if p.Who == nil && p.Summary == nil && isPodIP && !s.policiesUnchanged(evaluators) {
 			return "no pod is known to have had the IP " + p.Address.String()
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/internal/podip"
 )
 
 // strayOf classifies the record r of the kernel event s. r must already name its Service.
@@ -50,9 +51,6 @@ func (b recordBuilder) omitLateCloses(events []flow.Sight, parts []policy.Cluste
 	return events[:kept], parts[:kept]
 }
 
-// isUnownedPodIP reports whether p has a pod IP that no known pod owns. The network address of a pod CIDR is not a pod
-// IP. During a migration, a node that still runs flannel sends its own traffic from that address, which flannel.1 has.
 func isUnownedPodIP(p flow.Party, nodes []policy.Node) bool {
-	hasPodIP := func(cidr netip.Prefix) bool { return cidr.Contains(p.Address) && p.Address != cidr.Masked().Addr() }
-	return p.Who == nil && slices.ContainsFunc(nodes, func(n policy.Node) bool { return slices.ContainsFunc(n.PodCIDRs, hasPodIP) })
+	return p.Who == nil && slices.ContainsFunc(nodes, func(n policy.Node) bool { return podip.IsOn(n, p.Address) })
 }
