@@ -2513,7 +2513,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2564,7 +2564,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2582,7 +2582,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2655,7 +2655,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2892,7 +2892,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -3069,7 +3069,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3104,7 +3104,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3120,7 +3120,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3171,7 +3171,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3187,7 +3187,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3284,7 +3284,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3299,7 +3299,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3371,7 +3371,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3388,7 +3388,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3433,7 +3433,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3449,7 +3449,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3493,7 +3493,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3510,7 +3510,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3554,7 +3554,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3569,7 +3569,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
     # The agent needs hostNetwork, hostPath volumes and NET_ADMIN.
@@ -3587,7 +3587,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 automountServiceAccountToken: false
@@ -3599,7 +3599,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3660,7 +3660,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3680,7 +3680,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3714,7 +3714,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3734,7 +3734,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3759,7 +3759,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3779,7 +3779,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3802,7 +3802,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3823,7 +3823,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3860,7 +3860,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -3880,7 +3880,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3919,7 +3919,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4015,7 +4015,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4032,7 +4032,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4073,7 +4073,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4088,7 +4088,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4125,7 +4125,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4140,7 +4140,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4177,7 +4177,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4194,7 +4194,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4263,7 +4263,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4279,7 +4279,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4337,7 +4337,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4352,7 +4352,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 data:
@@ -4540,7 +4540,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4581,7 +4581,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: wireguard
-          image: ghcr.io/kithnet/kith:v0.8.0
+          image: ghcr.io/kithnet/kith:v0.9.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]
@@ -4632,7 +4632,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.8.0"
+    app.kubernetes.io/version: "v0.9.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4648,7 +4648,7 @@ spec:
       labels:
         app.kubernetes.io/name: kith
         app.kubernetes.io/instance: kith
-        app.kubernetes.io/version: "v0.8.0"
+        app.kubernetes.io/version: "v0.9.0"
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
@@ -4677,7 +4677,7 @@ spec:
       initContainers:
         # Copies the CNI plugins to the host, replacing each file atomically.
         - name: install-cni
-          image: ghcr.io/kithnet/kith:v0.8.0
+          image: ghcr.io/kithnet/kith:v0.9.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--config=/etc/kith/kith.yaml]
@@ -4697,7 +4697,7 @@ spec:
             - {name: install-record, mountPath: /var/lib/kith-install}
       containers:
         - name: agent
-          image: ghcr.io/kithnet/kith:v0.8.0
+          image: ghcr.io/kithnet/kith:v0.9.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent]
           args: [--config=/etc/kith/kith.yaml, --proc-sys=/host/proc/sys]
@@ -4761,7 +4761,7 @@ spec:
             - {name: sysctl, mountPath: /host/proc/sys/net}
         # wireguard-go runs in a separate container, so that an agent restart does not interrupt the tunnel.
         - name: wireguard
-          image: ghcr.io/kithnet/kith:v0.8.0
+          image: ghcr.io/kithnet/kith:v0.9.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]

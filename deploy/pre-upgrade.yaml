@@ -41,7 +41,7 @@ spec:
           type: RuntimeDefault
       initContainers:
         - name: install-cni
-          image: ghcr.io/kithnet/kith:v0.8.0
+          image: ghcr.io/kithnet/kith:v0.9.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--config=/etc/kith/kith.yaml]
@@ -61,7 +61,7 @@ spec:
             - {name: install-record, mountPath: /var/lib/kith-install}
       containers:
         - name: wait
-          image: ghcr.io/kithnet/kith:v0.8.0
+          image: ghcr.io/kithnet/kith:v0.9.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--wait, --config=/etc/kith/kith.yaml]

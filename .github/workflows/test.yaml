@@ -32,7 +32,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the compat and upgrade stages build earlier releases
+          fetch-depth: 0 # the compat and upgrade stages build the last release
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
         if: inputs.stage

@@ -43,10 +43,8 @@ func TestBuildTagChangesOnlyWithProgramSources(t *testing.T) {
 	}
 }
 
-func TestCurrentVersionDiffersFromAllReleases(t *testing.T) {
-	for _, r := range Releases() {
-		if r.Version == KithVersion {
-			t.Errorf("release %s already uses the tag %s, so nodes would keep its image: raise KithVersion", r.Commit, r.Version)
-		}
+func TestCurrentVersionDiffersFromRelease(t *testing.T) {
+	if r := LatestRelease(); r.Version == KithVersion {
+		t.Errorf("release %s already uses the tag %s, so nodes would keep its image: raise KithVersion", r.Commit, r.Version)
 	}
 }

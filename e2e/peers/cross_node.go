@@ -21,7 +21,7 @@ import (
 type CrossNode struct {
 	// Duration is the time after which no further round begins.
 	Duration time.Duration
-	// Release is empty, or the commit of one of artifacts.Releases to measure as a further side.
+	// Release is empty, or the commit of artifacts.LatestRelease to measure as a further side.
 	Release string
 }
 

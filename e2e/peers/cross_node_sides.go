@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -62,14 +61,11 @@ func (l *crossNodeLab) newSides(release string) ([]*side, error) {
 	if release == "" {
 		return sides, nil
 	}
-	var commits []string
-	for _, r := range artifacts.Releases() {
-		if r.Commit == release {
-			return append(sides, l.releaseSide(r)), nil
-		}
-		commits = append(commits, r.Commit)
+	latest := artifacts.LatestRelease()
+	if release != latest.Commit {
+		return nil, fmt.Errorf("release %q: want %s", release, latest.Commit)
 	}
-	return nil, fmt.Errorf("release %q: want one of %s", release, strings.Join(commits, ", "))
+	return append(sides, l.releaseSide(latest)), nil
 }
 
 // releaseSide runs a release's DaemonSets beside the checkout's, as during a rolling upgrade.

@@ -51,13 +51,13 @@ func TestCrossNodeRatiosPairTurnsOfOneRound(t *testing.T) {
 }
 
 func TestCrossNodeAcceptsOnlyKnownReleases(t *testing.T) {
-	release := artifacts.Releases()[0]
+	release := artifacts.LatestRelease()
 	sides, err := new(crossNodeLab).newSides(release.Commit)
 	if err != nil || !slices.ContainsFunc(sides, func(s *side) bool { return s.name == "Kith "+release.Version }) {
 		t.Errorf("got %d sides and error %v, want a side for %s", len(sides), err, release.Version)
 	}
 	if _, err := new(crossNodeLab).newSides("main"); err == nil || !strings.Contains(err.Error(), release.Commit) {
-		t.Errorf("got error %v, want the list of releases", err)
+		t.Errorf("got error %v, want the release's commit", err)
 	}
 }
 

@@ -28,7 +28,7 @@ func loadGoldenRuleset(t *testing.T, name string) ruleset.Ruleset {
 
 // TestUpgradeAndRollbackDoNotReplaceTable checks that upgrading from each release, and rolling back to it, updates the
 // table in place. Replacing the table would briefly remove its filter hooks, and would lose the IPs learned from DNS.
-// 6f7a5da8 has the table of 46d732a5.
+// 6f7a5da8 has the table of 46d732a5, and 1150133e that of 639240e9.
 func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	current := loadGoldenRuleset(t, "domains")
 	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5", "0dbba369", "639240e9"} {

@@ -28,7 +28,7 @@ const extendedPlan = `compat unit:extended mesh-simulation chart manual ui guest
 	kind runtime installer sites upgrade node faults netpol features cluster`
 
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
-const fullPlan = `lint vuln compat:full workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
+const fullPlan = `lint vuln compat workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
 	smoke first-run neighbors multus versions ipvs kind runtime ipv6 reregister pod-range inputs safeguards k3s
 	installer:full preflight rollout uninstall upgrade:full node-encryption site-status sites:full egress firewall tenants policy-lint
@@ -92,7 +92,7 @@ func hostStages() []stage {
 			{module: "tools", packages: all, onlyNames: mutantListTests, flags: uncached},
 		}},
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
-		{name: "compat", description: "the releases' public interface and offline results are intact", run: runCompatCheck},
+		{name: "compat", description: "the release's public interface and offline results are intact", run: runCompatCheck},
 		{name: "unit:quick", description: "unit tests", tests: []goTest{
 			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests},
 			{packages: []string{"./internal/repocheck"}, flags: uncached},
@@ -138,7 +138,7 @@ func e2eStages() []stage {
 		e2eStage("reregister", "a Node that registers again with another pod CIDR", "./internal/reregister"),
 		e2eStage("pod-range", "a node that joins beside a stopped agent, and real hosts in the pod range", "./internal/podrange"),
 		e2eStage("inputs", "kith status under churn, with stale agents, without a CRD and without the API server's ClusterIP; a slow API server", "./internal/inputs"),
-		e2eStage("safeguards", "tenants' audit annotations, widened objects, a refused rollback and a deleted namespace", "./internal/safeguards"),
+		e2eStage("safeguards", "tenants' audit annotations, widened objects and a deleted namespace", "./internal/safeguards"),
 
 		e2eStage("node-encryption", "encrypted node traffic on a dual-stack cluster", "./internal/nodeencryption"),
 		e2eStage("sites", "relays behind NAT routers; at full length, failures of hubs, routers and lines", "./internal/sites"),
@@ -155,7 +155,7 @@ func e2eStages() []stage {
 		e2eStage("installer", "kith install and kith uninstall", "./internal/installer"),
 		e2eStage("preflight", "kith preflight with obstacles, without access to kubelets, and behind NAT", "./internal/preflight"),
 		e2eStage("rollout", "kith install and kith config with changes that break a cluster", "./internal/rollout"),
-		e2eStage("upgrade", "admission policies, and an upgrade from the latest release; at full length, from every release", "./internal/upgrade"),
+		e2eStage("upgrade", "admission policies, and an upgrade from the release; at full length, with every installer and a rollback", "./internal/upgrade"),
 		e2eStage("uninstall", "directory changes, and each way to uninstall", "./internal/uninstall"),
 		e2eStage("migrate", "live migration from flannel: under load, with volumes, and with a dead node", "./internal/migrate"),
 		e2eStage("k3s", "preflight, install, cleanup and reinstall on nodes that imitate k3s", "./internal/k3s"),

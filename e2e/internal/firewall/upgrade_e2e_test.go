@@ -19,12 +19,12 @@ import (
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
-// TestReleasedObjectsKeepTheirEffect creates a confirmed NodeFirewall and EgressGateways under the first release that
-// has them, and upgrades one node at a time.
+// TestReleasedObjectsKeepTheirEffect creates a confirmed NodeFirewall and an EgressGateway under the release, and
+// upgrades one node at a time.
 func TestReleasedObjectsKeepTheirEffect(t *testing.T) {
 	const serverPort, gateway = 9000, 1
 	c := &testCluster{Cluster: fixture.Start(t, cluster.Spec{Name: "fwup", Nodes: 3, Stack: cluster.IPv4})}
-	c.installRelease(artifacts.Release{Commit: "e1667523", Version: "v0.3.0", Modules: "e1667523"})
+	c.installRelease(artifacts.LatestRelease())
 	c.strangers = c.SpareAddresses(0)
 	c.onOutside(fmt.Sprintf("ip address add %s dev eth0", c.strangers[0]))
 	server, source := netip.AddrPortFrom(c.OutsideAddresses()[0], serverPort), c.SpareAddresses(1)[0]
@@ -32,13 +32,8 @@ func TestReleasedObjectsKeepTheirEffect(t *testing.T) {
 	c.serve(c.OutsideNetns(), serverPort)
 	sources := c.LogSources(serverPort)
 
-	// The release rejects all of b-conflict, and so accepts client.
-	for _, o := range []struct{ name, destinations, node string }{
-		{"a-first", "198.51.100.0/24", c.NodeName(gateway)}, {"b-conflict", "0.0.0.0/0", c.NodeName(0)}, {"client", server.Addr().String() + "/32", c.NodeName(gateway)},
-	} {
-		c.MustApply(fmt.Sprintf(`{apiVersion: kith.network/v1alpha1, kind: EgressGateway, metadata: {name: %s}, spec: {destinations: [%s], nodes: [%s], addresses: [%s],
-  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {egress: %[1]s}}}}}}`, o.name, o.destinations, o.node, source))
-	}
+	c.MustApply(fmt.Sprintf(`{apiVersion: kith.network/v1alpha1, kind: EgressGateway, metadata: {name: client}, spec: {destinations: [%s/32], nodes: [%s], addresses: [%s],
+  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {egress: client}}}}}}`, server.Addr(), c.NodeName(gateway), source))
 	var pods []string
 	for i, node := range c.Members {
 		name := fmt.Sprint("client-", i)

@@ -142,21 +142,20 @@ func decodeManifest(t *testing.T, manifest string) map[string]map[string]any {
 	return all
 }
 
-// TestInstallUpgradesManifestButRefusesHelmRelease runs `kith install` over an installation made from an old release's
-// manifest, and then changes the configuration. That release is the last one whose upgrade needs the pre-upgrade
-// DaemonSet. The CLI must refuse to change an installation that Helm manages.
+// TestInstallUpgradesManifestButRefusesHelmRelease runs `kith install` over an installation made from the release's
+// manifest, and then changes the configuration. The CLI must refuse to change an installation that Helm manages.
 func TestInstallUpgradesManifestButRefusesHelmRelease(t *testing.T) {
 	fixture.SkipUnlessFull(t, "needs Helm, and builds an old release")
 	l := fixture.StartForInstaller(t, cluster.Spec{Name: "install", Nodes: 2, Stack: cluster.Dual})
 	l.InstallCNIPlugins("loopback") // a plugin installed by the distribution must survive the cleanup
 	before := l.Snapshot()
-	builder, dir, release := l.Builder, t.TempDir(), artifacts.Releases()[1]
+	builder, dir, release := l.Builder, t.TempDir(), artifacts.LatestRelease()
 	old, err := builder.ReleaseImage(t.Context(), release)
 	fixture.Must(t, err)
 	fixture.Must(t, builder.Export(t.Context(), release.Commit, dir, "deploy"))
 	fixture.Must(t, l.Install(t.Context(), old, filepath.Join(dir, "deploy", "kith.yaml")))
 
-	fixture.CheckContains(t, l.RunKith(0, "install", "--image", l.Image), "0 errors, 0 warnings", "applied with kubectl", "step 2 of 2")
+	fixture.CheckContains(t, l.RunKith(0, "install", "--image", l.Image), "0 errors, 0 warnings", "applied with kubectl")
 	fixture.CheckContains(t, l.MustKubectl("get", "crd", "-o", "jsonpath={.items[*].metadata.annotations}"), "Prune=false")
 	fixture.CheckContains(t, l.RunKith(0, "version"), l.Image[strings.LastIndex(l.Image, ":")+1:])
 	l.RunKith(0, "install", "--config", fixture.WriteTempFile(t, "health: {port: 7960}\nrunDir: /run/kith"))

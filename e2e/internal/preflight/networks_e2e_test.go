@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
@@ -56,7 +55,6 @@ func TestPreflightNeedsNoAccessToKubelets(t *testing.T) {
 	l.Step("private root mount", checkPrivateRootMount)
 	l.Step("features of Cilium", checkCiliumFeatures)
 	l.Step("thousands of routes", checkThousandsOfRoutes)
-	l.Step("older image", checkOlderImage)
 	l.Step("dead node", checkDeadNodeInPreflight)
 	l.Step("no logs and no exec", func(c *fixture.Cluster) {
 		for i := range c.Members {
@@ -110,17 +108,6 @@ func checkThousandsOfRoutes(c *fixture.Cluster) {
 	if got := strings.Count(c.RunKith(1, "preflight", "--image", c.Image, preflightTimeout), "error RouteConflict"); got != routes {
 		c.T.Errorf("got %d conflicting routes, want %d", got, routes)
 	}
-}
-
-// checkOlderImage uses the image of v0.2.0, which reports only through its log.
-func checkOlderImage(c *fixture.Cluster) {
-	release := artifacts.Releases()[2]
-	archive, err := c.Builder.ReleaseImage(c.T.Context(), release)
-	c.Must(err)
-	c.Must(c.Load(c.T.Context(), archive))
-	c.WithNodeChange(0, "echo {} >/etc/cni/net.d/99-other.conf", "rm /etc/cni/net.d/99-other.conf")
-	c.Image = "docker.io/kithnet/kith:" + release.Version
-	c.CheckPreflight(0, []fixture.ExpectedProblem{{Code: "OtherCNIConfig", Node: c.NodeName(0), Detail: "99-other.conf"}, {Code: "PortsUnchecked", Node: c.NodeName(1), Detail: "older"}})
 }
 
 // checkDeadNodeInPreflight stops a kubelet, and runs the preflight both before and after Kubernetes has noticed.

@@ -4,11 +4,9 @@ package rollout
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
@@ -192,36 +190,4 @@ func checkPodsFromBeforeCleanupAreReported(c *fixture.Cluster) {
 		c.T.Errorf("got the exit code %d, want 1", code)
 	}
 	fixture.CheckContains(c.T, out, "default/web0", "default/web1", "default/web2", "recreate them")
-}
-
-// TestInstallAfterKubectlRollbackKeepsNodesReady rolls back to the last release whose CNI plugin makes a Node NotReady
-// while its agent is replaced. kubectl leaves the version label of the newer manifests in place, so the next upgrade
-// must not rely on that label.
-func TestInstallAfterKubectlRollbackKeepsNodesReady(t *testing.T) {
-	l := fixture.StartForInstaller(t, cluster.Spec{Name: "rollout", Nodes: 1})
-	l.MustKubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
-	l.RunKith(0, "install", "--image", l.Image, "--skip-preflight")
-
-	builder, dir, release := l.Builder, t.TempDir(), artifacts.Releases()[1]
-	old, err := builder.ReleaseImage(t.Context(), release)
-	fixture.Must(t, err)
-	fixture.Must(t, builder.Export(t.Context(), release.Commit, dir, "deploy"))
-	l.MustKubectl("-n", "kith-system", "delete", "daemonset/kith-wireguard", "--cascade=foreground")
-	fixture.Must(t, l.Install(t.Context(), old, filepath.Join(dir, "deploy", "kith.yaml")))
-	fixture.CheckContains(t, l.MustKubectl("-n", "kith-system", "get", "daemonset/kith", "-o", "jsonpath={.spec.template.metadata.labels}"), "app.kubernetes.io/version")
-
-	// The rollback itself can make the Node NotReady, which the kubelet reports some seconds later. The kubelet starts
-	// a pod only once it has seen the network recover.
-	l.MustApply(fixture.IdlePod("after-rollback", l.NodeName(0)))
-	l.KubectlWithTimeout("wait", "--for=condition=Ready", "pod/after-rollback")
-	l.KubectlWithTimeout("wait", "--for=condition=Ready", "node", l.NodeName(0))
-	readySince := func() string {
-		return l.MustKubectl("get", "nodes", "-o", `jsonpath={.items[*].status.conditions[?(@.type=="Ready")].lastTransitionTime}`)
-	}
-	before := readySince()
-	l.RunKith(0, "install", "--image", l.Image, "--skip-preflight")
-	fixture.CheckContains(t, l.MustKubectl("-n", "kith-system", "get", "events", "-o", "name"), "kith-pre-upgrade-")
-	if after := readySince(); after != before {
-		t.Errorf("got a Node that is Ready since %s, want since %s", after, before)
-	}
 }

@@ -18,7 +18,6 @@ func TestMistakesDoNotRemoveProtection(t *testing.T) {
 	c.RunKith(0, "install", "--skip-preflight", "--image", c.Image, "--config", fixture.WriteTempFile(t, "{encryptNodes: true, policy: {tenantAudit: false}, flows: {events: false}}"))
 	checkTenantAuditIgnored(c)
 	checkWideningEvents(c)
-	checkRollbackRefused(c)
 	checkLostConfigRecovered(c)
 }
 
@@ -73,15 +72,6 @@ func checkWideningEvents(c *fixture.Cluster) {
 	c.MustKubectl("patch", "nodefirewall/web", "--type=merge", "-p", `{"spec":{"ingress":[{"from":null,"ports":[{"port":80}]}]}}`)
 	c.MustKubectl("patch", "egressgateway/billing", "--type=merge", "-p", `{"spec":{"subject":{"namespaces":{"matchLabels":{"team":null}}}}}`)
 	c.AwaitKubectlOutput("get events --field-selector reason=WidenedByOmission", "nodefirewall/web", "all clients", "egressgateway/billing", "all namespaces")
-}
-
-func checkRollbackRefused(c *fixture.Cluster) {
-	release := artifacts.Release{Commit: "c242c0ec", Version: "v0.2.0", Modules: "c242c0ec"}
-	archive, err := c.Builder.ReleaseImage(c.T.Context(), release)
-	c.Must(err)
-	c.Must(c.Load(c.T.Context(), archive))
-	out := c.RunKith(1, "install", "--skip-preflight", "--image", "docker.io/kithnet/kith:"+release.Version)
-	fixture.CheckContains(c.T, out, "nothing was changed", "EgressGateway billing", "NodeFirewall nodes, web")
 }
 
 func checkLostConfigRecovered(c *fixture.Cluster) {

@@ -62,7 +62,6 @@ func TestNetworkPolicyAllowsAPIServer(t *testing.T) {
 	t.Run("ChangedEndpoint", s.checkChangedEndpoint)
 	t.Run("MisuseIsReported", s.checkMisuse)
 	t.Run("RestartWithoutPermission", s.checkRestartWithoutPermission)
-	t.Run("OlderAgentFailsClosed", s.checkOlderAgent)
 }
 
 func newAPIPeerScenario(t *testing.T) apiPeerScenario {
@@ -226,20 +225,4 @@ func (s apiPeerScenario) checkRestartWithoutPermission(t *testing.T) {
 	s.awaitEnforced(t)
 	fixture.Must(t, setRules(original))
 	awaitStatus(false)
-}
-
-// checkOlderAgent rolls back to v0.2.0, which reads the reserved key as an ordinary label.
-func (s apiPeerScenario) checkOlderAgent(t *testing.T) {
-	release, dir := artifacts.Releases()[2], t.TempDir()
-	image, err := shared.Builder.ReleaseImage(t.Context(), release)
-	fixture.Must(t, err)
-	fixture.Must(t, shared.Builder.Export(t.Context(), release.Commit, dir, "deploy/kith.yaml"))
-	t.Cleanup(func() {
-		fixture.Must(t, shared.InstallKith(context.Background(), agentSettings))
-		_, err := shared.Kubectl(context.Background(), "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", fmt.Sprint("--timeout=", fixture.WaitTimeout))
-		fixture.Must(t, err)
-	})
-	fixture.Must(t, shared.Install(t.Context(), image, filepath.Join(dir, "deploy", "kith.yaml")))
-	awaitConnects(t, "impostor", s.service, s.kubelet)
-	awaitTimesOut(t, "operator", s.service, s.endpoint.String(), s.kubelet)
 }

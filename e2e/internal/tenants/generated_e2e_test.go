@@ -64,7 +64,7 @@ func TestSuggestedPoliciesHoldForGeneratedApplications(t *testing.T) {
 // runLatestRelease replaces the agents with those of the latest release, and returns a function that upgrades them.
 func runLatestRelease(t *testing.T) (upgrade func()) {
 	t.Helper()
-	release := artifacts.Releases()[len(artifacts.Releases())-1]
+	release := artifacts.LatestRelease()
 	archive, err := shared.Builder.ReleaseImage(t.Context(), release)
 	fixture.Must(t, err)
 	fixture.Must(t, shared.Load(t.Context(), archive))

@@ -23,8 +23,7 @@ func TestNewNodesJoinRotatedCluster(t *testing.T) {
 	fixture.SkipUnlessFull(t, "the mesh simulation covers joins")
 	image, err := fixture.NewBuilder(t).Kith(t.Context())
 	fixture.Must(t, err)
-	releases := artifacts.Releases()
-	latest := releases[len(releases)-1]
+	latest := artifacts.LatestRelease()
 	s := &joinScenario{upgradeScenario: newScenarioWithNodes(t, latest, image, 4)}
 	s.traffic = newTrafficGenerator(t, s.Cluster, s.kubectl)
 	s.applyToLabeledNodes(t, filepath.Join(exportRelease(t, latest), "deploy", "kith.yaml"))

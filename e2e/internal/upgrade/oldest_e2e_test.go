@@ -39,8 +39,7 @@ func TestKithInstallsOnOldestSupportedKubernetes(t *testing.T) {
 	t.Run("PolicyReader", func(t *testing.T) { testPolicyReader(t, kubectl) })
 	t.Run("NewerCRD", func(t *testing.T) { testNewerCRD(t, kubectl) })
 
-	// Earlier releases documented this command for uninstalling. It must not delete the CRD, which would delete the
-	// user's policies.
+	// Deleting the manifest must not delete the CRD, which would delete the user's policies.
 	fixture.Must(t, kubectl.expectRejection(t, "the CRD was kept", "", "delete", "-f", "deploy/kith.yaml", "--wait=false"))
 	checkPolicy()
 	// Finalize the deleted namespace by hand, because no namespace controller runs here.
@@ -63,7 +62,6 @@ func TestKithInstallsOnOldestSupportedKubernetes(t *testing.T) {
 			helm.run(t, "uninstall", "kith", "-n", namespace)
 		})
 	}
-	t.Run("FirstHelmRelease", func(t *testing.T) { testFirstHelmRelease(t, kubectl) })
 }
 
 // testAdmission checks that Kith's admission policies compile on this Kubernetes version, and reject only what they
@@ -102,22 +100,6 @@ func testNewerCRD(t *testing.T, kubectl clusterTool) {
 	}
 	fixture.Must(t, kubectl.expectRejection(t, "clusterNetworkPolicies.install=false", "", "apply", "-f", "deploy/kith.yaml"))
 	kubectl.run(t, "annotate", "crd", clusterPolicyCRD, key+"-")
-}
-
-// testFirstHelmRelease upgrades from the chart of Kith's first release. That chart was installed in the namespace
-// "default", but owned objects in kith-system.
-func testFirstHelmRelease(t *testing.T, kubectl clusterTool) {
-	helm := clusterTool{condaProgram(t, helm3Package, "helm"), kubectl.kubeconfig}
-	namespace := helmInstall(t, helm, artifacts.Releases()[0], "--skip-crds")
-	kubectl.apply(t, userObjects)
-	check := kubectl.snapshotObjects(t, userObjects+agentNamespaceYAML)
-	for _, values := range []string{"--reuse-values", "--reset-values"} {
-		helm.run(t, "upgrade", "kith", chartDir, namespace, values)
-		kubectl.run(t, "get", "-f", "deploy/kith.yaml")
-	}
-	helm.run(t, "uninstall", "kith", namespace)
-	kubectl.checkUninstalled(t)
-	check()
 }
 
 func startOldestAPIServer(t *testing.T) clusterTool {

@@ -119,14 +119,9 @@ func exportRelease(t *testing.T, r artifacts.Release) string {
 
 // helmInstall installs a Kith release with Helm, as that release's README describes. It returns the --namespace flag
 // for later Helm commands.
-func helmInstall(t *testing.T, helm clusterTool, r artifacts.Release, flags ...string) string {
+func helmInstall(t *testing.T, helm clusterTool, r artifacts.Release) string {
 	t.Helper()
-	namespace, port := "--namespace=kith-system", "--set=config.wireguard.port=51830"
-	if r == artifacts.Releases()[0] {
-		namespace, port = "--namespace=default", "--set-string=config.wireguard.port=51830"
-	} else {
-		flags = append(flags, "--create-namespace")
-	}
-	helm.run(t, append([]string{"install", "kith", filepath.Join(exportRelease(t, r), chartDir), namespace, port}, flags...)...)
+	const namespace = "--namespace=kith-system"
+	helm.run(t, "install", "kith", filepath.Join(exportRelease(t, r), chartDir), namespace, "--create-namespace", "--set=config.wireguard.port=51830")
 	return namespace
 }

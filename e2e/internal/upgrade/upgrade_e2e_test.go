@@ -4,10 +4,8 @@ package upgrade
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -18,57 +16,39 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-var upgradesFlag = fixture.Flag(flag.String, "upgrades", "KITH_UPGRADES", fixture.ShortOrFull("", "all"), "all tests every release, and the oldest and latest with every installer")
-
-// TestUpgradeKeepsConnectionsAndPolicies installs a release on two nodes, upgrades to the checkout and uninstalls,
-// under allowed and denied traffic. The upgrade from the latest release's manifest pauses halfway, to test nodes that
-// run different versions. With KITH_SCALE=full the test covers every release with the installers of installersFor, and
-// also rolls back to each release but the first.
+// TestUpgradeKeepsConnectionsAndPolicies installs the release on two nodes, upgrades to the checkout and uninstalls,
+// under allowed and denied traffic. The upgrade from the manifest pauses halfway, to test nodes that run different
+// versions. With KITH_SCALE=full the test also uses Helm, and rolls back.
 func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
-	mode := *upgradesFlag
-	if mode != "" && mode != "all" {
-		t.Fatalf("-upgrades=%s: use all, or leave it unset", mode)
-	}
 	image, err := fixture.NewBuilder(t).Kith(t.Context())
 	fixture.Must(t, err)
-	releases := artifacts.Releases()
+	release, isFull := artifacts.LatestRelease(), fixture.ShortOrFull(false, true)
 	helmPackages := map[string]string{"helm3": helm3Package, "helm4": helm4Package}
-	for i, release := range releases {
-		for _, installer := range installersFor(i, len(releases)) {
-			latest := i == len(releases)-1
-			primary := latest && installer == "manifest"
-			if mode == "" && !primary {
-				continue
-			}
-			t.Run(release.Commit+"/"+installer, func(t *testing.T) {
-				s := newScenario(t, release, image)
-				steps := s.install(t, release, helmPackages[installer])
-				s.startWorkloads(t)
-				s.rolloutKeepingNodesReady(t, "upgrade", func() {
-					if primary {
-						s.runMixedVersions(t, release)
-					}
-					steps.upgrade()
-				})
-				if release.NeedsPreUpgrade() {
-					s.checkPreUpgradeRan(t)
-				}
-				s.startPod(t, "after-upgrade")
-				if primary && mode == "all" {
-					s.traffic.checkNoDelayedReset(t)
-				}
+	for _, installer := range fixture.ShortOrFull([]string{"manifest"}, []string{"manifest", "helm3", "helm4"}) {
+		t.Run(installer, func(t *testing.T) {
+			primary := installer == "manifest"
+			s := newScenario(t, release, image)
+			steps := s.install(t, release, helmPackages[installer])
+			s.startWorkloads(t)
+			s.rolloutKeepingNodesReady(t, "upgrade", func() {
 				if primary {
-					s.checkRestart(t)
+					s.runMixedVersions(t, release)
 				}
-				if mode == "all" && i > 0 {
-					// Do not require the Nodes to stay Ready during a rollback: the CNI plugin of v0.1.0 fails the
-					// STATUS call until its agent is ready.
-					s.rollout(t, "rollback", steps.rollback)
-					s.startPod(t, "after-rollback")
-				}
-				s.checkUninstall(t, steps.uninstall)
+				steps.upgrade()
 			})
-		}
+			s.startPod(t, "after-upgrade")
+			if primary && isFull {
+				s.traffic.checkNoDelayedReset(t)
+			}
+			if primary {
+				s.checkRestart(t)
+			}
+			if isFull {
+				s.rolloutKeepingNodesReady(t, "rollback", steps.rollback)
+				s.startPod(t, "after-rollback")
+			}
+			s.checkUninstall(t, steps.uninstall)
+		})
 	}
 }
 
@@ -116,8 +96,7 @@ func logCluster(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// installerSteps are the commands that docs/install/upgrade.md and docs/reference/older-versions.md give for one
-// installer.
+// installerSteps are the commands that docs/install/upgrade.md gives for one installer.
 type installerSteps struct{ upgrade, rollback, uninstall func() }
 
 // install installs a release with the given Helm version, or from its manifest if helmPackage is empty.
@@ -137,20 +116,8 @@ func (s *upgradeScenario) install(t *testing.T, release artifacts.Release, helmP
 	old := filepath.Join(exportRelease(t, release), "deploy", "kith.yaml")
 	s.kubectl.run(t, "apply", "-f", old)
 	return installerSteps{
-		upgrade: func() {
-			if release.NeedsPreUpgrade() {
-				s.kubectl.run(t, "apply", "-f", "build/pre-upgrade.yaml")
-				s.waitRollout(t)
-				s.kubectl.run(t, "delete", "-f", "build/pre-upgrade.yaml")
-			}
-			s.kubectl.run(t, "apply", "-f", "build/kith.yaml")
-		},
-		rollback: func() {
-			if release.Version == "v0.1.0" { // that release has no standby DaemonSet
-				s.kubectl.run(t, "-n", "kith-system", "delete", "daemonset/kith-wireguard", "--ignore-not-found", "--cascade=foreground")
-			}
-			s.kubectl.run(t, "apply", "-f", old)
-		},
+		upgrade:   func() { s.kubectl.run(t, "apply", "-f", "build/kith.yaml") },
+		rollback:  func() { s.kubectl.run(t, "apply", "-f", old) },
 		uninstall: func() { s.kubectl.run(t, "delete", "-f", "deploy/uninstall.yaml", "--ignore-not-found") },
 	}
 }
@@ -225,19 +192,6 @@ func (s *upgradeScenario) rolloutKeepingNodesReady(t *testing.T, name string, co
 	s.rollout(t, name, command)
 	if after := transitions(); after != before || strings.Count(after, "True") != len(s.Members) {
 		t.Errorf("%s: a Node became NotReady: the conditions changed from %s to %s", name, before, after)
-	}
-}
-
-// checkPreUpgradeRan checks that the pre-upgrade pod ran on every node. The Nodes' Ready conditions cannot show that:
-// even without the pod, a Node stays Ready if its kubelet happens not to check the runtime while the agent is replaced.
-func (s *upgradeScenario) checkPreUpgradeRan(t *testing.T) {
-	t.Helper()
-	started := s.kubectl.run(t, "-n", "kith-system", "get", "events", "--field-selector=reason=Started",
-		"-o", "custom-columns=POD:.involvedObject.name,NODE:.source.host")
-	for _, node := range s.Members {
-		if !regexp.MustCompile(`pre-upgrade.* ` + node.Name + `\n`).MatchString(started) {
-			t.Errorf("no pre-upgrade pod ran on %s:\n%s", node.Name, started)
-		}
 	}
 }
 

@@ -10,11 +10,8 @@ import (
 func topInvocations() []invocation {
 	const top = "flows top -n shop --verdict allowed -o json "
 	return []invocation{
-		{args: top + "--port 53", since: v030, asTeam: true},
-		{args: top + "--port 9999", since: v030, asTeam: true, corrections: []correction{{
-			since: v050, until: v050, differences: []string{"exit 1 became 0"},
-			wrongResult: "An empty result counted as incomplete, because the user may not read the Service kube-dns.",
-		}}},
+		{args: top + "--port 53", asTeam: true},
+		{args: top + "--port 9999", asTeam: true},
 	}
 }
 

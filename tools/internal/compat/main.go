@@ -1,11 +1,11 @@
-// Command compat compares the checkout's public interface with that of a release, and fails if something was removed or
-// changed incompatibly: exported Go names, commands, flags, JSON fields, agent routes, configuration keys, Helm values,
-// annotations and metrics. It also runs the offline commands of the checkout and of the last two releases, or of all
-// with KITH_SCALE=full, and fails if an exit code or machine-readable output differs without a listed correction.
+// Command compat compares the checkout's public interface with that of the release, and fails if something was removed:
+// commands, flags, JSON fields, agent routes, configuration keys, Helm values, annotations and metrics. It also runs the
+// offline commands of both, and fails if an exit code or machine-readable output differs. Go names and packages are not
+// part of the interface. deliberate.go lists the permitted differences.
 //
-//	go run ./internal/compat [REVISION]
+//	go run ./internal/compat
 //
-// It needs the releases in the git history. Agents and stored data are covered by the upgrade and fixture tests.
+// It needs the release in the git history. Agents and stored data are covered by the upgrade and fixture tests.
 package main
 
 import (
@@ -18,46 +18,45 @@ import (
 )
 
 func main() {
-	revision := latestRelease.String()
-	if len(os.Args) > 1 {
-		revision = os.Args[1]
-	}
-	if err := errors.Join(compareNames("..", revision), compareResults("..")); err != nil {
+	if err := compare(".."); err != nil {
 		fmt.Fprintln(os.Stderr, "compat:", err)
 		os.Exit(1)
 	}
 }
 
-func compareNames(root, revision string) error {
-	release, err := os.MkdirTemp("", "kith-release-")
+func compare(checkout string) error {
+	released, err := os.MkdirTemp("", "kith-release-")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(release)
-	if err := exportRevision(root, revision, release); err != nil {
+	defer os.RemoveAll(released)
+	if err := exportRelease(checkout, released); err != nil {
 		return err
 	}
-	if err := moveInternalPackage(release, "cmd/internal/nodefirewall", "internal/nodefirewall"); err != nil {
+	found, err := changedResults(released, checkout)
+	if err != nil {
 		return err
 	}
-	breaks, err := incompatibleGoChanges(release, root)
-	errs := []error{err}
 	for _, list := range []nameLister{publicNamesInLiterals, helmValues, commandsAndFlags} {
-		gone, err := removedNames(list, release, root)
-		breaks, errs = append(breaks, gone...), append(errs, err)
+		gone, err := removedNames(list, released, checkout)
+		if err != nil {
+			return err
+		}
+		for _, name := range gone {
+			found[name] = []difference{{"removed", "the checkout lacks this name"}}
+		}
 	}
-	if len(breaks) > 0 {
-		errs = append(errs, fmt.Errorf("%d incompatible changes since %s; keep the old name beside the new one:\n%s",
-			len(breaks), revision, strings.Join(breaks, "\n")))
+	if err := checkDifferences(found, deliberateChanges()); err != nil {
+		return fmt.Errorf("restore the behavior of %s, or declare the change in tools/internal/compat/deliberate.go:\n%w", release, err)
 	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // nameLister returns public names of the source tree in dir, each prefixed with its kind.
 type nameLister func(dir string) ([]string, error)
 
-func removedNames(list nameLister, release, checkout string) ([]string, error) {
-	before, err := list(release)
+func removedNames(list nameLister, released, checkout string) ([]string, error) {
+	before, err := list(released)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +72,7 @@ func removedNames(list nameLister, release, checkout string) ([]string, error) {
 	var gone []string
 	for _, name := range before {
 		if !slices.Contains(after, name) {
-			gone = append(gone, name+": removed")
+			gone = append(gone, name)
 		}
 	}
 	fmt.Printf("compared %d names, from %q to %q\n", len(before), before[0], before[len(before)-1])

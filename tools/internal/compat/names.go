@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -15,10 +16,10 @@ import (
 )
 
 // literalKinds describes how to recognize each kind of public name: as a string literal that matches pattern, in a file
-// under dirPrefix.
+// whose path contains dir.
 var literalKinds = []struct {
-	kind, dirPrefix string
-	pattern         *regexp.Regexp
+	kind, dir string
+	pattern   *regexp.Regexp
 }{
 	{"metric", "metrics/", regexp.MustCompile(`^kith_\w+$`)},
 	{"configuration key", "config/", regexp.MustCompile(`^[a-z]+\.[a-zA-Z]+$`)},
@@ -26,9 +27,9 @@ var literalKinds = []struct {
 	{"route", "", regexp.MustCompile(`^((GET|POST) /|/v1/)[\w/]+$`)},
 }
 
-// publicNamesInLiterals lists the public names that exist only in string literals, which apidiff cannot see: metrics,
-// configuration keys, annotations, routes and the CLI's JSON fields. The JSON fields are compared by name only, because
-// their Go types are private and may move; the CLI's golden files check the structure.
+// publicNamesInLiterals lists the public names in string literals: metrics, configuration keys, annotations, routes and
+// JSON fields. The JSON fields are compared by name only, because their Go types may be renamed or move; the CLI's golden
+// files and the compared results check the structure.
 func publicNamesInLiterals(dir string) ([]string, error) {
 	var names []string
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
@@ -57,15 +58,20 @@ func publicNamesInLiterals(dir string) ([]string, error) {
 
 func classifyLiteral(file, text string) []string {
 	var names []string
-	if field := jsonName(text); field != "" && strings.HasPrefix(file, "cmd/kith/") {
-		names = append(names, "JSON field "+field+" of the CLI")
+	if field := jsonName(text); field != "" {
+		names = append(names, "JSON field "+field)
 	}
 	for _, k := range literalKinds {
-		if strings.HasPrefix(file, k.dirPrefix) && k.pattern.MatchString(text) {
+		if strings.Contains(file, k.dir) && k.pattern.MatchString(text) {
 			names = append(names, k.kind+" "+text)
 		}
 	}
 	return names
+}
+
+func jsonName(tag string) string {
+	name, _, _ := strings.Cut(reflect.StructTag(tag).Get("json"), ",")
+	return strings.TrimPrefix(name, "-")
 }
 
 // jsonSchema is the part of a JSON schema that declares property names.

@@ -27,23 +27,20 @@ func TestOnlyChangesThatBreakScriptsAreDifferences(t *testing.T) {
 	}
 }
 
-func TestCorrectionExplainsOnlyItsDifferencesAndReleases(t *testing.T) {
+func TestDeliberateChangeExplainsOnlyItsDifferences(t *testing.T) {
 	for _, tt := range []struct {
-		name, wrongResult string
-		release           release
-		code              int
-		wantError         bool
+		name, subject, gain string
+		code                int
+		wantError           bool
 	}{
-		{"the corrected release", "wrong", v030, 1, false},
-		{"an earlier release", "wrong", v020, 1, false},
-		{"a release that was right", "wrong", v010, 1, true},
-		{"a later release", "wrong", v040, 1, true},
-		{"another difference", "wrong", v020, 2, true},
-		{"an outdated correction", "wrong", v030, 0, true},
-		{"no wrong result", "", v030, 1, true},
+		{"the declared difference", "kith a", "gain", 1, false},
+		{"another command", "kith b", "gain", 1, true},
+		{"another difference", "kith a", "gain", 2, true},
+		{"an outdated declaration", "kith a", "gain", 0, true},
+		{"no gain", "kith a", "", 1, true},
 	} {
-		in := invocation{corrections: []correction{{since: v020, until: v030, wrongResult: tt.wrongResult, differences: []string{"exit 0 became 1"}}}}
-		err := in.checkDifferences(tt.release, differences("", result{}, result{code: tt.code}))
+		found := map[string][]difference{tt.subject: differences("", result{}, result{code: tt.code})}
+		err := checkDifferences(found, []deliberateChange{{subject: "kith a", differences: []string{"exit 0 became 1"}, gain: tt.gain}})
 		if (err != nil) != tt.wantError {
 			t.Errorf("%s: got error %v, want one: %t", tt.name, err, tt.wantError)
 		}
