@@ -30,7 +30,7 @@ func commandsAndFlags(dir string) ([]string, error) {
 		words := queue[0]
 		program, command := filepath.Join(bin, words[0]), "command "+strings.Join(words, " ")
 		help, err := runCommand(bin, program, slices.Concat(words[1:], []string{"--help"})...)
-		if err != nil {
+		if err != nil && len(flagsInHelp(help)) == 0 { // the agent exits 1 after printing its help
 			return nil, err
 		}
 		names = append(names, command)
