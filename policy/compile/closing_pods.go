@@ -21,7 +21,7 @@ import (
 // closingState is what an attachment remembers for the time after its pod's deletion.
 type closingState struct {
 	lastIdentity *identity.Identity // nil if the pod may not close in order
-	isOutdated   bool               // newer labels than those of lastIdentity are waiting
+	isOutdated   bool               // the pod may have had newer labels than those of lastIdentity
 	deadline     time.Time          // zero unless the pod is closing
 }
 

@@ -1,6 +1,8 @@
 package compile
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/kithnet/kith/identity"
@@ -14,8 +16,18 @@ func (c *Compiler) PutPod(p identity.Pod) { c.identities.PutPod(p) }
 // DeletePod removes a pod.
 func (c *Compiler) DeletePod(k identity.PodKey) { c.identities.DeletePod(k) }
 
-// ReplacePods replaces all pods with the given ones.
-func (c *Compiler) ReplacePods(pods []identity.Pod) { c.identities.ReplacePods(pods) }
+// ReplacePods replaces all pods with the given ones. A local pod that is missing from them gets no closing period,
+// because its last labels are unknown.
+func (c *Compiler) ReplacePods(pods []identity.Pod) {
+	isGone := func(a *attachmentState) bool { return c.identities.Match(a.Pod, a.UID) == nil }
+	existing := slices.DeleteFunc(slices.Collect(maps.Values(c.attachments.byInterface)), isGone)
+	c.identities.ReplacePods(pods)
+	for _, a := range existing {
+		if isGone(a) {
+			a.closing.isOutdated = true
+		}
+	}
+}
 
 // Hint records a node's announcement of which pod has an IP, which may arrive before the pod's status does.
 func (c *Compiler) Hint(h identity.Hint) { c.identities.Hint(h) }

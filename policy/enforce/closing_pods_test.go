@@ -111,6 +111,14 @@ func TestOnlyAPodThatNothingSelectsClosesInOrder(t *testing.T) {
 			l.barrier.applyPods(identity.PodChange{Put: []identity.Pod{{Namespace: "shop", Name: "api", UID: uid, Labels: set}}}, c)
 		}
 	}
+	relist := func(pods ...identity.Pod) func(*closingLab, *compile.Compiler) {
+		return func(l *closingLab, c *compile.Compiler) {
+			l.barrier.applyPods(identity.PodChange{All: true, Put: pods}, c)
+		}
+	}
+	listed := func(uid string) identity.Pod {
+		return identity.Pod{Namespace: "shop", Name: "api", UID: uid, Labels: labels.Set{"app": "api"}}
+	}
 	relabelNamespace := func(l *closingLab, c *compile.Compiler) {
 		l.barrier.applyNamespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Labels: quarantine}}}, c)
 	}
@@ -131,6 +139,10 @@ func TestOnlyAPodThatNothingSelectsClosesInOrder(t *testing.T) {
 	}{
 		"deletion":                     {steps{deletePod}, "closing"},
 		"replacement":                  {steps{putPod("u2", nil)}, "closing"},
+		"deletion after a list":        {steps{relist(listed("u1")), deletePod}, "closing"},
+		"list after the deletion":      {steps{deletePod, relist()}, "closing"},
+		"missing from a list":          {steps{relist()}, "blocked"},
+		"replaced in a list":           {steps{relist(listed("u2"))}, "blocked"},
 		"policy in audit mode":         {steps{put(audited), deletePod}, "closing"},
 		"policy of another pod":        {steps{addServer, deletePod}, "closing"},
 		"waiting namespace mode":       {steps{addServer, auditNamespace, deletePod}, "closing"},
