@@ -248,6 +248,11 @@ func (b *labelBarrier) completeStartup(ctx context.Context) error {
 	}
 	err := running.Wait()
 	if err == nil {
+		b.enforcer.Update(func(r *compile.Compiler) {
+			for namespace := range b.terminating {
+				r.KeepIsolation(namespace, b.enforcer.startupRuleset)
+			}
+		})
 		b.enforcer.Complete()
 	}
 	return task.IgnoreCanceled(ctx, err)

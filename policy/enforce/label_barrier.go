@@ -34,6 +34,7 @@ type labelBarrier struct {
 	nodeCount      func() int          // number of nodes in the cluster, for rate limiting
 	share          *rateShare
 	changeDeferred task.Signal // signaled when run has work: a deferred change, a retry or an empty round
+	terminating    terminatingNamespaces
 
 	mu          sync.Mutex
 	enabled     bool
@@ -85,7 +86,7 @@ func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sour
 	return &labelBarrier{
 		log: log, enforcer: e, ipFilter: s, sources: sources, nodeCount: nodes,
 		share:  &rateShare{enforcer: e, estimates: map[string]stakeEstimate{}},
-		queued: map[objectKey]deferredChange{}, localPods: map[identity.PodKey]struct{}{},
+		queued: map[objectKey]deferredChange{}, localPods: map[identity.PodKey]struct{}{}, terminating: terminatingNamespaces{},
 	}
 }
 
@@ -230,6 +231,7 @@ func (b *labelBarrier) podStake(p identity.Pod, r *compile.Compiler) (compile.St
 func (b *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Compiler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.terminating.update(c, r)
 	if c.All {
 		listed := make(map[string]bool, len(c.Put))
 		for _, n := range c.Put {
