@@ -6,6 +6,9 @@ const (
 	CodeCRDMissing Code = "CRDMissing"
 )
 
+// A POST to CheckWatchesPath starts a check of the agent's watches, which lowers Input.AgeSeconds in later reports.
+const CheckWatchesPath = "/v1/watches/check"
+
 // Input describes the objects of one resource as a node has applied them.
 type Input struct {
 	// Resource is the plural name of the resource, such as "networkpolicies". A watch of only some objects adds a

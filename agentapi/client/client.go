@@ -35,6 +35,11 @@ func Status(ctx context.Context, socket string) (agentapi.Report, error) {
 	return report, err
 }
 
+// CheckWatches makes the agent start a check of its watches of the API server. It does not wait for the result.
+func CheckWatches(ctx context.Context, socket string) error {
+	return callJSON(ctx, socket, http.MethodPost, agentapi.CheckWatchesPath, &struct{}{})
+}
+
 // Passage returns the node's trace of a flow: what the node would do with the connection if it were opened now.
 func Passage(ctx context.Context, socket string, f agentapi.Flow) (agentapi.Passage, error) {
 	var passage agentapi.Passage

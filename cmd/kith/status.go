@@ -40,6 +40,8 @@ type statusFlags struct {
 	nodes   []string
 	output  formatFlag
 	wait    bool
+	// checkWatches is how --wait asks the agent of a node for a check of its watches.
+	checkWatches bool
 	// timeout limits --wait. Without --wait, it is an alias of --request-timeout, as in the first release.
 	timeout string
 }
@@ -81,15 +83,20 @@ its readiness.`,
 	f.node.register(cmd)
 	cmd.MarkFlagsMutuallyExclusive("summary", "matrix")
 	cmd.MarkFlagsMutuallyExclusive("node", "local")
-	cmd.Flags().BoolVar(&f.wait, "wait", false, "Wait until the rollout is complete, every tunnel has carried traffic and there is no error")
+	cmd.Flags().BoolVar(&f.wait, "wait", false, "Wait until the rollout is complete, every node has applied all earlier changes, every tunnel has carried traffic and there is no error")
 	cmd.Flags().StringVar(&f.timeout, "timeout", "", "The `duration` for which --wait waits (default 5m)")
 	completeFlag(cmd, "timeout", cobra.NoFileCompletions)
 	cmd.MarkFlagsMutuallyExclusive("wait", "local")
+	cmd.Flags().BoolVar(&f.checkWatches, "check-watches", false, "Only make this node's agent check its watches")
+	_ = cmd.Flags().MarkHidden("check-watches") // fails only if the flag does not exist
 	f.output.register(cmd, "table", "json", "yaml")
 	return cmd
 }
 
 func (c console) runStatus(ctx context.Context, f *statusFlags) error {
+	if f.checkWatches {
+		return client.CheckWatches(ctx, f.node.socket)
+	}
 	if !f.wait && f.timeout != "" {
 		f.cluster.overrides.Timeout = f.timeout
 	}

@@ -23,7 +23,8 @@ const (
 	statusPollDelay = 2 * time.Second
 )
 
-// waitForStatus polls until the cluster is healthy and nothing is pending, and prints the last status.
+// waitForStatus polls until the cluster is healthy, nothing is pending, and every node has applied all changes from
+// before the call. It prints the last status.
 func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.Client) error {
 	timeout := defaultStatusWait
 	if f.timeout != "" {
@@ -38,6 +39,10 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 			return err
 		}
 		k.Warn = func(string) {} // print each warning once
+		if unchecked := cluster.UncheckedNodes(all.Nodes, start); len(pending) == 0 && len(unchecked) > 0 {
+			k.RequestChecks(ctx, unchecked, start)
+			pending = []string{describeUnchecked(unchecked)}
+		}
 		switch {
 		case err != nil:
 			pending = []string{err.Error()}
@@ -55,6 +60,14 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 			return asExitFailure(cluster.ErrInterrupted)
 		}
 	}
+}
+
+func describeUnchecked(nodes []cluster.NodeStatus) string {
+	var names []string
+	for _, n := range nodes {
+		names = append(names, n.Node)
+	}
+	return "a check of the watches on " + output.Abbreviate(names)
 }
 
 // pollStatus returns the status, and lines that describe what --wait is still waiting for.

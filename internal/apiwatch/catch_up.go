@@ -37,7 +37,7 @@ var errDiverged = errors.New("the API server's objects differ from those that it
 // the store has had since the call.
 type waiter struct {
 	scope  Scope
-	called time.Time
+	called horizon
 	behind time.Time // when the query showed that the store is behind, or zero
 	sums   map[uint64]bool
 	// listStarted and listVersion describe the last list that the store has received since the call.
@@ -47,9 +47,13 @@ type waiter struct {
 
 // CatchUp blocks until the store of s has received every change in scope that the server had at the time of the call.
 // client must be limited to the scope's namespace, and may return only the objects' metadata. Concurrent calls with the
-// same scope share their queries.
+// same scope share their queries. If the server lags behind what another watch of the process has delivered, CatchUp
+// takes MaxServerLag, so that it also covers every write before that delivery.
 func CatchUp[L paging.List](ctx context.Context, s *Source, client paging.Resource[L], scope Scope) error {
-	w := &waiter{scope: scope, called: time.Now(), sums: map[uint64]bool{}}
+	s.mu.Lock()
+	monitor := s.monitor
+	s.mu.Unlock()
+	w := &waiter{scope: scope, called: monitor.horizon(), sums: map[uint64]bool{}}
 	s.mu.Lock()
 	s.waiters[w], w.sums[s.digest.sumOf(scope)] = struct{}{}, true
 	s.mu.Unlock()
@@ -63,9 +67,11 @@ func CatchUp[L paging.List](ctx context.Context, s *Source, client paging.Resour
 		byName := fields.OneTermEqualSelector(metav1.ObjectNameField, scope.Name).String()
 		selectors.FieldSelector = strings.TrimSuffix(byName+","+selectors.FieldSelector, ",")
 	}
-	listed, err := s.queries.do(ctx, scope, func(ctx context.Context) (listing, error) {
-		return query(ctx, selectingClient[L]{client, selectors})
-	})
+	ask := func(ctx context.Context) (listing, error) { return query(ctx, selectingClient[L]{client, selectors}) }
+	listed, err := s.queries.do(ctx, scope, ask)
+	if err == nil && w.called.mustRepeat(ctx, listed.version) {
+		listed, err = s.queries.do(ctx, scope, ask)
+	}
 	if err != nil {
 		return fmt.Errorf("list %s: %w", s.options.Name, err)
 	}
@@ -82,7 +88,7 @@ func (s *Source) awaitListing(ctx context.Context, w *waiter, listed listing) er
 	caughtUp := func() bool {
 		isEqual := s.digest.sumOf(w.scope) == listed.sum
 		wasEqual := reached() && w.sums[listed.sum]
-		hasNewerList := w.listStarted.After(w.called) || !isOlderVersion(w.listVersion, listed.version)
+		hasNewerList := w.called.isCoveredBy(w.listStarted, w.listVersion) || !isOlderVersion(w.listVersion, listed.version)
 		return isEqual || wasEqual || hasNewerList
 	}
 	if s.await(ctx, 0, caughtUp) == nil {

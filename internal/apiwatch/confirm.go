@@ -53,6 +53,19 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 	})
 }
 
+// checkOnRequest adds a short watch after each call of Monitor.Check, because only the end of a watch causes a bookmark.
+func (s *Source) checkOnRequest(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.checkRequested:
+		}
+		s.startWatch(ctx, shortWatchDuration)
+		task.Sleep(ctx, minCheckInterval)
+	}
+}
+
 // awaitLastBookmark returns once reached is true, the watch has ended, or its end is overdue.
 func (s *Source) awaitLastBookmark(ctx context.Context, w *stream, reached func() bool) {
 	var lag time.Duration

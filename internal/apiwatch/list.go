@@ -90,6 +90,9 @@ func (s *Source) list(ctx context.Context) {
 	s.storeMu.Unlock()
 
 	listed, err := s.fetch(ctx)
+	if err == nil && (horizon{started, reached}).mustRepeat(ctx, listed.version) {
+		listed, err = s.fetch(ctx)
+	}
 
 	s.storeMu.Lock()
 	defer s.storeMu.Unlock()
@@ -99,6 +102,7 @@ func (s *Source) list(ctx context.Context) {
 		listed.advance(s.duringList, s.State().Version)
 	}
 	if err == nil {
+		s.noteDelivery(listed.version)
 		err = s.store.Replace(listed.objects, listed.version)
 	}
 	if err != nil && s.options.ListFailed != nil {
@@ -178,6 +182,7 @@ func (s *Source) listSucceeded(ctx context.Context, p pace) {
 	if s.stopWatching == nil {
 		ctx, s.stopWatching = context.WithCancel(ctx)
 		s.running.Go(func() { s.keepWatching(ctx) })
+		s.running.Go(func() { s.checkOnRequest(ctx) })
 	}
 	if s.lists.doubted {
 		s.scheduleList(p)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/kithnet/kith/task"
 )
 
 // The names of the collections that the nftables rules are compiled from. kith status compares them with the API
@@ -109,6 +111,18 @@ func (m *Monitor) States() (all []State) {
 	}
 	slices.SortFunc(all, func(a, b State) int { return cmp.Compare(a.Name, b.Name) })
 	return all
+}
+
+// Check makes every Source that is not auxiliary confirm its store now, instead of at the end of its period. It does
+// not wait: State.Confirmed normally advances within three seconds.
+func (m *Monitor) Check() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range m.sources {
+		if !s.options.Auxiliary {
+			task.Wake(s.checkRequested)
+		}
+	}
 }
 
 // IsStale reports whether a collection has gone unchecked for longer than a working Source allows.

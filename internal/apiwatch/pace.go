@@ -23,6 +23,10 @@ const (
 	// bookmark two seconds before the end. Before Kubernetes 1.31, its cache advances only with etcd's progress
 	// notifications, which kubeadm sets to five seconds.
 	confirmationLead = 8 * time.Second
+	// shortWatchDuration is the shortest watch that gets a bookmark.
+	shortWatchDuration = 3 * time.Second
+	// minCheckInterval limits the rate of requested checks.
+	minCheckInterval = 2 * time.Second
 	// lagTolerance is how much later than the previous one a watch may end without counting as dead.
 	lagTolerance = 10 * time.Second
 	// staleMargin is added to the period to get the age at which a collection is stale. It leaves time for one list

@@ -59,17 +59,19 @@ type Options struct {
 
 // Source lists and watches one collection.
 type Source struct {
-	options  Options
-	client   paging.Resource[paging.List]
-	store    Store
-	monitor  *Monitor // set by Run
-	running  sync.WaitGroup
-	queries  sharedQueries
-	progress atomic.Uint64 // counts the events and bookmarks that have advanced a watch
+	options   Options
+	client    paging.Resource[paging.List]
+	store     Store
+	monitor   *Monitor // set by Run, with mu held
+	running   sync.WaitGroup
+	queries   sharedQueries
+	progress  atomic.Uint64          // counts the events and bookmarks that have advanced a watch
+	delivered atomic.Pointer[string] // see noteDelivery
 
-	changed      task.Signal // notified after each call of modify
-	listsChanged task.Signal // notified after a change of lists
-	retryWatch   chan struct{}
+	changed        task.Signal // notified after each call of modify
+	listsChanged   task.Signal // notified after a change of lists
+	retryWatch     chan struct{}
+	checkRequested chan struct{}
 
 	// storeMu serializes the calls of the store and of the functions in options. It is locked before mu.
 	storeMu sync.Mutex
@@ -94,7 +96,8 @@ func New[L paging.List](client paging.Resource[L], store Store, o Options) *Sour
 		o.Transform = func(object any) (any, error) { return object, nil }
 	}
 	return &Source{
-		options: o, client: selectingClient[L]{client, o}, store: store, retryWatch: make(chan struct{}),
+		options: o, client: selectingClient[L]{client, o}, store: store,
+		retryWatch: make(chan struct{}), checkRequested: make(chan struct{}, 1),
 		state: State{Name: o.Name, Auxiliary: o.Auxiliary}, waiters: map[*waiter]struct{}{},
 		lists: listSchedule{due: time.Now(), origin: time.Now(), phase: rand.Float64()},
 	}
@@ -122,8 +125,10 @@ func (c selectingClient[L]) Watch(ctx context.Context, o metav1.ListOptions) (wa
 
 // Run follows the collection until ctx is canceled.
 func (s *Source) Run(ctx context.Context) {
-	s.modify(func() { s.state.confirm(time.Now()) })
-	s.monitor = monitorOf(ctx)
+	s.modify(func() {
+		s.monitor = monitorOf(ctx)
+		s.state.confirm(time.Now())
+	})
 	s.monitor.add(s)
 	s.keepListing(ctx)
 	s.running.Wait()

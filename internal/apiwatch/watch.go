@@ -39,27 +39,13 @@ func (s *Source) keepWatching(ctx context.Context) {
 		if backoff == 0 {
 			end = s.monitor.watchEnd(pace, state)
 		}
-		roundedUp := (time.Until(end) + time.Second - 1).Truncate(time.Second)
-		w := &stream{requested: time.Now(), duration: roundedUp, position: state.Version}
-		result := make(chan error, 1)
-		watchCtx, cancel := context.WithCancel(ctx)
-		s.running.Go(func() {
-			var checks sync.WaitGroup
-			defer cancel()
-			defer checks.Wait() // a late answer may confirm the store after the watch has ended
-			err := s.watch(watchCtx, w, &checks)
-			if err != nil {
-				cancel()
-				s.watchFailed(ctx, w, err)
-			}
-			result <- err
-		})
+		requested, result := time.Now(), s.startWatch(ctx, (time.Until(end)+time.Second-1).Truncate(time.Second))
 		var err error
 		select {
 		case <-time.After(time.Until(end)):
 		case err = <-result:
 		}
-		if err == nil || time.Since(w.requested) > maxRetryDelay {
+		if err == nil || time.Since(requested) > maxRetryDelay {
 			backoff = 0
 		}
 		if err == nil {
@@ -72,6 +58,25 @@ func (s *Source) keepWatching(ctx context.Context) {
 		case <-time.After(jitter(backoff)):
 		}
 	}
+}
+
+// startWatch runs one watch and its check in the background, and returns a channel that receives the watch's result.
+func (s *Source) startWatch(ctx context.Context, duration time.Duration) <-chan error {
+	w := &stream{requested: time.Now(), duration: duration, position: s.State().Version}
+	result := make(chan error, 1)
+	watchCtx, cancel := context.WithCancel(ctx)
+	s.running.Go(func() {
+		var checks sync.WaitGroup
+		defer cancel()
+		defer checks.Wait() // a late answer may confirm the store after the watch has ended
+		err := s.watch(watchCtx, w, &checks)
+		if err != nil {
+			cancel()
+			s.watchFailed(ctx, w, err)
+		}
+		result <- err
+	})
+	return result
 }
 
 // watch passes events to the store, and returns nil once the server has ended the watch as asked.
@@ -214,6 +219,7 @@ func (s *Source) storeChange(c change, full any) (err error) {
 	if s.duringList != nil {
 		s.duringList[c.key] = c
 	}
+	s.noteDelivery(c.version)
 	if c.deleted {
 		return s.store.Delete(c.object)
 	}

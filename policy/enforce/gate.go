@@ -42,7 +42,7 @@ type gate struct {
 // unblocked.
 func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
 	pod, caughtUp := identity.PodKey{Namespace: p.Namespace, Name: p.Name}, make(chan error, 1)
-	go func() { caughtUp <- g.catchUp(ctx, pod) }()
+	go func() { caughtUp <- g.catchUpAfterArrival(ctx, identity.Pin{Pod: pod, UID: p.UID}) }()
 	return func(a cni.Attachment) error {
 		if err := <-caughtUp; err != nil {
 			return fmt.Errorf("cannot confirm the policies of pod %s with the API server (%w): %w", pod, cni.ErrUnavailable, err)
@@ -82,6 +82,26 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 			a.Pod.Namespace, a.Pod.Name, cni.ErrUnavailable, err)
 	}
 	return nil
+}
+
+// catchUpAfterArrival is like catchUp, but repeats the queries for policies if the watch delivers the pod only after
+// they began. With kine, an API server that lacked the pod can also have lacked the policies that were created before it.
+func (g gate) catchUpAfterArrival(ctx context.Context, pin identity.Pin) error {
+	if g.barrier == nil {
+		return g.catchUp(ctx, pin.Pod)
+	}
+	hasArrived := func(c *compile.Compiler) bool { return g.barrier.hasReceived(pin, c) }
+	var wasKnown bool
+	if err := g.enforcer.Ask(ctx, func(c *compile.Compiler) { wasKnown = hasArrived(c) }); err != nil {
+		return err
+	}
+	if err := g.catchUp(ctx, pin.Pod); err != nil || wasKnown {
+		return err
+	}
+	if err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, hasArrived); err != nil {
+		return fmt.Errorf("timed out waiting for the agent to see the pod: %w", err)
+	}
+	return g.barrier.catchUpFor(ctx, pin.Pod)
 }
 
 // catchUp returns once the sources and the barrier's watches have delivered the API server's current state for a pod.

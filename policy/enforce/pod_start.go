@@ -44,6 +44,17 @@ func (b *labelBarrier) canWaitForADD(p identity.Pod, stake compile.Stake, r *com
 		!slices.ContainsFunc(stake.Namespaces, func(n string) bool { return n != p.Namespace })
 }
 
+// hasReceived reports whether the watch has delivered a pod. An empty UID matches any.
+func (b *labelBarrier) hasReceived(pin identity.Pin, r *compile.Compiler) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	p, known := r.Known(pin.Pod)
+	if c, deferred := b.newestChange(keyOfPod(pin.Pod)); deferred {
+		p, known = *c.pod, true
+	}
+	return known && (p.UID == pin.UID || p.UID == "" || pin.UID == "")
+}
+
 func (b *labelBarrier) setNode(name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

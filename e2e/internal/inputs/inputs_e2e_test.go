@@ -5,9 +5,11 @@ package inputs
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/internal/fixture"
@@ -19,6 +21,7 @@ func TestStatusVerifiesThatNodesFollowTheAPIServer(t *testing.T) {
 	c.Must(c.InstallKith(t.Context()))
 	c.AwaitKith("status", 0)
 
+	checkWaitRequestsChecks(c)
 	checkChurnDoesNotFailStatus(c)
 	checkStaleNodesAreNamed(c)
 	checkMissingCRDIsReported(c)
@@ -28,6 +31,21 @@ func TestStatusVerifiesThatNodesFollowTheAPIServer(t *testing.T) {
 
 func policy(name string) string {
 	return "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: " + name + ", namespace: default}\nspec: {podSelector: {}}\n---\n"
+}
+
+// checkWaitRequestsChecks compares the command with the agents' periodic checks, which are at least 26 seconds apart.
+// Without a request, each run after the first would have to wait for the next one.
+func checkWaitRequestsChecks(c *fixture.Cluster) {
+	var durations []time.Duration
+	for range 4 {
+		start := time.Now()
+		c.MustKith("status --wait", 0)
+		durations = append(durations, time.Since(start).Round(time.Millisecond))
+	}
+	c.T.Logf("kith status --wait took %v", durations)
+	if got := slices.Min(durations[1:]); got > 15*time.Second {
+		c.T.Errorf("the quickest run took %s, want much less than the period of the checks", got)
+	}
 }
 
 func checkChurnDoesNotFailStatus(c *fixture.Cluster) {

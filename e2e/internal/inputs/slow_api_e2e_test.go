@@ -75,6 +75,7 @@ func TestSlowAPIServerOnlyDelaysChanges(t *testing.T) {
 	n.proxy.SetDelay(responseDelay)
 	c.Step("changes take effect without more lists", n.checkPolicyChanges)
 	c.Step("a pod starts", func(c *fixture.Cluster) { n.startPod(c, "late") })
+	c.Step("status --wait covers a deleted policy", n.checkWaitCoversDeletedPolicy)
 	c.Step("status names the node", n.checkStatusNamesNode)
 	c.Step("a restarted agent becomes ready", n.checkRestart)
 }
@@ -150,6 +151,19 @@ func (n *slowNode) checkPolicyChange(c *fixture.Cluster) {
 	status.Wait()
 	if exitCode == 0 && lastOutdated.After(statusEnded) {
 		c.T.Error("kith status exited with 0 while the node lacked an earlier change")
+	}
+}
+
+// checkWaitCoversDeletedPolicy makes two changes after which the node's objects equal the API server's, although the
+// node has received neither change.
+func (n *slowNode) checkWaitCoversDeletedPolicy(c *fixture.Cluster) {
+	c.AwaitKith("status", 0)
+	c.MustApply(policy("brief"))
+	deleted := time.Now()
+	c.MustKubectl("delete", "networkpolicy", "brief")
+	c.MustKith("status --wait", 0)
+	if elapsed := time.Since(deleted); elapsed < responseDelay {
+		c.T.Errorf("kith status --wait ended %s after a change that needs %s to reach a node", elapsed, responseDelay)
 	}
 }
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -33,17 +34,24 @@ type inputTracker struct {
 	awaitWritten func(context.Context) error
 
 	mu          sync.Mutex
-	written     map[string]string // the digest of each input in the kernel
-	writtenAsOf time.Time         // when the watches reported the digests in written
+	written     map[string]inputState // of each input in the kernel
+	writtenAsOf time.Time             // when the watches reported the states in written
+}
+
+// inputState is the part of an apiwatch.State that is reported only once it holds for the kernel. The digest alone does
+// not show that: it is unchanged after a creation and a deletion, of which the kernel may have only the first.
+type inputState struct {
+	digest    string
+	confirmed time.Time
 }
 
 // inputs returns the value of agentapi.Report.Inputs.
 func (t *inputTracker) inputs(ctx context.Context) (all []agentapi.Input) {
-	now, states, received := time.Now(), t.monitor.States(), map[string]string{}
+	now, states, received := time.Now(), t.monitor.States(), map[string]inputState{}
 	for _, s := range states {
-		received[s.Name] = s.Digest
+		received[s.Name] = inputState{s.Digest, s.Confirmed}
 	}
-	if !maps.Equal(received, t.writtenDigests()) && t.isWriting() {
+	if !maps.Equal(received, t.writtenStates()) && t.isWriting() {
 		done := make(chan struct{})
 		go func() { defer close(done); t.recordOnceWritten(context.WithoutCancel(ctx), received, now) }()
 		select {
@@ -51,27 +59,28 @@ func (t *inputTracker) inputs(ctx context.Context) (all []agentapi.Input) {
 		case <-time.After(inputReportDelay):
 		}
 	}
-	written := t.writtenDigests()
+	written := t.writtenStates()
 	for _, s := range states {
-		all = append(all, agentapi.Input{Resource: s.Name, AgeSeconds: time.Since(s.Confirmed).Round(time.Millisecond).Seconds(), Digest: written[s.Name]})
+		age := time.Since(cmp.Or(written[s.Name].confirmed, s.Confirmed))
+		all = append(all, agentapi.Input{Resource: s.Name, AgeSeconds: age.Round(time.Millisecond).Seconds(), Digest: written[s.Name].digest})
 	}
 	return all
 }
 
-func (t *inputTracker) writtenDigests() map[string]string {
+func (t *inputTracker) writtenStates() map[string]inputState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.written
 }
 
-func (t *inputTracker) recordOnceWritten(ctx context.Context, digests map[string]string, asOf time.Time) {
+func (t *inputTracker) recordOnceWritten(ctx context.Context, states map[string]inputState, asOf time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, inputWriteTimeout)
 	defer cancel()
 	err := t.awaitWritten(ctx)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err == nil && !asOf.Before(t.writtenAsOf) {
-		t.written, t.writtenAsOf = digests, asOf
+		t.written, t.writtenAsOf = states, asOf
 	}
 }
 

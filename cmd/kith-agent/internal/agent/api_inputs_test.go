@@ -11,7 +11,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/client-go/rest"
 
 	"github.com/kithnet/kith/internal/apiwatch"
 	"github.com/kithnet/kith/kithtest"
@@ -59,4 +61,36 @@ func TestInputDigestIsReportedOnlyOnceItIsInTheKernel(t *testing.T) {
 	}
 	close(write)
 	kithtest.Eventually(t, "the digest of the list", func() bool { return tracker.inputs(t.Context())[0].Digest == nodes.State().Digest })
+}
+
+// A creation and a deletion leave the digest as it was, while the kernel may have only the creation.
+func TestInputAgeIgnoresChecksThatTheKernelHasNotFollowed(t *testing.T) {
+	simulateAPI(t, "1m", func(s *apiSimulation) {
+		tracker := inputTracker{monitor: apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 1 }}, isWriting: func() bool { return true }}
+		written := make(chan struct{}, 1)
+		tracker.awaitWritten = func(context.Context) error {
+			select {
+			case <-written:
+				return nil
+			case <-s.Context().Done():
+				return s.Context().Err()
+			}
+		}
+		client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://model.invalid", Transport: s.modelAPIServer, QPS: -1})
+		policies := apiwatch.NewInformer(client.NetworkingV1().NetworkPolicies(""), apiwatch.Options{Name: apiwatch.NetworkPolicies}, func(_, _ any) {})
+		go policies.Run(tracker.monitor.Observe(s.Context()))
+		time.Sleep(time.Second)
+		written <- struct{}{}
+		tracker.inputs(s.Context())
+		s.allow("p", 1, 0)
+		s.deletePolicy("p")
+		time.Sleep(time.Minute)
+		if got := tracker.inputs(s.Context())[0].AgeSeconds; got < 60 {
+			t.Errorf("before the write: got an age of %v seconds, want at least 60", got)
+		}
+		close(written)
+		if got := tracker.inputs(s.Context())[0].AgeSeconds; got > 40 {
+			t.Errorf("after the write: got an age of %v seconds, want that of the last check", got)
+		}
+	})
 }

@@ -68,6 +68,13 @@ func (a *agent) statusHandler() http.Handler {
 	})
 }
 
+func (a *agent) checkWatchesHandler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		a.inputs.monitor.Check()
+		inspect.WriteJSON(w, struct{}{}, a.log)
+	})
+}
+
 func (a *agent) report(ctx context.Context) agentapi.Report {
 	inputs := a.inputs.inputs(ctx) // first, because it waits for pending changes
 	e := a.policy.enforcer.Enforcement()
@@ -113,7 +120,7 @@ func (a *agent) publishStatus(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	return statuslease.Publisher{Log: a.log, Client: a.client, Pod: pod, Report: a.report}.Run(ctx)
+	return statuslease.Publisher{Log: a.log, Client: a.client, Pod: pod, Report: a.report, Requested: a.inputs.monitor.Check}.Run(ctx)
 }
 
 // inventoryHandler serves a dump of this node's state for `kith sysdump`.

@@ -51,6 +51,9 @@ type modelAPIServer struct {
 	oldest   int           // the oldest resource version from which a watch may start
 	drops    int           // open watches end when it changes
 	requests map[requestKind]int
+	// Until staleUntil, lists show only the writes up to staleVersion.
+	staleUntil   time.Time
+	staleVersion int
 }
 
 // loggedEvent is a write. The zero value is one to a resource that the agent does not watch.
@@ -109,6 +112,11 @@ func stamp(o *unstructured.Unstructured, resource string, version int) {
 }
 
 func (s *modelAPIServer) dropWatches() { s.do(func() { s.drops++ }); s.changed.Notify() }
+
+// freezeLists hides the writes of the next second from lists, as a kine server does with another server's writes.
+func (s *modelAPIServer) freezeLists() {
+	s.do(func() { s.staleUntil, s.staleVersion = time.Now().Add(time.Second), len(s.log) })
+}
 
 // compact forgets all events, as a restart does.
 func (s *modelAPIServer) compact() { s.do(func() { s.oldest = len(s.log) }) }
@@ -182,6 +190,10 @@ func (s *modelAPIServer) list(r *http.Request, resource string) any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.log = append(s.log, loggedEvent{})
+	if all := s.log; time.Now().Before(s.staleUntil) {
+		s.log = all[:s.staleVersion]
+		defer func() { s.log = all }()
+	}
 	items := s.objects(resource)
 	if name, one := fields.ParseSelectorOrDie(r.URL.Query().Get("fieldSelector")).RequiresExactMatch("metadata.name"); one {
 		items = slices.DeleteFunc(items, func(o *unstructured.Unstructured) bool { return o.GetName() != name })

@@ -45,6 +45,7 @@ func (a *agent) serveSocket(ctx context.Context) error {
 		Done:  a.metrics.Operated, Stepped: a.metrics.Stepped, Adding: a.pods.trackAdd,
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
+	s.Handle("POST "+agentapi.CheckWatchesPath, a.checkWatchesHandler())
 	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.flowTracer()))
 	s.Handle("POST "+agentapi.ProbePath, a.flowInspector().ProbeHandler(a.log))
 	s.Handle("POST "+agentapi.LookupPath, a.nameResolver().Handler(a.log))

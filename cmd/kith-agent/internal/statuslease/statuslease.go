@@ -57,6 +57,8 @@ type Publisher struct {
 	// Pod has the namespace, name and UID of the agent's pod.
 	Pod    metav1.ObjectMeta
 	Report func(context.Context) agentapi.Report
+	// Requested is called when a client asks for a report.
+	Requested func()
 }
 
 // Run publishes the status until ctx is canceled.
@@ -96,6 +98,9 @@ func (p Publisher) publishLoop(ctx context.Context, requested <-chan struct{}, c
 		// Read the Lease before the report. A request that arrives in between then makes the update fail with a
 		// conflict, and gets a newer report.
 		lease := cached()
+		if lease != nil && isRequested(lease) {
+			p.Requested()
+		}
 		report := p.Report(ctx).Summarize()
 		health := healthKey(report)
 		outdated := lease == nil || lease.UID != publishedUID || isRequested(lease) || health != publishedHealth

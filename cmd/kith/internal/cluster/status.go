@@ -34,6 +34,8 @@ type NodeStatus struct {
 	ImageMissing bool `json:"-"`
 	// Object is copied from Agent.Object, and may be nil.
 	Object *corev1.Node `json:"-"`
+	// Queried is a time of this process that precedes the report. Only Reports sets it.
+	Queried time.Time `json:"-"`
 
 	// Published is true if pods/exec did not reach the agent, and Report is the summary that the agent published in its
 	// Lease in response to this query. ExecError is then why exec was not used.
@@ -98,7 +100,12 @@ func (c *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]
 	}
 	agents = agentsOn(agents, only)
 	detail = detail.forAgents(len(agents))
-	nodes := queryEach(agents, func(a Agent) NodeStatus { return queryWithFallback(ctx, c, a, detail) })
+	nodes := queryEach(agents, func(a Agent) NodeStatus {
+		queried := time.Now()
+		n := queryWithFallback(ctx, c, a, detail)
+		n.Queried = queried
+		return n
+	})
 	c.addSandboxFailures(ctx, nodes)
 	c.addCreationFailures(ctx, nodes)
 	return nodes, nil
