@@ -2,6 +2,7 @@ package disk
 
 import (
 	"errors"
+	"os"
 	"regexp"
 	"strconv"
 
@@ -22,6 +23,23 @@ func (f Folder) SetAsideDamaged() error {
 	if text, err := f.File(signerFile).Read(); err == nil {
 		if _, valid := parseSigner(text); !valid {
 			errs = append(errs, f.File(signerFile).SetAside())
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// EraseDamagedKeys empties the ".damaged" versions of keyFile and of this package's files that hold secret keys. No
+// rotation would erase those keys. An emptied file keeps its modification time, which dates the damage.
+func (f Folder) EraseDamagedKeys(keyFile string) error {
+	var errs []error
+	for _, name := range []string{signerFile, keyFile, presharedKeysFile, cacheFile} {
+		file := f.File(name + atomicfile.DamagedSuffix)
+		info, err := os.Lstat(file.String())
+		if err != nil || info.Size() == 0 {
+			continue
+		}
+		if err := file.WriteDated(nil, info.ModTime()); err != nil {
+			errs = append(errs, os.Remove(file.String())) // on a full disk, the report is lost instead
 		}
 	}
 	return errors.Join(errs...)

@@ -4,8 +4,8 @@
 // and keys that the agent can use, and a problem for each file that was replaced.
 //
 // Invariants:
-//   - A damaged file is renamed, never deleted. The renamed file is the only record of the damage, so the report
-//     survives a restart of the agent.
+//   - A damaged file is renamed, and emptied if it may hold secret keys. The renamed file is the only record of the
+//     damage, so the report survives a restart of the agent.
 //   - A file of a newer format is not treated as damaged.
 //   - An attachment is recovered only if its veth exists, and the kernel does not contradict the runtime's record.
 //
@@ -39,7 +39,7 @@ func LoadKeys(dir disk.Folder) (*wireguard.Keyring, disk.Signer, error) {
 			keys, err = wireguard.LoadKeys(file)
 		}
 	}
-	if err != nil {
+	if err = errors.Join(err, dir.EraseDamagedKeys(wireguard.KeyFile)); err != nil {
 		return nil, disk.Signer{}, err
 	}
 	signer, err := dir.LoadSigner()
@@ -59,7 +59,7 @@ func Diagnostics(now time.Time, dirs ...string) (all []agentapi.Problem) {
 				all = append(all, problems.WithDefaults(agentapi.Problem{
 					Code:   agentapi.CodeStateDamaged,
 					Object: "file " + filepath.Join(dir, name),
-					Detail: fmt.Sprintf("it was damaged or lost, and was replaced at %s; what remained of it is in %s",
+					Detail: fmt.Sprintf("it was damaged or lost, and was replaced at %s; %s records this",
 						info.ModTime().UTC().Format(time.RFC3339), e.Name()),
 				}))
 			}

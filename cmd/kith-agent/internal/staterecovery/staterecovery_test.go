@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -46,6 +47,10 @@ func stateFileNames() []string {
 	return []string{"signing.key", "wireguard.keys", "claim", "mesh", "preshared", "api-server", "rotation-request", installrecord.FileName}
 }
 
+func secretFileNames() []string {
+	return []string{"signing.key", "wireguard.keys", "mesh", "preshared"}
+}
+
 // newStateDir returns a directory with all files in stateFileNames.
 func newStateDir(t *testing.T) string {
 	t.Helper()
@@ -68,6 +73,9 @@ func TestDamagedStateFileIsKeptReplacedAndReported(t *testing.T) {
 				dir := newStateDir(t)
 				path := filepath.Join(dir, name)
 				want := changeFile(t, path, damage)
+				if slices.Contains(secretFileNames(), name) {
+					want = nil
+				}
 				must(t, os.Chtimes(path, time.Time{}, time.Unix(1, 0)))
 				must(t, errors.Join(loadState(dir), loadState(dir))) // a restart must not replace the evidence
 				if got, err := os.ReadFile(path + ".damaged"); err != nil || !bytes.Equal(got, want) {
@@ -80,6 +88,24 @@ func TestDamagedStateFileIsKeptReplacedAndReported(t *testing.T) {
 					t.Errorf("got the problems %v a day later, want none", got)
 				}
 			})
+		}
+	}
+}
+
+// TestKeysInDamagedFilesOfEarlierAgentAreErased covers what v0.8.0 left behind, and a crash after the rename.
+func TestKeysInDamagedFilesOfEarlierAgentAreErased(t *testing.T) {
+	dir, setAside := newStateDir(t), time.Now().Add(-48*time.Hour).Truncate(time.Second)
+	for _, name := range secretFileNames() {
+		keys, err := os.ReadFile(filepath.Join(dir, name))
+		path := filepath.Join(dir, name+".damaged")
+		must(t, errors.Join(err, os.WriteFile(path, keys, 0o600), os.Chtimes(path, time.Time{}, setAside)))
+	}
+	must(t, loadState(dir))
+	for _, name := range secretFileNames() {
+		info, err := os.Stat(filepath.Join(dir, name+".damaged"))
+		must(t, err)
+		if info.Size() > 0 || !info.ModTime().Equal(setAside) {
+			t.Errorf("%s: got %d bytes from %v, want none, and the time %v", info.Name(), info.Size(), info.ModTime(), setAside)
 		}
 	}
 }
