@@ -50,7 +50,7 @@ The exit code is 1 if a node is unreachable or fails. The other nodes are finish
 		},
 	}
 	cmd.Flags().BoolVar(&f.cleanup, "cleanup", false, "Also remove everything that Kith left on the nodes and Node objects")
-	cmd.Flags().BoolVar(&f.prepare, "prepare", false, "Only turn node encryption off, before another tool deletes the agents")
+	cmd.Flags().BoolVar(&f.prepare, "prepare", false, "Only turn node encryption off and set the status conditions to Unknown, before another tool deletes the agents")
 	f.addSettingsFlags(cmd)
 	f.addTimeoutFlag(cmd)
 	f.addYesFlag(cmd)
@@ -112,7 +112,7 @@ func (c console) uninstall(ctx context.Context, s clusterSetup, f *uninstallFlag
 	return remove(ctx, s.desired)
 }
 
-// prepareUninstall implements --prepare. A node that does not confirm is only a warning, because the chart's pre-delete
+// prepareUninstall implements --prepare. A node that does not confirm is only a warning, because the chart's delete
 // hook runs this, and a failure would keep Helm from uninstalling while a node is down.
 func (c console) prepareUninstall(ctx context.Context, s clusterSetup, f *uninstallFlags) error {
 	nodes, err := s.LinuxNodes(ctx)
@@ -120,11 +120,12 @@ func (c console) prepareUninstall(ctx context.Context, s clusterSetup, f *uninst
 		return err
 	}
 	if !install.MayEncryptNodes(nodes, s.desired) {
-		s.Printf("Node encryption is off, so there is nothing to prepare.")
-		return nil
+		s.Printf("Node encryption is off.")
+		return s.withdrawConditions(ctx)
 	}
 	if !s.current.Installed {
-		return errors.New("the agents were deleted with node encryption on: run kith uninstall --cleanup to remove their routes")
+		const text = "the agents were deleted with node encryption on: run kith uninstall --cleanup to remove their routes"
+		return errors.Join(errors.New(text), s.withdrawConditions(ctx))
 	}
 	s.Printf("%s\nThe agents can no longer update their Nodes afterwards, until you delete or reinstall them.", encryptionWarning)
 	nextStep := "You can delete the agents now."
@@ -157,6 +158,14 @@ func (c console) prepareUninstall(ctx context.Context, s clusterSetup, f *uninst
 			output.Abbreviate(reachable))
 	}
 	s.Printf("Node encryption is off on all reachable nodes. %s", nextStep)
+	return s.withdrawConditions(ctx)
+}
+
+func (s clusterSetup) withdrawConditions(ctx context.Context) error {
+	if err := s.MarkConditionsUnknown(ctx); err != nil {
+		return err
+	}
+	s.Printf("The conditions of ClusterNetworkPolicies, EgressGateways and NodeFirewalls are Unknown until you install Kith again.")
 	return nil
 }
 

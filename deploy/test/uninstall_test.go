@@ -32,12 +32,13 @@ func TestUpgradeRefusesAnotherStateDir(t *testing.T) {
 	}
 }
 
-func TestPreDeleteHookExistsOnlyInReleaseWithNodeEncryption(t *testing.T) {
-	const file, encrypted = "kith/templates/pre-delete.yaml", "config: {encryptNodes: true}"
-	for values, want := range map[string]int{"": 0, "config: {encryptNodes: 'false'}": 0, encrypted: 7} {
+func TestDeleteHookPrecedesDeletionOnlyWithNodeEncryption(t *testing.T) {
+	const file, encrypted = "kith/templates/delete-hook.yaml", "config: {encryptNodes: true}"
+	for values, want := range map[string][2]int{"": {0, 6}, "config: {encryptNodes: 'false'}": {0, 6}, encrypted: {7, 0}} {
 		files, err := renderUpgrade(t, values)
-		if got := strings.Count(files[file], "helm.sh/hook: pre-delete"); err != nil || got != want {
-			t.Errorf("%q: got %d hook objects, want %d: %v", values, got, want, err)
+		got := [2]int{strings.Count(files[file], "helm.sh/hook: pre-delete"), strings.Count(files[file], "helm.sh/hook: post-delete")}
+		if err != nil || got != want {
+			t.Errorf("%q: got %d hook objects before and after the deletion, want %d: %v", values, got, want, err)
 		}
 	}
 	if text := renderRelease(t, defaultNamespace, parseValues(t, encrypted))[file]; strings.TrimSpace(text) != "" {

@@ -175,7 +175,10 @@ func TestInstallUpgradesManifestButRefusesHelmRelease(t *testing.T) {
 	for _, command := range []string{"install", "migrate --yes", "uninstall --yes"} {
 		fixture.CheckContains(t, l.RunKith(1, strings.Fields(command)...), "Helm release network in namespace kith-system")
 	}
+	l.MustApply("{apiVersion: kith.network/v1alpha1, kind: NodeFirewall, metadata: {name: open}, spec: {nodeSelector: {}, ingress: [{from: [0.0.0.0/0, '::/0']}]}}")
+	l.KubectlWithTimeout("wait", "--for=condition=Enforced", "nodefirewall/open")
 	fixture.RunCommand(t, "", nil, append(helm, "uninstall", "network")...)
+	l.MustKubectl("wait", "--timeout=0", "--for=condition=Enforced=Unknown", "nodefirewall/open")
 	l.RunKith(0, "uninstall", "--cleanup", "--yes", "--image", l.Image)
 	l.CheckSnapshotUnchanged("uninstall --cleanup after Helm", before)
 }

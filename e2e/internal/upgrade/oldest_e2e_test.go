@@ -59,7 +59,7 @@ func TestKithInstallsOnOldestSupportedKubernetes(t *testing.T) {
 			kubectl.run(t, "auth", "can-i", agent, "get", "secret/kith-gossip", "-n", namespace)
 			kubectl.run(t, "auth", "can-i", agent, "list", "services", "-n", "kube-system")
 			kubectl.run(t, "auth", "can-i", agent, "get", "endpointslices/kubernetes", "-n", "default")
-			helm.run(t, "uninstall", "kith", "-n", namespace)
+			helm.run(t, "uninstall", "kith", "-n", namespace, "--no-hooks") // no node could run the hook
 		})
 	}
 }

@@ -50,7 +50,7 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 	if err := i.deleteObjects(ctx, kept...); err != nil {
 		return err
 	}
-	if err := i.Retry(ctx, func() error { return i.removeFirewallConditions(ctx) }); err != nil {
+	if err := i.MarkConditionsUnknown(ctx); err != nil {
 		return err
 	}
 	if kept != nil {
@@ -128,7 +128,7 @@ func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) erro
 	if err := ignoreNotFound(i.removeStatus(ctx, cluster.EgressGateways(), `{"conditions":[],"gateways":null}`)); err != nil {
 		return err
 	}
-	if err := i.removeFirewallConditions(ctx); err != nil {
+	if err := ignoreNotFound(i.removeStatus(ctx, cluster.NodeFirewalls(), `{"conditions":[]}`)); err != nil {
 		return err
 	}
 	r, served, err := i.ServedClusterPolicies(ctx)
@@ -136,11 +136,6 @@ func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) erro
 		return err
 	}
 	return i.removeStatus(ctx, r, `{"conditions":[]}`)
-}
-
-// removeFirewallConditions is needed as soon as the agents are gone, because the management ports then reopen.
-func (i Installer) removeFirewallConditions(ctx context.Context) error {
-	return ignoreNotFound(i.removeStatus(ctx, cluster.NodeFirewalls(), `{"conditions":[]}`))
 }
 
 // removeStatus patches the status of all objects of a resource. Stale conditions would keep reporting them as enforced.

@@ -14,7 +14,7 @@ import (
 )
 
 // gitOpsTool returns "Argo CD" or "Flux" if the entry belongs to that tool, and otherwise "". Flux's helm-controller
-// does not count: it acts as Helm does, and runs the chart's pre-delete hook.
+// does not count: it acts as Helm does, and runs the chart's delete hook.
 func gitOpsTool(entry metav1.ManagedFieldsEntry) string {
 	switch {
 	case entry.Subresource != "":

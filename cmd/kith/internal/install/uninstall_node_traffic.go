@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -129,21 +128,11 @@ func (i Installer) limitNodeTraffic(ctx context.Context, value string) (unconfir
 // takeOverAnnotations stops the agents from restoring their annotations, and lets the user change them. The agents keep
 // their permission to watch Nodes.
 func (i Installer) takeOverAnnotations(ctx context.Context) error {
-	roles := i.API.RbacV1().ClusterRoles()
-	err := i.Retry(ctx, func() error {
-		role, err := roles.Get(ctx, cluster.DaemonSet, metav1.GetOptions{})
-		if err != nil {
-			return ignoreNotFound(err)
-		}
-		role.Rules = withoutNodePatches(role.Rules)
-		_, err = roles.Update(ctx, role, metav1.UpdateOptions{FieldManager: fieldManager})
+	if err := i.revokePatches(ctx, "nodes", "nodes/status"); err != nil {
 		return err
-	})
-	if err != nil {
-		return fmt.Errorf("update ClusterRole %s: %w", cluster.DaemonSet, err)
 	}
 	const binding = "kith-annotations"
-	err = i.Retry(ctx, func() error {
+	err := i.Retry(ctx, func() error {
 		return ignoreNotFound(i.API.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings().Delete(ctx, binding, metav1.DeleteOptions{}))
 	})
 	if err != nil {
@@ -152,9 +141,27 @@ func (i Installer) takeOverAnnotations(ctx context.Context) error {
 	return nil
 }
 
-func withoutNodePatches(rules []rbacv1.PolicyRule) (kept []rbacv1.PolicyRule) {
+// revokePatches takes away the agents' permission to patch the given resources.
+func (i Installer) revokePatches(ctx context.Context, resources ...string) error {
+	roles := i.API.RbacV1().ClusterRoles()
+	err := i.Retry(ctx, func() error {
+		role, err := roles.Get(ctx, cluster.DaemonSet, metav1.GetOptions{})
+		if err != nil {
+			return ignoreNotFound(err)
+		}
+		role.Rules = withoutPatches(role.Rules, resources)
+		_, err = roles.Update(ctx, role, metav1.UpdateOptions{FieldManager: fieldManager})
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("update ClusterRole %s: %w", cluster.DaemonSet, err)
+	}
+	return nil
+}
+
+func withoutPatches(rules []rbacv1.PolicyRule, resources []string) (kept []rbacv1.PolicyRule) {
 	for _, r := range rules {
-		if slices.ContainsFunc(r.Resources, func(name string) bool { return strings.HasPrefix(name, "nodes") }) {
+		if slices.ContainsFunc(r.Resources, func(name string) bool { return slices.Contains(resources, name) }) {
 			r.Verbs = slices.DeleteFunc(slices.Clone(r.Verbs), func(verb string) bool { return verb == "patch" })
 		}
 		if len(r.Verbs) > 0 {
