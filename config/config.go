@@ -236,7 +236,8 @@ func Default() Config {
 		StateDir:    "/var/lib/kith",
 		RunDir:      "/run/kith",
 
-		HoldSigningKeys: true,
+		HoldSigningKeys:   true,
+		HonorForwardRules: true,
 		// The ports of SSH, etcd, the API server and RKE2's supervisor.
 		NodeTraffic: NodeTraffic{ExemptPorts: []uint16{22, 2379, 2380, 6443, 9345}},
 	}

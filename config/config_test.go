@@ -65,7 +65,7 @@ cni:
   confDir: /etc/cni/conf
 encryptNodes: true
 bootProtection: true
-honorForwardRules: true
+honorForwardRules: false
 nodeTraffic: {exemptPorts: [443], cidrs: [10.50.0.0/16], virtualIPs: [10.50.0.9/32]}
 migration: {interfaces: [flannel.1], nodes: [n1, n2]}
 stateDir: /data/kith
@@ -89,12 +89,12 @@ func TestParseAppliesValuesOverDefaults(t *testing.T) {
 		NonMasqueradeCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"),
 			netip.MustParsePrefix("198.51.100.0/24"), netip.MustParsePrefix("2001:db8::/32")},
 		CNI:            CNI{BinDir: "/usr/lib/cni", ConfDir: "/etc/cni/conf"},
-		BootProtection: true, HonorForwardRules: true,
-		EncryptNodes: true,
-		NodeTraffic:  NodeTraffic{ExemptPorts: []uint16{443}, CIDRs: []netip.Prefix{netip.MustParsePrefix("10.50.0.0/16")}, VirtualIPs: []netip.Prefix{netip.MustParsePrefix("10.50.0.9/32")}},
-		Migration:    Migration{Interfaces: []string{"flannel.1"}, Nodes: []string{"n1", "n2"}},
-		StateDir:     "/data/kith",
-		RunDir:       "/run/other",
+		BootProtection: true,
+		EncryptNodes:   true,
+		NodeTraffic:    NodeTraffic{ExemptPorts: []uint16{443}, CIDRs: []netip.Prefix{netip.MustParsePrefix("10.50.0.0/16")}, VirtualIPs: []netip.Prefix{netip.MustParsePrefix("10.50.0.9/32")}},
+		Migration:      Migration{Interfaces: []string{"flannel.1"}, Nodes: []string{"n1", "n2"}},
+		StateDir:       "/data/kith",
+		RunDir:         "/run/other",
 	}
 	mtu := Default()
 	mtu.Underlay.MTU = 1280

@@ -2699,7 +2699,7 @@ spec:
               description: Refuse a selector or a rule that matches everything because it is empty or omitted, except as listed in matchAll.
               type: boolean
             matchAll:
-              description: With explicit, what the object is meant to match in full.
+              description: What the object is meant to match in full. It is needed with explicit, and by an update that removes the ports of a rule.
               type: array
               maxItems: 2
               items: {type: string, maxLength: 16, enum: [namespaces, pods]}
@@ -2937,7 +2937,7 @@ spec:
               description: Refuse a selector or a rule that matches everything because it is empty or omitted, except as listed in matchAll.
               type: boolean
             matchAll:
-              description: With explicit, what the object is meant to match in full.
+              description: What the object is meant to match in full. It is needed with explicit, and by an update that removes the ports of a rule.
               type: array
               maxItems: 2
               items: {type: string, maxLength: 16, enum: [nodes, ports]}
@@ -3112,7 +3112,8 @@ spec:
   validationActions: [Deny]
 ---
 # An unset template value becomes null. Dropping the null would make a selector or a rule match more. The CRDs mark these
-# fields as nullable, so that the API server keeps the null for this policy.
+# fields as nullable, so that the API server keeps the null for this policy. A merge patch, which Helm sends, removes
+# the null earlier, so a rule that loses its clients or ports is refused too.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -3150,6 +3151,17 @@ spec:
         [variables.spec.?nodeSelector.orValue(dyn({})),
         variables.spec.?subject.?namespaces.or(variables.spec.?subject.?pods.?namespaceSelector).orValue(dyn({})),
         variables.spec.?subject.?pods.?podSelector.orValue(dyn({}))]
+    # A trial may replace the version that an earlier trial has left, because both expire.
+    - name: oldRules
+      expression: >-
+        oldObject == null || [oldObject, object].all(o, o.metadata.?annotations[?'kith.network/trial'].orValue('') == 'lapses')
+        ? [] : dyn(oldObject).spec.?ingress.orValue([])
+    - name: newRules
+      expression: variables.spec.?ingress.orValue([])
+    - name: added
+      expression: variables.newRules.filter(r, !(r in variables.oldRules))
+    - name: removed
+      expression: variables.oldRules.filter(r, !(r in variables.newRules))
   validations:
     - expression: >-
         !variables.applied.matches('"matchLabels":[{][^}]*":null')
@@ -3163,6 +3175,17 @@ spec:
         !variables.applied.matches('"(from|to|ports)":null')
         && (variables.spec.?ingress.orValue([]) + [variables.spec.?management.orValue(dyn({}))]).all(r, r.all(k, r[k] != null))
       message: "a field from, to or ports has no value: list the addresses or ports, or remove the rule"
+    - expression: >-
+        !variables.added.exists(a, !has(a.from) && variables.removed.exists(r, has(r.from) && a.?ports == r.?ports))
+        && !(variables.removed.exists(r, has(r.from))
+        && size(variables.added.filter(r, !has(r.from))) > size(variables.removed.filter(r, !has(r.from))))
+      message: 'an ingress rule lost its field from, and would allow all clients: list the clients, or write [0.0.0.0/0, "::/0"]'
+    - expression: >-
+        'ports' in dyn(object).?matchAll.orValue([]) ||
+        !variables.added.exists(a, !has(a.ports) && variables.removed.exists(r, has(r.ports) && a.?from == r.?from))
+        && !(variables.removed.exists(r, has(r.ports))
+        && size(variables.added.filter(r, !has(r.ports))) > size(variables.removed.filter(r, !has(r.ports))))
+      message: "an ingress rule lost its field ports, and would allow all ports: list the ports, or add ports to matchAll"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -3248,19 +3271,11 @@ spec:
         request.kind.kind + ' ' + request.name + ': the pod selector lost a requirement, and now selects ' +
         (size(variables.newKeys[2]) == 0 ? 'all' : 'more') + ' pods'
     - expression: >-
-        !variables.added.exists(a, !has(a.from) && variables.removed.exists(r, has(r.from) && a.?ports == r.?ports))
-        && !(variables.removed.exists(r, has(r.from))
-        && size(variables.added.filter(r, !has(r.from))) > size(variables.removed.filter(r, !has(r.from))))
-      messageExpression: >-
-        'NodeFirewall ' + request.name + ': an ingress rule lost its field from, and now allows all clients' +
-        '. With explicit: true, such an update is refused'
-    - expression: >-
         !variables.added.exists(a, !has(a.ports) && variables.removed.exists(r, has(r.ports) && a.?from == r.?from))
         && !(variables.removed.exists(r, has(r.ports))
         && size(variables.added.filter(r, !has(r.ports))) > size(variables.removed.filter(r, !has(r.ports))))
       messageExpression: >-
-        'NodeFirewall ' + request.name + ': an ingress rule lost its field ports, and now allows all ports' +
-        '. With explicit: true, such an update is refused'
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field ports, and now allows all ports'
     - expression: >-
         !variables.added.exists(a, !has(a.to) && variables.removed.exists(r, has(r.to) && a.?ports == r.?ports))
         && !(variables.removed.exists(r, has(r.to))
@@ -3378,6 +3393,55 @@ spec:
   policyName: kith-policy-labels
   validationActions: [Warn]
 ---
+# Audit mode on a Namespace switches its NetworkPolicies off, so it needs the permission to delete them. The subresources
+# can change annotations too. The agents accept only this spelling of the value.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-namespace-mode
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [CREATE, UPDATE]
+        resources: [namespaces, namespaces/status, namespaces/finalize]
+        scope: "*"
+  matchConditions:
+    - name: enters-audit-mode
+      expression: >-
+        object.metadata.?annotations[?'kith.network/mode'].orValue('') == 'audit'
+        && (oldObject == null || oldObject.metadata.?annotations[?'kith.network/mode'].orValue('') != 'audit')
+  validations:
+    - expression: >-
+        authorizer.group('networking.k8s.io').resource('networkpolicies').namespace(object.metadata.name).check('delete').allowed()
+      message: audit mode switches the namespace's NetworkPolicies off, so it needs the permission to delete them
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-namespace-mode
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  policyName: kith-namespace-mode
+  validationActions: [Deny]
+---
 # Applying a manifest or other Helm values replaces the whole configuration. Omitting a key is also a documented way to
 # restore its default, so the update is not refused. YAML has many spellings of a boolean, so every value counts as a
 # protection unless it is recognizable as the default.
@@ -3415,11 +3479,6 @@ spec:
         || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*encryptNodes[^#[:alnum:]]*(?i:false)')
         || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes')
       message: "the new configuration omits encryptNodes: true, so each node loses that protection when its agent restarts"
-    - expression: >-
-        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*honorForwardRules')
-        || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*honorForwardRules[^#[:alnum:]]*(?i:false)')
-        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*honorForwardRules')
-      message: "the new configuration omits honorForwardRules: true, so each node loses that protection when its agent restarts"
     - expression: >-
         !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*tenantAudit')
         || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*tenantAudit[^#[:alnum:]]*(?i:true)')
@@ -4496,7 +4555,7 @@ data:
 
     # Apply the DROP and REJECT rules of iptables' FORWARD chain to pod traffic. If this is `false` and the chain drops by default, as
     # with Docker and ufw, Kith accepts pod traffic before those rules (docs/operations/firewalls.md).
-    #honorForwardRules: false
+    #honorForwardRules: true
 
     # Traffic to node IPs, with `encryptNodes` and between sites.
     #nodeTraffic:
@@ -4557,7 +4616,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: c730cae27f83b7eb986bba8ab6b5f6fa84efe172edd923767aa1bf1f17c29aed
+        checksum/config: b4f68a18c24432413903e07845cd6ccf87c92ee21bce391792035e4c5e35f9b3
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4652,7 +4711,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: c730cae27f83b7eb986bba8ab6b5f6fa84efe172edd923767aa1bf1f17c29aed
+        checksum/config: b4f68a18c24432413903e07845cd6ccf87c92ee21bce391792035e4c5e35f9b3
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.

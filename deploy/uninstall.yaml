@@ -1,4 +1,4 @@
-# Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found
+# Uninstalls Kith: kith uninstall --prepare && kubectl delete -f uninstall.yaml --ignore-not-found
 # Keeps the CRDs, all policies and traffic histories, the namespace and the gossip key. See docs/install/uninstall.md.
 # Generated from the chart helm/kith by `make generate`. Do not edit.
 apiVersion: apps/v1
@@ -175,6 +175,16 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: kith-dropped-settings
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-namespace-mode
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-namespace-mode
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -103,8 +103,10 @@ func (w *whyComparison) drawEdge() string {
 	}
 	var enforced []string
 	for kind, spec := range map[string]string{"NodeFirewall": firewall, "EgressGateway": gateway} {
-		if spec == "" {
+		if spec == "" || kind == "NodeFirewall" { // admission refuses an update that drops from or ports
 			kubectl(w.Context(), w.T, "delete", kind, "why-drawn", "--ignore-not-found")
+		}
+		if spec == "" {
 			continue
 		}
 		applyYAML(w.Context(), w.T, fmt.Sprintf("apiVersion: kith.network/v1alpha1\nkind: %s\nmetadata: {name: why-drawn}\nspec: %s\n", kind, spec))

@@ -67,6 +67,7 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 			k := l.newKeeper()
 			defer k.notifications.Close()
 			k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
+			k.Options.HonorForwardRules = false
 			must(t, k.Keep())
 			if got := bypassedRules(k); len(got) != tt.count || !strings.Contains(strings.Join(got, "\n"), tt.want) {
 				t.Errorf("got %q, want %d rules and the text %q", got, tt.count, tt.want)
@@ -75,6 +76,35 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 			must(t, k.Keep())
 			if got := bypassedRules(k); len(got) > 0 {
 				t.Errorf("with HonorForwardRules: got %q, want no bypassed rule", got)
+			}
+		})
+	}
+}
+
+// TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault starts each neighbor after the administrator's rule is in place.
+func TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault(t *testing.T) {
+	// With its iptables backend, firewalld rejects in the chain of the default zone. Kith's interfaces are in the zone trusted.
+	const firewalldRules = `iptables -N FORWARD_ZONES; iptables -N FWD_public; iptables -A FWD_public -j REJECT
+		iptables -A FORWARD_ZONES -i kith+ -j ACCEPT; iptables -A FORWARD_ZONES -g FWD_public
+		iptables -A FORWARD -j FORWARD_ZONES; iptables -A FORWARD -j REJECT`
+	const dockerIsolation = "; iptables -A DOCKER-FORWARD ! -i docker0 -o docker0 -j DROP"
+	const ufwInvalid = "; iptables -A ufw-before-forward -m conntrack --ctstate INVALID -j DROP"
+	for name, neighbor := range map[string]string{
+		"policy": "iptables -P FORWARD DROP", "Docker": dockerRules + dockerIsolation, "ufw": ufwRules + ufwInvalid, "firewalld": firewalldRules,
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			k := l.newKeeper()
+			defer k.notifications.Close()
+			rule := "FORWARD -d " + podAddress(1) + " -j DROP"
+			l.run("iptables -A " + rule + "; " + neighbor)
+			must(t, k.Keep())
+			l.expectReachable(false, "with the rule")
+			l.run("iptables -D " + rule)
+			must(t, k.Keep())
+			l.expectReachable(true, "without the rule")
+			if got := k.Problems(); len(got) > 0 {
+				t.Errorf("got the problems %q, want none", got)
 			}
 		})
 	}

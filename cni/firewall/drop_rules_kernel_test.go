@@ -103,7 +103,7 @@ func TestRulesAreReportedWithoutSetNetworks(t *testing.T) {
 		defer k.notifications.Close()
 		must(t, k.Keep())
 		got := k.Problems()
-		if len(got) != 2 || !strings.Contains(got[0], "filter FORWARD") || !strings.Contains(got[1], "mangle FORWARD") {
+		if len(got) != 2 || !strings.Contains(got[0], "mangle FORWARD") || !strings.Contains(got[1], "filter FORWARD") {
 			t.Errorf("%s: got %q, want the rules of the filter and mangle tables", program, got)
 		}
 		k.SetNetworks(nil)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/kithtest"
 
 	"github.com/vishvananda/netlink"
@@ -130,10 +131,12 @@ func (n *testNode) run(command string) string {
 	return string(out)
 }
 
+// newKeeper returns a Keeper with the agent's default configuration.
 func (n *testNode) newKeeper() *Keeper {
 	n.Helper()
 	k, err := Open(int(n.node), "kith")
 	must(n, err)
+	k.Options.HonorForwardRules = config.Default().HonorForwardRules
 	return k
 }
 

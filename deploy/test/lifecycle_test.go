@@ -140,7 +140,7 @@ func TestNamespaceOverrideReplacesReleaseNamespace(t *testing.T) {
 // TestUninstallManifestIsTheChartsObjectList checks that uninstall.yaml lists every object that helm uninstall deletes,
 // starting with the DaemonSets.
 func TestUninstallManifestIsTheChartsObjectList(t *testing.T) {
-	const header = "# Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found\n" +
+	const header = "# Uninstalls Kith: kith uninstall --prepare && kubectl delete -f uninstall.yaml --ignore-not-found\n" +
 		"# Keeps the CRDs, all policies and traffic histories, the namespace and the gossip key. See docs/install/uninstall.md.\n" +
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 	var documents []string

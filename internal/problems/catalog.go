@@ -138,7 +138,7 @@ var agentProblems = []Entry{
 		Retention: 24 * time.Hour, // deleting the file needs access to the node
 		Meaning:   "The agent replaced a [damaged state file](state-files.md) within the last day.",
 		Effect:    "Anything that the agent could not rebuild is reported as a separate error.",
-		Remedy:    "Check the node's disk, and then delete the damaged file, which may contain keys.",
+		Remedy:    "Check the node's disk, and then delete the damaged file.",
 	},
 }
 
@@ -242,9 +242,9 @@ var podProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityWarning,
-		Meaning: "Kith accepts pod traffic before a drop rule of iptables' FORWARD chain, or [encrypted node traffic](../operations/firewalls.md#allow-traffic-to-the-node) misses a drop rule.",
+		Meaning: "With `honorForwardRules: false`, Kith accepts pod traffic before a drop rule of iptables' FORWARD chain. Or [encrypted node traffic](../operations/firewalls.md#allow-traffic-to-the-node) misses a drop rule.",
 		Effect:  "The rule does not apply to pods.",
-		Remedy:  "Set honorForwardRules: true to apply it. If it is not meant for pods, add ! -i kith+ ! -o kith+ to it.",
+		Remedy:  "Remove honorForwardRules: false from the configuration to apply it. If it is not meant for pods, add ! -i kith+ ! -o kith+ to it.",
 	},
 }
 

@@ -56,7 +56,7 @@ const webRule = "ingress: [{ports: [{port: 80}, {port: 443}]}]"
 // firewallFile writes a NodeFirewall for all nodes, and returns its path.
 func (c *testCluster) firewallFile(name, spec string) string {
 	file := filepath.Join(c.T.TempDir(), "firewall.yaml")
-	c.Must(os.WriteFile(file, fmt.Appendf(nil, "apiVersion: kith.network/v1alpha1\nkind: NodeFirewall\nmetadata: {name: %s}\nspec: {nodeSelector: {}, %s}\n", name, spec), 0o644))
+	c.Must(os.WriteFile(file, fmt.Appendf(nil, "apiVersion: kith.network/v1alpha1\nkind: NodeFirewall\nmetadata: {name: %s}\nmatchAll: [ports]\nspec: {nodeSelector: {}, %s}\n", name, spec), 0o644))
 	return file
 }
 

@@ -95,9 +95,13 @@ func checkUFWRules(c *fixture.Cluster, nodes []*neighbor.Neighbor) {
 	awaitNoProblem(c, "FirewallRuleBypassed")
 
 	n.MustRun("ufw route deny to 192.0.2.1")
-	c.AwaitKith("status", 0, "FirewallRuleBypassed", "ip filter ufw-user-forward", "honorForwardRules")
-	config := c.MustKubectl("-n", "kith-system", "get", "configmap/kith", `-o=jsonpath={.data.kith\.yaml}`)
-	c.ReconfigureAgents(config + "\nhonorForwardRules: true\n")
+	c.Await("Kith's rules follow ufw's", func() error {
+		rules := n.MustRun("iptables -S FORWARD")
+		if strings.Index(rules, "kith+") < strings.Index(rules, "-j ufw-before-forward") { // that chain leads to ufw-user-forward
+			return fmt.Errorf("got the rules\n%s", rules)
+		}
+		return nil
+	})
 	c.Must(n.Reload())
 	awaitNoProblem(c, "Firewall")
 	c.RunKith(0, "test")

@@ -69,9 +69,9 @@ func checkWideningEvents(c *fixture.Cluster) {
 	c.MustApply(fmt.Sprintf(`{apiVersion: kith.network/v1alpha1, kind: EgressGateway, metadata: {name: billing}, spec: {
   subject: {namespaces: {matchLabels: {team: a}}}, destinations: [198.51.100.0/24], nodes: [%s], addresses: [%s]}}`, c.NodeName(0), c.Members[0].Addresses[0]))
 	c.MustKubectl("wait", "--for=condition=Enforced", "--timeout=5m", "nodefirewall/web", "egressgateway/billing")
-	c.MustKubectl("patch", "nodefirewall/web", "--type=merge", "-p", `{"spec":{"ingress":[{"from":null,"ports":[{"port":80}]}]}}`)
+	c.MustKubectl("patch", "nodefirewall/web", "--type=merge", "-p", `{"matchAll":["ports"],"spec":{"ingress":[{"from":["192.0.2.0/24"],"ports":null}]}}`)
 	c.MustKubectl("patch", "egressgateway/billing", "--type=merge", "-p", `{"spec":{"subject":{"namespaces":{"matchLabels":{"team":null}}}}}`)
-	c.AwaitKubectlOutput("get events --field-selector reason=WidenedByOmission", "nodefirewall/web", "all clients", "egressgateway/billing", "all namespaces")
+	c.AwaitKubectlOutput("get events --field-selector reason=WidenedByOmission", "nodefirewall/web", "all ports", "egressgateway/billing", "all namespaces")
 }
 
 func checkLostConfigRecovered(c *fixture.Cluster) {

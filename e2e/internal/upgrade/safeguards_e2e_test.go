@@ -46,7 +46,9 @@ func testGuards(t *testing.T, kubectl clusterTool) {
 	s.awaitOutcome(t, warned("has no value"), "apply --dry-run=server -f -", nullLabelPolicy)
 	t.Run("atomic values are stored as written", s.testAtomicValues)
 	t.Run("null values are refused", s.testNullValues)
-	t.Run("widening causes a warning", s.testWidening)
+	t.Run("widening is refused or causes a warning", s.testWidening)
+	t.Run("a trial may replace an earlier trial", s.testRepeatedTrial)
+	t.Run("audit mode on a Namespace needs the permission to delete policies", s.testNamespaceMode)
 	t.Run("emptying a field of a policy causes a warning", s.testEmptiedPolicies)
 	t.Run("dropping a protective setting causes a warning", s.testDroppedSettings)
 	t.Run("explicit refuses omissions", s.testExplicit)
@@ -79,8 +81,49 @@ func (s guardedServer) testWidening(t *testing.T) {
 	for i, line := range strings.Split(strings.TrimSpace(string(text)), "\n")[1:] {
 		name, parts := fmt.Sprint("update-", i), strings.Split(line, "|")
 		s.expect(t, accepted, "create -f -", kithObject(name, parts[0]))
-		s.expect(t, warned(strings.TrimSpace(parts[2])), "replace -f -", kithObject(name, parts[1]))
+		want := warned(strings.TrimSpace(parts[2]))
+		want.fails = want.text == "all clients" || want.text == "all ports"
+		s.expect(t, want, "replace -f -", kithObject(name, parts[1]))
 	}
+}
+
+// testRepeatedTrial replaces the copy that an unconfirmed trial has left, which must not limit the next trial.
+func (s guardedServer) testRepeatedTrial(t *testing.T) {
+	onTrial := strings.NewReplacer("name: web-trial", "name: web-trial, annotations: {kith.network/trial: lapses}")
+	restricted, open := kithObject("web-trial", "ingress: [{from: [192.0.2.0/24], ports: [{port: 1}]}]"), kithObject("web-trial", "ingress: [{ports: [{port: 1}]}]")
+	s.expect(t, accepted, "create -f -", onTrial.Replace(restricted))
+	s.expect(t, refused("all clients"), "replace -f -", open)
+	s.expect(t, accepted, "replace -f -", onTrial.Replace(open))
+}
+
+func (s guardedServer) testNamespaceMode(t *testing.T) {
+	const audited = `{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "%s", "annotations": {"kith.network/mode": "audit"}}}`
+	for _, command := range []string{
+		"create namespace shop", "create namespace other",
+		"create clusterrole namespaces --verb=get,create,update,patch --resource=namespaces,namespaces/status,namespaces/finalize",
+		"create clusterrolebinding namespaces --clusterrole=namespaces --user=labeler --user=owner",
+		"-n shop create role policies --verb=delete --resource=networkpolicies", "-n shop create rolebinding policies --role=policies --user=owner",
+	} {
+		s.expect(t, accepted, command, "")
+	}
+	const annotate = "annotate --overwrite namespace shop "
+	forbidden := refused("needs the permission to delete")
+	s.awaitOutcome(t, accepted, "--as=owner --dry-run=server "+annotate+"kith.network/mode=audit", "")
+	s.expect(t, accepted, "--as=labeler "+annotate+"kith.network/mode=enforce", "")
+	for _, request := range []string{
+		"replace -f -", "apply --server-side --force-conflicts -f -", "patch namespace shop --type=merge --patch-file=/dev/stdin",
+		"replace --raw /api/v1/namespaces/shop/status -f -", "replace --raw /api/v1/namespaces/shop/finalize -f -",
+	} {
+		s.expect(t, forbidden, "--as=labeler "+request, fmt.Sprintf(audited, "shop"))
+	}
+	s.expect(t, forbidden, "--as=labeler create -f -", fmt.Sprintf(audited, "new"))
+	s.expect(t, forbidden, "--as=labeler create -f -", strings.Replace(fmt.Sprintf(audited, "new-"), `"name"`, `"generateName"`, 1))
+	s.expect(t, forbidden, "--as=owner replace -f -", fmt.Sprintf(audited, "other"))
+
+	// Other changes of an audited Namespace, and the return to enforcement, need no such permission.
+	s.expect(t, accepted, "--as=owner "+annotate+"kith.network/mode=audit", "")
+	s.expect(t, accepted, "--as=labeler "+annotate+"team=a", "")
+	s.expect(t, accepted, "--as=labeler "+annotate+"kith.network/mode-", "")
 }
 
 func (s guardedServer) testEmptiedPolicies(t *testing.T) {
@@ -116,6 +159,8 @@ func (s guardedServer) testDroppedSettings(t *testing.T) {
 	s.awaitOutcome(t, warned("omits encryptNodes"), patch+" --dry-run=server", `data: {kith.yaml: "# encryptNodes: false"}`)
 	s.expect(t, warned("omits tenantAudit"), patch+" --dry-run=server", `data: {kith.yaml: "encryptNodes: true"}`)
 	s.expect(t, accepted, patch, `data: {kith.yaml: "{encryptNodes: false, policy: {tenantAudit: true}}"}`)
+	s.expect(t, accepted, patch, `data: {kith.yaml: "honorForwardRules: true"}`)
+	s.expect(t, accepted, patch, `data: {kith.yaml: ""}`) // the default is the protection
 	omitted := warned("omits encryptNodes")
 	for config, want := range map[string]outcome{
 		`encryptNodes: "True"`:                 omitted,
@@ -144,10 +189,11 @@ func (s guardedServer) testExplicit(t *testing.T) {
 		{"egressgateway", "{subject: {pods: {podSelector: {matchLabels: {a: }}}}}", "pods"},
 	} {
 		patch := "patch --dry-run=server --type=merge --patch-file=/dev/stdin " + tt.kind
-		s.expect(t, warned("all "+tt.all), patch+" plain", "spec: "+tt.patch)
+		s.expect(t, outcome{fails: tt.all == "clients" || tt.all == "ports", text: "all " + tt.all}, patch+" plain", "spec: "+tt.patch)
 		s.expect(t, refused("explicit is set"), patch+" strict", "spec: "+tt.patch)
 		if tt.all != "clients" {
 			s.expect(t, warned("all "+tt.all), patch+" strict", "matchAll: ["+tt.all+"]\nspec: "+tt.patch)
+			s.expect(t, warned("all "+tt.all), patch+" plain", "matchAll: ["+tt.all+"]\nspec: "+tt.patch)
 		}
 	}
 }
@@ -163,7 +209,7 @@ func (s guardedServer) testHelm(t *testing.T) {
 	s.expect(t, refused("has no value"), "install --atomic web "+chart+" --set=explicit=false", "")
 	s.expect(t, accepted, "install web "+chart+" --set=explicit=true,clients={192.0.2.0/24}", "")
 	s.expect(t, refused("explicit is set"), "upgrade web "+chart+" --set=explicit=true", "")
-	s.expect(t, warned("all clients"), "upgrade web "+chart+" --set=explicit=false", "")
+	s.expect(t, refused("all clients"), "upgrade web "+chart+" --set=explicit=false", "")
 }
 
 func (s guardedServer) testLargestObject(t *testing.T) {

@@ -116,7 +116,7 @@ func TestOnlyOmittedProtectedKeysAreRefused(t *testing.T) {
 // TestEachSectionIsClassified fails for a new top-level key until it is either protected or listed here as harmless to
 // omit.
 func TestEachSectionIsClassified(t *testing.T) {
-	harmless := strings.Fields("announce flows gossip health holdSigningKeys logLevel masquerade metrics nonMasqueradeCIDRs policy probe wireguard")
+	harmless := strings.Fields("announce flows gossip health holdSigningKeys honorForwardRules logLevel masquerade metrics nonMasqueradeCIDRs policy probe wireguard")
 	for key := range maps.Keys(Defaults()) {
 		section, _, _ := strings.Cut(key, ".")
 		if isHarmless := slices.Contains(harmless, section) && key != "policy.tenantAudit"; configvalues.IsProtected(key) == isHarmless {

@@ -71,7 +71,7 @@ func TestMissingSettingIsAnErrorUnlessItIsBeingRolledOut(t *testing.T) {
 }
 
 func TestMissingAdmissionPolicyIsAnErrorOnlyIfItConfinesNodes(t *testing.T) {
-	for names, wantHealthy := range map[string]bool{"kith-keep-crds kith-widening": true, "kith-keep-crds kith-node": false} {
+	for names, wantHealthy := range map[string]bool{"kith-keep-crds kith-widening": true, "kith-keep-crds kith-node": false, "kith-namespace-mode": false} {
 		c := Cluster{Healthy: true}
 		c.AddMissingAdmissionPolicies(strings.Fields(names))
 		if c.Healthy != wantHealthy {

@@ -40,14 +40,14 @@ func (c *Cluster) CheckSettings(want config.Config, set *appsv1.DaemonSet) {
 }
 
 // AddMissingAdmissionPolicies reports that the named policies or their bindings do not exist. That is an error for those
-// that confine a node. The others guard against mistakes, so an administrator may have removed them on purpose.
+// that confine a node or a tenant. The others guard against mistakes, and may have been removed on purpose.
 func (c *Cluster) AddMissingAdmissionPolicies(names []string) {
 	p := agentapi.Problem{
 		Code: agentapi.CodeAdmissionPolicyIneffective, Detail: "these admission policies or their bindings are missing: " + strings.Join(names, ", "),
 		Effect: "The API server accepts the changes that they guard against.", Remedy: "Run kith install, or apply Kith's manifest or chart again.",
 	}
-	nodeTrust := []string{"kith-node", "kith-annotations", "kith-pod-cidrs", "kith-secret", "kith-status", "kith-history"}
-	if slices.ContainsFunc(names, func(name string) bool { return slices.Contains(nodeTrust, name) }) {
+	confining := []string{"kith-node", "kith-annotations", "kith-pod-cidrs", "kith-secret", "kith-status", "kith-history", "kith-namespace-mode"}
+	if slices.ContainsFunc(names, func(name string) bool { return slices.Contains(confining, name) }) {
 		p.Cause = agentapi.CauseFailsOpen
 	}
 	c.addProblem(p, c.nodeNames())

@@ -137,7 +137,7 @@
 
 # Apply the DROP and REJECT rules of iptables' FORWARD chain to pod traffic. If this is `false` and the chain drops by default, as
 # with Docker and ufw, Kith accepts pod traffic before those rules (docs/operations/firewalls.md).
-#honorForwardRules: false
+#honorForwardRules: true
 
 # Traffic to node IPs, with `encryptNodes` and between sites.
 #nodeTraffic:

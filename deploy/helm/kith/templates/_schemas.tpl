@@ -60,7 +60,7 @@ explicit:
   description: Refuse a selector or a rule that matches everything because it is empty or omitted, except as listed in matchAll.
   type: boolean
 matchAll:
-  description: With explicit, what the object is meant to match in full.
+  description: What the object is meant to match in full. It is needed with explicit, and by an update that removes the ports of a rule.
   type: array
   maxItems: {{ len . }}
   items: {type: string, maxLength: 16, enum: [{{ join ", " . }}]}

@@ -15,6 +15,25 @@
     == object.{{ $applied }}
     ? '' : object.{{ $applied }}
 {{- end }}
+
+{{- /* The ingress rules that an update adds and removes. Needs the variables oldRules and newRules. */ -}}
+{{- define "kith.changedRulesVariables" -}}
+- name: added
+  expression: variables.newRules.filter(r, !(r in variables.oldRules))
+- name: removed
+  expression: variables.oldRules.filter(r, !(r in variables.newRules))
+{{- end }}
+
+{{- /*
+Takes a field of an ingress rule, and another field. Yields a condition that holds unless a rule has lost the field. Rules have no
+names, so an added rule replaces a removed one if the other field is equal, or if more rules than before lack the field.
+*/ -}}
+{{- define "kith.keepsField" -}}
+{{- $field := index . 0 }}{{ $other := index . 1 -}}
+!variables.added.exists(a, !has(a.{{ $field }}) && variables.removed.exists(r, has(r.{{ $field }}) && a.?{{ $other }} == r.?{{ $other }}))
+&& !(variables.removed.exists(r, has(r.{{ $field }}))
+&& size(variables.added.filter(r, !has(r.{{ $field }}))) > size(variables.removed.filter(r, !has(r.{{ $field }}))))
+{{- end }}
 {{- $nullLabel := `"matchLabels":[{][^}]*":null` -}}
 
 # Deleting a CRD deletes its objects. An empty CRD is guarded too, because an object can be created during the deletion.
@@ -48,7 +67,8 @@ spec:
 {{ include "kith.guardBinding" (list . "kith-keep-crds" "Deny") }}
 ---
 # An unset template value becomes null. Dropping the null would make a selector or a rule match more. The CRDs mark these
-# fields as nullable, so that the API server keeps the null for this policy.
+# fields as nullable, so that the API server keeps the null for this policy. A merge patch, which Helm sends, removes
+# the null earlier, so a rule that loses its clients or ports is refused too.
 {{ include "kith.guardPolicy" (list . "kith-null-values") }}
 spec:
   failurePolicy: Fail
@@ -70,6 +90,14 @@ spec:
     - name: selectors
       expression: >-
         {{- include "kith.selectorsOf" "variables.spec" | nindent 8 }}
+    # A trial may replace the version that an earlier trial has left, because both expire.
+    - name: oldRules
+      expression: >-
+        oldObject == null || [oldObject, object].all(o, o.metadata.?annotations[?'kith.network/trial'].orValue('') == 'lapses')
+        ? [] : dyn(oldObject).spec.?ingress.orValue([])
+    - name: newRules
+      expression: variables.spec.?ingress.orValue([])
+    {{- include "kith.changedRulesVariables" . | nindent 4 }}
   validations:
     - expression: >-
         !variables.applied.matches('{{ $nullLabel }}')
@@ -83,6 +111,13 @@ spec:
         !variables.applied.matches('"(from|to|ports)":null')
         && (variables.spec.?ingress.orValue([]) + [variables.spec.?management.orValue(dyn({}))]).all(r, r.all(k, r[k] != null))
       message: "a field from, to or ports has no value: list the addresses or ports, or remove the rule"
+    - expression: >-
+        {{- include "kith.keepsField" (list "from" "ports") | nindent 8 }}
+      message: 'an ingress rule lost its field from, and would allow all clients: list the clients, or write [0.0.0.0/0, "::/0"]'
+    - expression: >-
+        'ports' in dyn(object).?matchAll.orValue([]) ||
+        {{- include "kith.keepsField" (list "ports" "from") | nindent 8 }}
+      message: "an ingress rule lost its field ports, and would allow all ports: list the ports, or add ports to matchAll"
 ---
 {{ include "kith.guardBinding" (list . "kith-null-values" "Deny") }}
 ---
@@ -114,10 +149,7 @@ spec:
         .map(s, (has(s.matchLabels) && s.matchLabels != null ? s.matchLabels.map(k, k) : [])
         + (has(s.matchExpressions) && s.matchExpressions != null ? s.matchExpressions.map(e, e.key) : []))
     {{- end }}
-    - name: added
-      expression: variables.newRules.filter(r, !(r in variables.oldRules))
-    - name: removed
-      expression: variables.oldRules.filter(r, !(r in variables.newRules))
+    {{- include "kith.changedRulesVariables" . | nindent 4 }}
   validations:
     {{- range $i, $noun := list "node" "namespace" "pod" }}
     - expression: >-
@@ -126,17 +158,11 @@ spec:
         request.kind.kind + ' ' + request.name + ': the {{ $noun }} selector lost a requirement, and now selects ' +
         (size(variables.newKeys[{{ $i }}]) == 0 ? 'all' : 'more') + ' {{ $noun }}s'
     {{- end }}
-    {{- range list (list "from" "ports" "clients") (list "ports" "from" "ports") (list "to" "ports" "destinations") }}
-    {{- $field := index . 0 }}{{ $other := index . 1 }}
+    {{- range list (list "ports" "from" "ports") (list "to" "ports" "destinations") }}
     - expression: >-
-        !variables.added.exists(a, !has(a.{{ $field }}) && variables.removed.exists(r, has(r.{{ $field }}) && a.?{{ $other }} == r.?{{ $other }}))
-        && !(variables.removed.exists(r, has(r.{{ $field }}))
-        && size(variables.added.filter(r, !has(r.{{ $field }}))) > size(variables.removed.filter(r, !has(r.{{ $field }}))))
+        {{- include "kith.keepsField" . | nindent 8 }}
       messageExpression: >-
-        'NodeFirewall ' + request.name + ': an ingress rule lost its field {{ $field }}, and now allows all {{ index . 2 }}'
-        {{- if ne $field "to" }} +
-        '. With explicit: true, such an update is refused'
-        {{- end }}
+        'NodeFirewall ' + request.name + ': an ingress rule lost its field {{ first . }}, and now allows all {{ last . }}'
     {{- end }}
     - expression: "!variables.old.?management.?from.hasValue() || variables.new.?management.?from.hasValue()"
       messageExpression: >-
@@ -198,6 +224,34 @@ spec:
 ---
 {{ include "kith.guardBinding" (list . "kith-policy-labels" "Warn") }}
 ---
+# Audit mode on a Namespace switches its NetworkPolicies off, so it needs the permission to delete them. The subresources
+# can change annotations too. The agents accept only this spelling of the value.
+{{ include "kith.guardPolicy" (list . "kith-namespace-mode") }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [CREATE, UPDATE]
+        resources: [namespaces, namespaces/status, namespaces/finalize]
+        scope: "*"
+  matchConditions:
+    - name: enters-audit-mode
+      expression: >-
+        object.metadata.?annotations[?'kith.network/mode'].orValue('') == 'audit'
+        && (oldObject == null || oldObject.metadata.?annotations[?'kith.network/mode'].orValue('') != 'audit')
+  validations:
+    - expression: >-
+        authorizer.group('networking.k8s.io').resource('networkpolicies').namespace(object.metadata.name).check('delete').allowed()
+      message: audit mode switches the namespace's NetworkPolicies off, so it needs the permission to delete them
+      reason: Forbidden
+---
+{{ include "kith.guardBinding" (list . "kith-namespace-mode" "Deny") }}
+---
 # Applying a manifest or other Helm values replaces the whole configuration. Omitting a key is also a documented way to
 # restore its default, so the update is not refused. YAML has many spellings of a boolean, so every value counts as a
 # protection unless it is recognizable as the default.
@@ -216,7 +270,7 @@ spec:
         scope: "*"
         resourceNames: [kith]
   validations:
-    {{- range $key, $value := dict "encryptNodes" "true" "bootProtection" "true" "honorForwardRules" "true" "tenantAudit" "false" }}
+    {{- range $key, $value := dict "encryptNodes" "true" "bootProtection" "true" "tenantAudit" "false" }}
     {{- $default := eq $value "true" | ternary "false" "true" }}
     - expression: >-
         !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*{{ $key }}')
