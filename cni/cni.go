@@ -8,8 +8,8 @@
 //
 // Invariants:
 //   - An attachment and its IPs are recorded before the kernel is changed. The record is deleted only after the pod's
-//     traffic is blocked and its veth and conntrack entries are deleted, so a crash leaks nothing that DEL or GC cannot
-//     find.
+//     traffic is blocked and its host ports, veth and conntrack entries are deleted, so a crash leaks nothing that DEL
+//     or GC cannot find.
 //   - A failed Add rolls back all its changes, or leaves the record for DEL and GC to clean up.
 //   - An attachment's host interface name and MAC addresses are derived from its Key, until a chained plugin or the pod
 //     sets another MAC address.

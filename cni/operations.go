@@ -75,6 +75,12 @@ type Deps struct {
 	// sees the entries that are masqueraded toward the pod, which the kernel deletes with the veth. It must return false
 	// unless a closed Gate keeps packets from creating entries.
 	EndsConnectionsFirst func() bool
+	// ClearConnections, if not nil, deletes the conntrack entries of newly allocated IPs. Packets recreate the entries
+	// that Connections.End has deleted if another program flushes the node's rules at that moment.
+	ClearConnections func([]netip.Addr) error
+	// DeleteHostPorts, if not nil, deletes the NAT rules of an attachment's host ports. They remain if the runtime sends
+	// no DEL, or if the DEL of portmap fails.
+	DeleteHostPorts func(Attachment) error
 	// ReservedPorts lists the ports that ADD rejects as host ports.
 	ReservedPorts ReservedPorts
 	// HostPorts, if not nil, returns the host ports in a pod's spec. ADD rejects reserved ones among them too, because
@@ -118,6 +124,10 @@ var ErrExhausted = fmt.Errorf("addresses exhausted: %w", ErrUnavailable)
 // CodeMismatch is the CNI error code for a CHECK that finds the attachment changed since ADD.
 const CodeMismatch uint = 100
 
+// CodeEarlierAttempts is the CNI error code with which the agent asks the plugin to send portmap a DEL for the pod's
+// abandoned sandboxes, and then to repeat the ADD. The details are their container IDs, separated by spaces.
+const CodeEarlierAttempts uint = 101
+
 func isTransient(err error) bool {
 	return errors.Is(err, ErrUnavailable) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
@@ -155,6 +165,12 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 }
 
 func attach(ctx context.Context, d Deps, a Attachment, open func(Attachment) error) error {
+	// The dump of the conntrack table overlaps the queries that Gate.Prepare has started.
+	if d.ClearConnections != nil {
+		if err := d.ClearConnections(a.Addresses); err != nil {
+			return fmt.Errorf("delete old conntrack entries of %s: %w", a.Key, err)
+		}
+	}
 	err := d.Links.Create(ctx, a, func() error {
 		d.reportStep(StepLink)
 		if err := open(a); err != nil {
@@ -174,9 +190,9 @@ func attach(ctx context.Context, d Deps, a Attachment, open func(Attachment) err
 	return nil
 }
 
-// detach deletes an attachment. It first blocks the pod's traffic, and then deletes the veth and the conntrack entries,
-// which no packet can recreate by then. It deletes the record and frees the IPs only if all of that succeeds, so that
-// the next pod with those IPs inherits no state.
+// detach deletes an attachment. It first blocks the pod's traffic and deletes its host ports, and then deletes the veth
+// and the conntrack entries, which no packet can recreate by then. It deletes the record and frees the IPs only if all
+// of that succeeds, so that the next pod with those IPs inherits no state.
 func detach(ctx context.Context, d Deps, a Attachment) error {
 	var errs []error
 	endConnections := func() {
@@ -190,6 +206,11 @@ func detach(ctx context.Context, d Deps, a Attachment) error {
 	endsFirst := d.EndsConnectionsFirst != nil && d.EndsConnectionsFirst()
 	if err := d.Gate.Close(ctx, a); err != nil {
 		errs = append(errs, fmt.Errorf("close %s: %w", a.Key, err))
+	}
+	if d.DeleteHostPorts != nil && len(a.Addresses) > 0 {
+		if err := d.DeleteHostPorts(a); err != nil {
+			errs = append(errs, fmt.Errorf("delete host ports of %s: %w", a.Key, err))
+		}
 	}
 	if endsFirst {
 		endConnections()

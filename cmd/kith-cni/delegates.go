@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/containernetworking/cni/pkg/invoke"
+	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
@@ -69,6 +70,21 @@ func delDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result
 		}
 	}
 	return failed
+}
+
+// delHostPortsOf sends portmap a DEL for earlier sandboxes of the pod that is being added. It ignores errors, because
+// the agent allocates no IP to which a remaining rule leads.
+func delHostPortsOf(ctx context.Context, conf cni.NetConf, add *skel.CmdArgs, containerIDs []string) {
+	portmap := conf.Delegates[0] // the agent asks only for a pod with host ports
+	path, findErr := invoke.FindInPath(portmap.Name, filepath.SplitList(add.Path))
+	data, err := conf.DelegateConf(portmap, nil)
+	if findErr != nil || err != nil {
+		return
+	}
+	for _, id := range containerIDs {
+		args := &invoke.Args{Command: "DEL", ContainerID: id, IfName: add.IfName, Path: add.Path}
+		_ = invoke.ExecPluginWithoutResult(ctx, path, data, args, &delegateExec{})
+	}
 }
 
 // withCleanupError adds the error of a failed rollback to the error of an ADD. It omits the rollback's error if both

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"path/filepath"
 	"runtime"
+	"strings"
 
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
@@ -38,6 +39,10 @@ func cmdAdd(args *skel.CmdArgs) error {
 	}
 	ctx := context.Background()
 	result, err := addAttachment(ctx, agentClient(conf), newCall(cni.CommandAdd, args))
+	if spec := cni.ToError(err); spec != nil && spec.Code == cni.CodeEarlierAttempts {
+		delHostPortsOf(ctx, conf, args, strings.Fields(spec.Details))
+		result, err = addAttachment(ctx, agentClient(conf), newCall(cni.CommandAdd, args))
+	}
 	if err != nil {
 		return err
 	}

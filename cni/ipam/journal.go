@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"slices"
+	"net/netip"
 	"strconv"
 )
 
@@ -91,8 +91,16 @@ func (st *allocationState) replayEntry(e journalEntry, n int) error {
 // encode returns a compacted journal: the fewest entries that reproduce st when replayed.
 func (st *allocationState) encode() ([]byte, error) {
 	entries := []journalEntry{{Op: opHeader, Version: formatVersion}}
-	for addrs := range slices.Chunk(st.freed.order, 256) {
-		entries = append(entries, journalEntry{Op: opQueueFreed, Addresses: addrs})
+	for _, addr := range st.freed.order {
+		last, freedAt := &entries[len(entries)-1], st.recentlyFreed[addr]
+		if last.Op == opQueueFreed && last.Time.Equal(freedAt) && len(last.Addresses) < 256 {
+			last.Addresses = append(last.Addresses, addr)
+		} else {
+			entries = append(entries, journalEntry{Op: opQueueFreed, Addresses: []netip.Addr{addr}, Time: freedAt})
+		}
+	}
+	if len(st.holds) > 0 {
+		entries = append(entries, journalEntry{Op: opQueueFreed, Holds: st.holds})
 	}
 	for _, a := range st.list() {
 		entries = append(entries, journalEntry{Op: opPutAttachment, Attachment: &a})

@@ -33,7 +33,7 @@ func (s *Store) ReuseLast(addresses []netip.Addr) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	return s.appendEntry(journalEntry{Op: opQueueFreed, Addresses: unknown})
+	return s.appendEntry(journalEntry{Op: opQueueFreed, Addresses: unknown, Time: time.Now()})
 }
 
 // readAndRecover returns the content that the journal should have.

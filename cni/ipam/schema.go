@@ -2,6 +2,7 @@ package ipam
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/kithnet/kith/cni"
 )
@@ -16,6 +17,8 @@ type entryV1 struct {
 	Attachment *attachmentV1 `json:"attachment,omitempty"`
 	Key        *keyV1        `json:"key,omitempty"`
 	Addresses  []netip.Addr  `json:"addresses,omitempty"`
+	Time       time.Time     `json:"time,omitzero"`
+	Holds      []hold        `json:"holds,omitzero"`
 }
 
 type keyV1 struct {
@@ -43,7 +46,7 @@ type attachmentV1 struct {
 }
 
 func (e journalEntry) toV1() entryV1 {
-	s := entryV1{Op: e.Op, Version: e.Version, Key: (*keyV1)(e.Key), Addresses: e.Addresses}
+	s := entryV1{Op: e.Op, Version: e.Version, Key: (*keyV1)(e.Key), Addresses: e.Addresses, Time: e.Time, Holds: e.Holds}
 	if a := e.Attachment; a != nil {
 		s.Attachment = &attachmentV1{
 			keyV1: keyV1(a.Key), Network: a.Network, Netns: a.Netns, Pod: podV1(a.Pod), HostInterface: a.HostInterface,
@@ -54,7 +57,7 @@ func (e journalEntry) toV1() entryV1 {
 }
 
 func (v entryV1) toEntry() journalEntry {
-	e := journalEntry{Op: v.Op, Version: v.Version, Key: (*cni.Key)(v.Key), Addresses: v.Addresses}
+	e := journalEntry{Op: v.Op, Version: v.Version, Key: (*cni.Key)(v.Key), Addresses: v.Addresses, Time: v.Time, Holds: v.Holds}
 	if a := v.Attachment; a != nil {
 		e.Attachment = &cni.Attachment{
 			Key: cni.Key(a.keyV1), Network: a.Network, Netns: a.Netns, Pod: cni.Pod(a.Pod), HostInterface: a.HostInterface,

@@ -2,8 +2,10 @@ package ipam
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/kithnet/kith/cni"
 )
@@ -25,6 +27,10 @@ type journalEntry struct {
 	Key        *cni.Key
 	// Addresses lists freed IPs for opQueueFreed, least recently freed first.
 	Addresses []netip.Addr
+	// Time is when the entry's IPs were allocated or freed. It is zero if that is unknown or long ago.
+	Time time.Time
+	// Holds, if not nil, replaces all holds. It is part of opQueueFreed, because version 1 allows no new operation.
+	Holds []hold
 }
 
 // allocationState is the result of replaying the journal. Each entry is validated before it is applied.
@@ -33,6 +39,9 @@ type allocationState struct {
 	keyByInterface map[string]cni.Key
 	keyByIP        map[netip.Addr]cni.Key
 	freed          freedQueue
+	// recentlyFreed has the time of release of each IP that was freed since recentUse before the last allocation.
+	recentlyFreed map[netip.Addr]time.Time
+	holds         []hold
 }
 
 func newState() *allocationState {
@@ -41,6 +50,7 @@ func newState() *allocationState {
 		keyByInterface: map[string]cni.Key{},
 		keyByIP:        map[netip.Addr]cni.Key{},
 		freed:          freedQueue{members: map[netip.Addr]bool{}},
+		recentlyFreed:  map[netip.Addr]time.Time{},
 	}
 }
 
@@ -104,6 +114,10 @@ func (st *allocationState) apply(e journalEntry) {
 	switch e.Op {
 	case opPutAttachment:
 		st.put(*e.Attachment)
+		if !e.Time.IsZero() {
+			// The difference is negative if the clock went back before a restart.
+			maps.DeleteFunc(st.recentlyFreed, func(_ netip.Addr, at time.Time) bool { return e.Time.Sub(at).Abs() > recentUse })
+		}
 	case opCommit:
 		a := st.records[*e.Key]
 		a.Complete = true
@@ -114,12 +128,22 @@ func (st *allocationState) apply(e journalEntry) {
 		delete(st.keyByInterface, a.HostInterface)
 		for _, addr := range a.Addresses {
 			delete(st.keyByIP, addr)
-			st.freed.push(addr)
+			st.free(addr, e.Time)
 		}
 	case opQueueFreed:
 		for _, addr := range e.Addresses {
-			st.freed.push(addr)
+			st.free(addr, e.Time)
 		}
+		if e.Holds != nil {
+			st.holds = e.Holds
+		}
+	}
+}
+
+func (st *allocationState) free(addr netip.Addr, at time.Time) {
+	st.freed.push(addr)
+	if !at.IsZero() {
+		st.recentlyFreed[addr] = at
 	}
 }
 
@@ -129,6 +153,7 @@ func (st *allocationState) put(a cni.Attachment) {
 	for _, addr := range a.Addresses {
 		st.keyByIP[addr] = a.Key
 		st.freed.remove(addr)
+		delete(st.recentlyFreed, addr)
 	}
 }
 

@@ -11,6 +11,7 @@
 //     WireGuard mesh) and the last IPv4 address (broadcast) are never allocated.
 //   - Never-used IPs are allocated first, and then the least recently freed IP, even across restarts. To bound memory,
 //     freed IPs are reused earlier once there are more than maxFreedIPs.
+//   - An IP that a silent node may attribute to an earlier pod is allocated last, even across restarts (see holds.go).
 //   - Memory use depends on the number of IPs in use, not on the size of the CIDRs.
 //   - Only one process at a time can open a store.
 //
@@ -43,6 +44,8 @@ type Store struct {
 	needsRewrite         bool
 	linesSinceCompaction int
 	skippedIPs           func(cni.Pod) []netip.Addr
+	silentNodes          func() []string
+	reusedIPs            map[netip.Addr]bool // whether each IP had been used before this process last allocated it
 	// writeErr is the error of the last failed write. A successful rewrite clears it.
 	writeErr       error
 	tombstones     Tombstones
@@ -81,7 +84,7 @@ func loadStore(journal journalWriter, data []byte) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{journal: journal, state: st, v4: familyPool{name: "IPv4"}, v6: familyPool{name: "IPv6"}}
+	s := &Store{journal: journal, state: st, v4: familyPool{name: "IPv4"}, v6: familyPool{name: "IPv6"}, reusedIPs: map[netip.Addr]bool{}}
 	// Rewrite the journal to drop a torn last line before anything is appended. If the journal already exists, ignore a
 	// failure, because a full disk must not stop the agent from starting. The state is already loaded, and the next
 	// change retries the rewrite.
@@ -123,16 +126,29 @@ func (s *Store) Skip(addresses func(cni.Pod) []netip.Addr) {
 func (s *Store) Allocate(a cni.Attachment) (cni.Attachment, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if err := s.updateHolds(); err != nil {
+		return cni.Attachment{}, err
+	}
 	addrs, err := s.chooseIPs(a.Pod)
 	if err != nil {
 		return cni.Attachment{}, err
 	}
+	for _, addr := range addrs {
+		s.reusedIPs[addr] = s.state.wasAllocated(addr)
+	}
 	a.Addresses = addrs
-	if err := s.appendEntry(journalEntry{Op: opPutAttachment, Attachment: &a}); err != nil {
+	if err := s.appendEntry(journalEntry{Op: opPutAttachment, Attachment: &a, Time: s.entryTime()}); err != nil {
 		return cni.Attachment{}, err
 	}
 	a.Addresses = slices.Clone(addrs)
 	return a, nil
+}
+
+// Reused returns those of the newly allocated IPs that an earlier attachment had, even before a restart.
+func (s *Store) Reused(addresses []netip.Addr) []netip.Addr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(addresses), func(addr netip.Addr) bool { return !s.reusedIPs[addr] })
 }
 
 func (s *Store) chooseIPs(pod cni.Pod) ([]netip.Addr, error) {
@@ -144,7 +160,7 @@ func (s *Store) chooseIPs(pod cni.Pod) ([]netip.Addr, error) {
 		if len(f.ranges) == 0 {
 			continue
 		}
-		addr, ok := f.nextIP(s.state, skip)
+		addr, ok := f.nextIPWithHolds(s.state, skip)
 		if !ok {
 			return nil, fmt.Errorf("%s: %w", f.describeUsage(s.state), cni.ErrExhausted)
 		}
@@ -179,7 +195,7 @@ func (s *Store) Release(k cni.Key) error {
 	if _, ok := s.state.records[k]; !ok {
 		return nil
 	}
-	if err := s.appendEntry(journalEntry{Op: opFreeAttachment, Key: &k}); err != nil {
+	if err := s.appendEntry(journalEntry{Op: opFreeAttachment, Key: &k, Time: s.entryTime()}); err != nil {
 		s.releaseInMemory(k)
 	}
 	return nil

@@ -3,6 +3,7 @@ package ipam
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/kithnet/kith/cni"
 )
@@ -26,7 +27,7 @@ func (s *Store) UseTombstones(t Tombstones) error {
 	keys, err := t.List()
 	for _, k := range keys {
 		if _, ok := s.state.records[k]; ok {
-			s.state.apply(journalEntry{Op: opFreeAttachment, Key: &k})
+			s.state.apply(journalEntry{Op: opFreeAttachment, Key: &k, Time: time.Now()})
 		}
 	}
 	if s.tombstonedKeys = keys; len(keys) > 0 {
@@ -39,7 +40,7 @@ func (s *Store) UseTombstones(t Tombstones) error {
 // releaseInMemory frees an attachment whose release could not be written to the journal. The journal can never show one
 // IP with two pods as a result, because it is rewritten before the next allocation is recorded.
 func (s *Store) releaseInMemory(k cni.Key) {
-	s.state.apply(journalEntry{Op: opFreeAttachment, Key: &k})
+	s.state.apply(journalEntry{Op: opFreeAttachment, Key: &k, Time: time.Now()})
 	// If the tombstone cannot be written either, a restarted agent keeps the record until the sandbox is deleted.
 	if s.tombstones != nil && s.tombstones.Put(k) == nil {
 		s.tombstonedKeys = append(s.tombstonedKeys, k)

@@ -13,8 +13,8 @@ import (
 // and stops at the first error.
 //
 // It considers the pod's own earlier attempts, and all attachments only if no IP is free. A failure does not fail the
-// ADD.
-func (s *Server) releaseAbandoned(ctx context.Context, r cni.Request) {
+// ADD. It returns the container IDs of the earlier attempts that it has released.
+func (s *Server) releaseAbandoned(ctx context.Context, r cni.Request) (attempts []string) {
 	exhausted := errors.Is(s.Deps.Addresses.Available(), cni.ErrExhausted)
 	for _, a := range s.Deps.Records.List() {
 		samePod := r.Pod.UID != "" && a.Pod == r.Pod
@@ -25,7 +25,11 @@ func (s *Server) releaseAbandoned(ctx context.Context, r cni.Request) {
 		if err := s.releaseIfAbandoned(ctx, a.Key); err != nil {
 			s.logAbout(a).Error("failed to release an attachment whose sandbox ended without a CNI DEL", "error", err)
 		}
+		if _, kept := s.Deps.Records.Get(a.Key); earlierAttempt && !kept {
+			attempts = append(attempts, a.ContainerID)
+		}
 	}
+	return attempts
 }
 
 // releaseIfAbandoned deletes an attachment if neither its sandbox nor its veth exists, as cni.Reconcile does. A missing

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -51,7 +53,11 @@ func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
 			return nil, err
 		}
 	}
-	s.releaseAbandoned(ctx, r)
+	attempts := s.releaseAbandoned(ctx, r)
+	if len(attempts) > 0 && slices.ContainsFunc(r.Config.Delegates, func(d cni.Delegate) bool { return d.Name == cni.Portmap }) {
+		// Only portmap can delete rules in iptables-legacy. Without that, each attempt would use up an IP.
+		return nil, types.NewError(cni.CodeEarlierAttempts, "earlier sandboxes of the pod may have host ports", strings.Join(attempts, " "))
+	}
 	deps, last := s.Deps, time.Now()
 	if s.Stepped != nil {
 		deps.Passed = func(step cni.Step) {

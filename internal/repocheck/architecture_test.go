@@ -148,7 +148,7 @@ var packageRules = map[string]packageRule{
 	"internal/names":                  {pure: true},
 	"internal/history":                {pure: true, imports: []string{"internal/peercidrs"}},
 	"internal/peercidrs":              {pure: true},
-	"cmd/kith-agent/internal/host":    {imports: []string{"cmd/kith-agent/internal/bootrules", "cmd/kith-agent/internal/installrecord", "internal/hostnet/netwalk", "cni", "cni/conflist", "config", "internal/atomicfile", "internal/nldump", "internal/nodetask", "overlay", "overlay/wireguard", "policy/fqdn", "policy/nft"}},
+	"cmd/kith-agent/internal/host":    {imports: []string{"cmd/kith-agent/internal/bootrules", "cmd/kith-agent/internal/hostport", "cmd/kith-agent/internal/installrecord", "internal/hostnet/netwalk", "cni", "cni/conflist", "config", "internal/atomicfile", "internal/nldump", "internal/nodetask", "overlay", "overlay/wireguard", "policy/fqdn", "policy/nft"}},
 	"cmd/kith/internal/nodepod":       {imports: []string{"cmd/kith/connectivity/echo", "cmd/kith/internal/cluster", "cmd/kith/internal/output", "cmd/kith/manifest", "identity", "internal/nodetask", "internal/oldagent", "overlay/kube", "policy"}},
 	"cmd/kith/internal/preflight":     {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "config", "internal/nodetask", "internal/problems", "overlay", "overlay/kube"}},
 	"cmd/kith/internal/install":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/kinds", "cmd/kith/internal/nodepaths", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/status", "config", "deploy", "internal/configvalues", "internal/nodetask", "internal/problems", "overlay", "overlay/claim"}},

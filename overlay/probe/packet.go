@@ -24,6 +24,7 @@ const (
 )
 
 // packet is the header of a probe or response. Any bytes after the header are padding, except in a message.
+// Padding in a response means that its sender has not synced.
 type packet struct {
 	kind   packetKind
 	number uint64

@@ -5,8 +5,8 @@
 // path MTU changes, or a lane (WireGuard device) stalls or recovers.
 //
 // Invariants:
-//   - It listens only on mesh IPs, and responds only to known nodes, with a packet no larger than the probe. A probe
-//     of a lane check gets one such packet per lane.
+//   - It listens only on mesh IPs, and responds only to known nodes, with a packet that is at most one byte larger
+//     than the probe. A probe of a lane check gets one packet per lane.
 //   - A probe is sent at its full size or not at all. One that must not be fragmented is marked ECT(1), which WireGuard
 //     copies to the outer packet. The sender's nftables rules set DF on such packets, and the receiver's drop their
 //     fragments.
@@ -30,19 +30,27 @@ import (
 
 // Prober probes the paths to other nodes, and responds to their probes.
 type Prober struct {
+	// IsSynced, if not nil, reports whether this node's rules follow the cluster, which its responses then confirm.
+	// OnSynced, if not nil, is called when a node enters the result of Synced. Both must be set before Follow is called,
+	// and must not call the Prober.
+	IsSynced func() bool
+	OnSynced func()
+
 	port     uint16
 	changed  chan struct{}
 	wake     chan struct{}
 	messages chan []byte
 
-	mu           sync.Mutex
-	table        *path.Table
-	localIPs     []netip.Addr
-	sockets      []*socket
-	ipByNode     map[string]netip.Addr
-	nodeByIP     map[netip.Addr]string
-	lastMTUs     map[string]int
-	stalledPeers []string
+	mu             sync.Mutex
+	table          *path.Table
+	localIPs       []netip.Addr
+	sockets        []*socket
+	ipByNode       map[string]netip.Addr
+	nodeByIP       map[netip.Addr]string
+	lastMTUs       map[string]int
+	stalledPeers   []string
+	syncedUntil    map[string]time.Time // by node name
+	syncedLifetime time.Duration        // how long a response counts: until the next one is due, after one lost probe
 
 	lanes             *laneSocket // nil without UseLanes
 	lastMessageNumber uint64
@@ -55,6 +63,7 @@ func New(port uint16, config path.Config) *Prober {
 		port: port, table: path.New(config), changed: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		messages: make(chan []byte, maxQueuedMessages), messageHeads: map[string]messageHead{},
 		ipByNode: map[string]netip.Addr{}, nodeByIP: map[netip.Addr]string{},
+		syncedUntil: map[string]time.Time{}, syncedLifetime: config.Interval + 2*config.Timeout,
 	}
 }
 
@@ -70,6 +79,7 @@ func (p *Prober) Follow(own []netip.Addr, targets []path.Destination) error {
 		follow = append(follow, t.Target)
 	}
 	maps.DeleteFunc(p.messageHeads, func(node string, _ messageHead) bool { return !p.ipByNode[node].IsValid() })
+	maps.DeleteFunc(p.syncedUntil, func(node string, _ time.Time) bool { return !p.ipByNode[node].IsValid() })
 	p.table.Follow(time.Now(), follow)
 	task.Wake(p.wake)
 	return p.rebindSockets(own)
@@ -181,12 +191,15 @@ func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort, payloa
 		p.completeMessage(name, got.number, half)
 	case got.kind == kindResponse:
 		p.table.Answer(time.Now(), name, got.number)
+		if len(payload) == 0 {
+			p.recordSynced(name)
+		}
 	case got.kind == kindResponseOnLane0 || got.kind == kindResponseOnLane1:
 		p.table.AnswerOnLane(time.Now(), name, got.number, int(got.kind-kindResponseOnLane0))
 	case checksLane && p.lanes != nil:
 		p.respondOnLanes(name, got.number)
 	case got.kind == kindRequest:
-		s.send(packet{kindResponse, got.number}, 0, from)
+		s.send(packet{kindResponse, got.number}, s.headerBytes+p.responseLength(), from)
 		if !p.table.ProbedWithSize(time.Now(), name, s.headerBytes+headerLength+len(payload)) {
 			return
 		}

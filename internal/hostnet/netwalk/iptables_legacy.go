@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -43,6 +44,32 @@ func HasLegacyChain(table, chain string) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// LegacyDNATTargets returns the IPs to which iptables-legacy translates in the chains with one of the prefixes.
+func LegacyDNATTargets(chainPrefixes ...string) (ips []netip.Addr, err error) {
+	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+		table, err := LegacyNATTable(family)
+		if err != nil {
+			return ips, fmt.Errorf("read iptables-legacy: %w", err)
+		}
+		layout, isSelected := legacyLayoutOf(family), false
+		entries, err := layout.split(table[min(len(table), offsetEntries):])
+		if err != nil {
+			return ips, fmt.Errorf("read iptables-legacy: %w", err)
+		}
+		for _, e := range entries {
+			data := e.target[offsetExtensionData:]
+			if name := extensionName(e.target); name == "ERROR" { // the head of a user-defined chain
+				isSelected = slices.ContainsFunc(chainPrefixes, func(p string) bool { return bytes.HasPrefix(data, []byte(p)) })
+			} else if name == "DNAT" && isSelected {
+				_, address, _ := natRangeOffsets(uint32(e.target.u8(offsetExtensionRevision)))
+				ip, _ := netip.AddrFromSlice(data.field(address, layout.addressSize))
+				ips = append(ips, ip)
+			}
+		}
+	}
+	return ips, nil
 }
 
 // legacyTable is an iptables-legacy table, as a struct ipt_getinfo and a struct ipt_get_entries.

@@ -147,11 +147,16 @@ func (e *ruleEval) evalXTTarget(name string, revision uint32, info cStruct) {
 	}
 }
 
-func (e *ruleEval) evalDNATTarget(revision uint32, info cStruct) {
-	flags, firstAddress, firstPort := 0, 4, 36 // field offsets in struct nf_nat_range
+// natRangeOffsets returns the field offsets in the data of a DNAT target.
+func natRangeOffsets(revision uint32) (flags, firstAddress, firstPort int) {
 	if revision == 0 {
-		flags, firstAddress, firstPort = 4, 8, 16 // field offsets in struct nf_nat_ipv4_multi_range_compat
+		return 4, 8, 16 // struct nf_nat_ipv4_multi_range_compat
 	}
+	return 0, 4, 36 // struct nf_nat_range
+}
+
+func (e *ruleEval) evalDNATTarget(revision uint32, info cStruct) {
+	flags, firstAddress, firstPort := natRangeOffsets(revision)
 	address, port := e.packet.destination.Addr().AsSlice(), bigEndian16(e.packet.destination.Port())
 	if info.u32(flags)&unix.NF_NAT_RANGE_MAP_IPS != 0 {
 		address = info.field(firstAddress, len(address))

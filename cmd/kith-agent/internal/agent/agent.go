@@ -231,7 +231,9 @@ func (a *agent) wireComponents() {
 		notReadyReasons: a.notReadyReasons,
 		runtime:         a.mesh.nodeWatch.Runtime,
 		runtimeChanged:  a.mesh.nodeWatch.RuntimeChanged(),
+		nodeReturned:    a.mesh.nodeReturned.Subscribe(),
 	}
+	a.pods.ipam.HoldFor(a.mesh.silentNodes)
 	a.wireOptionalComponents(conntrack)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -55,6 +56,7 @@ type podDeps struct {
 	notReadyReasons func() []string
 	runtime         func() string // the container runtime, as the Node's status names it
 	runtimeChanged  <-chan struct{}
+	nodeReturned    <-chan struct{}
 }
 
 // newPodComponent opens or rebuilds the IPAM journal, and creates the repairers that restore modified veths.
@@ -76,13 +78,13 @@ func newPodComponent(env *environment, procSys string) (*podComponent, error) {
 }
 
 // prepareWatch prepares the watch of this node's pods. It also keeps IPAM from allocating an IP that another pod still
-// lists in its status, or that belongs to a veth without a record.
+// lists in its status, that belongs to a veth without a record, or to which a host port still leads.
 func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
 	if pc.podWatch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
 		return err
 	}
 	pc.ipam.Skip(func(pod cni.Pod) []netip.Addr {
-		return append(pc.podWatch.AddressesOfOthers(pod), pc.recovery.ReservedIPs()...)
+		return slices.Concat(pc.podWatch.AddressesOfOthers(pod), pc.recovery.ReservedIPs(), pc.hostPortTargets(pod))
 	})
 	return nil
 }
@@ -95,6 +97,7 @@ func (pc *podComponent) tasks() map[string]task.Func {
 		"check local pods":        pc.checkPods,
 		"answer ARP and NDP":      pc.runNeighborProxy,
 		"write CNI configuration": pc.writeCNIConfig,
+		"end holds of pod IPs":    pc.endHoldsOfReturnedNodes,
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/hostport"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/pending"
 	"github.com/kithnet/kith/cni/server"
@@ -23,6 +24,8 @@ func (a *agent) cniDeps() cni.Deps {
 		Addresses: a.pods.ipam, Records: a.pods.ipam, Links: a.pods.links,
 		Gate: watchedGate{a.policy.newGate(a.mesh.announcer), a.policy.denialWatcher}, MTU: a.mesh.podMTU, Connections: a.policy.conntrackLimiter,
 		ReservedPorts: ReservedPorts(a.cfg), HostPorts: a.pods.hostPortsOf, AdoptMAC: a.pods.podRepairer.AdoptMAC,
+		ClearConnections: a.pods.clearReusedIPs,
+		DeleteHostPorts:  func(at cni.Attachment) error { return hostport.Delete(at.Network, at.ContainerID, at.Addresses) },
 		// Until the watches have synced, closing the gate blocks nothing.
 		EndsConnectionsFirst: func() bool { return a.resetsConnections() && a.policy.enforcer.Completed() },
 		Ready: func(context.Context) error {

@@ -5,15 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/containernetworking/cni/pkg/invoke"
 	"github.com/containernetworking/plugins/pkg/utils"
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/hostport"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/hostnet/netwalk"
 )
@@ -28,45 +27,18 @@ func (t *taskRunner) deleteHostPorts(ctx context.Context, a cachedAttachment) er
 		return nil
 	}
 	chain := utils.MustFormatChainNameWithPrefix(a.NetworkName, a.ContainerID, "DN-")
-	err := editTables(func(table *tableEditor) {
-		switch table.Name {
-		case "nat":
-			table.deleteDNATChain(chain)
-		case "cni_hostport":
-			for _, name := range []string{"hostports", "hostip_hostports", "masquerading"} {
-				table.deleteRules(name, func(r *nftables.Rule) bool { return ruleComment(r) == a.ContainerID })
-			}
-		}
-	})
-	if err != nil {
-		return err
+	var ips []netip.Addr
+	for _, ip := range a.Result.IPs {
+		ips = append(ips, ip.Address.Addr())
+	}
+	if err := hostport.Delete(a.NetworkName, a.ContainerID, ips); err != nil {
+		return fmt.Errorf("delete the NAT rules of host ports: %w", err)
 	}
 	if err := t.deleteLegacyHostPorts(ctx, a, chain); err != nil {
 		// The failure is only a note, because a retry would fail too, and the rest of the node can be cleaned.
 		t.addNote("NAT rules of host ports may remain in iptables-legacy (%v): reboot the node", err)
 	}
 	return nil
-}
-
-// deleteDNATChain deletes a container's chain of portmap's iptables backend, and the jumps to it.
-func (t *tableEditor) deleteDNATChain(name string) {
-	if !slices.ContainsFunc(t.chains, func(c *nftables.Chain) bool { return c.Name == name }) {
-		return
-	}
-	t.deleteRules("CNI-HOSTPORT-DNAT", func(r *nftables.Rule) bool {
-		return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool { v, ok := e.(*expr.Verdict); return ok && v.Chain == name })
-	})
-	chain := &nftables.Chain{Table: t.Table, Name: name}
-	t.conn.FlushChain(chain)
-	t.conn.DelChain(chain)
-}
-
-func (t *tableEditor) deleteRules(chain string, selected func(*nftables.Rule) bool) {
-	for _, r := range t.rules(chain) {
-		if selected(r) {
-			t.recordError(t.conn.DelRule(r))
-		}
-	}
 }
 
 // deleteLegacyHostPorts sends DEL to portmap if iptables-legacy, which netlink cannot change, has the attachment's

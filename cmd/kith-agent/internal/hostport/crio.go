@@ -61,7 +61,7 @@ func crioChain(f localpod.Forward) string {
 	if f.HostIP.IsValid() {
 		hostIP = f.HostIP.String()
 	}
-	return "KUBE-HP-" + crioHash(fmt.Sprintf("%s%d%s%s", f.ContainerID, f.Port, strings.ToUpper(f.Protocol), hostIP))
+	return crioChainPrefix + crioHash(fmt.Sprintf("%s%d%s%s", f.ContainerID, f.Port, strings.ToUpper(f.Protocol), hostIP))
 }
 
 func crioHash(text string) string {

@@ -1,6 +1,6 @@
 // Package hostport restores host ports whose NAT rules were deleted, for example by `nft flush ruleset`. The portmap
 // plugin, or CRI-O in its place, writes those rules only once per sandbox, with tools of the node that the agent cannot
-// run.
+// run. The package also deletes the rules that portmap has left for a pod that no longer exists.
 //
 // Input: the host ports that must be forwarded. Output: equivalent rules in the table inet kith_hostports, for the host
 // ports that are missing from the tables of portmap and CRI-O.
@@ -9,7 +9,7 @@
 //   - The table exists only while it is needed.
 //   - Its chains run after those of portmap and CRI-O, so a new pod's rules take precedence.
 //   - Nothing is written if nothing differs.
-//   - The tables of portmap and CRI-O are only read.
+//   - Sync only reads the tables of portmap and CRI-O.
 package hostport
 
 import (
@@ -29,6 +29,8 @@ import (
 
 const (
 	tableName = "kith_hostports"
+	// The prefixes of the chains in which the iptables backends of portmap and CRI-O translate host ports.
+	portmapChainPrefix, crioChainPrefix = "CNI-DN-", "KUBE-HP-"
 	// portsPerTransaction is how many host ports one nftables transaction adds. It is limited because the kernel echoes
 	// every rule, and the replies must fit the netlink socket's buffer.
 	portsPerTransaction = 16
@@ -107,9 +109,7 @@ func (r *chainReader) ruleComments(k chainKey) []string {
 	if known {
 		return all
 	}
-	rules, err := r.conn.GetRules(&nftables.Table{Family: k.family, Name: k.table}, &nftables.Chain{Name: k.chain})
-	r.err = errors.Join(r.err, err)
-	for _, rule := range rules {
+	for _, rule := range r.rules(k) {
 		text, _ := userdata.GetString(rule.UserData, userdata.TypeComment)
 		all = append(all, text)
 	}
@@ -117,9 +117,19 @@ func (r *chainReader) ruleComments(k chainKey) []string {
 	return all
 }
 
+func (r *chainReader) rules(k chainKey) []*nftables.Rule {
+	rules, err := r.conn.GetRules(&nftables.Table{Family: k.family, Name: k.table}, &nftables.Chain{Name: k.chain})
+	r.err = errors.Join(r.err, err)
+	return rules
+}
+
+func portmapChain(network, containerID string) string {
+	return fmt.Sprintf("%s%x", portmapChainPrefix, sha512.Sum512([]byte(network+containerID)))[:28]
+}
+
 // hasPortmapRules reports whether portmap's iptables or nftables backend has rules for the container.
 func (r *chainReader) hasPortmapRules(f localpod.Forward) bool {
-	chain := fmt.Sprintf("CNI-DN-%x", sha512.Sum512([]byte(f.Network+f.ContainerID)))[:28]
+	chain := portmapChain(f.Network, f.ContainerID)
 	return len(r.ruleComments(chainKey{tableFamily(f), "nat", chain})) > 0 ||
 		slices.Contains(r.ruleComments(chainKey{tableFamily(f), "cni_hostport", "hostports"}), f.ContainerID)
 }

@@ -1,0 +1,97 @@
+package ipam
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// recentUse is how long a freed IP still becomes part of a new hold. It covers the time until a node's silence is
+// noticed, and the time by which that node may have lagged before. A longer period would hold every IP of a node whose
+// pods change quickly, and so prefer none.
+const recentUse = 20 * time.Second
+
+// hold lists the IPs that were in use when some nodes fell silent. Those nodes keep their last rules, which give each
+// of the IPs the access of its pod at that time. They know no other IP of this node. The type is part
+// of the journal's format.
+type hold struct {
+	Nodes []string     `json:"nodes"`
+	IPs   []netip.Addr `json:"ips"` // the freed ones first, in the order of their release
+}
+
+// HoldFor sets a function that returns the names of the nodes that do not follow the changes of pod IPs now. The IPs
+// that were in use when such a node fell silent are allocated only if no other IP is free. The function must not call
+// the store.
+func (s *Store) HoldFor(silentNodes func() []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.silentNodes = silentNodes
+}
+
+// UpdateHolds must be called when a silent node returns, so that its next silence gets a new hold. A node that falls
+// silent needs no call, because Allocate updates the holds before it forgets a recently used IP.
+func (s *Store) UpdateHolds() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.updateHolds()
+}
+
+func (s *Store) updateHolds() error {
+	if s.silentNodes == nil {
+		return nil
+	}
+	withoutHold := map[string]bool{}
+	for _, node := range s.silentNodes() {
+		withoutHold[node] = true
+	}
+	holds, changed := []hold{}, false
+	for _, h := range s.state.holds {
+		stillSilent := slices.DeleteFunc(slices.Clone(h.Nodes), func(node string) bool { return !withoutHold[node] })
+		changed = changed || len(stillSilent) < len(h.Nodes)
+		for _, node := range stillSilent {
+			delete(withoutHold, node)
+		}
+		if len(stillSilent) > 0 {
+			holds = append(holds, hold{Nodes: stillSilent, IPs: h.IPs})
+		}
+	}
+	if len(withoutHold) > 0 {
+		used := slices.DeleteFunc(slices.Clone(s.state.freed.order), func(ip netip.Addr) bool { return s.state.recentlyFreed[ip].IsZero() })
+		used = append(used, slices.SortedFunc(maps.Keys(s.state.keyByIP), netip.Addr.Compare)...)
+		holds = append(holds, hold{Nodes: slices.Sorted(maps.Keys(withoutHold)), IPs: used})
+	} else if !changed {
+		return nil
+	}
+	return s.appendEntry(journalEntry{Op: opQueueFreed, Holds: holds})
+}
+
+// entryTime returns the time for a new journal entry. Only a store with holds needs it.
+func (s *Store) entryTime() time.Time {
+	if s.silentNodes == nil {
+		return time.Time{}
+	}
+	return time.Now()
+}
+
+// nextIPWithHolds is like nextIP, but returns a held IP only if no other is free. It then takes the first one of the
+// oldest hold, each time, so that a series of pods does not pass through all held IPs.
+func (f *familyPool) nextIPWithHolds(st *allocationState, skip []netip.Addr) (netip.Addr, bool) {
+	rank, position := map[netip.Addr]int{}, 0 // an IP that several holds have counts with the newest
+	for _, h := range st.holds {
+		for _, ip := range h.IPs {
+			position++
+			rank[ip] = position
+		}
+	}
+	held := slices.SortedFunc(maps.Keys(rank), func(a, b netip.Addr) int { return rank[a] - rank[b] })
+	if ip, ok := f.nextIP(st, slices.Concat(skip, held)); ok {
+		return ip, true
+	}
+	for _, ip := range held {
+		if st.freed.members[ip] && f.isAllocatable(ip) && !slices.Contains(skip, ip) {
+			return ip, true
+		}
+	}
+	return netip.Addr{}, false
+}
