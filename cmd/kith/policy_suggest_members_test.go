@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 )
@@ -102,6 +103,7 @@ func TestSuggestNamesEachGuess(t *testing.T) {
 	}
 	settings := lintObject("v1", "ConfigMap", "kith-system/kith", "data: {kith.yaml: 'podCIDRs: [10.240.0.0/12]'}")
 	outside := []string{"172.16.0.9>shop/web:80"}
+	deleted := []string{"10.244.7.9>shop/web:80", "10.244.7.10>shop/web:80", "10.244.7.200>shop/web:80"}
 	for _, c := range []suggestCase{{
 		name: "one connection of a proxy", objects: lintObject("v1", "Service", "db", "spec: {selector: {app: db}, ports: [{port: 5432}]}"),
 		recorded: []string{"edge/traefik>shop/db:5432 once"},
@@ -120,8 +122,20 @@ func TestSuggestNamesEachGuess(t *testing.T) {
 	}, {
 		name: "Kith's pod range", objects: public + settings + kubeadm("10.244.0.0/14"), recorded: outside, output: []string{"- 10.240.0.0/12", "!estimate"},
 	}, {
-		name: "a pod range that contains a client", objects: public + kubeadm("10.0.0.0/8"), recorded: []string{"10.1.1.1>shop/web:80"},
-		output: []string{"is an estimate"}, connections: []string{"10.1.1.1>shop/web:80"},
+		name: "a pod range that contains a client", objects: public + kubeadm("10.0.0.0/8"), recorded: []string{"10.1.1.1>shop/web:80", outside[0]},
+		code: exitDifferent, output: []string{"10.1.1.1, which is in the pod range"}, connections: []string{"!10.2.0.9>shop/web:80"},
+	}, {
+		name: "a given pod range without that client", objects: public + kubeadm("10.0.0.0/8"), recorded: []string{"10.1.1.1>shop/web:80"},
+		steps: []string{"shop --pod-cidr 10.244.0.0/16"}, connections: []string{"10.1.1.1>shop/web:80"},
+	}, {
+		name: "pods of a deleted node", objects: public, recorded: slices.Concat(outside, deleted), code: exitDifferent,
+		output: []string{"10.244.7.9, which is in the pod range"}, connections: []string{"172.16.0.9>shop/web:80", "!10.244.7.9>shop/web:80", "!10.244.9.9>shop/web:80"},
+	}, {
+		name: "pods of a deleted node in kubeadm's range", objects: public + kubeadm("10.244.0.0/14"), recorded: slices.Concat(outside, deleted), code: exitDifferent,
+		connections: []string{"!10.246.0.9>shop/web:80"},
+	}, {
+		name: "pods of a deleted node in the given range", recorded: slices.Concat(outside, deleted), steps: []string{"shop --pod-cidr 10.244.0.0/16"},
+		connections: []string{"172.16.0.9>shop/web:80", "!10.244.7.9>shop/web:80"},
 	}, {
 		name: "a repair behind a hostname keeps the source ranges", steps: []string{"shop --ingress --denied --node-cidr 192.168.0.0/24"},
 		objects: lintObject("v1", "Service", "web", "spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}], loadBalancerSourceRanges: [172.16.0.0/24]}, "+

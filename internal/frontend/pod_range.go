@@ -25,7 +25,7 @@ func EstimatePodRange(c policy.Cluster, outside []netip.Addr) []netip.Prefix {
 				known = append(known, netip.PrefixFrom(a, a.BitLen()))
 			}
 		}
-		outside = slices.DeleteFunc(outside, func(a netip.Addr) bool { return slices.ContainsFunc(known, defaultPodCIDR(a).Overlaps) })
+		outside = slices.DeleteFunc(outside, func(a netip.Addr) bool { return slices.ContainsFunc(known, DefaultPodCIDR(a).Overlaps) })
 	}
 	for _, a := range outside {
 		avoided.Add(a)
@@ -44,8 +44,8 @@ func EstimatePodRange(c policy.Cluster, outside []netip.Addr) []netip.Prefix {
 	return setOf(&estimate).Prefixes()
 }
 
-// defaultPodCIDR returns the pod CIDR of default size around a. If that CIDR contains a pod, a is no outside host.
-func defaultPodCIDR(a netip.Addr) netip.Prefix {
+// DefaultPodCIDR returns the pod CIDR of default size around a. If that CIDR contains a pod, a is no outside host.
+func DefaultPodCIDR(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		return netip.PrefixFrom(a, 64).Masked()
 	}

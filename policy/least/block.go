@@ -106,18 +106,14 @@ func commonPrefix(a, b netip.Addr) netip.Prefix {
 }
 
 // findPodRange sets the networks of current and future pods: the given ones, then the configured ones that contain no
-// other host, and an estimate for the remaining pods.
+// node, and an estimate for the remaining pods. A recorded IP never narrows them, because it may be that of a pod whose
+// node was deleted.
 func (cs *clusterSnapshot) findPodRange(q Question, traffic []*trafficGroup) {
 	var outside []netip.Addr
 	c := cs.Cluster
 	// A pod without a node has a placeholder IP, so only the records have its real ones.
 	c.Pods = slices.DeleteFunc(slices.Clone(c.Pods), func(p identity.Pod) bool { return p.Node == "" })
 	for _, t := range traffic {
-		for _, e := range []endpoint{t.from, t.to} {
-			if e.isExternal() && t.unattributedReason == "" && t.count() > 0 && !t.wentUnanswered() {
-				outside = append(outside, e.address)
-			}
-		}
 		for _, s := range t.samples {
 			c.Pods = append(c.Pods, slices.DeleteFunc(slices.Clone(s.pods), isSummarized)...)
 		}
@@ -133,7 +129,7 @@ func (cs *clusterSnapshot) findPodRange(q Question, traffic []*trafficGroup) {
 		known = append(known, p.Masked())
 	}
 	for _, p := range q.ConfiguredPodCIDRs {
-		// Many guides for kind use 192.168.0.0/16, which also contains a home network.
+		// Many guides use 192.168.0.0/16, which can also contain the nodes' network.
 		hasOtherHosts := slices.ContainsFunc(outside, p.Contains) || slices.ContainsFunc(cs.nodeAddresses(), p.Overlaps)
 		if !hasOtherHosts && !slices.ContainsFunc(q.PodCIDRs, p.Overlaps) {
 			known = append(known, p.Masked())
@@ -141,6 +137,26 @@ func (cs *clusterSnapshot) findPodRange(q Question, traffic []*trafficGroup) {
 	}
 	cs.estimatedPodRange = slices.DeleteFunc(frontend.EstimatePodRange(c, outside), func(p netip.Prefix) bool { return slices.ContainsFunc(known, p.Overlaps) })
 	cs.podRange = outermost(slices.Concat(known, cs.estimatedPodRange))
+	certain := slices.Clone(q.PodCIDRs)
+	for _, p := range c.Pods {
+		if len(c.Nodes) == 0 && len(p.Addresses) > 0 {
+			certain = append(certain, frontend.DefaultPodCIDR(p.Addresses[0]))
+		}
+	}
+	cs.markUnknownPods(traffic, certain)
+}
+
+// markUnknownPods keeps the unknown IPs of the pod range from getting a rule, which would admit a later pod. Outside the
+// networks that certainly have only pods, such an IP may also be a host's.
+func (cs *clusterSnapshot) markUnknownPods(traffic []*trafficGroup, certain []netip.Prefix) {
+	for _, t := range traffic {
+		for _, e := range []endpoint{t.from, t.to} {
+			if e.isExternal() && e.domain == "" && t.unattributedReason == "" && covers(cs.podRange, e.prefix()) {
+				t.unattributedReason = "no pod is known to have had the address " + e.displayName()
+				t.mayBeOutsideHost = !covers(certain, e.prefix())
+			}
+		}
+	}
 }
 
 // covers reports whether one of the networks contains all of p.

@@ -45,6 +45,9 @@ func (r *Result) classifyTraffic(q Question) {
 		if strings.HasSuffix(why, reasonNoLabel) && t.count() > 1 {
 			r.addUndecided("%s, so its connections get no rule; add one, such as app", why)
 		}
+		if t.mayBeOutsideHost && t.count() > 0 && !t.wentUnanswered() {
+			r.addUndecided("%s, which is in the pod range and gets no rule; pass --pod-cidr to show whether it is an outside host or a deleted node's pod", t.unattributedReason)
+		}
 		if why != "" {
 			r.omitted = append(r.omitted, omission{t, why, denial != "" || t.denied != [2]uint64{}})
 			continue

@@ -94,6 +94,7 @@ type trafficGroup struct {
 	allowed, denied      [2]uint64 // number of connections, indexed by the policy.Direction in which they were recorded
 	denialReason         string    // reason of the last denial
 	unattributedReason   string    // why an endpoint matches no workload, node or external host; usually ""
+	mayBeOutsideHost     bool      // that endpoint is in a pod range that may be too wide
 	recordedDomain       string    // a name that the source resolved to the destination, even if the rule cannot use it
 	domainExpired        bool      // a connection started after the DNS answer for recordedDomain had expired
 	maxDuration          time.Duration
