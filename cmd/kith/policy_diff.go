@@ -31,11 +31,12 @@ func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 		Long: "Show every source, destination and port whose verdict changes, and the rules responsible. Pods that are not in the input\n" +
 			"are described by their selectors. OLD and NEW are files, directories, git paths (REV:PATH), or - for standard input.\n" +
 			"NodeFirewalls, EgressGateways and the targets of Services are compared too. Other changes that may affect connections,\n" +
-			"such as to a HelmRelease, are listed as not compared, and do not affect the exit code.\n" +
-			"Neither do the findings of kith policy lint that the change introduces, which are shown too.\n" +
+			"such as to a HelmRelease, are listed as not compared.\n" +
+			"The findings of kith policy lint that the change introduces are shown too, and do not affect the exit code.\n" +
 			"The cluster is contacted only with --live. Each file and each git path may have up to 256 MiB.\n" +
 			fmt.Sprintf("The exit code is 0 if no change is found, %d if one is, and %d if the input is invalid or too complex, or\n"+
-				"if placeholders hide the result. Errors in only OLD are tolerated, but the code is never 0 if an invalid object is left out.", exitDifferent, exitUsage),
+				"if placeholders hide the result. Errors in only OLD are tolerated. The code is never 0 if an invalid object is left out,\n"+
+				"or if a change that is not compared may hold a policy.", exitDifferent, exitUsage),
 		Example: c.examples(
 			"policy diff main:deploy deploy                               # a branch, with its workloads",
 			"policy diff main:policies policies -f workloads/ -o markdown # for a pull request",

@@ -50,6 +50,7 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 	laterPolicy := labPolicy("a, annotations: {kith.network/enforce-from: '2999-01-01T00:00:00Z'}", "podSelector: {matchLabels: {run: a}}")
 	statefulSet := labObject("apps/v1 StatefulSet", "set", "replicas: «2→3», template: {spec: {containers: [{name: c}]}}")
 	shared := " -f " + writeShopPolicies(t, webAndDBPods)
+	holdsNoPolicy := regexp.MustCompile("labels of Node|future pods|template of Rollout|further replicas")
 	for _, tt := range []struct{ file, text, want string }{
 		{"a.yaml", release("values: {isolate: «true→false»}"), "HelmRelease lab/chart"},
 		{"a.yaml", "«" + release("") + "→»", "HelmRelease lab/chart"},
@@ -75,12 +76,17 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 		{"values.yaml", "isolate: «true→false»", "values.yaml"},
 		{"patch.yaml", "- {op: «add→remove»}", "patch.yaml"},
 		{"encrypted.yaml", "\x00«a→b»", "encrypted.yaml"},
+		{"policy.gpg", "\x85«a→b»", "policy.gpg"},
 		{".source.yaml", "a: «1→2»", ".source.yaml"},
 		{"main.jsonnet", "«1→2»", "main.jsonnet"},
 	} {
 		args := diffOfEdit(t, tt.file, tt.text) + shared
+		code := exitUsage
+		if holdsNoPolicy.MatchString(tt.want) {
+			code = exitReady
+		}
 		for _, format := range []string{"text", "markdown", "json", "yaml"} {
-			got := strings.Join(strings.Fields(checkOutput(t, args+" -o "+format, exitReady, "!Nothing changes")), " ")
+			got := strings.Join(strings.Fields(checkOutput(t, args+" -o "+format, code, "!Nothing changes")), " ")
 			if strings.Count(got, "a change to ") != 1 || !strings.Contains(got, tt.want) {
 				t.Errorf("-o %s: got %s, want one change to %s", format, got, tt.want)
 			}
@@ -93,6 +99,33 @@ func TestDiffNamesEachChangeThatItDoesNotCompare(t *testing.T) {
 		checkOutput(t, diffOfEdit(t, "a.yaml", text)+shared, exitReady, "Nothing changes")
 	}
 	checkOutput(t, diffOfEdit(t, "a.yaml", release("a: «1→2»")), exitUsage, "a change to HelmRelease", "contains a supported policy")
+}
+
+func TestDiffIsInconclusiveIfAnUnreadPathIsDeleted(t *testing.T) {
+	for _, name := range []string{"encrypted.yaml", "link"} {
+		t.Run(name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			writeFileAndParents(t, "common/a.yaml", labPolicy("closed", ""))
+			writeFileAndParents(t, "deploy/a.yaml", labDeployment("app", "a", "1", "80"))
+			writeFileAndParents(t, "old/a.yaml", labDeployment("app", "a", "1", "80"))
+			for _, dir := range []string{"old/", "deploy/"} {
+				if name != "link" {
+					writeFileAndParents(t, dir+name, "\x00GITCRYPT\x00\x01")
+				} else if err := os.Symlink("../common", dir+name); err != nil {
+					t.Fatal(err)
+				}
+			}
+			checkOutput(t, "policy diff old deploy", exitReady)
+			commitWorkingDirectory(t)
+			if err := os.Remove("deploy/" + name); err != nil {
+				t.Fatal(err)
+			}
+			for _, old := range []string{"old", "main:deploy"} {
+				checkOutput(t, "policy diff "+old+" deploy", exitUsage, "The effect of the change is unknown.")
+				checkOutput(t, "policy diff -o json "+old+" deploy", exitUsage, `"inconclusive": true`)
+			}
+		})
+	}
 }
 
 func TestDiffNamesTheSelectorOfADeclaredNamespace(t *testing.T) {
@@ -112,10 +145,10 @@ func TestDiffTellsDocumentsWithOneNameApart(t *testing.T) {
 		return dir
 	}
 	compare := "policy diff " + version("true", "false") + " "
-	checkOutput(t, compare+version("false", "true"), exitReady, "production.yaml", "staging.yaml")
-	checkOutput(t, compare+version("false", "false"), exitReady, "production.yaml", "!staging.yaml")
+	checkOutput(t, compare+version("false", "true"), exitUsage, "production.yaml", "staging.yaml")
+	checkOutput(t, compare+version("false", "false"), exitUsage, "production.yaml", "!staging.yaml")
 	checkOutput(t, compare+version("true", "false"), exitReady, "Nothing changes")
-	checkOutput(t, diffOfEdit(t, "a.yaml", release("«1→2»")+release("«3→4»")+labPolicy("a", "")), exitReady, "a.yaml:2)", "a.yaml:4)")
+	checkOutput(t, diffOfEdit(t, "a.yaml", release("«1→2»")+release("«3→4»")+labPolicy("a", "")), exitUsage, "a.yaml:2)", "a.yaml:4)")
 }
 
 func TestDiffCoversPodsThatAreNotRunningOrNotInTheInput(t *testing.T) {
@@ -209,7 +242,7 @@ func TestDiffMarkdownFitsInACommentAndKeepsWhatIsAllowed(t *testing.T) {
 func TestMarkupInAKindStaysText(t *testing.T) {
 	app := labDeployment("app", "a", "1", "80")
 	custom := strings.Replace(app, "Deployment", `"Z|<b> [a](b)"`, 1)
-	if got := checkOutput(t, diffOfEdit(t, "a.yaml", app+"«→"+custom+"»")+" -o markdown", exitReady, `Z\|\<b> \[a]`); strings.Contains(got, "|<b>") {
+	if got := checkOutput(t, diffOfEdit(t, "a.yaml", app+"«→"+custom+"»")+" -o markdown", exitUsage, `Z\|\<b> \[a]`); strings.Contains(got, "|<b>") {
 		t.Errorf("got %s, want no markup", got)
 	}
 	checkOutput(t, "policy matrix -o list "+writeShopPolicies(t, app+custom), exitReady, "!lab/app-z")
@@ -239,7 +272,7 @@ func TestDiffFindsManifestsInARevisionByTheirContent(t *testing.T) {
 	if err := os.Remove("deploy/more/extra"); err != nil {
 		t.Fatal(err)
 	}
-	checkOutput(t, "policy diff main:./deploy deploy", exitReady, "!Nothing changes", "main:./deploy/more/extra")
+	checkOutput(t, "policy diff main:./deploy deploy", exitUsage, "!Nothing changes", "main:./deploy/more/extra")
 }
 
 // commitWorkingDirectory creates a git repository whose branch main has all files of the working directory.

@@ -98,7 +98,7 @@ func TestPolicyCommandsHandleRealisticInputs(t *testing.T) {
 		{"diff host apps -f deny", 1, "before: it uses hostNetwork", ""},
 		{"diff - -", 2, "only one of OLD, NEW and -f", ""},
 		{"diff empty extra -f apps -f block", 1, "lab/debug", "  - from"},
-		{"diff empty foreign -f apps", 0, "Not compared: policies of another network plugin", "Nothing changes"},
+		{"diff empty foreign -f apps", 2, "Not compared: policies of another network plugin", "Nothing changes"},
 		{"matrix -f apps foreign", 0, "does not enforce: cilium.io/v2 CiliumNetworkPolicy lab/a (foreign:2), projectcalico.org/v3 NetworkPolicy lab/b (foreign:4)", ""},
 		{"matrix -f managed -o list", 0, "lab/log lab/seed 80/TCP allow\nlab/seed lab/log 80/TCP allow", ""},
 		{"diff empty managed -f apps", 1, "from lab/log, lab/seed", ""},

@@ -81,7 +81,7 @@ func TestDiffSaysEachThingOnce(t *testing.T) {
 		code             int
 	}{
 		{"a.yaml", "«→\n»" + labObject("example.org/v1 Pool", "a", "groups: [{containers: [{name: c}]}]"), "Pool lab/a", exitReady},
-		{"a.yaml", foreign("kept") + "«" + foreign("a") + "→" + foreign("b") + "»", "lab/kept", exitReady},
+		{"a.yaml", foreign("kept") + "«" + foreign("a") + "→" + foreign("b") + "»", "lab/kept", exitUsage},
 		{".hidden.yaml", labPolicy("a", ""), ".hidden.yaml", exitReady},
 		{"a.yaml", egress + "«→" + labDeployment("app", "a", "1", "80") + "»", "443/TCP", exitDifferent},
 	} {
@@ -128,5 +128,5 @@ func TestDiffComparesTheRepairOfAnInvalidVersion(t *testing.T) {
 
 func TestMarkupInAFileNameStaysText(t *testing.T) {
 	text := labPolicy("a", "") + labObject("example.org/v1 Thing", "a", "a: «1→2»")
-	checkOutput(t, diffOfEdit(t, "_a_~b~&lt;$c$(www.d.yaml", text)+" -o markdown", exitReady, `\_a\_\~b\~\&lt;\$c\$(www\.d.yaml`)
+	checkOutput(t, diffOfEdit(t, "_a_~b~&lt;$c$(www.d.yaml", text)+" -o markdown", exitUsage, `\_a\_\~b\~\&lt;\$c\$(www\.d.yaml`)
 }

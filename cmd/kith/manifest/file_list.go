@@ -110,6 +110,14 @@ func relevantFiles(path string) (names []string) {
 	return names
 }
 
+func (u *unevaluatedInput) addUnreadFile(name string) {
+	data, err := input.ReadFile(name, input.MaxManifests)
+	if err != nil {
+		data = []byte(name) // the path differs between the versions, so the file counts as changed
+	}
+	u.addFile(name, data)
+}
+
 // addUnreadFiles records the files below u.root that were not read, if their name or content suggests objects.
 func (u *unevaluatedInput) addUnreadFiles(listed []inputFile) {
 	wasRead := map[string]bool{}
@@ -121,13 +129,13 @@ func (u *unevaluatedInput) addUnreadFiles(listed []inputFile) {
 		case err != nil: // the root is a file, or listFiles has reported the path
 		case entry.IsDir() && slices.Contains([]string{".git", ".github"}, entry.Name()):
 			return filepath.SkipDir
+		case entry.Type() == fs.ModeSymlink && isDirectory(name):
+			for _, linked := range relevantFiles(name + string(filepath.Separator)) {
+				u.addUnreadFile(linked)
+			}
 		case !entry.Type().IsRegular() || wasRead[name]:
 		case input.MayDescribeObjects(entry.Name()):
-			data, err := input.ReadFile(name, input.MaxManifests)
-			if err != nil {
-				data = []byte(name) // the path differs between the versions, so the file counts as changed
-			}
-			u.addFile(name, data)
+			u.addUnreadFile(name)
 		case !slices.Contains([]string{".md", ".rst", ".adoc"}, filepath.Ext(name)): // documentation has only examples
 			data, err := input.ReadFile(name, input.MaxDocument)
 			if err == nil && objectText.Match(data) && mayAffectPolicy(data) {

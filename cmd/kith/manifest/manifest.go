@@ -101,8 +101,8 @@ type Manifests struct {
 	// UnknownChanges names the fields in which a placeholder was added, removed or replaced, so that the effect is
 	// unknown. ReadVersions sets it in the second version.
 	UnknownChanges []string
-	// LacksObjects means that an invalid object is left out of the first version, and the second does not repeat it.
-	// ReadVersions sets it.
+	// LacksObjects means that the version leaves out an invalid object or something that may hold a policy, and the other
+	// version does not repeat it. ReadVersions sets it.
 	LacksObjects bool
 	// Refused maps each policy that the agents would not enforce as written to its first error.
 	Refused map[policy.Name]string
@@ -182,7 +182,9 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		out[v].Notes = append(assumptionsNote(readers[0].notes.assumed, readers[1].notes.assumed), out[v].Notes...)
 	}
 	out[0].UnevaluatedChanges, out[1].UnevaluatedChanges = unevaluatedChanges(readers[0].unevaluated, readers[1].unevaluated)
-	out[0].LacksObjects = !readers[0].decoder.isUsable(0) || readers[0].unevaluated.hasChangedInvalidObject(readers[1].unevaluated)
+	for v, r := range readers {
+		out[v].LacksObjects = !r.decoder.isUsable(0) || r.unevaluated.mayHaveChangedPolicy(readers[1-v].unevaluated)
+	}
 	unknown, unevaluated := placeholderChanges(readers[0].unevaluated.deciding, readers[1].unevaluated.deciding)
 	out[1].UnknownChanges, out[1].UnevaluatedChanges = unknown, append(out[1].UnevaluatedChanges, unevaluated...)
 	return out, nil

@@ -35,15 +35,15 @@ type unevaluatedInput struct {
 
 // unevaluatedEntry is a file, a document, or a part of an object.
 type unevaluatedEntry struct {
-	name        string // the same in both versions
-	file        string // of a document, relative to the root
-	description string
-	hash        uint64
-	isPart      bool   // the rest of the object is evaluated, and so is its addition or removal
-	dataName    string // the name of a ConfigMap or Secret that matters only if another document refers to it
-	isInvalid   bool   // a valid object of its kind is evaluated
-	isTimed     bool   // a policy that starts or ends later; any other change may matter only then
-	isReplicas  bool   // the pods of a StatefulSet beyond the two that are modeled
+	name          string // the same in both versions
+	file          string // of a document, relative to the root
+	description   string
+	hash          uint64
+	isPart        bool   // the rest of the object is evaluated, and so is its addition or removal
+	dataName      string // the name of a ConfigMap or Secret that matters only if another document refers to it
+	mayHoldPolicy bool   // or create one, or decide whether one is enforced
+	isTimed       bool   // a policy that starts or ends later; any other change may matter only then
+	isReplicas    bool   // the pods of a StatefulSet beyond the two that are modeled
 }
 
 // isIrrelevant reports whether objects of a type can neither decide a connection, nor create or modify an object that
@@ -79,8 +79,7 @@ func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
 	}
 	hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
 	e := unevaluatedEntry{name: kindAndName(at.node, t.Kind), description: at.describe(t.Kind), hash: hasher.hash(at.node)}
-	e.file = relativeName(u.root, at.file)
-	e.isInvalid = t.APIVersion == "v1" && t.Kind == "Service" || t.APIVersion == kinds.APIVersion && t.Kind == kinds.EgressGateway
+	e.file, e.mayHoldPolicy = relativeName(u.root, at.file), t.Kind != kinds.TrafficHistory
 	name := valueAt(at.node, "metadata", "name")
 	switch {
 	case t.Kind == "" || name == nil:
@@ -123,12 +122,12 @@ func (u *unevaluatedInput) addRemainder(at objectLocation, t metav1.TypeMeta) {
 	hasAnnotation := func(key string) bool { return valueAt(at.node, "metadata", "annotations", key) != nil }
 	switch template := valueAt(at.node, "spec", "template"); {
 	case hasAnnotation(policy.FromKey) || hasAnnotation(policy.UntilKey):
-		add("the later effect of ", unevaluatedEntry{isTimed: true})
+		add("the later effect of ", unevaluatedEntry{isTimed: true, mayHoldPolicy: true})
 	case t.Kind == "StatefulSet" && isWorkload(t):
 		add("any further replicas of ", unevaluatedEntry{hash: whole.hash(at.node), isReplicas: true})
 	case t.Kind == "Namespace" && hasAnnotation(identity.ModeKey):
 		if policy.Audits(stringField(valueAt(at.node, "metadata", "annotations"), identity.ModeKey)) {
-			add("audit mode for any policies outside the input in ", unevaluatedEntry{})
+			add("audit mode for any policies outside the input in ", unevaluatedEntry{mayHoldPolicy: true})
 		}
 	case t.Kind == "Node":
 		add("the labels of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "metadata", "labels")), isPart: true})
@@ -152,7 +151,7 @@ func (u *unevaluatedInput) addTemplate(w workload) {
 // addFile records a file that was not parsed.
 func (u *unevaluatedInput) addFile(name string, data []byte) {
 	if u != nil {
-		u.entries = append(u.entries, unevaluatedEntry{name: relativeName(u.root, name), description: name, hash: maphash.Bytes(u.seed, data)})
+		u.entries = append(u.entries, unevaluatedEntry{name: relativeName(u.root, name), description: name, hash: maphash.Bytes(u.seed, data), mayHoldPolicy: true})
 	}
 }
 
@@ -171,10 +170,10 @@ func unevaluatedChanges(before, after *unevaluatedInput) (removed, changed []str
 	return list(onlyBefore), list(onlyAfter)
 }
 
-// hasChangedInvalidObject reports whether other lacks or changes an object that only its errors keep from evaluation.
-func (u *unevaluatedInput) hasChangedInvalidObject(other *unevaluatedInput) bool {
+// mayHaveChangedPolicy reports whether other lacks or changes an entry that may hold a policy.
+func (u *unevaluatedInput) mayHaveChangedPolicy(other *unevaluatedInput) bool {
 	differences := u.differencesFrom(other)
-	return slices.ContainsFunc(u.entries, func(e unevaluatedEntry) bool { return e.isInvalid && differences[e.name] != nil })
+	return slices.ContainsFunc(u.entries, func(e unevaluatedEntry) bool { return e.mayHoldPolicy && differences[e.name] != nil })
 }
 
 // qualifyRepeatedNames adds the file to each name that a version has more than once. Such documents usually belong to

@@ -41,7 +41,7 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 		r.hasUnknownChanges = true
 		r.giveUp("the effect of a placeholder in " + field + "; substitute it in both versions")
 	}
-	if before.LacksObjects { // the omissions name them
+	if before.LacksObjects || after.LacksObjects { // the omissions name them
 		r.hasUnknownChanges, r.inconclusive = true, true
 	}
 	if isEmpty(before) && isEmpty(after) {
@@ -121,6 +121,7 @@ func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Man
 		}
 		if links := at[v].links; len(links) > 0 {
 			const maxListed = 5
+			versions[v].LacksObjects = true
 			versions[v].Omissions = append(m.Omissions, fmt.Sprintf("links and submodules in %s: %q", at[v].name, phrase.List(links, maxListed)))
 		}
 		if at[v].absent {

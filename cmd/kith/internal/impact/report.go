@@ -25,7 +25,7 @@ type DiffReport struct {
 	gatewayChanges     []Change
 	findings           []lint.Finding // those that only the new version has
 	inconclusive       bool
-	hasUnknownChanges  bool       // a placeholder or an invalid old object hides the effect of a change
+	hasUnknownChanges  bool       // input that was not compared hides the effect of a change
 	omissions          []string   // input that was not compared
 	flowGaps           []string   // reasons why the counts in lineUsage may be too low
 	lineUsage          []diff.Use // recorded traffic for each of result.Lines; nil without flow records
@@ -87,8 +87,8 @@ func (r DiffReport) Changed() bool {
 	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges)+len(r.serviceChanges)+len(r.firewallChanges)+len(r.gatewayChanges) > 0
 }
 
-// Inconclusive reports whether the input was too complex to compare, had nothing that can be compared, or had a
-// placeholder or an invalid old object that hides the effect of a change.
+// Inconclusive reports whether the input was too complex to compare, had nothing that can be compared, or hides the
+// effect of a change: in a placeholder, an invalid old object, or something uncompared that may hold a policy.
 func (r DiffReport) Inconclusive() bool { return r.inconclusive }
 
 // giveUp records what could not be compared, and makes the report inconclusive.

@@ -14,9 +14,10 @@ func HasManifestExtension(base string) bool {
 	})
 }
 
-// MayDescribeObjects reports whether a file's base name is that of a manifest, or of the input of a tool that generates
-// manifests.
+// MayDescribeObjects reports whether a file's base name is that of a manifest, of an encrypted file, or of the input of
+// a tool that generates manifests.
 func MayDescribeObjects(base string) bool {
 	sources := []string{".jsonnet", ".libsonnet", ".cue", ".k", ".pkl", ".nix", ".tf", ".tfvars", ".hcl", ".tpl", ".tmpl", ".gotmpl", ".j2", ".env", ".tgz"}
-	return HasManifestExtension(base) || base == "Kustomization" || slices.Contains(sources, path.Ext(base))
+	encrypted := []string{".age", ".asc", ".enc", ".gpg", ".pgp", ".sops", ".vault"}
+	return HasManifestExtension(base) || base == "Kustomization" || slices.Contains(append(sources, encrypted...), path.Ext(base))
 }
