@@ -79,10 +79,10 @@ func TestLintNamesTheControllerThatABackendDenies(t *testing.T) {
 		route := lintObject("networking.k8s.io/v1", "Ingress", "site", "spec: {ingressClassName: '"+class+"', defaultBackend: {service: {name: api, port: {name: http}}}}")
 		return "policy lint -f " + lintFile(t, "all.yaml", lintServer()+controller+route+lintAPIIngress(rule))
 	}
-	const openRule, unknown = "if you know the client", "although it denies infra/traefik: Ingress shop/site"
-	checkOutput(t, lintWith(traefik, "traefik", ""), exitDifferent, "app: traefik", "!"+openRule, "!"+unknown)
-	checkOutput(t, lintWith(traefik, "", ""), exitDifferent, openRule)
-	checkOutput(t, lintWith(strings.Replace(traefik, "containers:", "hostNetwork: true, containers:", 1), "traefik", ""), exitDifferent, openRule)
+	const advice, unknown = "which the input does not show", "although it denies infra/traefik: Ingress shop/site"
+	checkOutput(t, lintWith(traefik, "traefik", ""), exitDifferent, "app: traefik", "!"+advice, "!"+unknown)
+	checkOutput(t, lintWith(traefik, "", ""), exitDifferent, advice)
+	checkOutput(t, lintWith(strings.Replace(traefik, "containers:", "hostNetwork: true, containers:", 1), "traefik", ""), exitDifferent, advice)
 
 	const namespace = "{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: %s}}}]}"
 	checkOutput(t, lintWith(traefik, "traefik", fmt.Sprintf(namespace, "batch")), exitReady, unknown)
@@ -95,15 +95,15 @@ func TestLintNamesTheControllerOfTheDefaultClass(t *testing.T) {
 		"spec: {controller: traefik.io/ingress-controller}")
 	route := lintObject("networking.k8s.io/v1", "Ingress", "site", "spec: {defaultBackend: {service: {name: api, port: {name: http}}}}")
 	all := lintFile(t, "all.yaml", lintServer()+traefik+class+route+lintAPIIngress(""))
-	checkOutput(t, "policy lint -f "+all, exitDifferent, "app: traefik", "!if you know the client")
+	checkOutput(t, "policy lint -f "+all, exitDifferent, "app: traefik", "!which the input does not show")
 }
 
-func TestLintFixAdmitsEveryGatewayOfARoute(t *testing.T) {
+func TestLintNamesAGatewayOnlyIfTheRouteHasNoOther(t *testing.T) {
 	gateway := lintObject("v1", "Pod", "infra/lan, labels: {gateway.networking.k8s.io/gateway-name: lan}", "spec: {containers: [{name: c}]}")
 	lintWith := func(parents string) string {
 		route := lintObject("gateway.networking.k8s.io/v1", "HTTPRoute", "site", "spec: {parentRefs: ["+parents+"], rules: [{backendRefs: [{name: api, port: 80}]}]}")
 		return "policy lint -f " + lintFile(t, "all.yaml", lintServer()+gateway+route+lintAPIIngress(""))
 	}
 	checkOutput(t, lintWith("{name: lan, sectionName: http}, {name: lan, sectionName: https}"), exitDifferent, "gateway-name: lan")
-	checkOutput(t, lintWith("{name: lan}, {name: public}"), exitDifferent, "if you know the client", "!gateway-name: lan")
+	checkOutput(t, lintWith("{name: lan}, {name: public}"), exitDifferent, "which the input does not show", "!gateway-name: lan")
 }

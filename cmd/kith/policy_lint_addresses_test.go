@@ -56,7 +56,7 @@ func TestLintReportsDeniedAddressesAndItsEditsFixThem(t *testing.T) {
 		{"image", lintVariable("IMAGE_URL", "api:80/app") + closed, ""},
 		{"link word inside another word", lintVariable("DATABASE_URL", "https://db.shop.net") + out(lintAnyDNS), lint.AddressDenied},
 		{"TCP port twice", lintClient("logs:514") + logs("{port: 514}, {port: 514}"), lint.AddressDenied},
-		{"TCP port twice at egress", lintClient("logs:514") + logs("") + out(lintAnyDNS+"{ports: [{port: 514}, {port: 514}]}"), lint.AddressDenied},
+		{"TCP port twice at egress", lintClient("logs:514") + lintBothProtocols("logs", 514, "ClusterIP", "{}") + out(lintAnyDNS+"{ports: [{port: 514}, {port: 514}]}"), lint.AddressDenied},
 		{"UDP in the URL", lintClient("udp://logs:514") + logs("{port: 514}"), lint.AddressDenied},
 		{"TCP that may suffice", lintClient("logs:514") + logs("{port: 514}"), ""},
 		{"both protocols", lintClient("logs:514") + logs("{port: 514}, {port: 514, protocol: UDP}"), ""},
@@ -70,9 +70,7 @@ func TestLintReportsDeniedAddressesAndItsEditsFixThem(t *testing.T) {
 			var codes []string
 			for _, f := range lintFindings(t, input) {
 				codes = append(codes, string(f.Code))
-				for _, left := range lintFindings(t, applyLintEdits(t, input, f.Edits)) {
-					t.Errorf("after the edits, got %s: %s", left.Code, left.Message)
-				}
+				checkLintEdits(t, input, f)
 			}
 			if got := strings.Join(codes, " "); got != string(tt.want) {
 				t.Errorf("got the codes %q, want %q", got, tt.want)

@@ -40,9 +40,7 @@ func TestLintChecksUDPRoutesFiltersAndConversionWebhooks(t *testing.T) {
 			if len(found) != 1 || string(found[0].Code) != code || !strings.Contains(found[0].Message, port) {
 				t.Fatalf("got the findings %v, want %q", found, tt.want)
 			}
-			for _, left := range lintFindings(t, applyLintEdits(t, input, found[0].Edits)) {
-				t.Errorf("after the edits, got %s: %s", left.Code, left.Message)
-			}
+			checkLintEdits(t, input, found[0])
 		})
 	}
 }

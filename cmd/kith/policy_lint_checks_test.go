@@ -264,7 +264,7 @@ func lintCasesThatResembleMistakes() []lintCase {
 
 func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
 	cases := slices.Concat(lintCases(), lintCasesWithMissingPods(), lintCasesThatResembleMistakes(), lintCasesWithAddOns(), lintCasesWithOpenTraffic(),
-		lintCasesWithCorrectIdioms())
+		lintCasesWithCorrectIdioms(), lintCasesThatTemptAWideFix())
 	for _, tt := range cases {
 		t.Run(tt.name, func(t *testing.T) {
 			input := lintServer() + tt.input
@@ -285,12 +285,7 @@ func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
 				for _, left := range lintFindings(t, silenced) {
 					t.Errorf("with the annotation, got %s: %s", left.Code, left.Message)
 				}
-				if len(f.Edits) == 0 && f.Advice != "" {
-					continue
-				}
-				for _, left := range lintFindings(t, applyLintEdits(t, input, f.Edits)) {
-					t.Errorf("after the edits, got %s: %s", left.Code, left.Message)
-				}
+				checkLintEdits(t, input, f)
 			}
 		})
 	}

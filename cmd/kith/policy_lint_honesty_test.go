@@ -157,7 +157,7 @@ func TestNewPolicyGoesBesideEachPolicyThatIsolatesThePods(t *testing.T) {
 		},
 		"the alternatives share it, but need different rules": {
 			map[string]string{"repo/net/p.yaml": closed, "repo/dev/a.yaml": server("a"), "repo/prod/a.yaml": server("b")},
-			[]string{"Fix: create this policy in repo/net,", "{instance: a}", "And: create this policy in repo/net,", "{instance: b}"},
+			[]string{"Fix: correct the policies only for the environments that need it, because others share repo/net"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

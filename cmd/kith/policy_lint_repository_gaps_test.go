@@ -100,7 +100,7 @@ func TestLintSuggestsNoReplacementThatBreaksAnotherAlternative(t *testing.T) {
 	code, got := lintTree(t, map[string]string{
 		"repo/dev/a.yaml":  client + lintServer(),
 		"repo/prod/a.yaml": client + strings.Replace(lintServer(), "8080", "80", 1),
-		"repo/p.yaml":      lintAPIIngress("{ports: [{port: 80}]}"),
+		"repo/p.yaml":      lintAPIIngress("{from: [{podSelector: {}}], ports: [{port: 80}]}"),
 	})
 	if code != 1 || strings.Contains(got, "Fix: replace") || !strings.Contains(got, "Only in: repo/dev\n  Fix: correct the policy in a way") {
 		t.Errorf("got exit code %d, want 1 and advice instead of an edit\n%s", code, got)

@@ -38,6 +38,7 @@ func (r *reader) collectPolicy(at objectLocation, p policy.Policy, np *networkin
 		o = r.lintObject(at, "NetworkPolicy")
 		source.Labels, source.LacksNamespace = np.Labels, textAt(at.node, "metadata.namespace") == ""
 		source.NullLabels, _ = nullSelectorFields(at.node)
+		source.EmptyLists = emptyRuleLists(at.node)
 		for d, rules := range map[policy.Direction]int{policy.Ingress: len(np.Spec.Ingress), policy.Egress: len(np.Spec.Egress)} {
 			if rules > 0 && p.In(d) == nil {
 				withDefaultTypes := *np
@@ -48,6 +49,20 @@ func (r *reader) collectPolicy(at objectLocation, p policy.Policy, np *networkin
 		}
 	}
 	r.lint.Policies[p.Key()] = source
+}
+
+// emptyRuleLists returns lint.PolicySource.EmptyLists.
+func emptyRuleLists(object *yaml.Node) (fields []string) {
+	for _, direction := range []string{"ingress", "egress"} {
+		for i, rule := range itemsOf(valueAt(object, "spec", direction)) {
+			for _, key := range []string{"from", "to", "ports"} {
+				if list := valueAt(resolveAlias(rule), key); list != nil && len(resolveAlias(list).Content) == 0 {
+					fields = append(fields, fmt.Sprintf("spec.%s[%d].%s", direction, i, key))
+				}
+			}
+		}
+	}
+	return fields
 }
 
 // podDeclarations returns what the spec of a Pod or of a workload's template declares, or nil without Source.Lint.

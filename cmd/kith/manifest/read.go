@@ -326,6 +326,6 @@ func (r *reader) readNode(at objectLocation) {
 	addresses, stated := n.Tell(n.All())
 	r.objects.cluster.Nodes = append(r.objects.cluster.Nodes, policy.Node{
 		Name: n.Name, Labels: n.Labels, PodCIDRs: n.Requested, Addresses: addresses, Stated: stated,
-		Mesh: overlay.MeshAddresses(n.Requested),
+		Mesh: overlay.MeshAddresses(n.Requested), Secondary: n.Secondary,
 	})
 }

@@ -20,6 +20,8 @@ type mistake struct {
 	declarations  string // the objects that declare the connection, if the policies do not
 	policies      string
 	probe         probe
+	// advised is a policy that follows the advice, if the input does not show the peer. Lint then gives no edit.
+	advised string
 	// hiddenFromTenant means that the evidence is in an object which the role view in shop cannot read.
 	hiddenFromTenant bool
 }
@@ -97,6 +99,12 @@ func allMistakes(ips addresses) []mistake {
 	webToAPIServer := dialFromPod("shop", "web", ips.kubernetesService, "443")
 	onlyWeb, onlyDNS := apiIngress("{"+fromWeb+"}"), webEgress(allowDNS)
 	toIP := func(ip string) string { return webEgress(allowDNS + ", {to: [{ipBlock: {cidr: " + ip + "/32}}]}") }
+	admit := func(peer string) string {
+		return networkPolicy("advised", "podSelector: {matchLabels: {app: api}}, ingress: [{from: ["+peer+"], ports: [{port: 8080}]}]")
+	}
+	const apiServer = "{podSelector: {matchLabels: {kith.network/peer: api-server}}}"
+	admitEdge := admit("{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: edge}}}")
+	toAPIServer := networkPolicy("advised", "podSelector: {matchLabels: {app: web}}, policyTypes: [Egress], egress: [{to: ["+apiServer+"]}]")
 	return []mistake{
 		{code: "AddressDenied", variant: "at both ends", probe: webToAPI,
 			declarations: webConfig("api"), policies: onlyDNS + apiIngress("")},
@@ -113,17 +121,18 @@ func allMistakes(ips addresses) []mistake {
 			policies: apiIngress("{" + fromWeb + ", ports: [{port: www}]}")},
 		{code: "UndeclaredPort", variant: "of another workload", probe: webToAPI,
 			policies: apiIngress("{" + fromWeb + ", ports: [{port: 5432}]}")},
-		{code: "RouteDenied", variant: "for an Ingress", probe: edgeToAPI, declarations: ingress, policies: onlyWeb},
+		{code: "RouteDenied", variant: "for an Ingress", probe: edgeToAPI, declarations: ingress, policies: onlyWeb, advised: admitEdge},
 		{code: "RouteDenied", variant: "for a load balancer", probe: dialFromOutside(ips.worker, "30080"),
-			declarations: loadBalancer, policies: onlyWeb},
+			declarations: loadBalancer, policies: onlyWeb, advised: admit("{ipBlock: {cidr: " + ips.external + "/32}}")},
 		{code: "ScrapeDenied", variant: "for a Service", probe: dialFromPod("edge", "client", "metrics.shop", "8080"),
-			declarations: metricsService, policies: onlyWeb},
+			declarations: metricsService, policies: onlyWeb, advised: admitEdge},
 		{code: "WebhookDenied", variant: "for validation", probe: callWebhook(), hiddenFromTenant: true,
-			declarations: webhook, policies: onlyWeb},
+			declarations: webhook, policies: onlyWeb, advised: admit(apiServer)},
 		{code: "APIServerDenied", variant: "with a RoleBinding", probe: webToAPIServer, hiddenFromTenant: true,
 			declarations: roleBinding, policies: onlyDNS},
 		{code: "ServiceIPInRule", variant: "of pods", probe: webToAPI, policies: toIP(ips.apiService)},
-		{code: "ServiceIPInRule", variant: "of the API server", probe: webToAPIServer, policies: toIP(ips.kubernetesService)},
+		{code: "ServiceIPInRule", variant: "of the API server", probe: webToAPIServer, policies: toIP(ips.kubernetesService),
+			advised: toAPIServer}, // a tenant may not read the endpoints
 		{code: "DNSDenied", variant: "for a client of pods", probe: resolveAndDialAPI(), policies: webEgress("{" + toAPI + "}")},
 		{code: "SelectorMatchesNothing", variant: "among pods", probe: webToAPI,
 			policies: apiIngress("{from: [{podSelector: {matchLabels: {app: wbe}}}]}")},

@@ -23,8 +23,8 @@ const (
 
 // finding is a part of lint's JSON output.
 type finding struct {
-	Code, Message string
-	Edits         []edit
+	Code, Message, Advice string
+	Edits                 []edit
 }
 
 type edit struct {
@@ -80,6 +80,9 @@ func confirm(c *fixture.Cluster, m mistake, withoutKith finding) {
 				c.MustKubectl("replace", "-f", fixture.WriteTempFile(c.T, m.policies))
 			}
 			m.probe.awaitDenial(c)
+			if len(edits) == 0 {
+				createForTest(c, m.advised) // without one, the connection stays denied
+			}
 			for _, e := range edits {
 				e.apply(c)
 			}
@@ -92,15 +95,15 @@ func confirm(c *fixture.Cluster, m mistake, withoutKith finding) {
 	}
 }
 
-// onlyFinding runs lint, and requires exactly one finding, which has the given code and an edit.
+// onlyFinding runs lint, and requires exactly one finding, which has the given code and an edit or advice.
 func onlyFinding(c *fixture.Cluster, command, code string) finding {
 	c.T.Helper()
 	out, err := c.CheckKith(command, 1)
 	c.Must(err)
 	var report struct{ Findings []finding }
 	c.Must(json.Unmarshal([]byte(out), &report))
-	if len(report.Findings) != 1 || report.Findings[0].Code != code || len(report.Findings[0].Edits) == 0 {
-		c.T.Fatalf("kith %s: got %swant one finding, with the code %s and an edit", command, out, code)
+	if len(report.Findings) != 1 || report.Findings[0].Code != code || len(report.Findings[0].Edits)+len(report.Findings[0].Advice) == 0 {
+		c.T.Fatalf("kith %s: got %swant one finding, with the code %s and a fix", command, out, code)
 	}
 	c.T.Logf("kith %s: %s", command, report.Findings[0].Message)
 	return report.Findings[0]

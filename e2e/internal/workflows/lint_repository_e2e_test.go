@@ -63,6 +63,26 @@ func overlaysWithDevClient() map[string]string {
 	}
 }
 
+// sharedBaseCases have a base that production uses, although lint does not render production.
+func sharedBaseCases() map[string]repositoryCase {
+	withProduction := func(name, text string) map[string]string {
+		files := overlaysWithDevClient()
+		delete(files, "prod/kustomization.yaml")
+		return withFile(files, name, text)
+	}
+	const broken = "{resources: [../base], patches: [{patch: 'a: ['}]}"
+	patch, advice := []string{"Fix: in a patch in dev, add to"}, []string{"Fix: correct the policies only for the environments that need it"}
+	return map[string]repositoryCase{
+		"a base whose other overlay fails": {withProduction("prod/kustomization.yaml", broken), 1, patch},
+		"a base that Flux also deploys": {withProduction("flux.yaml",
+			"{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: prod, namespace: flux}, spec: {path: ./base}}"), 1, patch},
+		"a base beside an unreadable kustomization": {withProduction("prod/kustomization.yaml", "resources: [../base"), 1, advice},
+		"a base whose only overlay fails": {map[string]string{
+			"base/kustomization.yaml": "resources: [all.yaml]", "base/all.yaml": shopApps + "---\n" + shopDeny, "prod/kustomization.yaml": broken,
+		}, 1, advice},
+	}
+}
+
 func renderingCases() map[string]repositoryCase {
 	return map[string]repositoryCase{
 		"overlays": {map[string]string{
@@ -180,7 +200,7 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 	plugin := filepath.Join(bin, "plugin")
 	fixture.MustDo(t, "write the plugin", os.WriteFile(plugin, []byte("#!/bin/sh\ntouch "+plugin+".ran\n"), 0o700))
 
-	for _, cases := range []map[string]repositoryCase{renderingCases(), isolationCases(), capabilityCases(t), switchCases(), fluxCases(), schemaCases()} {
+	for _, cases := range []map[string]repositoryCase{renderingCases(), sharedBaseCases(), isolationCases(), capabilityCases(t), switchCases(), fluxCases(), schemaCases()} {
 		for name, tt := range cases {
 			dir, temp, files := t.TempDir(), t.TempDir(), fstest.MapFS{}
 			for name, text := range tt.files {

@@ -19,12 +19,15 @@ type Address struct {
 	Port    uint16 // 0 if the value has none
 	// isEndpoint means that a value of one line has the host in a URL, or in a setting for a host with a port.
 	isEndpoint bool
-	isOneLine  bool
-	isHTTP     bool
-	isTCP      bool
-	isUDP      bool
-	isResolver bool // the address has no port, and its setting or its host suggests a DNS server
-	usage      usage
+	// mayBeCredentials is set for scheme://WORD:NUMBER, which some programs read as a user and a password. Such an address
+	// is no endpoint, so it gives a finding only if the input shows what it names.
+	mayBeCredentials bool
+	isOneLine        bool
+	isHTTP           bool
+	isTCP            bool
+	isUDP            bool
+	isResolver       bool // the address has no port, and its setting or its host suggests a DNS server
+	usage            usage
 }
 
 // mayUse reports whether the address's scheme admits a protocol.
@@ -111,6 +114,7 @@ func ParseAddresses(setting, value string) (all []Address) {
 
 // parseLine returns the addresses in one line of a value. A word that names a setting applies to the rest of the line.
 func parseLine(setting, line string, u usage) (all []Address) {
+	original := line
 	line = hostAndPortFlags.ReplaceAllString(line, "$1:$2")
 	if strings.Contains(line, "@") {
 		line = userInfo.ReplaceAllString(line, "$1")
@@ -123,7 +127,8 @@ func parseLine(setting, line string, u usage) (all []Address) {
 			break
 		}
 		if a, ok := parseAddress(previous, word); ok {
-			a.usage, a.isEndpoint = u, a.isEndpoint && !hasCredentials
+			a.mayBeCredentials = a.mayBeCredentials && !strings.Contains(original, "@"+a.String())
+			a.usage, a.isEndpoint = u, a.isEndpoint && !hasCredentials && !a.mayBeCredentials
 			if isImage := strings.Contains(word, "/") && !strings.Contains(word, "://"); isImage && u == ambiguous {
 				a.usage = passive
 			}
@@ -185,6 +190,8 @@ func parseAddress(previous, word string) (Address, bool) {
 	// The host is cloned so that the rest of the value can be freed.
 	a := Address{Host: strings.Clone(host), Port: uint16(port), isEndpoint: port != 0 && isMarkedAsHost}
 	a.isHTTP, a.isUDP = strings.HasPrefix(scheme, "http"), strings.HasSuffix(strings.TrimRight(scheme, "46"), "udp")
+	hasUnusualPort := err == nil && !slices.Contains(usualPorts(), a.Port)
+	a.mayBeCredentials = scheme != "" && hasUnusualPort && strings.Count(host, ".") < 2
 	a.isTCP = a.isHTTP || scheme == "tcp"
 	a.isResolver = port == 0 && resolverSetting.MatchString(settingWords(previous+" "+host))
 	return a, true

@@ -183,8 +183,9 @@ func (l *linter) mayDeny(client pod, a Address) bool {
 	if isIsolated && !slices.ContainsFunc(client.rules(policy.Egress), allowsEverything) {
 		return !client.isHostNetwork()
 	}
-	// A placeholder may be replaced by the name of a Service in the client's namespace.
-	return a.Host == "" && slices.ContainsFunc(l.policies[client.Namespace], func(p policy.Policy) bool { return p.Ingress != nil })
+	// A placeholder, or what resembles credentials, may name a Service in the client's namespace.
+	mayNameService := a.Host == "" || a.mayBeCredentials
+	return mayNameService && slices.ContainsFunc(l.policies[client.Namespace], func(p policy.Policy) bool { return p.Ingress != nil })
 }
 
 // isCopiedToJob reports whether a Job has an HTTP URL in the same variable as a Deployment. A migration usually gets its

@@ -2,6 +2,7 @@ package lint
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -25,13 +26,17 @@ type Repository struct {
 
 // Merger checks the alternative clusters of one repository, and combines their reports. Its zero value is ready for use.
 type Merger struct {
+	// IsUsedElsewhere, if set, reports whether an environment that is no alternative may use a file or directory.
+	IsUsedElsewhere func(path string) bool
+
 	report    Report
 	findings  []sharedFinding
 	indexes   map[findingKey]int // of findings
 	policies  map[policy.Name]bool
 	workloads map[string]map[string]bool // the names, by namespace
 	open      map[string]Unisolated
-	clusters  map[string]int   // the number of alternatives with each file
+	clusters  map[string]int   // the number of alternatives with each file, and with each directory of policies
+	needs     map[editKey]int  // the number of alternatives that need each edit
 	copies    map[position]int // the number of policies that all alternatives make from each manifest
 }
 
@@ -55,11 +60,12 @@ type Alternative struct {
 func (m *Merger) Add(a Alternative) {
 	if m.indexes == nil {
 		m.indexes, m.clusters = map[findingKey]int{}, map[string]int{}
+		m.needs = map[editKey]int{}
 		m.policies, m.open = map[policy.Name]bool{}, map[string]Unisolated{}
 		m.workloads, m.copies = map[string]map[string]bool{}, map[position]int{}
 	}
 	r := a.run()
-	occurrences := map[findingKey]int{}
+	occurrences, needed := map[findingKey]int{}, map[editKey]bool{}
 	for _, f := range slices.Concat(r.Findings, r.Warnings, r.PossibleDenials) {
 		id := keyAcrossOverlays(f, path.Base(a.Name))
 		occurrences[id]++
@@ -70,8 +76,15 @@ func (m *Merger) Add(a Alternative) {
 		shared := &m.findings[m.indexes[id]]
 		shared.names = append(shared.names, a.Name)
 		shared.allEdits = append(shared.allEdits, f.Edits...)
+		for _, e := range f.Edits {
+			needed[e.key()] = true
+		}
 	}
-	for _, file := range a.Files {
+	for key := range needed {
+		m.needs[key]++
+	}
+	directories := slices.Compact(slices.Sorted(maps.Values(a.Input.PolicyDirectories)))
+	for _, file := range slices.Concat(a.Files, directories) {
 		m.clusters[file]++
 	}
 	for _, p := range a.Input.Cluster.Policies {
@@ -178,6 +191,7 @@ func (m *Merger) Report() Report {
 		if slices.ContainsFunc(f.Edits, func(e Edit) bool { return e.Op == Replace && len(f.names) < m.clusters[e.File] }) {
 			f.Edits, f.Advice = nil, "correct the policy in a way that suits the other alternatives that use its file"
 		}
+		f.Finding = f.withoutOpenEdits()
 		switch {
 		case f.isPossible:
 			r.PossibleDenials = append(r.PossibleDenials, f.Finding)
@@ -202,8 +216,12 @@ func (m *Merger) Report() Report {
 // a rule for one environment's clients would admit them to the others too.
 func (m *Merger) combine(all []Edit) (edits []Edit) {
 	for _, e := range all {
-		if e.Op != Create && len(where(all, e.isSame)) >= m.copies[e.source] {
-			e.Directory = ""
+		isUnneededByOthers := e.target() != "" && m.needs[e.key()] < m.clusters[e.target()]
+		if e.Op != Create && len(where(all, e.isSame)) >= m.copies[e.source] && !m.isUsedElsewhere(e.File) {
+			e.Directory, isUnneededByOthers = "", false
+		}
+		if isUnneededByOthers || m.isUsedElsewhere(e.target()) {
+			e.instead = "correct the policies only for the environments that need it, because others share " + e.target()
 		}
 		if !slices.ContainsFunc(edits, func(known Edit) bool { return known.isSame(e) && known.Directory == e.Directory }) {
 			edits = append(edits, e)
@@ -211,6 +229,21 @@ func (m *Merger) combine(all []Edit) (edits []Edit) {
 	}
 	return edits
 }
+
+func (m *Merger) isUsedElsewhere(path string) bool {
+	return path != "" && m.IsUsedElsewhere != nil && m.IsUsedElsewhere(path)
+}
+
+// target returns the directory or file that an edit changes, or "" if the edit names none.
+func (e Edit) target() string { return cmp.Or(e.Directory, e.File) }
+
+// editKey is equal for the edits that make the same change to one target.
+type editKey struct {
+	target, value string
+	at            position
+}
+
+func (e Edit) key() editKey { return editKey{e.target(), fmt.Sprint(e.Value), e.position()} }
 
 // variedFirst removes duplicates, and moves a text to the end if an earlier one starts with the same words. A reader of
 // only the first entries then sees each kind of text.

@@ -156,6 +156,7 @@ func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port
 			return nil
 		}
 	}
+	denied[0].peer.sourceRanges, denied[0].peer.callsWebhook = l.visibleSourceRanges(b), b.Code == WebhookDenied
 	if b.Code == ScrapeDenied && scraper.Namespace != "" {
 		denied[0].peer = scraper
 	}

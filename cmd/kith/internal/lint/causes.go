@@ -40,9 +40,7 @@ func mergeByCause(found []Finding) []Finding {
 			text = strings.TrimSuffix(fmt.Sprintf("%s to %s:%d", c.From.shortName(), c.To.shortName(), c.Port), ":0")
 		}
 		first.Edits, others[i] = append(first.Edits, f.Edits...), append(others[i], text)
-		if !strings.Contains(first.Advice, f.Advice) {
-			first.Advice = strings.TrimPrefix(first.Advice+"; "+f.Advice, "; ")
-		}
+		first.addAdvice(f.Advice)
 	}
 	for i, texts := range others {
 		merged[i].Message += "; this also affects " + phrase.ListWithOthers(texts, maxNames)

@@ -125,9 +125,10 @@ func warningChecks() []Check {
 		{UnprotectedWorkload, "A policy selects no pod, and a workload that it seems to be meant for is not isolated.", details(
 			"A policy selects `app: database`, but the pods that serve its port have `app: db`.",
 			"Correct the policy's `podSelector` or namespace.")},
-		{VoidRule, "A rule names its peers, but a wider rule allows other peers on the same ports.", details(
-			"An extra dash before `ports` makes one rule for all ports, and one for all peers. A default deny is also void if another rule allows all of its pods' ingress.",
-			"Remove the dash, or narrow the wider rule, which may be in another policy.")},
+		{VoidRule, "A rule seems to restrict its peers or ports, but it or a wider rule allows others too.", details(
+			"An extra dash before `ports` makes one rule for all ports, and one for all peers. A default deny is also void if another rule allows all of its pods' ingress. "+
+				"An empty `from`, `to` or `ports` matches everything, and an `except` excludes nothing if another peer allows those IPs.",
+			"Remove the dash, fill in the list, or narrow the wider rule, which may be in another policy.")},
 		{SplitPeer, "A namespaceSelector and a podSelector are two peers, although they seem to be meant as one.", details(
 			"Each selector has its own dash, so the rule allows all pods of that namespace.",
 			"Remove the second dash.")},

@@ -269,7 +269,7 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 			continue
 		}
 		edit := l.allow(s)
-		if f.Edits = append(f.Edits, edit); !strings.HasSuffix(edit.Field, ".ports") {
+		if f.Edits = append(f.Edits, edit); edit.instead == "" && !strings.HasSuffix(edit.Field, ".ports") {
 			f.Advice = cmp.Or(f.Advice, s.peer.advice(), s.subject.advice())
 		}
 	}

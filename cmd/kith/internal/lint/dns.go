@@ -150,6 +150,9 @@ func (l *linter) hasOtherResolver(s side) bool {
 func (l *linter) signOfNames(p pod) string {
 	for _, a := range l.addressesOf(p) {
 		if s, isService := l.serviceAt(p, a); isService && !p.mayAnnounce(s, a) {
+			if a.mayBeCredentials {
+				a.Port = 0
+			}
 			return "it names " + a.String()
 		}
 	}

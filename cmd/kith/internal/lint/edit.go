@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/peerkeys"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -34,6 +33,8 @@ type Edit struct {
 	Field string `json:"-"`
 	// source is the manifest of the changed policy.
 	source position
+	// instead, if set, is the advice that replaces the edit, because the edit would admit too much.
+	instead string
 }
 
 // position is a line of a file. The overlays of one base make several objects from the manifest at one position.
@@ -69,6 +70,7 @@ func (l *linter) edit(p policy.Policy, op, field string, value any) Edit {
 	if isOverlay := dir != path.Dir(e.File) && path.Base(dir) != "templates"; isOverlay {
 		e.Directory = dir // Merger removes it if all overlays need the edit
 	}
+	e.instead = l.adviceForOpenRule(p, e)
 	return e
 }
 
@@ -95,7 +97,7 @@ func withRules(p policy.Policy, d policy.Direction, rules policy.Rules) policy.P
 // allow returns an edit that allows a denied side. It changes a policy only if that policy selects no other workload, or
 // if a rule evidently lacks UDP.
 func (l *linter) allow(s side) Edit {
-	if r, found := l.ruleWithoutUDP(s); found {
+	if r, found := l.ruleWithoutUDP(s); found && !r.AllPeers {
 		return l.addPort(r, s.port)
 	}
 	for _, p := range s.isolating() {
@@ -131,7 +133,8 @@ func (l *linter) hasOutdatedPort(r rule, s side) bool {
 		return false
 	}
 	isForOneClient := len(r.Peers) == 1 && isNamed(r.Peers[0])
-	if s.peer.Namespace != "" && !isForOneClient {
+	isForAnyone := r.AllPeers || len(where(r.Peers, isSpecific)) < len(r.Peers)
+	if isForAnyone || s.peer.Namespace != "" && !isForOneClient {
 		return false // the rule would open the port to other clients too
 	}
 	isServed := func(port policy.Port) bool { return l.serves(s.subject, port) }
@@ -141,14 +144,16 @@ func (l *linter) hasOutdatedPort(r rule, s side) bool {
 // addRule returns an edit that allows the side's peer for all pods that p selects. If p has no list of rules to append
 // to, the edit creates a policy.
 func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
-	if s.peer.isUnknownAPIServer() {
-		ports = append(ports, onePort(identity.TCP, policy.APIServicePort))
-	}
 	peers, peerList := l.peersFor(s.peer, p.Namespace)
-	model, text := policy.Rule{AllPeers: peers == nil, Peers: peers, Ports: ports}, fields{}
-	if peers != nil {
-		text[peersField(s.direction)] = peerList
+	if peers == nil {
+		// Later checks assume a rule for the API server, which also matches an unknown client, but no pod. An outside host
+		// with unknown IPs may match any such rule, so each of those hosts needs its own finding.
+		if s.peer.host == nil || s.peer.isUnknownAPIServer() {
+			l.assumeNewRule(p, s.direction, policy.Rule{Peers: []policy.Peer{{APIServer: true}}, Ports: ports})
+		}
+		return Edit{Location: Location{Object: Object{"NetworkPolicy", p.Namespace, p.Name}}, instead: s.adviceForUnknownPeer()}
 	}
+	model, text := policy.Rule{Peers: peers, Ports: ports}, fields{peersField(s.direction): peerList}
 	var portList []fields
 	for _, port := range ports {
 		portList = append(portList, portFields(port))
@@ -191,12 +196,15 @@ func widest(policies []policy.Policy) policy.Policy {
 // peersFor returns the peers that match p in a rule of the given namespace, and their manifests. It returns none if p
 // could be anywhere.
 func (l *linter) peersFor(p pod, namespace string) (peers []policy.Peer, texts []fields) {
+	cidrs := slices.Clone(p.sourceRanges)
 	if p.host != nil {
 		for _, ip := range p.host.ips {
-			cidr := netip.PrefixFrom(ip, ip.BitLen())
-			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: cidr}})
-			texts = append(texts, fields{"ipBlock": fields{"cidr": cidr.String()}})
+			cidrs = append(cidrs, netip.PrefixFrom(ip, ip.BitLen()))
 		}
+	}
+	for _, cidr := range cidrs {
+		peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: cidr}})
+		texts = append(texts, fields{"ipBlock": fields{"cidr": cidr.String()}})
 	}
 	if p.Namespace == "" {
 		return peers, texts
@@ -215,13 +223,9 @@ func (l *linter) peersFor(p pod, namespace string) (peers []policy.Peer, texts [
 // advice returns what the user should add to a new rule for this pod, or "".
 func (p pod) advice() string {
 	switch {
-	case p.Namespace == "" && p.host == nil:
-		return `narrow the rule with "from" if you know the client`
-	case p.isUnknownAPIServer():
-		return `narrow the rule with "to": the IPs in the EndpointSlice default/kubernetes or, with Kith, the pod label ` + peerkeys.Peer + "=api-server"
-	case p.host != nil && len(p.host.ips) == 0:
-		return `narrow the rule with "to" if you know the server's IPs`
-	case p.host == nil && len(p.Labels) == 0:
+	case p.sourceRanges != nil:
+		return "if the load balancer is a proxy, admit its own IPs instead"
+	case p.Namespace != "" && len(p.Labels) == 0:
 		return "narrow the fix if you know the labels, because it applies to all pods of " + p.String()
 	}
 	return ""

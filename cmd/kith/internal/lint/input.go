@@ -93,6 +93,8 @@ type PolicySource struct {
 	Omitted map[policy.Direction]policy.Rules
 	// NullLabels lists the fields of selector labels without a value.
 	NullLabels []string
+	// EmptyLists lists the fields from, to and ports that are present, but have no entry.
+	EmptyLists []string
 	Labels     labels.Set // of the policy itself
 	// LacksNamespace means that the manifest leaves the namespace to kubectl.
 	LacksNamespace bool

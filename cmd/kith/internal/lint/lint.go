@@ -9,6 +9,7 @@
 //     policy that lint cannot read or evaluate.
 //   - A finding that such a doubt withholds is listed as a possible denial (doubts.go).
 //   - One cause gives one finding, because later checks assume that the earlier findings are fixed.
+//   - No edit adds, extends or activates a rule without peers (open_edits.go).
 //   - A finding contains no part of a configuration value except a host and a port.
 //
 // Out of scope: reading objects (cmd/kith/manifest) and printing (cmd/kith/internal/lintreport).
@@ -163,7 +164,7 @@ func (l *linter) findDenials() []Finding {
 // findOpenTraffic runs the checks that give warnings. They use the results of findDenials, but not those of each other.
 func (l *linter) findOpenTraffic() {
 	l.declareOutsideClients()
-	l.checkEachPolicy(l.checkUnprotected, l.checkVoidRules, l.checkSplitPeers, l.checkNamespaceSpelling)
+	l.checkEachPolicy(l.checkUnprotected, l.checkVoidRules, l.checkEmptyLists, l.checkVoidExceptions, l.checkSplitPeers, l.checkNamespaceSpelling)
 	// A selector that is known to be wrong needs no warning.
 	l.report.Warnings = slices.DeleteFunc(l.report.Warnings, func(w Finding) bool {
 		return slices.ContainsFunc(l.report.Findings, func(f Finding) bool { return f.Code == SelectorMatchesNone && f.Location == w.Location })
@@ -253,7 +254,7 @@ func (l *linter) add(f Finding, related ...Object) {
 	for _, e := range f.Edits {
 		related = append(related, e.Object)
 	}
-	related = append(related, f.Object)
+	related, f = append(related, f.Object), f.withoutOpenEdits()
 	if l.Only != "" && !slices.ContainsFunc(related, func(o Object) bool { return o.Namespace == l.Only }) {
 		return
 	}

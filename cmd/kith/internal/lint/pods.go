@@ -3,6 +3,7 @@ package lint
 import (
 	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -25,6 +26,9 @@ type pod struct {
 	policies        []policy.Policy // the policies that certainly select the pod
 	// cannotMatch, if set, reports whether a stand-in is known to lack the labels that a scope requires.
 	cannotMatch func(scope policy.Policy) bool
+	// What a fix knows about a client that is no pod.
+	sourceRanges []netip.Prefix
+	callsWebhook bool
 }
 
 func (l *linter) newPod(from identity.Pod, w *Workload) pod {

@@ -2,6 +2,7 @@ package lint
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -66,6 +67,54 @@ func (l *linter) checkVoidDeny(p policy.Policy, d policy.Direction, subjects []p
 	}
 }
 
+// checkEmptyLists finds the lists of peers or ports without an entry. They seem to allow nothing, and a template renders
+// an unset value in that way.
+func (l *linter) checkEmptyLists(p policy.Policy) {
+	for _, field := range l.Policies[p.Key()].EmptyLists {
+		l.add(Finding{
+			Code: VoidRule, Location: l.locate(p, field), Message: "has no entry in " + field + ", which then matches everything",
+			Advice: "fill in the list, or remove the field if the rule is meant to match everything",
+		})
+	}
+}
+
+// checkVoidExceptions finds the exceptions of ipBlocks that another peer allows as a whole, on the same ports.
+func (l *linter) checkVoidExceptions(p policy.Policy) {
+	subjects := l.selected(p)
+	if len(subjects) == 0 {
+		subjects = []pod{{policies: []policy.Policy{p}}} // the other policies may select other pods
+	}
+	for r := range eachRule(p) {
+		for i, peer := range r.Peers {
+			if peer.Block == nil {
+				continue
+			}
+			for _, cidr := range peer.Block.Except {
+				// This block contains nothing, so a peer for exactly the same CIDR also counts as wider.
+				excluded := policy.Peer{Block: &policy.Block{CIDR: cidr, Except: []netip.Prefix{cidr}}}
+				if wider, _, found := l.widerPeerOfAll(r, excluded, subjects); found {
+					owner := l.locate(wider.policy, "").Object
+					l.add(Finding{
+						Code: VoidRule, Location: l.locate(p, r.peerField(i)+".ipBlock.except"), cause: widerRuleKey{owner, wider.field},
+						Message: fmt.Sprintf("excludes nothing with %s, because %s of %s allows those IPs", cidr, wider.field, owner), Advice: narrowAdvice,
+					}, owner)
+					break
+				}
+			}
+		}
+	}
+}
+
+// widerPeerOfAll returns the result of widerPeer for the first subject, if every subject has a wider peer.
+func (l *linter) widerPeerOfAll(r rule, peer policy.Peer, subjects []pod) (wider rule, index int, found bool) {
+	for _, subject := range slices.Backward(subjects) {
+		if wider, index, found = l.widerPeer(r, peer, subject); !found {
+			break
+		}
+	}
+	return wider, index, found
+}
+
 const narrowAdvice = "rules only add up, so narrow the wider one if it is not meant to apply"
 
 func allowsEverything(r policy.Rule) bool { return r.AllPeers && r.AllPorts }
@@ -76,14 +125,13 @@ func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 		subjects = []pod{{policies: []policy.Policy{r.policy}}} // the other policies may select other pods
 	}
 	for i, peer := range r.Peers {
-		lacksWiderPeer := func(subject pod) bool {
-			_, _, found := l.widerPeer(r, peer, subject)
-			return !found
-		}
-		if !isSpecific(peer) || slices.ContainsFunc(subjects, lacksWiderPeer) {
+		if !isSpecific(peer) {
 			continue
 		}
-		wider, wide, _ := l.widerPeer(r, peer, subjects[0])
+		wider, wide, found := l.widerPeerOfAll(r, peer, subjects)
+		if !found {
+			continue
+		}
 		text, narrowed := "everyone", wider.Rule
 		if narrowed.AllPeers = false; wide >= 0 {
 			text, narrowed.Peers = describeWidePeer(wider.Peers[wide]), slices.Delete(slices.Clone(wider.Peers), wide, wide+1)

@@ -48,7 +48,7 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 	if s := to[0].service; s != nil && s.Headless {
 		fmt.Fprintf(p.Notes, "note: %s is headless, so clients connect to the pods' own ports and no targetPort applies\n", s.Object())
 	}
-	cells, err := f.distinctCells(found.Cluster, from, to)
+	cells, err := f.distinctCells(ctx, found, from, to)
 	if err != nil {
 		return err
 	}
@@ -69,13 +69,15 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 const maxPairs = 10000
 
 // distinctCells evaluates all pairs of endpoints, and returns the first cell of each port and result.
-func (pa Pair) distinctCells(c policy.Cluster, from, to []namedEnd) (cells []matrix.Cell, err error) {
+func (pa Pair) distinctCells(ctx context.Context, found manifest.Manifests, from, to []namedEnd) (cells []checkedCell, err error) {
+	c := withSourceListed(found.Cluster, from[0].End)
+	outside := outsideClients{Cluster: c, resolver: pa.Resolver, frontends: found.Frontends, isListed: map[string]bool{}}
 	m, seen := matrix.New(c), map[string]bool{}
 	add := func(requested matrix.Port, cell matrix.Cell) {
-		v := cell.Verdict()
-		key := fmt.Sprint(requested, cell.Flow.Port, cell.Family, cell.Flow.Hairpin, decisionKey(v.Egress), decisionKey(v.Ingress))
+		v, doubt := cell.Verdict(), outside.doubt(ctx, m, cell)
+		key := fmt.Sprint(requested, doubt != "", cell.Flow.Port, cell.Family, cell.Flow.Hairpin, decisionKey(v.Egress), decisionKey(v.Ingress))
 		if !seen[key] {
-			seen[key], cells = true, append(cells, cell)
+			seen[key], cells = true, append(cells, checkedCell{cell, doubt})
 		}
 	}
 	for _, requested := range pa.Ports {
@@ -106,12 +108,17 @@ func (pa Pair) distinctCells(c policy.Cluster, from, to []namedEnd) (cells []mat
 // decisionKey identifies a decision without its reason, which names the pods.
 func decisionKey(d policy.Decision) string { return fmt.Sprintln(d.Allowed, d.Tier, d.Policy, d.Rule) }
 
-func printCheck(w io.Writer, format output.Format, cell matrix.Cell, omittedKinds []string) error {
-	if format.Structured() {
-		return format.Write(w, newCell(cell, omittedKinds))
+func printCheck(w io.Writer, format output.Format, cell checkedCell, omittedKinds []string) error {
+	result := newCell(cell.Cell, omittedKinds)
+	if cell.doubt != "" {
+		result.Verdict, result.Ingress.Verdict = unknownVerdict, unknownVerdict
+		result.Ingress.Reason += ", but " + cell.doubt
 	}
-	v, port := cell.Verdict(), matrix.Port{Protocol: cell.Flow.Protocol, Number: cell.Flow.Port}
-	fmt.Fprintf(w, "%s: %s → %s %s", output.Verdict(cell.Allowed), formatEndpoint(*cell.From, cell.Flow.Source), formatEndpoint(*cell.To, cell.Flow.Destination), port)
+	if format.Structured() {
+		return format.Write(w, result)
+	}
+	port := matrix.Port{Protocol: cell.Flow.Protocol, Number: cell.Flow.Port}
+	fmt.Fprintf(w, "%s: %s → %s %s", result.Verdict, formatEndpoint(*cell.From, cell.Flow.Source), formatEndpoint(*cell.To, cell.Flow.Destination), port)
 	if cell.Family != "" {
 		fmt.Fprintf(w, " over %s", cell.Family)
 	}
@@ -119,8 +126,8 @@ func printCheck(w io.Writer, format output.Format, cell matrix.Cell, omittedKind
 		fmt.Fprint(w, " through a Service (hairpin)")
 	}
 	fmt.Fprintln(w)
-	printDecision(w, v.Egress)
-	printDecision(w, v.Ingress)
+	printDecision(w, policy.Egress, result.Egress)
+	printDecision(w, policy.Ingress, result.Ingress)
 	return nil
 }
 
@@ -132,12 +139,12 @@ func formatEndpoint(e matrix.End, a netip.Addr) string {
 	return fmt.Sprintf("%s (%s)", e.Name, a)
 }
 
-func printDecision(w io.Writer, d policy.Decision) {
-	fmt.Fprintf(w, "  %-8s %-6s", d.Direction, output.Verdict(d.Allowed))
-	if d.Tier != "" {
-		fmt.Fprintf(w, " tier %s", d.Tier)
-		if d.Policy != (policy.Name{}) {
-			fmt.Fprintf(w, ", policy %s, rule %d", d.Policy, d.Rule)
+func printDecision(w io.Writer, direction policy.Direction, d *jsonDecision) {
+	fmt.Fprintf(w, "  %-8s %-6s", direction, d.Verdict)
+	if d.Tier != nil {
+		fmt.Fprintf(w, " tier %s", *d.Tier)
+		if d.Policy != nil {
+			fmt.Fprintf(w, ", policy %s, rule %d", *d.Policy, *d.Rule)
 		}
 		fmt.Fprintf(w, "\n%18s", "")
 	} else {

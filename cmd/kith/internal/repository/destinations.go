@@ -38,10 +38,10 @@ func (r *repository) findDestinations(files []string) {
 		}
 	}
 	// Lint checks a path once. If Flux applies it to several namespaces, the objects keep their own.
-	all := slices.Clone(r.destinations)
+	r.deployed = slices.Clone(r.destinations)
 	r.destinations = slices.DeleteFunc(r.destinations, func(d destination) bool { return d.overrides && d.Namespace == "" })
 	for i, d := range r.destinations {
-		if slices.ContainsFunc(all, func(other destination) bool { return other.pattern == d.pattern && other.Namespace != d.Namespace }) {
+		if slices.ContainsFunc(r.deployed, func(other destination) bool { return other.pattern == d.pattern && other.Namespace != d.Namespace }) {
 			r.destinations[i].overrides = false
 		}
 	}
@@ -107,6 +107,14 @@ func (r *repository) destinationOf(dir string) destination {
 		}
 	}
 	return destination{}
+}
+
+// isDeployed reports whether Flux or Argo CD installs exactly this directory.
+func (r *repository) isDeployed(dir string) bool {
+	return slices.ContainsFunc(r.deployed, func(d destination) bool {
+		matches, _ := filepath.Match(d.pattern, pathInCheckout(dir))
+		return matches
+	})
 }
 
 // HasTargetNamespace reports whether plain manifests have a Flux Kustomization for another namespace than its own.

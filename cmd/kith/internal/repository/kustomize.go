@@ -45,8 +45,9 @@ func renderAll[T any](items []T, run func(T) ([]byte, error)) []output {
 // it includes. It returns the set of the files, by absolute path, that any kustomization names.
 func (r *repository) addKustomizations(ctx context.Context, dirs []string) (used map[string]bool) {
 	var all []*kustomization
+	isScanned := map[string]bool{}
 	for _, dir := range dirs {
-		all = append(all, r.copyKustomization(dir))
+		all, isScanned[absolute(dir)] = append(all, r.copyKustomization(dir)), true
 	}
 	all = withIncluded(all...)
 	failures, isRendered := map[*kustomization]error{}, map[*kustomization]bool{}
@@ -82,8 +83,25 @@ func (r *repository) addKustomizations(ctx context.Context, dirs []string) (used
 		if !isRendered[k] {
 			r.addUnrendered(k, failures[k])
 		}
+		// A base outside the scanned directories may have any other overlays.
+		isOutside := !isScanned[absolute(k.dir)]
+		isUncheckedEnvironment := !slices.Contains(r.summary.Rendered, k.dir) && r.isDeployed(k.dir)
+		if k.err != nil { // nothing shows what it includes
+			r.markUsedElsewhere(all...)
+		} else if failures[k] != nil || isOutside || isUncheckedEnvironment {
+			r.markUsedElsewhere(k)
+		}
 	}
 	return used
+}
+
+// markUsedElsewhere keeps edits out of the kustomizations, and of those that they include.
+func (r *repository) markUsedElsewhere(start ...*kustomization) {
+	for _, k := range withIncluded(start...) {
+		for _, name := range append([]string{k.dir}, k.files...) {
+			r.isUsedElsewhere[absolute(name)] = true
+		}
+	}
 }
 
 // roots returns the kustomizations to render next: those that are included only by kustomizations that failed.

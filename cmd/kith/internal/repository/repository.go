@@ -51,6 +51,7 @@ type repository struct {
 
 	kustomizations map[string]*kustomization // by absolute directory
 	destinations   []destination
+	deployed       []destination             // like destinations, with those that supply no namespace
 	chartReleases  map[string]render.Release // of the local charts that a kustomization installs, by absolute directory
 
 	parts           []*part
@@ -58,6 +59,8 @@ type repository struct {
 	summary         lint.Repository
 	isUnlisted      map[string]bool  // the files with policies that the kustomization beside them does not list
 	invalidPolicies map[string]error // by source, so that the overlays of one base share an entry
+	// isUsedElsewhere has the files and directories, by absolute path, that an environment which was not rendered may use.
+	isUsedElsewhere map[string]bool
 }
 
 // CanSplit reports whether Lint applies to a source: it has a directory, and its other paths are valid regular files.
@@ -90,7 +93,7 @@ func Lint(ctx context.Context, s manifest.Source) (Result, error) {
 	defer func() { _ = os.RemoveAll(tempDir) }()
 	r := &repository{
 		source: s, tempDir: tempDir, kustomizations: map[string]*kustomization{}, invalidPolicies: map[string]error{},
-		chartReleases: map[string]render.Release{}, isUnlisted: map[string]bool{},
+		chartReleases: map[string]render.Release{}, isUnlisted: map[string]bool{}, isUsedElsewhere: map[string]bool{},
 		runner: render.Runner{Timeout: renderTimeout, Env: isolatedEnvironment(tempDir)},
 	}
 	r.source.Paths, r.source.Stdin = nil, nil
@@ -126,7 +129,7 @@ func isolatedEnvironment(tempDir string) []string {
 // check runs lint on each group of parts.
 func (r *repository) check(ctx context.Context) (Result, error) {
 	slices.SortStableFunc(r.parts, func(a, b *part) int { return strings.Compare(a.path, b.path) })
-	var merger lint.Merger
+	merger := lint.Merger{IsUsedElsewhere: func(path string) bool { return r.isUsedElsewhere[absolute(path)] }}
 	groups := groupParts(r.parts)
 	for _, g := range groups {
 		if ctx.Err() != nil {
