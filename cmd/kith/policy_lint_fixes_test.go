@@ -164,3 +164,11 @@ func TestStrictLintFailsOnAnEmptyListOrACanceledException(t *testing.T) {
 		}
 	}
 }
+
+func TestLintNeedsARuleForTheAPIServerOnAPodsOwnNode(t *testing.T) {
+	input := lintObject("v1", "Pod", "web, labels: {app: web}", "spec: {serviceAccountName: web, containers: [{name: c}]}, status: {hostIP: 192.168.0.1}") +
+		lintObject("rbac.authorization.k8s.io/v1", "RoleBinding", "r", "roleRef: {name: view}, subjects: [{kind: ServiceAccount, name: web}]") +
+		lintObject("discovery.k8s.io/v1", "EndpointSlice", "default/kubernetes, labels: {kubernetes.io/service-name: kubernetes}",
+			"addressType: IPv4, endpoints: [{addresses: [192.168.0.1]}], ports: [{name: https, port: 6443}]")
+	checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", input+lintWebEgress(lintAnyDNS)), exitDifferent, "APIServerDenied", "cidr: 192.168.0.1/32")
+}

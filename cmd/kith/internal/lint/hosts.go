@@ -110,7 +110,7 @@ func isForFirstIP(block, serviceRange netip.Prefix) bool {
 	return block.Bits() >= serviceRange.Bits() && block.Contains(serviceRange.Addr().Next())
 }
 
-// sharesNodeWithAPIServer reports whether a pod runs on an API server's node, whose traffic no NetworkPolicy denies.
+// sharesNodeWithAPIServer reports whether a pod runs on an API server's node, which may always reach it.
 func (l *linter) sharesNodeWithAPIServer(p pod) bool {
 	return !p.isStandIn() && slices.ContainsFunc(l.Cluster.APIServer, func(e netip.AddrPort) bool { return e.Addr().String() == p.workload.NodeIP })
 }
@@ -118,7 +118,7 @@ func (l *linter) sharesNodeWithAPIServer(p pod) bool {
 // checkAPIServer finds the ServiceAccounts that have a role, although none of their pods may reach the API server.
 func (l *linter) checkAPIServer() {
 	server, ports := l.apiServer()
-	mayReach := func(p pod) bool { return l.sharesNodeWithAPIServer(p) || l.deniedSides(p, []pod{server}, ports) == nil }
+	mayReach := func(p pod) bool { return l.deniedSides(p, []pod{server}, ports) == nil }
 	for _, namespace := range l.names {
 		for _, client := range l.pods[namespace] {
 			account := Object{"ServiceAccount", namespace, client.workload.ServiceAccount}
