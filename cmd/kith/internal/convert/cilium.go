@@ -68,9 +68,6 @@ func (p *parser) parseCiliumSection(spec field, d policy.Direction) ruleSection 
 	for _, r := range rules {
 		p.allowForwardedClients(r, rules)
 		section.rules = append(section.rules, r.parsedRule, r.apiServerRule())
-		if r.includesOwnNode && !r.includesNodes && d == policy.Egress {
-			section.rules = append(section.rules, r.withSpecialPeer(ownNodePeer))
-		}
 	}
 	section.rules = slices.DeleteFunc(section.rules, func(r parsedRule) bool { return !r.matchesAnyTraffic() })
 	return section
@@ -134,7 +131,7 @@ func (p *parser) parseCiliumRule(f field, d policy.Direction, action policy.Acti
 			}
 		}
 	}
-	r.checkNodeDenial()
+	p.checkOwnNode(r)
 	if icmp := f.allowOnlyKeys(known...).lookup("icmps"); len(icmp.items()) > 0 {
 		icmp.markUnsupported("only TCP, UDP and SCTP can be selected")
 	}

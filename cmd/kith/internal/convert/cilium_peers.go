@@ -203,14 +203,24 @@ func (p *parser) nodePeers(r *ciliumRule, f field) []policy.Peer {
 	return ipBlockPeers(p.Nodes, p.Pods)
 }
 
-// checkNodeDenial reports a deny rule that distinguishes the pod's own node from the others, which Kith cannot do.
-func (r *ciliumRule) checkNodeDenial() {
+// checkOwnNode reports a rule that distinguishes the pod's own node from the others, which Kith cannot do. Ingress from
+// the own node needs no rule.
+func (p *parser) checkOwnNode(r *ciliumRule) {
+	const reason = `the entities "host" and "remote-node" can be allowed at egress only together`
 	switch {
-	case r.Action != policy.Deny || r.AllPeers || r.includesNodes == r.includesOwnNode:
-	case r.includesNodes:
+	case r.AllPeers || r.includesNodes == r.includesOwnNode:
+	case r.Action == policy.Deny && r.includesNodes:
 		r.origin.addFinding(Narrower, "also denies the pod's own node")
-	default:
+	case r.Action == policy.Deny:
 		r.origin.markUnsupported(`the entity "host" can be denied only together with "remote-node"`)
+	case r.direction == policy.Ingress:
+	case len(p.Nodes) == 0:
+		r.origin.addFinding(Narrower, "the pod's own node can be allowed only with --node-cidr")
+	case !r.origin.withOwnOmittedFlag().widen(AllNodes, reason):
+		isNodes := func(peer policy.Peer) bool { return peer.Block != nil && slices.Contains(p.Nodes, peer.Block.CIDR) }
+		r.Peers, r.includesNodes = slices.DeleteFunc(r.Peers, isNodes), false
+	case r.includesOwnNode:
+		r.Peers = append(r.Peers, p.nodePeers(r, r.origin)...)
 	}
 }
 
@@ -237,7 +247,7 @@ const (
 // matches every port of the API server's hosts. At egress, Kith's peer matches only the port on which the API server
 // listens, and takes 443 to mean that port.
 func (r *ciliumRule) apiServerRule() parsedRule {
-	out, named := r.withSpecialPeer(apiServerPeer), r.apiServerField
+	out, named := r.forAPIServer(), r.apiServerField
 	if r.AllPeers || !named.present() && !r.clusterField.present() || !out.matchesAnyTraffic() {
 		return parsedRule{}
 	}

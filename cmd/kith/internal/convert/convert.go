@@ -9,7 +9,7 @@
 //
 // Invariants:
 //   - A policy that allows more than the original is reported as Wider, and is generated only if Options.AllowWider
-//     lists the cause. Differences that apply to all policies, such as traffic with a pod's own node, are notes.
+//     lists the cause. Differences that apply to all policies, such as ingress from a pod's own node, are notes.
 //   - An allow rule that has no equivalent is omitted, which makes its policy narrower.
 //   - A policy is not convertible if it has an unknown field, or if a deny rule or its pod selector has no equivalent.
 //
@@ -78,21 +78,11 @@ type ruleSection struct {
 type parsedRule struct {
 	policy.Rule
 	origin field
-	// specialPeer, if set, is the rule's only peer.
-	specialPeer specialPeer
+	// isForAPIServer is true if the API server is the rule's only peer. A ClusterNetworkPolicy cannot name that peer.
+	isForAPIServer bool
 	// precedesDeny is true for a Calico Allow that is evaluated before a Deny for the same traffic.
 	precedesDeny bool
 }
-
-// specialPeer is a peer that a NetworkPolicy can allow, but a ClusterNetworkPolicy cannot name.
-type specialPeer uint8
-
-const (
-	noSpecialPeer specialPeer = iota
-	apiServerPeer
-	// ownNodePeer needs no rule, because a NetworkPolicy always allows traffic with the pod's own node.
-	ownNodePeer
-)
 
 // parser holds what is needed to parse a policy, besides the policy itself.
 type parser struct {
@@ -193,7 +183,7 @@ func render(sources []*inputObject) []byte {
 func assumptionNotes(sources []*inputObject) (out []string) {
 	if includesPolicyFamily(sources, familyCilium) || includesPolicyFamily(sources, familyCalico) {
 		out = append(out, "the result assumes that the input contains all policies of the cluster, because policies affect each other",
-			"unlike the original policies, a NetworkPolicy never denies traffic between a pod and its own node")
+			"unlike the original policies, a NetworkPolicy never denies traffic from a node to its own pods")
 	}
 	if includesPolicyFamily(sources, familyCalico) {
 		out = append(out, "Calico selectors are assumed to match only pods, and the NetworkSets and HostEndpoints in the input")

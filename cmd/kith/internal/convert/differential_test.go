@@ -145,7 +145,7 @@ func TestConvertedPoliciesMatchModel(t *testing.T) {
 			if r.IntN(2) == 0 {
 				m.lines = append(m.lines, object("Namespace", "name: default", ""), object("Namespace", "name: kube-system", ""))
 			}
-			in := convertWithoutRendering(t, lines(m.lines...), peerOptions(ExternalIngress, ForwardedClients))
+			in := convertWithoutRendering(t, lines(m.lines...), peerOptions(ExternalIngress, ForwardedClients, AllNodes))
 			c.Policies = slices.Clone(in.native.Cluster.Policies)
 			var status Status
 			for _, s := range in.policies {
@@ -178,8 +178,9 @@ func (m *modelPolicies) firstUnreportedDifference(t *testing.T, c policy.Cluster
 				got, want := decideConnection(t, c, connection).Allowed, m.allows(pod, peer, destination, port)
 				switch {
 				case got == want:
-				case got && peer == "own": // a NetworkPolicy always allows the pod's own node
+				case got && peer == "own" && d == policy.Ingress: // a node may always reach its own pods
 				case got && status&Wider != 0 && d == policy.Ingress && !strings.Contains(modelPods, peer):
+				case got && status&Wider != 0 && strings.Contains(strings.Join(m.lines, ""), "host") && (peer == "node" || peer == "api"):
 				case want && status&Narrower != 0:
 				case want && destination == "api" && port != "6443": // the api-server peer has only one port
 				default:

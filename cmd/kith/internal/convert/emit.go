@@ -27,7 +27,7 @@ func (a *tierAssigner) emitNetworkPolicy(s ruleSection, namespace string, subjec
 // withNetworkPolicyPeers returns a copy of the rule with its peers in the form that a NetworkPolicy in the namespace
 // accepts. It omits the domain names that are too long, or that exceed the namespace's limit.
 func (a *tierAssigner) withNetworkPolicyPeers(r parsedRule, namespace string) parsedRule {
-	if r.specialPeer == apiServerPeer {
+	if r.isForAPIServer {
 		return r.withPeers([]policy.Peer{{APIServer: true}})
 	}
 	var domains []policy.Domain

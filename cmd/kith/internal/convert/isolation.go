@@ -89,7 +89,7 @@ func (a *tierAssigner) emitAdditiveRules(s ruleSection, remaining remainingRules
 	if !fixed {
 		what += [...]string{
 			policy.Ingress: " for named ports and for sources other than pods",
-			policy.Egress:  " for named ports, the pod's own node and (without --api-server) the API server",
+			policy.Egress:  " for named ports and (without --api-server) the API server",
 		}[s.direction]
 	}
 	deniedElsewhere := !fixed && remaining.deniable && slices.ContainsFunc(isolators, func(i isolator) bool { return i.clusterWide })

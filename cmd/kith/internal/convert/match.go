@@ -211,7 +211,7 @@ func peerKey(d policy.Direction) string {
 
 // matchesAnyTraffic reports whether the rule was not omitted, and has at least one peer and one port.
 func (r parsedRule) matchesAnyTraffic() bool {
-	return r.origin.notOmitted() && (r.AllPeers || len(r.Peers) > 0 || r.specialPeer != noSpecialPeer) && (r.AllPorts || len(r.Ports) > 0)
+	return r.origin.notOmitted() && (r.AllPeers || len(r.Peers) > 0 || r.isForAPIServer) && (r.AllPorts || len(r.Ports) > 0)
 }
 
 func isNamedPort(p policy.Port) bool { return p.Name != "" }
@@ -228,13 +228,13 @@ func (r parsedRule) filterPeers(keep func(policy.Peer) bool) parsedRule {
 // withPeers returns a copy of the rule that matches only the given peers.
 func (r parsedRule) withPeers(peers []policy.Peer) parsedRule {
 	r.AllPeers, r.Peers = false, peers
-	r.specialPeer = noSpecialPeer
+	r.isForAPIServer = false
 	return r
 }
 
-// withSpecialPeer returns a copy of the rule that matches only the given peer.
-func (r parsedRule) withSpecialPeer(peer specialPeer) parsedRule {
+// forAPIServer returns a copy of the rule that matches only the API server.
+func (r parsedRule) forAPIServer() parsedRule {
 	r = r.withPeers(nil)
-	r.specialPeer = peer
+	r.isForAPIServer = true
 	return r
 }

@@ -59,6 +59,8 @@ const (
 	ExternalIngress Widening = "external-ingress"
 	// ForwardedClients allows ingress from nodes along with ingress from everywhere outside the cluster.
 	ForwardedClients Widening = "forwarded-clients"
+	// AllNodes allows egress to all nodes where the original allows only the pod's own node, or only the others.
+	AllNodes Widening = "all-nodes"
 	// APIServerPort allows the API server's actual port where the original allows port 443.
 	APIServerPort Widening = "api-server-port"
 	// IPBlocks keeps a NetworkPolicy whose ipBlock matches pods or nodes, which it does not under Cilium.
@@ -67,7 +69,7 @@ const (
 
 // Widenings returns all kinds of Widening.
 func Widenings() []Widening {
-	return []Widening{Wildcards, DNSNames, Layer7, ExternalIngress, ForwardedClients, APIServerPort, IPBlocks}
+	return []Widening{Wildcards, DNSNames, Layer7, ExternalIngress, ForwardedClients, AllNodes, APIServerPort, IPBlocks}
 }
 
 // WideningNames returns the values that ParseWidening accepts.

@@ -67,8 +67,7 @@ func (a *tierAssigner) isFollowedBy(i, n int, action policy.Action) bool {
 }
 
 // dropRedundantDenies removes each Calico Deny rule that follows Kubernetes' NetworkPolicies and precedes no Allow for
-// the same traffic, because the default deny has the same effect. That is not true for egress to the pod's own node,
-// which a NetworkPolicy always allows.
+// the same traffic, because the default deny has the same effect.
 func (a *tierAssigner) dropRedundantDenies() {
 	for i := range a.sections {
 		s := &a.sections[i]
@@ -76,26 +75,11 @@ func (a *tierAssigner) dropRedundantDenies() {
 			continue
 		}
 		for n := len(s.rules) - 1; n >= 0; n-- {
-			r := s.rules[n]
-			switch {
-			case r.Action != policy.Deny || a.isFollowedBy(i, n, policy.Accept):
-				continue
-			case s.direction == policy.Ingress || !a.mayMatchNodes(r):
-			case r.AllPeers && r.AllPorts:
-				r.origin.warn("becomes the default deny, which may not apply to the pod's own node; to deny nodes, list them in nets")
-			default:
-				continue
+			if s.rules[n].Action == policy.Deny && !a.isFollowedBy(i, n, policy.Accept) {
+				s.rules = slices.Delete(s.rules, n, n+1)
 			}
-			s.rules = slices.Delete(s.rules, n, n+1)
 		}
 	}
-}
-
-// mayMatchNodes reports whether a rule may match an address of a node, which includes link-local ones.
-func (a *tierAssigner) mayMatchNodes(r parsedRule) bool {
-	return r.AllPeers || slices.ContainsFunc(r.Peers, func(p policy.Peer) bool {
-		return p.Block != nil && (!hasFamilyOf(a.Nodes, p.Block.CIDR) || slices.ContainsFunc(slices.Concat(a.Nodes, a.Pods, linkLocalNetworks()), p.Block.CIDR.Overlaps))
-	})
 }
 
 // placedSection is a Calico section whose rules are in the Admin tier.

@@ -152,7 +152,7 @@ func (a *tierAssigner) splitRules(i int) (admin []parsedRule, remaining remainin
 // splitByClusterSupport divides an allow rule into the part that a ClusterNetworkPolicy can match, and the rest. A
 // named port is in the rest, because it has no protocol there.
 func (a *tierAssigner) splitByClusterSupport(r parsedRule, d policy.Direction) (expressible parsedRule, rest remainingRules) {
-	if r.specialPeer != noSpecialPeer {
+	if r.isForAPIServer {
 		return parsedRule{}, remainingRules{[]parsedRule{r}, d == policy.Egress}
 	}
 	if slices.ContainsFunc(r.Ports, isNamedPort) {
