@@ -23,6 +23,8 @@ type Flow struct {
 	Via netip.AddrPort `json:"via,omitzero"`
 	// ViaSourceNodePort is true if Source is another node that connected to its own NodePort.
 	ViaSourceNodePort bool `json:"viaSourceNodePort,omitempty"`
+	// Untracked is true if the node has the destination's IP and exempts the flow from conntrack.
+	Untracked bool `json:"untracked,omitempty"`
 }
 
 // Dialed returns the destination before the node applies DNAT.
@@ -44,6 +46,9 @@ func (f Flow) Query() url.Values {
 	}
 	if f.ViaSourceNodePort {
 		q.Set("viaSourceNodePort", "true")
+	}
+	if f.Untracked {
+		q.Set("untracked", "true")
 	}
 	return q
 }
@@ -69,6 +74,7 @@ func ParseFlow(q url.Values) (f Flow, err error) {
 	}
 	f.Protocol, f.Port = uint8(protocol), uint16(port)
 	f.ViaSourceNodePort = q.Get("viaSourceNodePort") == "true"
+	f.Untracked = q.Get("untracked") == "true"
 	return f, nil
 }
 

@@ -12,3 +12,7 @@ func TestBasicPodNetworkingWorks(t *testing.T) {
 	runInParallel(t, cpuBound)
 	basics.Run(t, &sharedCluster.Cluster, sharedCluster.CLI.Path)
 }
+
+func TestDefaultDenyClosesOwnNode(t *testing.T) {
+	basics.OwnNode(t, &sharedCluster.Cluster, sharedCluster.NodeName(1))
+}

@@ -23,11 +23,14 @@ type Cluster struct {
 	Answers []Answer
 	// APIServer holds the TCP endpoints of the Service default/kubernetes.
 	APIServer []netip.AddrPort
+	// DNS is needed only if Pods may lack the cluster's DNS pods.
+	DNS *ClusterDNS
 	// IgnoreTenantAudit makes SetAside apply [Policy.WithoutTenantAudit] to every policy.
 	IgnoreTenantAudit bool
 }
 
-// Flow is a connection between its real endpoints: after Service DNAT and before masquerading.
+// Flow is a connection between its real endpoints: after Service DNAT and before masquerading. [JudgedDestination] has
+// the one exception.
 type Flow struct {
 	Source, Destination netip.Addr
 	Protocol            identity.Protocol
@@ -35,6 +38,8 @@ type Flow struct {
 	// Hairpin is true if the source connected to a Service that forwarded to Destination. It matters only if source and
 	// destination are the same pod, because traffic to a pod's own IP never leaves the pod.
 	Hairpin bool
+	// Untracked is true if the destination is on the source pod's node, and that node exempts it from conntrack.
+	Untracked bool
 }
 
 // Verdict is the result of evaluating a flow. The flow is allowed only if both the egress and the ingress decision
@@ -106,12 +111,13 @@ func (s flowSide) isHairpin() bool {
 // kubernetes policy is applied, which says that all pods can communicate with each other."
 func (c Cluster) decideDirection(e flowSide, f Flow) Decision {
 	d := Decision{Direction: e.direction}
-	localNode := e.subject != nil && c.peerIsLocalNode(e)
 	switch {
 	case e.subject == nil:
 		return d.allowWithReason(fmt.Sprintf("%s is not a pod: no policy applies", e.subjectAddr))
-	case localNode && e.direction == Ingress:
-		// Kubelet probes must keep working, and an ingress rule has no way to select a node.
+	case e.direction == Ingress && c.peerIsLocalNode(e):
+		// Kubelet probes must keep working, and an ingress rule has no way to select a node. Egress has no such
+		// exemption: "When a pod is isolated for egress, the only allowed connections from the pod are those allowed by
+		// the egress list of some NetworkPolicy that applies to the pod for egress."
 		return d.allowWithReason("a pod's own node may always reach it")
 	}
 	if d = c.evaluateClusterTier(d, Admin, e, f); d.hasDecidingTier() {
@@ -172,13 +178,8 @@ func (c Cluster) evaluateClusterTier(d Decision, t Tier, e flowSide, f Flow) Dec
 // allowed by the rules of some NetworkPolicy that applies to the pod. The effects of those lists combine additively."
 func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, e flowSide, f Flow) Decision {
 	d.Tier = NetworkPolicy.String()
-	switch {
-	case e.isHairpin():
+	if e.isHairpin() {
 		return d.allowWithReason(d.Reason + "a pod may always reach itself")
-	case c.peerIsLocalNode(e):
-		// The NetworkPolicy documentation specifies: "Traffic to and from the node where a Pod is running is always
-		// allowed, regardless of the IP address of the Pod or the node."
-		return d.allowWithReason(d.Reason + "a pod may always reach its own node")
 	}
 	unresolved := ""
 	for _, p := range isolating {
@@ -250,12 +251,12 @@ func (c Cluster) Isolating(a netip.Addr, d Direction) []Name {
 // peerIsLocalNode reports whether the peer is the node on which the subject runs.
 func (c Cluster) peerIsLocalNode(e flowSide) bool {
 	n, ok := c.nodeOwningPodIP(e.subjectAddr)
-	return e.peer == nil && (isNodeLocal(e.peerAddr) || ok && (n.hasAddr(e.peerAddr) || slices.Contains(n.Secondary, e.peerAddr)))
+	return e.peer == nil && (IsNodeLocal(e.peerAddr) || ok && (n.hasAddr(e.peerAddr) || slices.Contains(n.Secondary, e.peerAddr)))
 }
 
-// isNodeLocal reports whether a is a link-local IP, such as that of NodeLocal DNSCache. These IPs are not routed, so
+// IsNodeLocal reports whether a is a link-local IP, such as that of NodeLocal DNSCache. These IPs are not routed, so
 // they belong to the pod's own node. The exception is 169.254.169.0/24, where cloud providers serve instance metadata.
-func isNodeLocal(a netip.Addr) bool {
+func IsNodeLocal(a netip.Addr) bool {
 	cloudMetadata := netip.PrefixFrom(netip.AddrFrom4([4]byte{169, 254, 169, 0}), 24)
 	return a.IsLinkLocalUnicast() && !cloudMetadata.Contains(a)
 }
@@ -264,6 +265,9 @@ func isNodeLocal(a netip.Addr) bool {
 // translation from API objects has already turned the API's empty lists into AllPeers or AllPorts.
 func (c Cluster) matchRule(p Policy, r Rule, e flowSide, f Flow) bool {
 	if e.direction == Egress && c.IsToAPIServer(f) && r.MatchesAPIServerPort(f.Port) {
+		return true
+	}
+	if e.direction == Egress && f.IsDNSCacheQuery() && c.ClusterDNS().IsMatchedBy(p, r, f.Protocol) {
 		return true
 	}
 	byNumber := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return port.Name == "" && matchPort(port, e, f) })

@@ -110,7 +110,7 @@ func TestDecideReturnsVerdictAndReasonForNetworkPolicies(t *testing.T) {
 		{"other node's mesh IP when its node IP is excepted", []policy.Policy{policyForBarPod(t, policy.Ingress, all(block("0.0.0.0/0", "172.18.0.0/16")))}, "10.244.1.1", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
 		{"other node's mesh IP does not match a pod CIDR block", []policy.Policy{policyForBarPod(t, policy.Ingress, all(block("10.244.0.0/16")))}, "10.244.1.1", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
 		{"to a mesh IP when its node IP is excepted", []policy.Policy{policyForBarPod(t, policy.Egress, all(block("0.0.0.0/0", "172.18.0.0/16")))}, "10.244.2.5", "10.244.1.1", identity.TCP, 10250, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
-		{"link-local", []policy.Policy{policyForBarPod(t, policy.Egress)}, "10.244.2.5", "169.254.20.10", identity.UDP, 53, true, policy.Egress, "a pod may always reach its own node"},
+		{"link-local", []policy.Policy{policyForBarPod(t, policy.Egress)}, "10.244.2.5", "169.254.20.10", identity.UDP, 53, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
 		{"from a link-local address", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "169.254.20.10", "10.244.2.5", identity.UDP, 53, true, policy.Ingress, "a pod's own node may always reach it"},
 		{"to the cloud metadata IP", []policy.Policy{policyForBarPod(t, policy.Egress)}, "10.244.2.5", "169.254.169.254", identity.TCP, 80, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
 		{"not a pod", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "10.244.2.5", "203.0.113.7", identity.TCP, 80, true, policy.Ingress, "203.0.113.7 is not a pod: no policy applies"},
@@ -177,10 +177,10 @@ func TestSecondaryAddressIsLocalOnlyToItsNodesPods(t *testing.T) {
 	pod, floating := addr("10.244.2.5"), addr("192.0.2.100")
 	for i := range testCluster().Nodes {
 		c := testCluster()
-		c.Policies, c.Nodes[i].Secondary = []policy.Policy{policyForBarPod(t, policy.Egress)}, []netip.Addr{floating}
+		c.Policies, c.Nodes[i].Secondary = []policy.Policy{policyForBarPod(t, policy.Ingress)}, []netip.Addr{floating}
 		want := c.Nodes[i].PodCIDRs[0].Contains(pod)
-		if v := policy.Decide(c, policy.Flow{Source: pod, Destination: floating, Protocol: identity.TCP, Port: 6443}); v.Allowed != want {
-			t.Errorf("address on %s: got %+v, want allowed: %t", c.Nodes[i].Name, v.Egress, want)
+		if v := policy.Decide(c, policy.Flow{Source: floating, Destination: pod, Protocol: identity.TCP, Port: 6443}); v.Allowed != want {
+			t.Errorf("address on %s: got %+v, want allowed: %t", c.Nodes[i].Name, v.Ingress, want)
 		}
 	}
 }

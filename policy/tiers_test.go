@@ -69,7 +69,7 @@ func TestDecideEvaluatesTiersInOrder(t *testing.T) {
 		{"hairpin under an Admin egress Deny", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", out, deny), policyForBarPod(t, out)}, out, self, false, "Admin", "Admin egress rule 0 of a denies it"},
 		{"hairpin under a Baseline Deny", []policy.Policy{clusterPolicyForBarPod(t, baseline, "b", in, deny)}, in, self, false, "Baseline", "Baseline ingress rule 0 of b denies it"},
 		{"from its own node", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, act(policy.Deny, network))}, in, own, true, "", "a pod's own node may always reach it"},
-		{"to its own node", []policy.Policy{policyForBarPod(t, out)}, out, own, true, "NetworkPolicy", "a pod may always reach its own node"},
+		{"to its own node", []policy.Policy{policyForBarPod(t, out)}, out, own, false, "NetworkPolicy", "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
 		{"to its own node, Admin", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", out, act(policy.Deny, workers)), policyForBarPod(t, out)}, out, own, false, "Admin", "Admin egress rule 0 of a denies it"},
 		{"to its own node's mesh address", []policy.Policy{clusterPolicyForBarPod(t, baseline, "a", out, act(policy.Deny, workers))}, out, ownMesh, false, "Baseline", "Baseline egress rule 0 of a denies it"},
 		{"to another node", []policy.Policy{clusterPolicyForBarPod(t, baseline, "a", out, act(policy.Deny, workers))}, out, other, true, "", "no policy isolates coffee/bar for egress"},

@@ -2,8 +2,8 @@
 // reachable from that host and from their nodes.
 //
 // It works on any kind of Cluster with a pod network and no policies, and runs one subtest per check, over each IP
-// family that pods have. All its objects are in one namespace, which it deletes afterward. It does not test policy or
-// the mesh itself.
+// family that pods have. All its objects are in one namespace, which it deletes afterward. It does not test the mesh
+// itself, and only OwnNode tests a policy.
 package basics
 
 import (

@@ -56,6 +56,8 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 	followGuides(t, cluster)
 	t.Run("KubeProxyUsesIPTables", func(t *testing.T) { checkProxyMode(t, cluster) })
 	t.Run("FullSizePacketsPass", func(t *testing.T) { checkFullSizePackets(t, cluster) })
+	t.Run("DefaultDenyClosesOwnNode", func(t *testing.T) { basics.OwnNode(t, cluster, clusterName+"-worker") })
+	t.Run("ResolverFollowsPolicy", func(t *testing.T) { checkResolver(t, cluster) })
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
 }
 
@@ -185,6 +187,33 @@ func checkFullSizePackets(t *testing.T, cluster *kind.Cluster) {
 			t.Error(err)
 		}
 	}
+}
+
+// checkResolver checks that a pod with CoreDNS's resolv.conf gets answers from Docker's resolver only if a rule allows the
+// address that the pod dials.
+func checkResolver(t *testing.T, cluster *kind.Cluster) {
+	kubectl := func(args ...string) (string, error) {
+		return cluster.Kubectl(t.Context(), append([]string{"--namespace=kube-public"}, args...)...)
+	}
+	const policy = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: resolver, namespace: kube-public},
+  spec: {podSelector: {matchLabels: {run: resolver}}, policyTypes: [Egress], egress: [%s]}}`
+	fixture.Must(t, cluster.Apply(t.Context(), fmt.Sprintf(policy, "")))
+	_, err := kubectl("run", "resolver", "--image="+artifacts.BusyboxImage, `--overrides={"spec": {"dnsPolicy": "Default"}}`, "--", "sleep", "86401")
+	fixture.Must(t, err)
+	_, err = kubectl("wait", "--for=condition=Ready", "pod/resolver", "--timeout=600s")
+	fixture.Must(t, err)
+	resolve := func() error {
+		_, err := kubectl("exec", "resolver", "--", "timeout", "3", "nslookup", "-type=a", clusterName+"-worker")
+		return err
+	}
+	if resolve() == nil {
+		t.Error("got an answer under a default deny")
+	}
+	server, err := kubectl("exec", "resolver", "--", "awk", "/^nameserver/ {print $2}", "/etc/resolv.conf")
+	fixture.Must(t, err)
+	rule := fmt.Sprintf("{to: [{ipBlock: {cidr: %s/32}}], ports: [{port: 53, protocol: UDP}]}", strings.TrimSpace(server))
+	fixture.Must(t, cluster.Apply(t.Context(), fmt.Sprintf(policy, rule)))
+	fixture.Poller{Timeout: fixture.WaitTimeout, Interval: time.Second}.Require(t, resolve)
 }
 
 // saveClusterState writes the cluster's state to a file rather than to the log, so that the test's output ends with the

@@ -56,7 +56,7 @@ var packageRules = map[string]packageRule{
 	"policy/internal/fastpath":        {pure: true, imports: []string{"policy/ruleset"}},
 	"policy/internal/podip":           {pure: true, imports: []string{"policy"}},
 	"policy/internal/transition":      {pure: true, imports: []string{"policy", "policy/ruleset"}},
-	"policy/flow":                     {pure: true, imports: []string{"internal/names"}},
+	"policy/flow":                     {pure: true, imports: []string{"identity", "internal/names", "policy"}},
 	"policy/flow/hear":                {imports: []string{"policy/flow", "internal/nfnetlink", "policy/ruleset"}},
 	"policy/flow/stream":              {imports: []string{"policy/flow"}},
 	"policy/observe":                  {controller: true, imports: []string{"agentapi", "identity", "internal/egress", "internal/peercidrs", "internal/problems", "internal/supernet", "policy", "policy/compile", "policy/flow", "policy/internal/podip"}},

@@ -100,5 +100,6 @@ func (e End) IsReusedBy(c conntrack.Connection) bool {
 
 // FlowOf returns the flow by which policies decide a TCP entry.
 func FlowOf(c conntrack.Connection) policy.Flow {
-	return policy.Flow{Source: c.Opener, Destination: c.Answerer, Protocol: identity.TCP, Port: c.Server.Port(), Hairpin: c.Opener == c.Answerer}
+	to := policy.JudgedDestination(identity.TCP, c.Dialed, netip.AddrPortFrom(c.Answerer, c.Server.Port()))
+	return policy.Flow{Source: c.Opener, Destination: to.Addr(), Protocol: identity.TCP, Port: to.Port(), Hairpin: c.Opener == c.Answerer}
 }

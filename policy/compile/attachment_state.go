@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -39,14 +38,6 @@ type switchover struct {
 }
 
 func (c tierChains) hasPolicy() bool { return c.admin != nil || c.networkOrBaseline != nil }
-
-// baselineChain returns the chain of the Baseline tier, or nil if there is none or NetworkPolicies override it.
-func (c tierChains) baselineChain() *policyChain {
-	if c.networkOrBaseline == nil || c.networkOrBaseline.tier != policy.Baseline {
-		return nil
-	}
-	return c.networkOrBaseline
-}
 
 // hasPolicy reports whether a current or scheduled policy applies to the pod, in either direction and pass.
 func (a *attachmentState) hasPolicy() bool { return len(a.chains()) > 0 }

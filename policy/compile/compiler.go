@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -52,7 +53,7 @@ func newCompilerWithHash(hash nameHashFunc) *Compiler {
 	c.network = &networkWriter{desired: c.desired, lists: c.lists, dirty: true}
 	c.identityMap = newIdentityMapper(c.identities, c.desired)
 	c.sets = newSetFiller(c.identities, c.peers, c.identityMap, c.desired)
-	c.groups = &groupCompiler{identities: c.identities, peers: c.peers, lists: c.lists, network: c.network, hash: hash, cache: newRuleCache()}
+	c.groups = &groupCompiler{identities: c.identities, peers: c.peers, lists: c.lists, network: c.network, dns: &policy.ClusterDNS{}, hash: hash, cache: newRuleCache()}
 	c.chains = newChainManager(c.policies, c.groups, c.sets, c.desired)
 	c.attachments = newAttachmentManager(c.identities, c.policies, c.chains, newEntryChainPool(c.desired, hash), c.desired)
 	c.gatewayPods = &gatewayPodWriter{identities: c.identities, attachments: c.attachments, desired: c.desired}

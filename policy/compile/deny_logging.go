@@ -26,8 +26,8 @@ func (ch *policyChain) denyRules(policies []policy.Name) []ruleset.Rule {
 		return rule.New(when, ruleset.Report{Note: ch.direction.String() + suffix, PerSecond: denyLogRate, Burst: denyLogBurst})
 	}
 	rules := []ruleset.Rule{report(ruleset.Direction{Of: ruleset.Original}, ""), report(ruleset.Direction{Of: ruleset.Reply}, ruleset.ReplyNote)}
-	if ch.appliesToOwnNode() {
-		rules = append(rules, report(ruleset.State{States: ruleset.StateUntracked}, ""))
+	if ch.hasUntrackedVariant() && ch.tier != policy.NetworkPolicy { // both variants share the chain of a Deny rule
+		rules = append(rules, report(isUntracked(), ""))
 	}
 	return append(rules, policyDropRule(policies))
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -194,6 +195,9 @@ func (d *desiredRuleset) putFixedObjects() {
 	}
 	for _, c := range base.Chains() {
 		d.putChain(c)
+	}
+	for _, protocol := range dnsProtocols {
+		d.putElement(ruleset.SetDNSPorts, ruleset.ExactKey(ruleset.ProtocolPart(uint8(protocol)), ruleset.PortPart(policy.DNSPort, policy.DNSPort)), ruleset.Value{})
 	}
 	d.putElement(ruleset.SetLoopback, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("127.0.0.0/8")).keyPart()), ruleset.Value{})
 	d.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("fe80::/10")).keyPart()), ruleset.Value{})

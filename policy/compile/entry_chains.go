@@ -158,9 +158,6 @@ func policyChainsFor(d base.Dispatcher, ingress, egress tierChains) [2]*policyCh
 	if d.Direction == policy.Ingress {
 		chains = ingress
 	}
-	if d.OnlyClusterPolicies {
-		return [2]*policyChain{chains.admin, chains.baselineChain()}
-	}
 	return [2]*policyChain{chains.admin, chains.networkOrBaseline}
 }
 

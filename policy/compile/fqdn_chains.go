@@ -138,9 +138,7 @@ func (p *domainChainPool) acquireChain(r domainRule, name string, rules func() [
 	}
 	chain := rule.RegularChain(name, rules())
 	p.desired.putChain(chain)
-	if r.namespace == "" { // only ClusterNetworkPolicies apply to untracked packets
-		p.desired.putChain(untrackedVariant(chain, nil))
-	}
+	p.desired.putChain(untrackedVariant(chain))
 }
 
 // release reverts acquire, and deletes the chains and sets that no group uses any more.

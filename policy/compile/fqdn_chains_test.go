@@ -48,7 +48,7 @@ func TestDomainRulesAreNotMultipliedByPodsOrPorts(t *testing.T) {
 	}
 	without, _ := count(0)
 	total, longest := count(names)
-	if limit := 7*names + pods*names/maxDomainsPerChain; total-without > limit || longest > 7*maxDomainsPerChain {
+	if limit := 9*names + 2*pods*names/maxDomainsPerChain; total-without > limit || longest > 7*maxDomainsPerChain {
 		t.Errorf("got %d more rules and a chain of %d, want at most %d and %d", total-without, longest, limit, 7*maxDomainsPerChain)
 	}
 }

@@ -19,6 +19,7 @@ type groupCompiler struct {
 	peers      *peerIndex
 	lists      *listPool
 	network    *networkWriter
+	dns        *policy.ClusterDNS // replaced, but never modified
 	hash       nameHashFunc
 	cache      ruleCache // reset after each recompute, because it names lists that the recompute may have deleted
 }
@@ -50,6 +51,9 @@ func (c *groupCompiler) buildGroup(ch *policyChain, g ruleRun) *ruleGroup {
 		b.setNamePrefix = ch.groupSetPrefix(g.action, b.canonicalRuleText, c.hash)
 	}
 	b.buildClassLookups()
+	if ch.hasUntrackedVariant() {
+		b.nodeDNS = b.acquireNodeDNSLists(g)
+	}
 	return &b.ruleGroup
 }
 

@@ -142,14 +142,21 @@ func (m *chainManager) releaseChain(ch *policyChain) {
 	}
 }
 
-// staleChains returns the chains that must be rebuilt: those with a changed policy and, if the Network changed, those
-// that depend on node IPs or have the wrong logging setting.
+// staleChains returns the chains that must be rebuilt: those with a changed policy, the egress chains if the DNS pods
+// changed and, if the Network changed, those that depend on node IPs or have the wrong logging setting.
 func (m *chainManager) staleChains(changed map[policy.Name]*policy.Policy) map[*policyChain]struct{} {
 	stale := map[*policyChain]struct{}{}
 	for n, was := range changed {
 		is, exists := m.policies.enforced[n]
 		for _, ch := range m.byPolicy[n] {
 			if !exists || was == nil || !sameRulesInDirection(*was, is, ch.direction) {
+				stale[ch] = struct{}{}
+			}
+		}
+	}
+	if m.groupCompiler.updateClusterDNS() {
+		for _, ch := range m.byName {
+			if ch.hasUntrackedVariant() {
 				stale[ch] = struct{}{}
 			}
 		}
@@ -190,7 +197,7 @@ func (m *chainManager) deleteChain(ch *policyChain) {
 	m.uninstallChainContents(ch)
 	m.setFiller.deleteGroupSets(old)
 	m.desired.deleteChain(ch.name)
-	if ch.appliesToOwnNode() {
+	if ch.hasUntrackedVariant() {
 		m.desired.deleteChain(ch.name + base.UntrackedSuffix)
 	}
 	delete(m.byName, ch.name)

@@ -13,26 +13,37 @@ import (
 // maxCommentLen is the maximum length of a rule comment, in bytes.
 const maxCommentLen = 127
 
-// rules returns the chain's nftables rules. They match on the peer, which is the client for ingress, and the server
-// after DNAT for egress. They expect the calling chain to have stored the peer's identity number in the packet's
-// priority field. A NetworkPolicy chain ends with a drop, whereas chains of the other tiers return to the caller.
-func (ch *policyChain) rules() []ruleset.Rule {
-	peer4, peer6 := ch.peerIPFields()
-	var rs []ruleset.Rule
+// groupRules returns the rules that rulesOf builds for each of the chain's groups. They match on the peer, which is the
+// client for ingress, and the server after DNAT for egress. They expect the calling chain to have stored the peer's
+// identity number in the packet's priority field.
+func (ch *policyChain) groupRules(rulesOf func(*ruleGroup) []ruleset.Rule) (rs []ruleset.Rule) {
 	for _, x := range ch.groups {
-		rs = append(rs, x.rules(peer4, peer6)...)
+		rs = append(rs, rulesOf(x)...)
 		if ch.labels == newestLabels && x.action == policy.Accept {
 			rs = append(rs, returnIfAccepted())
 		}
 	}
-	if ch.tier == policy.NetworkPolicy {
-		// A pod may always connect to itself. That is rare, so it is checked last.
-		rs = append(rs,
-			rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)),
-			rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)))
-		rs = append(rs, ch.denyRules(ch.policies)...)
-	}
 	return rs
+}
+
+// hairpinRules returns the rules by which a NetworkPolicy always lets a pod connect to itself. That is rare, so they
+// follow the groups' rules.
+func (ch *policyChain) hairpinRules() []ruleset.Rule {
+	if ch.tier != policy.NetworkPolicy {
+		return nil
+	}
+	return []ruleset.Rule{
+		rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)),
+		rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)),
+	}
+}
+
+// isolationRules returns the drop that ends a NetworkPolicy chain. Chains of the other tiers return to the caller.
+func (ch *policyChain) isolationRules() []ruleset.Rule {
+	if ch.tier != policy.NetworkPolicy {
+		return nil
+	}
+	return ch.denyRules(ch.policies)
 }
 
 // acceptChainName returns the fixed chain to which this chain sends accepted packets.

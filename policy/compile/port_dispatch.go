@@ -111,7 +111,7 @@ func (b *groupBuilder) buildPortDispatch() *portDispatch {
 	}
 	w.mapName = b.compiler.lists.acquire(ruleset.ListWays, keys, values)
 	b.acquiredLists = append(b.acquiredLists, w.mapName)
-	if b.chain.appliesToOwnNode() {
+	if b.chain.hasUntrackedVariant() {
 		w.addUntrackedVariant(b, keys, values)
 	}
 	return w

@@ -40,6 +40,7 @@ type ruleGroup struct {
 	addrLists       familyListNames // IP lists for rules without ports
 	addrPortLists   familyListNames // IP and port lists for rules with few IP ranges and ports
 	anyPeerPortList string          // port list for rules that match any peer; empty if there are none
+	nodeDNS         nodeDNSLists
 	portClasses     []portClass
 	dispatch        *portDispatch  // selects classes by port; nil if they are checked in sequence
 	denyChain       *ruleset.Chain // logs and drops denied packets; nil if the rules drop directly

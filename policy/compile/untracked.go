@@ -5,35 +5,48 @@ import (
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile/internal/base"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// appliesToOwnNode reports whether the chain also evaluates traffic from a pod to the node that it runs on. Only
-// ClusterNetworkPolicy egress chains do.
-func (ch *policyChain) appliesToOwnNode() bool {
-	return ch.direction == policy.Egress && ch.tier != policy.NetworkPolicy
+// hasUntrackedVariant reports whether the chain has a second version, for the packets from a pod to its own node that
+// bypass conntrack, and for DNS that the node redirects.
+func (ch *policyChain) hasUntrackedVariant() bool { return ch.direction == policy.Egress }
+
+func isUntracked() ruleset.Expr { return ruleset.State{States: ruleset.StateUntracked} }
+
+// withUntrackedVariant returns the nftables chain for ch, followed by its untracked variant if it has one.
+func (ch *policyChain) withUntrackedVariant() []ruleset.Chain {
+	peer4, peer6 := ch.peerIPFields()
+	tracked := ch.groupRules(func(g *ruleGroup) []ruleset.Rule { return g.rules(peer4, peer6) })
+	chains := []ruleset.Chain{rule.RegularChain(ch.name, slices.Concat(tracked, ch.hairpinRules(), ch.isolationRules()))}
+	if !ch.hasUntrackedVariant() {
+		return chains
+	}
+	untracked := slices.Concat(ch.groupRules((*ruleGroup).untrackedRules), asUntracked(ch.isolationRules(), nil))
+	return append(chains, rule.RegularChain(ch.name+base.UntrackedSuffix, untracked))
 }
 
-// withUntrackedVariant returns the nftables chain for ch. If ch also evaluates traffic to the local node, the result
-// includes a second version of the chain, for packets that bypass conntrack.
-func (ch *policyChain) withUntrackedVariant() []ruleset.Chain {
-	c := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: ch.name}, Rules: ch.rules()}
-	if !ch.appliesToOwnNode() {
-		return []ruleset.Chain{c}
-	}
+// untrackedRules returns the rules of an egress group for the untracked variant of its chain.
+func (g *ruleGroup) untrackedRules() []ruleset.Rule {
 	untrackedMaps := map[string]string{}
-	for _, x := range ch.groups {
-		if x.dispatch != nil {
-			untrackedMaps[x.dispatch.mapName] = x.dispatch.untrackedMapName
-		}
+	if g.dispatch != nil {
+		untrackedMaps[g.dispatch.mapName] = g.dispatch.untrackedMapName
 	}
-	return []ruleset.Chain{c, untrackedVariant(c, untrackedMaps)}
+	rules := asUntracked(g.rules(ruleset.ReplySource, ruleset.ReplySource6), untrackedMaps)
+	if g.matchesAll {
+		return rules
+	}
+	for i, r := range rules { // redirected DNS must not match by the address in its header
+		rules[i].Exprs = append([]ruleset.Expr{isUntracked()}, r.Exprs...)
+	}
+	return append(rules, g.nodeDNSRules()...)
 }
 
 // addUntrackedVariant adds a second verdict map and copies of the dispatch chains for untracked packets.
 func (d *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, values []ruleset.Value) {
 	for _, c := range slices.Clone(d.chains) {
-		d.chains = append(d.chains, untrackedVariant(c, nil))
+		d.chains = append(d.chains, untrackedVariant(c))
 	}
 	values = slices.Clone(values)
 	for i := range values {
@@ -43,13 +56,16 @@ func (d *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, 
 	b.acquiredLists = append(b.acquiredLists, d.untrackedMapName)
 }
 
-// untrackedVariant returns a copy of c that evaluates untracked packets. untrackedMaps gives the replacement for each
-// port dispatch map.
-func untrackedVariant(c ruleset.Chain, untrackedMaps map[string]string) ruleset.Chain {
-	out := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: c.Name + base.UntrackedSuffix}}
-	for _, r := range c.Rules {
+// untrackedVariant returns a copy of a subchain that evaluates untracked packets.
+func untrackedVariant(c ruleset.Chain) ruleset.Chain {
+	return rule.RegularChain(c.Name+base.UntrackedSuffix, asUntracked(c.Rules, nil))
+}
+
+// asUntracked rewrites rules for untracked packets. untrackedMaps gives the replacement for each port dispatch map.
+func asUntracked(rules []ruleset.Rule, untrackedMaps map[string]string) (out []ruleset.Rule) {
+	for _, r := range rules {
 		if es, ok := untrackedExprs(r.Exprs, untrackedMaps); ok {
-			out.Rules = append(out.Rules, ruleset.Rule{Exprs: es, Comment: r.Comment})
+			out = append(out, ruleset.Rule{Exprs: es, Comment: r.Comment})
 		}
 	}
 	return out

@@ -21,7 +21,7 @@ func cloudMetadataPrefix() netip.Prefix { return netip.MustParsePrefix("169.254.
 // linkLocalFlag returns 1 if a is a link-local IP that counts as the pod's own node, and 0 otherwise. The result is
 // used as addrClass.roleFlags.
 func linkLocalFlag(a netip.Addr) uint8 {
-	if a.IsLinkLocalUnicast() && !cloudMetadataPrefix().Contains(a) {
+	if policy.IsNodeLocal(a) {
 		return 1
 	}
 	return 0

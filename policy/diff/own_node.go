@@ -6,10 +6,10 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// breaksAfterMove reports whether s connects a pod and its own node, and the change would deny it if the pod ran on
-// another node. A NetworkPolicy never applies between a pod and its own node.
+// breaksAfterMove reports whether s comes from a pod's own node, and the change would deny it if the pod ran on
+// another node. No policy applies to such a connection.
 func (s *Seen) breaksAfterMove(evaluators [numVersions]*flowEvaluator) bool {
-	if (s.Source.QualifiedPodName() == "") == (s.Destination.QualifiedPodName() == "") {
+	if s.Source.QualifiedPodName() != "" || s.Destination.QualifiedPodName() == "" {
 		return false
 	}
 	allowedElsewhere := func(e *flowEvaluator) bool {

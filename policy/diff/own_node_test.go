@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-func TestConnectionToOwnNodeNeedsTheRuleForAnotherNode(t *testing.T) {
+func TestConnectionWithOwnNodeNeedsARule(t *testing.T) {
 	node := policy.Node{Name: "a", Addresses: kithtest.Addrs("172.18.0.2"), PodCIDRs: kithtest.Prefixes("10.244.1.0/24")}
 	before := policy.Cluster{Namespaces: []identity.Namespace{{Name: "shop"}}, Nodes: []policy.Node{node}}
 	pod := flow.Party{Address: netip.MustParseAddr("10.244.1.2"), Port: 8080, Who: &flow.Who{Namespace: "shop", Pod: "web"}}
@@ -25,8 +25,9 @@ func TestConnectionToOwnNodeNeedsTheRuleForAnotherNode(t *testing.T) {
 			{End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Source: pod, Destination: host},
 			{End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: host, Destination: pod},
 		}) {
-			if !s.After || (s.Doubt != "") != (len(rules) == 0) {
-				t.Errorf("%d rules: got %+v, want a doubt only without a rule", len(rules), s)
+			isIngress, hasRule := s.Source.Pod == "", len(rules) > 0
+			if s.After != (hasRule || isIngress) || (s.Doubt != "") != (isIngress && !hasRule) {
+				t.Errorf("%d rules: got %+v, want a denial of egress and a doubt about ingress, only without a rule", len(rules), s)
 			}
 		}
 	}

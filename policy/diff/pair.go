@@ -62,7 +62,7 @@ func (d *differ) diffGroups(a, b *endpointGroup) {
 	if a.endpointType() != Pod && b.endpointType() != Pod || a.endpointType() == Domain {
 		return
 	}
-	if a.members[0].isNewPod && b.isLinkLocal() || b.members[0].isNewPod && a.isLinkLocal() {
+	if b.members[0].isNewPod && a.isLinkLocal() {
 		// link-local IPs count as the pod's own node; skip them, or the diff would list that traffic for every new
 		// workload
 		return

@@ -20,6 +20,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
 )
 
 // End is the direction in which a flow was evaluated: egress at the source or ingress at the destination.
@@ -194,6 +197,14 @@ func (c Connection) ViaService() bool {
 	return c.Service.IsValid() || c.Source.Addr() == c.Destination.Addr()
 }
 
+// AsJudged returns c with the destination by which policies judge it. See policy.JudgedDestination.
+func (c Connection) AsJudged() Connection {
+	if policy.JudgedDestination(identity.Protocol(c.Protocol), c.Service, c.Destination) == c.Service {
+		c.Destination, c.Service = c.Service, netip.AddrPort{}
+	}
+	return c
+}
+
 // Name returns the name of the connection's protocol, or its number if it has no known name.
 func (c Connection) Name() string {
 	switch c.Protocol {
@@ -232,6 +243,15 @@ type Sight struct {
 	NoGateway bool
 	// Prefix is the NFLOG prefix of a packet that the node firewall logged, or the cause of a reset.
 	Prefix string
+}
+
+// Flow returns the input of policy.Decide for s.
+func (s Sight) Flow() policy.Flow {
+	c := s.AsJudged()
+	return policy.Flow{
+		Source: c.Source.Addr(), Destination: c.Destination.Addr(), Protocol: identity.Protocol(c.Protocol), Port: c.Destination.Port(),
+		Hairpin: c.ViaService(), Untracked: s.IsUntrackedToNode,
+	}
 }
 
 // Event is a conntrack event: the start of a connection or, if Ending is set, its end.

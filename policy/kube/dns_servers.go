@@ -9,18 +9,18 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/policy"
 )
 
 // The namespace and label of the cluster's DNS Service. kubeadm, kind and most distributions use these values, even
 // with CoreDNS.
 const (
-	dnsNamespace = metav1.NamespaceSystem
-	dnsLabel     = "k8s-app=kube-dns"
+	dnsNamespace = policy.DNSNamespace
+	dnsLabel     = policy.DNSLabel + "=" + policy.DNSLabelValue
 )
 
 // NameServers watches the cluster's DNS Service and its endpoints.

@@ -194,6 +194,7 @@ func firstOfFamily(all []netip.Addr, other netip.Addr) (netip.Addr, bool) {
 
 func (m *Matrix) newCell(from, to *End, f policy.Flow) Cell {
 	src, dst := m.lookupAddr(f.Source), m.lookupAddr(f.Destination)
+	f.Untracked = policy.IsNodeLocal(f.Destination) && f.Port == policy.DNSPort // assume NodeLocal DNSCache
 	v := m.cachedVerdict(src, dst, f, to.domain)
 	return Cell{From: from, To: to, Flow: f, Allowed: v.Allowed, verdict: v, srcPodName: src.podName(), dstPodName: dst.podName()}
 }

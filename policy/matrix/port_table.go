@@ -154,6 +154,8 @@ func (t *PortTable) portClasses(ends ...*addrInfo) (classes []*big.Int) {
 	}
 	addSingle := func(p identity.Protocol, n uint16) { ranges[policy.Port{Protocol: p, First: n, Last: n}] = true }
 	addSingle(identity.TCP, policy.APIServicePort)
+	addSingle(identity.TCP, policy.DNSPort)
+	addSingle(identity.UDP, policy.DNSPort)
 	for _, endpoint := range t.matrix.cluster.APIServer {
 		addSingle(identity.TCP, endpoint.Port())
 	}

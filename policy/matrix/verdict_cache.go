@@ -37,7 +37,7 @@ func (m *Matrix) needsFullCluster(src, dst *addrInfo) bool {
 // cachedVerdict returns the verdict for f. resolved is the name that the source has resolved to the destination, if
 // any.
 func (m *Matrix) cachedVerdict(src, dst *addrInfo, f policy.Flow, resolved policy.Domain) *policy.Verdict {
-	if m.needsFullCluster(src, dst) {
+	if m.needsFullCluster(src, dst) || f.IsDNSCacheQuery() {
 		v := policy.Decide(m.cluster, f)
 		return &v
 	}

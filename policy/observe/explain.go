@@ -62,6 +62,7 @@ func (p internPool[T]) intern(v T) *T {
 // build returns the flow record for the kernel event d, whose verdict was kernelVerdict. part holds the cluster objects
 // that are relevant to the two endpoints.
 func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part policy.Cluster) flow.Record {
+	d.Connection = d.AsJudged()
 	r := flow.Record{
 		Time: d.At, Node: b.node, End: d.End, Verdict: kernelVerdict, Protocol: d.Name(),
 		Source: b.resolveEndpoint(d.Source, part), Destination: b.resolveEndpoint(d.Destination, part), Service: d.Service,
@@ -76,10 +77,7 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 	if r.Destination.Domain != "" && b.answerExpired != nil {
 		r.Destination.DomainExpired = b.answerExpired(d.Source.Addr(), r.Destination.Domain, d.Destination.Addr(), d.At)
 	}
-	f := policy.Flow{
-		Source: d.Source.Addr(), Destination: d.Destination.Addr(), Protocol: identity.Protocol(d.Protocol), Port: d.Destination.Port(),
-		Hairpin: d.ViaService(),
-	}
+	f := d.Flow()
 	r.ViaNodePort = d.End == flow.Egress && isNodePort(d.Service, b.node, part.Nodes)
 	if d.End == flow.Ingress && d.Masqueraded && d.Service.IsValid() && r.Source.Who == nil {
 		r.ViaNode = nodeIP(part.Nodes, b.node, d.Source.Addr())
@@ -99,6 +97,8 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 	switch {
 	case !slices.ContainsFunc(part.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, subject) }):
 		// The pod was deleted, so its policies are no longer known.
+	case d.FromHeaders && !d.Service.IsValid() && f.Destination.IsLoopback():
+		// The packet may be redirected DNS, whose verdict depends on the unknown address that the pod dialed.
 	case specified != kernelVerdict && kernelVerdict == flow.Allowed && hasDomainRules(part, decided.Direction):
 		// A domain name rule may have allowed the flow, but only the kernel knows which IPs the names resolved to.
 		r.Why = b.reasonPool.intern(flow.Why{Reason: "a rule with domain names may have allowed it"})

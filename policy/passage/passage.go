@@ -110,7 +110,7 @@ func Handler(n Node) http.Handler {
 
 // traceFlow simulates f against the kernel's table, and checks whether the destination is listening.
 func (n Node) traceFlow(f agentapi.Flow) (agentapi.Passage, error) {
-	flow := policy.Flow{Source: f.Source, Destination: f.Destination, Protocol: identity.Protocol(f.Protocol), Port: f.Port}
+	flow := policy.Flow{Source: f.Source, Destination: f.Destination, Protocol: identity.Protocol(f.Protocol), Port: f.Port, Untracked: f.Untracked}
 	hasDialedIP := n.HasAddress != nil && n.HasAddress(f.Dialed().Addr())
 	if hasDialedIP && !f.Via.IsValid() {
 		n = n.withAddress(f.Destination)

@@ -11,16 +11,6 @@ import (
 // Deprecated: Use ActiveFor.
 const HeldFor = "1h"
 
-// Names of the Baseline tier's verdict maps in tables written by earlier releases.
-//
-// Deprecated: MapAdminEgress4 and the related maps lead to both tiers.
-const (
-	MapBaselineEgress4    = "baselineegress4"
-	MapBaselineEgress6    = "baselineegress6"
-	MapBaselineUntracked4 = "baselineuntracked4"
-	MapBaselineUntracked6 = "baselineuntracked6"
-)
-
 // VethPrefix is the name prefix of the host end of every pod's veth pair.
 //
 // Deprecated: Use compile.VethPrefix.

@@ -23,27 +23,25 @@ const (
 	SetSelf6     = "self6"
 	SetSubjects4 = "subjects4" // local pods that a policy selects, in either direction
 	SetSubjects6 = "subjects6"
-	// local pods with ClusterNetworkPolicy egress rules, which also apply to traffic to the local node
-	SetCNPEgress4 = "cnpegress4"
-	SetCNPEgress6 = "cnpegress6"
-	SetCluster4   = "cluster4" // pod CIDRs of all nodes, including recently deleted ones
-	SetCluster6   = "cluster6"
-	SetHome4      = "home4" // pairs of IPs in the pod CIDR of the same node
-	SetHome6      = "home6"
-	SetMeshPorts  = "meshports" // protocol . port of Kith's node-to-node traffic
-	SetNodes4     = "nodes4"    // all IPs of all nodes, including mesh IPs
-	SetNodes6     = "nodes6"
-	SetMeshes4    = "meshes4" // mesh IPs of all nodes
-	SetMeshes6    = "meshes6"
-	SetOwn4       = "own4" // pod CIDRs of this node
-	SetOwn6       = "own6"
-	SetMesh4      = "mesh4" // mesh IPs of this node
-	SetMesh6      = "mesh6"
-	SetTunnels    = "tunnels"       // protocol . port of the WireGuard devices
-	SetNoMasq4    = "nomasquerade4" // external destinations that pods reach without SNAT
-	SetNoMasq6    = "nomasquerade6"
-	SetLoopback   = "loopback4"  // 127.0.0.0/8, which route_localnet makes reachable from other interfaces
-	SetLinkLocal  = "linklocal6" // IPv6 link-local addresses and the unspecified address
+	SetCluster4  = "cluster4" // pod CIDRs of all nodes, including recently deleted ones
+	SetCluster6  = "cluster6"
+	SetHome4     = "home4" // pairs of IPs in the pod CIDR of the same node
+	SetHome6     = "home6"
+	SetMeshPorts = "meshports" // protocol . port of Kith's node-to-node traffic
+	SetDNSPorts  = "dnsports"  // protocol . port of DNS
+	SetNodes4    = "nodes4"    // all IPs of all nodes, including mesh IPs
+	SetNodes6    = "nodes6"
+	SetMeshes4   = "meshes4" // mesh IPs of all nodes
+	SetMeshes6   = "meshes6"
+	SetOwn4      = "own4" // pod CIDRs of this node
+	SetOwn6      = "own6"
+	SetMesh4     = "mesh4" // mesh IPs of this node
+	SetMesh6     = "mesh6"
+	SetTunnels   = "tunnels"       // protocol . port of the WireGuard devices
+	SetNoMasq4   = "nomasquerade4" // external destinations that pods reach without SNAT
+	SetNoMasq6   = "nomasquerade6"
+	SetLoopback  = "loopback4"  // 127.0.0.0/8, which route_localnet makes reachable from other interfaces
+	SetLinkLocal = "linklocal6" // IPv6 link-local addresses and the unspecified address
 )
 
 // The chains and sets of the fast path for established connections. The compiler leaves the chains empty, and the
@@ -61,14 +59,12 @@ const (
 
 // The verdict maps from the IP of a local pod to the entry chain of its policies.
 const (
-	MapEgress4         = "egress4" // all egress tiers, keyed by client IP
-	MapEgress6         = "egress6"
-	MapIngress4        = "ingress4" // all ingress tiers, keyed by server IP
-	MapIngress6        = "ingress6"
-	MapAdminEgress4    = "adminegress4" // the Admin and Baseline tiers, for connections from a pod to its own node
-	MapAdminEgress6    = "adminegress6"
-	MapAdminUntracked4 = "adminuntracked4" // like MapAdminEgress4, for untracked packets
-	MapAdminUntracked6 = "adminuntracked6"
+	MapEgress4    = "egress4" // all egress tiers, keyed by client IP
+	MapEgress6    = "egress6"
+	MapIngress4   = "ingress4" // all ingress tiers, keyed by server IP
+	MapIngress6   = "ingress6"
+	MapUntracked4 = "untracked4" // like MapEgress4, for untracked packets and redirected DNS to the pod's own node
+	MapUntracked6 = "untracked6"
 )
 
 // The sets of local pod IPs that a policy selects. Their packets are dropped unless a policy chain gives a verdict.
@@ -157,6 +153,7 @@ func FixedSets() []SetSpec {
 	sets := []SetSpec{
 		{Name: SetOpened, Key: []Type{TypeIfName}},
 		{Name: SetMeshPorts, Key: []Type{TypeInetProto, TypeInetService}},
+		{Name: SetDNSPorts, Key: []Type{TypeInetProto, TypeInetService}},
 		{Name: SetTunnels, Key: []Type{TypeInetProto, TypeInetService}},
 		{Name: SetLoopback, Key: []Type{TypeIPv4Addr}, Interval: true},
 		{Name: SetLinkLocal, Key: []Type{TypeIPv6Addr}, Interval: true},
@@ -168,13 +165,11 @@ func FixedSets() []SetSpec {
 		one := []Type{f.addrType}
 		sets = append(sets,
 			SetSpec{Name: "identity" + f.suffix, Key: one, Data: TypeClassID},
-			SetSpec{Name: "adminegress" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "egress" + f.suffix, Key: one, Data: TypeVerdict},
-			SetSpec{Name: "adminuntracked" + f.suffix, Key: one, Data: TypeVerdict},
+			SetSpec{Name: "untracked" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "ingress" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "opens" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "answers" + f.suffix, Key: one, Data: TypeVerdict},
-			SetSpec{Name: "cnpegress" + f.suffix, Key: one},
 			SetSpec{Name: "isolatedegress" + f.suffix, Key: one},
 			SetSpec{Name: "isolatedingress" + f.suffix, Key: one},
 			SetSpec{Name: "self" + f.suffix, Key: []Type{f.addrType, f.addrType}},

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -100,9 +99,7 @@ func New(o Options) *Checker { return &Checker{Options: o} }
 // Take queues a flow whose kernel verdict (r.Verdict) differs from the policies' verdict (r.Specified). It does not
 // block. If the queue is full, it drops the flow, because a persistent fault will be reported again.
 func (c *Checker) Take(s flow.Sight, r flow.Record) {
-	d := suspectFlow{Record: r, key: flowKey{s.End, policy.Flow{
-		Source: s.Source.Addr(), Destination: s.Destination.Addr(), Protocol: identity.Protocol(s.Protocol), Port: s.Destination.Port(), Hairpin: s.ViaService(),
-	}}}
+	d := suspectFlow{Record: r, key: flowKey{s.End, s.Flow()}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.pending) < maxBatchSize && !slices.ContainsFunc(c.pending, func(w suspectFlow) bool { return w.key == d.key }) {

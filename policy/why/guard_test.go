@@ -107,12 +107,12 @@ func TestIPThatTheSourcesNodeReceivesIsTracedToThatNode(t *testing.T) {
 		if !isLocal {
 			continue
 		}
-		want := Ask{"n-1", toAgentFlow(policy.Flow{Source: j.source, Destination: j.query.To.Address, Protocol: j.path.egressFlow.Protocol, Port: 80})}
+		want := Ask{"n-1", toAgentFlow(policy.Flow{Source: j.source, Destination: j.query.To.Address, Protocol: j.path.egressFlow.Protocol, Port: 80, Untracked: tt.isUntracked})}
 		if asks := local.Asks(); len(asks) != 1 || asks[0] != want {
 			t.Errorf("%+v: got the requests %v, want %v", tt, asks, want)
 		}
-		if local.IsDenied() {
-			t.Errorf("%+v: got a denial, but a NetworkPolicy never blocks a pod's own node", tt)
+		if !local.IsDenied() {
+			t.Errorf("%+v: got no denial, but no rule allows the pod's own node", tt)
 		}
 	}
 }

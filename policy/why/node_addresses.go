@@ -85,7 +85,7 @@ func (j Journey) WithLocalDestination(source Answer) (Journey, bool) {
 		return j, false
 	}
 	to := endpoint{address: c.dialedAddr.Addr(), node: c.from.node, holders: []string{c.from.node}}
-	f := policy.Flow{Source: c.from.address, Destination: to.address, Protocol: c.egressFlow.Protocol, Port: c.dialedAddr.Port()}
+	f := policy.Flow{Source: c.from.address, Destination: to.address, Protocol: c.egressFlow.Protocol, Port: c.dialedAddr.Port(), Untracked: isUntracked}
 	local := connectionPath{from: c.from, to: to, egressFlow: f, ingressFlow: f, sendingNode: to.node, dialedAddr: c.dialedAddr}
 	if j.isDeniedElsewhere {
 		local.assumption = fmt.Sprintf("the policies deny the pods on other nodes, unless those nodes have %s too", to.address)

@@ -340,7 +340,7 @@ func (c *connectionPath) isToOwnNodePort() bool {
 }
 
 func toAgentFlow(f policy.Flow) agentapi.Flow {
-	return agentapi.Flow{Source: f.Source, Destination: f.Destination, Protocol: uint8(f.Protocol), Port: f.Port}
+	return agentapi.Flow{Source: f.Source, Destination: f.Destination, Protocol: uint8(f.Protocol), Port: f.Port, Untracked: f.Untracked}
 }
 
 // Flow converts q to a request for an agent. It returns false unless q specifies two IPs and a port number or ICMP.

@@ -136,7 +136,7 @@ func TestBackendNodeIsToldIfSourceNodeUsesItsOwnNodePort(t *testing.T) {
 func TestHostPortForwardsOnlyMatchingNodeProtocolAndHostIP(t *testing.T) {
 	for to, forwarded := range map[string]bool{"node/n-2:81": true, "192.0.2.2:81": true, "node/n-2:81/UDP": false, "node/n-2:82": false, "node/n-1:81": false} {
 		asks := mustPlan(t, clusterWithoutPolicies(), "deploy/web", to).Asks()
-		if got := fmt.Sprint(asks[len(asks)-1]); (got == "{n-2 {192.0.2.1 10.244.2.7 6 8080 192.0.2.2:81 false}}") != forwarded || !forwarded && strings.Contains(got, "8080") {
+		if got := fmt.Sprint(asks[len(asks)-1]); (got == "{n-2 {192.0.2.1 10.244.2.7 6 8080 192.0.2.2:81 false false}}") != forwarded || !forwarded && strings.Contains(got, "8080") {
 			t.Errorf("%s: got last request %s, want forwarded to the pod: %t", to, got, forwarded)
 		}
 	}

@@ -101,11 +101,10 @@ func (r *run) openConnections() {
 func (r *run) open(s *subject, p path, family int, u usage) connection {
 	c := connection{path: p, family: family, variant: u.name + " " + familyName(p.ips[family]), want: s.want}
 	c.name = fmt.Sprintf("%s %s, %s", s.event, p.name, c.variant)
-	withOwnNode := p.client.name == nearNode || p.server.name == nearNode
 	switch {
 	case r.WithoutKith && u.peer == tcpend.ReadsSlowly:
 		c.want = peerHangs
-	case s.want == bothReset && withOwnNode: // no NetworkPolicy denies a pod's own node
+	case s.want == bothReset && p.client.name == nearNode: // no policy denies ingress from a pod's own node
 		c.want = survives
 	}
 	command := tcpend.Command{Verb: tcpend.Open, Name: c.name, Address: netip.AddrPortFrom(p.ips[family], p.port).String(), Client: u.subject, Server: u.peer}

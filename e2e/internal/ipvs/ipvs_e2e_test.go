@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/guest"
 	"github.com/kithnet/kith/e2e/internal/ends"
@@ -38,7 +39,10 @@ func TestKithWorksWithIPVSOnOldestKernel(t *testing.T) {
 		t.Fatalf("%s runs Linux %s, want %s", w.name, got, guest.OldestSeries)
 	}
 
-	matrix.Run(c, matrix.Row{Guest: w.name, Check: w.checkIPVSCarriedTraffic, Disturb: w.reboot, Finally: w.checkEndedConnections})
+	matrix.Run(c, matrix.Row{Guest: w.name, Check: w.checkIPVSCarriedTraffic, Disturb: w.reboot, Finally: func(c *fixture.Cluster) {
+		t.Run("a default deny closes the own node", func(t *testing.T) { basics.OwnNode(t, c, w.name) })
+		w.checkEndedConnections(c)
+	}})
 	left := w.run(c, "nft list tables && ip -br link && ip -4 rule && ip -6 rule && ip route show table all")
 	if strings.Contains(left, "kith") || strings.Contains(left, "proto 75") {
 		t.Errorf("the uninstall left tables, interfaces or routes of Kith on %s:\n%s", w.name, left)

@@ -52,7 +52,7 @@ spec: {selector: {app: api}, ports: [{name: www, port: 80, targetPort: 8080}]}
 `
 
 // createApplication creates what all cases share. The pods of shop are not on the API server's node, because no policy
-// denies traffic between a pod and its node. edge/client represents an ingress controller or a scraper.
+// denies traffic from a node to its own pods. edge/client represents an ingress controller or a scraper.
 func createApplication(c *fixture.Cluster) addresses {
 	c.MustKubectl("create", "namespace", "shop")
 	c.MustKubectl("create", "namespace", "edge")

@@ -355,7 +355,7 @@ func TestConnectionThatMayBeHealthyIsNotReset(t *testing.T) {
 			n.deny()
 		},
 		"connections of the node": func(n *watchedNode) {
-			n.table.set(established(unlistedIP, localIP), established(localIP, unlistedIP), established(outsideIP, unlistedIP))
+			n.table.set(established(unlistedIP, localIP), established(outsideIP, unlistedIP))
 			n.deny()
 		},
 		"deleted Node": func(n *watchedNode) {
@@ -368,8 +368,9 @@ func TestConnectionThatMayBeHealthyIsNotReset(t *testing.T) {
 func TestDeniedConnectionIsResetOnceNothingCanSaveIt(t *testing.T) {
 	denyAndForget := func(n *watchedNode) { n.deny(); time.Sleep(10 * time.Second); n.table.set() }
 	forEachEvent(t, map[string]func(*watchedNode){
-		"local DEL":  func(n *watchedNode) { denyAndForget(n); n.Deleting([]netip.Addr{localIP}) },
-		"remote DEL": func(n *watchedNode) { denyAndForget(n); n.releaseWeb() },
+		"to the own node": func(n *watchedNode) { n.table.set(established(localIP, unlistedIP)); n.deny(); time.Sleep(testDelay) },
+		"local DEL":       func(n *watchedNode) { denyAndForget(n); n.Deleting([]netip.Addr{localIP}) },
+		"remote DEL":      func(n *watchedNode) { denyAndForget(n); n.releaseWeb() },
 		"pending labels are confirmed after conntrack forgot": func(n *watchedNode) {
 			waiting := webPod("web", remoteIP)
 			waiting.Pending = &identity.Labels{}

@@ -35,8 +35,7 @@ func roleOf(set ruleset.SetSpec) setRole {
 	case ruleset.SetSubjects4, ruleset.SetSubjects6,
 		ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6, ruleset.MapEgress4, ruleset.MapEgress6,
 		ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6, ruleset.MapIngress4, ruleset.MapIngress6,
-		ruleset.SetCNPEgress4, ruleset.SetCNPEgress6,
-		ruleset.MapAdminEgress4, ruleset.MapAdminEgress6, ruleset.MapAdminUntracked4, ruleset.MapAdminUntracked6:
+		ruleset.MapUntracked4, ruleset.MapUntracked6:
 		return roleDispatch
 	}
 	switch {

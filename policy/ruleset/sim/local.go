@@ -33,7 +33,11 @@ func (p *Paths) Passes(f policy.Flow) (passes bool, dropped string, err error) {
 	if a, pod := p.attachmentByIP[f.Source]; pod && !f.Hairpin && p.attachmentByIP[f.Destination].Interface == a.Interface {
 		return true, "", nil // a pod reaches its own IP over its loopback interface, which no rule sees
 	}
-	for _, conn := range []Conn{{State: ruleset.StateNew, Direction: ruleset.Original}, {State: ruleset.StateEstablished, Direction: ruleset.Reply}} {
+	conns := []Conn{{State: ruleset.StateNew, Direction: ruleset.Original}, {State: ruleset.StateEstablished, Direction: ruleset.Reply}}
+	if f.Untracked {
+		conns = []Conn{{State: ruleset.StateUntracked}}
+	}
+	for _, conn := range conns {
 		conn.Original, conn.Reply = p.observedSource(f), f.Destination
 		dropped, err := p.sendPacket(f, conn)
 		if dropped != "" || err != nil {

@@ -108,8 +108,11 @@ func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
 		{State: ruleset.StateEstablished, Direction: ruleset.Original},
 		{State: ruleset.StateEstablished, Direction: ruleset.Reply},
 	}
-	if p.isBetweenPodAndItsNode(f) {
-		conns = append(conns, Conn{State: ruleset.StateUntracked})
+	switch untracked := (Conn{State: ruleset.StateUntracked}); {
+	case f.Untracked:
+		conns = []Conn{untracked}
+	case p.isBetweenPodAndItsNode(f) && f.Port != policy.DNSPort: // an untracked query is one to a DNS cache
+		conns = append(conns, untracked)
 	}
 	for _, conn := range conns {
 		conn.Original, conn.Reply = p.meshSource(f), f.Destination

@@ -30,7 +30,7 @@ const (
 var causeOfChain = map[string]string{
 	"prerouting": ComesInClear, chainFromPod: Spoofed, ChainFromMesh: NotHere, "postrouting": LeavesInClear, ChainToPod: NotOpen,
 	"forward_egress": LinkLocal, "forward_ingress": NotOpen, chainIPVSIngress: NotOpen,
-	chainIngressDispatch: NotOpen, ChainAdmitted: NotOpen, chainPodHostTraffic: NotOpen, chainIPVSEgress: NotOpen,
+	chainIngressDispatch: NotOpen, ChainAdmitted: NotOpen, chainPodHostTraffic: NotOpen, chainUntracked: NotOpen, chainIPVSEgress: NotOpen,
 	chainPodICMPErrors: ICMPError, ChainMeshErrors: ICMPError, chainExternalICMPErrors: ICMPError, ChainICMPErrorTypes: ICMPError, chainUntrackedICMPErrors: ICMPError,
 	chainMeshPortsForward: MeshPort, chainMeshPortsInput: MeshPort, ChainMeshOnly: MeshPort, chainFragmentedProbes: CutProbe,
 	chainHostNoConntrack: NoConnection, chainForwardNoConntrack: NoConnection, chainForwardLostTCP: NoConnection, chainHostLostTCP: NoConnection,

@@ -24,13 +24,12 @@ const (
 // Dispatcher describes how one kind of traffic finds a pod's entry chain, which calls the pod's policy chains in tier
 // order. Arrays are indexed by IP family, IPv4 first.
 type Dispatcher struct {
-	Direction           policy.Direction // whether ingress or egress policies apply
-	OnlyClusterPolicies bool             // NetworkPolicies do not apply to this traffic
-	IsolatedSets        [2]string        // names of the sets of pod IPs that a policy selects
-	VerdictMaps         [2]string        // names of the maps from a pod IP to its entry chain
-	IdentifyChain       string           // loads the peer's identity; an entry chain calls it first
-	DefaultAccept       ruleset.Rule     // last rule of an entry chain, for packets that no tier decides
-	ChainSuffix         string           // appended to the names of the policy chains
+	Direction     policy.Direction // whether ingress or egress policies apply
+	IsolatedSets  [2]string        // names of the sets of pod IPs that a policy selects
+	VerdictMaps   [2]string        // names of the maps from a pod IP to its entry chain
+	IdentifyChain string           // loads the peer's identity; an entry chain calls it first
+	DefaultAccept ruleset.Rule     // last rule of an entry chain, for packets that no tier decides
+	ChainSuffix   string           // appended to the names of the policy chains
 
 	chainName   string           // name of the chain with the verdict map lookup and the final drop
 	podIPFields [2]ruleset.Field // the packet or conntrack field that holds the pod's IP
@@ -66,34 +65,23 @@ func ingressDispatcher() Dispatcher {
 	}
 }
 
-// podToNodeDispatcher handles connections from a pod to its own node, to which only ClusterNetworkPolicies apply.
-func podToNodeDispatcher() Dispatcher {
-	return Dispatcher{
-		Direction:           policy.Egress,
-		OnlyClusterPolicies: true,
-		chainName:           dispatcherChainName(policy.Egress, "isolated_node"),
-		podIPFields:         [2]ruleset.Field{ruleset.OriginalSource, ruleset.OriginalSource6},
-		IsolatedSets:        [2]string{ruleset.SetCNPEgress4, ruleset.SetCNPEgress6},
-		VerdictMaps:         [2]string{ruleset.MapAdminEgress4, ruleset.MapAdminEgress6},
-		IdentifyChain:       chainIdentifyServer,
-		DefaultAccept:       rule.New(ruleset.PriorityNone{}, ruleset.Verdict{Kind: ruleset.Accept}),
-	}
-}
-
-// untrackedDispatcher is like podToNodeDispatcher, but for packets without a conntrack entry.
+// untrackedDispatcher handles the packets from a pod to its own node that chainUntracked evaluates.
 func untrackedDispatcher() Dispatcher {
-	d := podToNodeDispatcher()
-	d.chainName += UntrackedSuffix
-	d.podIPFields = [2]ruleset.Field{ruleset.IPSource, ruleset.IP6Source}
-	d.VerdictMaps = [2]string{ruleset.MapAdminUntracked4, ruleset.MapAdminUntracked6}
-	d.IdentifyChain = chainIdentifyDestination
-	d.ChainSuffix = UntrackedSuffix
-	return d
+	return Dispatcher{
+		Direction:     policy.Egress,
+		chainName:     dispatcherChainName(policy.Egress, "isolated_node") + UntrackedSuffix,
+		podIPFields:   [2]ruleset.Field{ruleset.IPSource, ruleset.IP6Source},
+		IsolatedSets:  [2]string{ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6},
+		VerdictMaps:   [2]string{ruleset.MapUntracked4, ruleset.MapUntracked6},
+		IdentifyChain: chainIdentifyDestination,
+		DefaultAccept: rule.New(ruleset.PriorityNone{}, ruleset.Verdict{Kind: ruleset.Accept}),
+		ChainSuffix:   UntrackedSuffix,
+	}
 }
 
 // Dispatchers returns one Dispatcher for each kind of traffic that policies evaluate.
 func Dispatchers() []Dispatcher {
-	return []Dispatcher{egressDispatcher(), ingressDispatcher(), podToNodeDispatcher(), untrackedDispatcher()}
+	return []Dispatcher{egressDispatcher(), ingressDispatcher(), untrackedDispatcher()}
 }
 
 // entryRules returns the rules that jump to the dispatcher's lookup chain if a policy selects the packet's pod. Packets

@@ -79,7 +79,7 @@ func guardChains(outsideMesh []ruleset.Rule) []ruleset.Chain {
 
 // enforcementChains returns the chains that send every forwarded packet through the client's egress policies and then,
 // from IngressHookChains, through the server's ingress policies.
-// Traffic between a pod and its own node is subject only to the pod's ClusterNetworkPolicy egress rules. Packets of
+// Traffic between a pod and its own node is subject only to the pod's egress policies. Packets of
 // established connections take the shortest path, which is one lookup per direction for a pod that no policy selects.
 func enforcementChains() []ruleset.Chain {
 	veths := VethPrefix + "*"
@@ -123,7 +123,8 @@ func enforcementChains() []ruleset.Chain {
 			rule.Drop(NotOpen, rule.OutInterface(veths), rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),
 			rule.Jump(chainHostNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			rule.Jump(chainHostLostTCP, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
-		}, podToNodeDispatcher().entryRules(), []ruleset.Rule{dropFromBlockedVeth()})),
+			redirectedDNSRule(),
+		}, egressDispatcher().entryRules(), []ruleset.Rule{dropFromBlockedVeth()})),
 		rule.RegularChain(ChainAllowed, []ruleset.Rule{rule.Jump(ruleset.ChainStampEgress, ruleset.PriorityNone{}), rule.Accept()}),
 		rule.RegularChain(ChainAdmitted, []ruleset.Rule{dropFromBlockedVeth(), rule.Jump(ruleset.ChainStampIngress, ruleset.PriorityNone{}), rule.Accept()}),
 		rule.RegularChain(ChainNewestAllow, []ruleset.Rule{rule.New(ruleset.SetArrived{})}),

@@ -23,9 +23,9 @@ func NoConnectionChains(kernel KernelFeatures) []ruleset.Chain {
 		rule.Goto(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),
 	}
 	return []ruleset.Chain{
-		rule.RegularChain(chainHostNoConntrack, append(first, sourceOrDestinationRules(dropNoConnection, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)...)),
+		rule.RegularChain(chainHostNoConntrack, append(first, sourceOrDestinationRules(dropNoConnection, ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6)...)),
 		rule.RegularChain(chainForwardNoConntrack, sourceOrDestinationRules(dropNoConnection, ruleset.SetSubjects4, ruleset.SetSubjects6)),
-		rule.RegularChain(chainHostLostTCP, sourceOrDestinationRules(kernel.resetOrDrop, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)),
+		rule.RegularChain(chainHostLostTCP, sourceOrDestinationRules(kernel.resetOrDrop, ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6)),
 		rule.RegularChain(chainForwardLostTCP, sourceOrDestinationRules(kernel.resetOrDrop, ruleset.SetSubjects4, ruleset.SetSubjects6)),
 	}
 }
