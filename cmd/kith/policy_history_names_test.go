@@ -1,14 +1,17 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/kithnet/kith/internal/history"
 	"github.com/kithnet/kith/kithtest"
 )
 
+const dnsRule = "{to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}], ports: [{port: 53, protocol: UDP}]}"
+
 func domainSpec(name string) string {
-	return "{podSelector: {}, policyTypes: [Egress], egress: [{to: [{podSelector: {matchLabels: {kith.network/domain: " + name + "}}}]}]}"
+	return "{podSelector: {}, policyTypes: [Egress], egress: [" + dnsRule + ", {to: [{podSelector: {matchLabels: {kith.network/domain: " + name + "}}}]}]}"
 }
 
 func TestDryRunAcceptsRuleForAnAlias(t *testing.T) {
@@ -18,6 +21,13 @@ func TestDryRunAcceptsRuleForAnAlias(t *testing.T) {
 	user := " --kubeconfig " + startTenantCluster(t, &h)
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", domainSpec("pay.example.com"))+user, exitReady, "!Rules that no")
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", domainSpec("example.com"))+user, exitDifferent)
+}
+
+func TestDryRunDoubtsLossOfDNSWithoutRecordedQuery(t *testing.T) {
+	h := shopHistory()
+	h.Entries = h.Entries[2:3]
+	withoutDNS := writeShopPolicies(t, "", strings.Replace(domainSpec("pay.example.com"), dnsRule+", ", "", 1))
+	checkOutput(t, "policy dry-run -f "+withoutDNS+" --kubeconfig "+startTenantCluster(t, &h), exitUsage, "Effect unknown:\n  shop/web → DNS 53/UDP")
 }
 
 func TestOpenConnectionNeedsAnIPRuleOnlyWithoutAName(t *testing.T) {

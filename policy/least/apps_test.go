@@ -103,7 +103,7 @@ func (s *scenario) isNeededByMembers(f policy.Flow) bool {
 	from, to := podAt(f.Source), podAt(f.Destination)
 	isDeclared := slices.ContainsFunc(to.Ports, func(p identity.NamedPort) bool { return p.Protocol == f.Protocol && p.Number == f.Port })
 	isToMember := isDeclared && from.Namespace == to.Namespace && workloadName(from) == workloadName(to)
-	isQuery := to.Labels[dnsLabel] == dnsLabelValue && f.Port == 53
+	isQuery := to.Labels[policy.DNSLabel] == policy.DNSLabelValue && f.Port == 53
 	return isStatefulSet(workloadName(from)) && (isToMember || isQuery)
 }
 

@@ -10,15 +10,12 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// The namespace and the label of the cluster's DNS servers.
-const dnsNamespace, dnsLabel, dnsLabelValue = "kube-system", "k8s-app", "kube-dns"
-
 func (w *workload) isClusterDNS() bool {
-	return w.namespace == dnsNamespace && w.pods[0].Labels[dnsLabel] == dnsLabelValue
+	return w.namespace == policy.DNSNamespace && w.pods[0].Labels[policy.DNSLabel] == policy.DNSLabelValue
 }
 
 func usualDNSServers() []policy.Peer {
-	return []policy.Peer{{Namespaces: namespaceNamed(dnsNamespace), Pods: labels.SelectorFromSet(labels.Set{dnsLabel: dnsLabelValue})}}
+	return []policy.Peer{{Namespaces: namespaceNamed(policy.DNSNamespace), Pods: labels.SelectorFromSet(labels.Set{policy.DNSLabel: policy.DNSLabelValue})}}
 }
 
 func dnsPorts() []policy.Port {
@@ -42,7 +39,8 @@ func (r *Result) unrecordedDNSRule(s *workload, d policy.Direction, members []*t
 }
 
 // unrecordedDNSClientRule returns a rule for the cluster's DNS servers, if s connects to Services but has no recorded
-// query. Such a client has usually resolved its servers before the records begin, and does so again when it restarts.
+// query. Such a client has usually resolved its servers before the records begin, and does so again when it restarts. Or
+// it uses NodeLocal DNSCache, whose queries are not recorded.
 // The members of a StatefulSet find each other by name.
 func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (dns rule, isNeeded bool) {
 	isTightened := r.snapshot.isTightened(s, policy.Egress)
@@ -56,7 +54,8 @@ func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (
 		}
 		// Tightening does not take DNS from a client of other pods, even if no Service is known.
 		mayUseName := (len(t.frontends) > 0 || isTightened) && !software.DialsPodIPs(s.pods[0].Labels)
-		isNeeded = isNeeded || t.to.workload != nil && (t.viaService || mayUseName)
+		usesName := t.recordedDomain != "" || t.viaService && !t.to.apiServer
+		isNeeded = isNeeded || usesName || t.to.workload != nil && mayUseName
 	}
 	if !isNeeded || s.isClusterDNS() {
 		return dns, false
@@ -64,8 +63,6 @@ func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (
 	servers := usualDNSServers()
 	if i := slices.IndexFunc(r.snapshot.workloads, (*workload).isClusterDNS); i >= 0 {
 		servers, _ = r.snapshot.podPeers(s, []*peerPorts{{endpoint: endpoint{workload: r.snapshot.workloads[i]}}})
-	} else if len(members) == 0 && !isTightened {
-		return dns, false
 	}
 	return widened(policy.Rule{Ports: dnsPorts(), Peers: servers}, "DNS; no query was recorded, but a new pod probably resolves its servers"), true
 }

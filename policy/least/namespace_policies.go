@@ -105,7 +105,7 @@ func (cs *clusterSnapshot) basicRules(scope namespaceScope) []rule {
 	switch {
 	case scope.direction == policy.Ingress && slices.ContainsFunc(scope.members, (*workload).isClusterDNS):
 		rules = append(rules, clusterDNSRule(dnsPorts()))
-	case scope.direction == policy.Egress && scope.namespace != dnsNamespace:
+	case scope.direction == policy.Egress && scope.namespace != policy.DNSNamespace:
 		rules = append(rules, widened(policy.Rule{Ports: dnsPorts(), Peers: usualDNSServers()}, "DNS, because any pod may resolve a name"))
 	}
 	return rules
@@ -156,7 +156,7 @@ const minCrowdedNamespace = 3
 // noteCrowdedNamespace warns if most of the cluster's applications share one of the scopes.
 func (r *Result) noteCrowdedNamespace(scopes []namespaceScope) {
 	countApplications := func(all []*workload) int {
-		return len(slices.DeleteFunc(slices.Clone(all), func(w *workload) bool { return w.namespace == dnsNamespace || !w.isRunning }))
+		return len(slices.DeleteFunc(slices.Clone(all), func(w *workload) bool { return w.namespace == policy.DNSNamespace || !w.isRunning }))
 	}
 	for _, scope := range scopes {
 		n := countApplications(scope.members)

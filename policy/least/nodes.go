@@ -146,7 +146,7 @@ func portList(ports []policy.Port) string {
 }
 
 // withPodsElsewhere returns the nodes without their pod CIDRs, and one further node with all of those. No connection
-// then goes to a pod's own node, which a NetworkPolicy would always allow.
+// then comes from a pod's own node, which policies would always allow.
 func withPodsElsewhere(nodes []policy.Node) (out []policy.Node) {
 	elsewhere := policy.Node{Name: "(another node)"}
 	for _, n := range nodes {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/diff"
 	"github.com/kithnet/kith/policy/flow"
@@ -39,26 +40,15 @@ func (e evaluation) report() Report {
 		return !e.isAffected(s)
 	})
 	for _, s := range affected {
-		switch {
-		case s.Doubt != "":
-			r.Unknown = mergeConnection(r.Unknown, s)
-		case s.Before:
-			r.Denied = mergeConnection(r.Denied, s)
-		default:
-			r.Allowed = mergeConnection(r.Allowed, s)
-		}
+		r.add(s)
 	}
+	r.Unknown = append(r.Unknown, e.lostDNS()...)
 	result := diff.Between(e.before, e.after)
 	r.Changes = DiffReport{result: result, lineUsage: result.Uses(affected)}.changes()
-	widensAccess := result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() == "+" })
-	narrowsEgress := result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() != "+" && c.Direction == policy.Egress.String() })
-	for i, g := range r.Coverage.Gaps {
-		// A missing denial matters only if the change could turn it into an allowed connection, and a pod's startup only
-		// if the change restricts where pods may connect.
-		if r.Coverage.Gaps[i].Minor = g.Minor || g.OnlyDenials && !widensAccess || g.OnlyStartup && !narrowsEgress; !r.Coverage.Gaps[i].Minor {
-			r.Missing = append(r.Missing, g.String())
-		}
-	}
+	r.weighGaps(changeKinds{
+		widensAccess:  result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() == "+" }),
+		narrowsEgress: result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() != "+" && c.Direction == policy.Egress.String() }),
+	})
 	for i := range r.Changes {
 		r.Changes[i].Incomplete = r.Seen == 0 || len(r.Missing) > 0
 	}
@@ -66,6 +56,32 @@ func (e evaluation) report() Report {
 		r.UnusedRules = e.unusedRules(seen)
 	}
 	return r
+}
+
+// add lists an affected connection.
+func (r *Report) add(s *diff.Seen) {
+	switch {
+	case s.Doubt != "":
+		r.Unknown = mergeConnection(r.Unknown, s)
+	case s.Before:
+		r.Denied = mergeConnection(r.Denied, s)
+	default:
+		r.Allowed = mergeConnection(r.Allowed, s)
+	}
+}
+
+// changeKinds describes a change as far as that decides which gaps in the records matter.
+type changeKinds struct{ widensAccess, narrowsEgress bool }
+
+// weighGaps marks the gaps that do not matter as minor, and lists the others as missing. A missing denial matters only if
+// the change could turn it into an allowed connection, and a pod's startup only if the change restricts egress.
+func (r *Report) weighGaps(change changeKinds) {
+	for i, g := range r.Coverage.Gaps {
+		r.Coverage.Gaps[i].Minor = g.Minor || g.OnlyDenials && !change.widensAccess || g.OnlyStartup && !change.narrowsEgress
+		if !r.Coverage.Gaps[i].Minor {
+			r.Missing = append(r.Missing, g.String())
+		}
+	}
 }
 
 // isAffected reports whether the change alters the verdict of s, or may do so.
@@ -119,14 +135,15 @@ func (e evaluation) unusedRules(seen []*diff.Seen) (unused []UnusedRule) {
 		return !slices.ContainsFunc(e.changed, func(n policy.Name) bool { return n == p.Key() || n.Namespace != "" && n.Namespace == p.Namespace })
 	})
 	slices.SortFunc(c.Policies, policy.Policy.Compare)
-	used := diff.UsedRules(c, seen)
+	used, dns := diff.UsedRules(c, seen), c.ClusterDNS()
 	for _, p := range c.Policies {
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 			if p.In(d) == nil {
 				continue
 			}
 			for i, rule := range *p.In(d) {
-				if !used[diff.RuleRef{Policy: p.Key(), Direction: d, Index: i}] && !e.mayMatchOwnNode(p, rule) {
+				mayServeCache := d == policy.Egress && dns.IsMatchedBy(p, rule, identity.UDP) // its queries are not recorded
+				if !used[diff.RuleRef{Policy: p.Key(), Direction: d, Index: i}] && !mayServeCache && !e.mayMatchOwnNode(p, rule) {
 					unused = append(unused, UnusedRule{Policy: p.Key().String(), Direction: d.String(), Index: i, Summary: summarizeRule(rule, d)})
 				}
 			}

@@ -1,0 +1,45 @@
+package impact
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// lostDNS returns a query of unknown effect for each workload that loses access to the cluster's DNS, and that uses
+// names although it has no recorded query. Queries to NodeLocal DNSCache bypass conntrack, so they are never recorded.
+func (e evaluation) lostDNS() (unknown []Connection) {
+	isSettled := map[string]bool{}
+	for _, x := range e.traffic.Records {
+		if x.Destination.Port == policy.DNSPort {
+			isSettled[output.EndpointName(x.Source)] = true
+		}
+	}
+	for _, x := range slices.Backward(e.traffic.Records) {
+		client := output.EndpointName(x.Source)
+		usesName := x.Destination.Domain != "" || x.ServiceName != "" && !x.Destination.APIServer
+		if !usesName || x.End != flow.Egress || x.Verdict != flow.Allowed || x.Source.QualifiedPodName() == "" || isSettled[client] {
+			continue
+		}
+		isSettled[client] = true
+		if mayQueryCache(e.before, x.Source) && !mayQueryCache(e.after, x.Source) {
+			unknown = append(unknown, Connection{
+				From: client, To: "DNS", Port: policy.DNSPort, Protocol: identity.UDP.String(), Count: 1, Last: x.Time, FromHistory: x.Summary != nil,
+				Uncertainty: "it uses names, and no rule allows the cluster's DNS; queries to a cache on the node are not recorded",
+			})
+		}
+	}
+	return unknown
+}
+
+// mayQueryCache reports whether the policies let a recorded pod query NodeLocal DNSCache at its usual IP.
+func mayQueryCache(c policy.Cluster, client flow.Party) bool {
+	pod := identity.Pod{Namespace: client.Namespace, Name: client.Pod, Labels: client.Labels, Addresses: []netip.Addr{client.Address}}
+	c.DNS, c.Pods = new(c.ClusterDNS()), []identity.Pod{pod}
+	cache := netip.AddrFrom4([4]byte{169, 254, 20, 10})
+	return policy.Decide(c, policy.Flow{Source: client.Address, Destination: cache, Protocol: identity.UDP, Port: policy.DNSPort, Untracked: true}).Allowed
+}
