@@ -3,6 +3,7 @@
 package datapathtest
 
 import (
+	"io"
 	"net/netip"
 	"testing"
 
@@ -53,8 +54,11 @@ func TestDefaultDenyClosesOwnNodeButNotProbes(t *testing.T) {
 	pod, node := l.pods[0].endpoint, l.router.endpoint
 	l.enforcePolicies()
 	open := l.openTCP(l.newFlow(pod, node, 0, identity.TCP, 10250))
+	go func() { _, _ = io.Copy(open.server, open.server) }()
 	l.enforcePolicies(isolatingPolicy("pod0", policy.Egress), isolatingPolicy("pod0", policy.Ingress))
-	l.checkDelivery(open, "after the default deny", false)
+	if echoSucceeds(open.client, shortTimeout) {
+		t.Error("got an answer on a connection that was open before the default deny")
+	}
 	var flows []testFlow
 	for family := range 2 {
 		for _, protocol := range []identity.Protocol{identity.UDP, identity.TCP} {
