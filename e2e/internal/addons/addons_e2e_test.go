@@ -17,7 +17,7 @@ const guide = "docs/policy/default-deny.md"
 
 // TestSuggestedPoliciesSurviveMoves follows the guide as printed, so the add-ons stay at its first step.
 func TestSuggestedPoliciesSurviveMoves(t *testing.T) {
-	s := followGuide(startCluster(t), fixture.ReadPage(t, guide))
+	s := followGuide(startCluster(t, 3), fixture.ReadPage(t, guide))
 	s.runEvents()
 	s.undo()
 	s.stopAfterEachStep()
@@ -27,12 +27,32 @@ func TestSuggestedPoliciesSurviveMoves(t *testing.T) {
 // including kube-system.
 func TestSuggestedPoliciesAndFirewallSurviveMovesWithNodeEncryption(t *testing.T) {
 	page := fixture.ReadPage(t, guide).Replace("suggest shop", "suggest -A").WithoutCounts()
-	s := followGuide(startCluster(t, "encryptNodes: true"), page)
+	s := followGuide(startCluster(t, 3, "encryptNodes: true"), page)
 	s.mustStep("enforce the firewall draft", s.enforceFirewallDraft)
 	s.runEvents()
 	s.cluster.MustKubectl("delete", "nodefirewalls", "--all")
 	s.undo()
 	s.stopAfterEachStep()
+}
+
+// TestSuggestedPoliciesWorkOnSingleNode takes every namespace through all steps of the guide. The API server, the kubelet
+// and node-exporter are then on every pod's own node.
+func TestSuggestedPoliciesWorkOnSingleNode(t *testing.T) {
+	page := fixture.ReadPage(t, guide).Replace("suggest shop", "suggest -A").WithoutCounts()
+	s := followGuide(startCluster(t, 1), page)
+	s.mustStep("restart every add-on", func(c *fixture.Cluster) {
+		restartAddons(c)
+		s.requireSettled(c)
+	})
+	s.cluster.RunKith(0, "policy", "dry-run", "--own-node", "--allow-gaps", "--request-timeout=1m")
+	s.undo()
+}
+
+func restartAddons(c *fixture.Cluster) {
+	for _, namespace := range addonNamespaces() {
+		c.MustKubectl("-n", namespace, "rollout", "restart", "deployment,daemonset")
+	}
+	awaitRollouts(c)
 }
 
 // scenario is a cluster whose administrator follows the guide.
@@ -78,7 +98,7 @@ func (s scenario) applyWithoutOutage(file string) func(*fixture.Cluster) {
 // followGuide takes the guide's three steps. The unwanted connections start afterward, because the guide shows the
 // output for a recording without denials.
 func followGuide(c *fixture.Cluster, page fixture.Page) scenario {
-	s := scenario{recordedTraffic(), c, c.T.TempDir(), page}
+	s := scenario{recordedTraffic(len(c.Members)), c, c.T.TempDir(), page}
 	s.mustStep("record", func(c *fixture.Cluster) {
 		s.follow(c, "Record the traffic")
 		s.requireSettled(c)
@@ -147,10 +167,7 @@ func (s scenario) runEvents() {
 	event("fail the IP over", func(c *fixture.Cluster) { announceFrom(c, standby) })
 	event("restart every add-on", func(c *fixture.Cluster) {
 		announceFrom(c, nodes...)
-		for _, namespace := range addonNamespaces() {
-			c.MustKubectl("-n", namespace, "rollout", "restart", "deployment,daemonset")
-		}
-		awaitRollouts(c)
+		restartAddons(c)
 		awaitAnnouncer(c, elected)
 	})
 	event("power-cycle the receiving node", func(c *fixture.Cluster) {

@@ -32,14 +32,16 @@ func addonNamespaces() []string {
 	return []string{"metallb-system", "traefik", "monitoring", "kube-system"}
 }
 
-// startCluster starts three nodes with Kith, the add-ons and the shop. As with kubeadm, ordinary pods avoid the control
-// plane's node. That node announces the load balancer IP, so that a recording sees only forwarded clients.
-func startCluster(t *testing.T, settings ...string) *fixture.Cluster {
+// startCluster starts nodes with Kith, the add-ons and the shop. As with kubeadm, ordinary pods avoid the control plane's
+// node if there are others. That node announces the load balancer IP, so that a recording sees only forwarded clients.
+func startCluster(t *testing.T, nodes int, settings ...string) *fixture.Cluster {
 	images, err := fixture.NewBuilder(t).AddonImages(t.Context())
 	fixture.Must(t, err)
-	c := fixture.Start(t, cluster.Spec{Name: "addons", Nodes: 3})
+	c := fixture.Start(t, cluster.Spec{Name: "addons", Nodes: nodes})
 	c.WaitForNodes()
-	c.MustKubectl("taint", "node", c.NodeName(0), "node-role.kubernetes.io/control-plane:NoSchedule")
+	if nodes > 1 {
+		c.MustKubectl("taint", "node", c.NodeName(0), "node-role.kubernetes.io/control-plane:NoSchedule")
+	}
 	c.Must(c.InstallKith(t.Context(), append(settings, "flows: {history: true}")...))
 	installAddons(c, images)
 	return c

@@ -24,7 +24,7 @@ func serviceAddress(c *fixture.Cluster, namespace, name string) string {
 }
 
 func nodeExporterAddress(c *fixture.Cluster) string {
-	return c.Members[1].Addresses[0].String() + ":9100"
+	return c.Members[min(1, len(c.Members)-1)].Addresses[0].String() + ":9100"
 }
 
 // startStranger starts a pod in a namespace that was never recorded, and returns its unwanted connections.

@@ -26,14 +26,14 @@ type traffic struct {
 }
 
 // recordedTraffic returns the traffic from which the policies are suggested.
-func recordedTraffic() *traffic {
+func recordedTraffic(nodes int) *traffic {
 	return &traffic{
 		clients: []int{recordedClient},
 		pages: map[string]string{
 			"https://shop.example.com/hostname":                              "web-",
 			"http://shop.example.com/dial?host=api&port=80&request=hostname": `"responses":["api-`,
 		},
-		targets: map[string]int{"kubelet": 3, "monitoring": 3, "metallb-system": 4, "traefik": 1, "shop": 1},
+		targets: map[string]int{"kubelet": nodes, "monitoring": nodes, "metallb-system": nodes + 1, "traefik": 1, "shop": 1},
 	}
 }
 
