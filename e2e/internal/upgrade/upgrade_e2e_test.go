@@ -30,6 +30,7 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 			s := newScenario(t, release, image)
 			steps := s.install(t, release, helmPackages[installer])
 			s.startWorkloads(t)
+			checkOwnNodeDenied := s.previewOwnNodeDenial(t, image)
 			s.rolloutKeepingNodesReady(t, "upgrade", func() {
 				if primary {
 					s.runMixedVersions(t, release)
@@ -37,6 +38,7 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 				steps.upgrade()
 			})
 			s.startPod(t, "after-upgrade")
+			checkOwnNodeDenied()
 			if primary && isFull {
 				s.traffic.checkNoDelayedReset(t)
 			}
