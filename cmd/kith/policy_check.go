@@ -22,7 +22,7 @@ func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 		Short: "Check whether policies allow a connection",
 		Long: `Check whether policies allow a connection, and show the deciding policy and rule for egress and ingress.
 The exit code is 0 even if the connection is denied. The verdict is unknown for an outside client that passes only through
-other nodes, or that may be the pod's own node.
+other nodes, or that may be the pod's own node, and for a query that NodeLocal DNSCache may answer.
 
 NAME is POD, NS/POD, deploy/NAME (or another workload), svc/NAME, NS/KIND/NAME, labels, node/NAME, an IP address or,
 for the destination, a domain. For a Service, PORT is the Service's port.`,

@@ -39,3 +39,17 @@ func TestCheckReadsTheServicesOfAClusterForAnOutsideClient(t *testing.T) {
 		checkOutput(t, "policy check -n shop --from 203.0.113.7 --to shop/api --port 8080 --kubeconfig "+kubeconfig, exitReady, want)
 	}
 }
+
+func TestCheckDoesNotDenyAQueryThatADNSCacheMayAnswer(t *testing.T) {
+	node := strings.Replace(nodeManifests(1), "n1}", "n1, annotations: {kith.network/secondary-addresses: 172.30.0.1}}", 1)
+	toDNS := "{to: [" + lintNamespacePeer("kube-system") + "], ports: [{port: 53, protocol: UDP}]}"
+	for _, tt := range []struct{ rule, to, want string }{
+		{toDNS, "172.30.0.1 --port 53/UDP", "unknown: "},
+		{toDNS, "172.30.0.1 --port 8080", "deny: "},
+		{toDNS, "203.0.113.7 --port 53/UDP", "deny: "},
+		{"", "172.30.0.1 --port 53/UDP", "deny: "},
+	} {
+		file := lintFile(t, "all.yaml", node+lintApp("web", "")+lintWebEgress(tt.rule))
+		checkOutput(t, "policy check -f "+file+" --from shop/deploy/web --to "+tt.to, exitReady, tt.want)
+	}
+}

@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -74,7 +75,7 @@ func (pa Pair) distinctCells(ctx context.Context, found manifest.Manifests, from
 	outside := outsideClients{Cluster: c, resolver: pa.Resolver, frontends: found.Frontends, isListed: map[string]bool{}}
 	m, seen := matrix.New(c), map[string]bool{}
 	add := func(requested matrix.Port, cell matrix.Cell) {
-		v, doubt := cell.Verdict(), outside.doubt(ctx, m, cell)
+		v, doubt := cell.Verdict(), cmp.Or(egressDoubt(c, cell), outside.ingressDoubt(ctx, m, cell))
 		key := fmt.Sprint(requested, doubt != "", cell.Flow.Port, cell.Family, cell.Flow.Hairpin, decisionKey(v.Egress), decisionKey(v.Ingress))
 		if !seen[key] {
 			seen[key], cells = true, append(cells, checkedCell{cell, doubt})
@@ -111,8 +112,12 @@ func decisionKey(d policy.Decision) string { return fmt.Sprintln(d.Allowed, d.Ti
 func printCheck(w io.Writer, format output.Format, cell checkedCell, omittedKinds []string) error {
 	result := newCell(cell.Cell, omittedKinds)
 	if cell.doubt != "" {
-		result.Verdict, result.Ingress.Verdict = unknownVerdict, unknownVerdict
-		result.Ingress.Reason += ", but " + cell.doubt
+		denial := result.Ingress
+		if !cell.Verdict().Egress.Allowed {
+			denial = result.Egress
+		}
+		result.Verdict, denial.Verdict = unknownVerdict, unknownVerdict
+		denial.Reason += ", but " + cell.doubt
 	}
 	if format.Structured() {
 		return format.Write(w, result)

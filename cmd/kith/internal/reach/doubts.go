@@ -35,6 +35,17 @@ func withSourceListed(c policy.Cluster, source matrix.End) policy.Cluster {
 	return c
 }
 
+// egressDoubt returns checkedCell.doubt for a denied query that NodeLocal DNSCache would answer. No object shows
+// whether a node's secondary address is that of such a cache.
+func egressDoubt(c policy.Cluster, cell matrix.Cell) string {
+	f := cell.Flow
+	f.Untracked = slices.ContainsFunc(c.Nodes, func(n policy.Node) bool { return slices.Contains(n.Secondary, f.Destination) })
+	if !cell.Allowed && f.IsDNSCacheQuery() && policy.Decide(c, f).Allowed {
+		return "the rule for the cluster's DNS also allows NodeLocal DNSCache, which may have this IP"
+	}
+	return ""
+}
+
 // outsideClients finds the ways in which an IP that is no known pod or node can pass a pod's ingress policies.
 type outsideClients struct {
 	policy.Cluster
@@ -43,8 +54,8 @@ type outsideClients struct {
 	isListed  map[string]bool // the namespaces whose Services were added to frontends
 }
 
-// doubt returns checkedCell.doubt.
-func (o *outsideClients) doubt(ctx context.Context, m *matrix.Matrix, cell matrix.Cell) string {
+// ingressDoubt returns checkedCell.doubt for a denied client.
+func (o *outsideClients) ingressDoubt(ctx context.Context, m *matrix.Matrix, cell matrix.Cell) string {
 	source := cell.Flow.Source
 	isMeshIP := slices.ContainsFunc(o.Nodes, func(n policy.Node) bool { return slices.Contains(n.Mesh, source) })
 	isKnown := cell.From.Namespace != "" || cell.From.IsAPIServer() || isNodeIP(o.Cluster, source) || isMeshIP
