@@ -19,6 +19,24 @@ const (
 type ClusterDNS struct {
 	Namespace identity.Namespace
 	Pods      []identity.Pod
+	PodCIDRs  []netip.Prefix // where a DNS pod may start; set only while none has an IP
+}
+
+// NewClusterDNS returns the ClusterDNS of pods, for which IsDNSPod must be true.
+func NewClusterDNS(namespace identity.Namespace, pods []identity.Pod, nodes []Node) ClusterDNS {
+	d := ClusterDNS{Namespace: namespace, Pods: pods}
+	if !slices.ContainsFunc(pods, func(p identity.Pod) bool { return len(p.Addresses) > 0 }) {
+		for _, n := range nodes {
+			d.PodCIDRs = append(d.PodCIDRs, n.PodCIDRs...)
+		}
+	}
+	return d
+}
+
+// IsDNSPod reports whether a pod serves the cluster's DNS, given its namespace and the value of its DNSLabel. CoreDNS's
+// own chart uses the value "coredns".
+func IsDNSPod(namespace, labelValue string) bool {
+	return namespace == DNSNamespace && (labelValue == DNSLabelValue || labelValue == "coredns")
 }
 
 // IsDNSCacheQuery reports whether f goes to NodeLocal DNSCache. The cache has no fixed IP, so it is recognized by its
@@ -57,7 +75,8 @@ func (d ClusterDNS) IsMatchedBy(p Policy, r Rule, protocol identity.Protocol) bo
 		}
 		return r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool {
 			if peer.Block != nil {
-				return slices.ContainsFunc(pod.Addresses, peer.Block.Contains)
+				mayHaveNextPod := func(cidr netip.Prefix) bool { return peer.Block.Contains(cidr.Addr()) }
+				return slices.ContainsFunc(pod.Addresses, peer.Block.Contains) || slices.ContainsFunc(d.PodCIDRs, mayHaveNextPod)
 			}
 			return peer.OfPods() && c.matchPeer(p, r.Action, peer, e)
 		})
@@ -65,15 +84,16 @@ func (d ClusterDNS) IsMatchedBy(p Policy, r Rule, protocol identity.Protocol) bo
 }
 
 // ClusterDNS returns c.DNS if it is set, and otherwise finds the DNS pods in c.
-func (c Cluster) ClusterDNS() (d ClusterDNS) {
+func (c Cluster) ClusterDNS() ClusterDNS {
 	if c.DNS != nil {
 		return *c.DNS
 	}
-	d.Namespace, _ = c.findNamespace(DNSNamespace)
+	namespace, isKnown := c.findNamespace(DNSNamespace)
+	var pods []identity.Pod
 	for _, p := range c.Pods {
-		if p.Namespace == d.Namespace.Name && p.Labels[DNSLabel] == DNSLabelValue {
-			d.Pods = append(d.Pods, p)
+		if isKnown && IsDNSPod(p.Namespace, p.Labels[DNSLabel]) {
+			pods = append(pods, p)
 		}
 	}
-	return d
+	return NewClusterDNS(namespace, pods, c.Nodes)
 }

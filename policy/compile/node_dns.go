@@ -73,19 +73,20 @@ func (g *ruleGroup) nodeDNSRules() (rules []ruleset.Rule) {
 func (c *groupCompiler) updateClusterDNS() (hasChanged bool) {
 	var ids []*identity.Identity
 	for id := range c.identities.IdentitiesIn(policy.DNSNamespace) {
-		if id.Labels().Get(policy.DNSLabel) == policy.DNSLabelValue {
+		if policy.IsDNSPod(id.Namespace(), id.Labels().Get(policy.DNSLabel)) {
 			ids = append(ids, id)
 		}
 	}
 	slices.SortFunc(ids, func(a, b *identity.Identity) int { return strings.Compare(a.String(), b.String()) })
-	var dns policy.ClusterDNS
-	dns.Namespace, _ = c.identities.KnownNamespace(policy.DNSNamespace)
+	var pods []identity.Pod
 	for _, id := range ids {
-		dns.Pods = append(dns.Pods, identity.Pod{
+		pods = append(pods, identity.Pod{
 			Namespace: id.Namespace(), Labels: id.Labels().Map(), Ports: id.NamedPorts(),
 			Addresses: slices.SortedFunc(c.identities.Addresses(id), netip.Addr.Compare),
 		})
 	}
+	namespace, _ := c.identities.KnownNamespace(policy.DNSNamespace)
+	dns := policy.NewClusterDNS(namespace, pods, c.network.current.Nodes)
 	if reflect.DeepEqual(*c.dns, dns) {
 		return false
 	}

@@ -78,7 +78,8 @@ type packetKind struct {
 func packetKinds() []packetKind {
 	return []packetKind{
 		{ruleset.Direction{Of: ruleset.Original}, ruleset.L4Proto, ruleset.DestinationPort, true, true},
-		{ruleset.Direction{Of: ruleset.Reply}, ruleset.L4Proto, ruleset.SourcePort, true, true},
+		// IPVS gives the replies of a server on the node the Service's port before the output chain sees them.
+		{ruleset.Direction{Of: ruleset.Reply}, ruleset.ConnProtocol, ruleset.ServerPort, true, true},
 		{ruleset.Protocol{Number: 1}, ruleset.ConnProtocol, ruleset.ServerPort, true, false},
 		{ruleset.Protocol{Number: 58}, ruleset.ConnProtocol, ruleset.ServerPort, false, true},
 	}

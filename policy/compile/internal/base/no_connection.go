@@ -18,12 +18,15 @@ type KernelFeatures struct {
 // it, the sender gets a RST so that it does not wait forever (RFC 9293 §3.10.7.1). Invalid packets get no RST: they may
 // belong to an open connection, as a late segment does, and a RST would terminate it.
 func NoConnectionChains(kernel KernelFeatures) []ruleset.Chain {
-	first := []ruleset.Rule{
+	withOwnNode := []ruleset.Rule{
 		rule.Accept(ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}), rule.Accept(ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
 		rule.Goto(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),
+		// The node's invalid packets pass, because its ICMP errors for untracked packets are among them.
+		dropNoConnection(rule.InSet(ruleset.SetIsolatedEgress4, ruleset.IPSource)),
+		dropNoConnection(rule.InSet(ruleset.SetIsolatedEgress6, ruleset.IP6Source)),
 	}
 	return []ruleset.Chain{
-		rule.RegularChain(chainHostNoConntrack, append(first, sourceOrDestinationRules(dropNoConnection, ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6)...)),
+		rule.RegularChain(chainHostNoConntrack, withOwnNode),
 		rule.RegularChain(chainForwardNoConntrack, sourceOrDestinationRules(dropNoConnection, ruleset.SetSubjects4, ruleset.SetSubjects6)),
 		rule.RegularChain(chainHostLostTCP, sourceOrDestinationRules(kernel.resetOrDrop, ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6)),
 		rule.RegularChain(chainForwardLostTCP, sourceOrDestinationRules(kernel.resetOrDrop, ruleset.SetSubjects4, ruleset.SetSubjects6)),
