@@ -32,8 +32,8 @@ const (
 
 func (v diagramVar) group() diagramVar { return v >> 24 << 24 }
 
-// The values of the varPeerType variable. The order matters: peerSamePod and the values after it are the peers that a
-// NetworkPolicy always allows.
+// The values of the varPeerType variable. The order matters: peerSamePod and the values after it are the pod itself
+// and its own node, which the output mentions only if no other peer is affected.
 const (
 	peerOtherPod uint32 = iota
 	peerExternal

@@ -32,3 +32,15 @@ func TestConnectionWithOwnNodeNeedsARule(t *testing.T) {
 		}
 	}
 }
+
+func TestDenyOfNodesAddsNothingToDefaultDeny(t *testing.T) {
+	defaultDeny := policy.Policy{Namespace: "shop", Name: "deny", Subject: labels.Everything(), Egress: &policy.Rules{}}
+	denyNodes := policy.Policy{
+		Tier: policy.Admin, Name: "nodes", Namespaces: labels.SelectorFromSet(labels.Set{"kubernetes.io/metadata.name": "shop"}), Subject: labels.Everything(),
+		Egress: &policy.Rules{{Action: policy.Deny, Peers: []policy.Peer{{Nodes: labels.Everything()}}, AllPorts: true}},
+	}
+	r := Compare(policy.Cluster{Policies: []policy.Policy{defaultDeny, denyNodes}}, policy.Cluster{Policies: []policy.Policy{defaultDeny}})
+	for _, l := range r.Selectors {
+		t.Errorf("got a change to allowed: %t for %s to %v, want none", l.New.Allowed, l.Subject, l.Peers)
+	}
+}

@@ -98,7 +98,7 @@ func (e *symbolicEvaluation) run(all []policy.Policy) []causeRegion {
 	e.evaluateTier(tiers[policy.Admin])
 	isolating := tiers[policy.NetworkPolicy]
 	for _, p := range isolating {
-		exempt := e.and(e.subjectRegion(p, e.version), e.where(varPeerType, span{peerSamePod, numPeerTypes}))
+		exempt := e.and(e.subjectRegion(p, e.version), e.where(varPeerType, singleValueSpan(peerSamePod)))
 		e.recordDecision(exempt, Cause{Allowed: true, Tier: p.Tier.String()}, p.Namespace)
 	}
 	e.evaluateTier(isolating)

@@ -11,7 +11,7 @@ import (
 )
 
 func (w *workload) isClusterDNS() bool {
-	return w.namespace == policy.DNSNamespace && w.pods[0].Labels[policy.DNSLabel] == policy.DNSLabelValue
+	return policy.IsDNSPod(w.namespace, w.pods[0].Labels[policy.DNSLabel])
 }
 
 func usualDNSServers() []policy.Peer {
@@ -49,7 +49,7 @@ func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (
 		if t.from.workload != s {
 			continue
 		}
-		if t.isDNS() {
+		if t.isDNS() && t.to.workload != nil {
 			return dns, false
 		}
 		// Tightening does not take DNS from a client of other pods, even if no Service is known.

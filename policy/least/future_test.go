@@ -112,7 +112,7 @@ func TestUnrelatedRunsInAHistoryGetTheirOwnSelectors(t *testing.T) {
 }
 
 func TestRulesForNodesCoverAllNodes(t *testing.T) {
-	// The pod runs on node-1, so its connections with that node are always allowed.
+	// The pod runs on node-1, so the connections from that node are always allowed.
 	s := newScenario(t, "shop Deployment/site 1 app=site\nnode-2 > shop/site:80 9\nshop/site > node-2:9100 9")
 	r := s.suggestWith(t, Question{})
 	checkUndecided(t, r, "has clients on nodes at 80/TCP", "uses servers on nodes at 9100/TCP")

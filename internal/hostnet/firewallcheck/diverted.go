@@ -37,7 +37,7 @@ func (p *planner) untrackedTraffic(firewalls *netwalk.Firewalls) (found []agenta
 }
 
 // proxiedTraffic reports the rules that may pass any connection of a pod to a transparent proxy. Such a connection
-// ends on the node, and so bypasses the policies. A rule therefore counts unless it is known to exclude the pods.
+// continues from the node, without the pod's identity. A rule therefore counts unless it is known to exclude the pods.
 // A NAT rule that may just as well forward a port is only a warning.
 func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi.Problem) {
 	listed := slices.Concat(p.self.ips, p.LocalNode().Stated)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/internal/frontend"
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -17,7 +18,10 @@ const anotherReplica = " (another)"
 // withImpliedRecords adds the connections that the recorded ones become when pods scale or move, or when a domain's IP
 // changes. Policies must allow those too, although no agent has seen them.
 func withImpliedRecords(records []flow.Record) []flow.Record {
-	for _, r := range records {
+	for i, r := range records {
+		if r.Destination.Address.IsLoopback() && r.Service.Port() == policy.DNSPort { // stored before policy.JudgedDestination
+			records[i].Destination.Address, records[i].Destination.Port, records[i].Service = r.Service.Addr(), policy.DNSPort, netip.AddrPort{}
+		}
 		var implied []flow.Record
 		isToPodViaService := r.Service.IsValid() && r.Destination.Who != nil && r.Destination.Pod != ""
 		if isToPodViaService && r.Source.Address == r.Destination.Address {

@@ -12,10 +12,11 @@ import (
 
 // lostDNS returns a query of unknown effect for each workload that loses access to the cluster's DNS, and that uses
 // names although it has no recorded query. Queries to NodeLocal DNSCache bypass conntrack, so they are never recorded.
-func (e evaluation) lostDNS() (unknown []Connection) {
+// hadDNS reports whether a pod could query the cache before the change.
+func (e evaluation) lostDNS(hadDNS func(flow.Party) bool) (unknown []Connection) {
 	isSettled := map[string]bool{}
 	for _, x := range e.traffic.Records {
-		if x.Destination.Port == policy.DNSPort {
+		if x.Destination.Port == policy.DNSPort && x.Destination.QualifiedPodName() != "" && x.Verdict == flow.Allowed {
 			isSettled[output.EndpointName(x.Source)] = true
 		}
 	}
@@ -26,7 +27,7 @@ func (e evaluation) lostDNS() (unknown []Connection) {
 			continue
 		}
 		isSettled[client] = true
-		if mayQueryCache(e.before, x.Source) && !mayQueryCache(e.after, x.Source) {
+		if hadDNS(x.Source) && !mayQueryCache(e.after, x.Source) {
 			unknown = append(unknown, Connection{
 				From: client, To: "DNS", Port: policy.DNSPort, Protocol: identity.UDP.String(), Count: 1, Last: x.Time, FromHistory: x.Summary != nil,
 				Uncertainty: "it uses names, and no rule allows the cluster's DNS; queries to a cache on the node are not recorded",
@@ -36,10 +37,13 @@ func (e evaluation) lostDNS() (unknown []Connection) {
 	return unknown
 }
 
-// mayQueryCache reports whether the policies let a recorded pod query NodeLocal DNSCache at its usual IP.
+// mayQueryCache reports whether the policies let a recorded pod query NodeLocal DNSCache at both IPs that it usually has:
+// its link-local one, and that of kubeadm's DNS Service.
 func mayQueryCache(c policy.Cluster, client flow.Party) bool {
 	pod := identity.Pod{Namespace: client.Namespace, Name: client.Pod, Labels: client.Labels, Addresses: []netip.Addr{client.Address}}
 	c.DNS, c.Pods = new(c.ClusterDNS()), []identity.Pod{pod}
-	cache := netip.AddrFrom4([4]byte{169, 254, 20, 10})
-	return policy.Decide(c, policy.Flow{Source: client.Address, Destination: cache, Protocol: identity.UDP, Port: policy.DNSPort, Untracked: true}).Allowed
+	return !slices.ContainsFunc([]string{"169.254.20.10", "10.96.0.10"}, func(ip string) bool {
+		query := policy.Flow{Source: client.Address, Destination: netip.MustParseAddr(ip), Protocol: identity.UDP, Port: policy.DNSPort, Untracked: true}
+		return !policy.Decide(c, query).Allowed
+	})
 }

@@ -42,7 +42,7 @@ func (e evaluation) report() Report {
 	for _, s := range affected {
 		r.add(s)
 	}
-	r.Unknown = append(r.Unknown, e.lostDNS()...)
+	r.Unknown = append(r.Unknown, e.lostDNS(func(pod flow.Party) bool { return mayQueryCache(e.before, pod) })...)
 	result := diff.Between(e.before, e.after)
 	r.Changes = DiffReport{result: result, lineUsage: result.Uses(affected)}.changes()
 	r.weighGaps(changeKinds{

@@ -56,7 +56,7 @@ func (e evaluation) ownNodeReport(traffic cluster.Traffic) Report {
 		if r.Seen += max(x.Count, 1); r.Since == nil {
 			r.Since = &x.Time
 		}
-		if x = withJudgedDestination(x); e.mayHaveReachedOwnNode(x) {
+		if e.mayHaveReachedOwnNode(x) {
 			toNode = append(toNode, x)
 		}
 	}
@@ -68,17 +68,9 @@ func (e evaluation) ownNodeReport(traffic cluster.Traffic) Report {
 			r.add(s)
 		}
 	}
-	r.Unknown = append(r.Unknown, e.lostDNS()...)
+	r.Unknown = append(r.Unknown, e.lostDNS(func(flow.Party) bool { return true })...)
 	r.weighGaps(changeKinds{narrowsEgress: true})
 	return r
-}
-
-// withJudgedDestination returns x with the destination by which policies judge it.
-func withJudgedDestination(x flow.Record) flow.Record {
-	if x.Destination.Address.IsLoopback() && x.Service.Port() == policy.DNSPort {
-		x.Destination.Address, x.Destination.Port = x.Service.Addr(), policy.DNSPort
-	}
-	return x
 }
 
 // mayHaveReachedOwnNode reports whether x is an allowed connection from an isolated pod to a server that may be on the
@@ -89,10 +81,11 @@ func (e evaluation) mayHaveReachedOwnNode(x flow.Record) bool {
 		return false
 	}
 	isolatedSince, isIsolated := e.egressIsolatedSince(from.Namespace)
+	isSecondary := slices.ContainsFunc(e.after.Nodes, func(n policy.Node) bool { return slices.Contains(n.Secondary, to.Address) })
 	switch {
 	case !isIsolated || x.Summary != nil && x.Summary.Scan || to.Summary != nil && to.Summary.Unidentified:
 		return false
-	case to.Who != nil || to.APIServer || to.Address.IsLinkLocalUnicast() || to.Address.IsLoopback():
+	case to.Who != nil || isSecondary || to.APIServer || to.Address.IsLinkLocalUnicast() || to.Address.IsLoopback():
 		return true // also on another node, because the pod may move
 	case x.Summary != nil:
 		return x.Time.Add(history.RefreshInterval).After(isolatedSince)
