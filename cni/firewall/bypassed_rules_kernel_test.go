@@ -110,6 +110,30 @@ func TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault(t *testing.T) {
 	}
 }
 
+func TestDefaultVerdictOfSeveralRulesKeepsPodsConnected(t *testing.T) {
+	const byProtocol = "-A FORWARD -p tcp -j REJECT --reject-with tcp-reset; -A FORWARD -p udp -j REJECT; -A FORWARD -j REJECT"
+	for name, rules := range map[string]string{
+		"by protocol":     byProtocol,
+		"in a chain":      "-N deny; -A FORWARD -j deny; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
+		"with a log":      "-A FORWARD -p tcp -j REJECT; -A FORWARD -p udp -j REJECT; -A FORWARD -p icmp -j DROP; -A FORWARD -j LOG",
+		"new connections": "-A FORWARD -m conntrack --ctstate NEW -j REJECT",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			k := l.newKeeper()
+			defer k.notifications.Close()
+			rule := "FORWARD -d " + podAddress(1) + " -j DROP"
+			l.run(restore("iptables", "-A "+rule+"; "+rules))
+			must(t, k.Keep())
+			l.expectReachable(false, "with the administrator's rule")
+			l.run("iptables -D " + rule)
+			must(t, k.Keep())
+			l.expectReachable(true, "with only a default verdict")
+			l.expectNoChange(k)
+		})
+	}
+}
+
 func TestHonorForwardRulesAppliesDropRulesToPods(t *testing.T) {
 	for name, tt := range map[string]struct{ defaults, chain string }{
 		"policy":           {"iptables -P FORWARD DROP", "FORWARD"},

@@ -97,7 +97,7 @@ func TestExpressionsUnknownToLibraryAreNotSkipped(t *testing.T) {
 func TestRulesAreReportedWithoutSetNetworks(t *testing.T) {
 	for program, network := range map[string]string{"iptables": "10.0.0.0/8", "ip6tables": "fd00::/8"} {
 		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
-		l.run(restore(program, "-A FORWARD -p udp -j DROP"))
+		l.run(restore(program, "-A FORWARD -i kith+ -p udp -j DROP"))
 		l.run(program + " -t raw -A PREROUTING -s " + network + " -j DROP; " + program + " -t mangle -A FORWARD -i kith+ -p tcp -j DROP")
 		k := l.newKeeper()
 		defer k.notifications.Close()

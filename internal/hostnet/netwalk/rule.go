@@ -118,7 +118,7 @@ func (r Rule) onlyInterface(key uint32) (name string, ok bool) {
 }
 
 // FilterChain returns the rules of a built-in chain in the filter table of iptables-nft. Only rules[:end] precede the
-// chain's default verdict, which is its policy or a rule that drops all packets.
+// chain's default verdict, which is its policy or a rule that drops all packets, with the catch-all rules before either.
 func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefault bool) {
 	for _, chains := range f.kernel.chainsByHook {
 		for _, c := range chains {
@@ -128,10 +128,47 @@ func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefa
 		}
 	}
 	end = slices.IndexFunc(rules, func(r Rule) bool { return r.isUnconditional() && f.dropsAllMatches(r) })
-	if end < 0 {
-		return rules, len(rules), dropsByDefault
+	if end < 0 && !dropsByDefault {
+		return rules, len(rules), false
+	} else if end < 0 {
+		end = len(rules)
+	}
+	for i, r := range slices.Backward(rules[:end]) {
+		isBroad, isCatchAll := r.breadth()
+		if isCatchAll && f.dropsAllMatches(r) {
+			end = i
+		} else if f.MayDrop(r) && (!isBroad || !f.dropsAllMatches(r)) {
+			break
+		}
 	}
 	return rules, end, true
+}
+
+// breadth reports whether r matches only by protocol and by the states NEW and INVALID, and whether it then catches all
+// new TCP or UDP connections. Firewalls split their default verdict in that way, to send a fitting rejection.
+func (r Rule) breadth() (isBroad, isCatchAll bool) {
+	isCatchAll = true
+	for i, x := range r.Expressions {
+		info := cStruct(x.Bytes(unix.NFTA_MATCH_INFO))
+		switch {
+		case !isCondition(x):
+		case x.Name == "cmp" && x.Uint32(unix.NFTA_CMP_OP) == unix.NFT_CMP_EQ && i > 0 && loadsProtocol(r.Expressions[i-1]):
+			isCatchAll = isCatchAll && slices.ContainsFunc(x.DataValue(unix.NFTA_CMP_DATA), func(p byte) bool { return p == unix.IPPROTO_TCP || p == unix.IPPROTO_UDP })
+		case isExtension(x, "conntrack") && info.u16(conntrackOptions)&^conntrackStateAlias == conntrackByState &&
+			info.u16(conntrackInvert) == 0 && info.u16(conntrackStates)&^(stateNew|stateInvalid) == 0:
+			isCatchAll = isCatchAll && info.u16(conntrackStates)&stateNew != 0
+		default:
+			return false, false
+		}
+	}
+	return true, isCatchAll
+}
+
+// loadsProtocol reports whether x loads the transport protocol, in either of the encodings of iptables-nft.
+func loadsProtocol(x nfnetlink.Expression) bool {
+	const ipv4Protocol = 9 // the offset in the header
+	return x.Name == "meta" && x.Uint32(unix.NFTA_META_KEY) == unix.NFT_META_L4PROTO ||
+		x.Name == "payload" && x.Uint32(unix.NFTA_PAYLOAD_BASE) == unix.NFT_PAYLOAD_NETWORK_HEADER && x.Uint32(unix.NFTA_PAYLOAD_OFFSET) == ipv4Protocol
 }
 
 // rulesOf returns the rules of a chain. It omits kube-proxy's rules for Services, which can be very many.
@@ -149,7 +186,8 @@ func (f *Firewalls) rulesOf(chain nftObject) []Rule {
 func (f *Firewalls) dropsAllMatches(r Rule) bool {
 	v := r.action()
 	for _, next := range f.rulesOf(r.chain.inSameTable(v.chain)) {
-		if next.action().isFinal() {
+		isBroad, _ := next.breadth()
+		if isPartOfDefault := isBroad && !next.isUnconditional() && next.action().code == verdictDrop; next.action().isFinal() && !isPartOfDefault {
 			return next.action().code == verdictDrop && next.isUnconditional()
 		}
 	}
