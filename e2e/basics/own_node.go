@@ -98,7 +98,7 @@ func (s *suite) openServers(ctx context.Context, t *testing.T, servers []netip.A
 	t.Helper()
 	var script strings.Builder
 	for _, server := range servers {
-		fmt.Fprintf(&script, "(nc -w 3 %s %d -e true && echo '%s') 2>/dev/null &\n", server.Addr(), server.Port(), server)
+		fmt.Fprintf(&script, "(busybox nc -w 3 %s %d -e true && echo '%s') 2>/dev/null &\n", server.Addr(), server.Port(), server)
 	}
 	out, err := s.runInPod(ctx, podInfo{name: "client"}, script.String()+"wait")
 	if err != nil {

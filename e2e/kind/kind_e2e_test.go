@@ -203,13 +203,13 @@ func checkResolver(t *testing.T, cluster *kind.Cluster) {
 	_, err = kubectl("wait", "--for=condition=Ready", "pod/resolver", "--timeout=600s")
 	fixture.Must(t, err)
 	resolve := func() error {
-		_, err := kubectl("exec", "resolver", "--", "timeout", "3", "nslookup", "-type=a", clusterName+"-worker")
+		_, err := kubectl("exec", "resolver", "--", "timeout", "3", "busybox", "nslookup", "-type=a", clusterName+"-worker")
 		return err
 	}
 	if resolve() == nil {
 		t.Error("got an answer under a default deny")
 	}
-	server, err := kubectl("exec", "resolver", "--", "awk", "/^nameserver/ {print $2}", "/etc/resolv.conf")
+	server, err := kubectl("exec", "resolver", "--", "busybox", "awk", "/^nameserver/ {print $2}", "/etc/resolv.conf")
 	fixture.Must(t, err)
 	rule := fmt.Sprintf("{to: [{ipBlock: {cidr: %s/32}}], ports: [{port: 53, protocol: UDP}]}", strings.TrimSpace(server))
 	fixture.Must(t, cluster.Apply(t.Context(), fmt.Sprintf(policy, rule)))
