@@ -3152,10 +3152,12 @@ spec:
         variables.spec.?subject.?namespaces.or(variables.spec.?subject.?pods.?namespaceSelector).orValue(dyn({})),
         variables.spec.?subject.?pods.?podSelector.orValue(dyn({}))]
     # A trial may replace the version that an earlier trial has left, because both expire.
-    - name: oldRules
+    - name: oldSpec
       expression: >-
         oldObject == null || [oldObject, object].all(o, o.metadata.?annotations[?'kith.network/trial'].orValue('') == 'lapses')
-        ? [] : dyn(oldObject).spec.?ingress.orValue([])
+        ? dyn({}) : dyn(oldObject).spec
+    - name: oldRules
+      expression: variables.oldSpec.?ingress.orValue([])
     - name: newRules
       expression: variables.spec.?ingress.orValue([])
     - name: added
@@ -3186,6 +3188,10 @@ spec:
         && !(variables.removed.exists(r, has(r.ports))
         && size(variables.added.filter(r, !has(r.ports))) > size(variables.removed.filter(r, !has(r.ports))))
       message: "an ingress rule lost its field ports, and would allow all ports: list the ports, or add ports to matchAll"
+    - expression: >-
+        dyn(object).spec.?management.?from.hasValue() || !variables.oldSpec.?management.?from.hasValue()
+        || ['0.0.0.0/0', '::/0'].all(cidr, cidr in variables.oldSpec.management.from)
+      message: 'management.from was removed, which would open the management ports: list the clients, or first apply [0.0.0.0/0, "::/0"]'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -82,9 +82,13 @@ func (s guardedServer) testWidening(t *testing.T) {
 		name, parts := fmt.Sprint("update-", i), strings.Split(line, "|")
 		s.expect(t, accepted, "create -f -", kithObject(name, parts[0]))
 		want := warned(strings.TrimSpace(parts[2]))
-		want.fails = want.text == "all clients" || want.text == "all ports"
+		want.fails = want.text == "all clients" || want.text == "all ports" || want.text == "management.from was removed"
 		s.expect(t, want, "replace -f -", kithObject(name, parts[1]))
 	}
+	s.expect(t, accepted, "create -f -", kithObject("ssh", "management: {from: [192.0.2.0/24]}"))
+	s.expect(t, refused("management.from was removed"), "patch nodefirewall ssh --type=merge --patch-file=/dev/stdin", "spec: {management: {from: }}")
+	s.expect(t, accepted, "replace -f -", kithObject("ssh", `management: {from: [0.0.0.0/0, "::/0"]}`))
+	s.expect(t, warned("management.from was removed"), "replace -f -", kithObject("ssh", "nodeSelector: {}"))
 }
 
 // testRepeatedTrial replaces the copy that an unconfirmed trial has left, which must not limit the next trial.

@@ -91,10 +91,12 @@ spec:
       expression: >-
         {{- include "kith.selectorsOf" "variables.spec" | nindent 8 }}
     # A trial may replace the version that an earlier trial has left, because both expire.
-    - name: oldRules
+    - name: oldSpec
       expression: >-
         oldObject == null || [oldObject, object].all(o, o.metadata.?annotations[?'kith.network/trial'].orValue('') == 'lapses')
-        ? [] : dyn(oldObject).spec.?ingress.orValue([])
+        ? dyn({}) : dyn(oldObject).spec
+    - name: oldRules
+      expression: variables.oldSpec.?ingress.orValue([])
     - name: newRules
       expression: variables.spec.?ingress.orValue([])
     {{- include "kith.changedRulesVariables" . | nindent 4 }}
@@ -118,6 +120,10 @@ spec:
         'ports' in dyn(object).?matchAll.orValue([]) ||
         {{- include "kith.keepsField" (list "ports" "from") | nindent 8 }}
       message: "an ingress rule lost its field ports, and would allow all ports: list the ports, or add ports to matchAll"
+    - expression: >-
+        dyn(object).spec.?management.?from.hasValue() || !variables.oldSpec.?management.?from.hasValue()
+        || ['0.0.0.0/0', '::/0'].all(cidr, cidr in variables.oldSpec.management.from)
+      message: 'management.from was removed, which would open the management ports: list the clients, or first apply [0.0.0.0/0, "::/0"]'
 ---
 {{ include "kith.guardBinding" (list . "kith-null-values" "Deny") }}
 ---
