@@ -120,7 +120,10 @@ func (c console) prepareUninstall(ctx context.Context, s clusterSetup, f *uninst
 		return err
 	}
 	if !install.MayEncryptNodes(nodes, s.desired) {
-		s.Printf("Node encryption is off.")
+		s.Printf("Node encryption is off.\nThis keeps the agents from writing status conditions, until you delete or reinstall them.")
+		if err := c.confirm(ctx, &f.setupFlags); err != nil {
+			return err
+		}
 		return s.withdrawConditions(ctx)
 	}
 	if !s.current.Installed {

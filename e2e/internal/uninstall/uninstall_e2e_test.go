@@ -203,7 +203,8 @@ func checkUninstallWithGitOps(c *fixture.Cluster) {
 	c.MustKith("uninstall --prepare", 1, "still run with encryptNodes", restart)
 	checkNodesConnectDuring(c, "the removal from the repository", func() {
 		c.MustKubectl(strings.Fields(restart)...)
-		c.AwaitKith("uninstall --prepare", 0, "Node encryption is off")
+		c.AwaitKith("uninstall --prepare", 1, "Node encryption is off", "not confirmed")
+		c.MustKith("uninstall --prepare --yes", 0, "are Unknown")
 		c.MustKubectl("delete", "-f", fixture.RepoPath(c.T, "deploy/uninstall.yaml"), "--ignore-not-found")
 		waitForNoKithPods(c)
 	})

@@ -30,7 +30,7 @@ func TestConditionsBecomeUnknownWhenAgentsAreRemoved(t *testing.T) {
 	t.Run("kubectl", func(t *testing.T) {
 		kubectl.run(t, "apply", "-f", "deploy/kith.yaml")
 		reportEnforced(t, kubectl)
-		kith.run(t, "uninstall", "--prepare")
+		kith.run(t, "uninstall", "--prepare", "--yes")
 		for _, object := range objectsWithConditions() {
 			fixture.Eventually(t, func() error {
 				return kubectl.expectRejection(t, "Forbidden", "", append(enforcedPatch(object), "--dry-run=server")...)
