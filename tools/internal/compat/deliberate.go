@@ -9,7 +9,16 @@ import (
 
 // deliberateChanges lists the permitted differences from the release. The changelog gives the upgrade step of each.
 func deliberateChanges() []deliberateChange {
-	return []deliberateChange{}
+	return []deliberateChange{
+		{
+			"kith policy diff -o json policy.yaml egress.yaml -f pods.yaml", []string{"$.changes"},
+			"an egress policy also denies the pod's own node, and the diff says so",
+		},
+		{
+			"kith policy lint -o json -f lint/denied -f lint/route.yaml", []string{"$.findings[].advice", "$.findings[].edits"},
+			"no edit opens a port to everyone when the client is unknown",
+		},
+	}
 }
 
 // deliberateChange permits differences in one command line, or the removal of one public name.
