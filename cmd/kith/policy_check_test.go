@@ -53,3 +53,8 @@ func TestCheckDoesNotDenyAQueryThatADNSCacheMayAnswer(t *testing.T) {
 		checkOutput(t, "policy check -f "+file+" --from shop/deploy/web --to "+tt.to, exitReady, tt.want)
 	}
 }
+
+func TestCheckCannotKnowWhetherUnknownNodesAreAdmitted(t *testing.T) {
+	file := lintFile(t, "all.yaml", lintServer()+lintBalancer("")+lintAPIIngress("{from: [{ipBlock: {cidr: 192.168.0.0/24}}]}"))
+	checkOutput(t, "policy check -f "+file+" --from 203.0.113.7 --to shop/deploy/api --port 8080", exitReady, "unknown: ")
+}

@@ -299,3 +299,62 @@ func TestDiffExplainsGitPathsThatItCannotUse(t *testing.T) {
 		checkOutput(t, "policy diff "+args, exitReady, "Nothing changes")
 	}
 }
+
+func TestDiffSeesAReleaseOrAnEncryptedFileBehindALink(t *testing.T) {
+	release := labObject("helm.toolkit.fluxcd.io/v2 HelmRelease", "chart", "values: {networkPolicy: {enabled: «true→false»}}")
+	for file, text := range map[string]string{"release.yaml": release, "policy.yaml.gpg": "«\x01→\x02»"} {
+		t.Run(file, func(t *testing.T) {
+			args := "policy diff"
+			for _, linked := range strings.Fields(diffOfEdit(t, file, text))[2:] {
+				dir := t.TempDir()
+				writeFileAndParents(t, filepath.Join(dir, "a.yaml"), labPolicy("a", ""))
+				if err := os.Symlink(linked, filepath.Join(dir, "shared")); err != nil {
+					t.Fatal(err)
+				}
+				args += " " + dir
+			}
+			checkOutput(t, args, exitUsage)
+		})
+	}
+}
+
+func TestDiffIsInconclusiveIfAnEncryptedSecretIsDeleted(t *testing.T) {
+	const secret = "---\n{apiVersion: v1, kind: Secret, metadata: {name: values, namespace: lab}, stringData: {prod.yaml: 'ENC[AES256_GCM,data:a]'}, sops: {version: 3.8.1}}\n"
+	checkOutput(t, diffOfEdit(t, "a.yaml", labPolicy("a", "")+"«"+secret+"→»"), exitUsage)
+	checkOutput(t, diffOfEdit(t, "a.yaml", labPolicy("a", "")+"«→"+secret+"»"), exitReady)
+	checkOutput(t, diffOfEdit(t, "a.yaml", labPolicy("a", "")+strings.Replace(secret, "data:a", "data:«a→b»", 1)), exitReady)
+}
+
+func TestDiffIsConclusiveBesideAnUnchangedPolicyThatHasStarted(t *testing.T) {
+	started := labPolicy("a, annotations: {kith.network/enforce-from: '2020-01-01T00:00:00Z'}", "podSelector: {matchLabels: {run: z}}")
+	checkOutput(t, diffOfEdit(t, "a.yaml", started+labDeployment("app", "a", "«1→2»", "80")), exitReady)
+}
+
+func TestDiffOfAGitPathCountsOnlyLinksThatMayChangeAPolicy(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFileAndParents(t, "deploy/a.yaml", labPolicy("a", ""))
+	writeFileAndParents(t, "common/b.yaml", labPolicy("b", ""))
+	writeFileAndParents(t, ".gitmodules", "[submodule \"m\"]\npath = deploy/module\nurl = ./m\n")
+	const setModule = "git update-index --add --cacheinfo 160000,%040d,deploy/module"
+	for _, step := range []struct {
+		script string
+		code   int
+	}{
+		{"git init -q; echo a >README.md; ln -s ../README.md ../common ../missing deploy; ln -s . common/loop; git add .; mkdir deploy/module; " +
+			fmt.Sprintf(setModule, 1) + "; git -c user.name=a -c user.email=a@example.org commit -qm a", exitReady},
+		{"echo b >README.md", exitReady},
+		{"echo a >common/policy.gpg; git add common", exitUsage},
+		{fmt.Sprintf(setModule, 2), exitUsage},
+	} {
+		run := func(script string) {
+			if out, err := exec.CommandContext(t.Context(), "sh", "-ec", script).CombinedOutput(); err != nil {
+				t.Fatalf("%s: %v: %s", script, err, out)
+			}
+		}
+		run(step.script)
+		checkOutput(t, "policy diff HEAD:deploy deploy", step.code)
+		run("git -c user.name=a -c user.email=a@example.org commit --allow-empty -qam b")
+		checkOutput(t, "policy diff HEAD~:./deploy HEAD:deploy", step.code)
+		checkOutput(t, "policy diff HEAD:deploy HEAD:deploy", exitReady)
+	}
+}

@@ -21,6 +21,7 @@ const localOffice = officeRanges + ", externalTrafficPolicy: Local"
 
 // lintCasesThatTemptAWideFix returns mistakes whose simplest fix would admit everyone.
 func lintCasesThatTemptAWideFix() []lintCase {
+	const allIPs = "from: [{ipBlock: {cidr: 0.0.0.0/0}}]"
 	in, closed := lintAPIIngress, lintPolicy("closed", "podSelector: {}")
 	ingress := lintObject("networking.k8s.io/v1", "Ingress", "i", "spec: {defaultBackend: {service: {name: api, port: {name: http}}}}")
 	noEgress := lintPolicy("none", "podSelector: {}, policyTypes: [Egress]")
@@ -32,6 +33,11 @@ func lintCasesThatTemptAWideFix() []lintCase {
 		{"Ingress beside a port for all IPs", ingress + in("{from: [{ipBlock: {cidr: 0.0.0.0/0}}], ports: [{port: 9090}]}"), lint.RouteDenied},
 		{"Ingress beside a port for all pods", ingress + in("{from: [{namespaceSelector: {}}], ports: [{port: 9090}]}"), lint.RouteDenied},
 		{"undeclared port for everyone", in("{ports: [{port: 5432}]}"), lint.UndeclaredPort},
+		{"undeclared port for all IPs", in("{" + allIPs + ", ports: [{port: 5432}]}"), lint.UndeclaredPort},
+		{"undeclared port for all pods", in("{from: [{namespaceSelector: {}}], ports: [{port: 5432}]}"), lint.UndeclaredPort},
+		{"Service port for all IPs", lintBalancer(localOffice) + in("{"+allIPs+", ports: [{port: 80}]}"), lint.ServicePortInRule},
+		{"typo in the subject of a rule for all IPs", closed + lintPolicy("p", "podSelector: {matchLabels: {app: aip}}, ingress: [{"+allIPs+"}]"), lint.SelectorMatchesNone},
+		{"omitted type of a rule for all IPs", noEgress + lintPolicy("p", "podSelector: {}, policyTypes: [Ingress], egress: [{to: [{ipBlock: {cidr: 0.0.0.0/0}}]}]"), lint.PolicyTypeMissing},
 		{"omitted type of a rule for everyone", noEgress + lintPolicy("p", "podSelector: {}, policyTypes: [Ingress], egress: [{}]"), lint.PolicyTypeMissing},
 		{"typo in the subject of a rule for everyone", closed + lintPolicy("p", "podSelector: {matchLabels: {app: aip}}, ingress: [{ports: [{port: 8080}]}]"), lint.SelectorMatchesNone},
 	}
@@ -124,18 +130,18 @@ func TestLintEditsNoPolicyThatAnotherEnvironmentShares(t *testing.T) {
 }
 
 func TestLintPrintsNoNumberThatMayBeAPassword(t *testing.T) {
-	for _, value := range []string{"clickhouse://reporter:48213", "https://reporter:48213/", "db://jo.li:48213", "postgres://api:48213"} {
+	for _, value := range []string{"clickhouse://reporter:48213", "https://reporter:48213/", "db://jo.li:48213", "postgres://api:48213", "db://reporter:5000"} {
 		for _, rules := range []string{"", lintAnyDNS} {
 			file := lintFile(t, "all.yaml", lintServer()+lintVariable("DSN", value)+lintWebEgress(rules))
 			for _, format := range []string{"text", "json"} {
 				_, got, _ := runKith(t, "policy", "lint", "-o", format, "-f", file)
-				if got = strings.ReplaceAll(got, file, ""); strings.Contains(got, "48213") || !strings.Contains(got, "shop/web (DSN)") {
-					t.Errorf("%s: got %s, want the setting as unknown, without the number", value, got)
+				if got = strings.ReplaceAll(got, file, ""); strings.Contains(got, "48213") || strings.Contains(got, "5000") || !strings.Contains(got, "DSN") {
+					t.Errorf("%s: got %s, want the setting without the number", value, got)
 				}
 			}
 		}
 	}
-	for _, value := range []string{"redis://cache:6379", "db://user:secret@reports:48213", "db://reports.data.svc:48213"} {
+	for _, value := range []string{"smtp://mailgun.org:587", "ldaps://corp.net:636", "https://stripe.com:8444/v1/charges", "http://payments:8081/v1", "redis://cache:6379", "db://user:secret@reports:48213", "db://reports.data.svc:48213"} {
 		checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", lintVariable("DSN", value)+lintWebEgress(lintAnyDNS)), exitDifferent, "AddressDenied")
 	}
 }
@@ -146,6 +152,11 @@ func TestStrictLintFailsOnAnEmptyListOrACanceledException(t *testing.T) {
 	in, out := lintAPIIngress, lintWebEgress
 	for _, tt := range []struct{ policies, want string }{
 		{in("{from: null, ports: [{port: 8080}]}"), "spec.ingress[0].from"},
+		{in("null"), "spec.ingress[0], which"},
+		{in("{from: [{podSelector: {}}], ports: [{port: }]}"), "spec.ingress[0].ports[0]"},
+		{out("{to: [" + metadata + "]}, {to: [{ipBlock: {cidr: 0.0.0.0/0}}], ports: [{port: 80}]}"), "excludes nothing with 169.254.169.254/32 on some ports"},
+		{out("{to: [" + metadata + "], ports: [{port: 443}]}, {to: [{ipBlock: {cidr: 0.0.0.0/0}}], ports: [{port: 80}]}"), ""},
+		{lintPolicy("closed", "podSelector: {}, ingress: null"), ""},
 		{in("{from: []}"), "spec.ingress[0].from"},
 		{out("{to: [" + private + "]}, {to: , ports: [{port: 443}]}"), "spec.egress[1].to"},
 		{in("{from: [{podSelector: {}}], ports: null}"), "spec.ingress[0].ports"},

@@ -110,32 +110,34 @@ func relevantFiles(path string) (names []string) {
 	return names
 }
 
-func (u *unevaluatedInput) addUnreadFile(name string) {
-	data, err := input.ReadFile(name, input.MaxManifests)
-	if err != nil {
-		data = []byte(name) // the path differs between the versions, so the file counts as changed
-	}
-	u.addFile(name, data)
-}
-
 // addUnreadFiles records the files below u.root that were not read, if their name or content suggests objects.
 func (u *unevaluatedInput) addUnreadFiles(listed []inputFile) {
 	wasRead := map[string]bool{}
 	for _, f := range listed {
 		wasRead[f.name] = !f.skipped
 	}
-	_ = filepath.WalkDir(u.root+string(filepath.Separator), func(name string, entry fs.DirEntry, err error) error {
-		switch {
-		case err != nil: // the root is a file, or listFiles has reported the path
+	u.addUnreadFilesIn(u.root, wasRead, map[string]bool{})
+}
+
+// addUnreadFilesIn follows links, but only the first one to each directory.
+func (u *unevaluatedInput) addUnreadFilesIn(dir string, wasRead, isFollowed map[string]bool) {
+	_ = filepath.WalkDir(dir+string(filepath.Separator), func(name string, entry fs.DirEntry, walkErr error) error {
+		switch info, err := os.Stat(name); {
+		case walkErr != nil || err != nil: // the root is a file, a link dangles, or listFiles has reported the path
 		case entry.IsDir() && slices.Contains([]string{".git", ".github"}, entry.Name()):
 			return filepath.SkipDir
-		case entry.Type() == fs.ModeSymlink && isDirectory(name):
-			for _, linked := range relevantFiles(name + string(filepath.Separator)) {
-				u.addUnreadFile(linked)
+		case entry.Type() == fs.ModeSymlink && info.IsDir():
+			if target, _ := filepath.EvalSymlinks(name); !isFollowed[target] {
+				isFollowed[target] = true
+				u.addUnreadFilesIn(name, wasRead, isFollowed)
 			}
-		case !entry.Type().IsRegular() || wasRead[name]:
+		case !info.Mode().IsRegular() || wasRead[name]:
 		case input.MayDescribeObjects(entry.Name()):
-			u.addUnreadFile(name)
+			data, err := input.ReadFile(name, input.MaxManifests)
+			if err != nil {
+				data = []byte(name) // the path differs between the versions, so the file counts as changed
+			}
+			u.addFile(name, data)
 		case !slices.Contains([]string{".md", ".rst", ".adoc"}, filepath.Ext(name)): // documentation has only examples
 			data, err := input.ReadFile(name, input.MaxDocument)
 			if err == nil && objectText.Match(data) && mayAffectPolicy(data) {

@@ -53,8 +53,19 @@ func (r *reader) collectPolicy(at objectLocation, p policy.Policy, np *networkin
 
 // emptyRuleLists returns lint.PolicySource.EmptyLists.
 func emptyRuleLists(object *yaml.Node) (fields []string) {
+	isNull := func(node *yaml.Node) bool { return node != nil && resolveAlias(node).Tag == "!!null" }
 	for _, direction := range []string{"ingress", "egress"} {
-		for i, rule := range itemsOf(valueAt(object, "spec", direction)) {
+		rules := valueAt(object, "spec", direction)
+		for i, rule := range itemsOf(rules) {
+			if isNull(rule) && !isNull(rules) {
+				fields = append(fields, fmt.Sprintf("spec.%s[%d]", direction, i))
+			}
+			ports := valueAt(resolveAlias(rule), "ports")
+			for j, port := range itemsOf(ports) {
+				if isNull(port) && !isNull(ports) || isNull(valueAt(resolveAlias(port), "port")) {
+					fields = append(fields, fmt.Sprintf("spec.%s[%d].ports[%d]", direction, i, j))
+				}
+			}
 			for _, key := range []string{"from", "to", "ports"} {
 				if list := valueAt(resolveAlias(rule), key); list != nil && len(resolveAlias(list).Content) == 0 {
 					fields = append(fields, fmt.Sprintf("spec.%s[%d].%s", direction, i, key))

@@ -155,7 +155,7 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 			return out, err
 		}
 		r := newReader(shared)
-		r.unevaluated = &unevaluatedInput{seed: seed, root: path, scalars: map[string]bool{}}
+		r.unevaluated = &unevaluatedInput{seed: seed, root: path, isOld: v == 0, scalars: map[string]bool{}}
 		r.unevaluated.deciding = decidingFields{byName: map[string]decidingField{}, objects: map[string]bool{}, selectorWords: map[string]bool{}}
 		r.decoder.readsOldVersion = v == 0
 		if err := r.loadFiles(shared, files, once); err != nil {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 	appsv1 "k8s.io/api/apps/v1"
@@ -22,6 +23,7 @@ import (
 type unevaluatedInput struct {
 	seed    maphash.Seed // shared by both versions
 	root    string       // the version's own path
+	isOld   bool
 	entries []unevaluatedEntry
 	// scalars holds the values in the recorded documents. They include the names of the ConfigMaps and Secrets from
 	// which a controller takes Helm values or variables.
@@ -42,6 +44,7 @@ type unevaluatedEntry struct {
 	isPart        bool   // the rest of the object is evaluated, and so is its addition or removal
 	dataName      string // the name of a ConfigMap or Secret that matters only if another document refers to it
 	mayHoldPolicy bool   // or create one, or decide whether one is enforced
+	isEncrypted   bool   // by SOPS; the deletion counts even without a reference, but a rotation does not
 	isTimed       bool   // a policy that starts or ends later; any other change may matter only then
 	isReplicas    bool   // the pods of a StatefulSet beyond the two that are modeled
 }
@@ -85,7 +88,7 @@ func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
 	case t.Kind == "" || name == nil:
 		e.name, e.description = e.file, at.file
 	case isDataObject(t) && !mayConfigurePolicies(at):
-		e.dataName = resolveAlias(name).Value
+		e.dataName, e.isEncrypted = resolveAlias(name).Value, valueAt(at.node, "sops") != nil
 	default:
 		for node := range hasher.known {
 			u.scalars[node.Value] = true
@@ -119,13 +122,13 @@ func (u *unevaluatedInput) addRemainder(at objectLocation, t metav1.TypeMeta) {
 			u.selectsReplicas = u.selectsReplicas || node.Value == appsv1.PodIndexLabel || node.Value == appsv1.StatefulSetPodNameLabel
 		}
 	}
-	hasAnnotation := func(key string) bool { return valueAt(at.node, "metadata", "annotations", key) != nil }
+	annotation := func(key string) *yaml.Node { return valueAt(at.node, "metadata", "annotations", key) }
 	switch template := valueAt(at.node, "spec", "template"); {
-	case hasAnnotation(policy.FromKey) || hasAnnotation(policy.UntilKey):
+	case mayBeLater(annotation(policy.FromKey)) || mayBeLater(annotation(policy.UntilKey)):
 		add("the later effect of ", unevaluatedEntry{isTimed: true, mayHoldPolicy: true})
 	case t.Kind == "StatefulSet" && isWorkload(t):
 		add("any further replicas of ", unevaluatedEntry{hash: whole.hash(at.node), isReplicas: true})
-	case t.Kind == "Namespace" && hasAnnotation(identity.ModeKey):
+	case t.Kind == "Namespace" && annotation(identity.ModeKey) != nil:
 		if policy.Audits(stringField(valueAt(at.node, "metadata", "annotations"), identity.ModeKey)) {
 			add("audit mode for any policies outside the input in ", unevaluatedEntry{mayHoldPolicy: true})
 		}
@@ -136,6 +139,15 @@ func (u *unevaluatedInput) addRemainder(at objectLocation, t metav1.TypeMeta) {
 		hasher.known[template] = 0
 		add("the fields beside the pod template of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "spec")), isPart: true})
 	}
+}
+
+// mayBeLater reports whether a value is present, and is not a time in the past.
+func mayBeLater(value *yaml.Node) bool {
+	if value == nil {
+		return false
+	}
+	at, ok := policy.ParseTime(resolveAlias(value).Value)
+	return !ok || at.After(time.Now())
 }
 
 // addTemplate records the pod template of a workload that is represented by its running pods or by its owner.
@@ -211,7 +223,7 @@ func (u *unevaluatedInput) differencesFrom(other *unevaluatedInput) map[string][
 		case i >= 0:
 			unmatched[e.name] = slices.Delete(hashes, i, i+1)
 		case e.isPart && !inBoth, e.isReplicas && !u.selectsReplicas:
-		case e.dataName == "" || u.scalars[e.dataName]:
+		case e.dataName == "" || u.scalars[e.dataName], e.isEncrypted && u.isOld && !inBoth:
 			differences[e.name] = append(differences[e.name], escapeNewlines(e.description))
 		}
 	}

@@ -70,13 +70,20 @@ func sharedBaseCases() map[string]repositoryCase {
 		delete(files, "prod/kustomization.yaml")
 		return withFile(files, name, text)
 	}
+	const application = "{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: prod, namespace: argocd}, spec: {source: {path: base}, destination: {%s}}}"
 	const broken = "{resources: [../base], patches: [{patch: 'a: ['}]}"
 	patch, advice := []string{"Fix: in a patch in dev, add to"}, []string{"Fix: correct the policies only for the environments that need it"}
 	return map[string]repositoryCase{
 		"a base whose other overlay fails": {withProduction("prod/kustomization.yaml", broken), 1, patch},
 		"a base that Flux also deploys": {withProduction("flux.yaml",
 			"{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: prod, namespace: flux}, spec: {path: ./base}}"), 1, patch},
-		"a base beside an unreadable kustomization": {withProduction("prod/kustomization.yaml", "resources: [../base"), 1, advice},
+		"a base beside an unreadable kustomization":                 {withProduction("prod/kustomization.yaml", "resources: [../base"), 1, patch},
+		"a base beside an unrelated template":                       {withProduction("skeleton/kustomization.yaml", "resources: [{{ x"), 1, patch},
+		"a base that Argo CD also deploys, without a namespace":     {withProduction("argo.yaml", fmt.Sprintf(application, "")), 1, patch},
+		"a base that Argo CD also deploys to a templated namespace": {withProduction("argo.yaml", fmt.Sprintf(application, "namespace: '${NS}'")), 1, patch},
+		"a base whose only overlay is unreadable": {map[string]string{
+			"base/kustomization.yaml": "resources: [all.yaml]", "base/all.yaml": shopApps + "---\n" + shopDeny, "prod/kustomization.yaml": "resources: [../base",
+		}, 1, advice},
 		"a base whose only overlay fails": {map[string]string{
 			"base/kustomization.yaml": "resources: [all.yaml]", "base/all.yaml": shopApps + "---\n" + shopDeny, "prod/kustomization.yaml": broken,
 		}, 1, advice},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -119,9 +120,9 @@ func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Man
 				texts[i] = at[1-v].restorePaths(at[v].restorePaths(texts[i]))
 			}
 		}
-		if links := at[v].links; len(links) > 0 {
+		if links := slices.Sorted(maps.Keys(at[v].links)); len(links) > 0 {
 			const maxListed = 5
-			versions[v].LacksObjects = true
+			versions[v].LacksObjects = m.LacksObjects || at[v].mayHaveChangedLink(ctx, at[1-v])
 			versions[v].Omissions = append(m.Omissions, fmt.Sprintf("links and submodules in %s: %q", at[v].name, phrase.List(links, maxListed)))
 		}
 		if at[v].absent {

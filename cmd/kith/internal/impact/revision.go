@@ -24,8 +24,9 @@ type revision struct {
 	path   string // location of the extracted file or directory
 	dir    string // temporary directory, deleted by remove
 	absent bool   // the path does not exist in the revision
-	// links lists the symbolic links and submodules, which are not extracted.
-	links []string
+	// links has the object IDs of the submodules and of the links that leave the repository, which are not extracted.
+	links      map[string]string
+	isFollowed map[string]bool // the IDs of the linked directories
 }
 
 // isRevision reports whether text has the form REV:PATH. An existing file whose name contains a colon takes precedence.
@@ -70,7 +71,8 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 		r.path = filepath.Join(r.dir, path.Base(file))
 		return r, os.WriteFile(r.path, text, 0o600)
 	}
-	if err := r.extractTree(ctx); err != nil {
+	r.path, r.links, r.isFollowed = filepath.Join(r.dir, "tree"), map[string]string{}, map[string]bool{}
+	if err := cmp.Or(os.Mkdir(r.path, 0o700), r.extractTree(ctx, name, "")); err != nil {
 		return r, fmt.Errorf("read %s: %w", name, err)
 	}
 	return r, nil
@@ -122,14 +124,14 @@ func readBlob(ctx context.Context, name string) ([]byte, error) {
 	return runGit(ctx, nil, "cat-file", "blob", name)
 }
 
-// extractTree writes the manifests of a directory in the revision to r.dir. It does not use git archive, which omits
+// extractTree writes the manifests of a tree to a directory below r.path. It does not use git archive, which omits
 // files marked export-ignore in .gitattributes.
-func (r *revision) extractTree(ctx context.Context) error {
-	list, err := runGit(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", r.name)
+func (r *revision) extractTree(ctx context.Context, tree, dir string) error {
+	list, err := runGit(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", tree)
 	if err != nil {
 		return err
 	}
-	hasObjects, err := r.filesWithObjects(ctx)
+	hasObjects, err := filesWithObjects(ctx, tree)
 	if err != nil {
 		return err
 	}
@@ -143,11 +145,14 @@ func (r *revision) extractTree(ctx context.Context) error {
 			continue
 		}
 		if fields[0] == "120000" || fields[1] == "commit" {
-			if slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(name)) {
+			if dir == "" && slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(name)) {
 				return fmt.Errorf("%s is a symbolic link: specify its target instead", name)
 			}
-			r.links = append(r.links, name)
-			continue
+			if hasObjects[name], err = r.followLink(ctx, path.Join(dir, name), fields); err != nil {
+				return err
+			} else if !hasObjects[name] {
+				continue
+			}
 		}
 		size, err := strconv.ParseInt(fields[3], 10, 64)
 		foundByContent := size <= int64(input.MaxDocument) && hasObjects[name]
@@ -158,10 +163,54 @@ func (r *revision) extractTree(ctx context.Context) error {
 		if err = cmp.Or(err, input.MaxManifests.Check(name, size), input.MaxManifests.Check("the directory", total)); err != nil {
 			return err
 		}
-		names = append(names, name)
+		names = append(names, path.Join(dir, name))
 		fmt.Fprintln(&objects, fields[2])
 	}
-	text, err := runGit(ctx, objects.Bytes(), "cat-file", "--batch")
+	return r.extractFiles(ctx, names, objects.Bytes())
+}
+
+// followLink extracts a linked directory behind a link, so that it is read like one in a working tree. For a linked file,
+// it replaces the object and the size in the entry of git ls-tree.
+func (r *revision) followLink(ctx context.Context, name string, entry []string) (isFile bool, err error) {
+	full := strings.Replace(strings.TrimSuffix(r.name, "/")+"/"+name, ":/", ":", 1)
+	text, err := runGit(ctx, []byte(full+"\n"), "cat-file", "--batch-check", "--follow-symlinks")
+	var id, kind, size string
+	_, _ = fmt.Sscan(string(text), &id, &kind, &size) // a link without a target in the repository gives other words
+	switch link := filepath.Join(r.path, filepath.FromSlash(name)); {
+	case err != nil || id == "dangling" || r.isFollowed[id]:
+	case kind == "blob":
+		entry[2], entry[3] = id, size
+		return true, nil
+	case kind == "tree" && filepath.IsLocal(name):
+		r.isFollowed[id] = true
+		target := filepath.Join(r.dir, id)
+		if cmp.Or(os.Mkdir(target, 0o700), os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(target, link)) == nil {
+			return false, r.extractTree(ctx, id, name)
+		}
+		r.links[name] = id // Windows needs a privilege for links
+	default:
+		r.links[name] = entry[2]
+	}
+	return false, err
+}
+
+// mayHaveChangedLink reports whether the other version, a revision or a working tree, differs in one of r.links.
+func (r revision) mayHaveChangedLink(ctx context.Context, other revision) bool {
+	for name, id := range r.links {
+		state := []byte(other.links[name])
+		if other.dir == "" {
+			state, _ = runGit(ctx, nil, "-C", other.path, "submodule", "status", "--", name) // an error counts as a change
+		}
+		if !bytes.Contains(state, []byte(id)) {
+			return true
+		}
+	}
+	return false
+}
+
+// extractFiles writes objects, which has one ID per line, to the files with the given names.
+func (r *revision) extractFiles(ctx context.Context, names []string, objects []byte) error {
+	text, err := runGit(ctx, objects, "cat-file", "--batch")
 	if err != nil {
 		return err
 	}
@@ -172,7 +221,7 @@ func (r *revision) extractTree(ctx context.Context) error {
 		if _, err := fmt.Sscan(string(head), &object, &kind, &size); err != nil || size >= len(rest) || !filepath.IsLocal(name) {
 			return fmt.Errorf("%s: the output of git is truncated", name)
 		}
-		file := filepath.Join(r.dir, filepath.FromSlash(name))
+		file := filepath.Join(r.path, filepath.FromSlash(name))
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			return err
 		}
@@ -184,16 +233,16 @@ func (r *revision) extractTree(ctx context.Context) error {
 	return nil
 }
 
-// filesWithObjects returns the files of a directory in the revision that contain the word apiVersion.
-func (r *revision) filesWithObjects(ctx context.Context) (map[string]bool, error) {
+// filesWithObjects returns the files of a tree that contain the word apiVersion.
+func filesWithObjects(ctx context.Context, tree string) (map[string]bool, error) {
 	word := strings.Join(strings.Split("apiVersion", ""), "[^a-z]?") // UTF-16 has a zero byte between the letters
-	list, err := runGit(ctx, nil, "grep", "-lzE", "--no-color", "--no-recurse-submodules", "--full-name", word, r.name, "--", ":/")
+	list, err := runGit(ctx, nil, "grep", "-lzE", "--no-color", "--no-recurse-submodules", "--full-name", word, tree, "--", ":/")
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 { // no match
-		return nil, nil
+		err = nil
 	}
 	files := map[string]bool{}
 	for name := range strings.SplitSeq(string(list), "\x00") {
-		files[strings.TrimPrefix(name, r.name+":")] = true
+		files[strings.TrimPrefix(name, tree+":")] = true
 	}
 	return files, err
 }

@@ -19,8 +19,7 @@ type Address struct {
 	Port    uint16 // 0 if the value has none
 	// isEndpoint means that a value of one line has the host in a URL, or in a setting for a host with a port.
 	isEndpoint bool
-	// mayBeCredentials is set for scheme://WORD:NUMBER, which some programs read as a user and a password. Such an address
-	// is no endpoint, so it gives a finding only if the input shows what it names.
+	// mayBeCredentials is set for scheme://WORD:NUMBER, which some programs read as a user and a password.
 	mayBeCredentials bool
 	isOneLine        bool
 	isHTTP           bool
@@ -128,7 +127,7 @@ func parseLine(setting, line string, u usage) (all []Address) {
 		}
 		if a, ok := parseAddress(previous, word); ok {
 			a.mayBeCredentials = a.mayBeCredentials && !strings.Contains(original, "@"+a.String())
-			a.usage, a.isEndpoint = u, a.isEndpoint && !hasCredentials && !a.mayBeCredentials
+			a.usage, a.isEndpoint = u, a.isEndpoint && !hasCredentials
 			if isImage := strings.Contains(word, "/") && !strings.Contains(word, "://"); isImage && u == ambiguous {
 				a.usage = passive
 			}
@@ -190,8 +189,7 @@ func parseAddress(previous, word string) (Address, bool) {
 	// The host is cloned so that the rest of the value can be freed.
 	a := Address{Host: strings.Clone(host), Port: uint16(port), isEndpoint: port != 0 && isMarkedAsHost}
 	a.isHTTP, a.isUDP = strings.HasPrefix(scheme, "http"), strings.HasSuffix(strings.TrimRight(scheme, "46"), "udp")
-	hasUnusualPort := err == nil && !slices.Contains(usualPorts(), a.Port)
-	a.mayBeCredentials = scheme != "" && hasUnusualPort && strings.Count(host, ".") < 2
+	a.mayBeCredentials = scheme != "" && err == nil && strings.Count(host, ".") < 2
 	a.isTCP = a.isHTTP || scheme == "tcp"
 	a.isResolver = port == 0 && resolverSetting.MatchString(settingWords(previous+" "+host))
 	return a, true

@@ -46,12 +46,24 @@ func (l *linter) checkAddress(client pod, a Address, advice string) {
 	if denied == nil {
 		return
 	}
-	f := Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in %s", a, a.Setting), Advice: advice}
-	f.key = addressKey{client.String(), a.String()}
+	shown := l.printable(client, a)
+	f := Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in %s", shown, a.Setting), Advice: advice}
+	f.key, f.hidesPort = addressKey{client.String(), a.String()}, shown.Port != a.Port
 	if a.Object != client.workload.Object {
 		f.Message += " for " + client.String()
 	}
 	l.addDenial(f, denied, client.workload.Object)
+}
+
+// printable removes a number that may be a password, unless the input has the Service and its port.
+func (l *linter) printable(client pod, a Address) Address {
+	s, found := l.serviceAt(client, a)
+	_, isInInput := l.findService(s.Object.Namespace, s.Object.Name)
+	isConfirmed := found && isInInput && slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Number == a.Port })
+	if a.mayBeCredentials && !isConfirmed {
+		a.Port = 0
+	}
+	return a
 }
 
 // checkSharedAddresses finds the addresses of a ConfigMap that none of its readers may reach. A workload that reads the
@@ -183,9 +195,8 @@ func (l *linter) mayDeny(client pod, a Address) bool {
 	if isIsolated && !slices.ContainsFunc(client.rules(policy.Egress), allowsEverything) {
 		return !client.isHostNetwork()
 	}
-	// A placeholder, or what resembles credentials, may name a Service in the client's namespace.
-	mayNameService := a.Host == "" || a.mayBeCredentials
-	return mayNameService && slices.ContainsFunc(l.policies[client.Namespace], func(p policy.Policy) bool { return p.Ingress != nil })
+	// A placeholder may be replaced by the name of a Service in the client's namespace.
+	return a.Host == "" && slices.ContainsFunc(l.policies[client.Namespace], func(p policy.Policy) bool { return p.Ingress != nil })
 }
 
 // isCopiedToJob reports whether a Job has an HTTP URL in the same variable as a Deployment. A migration usually gets its

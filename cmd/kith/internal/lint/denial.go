@@ -250,9 +250,12 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 		return
 	}
 	l.reported[f.Connection.key()] = !f.isPossible
+	if f.hidesPort {
+		f.Connection.Port = 0
+	}
 	var reasons []string
 	for _, s := range denied {
-		if reasons = append(reasons, s.reason()); f.isPossible {
+		if reasons = append(reasons, s.reason(f.hidesPort)); f.isPossible {
 			continue // later checks must not assume a fix that the report does not show
 		}
 		if d := s.decision(); d.Policy.Name != "" {
@@ -269,6 +272,9 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 			continue
 		}
 		edit := l.allow(s)
+		if f.hidesPort {
+			edit.instead = "allow the connection on the port in the value, which is withheld because it may be a password"
+		}
 		if f.Edits = append(f.Edits, edit); edit.instead == "" && !strings.HasSuffix(edit.Field, ".ports") {
 			f.Advice = cmp.Or(f.Advice, s.peer.advice(), s.subject.advice())
 		}
@@ -278,7 +284,7 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 	l.add(f, related...)
 }
 
-func (s side) reason() string {
+func (s side) reason(hidesPort bool) string {
 	var names []string
 	for _, p := range s.isolating() {
 		names = append(names, p.Name)
@@ -288,7 +294,7 @@ func (s side) reason() string {
 		cause = "ClusterNetworkPolicy " + d.Policy.Name
 	}
 	onPort := ""
-	if port, _ := s.server().resolve(s.port); port.First == port.Last && !s.peer.isUnknownAPIServer() {
+	if port, _ := s.server().resolve(s.port); port.First == port.Last && !s.peer.isUnknownAPIServer() && !hidesPort {
 		onPort = fmt.Sprintf(" on %d/%s", port.First, port.Protocol)
 	}
 	return fmt.Sprintf("%s denies that %s%s (%s)", s.subject, s.direction, onPort, cause)

@@ -150,10 +150,7 @@ func (l *linter) hasOtherResolver(s side) bool {
 func (l *linter) signOfNames(p pod) string {
 	for _, a := range l.addressesOf(p) {
 		if s, isService := l.serviceAt(p, a); isService && !p.mayAnnounce(s, a) {
-			if a.mayBeCredentials {
-				a.Port = 0
-			}
-			return "it names " + a.String()
+			return "it names " + l.printable(p, a).String()
 		}
 	}
 	// Where DNS is granted pod by pod, a rule for the whole namespace does not show which pods are clients.
@@ -177,7 +174,7 @@ func (l *linter) signOfNames(p pod) string {
 	}
 	for _, a := range l.addressesOf(p) {
 		if d := l.hostDestination(p, a); d.doubt == "" && len(d.servers) > 0 && len(d.servers[0].host.ips) == 0 {
-			return "it names " + a.String()
+			return "it names " + l.printable(p, a).String()
 		}
 	}
 	return ""

@@ -97,7 +97,7 @@ func withRules(p policy.Policy, d policy.Direction, rules policy.Rules) policy.P
 // allow returns an edit that allows a denied side. It changes a policy only if that policy selects no other workload, or
 // if a rule evidently lacks UDP.
 func (l *linter) allow(s side) Edit {
-	if r, found := l.ruleWithoutUDP(s); found && !r.AllPeers {
+	if r, found := l.ruleWithoutUDP(s); found && !r.isForAnyone() {
 		return l.addPort(r, s.port)
 	}
 	for _, p := range s.isolating() {

@@ -17,7 +17,9 @@ func (l *linter) checkChartValues() {
 		client.policies = nil
 		for _, a := range l.ChartValues[namespace] {
 			if denied, _ := l.dial(client, a); denied != nil && denied[0].subject.Namespace != namespace {
-				l.addDenial(Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in its values", a), key: a.String()}, denied)
+				shown := l.printable(client, a)
+				message := fmt.Sprintf("names %s in its values", shown)
+				l.addDenial(Finding{Code: AddressDenied, Location: a.Location, Message: message, key: a.String(), hidesPort: shown.Port != a.Port}, denied)
 			}
 		}
 	}

@@ -62,11 +62,6 @@ var (
 // meshTunnelPorts returns the ports on which Istio's ambient mode and Linkerd deliver a pod's traffic.
 func meshTunnelPorts() []uint16 { return []uint16{15008, 4143} }
 
-// usualPorts returns numbers that are far more likely to be a server's port than a password.
-func usualPorts() []uint16 {
-	return []uint16{53, 80, 443, 1433, 3000, 3306, 4317, 4318, 5000, 5432, 5672, 6379, 8000, 8080, 8443, 9000, 9090, 9092, 9200, 11211, 27017, 50051}
-}
-
 // The cluster's DNS servers.
 const (
 	dnsNamespace          = "kube-system"

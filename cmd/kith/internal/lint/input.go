@@ -93,7 +93,7 @@ type PolicySource struct {
 	Omitted map[policy.Direction]policy.Rules
 	// NullLabels lists the fields of selector labels without a value.
 	NullLabels []string
-	// EmptyLists lists the fields from, to and ports that are present, but have no entry.
+	// EmptyLists lists the fields from, to and ports that are present but have no entry, and the null rules and ports.
 	EmptyLists []string
 	Labels     labels.Set // of the policy itself
 	// LacksNamespace means that the manifest leaves the namespace to kubectl.

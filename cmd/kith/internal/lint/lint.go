@@ -77,6 +77,8 @@ type Finding struct {
 	policies []policy.Name
 	// isPossible means that an object outside the input may allow the connection.
 	isPossible bool
+	// hidesPort means that the connection's port may be a password.
+	hidesPort bool
 }
 
 // Connection is a connection that the policies deny.

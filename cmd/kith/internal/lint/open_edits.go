@@ -30,7 +30,12 @@ func (f *Finding) addAdvice(text string) {
 	}
 }
 
-// adviceForOpenRule returns the advice that replaces an edit of p, if a rule without peers would then admit more.
+// isForAnyone reports whether a rule has no peers, or a peer for all IPs or for all pods of the cluster.
+func (r rule) isForAnyone() bool {
+	return r.AllPeers || slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool { return !isSpecific(peer) && !peer.OwnNamespace })
+}
+
+// adviceForOpenRule returns the advice that replaces an edit of p, if a rule for anyone would then admit more.
 func (l *linter) adviceForOpenRule(p policy.Policy, e Edit) string {
 	rules := slices.Collect(eachRule(p))
 	for d, omitted := range l.Policies[p.Key()].Omitted {
@@ -43,7 +48,7 @@ func (l *linter) adviceForOpenRule(p policy.Policy, e Edit) string {
 		mayIsolate := func(other policy.Policy) bool { return other.Key() != p.Key() && other.In(r.direction) != nil }
 		activatesRule := e.Field == "spec.policyTypes" || e.Field == "spec.podSelector"
 		mayOpen := activatesRule && slices.ContainsFunc(l.policies[p.Namespace], mayIsolate)
-		if r.AllPeers && (mayOpen || strings.HasPrefix(e.Field, r.field+".")) {
+		if r.isForAnyone() && (mayOpen || strings.HasPrefix(e.Field, r.field+".ports")) {
 			value, _ := json.Marshal(e.Value) // an edit has only maps, lists, strings and numbers
 			action := map[string]string{Add: "add %s to %s", Replace: "write %s in %s"}[e.Op]
 			return fmt.Sprintf("name the peers of %s in %s, unless that rule is meant for everyone, and then "+action, r.field, e.Object, value, e.Field)

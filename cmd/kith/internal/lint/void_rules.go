@@ -72,13 +72,14 @@ func (l *linter) checkVoidDeny(p policy.Policy, d policy.Direction, subjects []p
 func (l *linter) checkEmptyLists(p policy.Policy) {
 	for _, field := range l.Policies[p.Key()].EmptyLists {
 		l.add(Finding{
-			Code: VoidRule, Location: l.locate(p, field), Message: "has no entry in " + field + ", which then matches everything",
-			Advice: "fill in the list, or remove the field if the rule is meant to match everything",
+			Code: VoidRule, Location: l.locate(p, field), Message: "has no value in " + field + ", which then matches everything",
+			Advice: "fill it in, or write the rule without it if it is meant to match everything",
 		})
 	}
 }
 
-// checkVoidExceptions finds the exceptions of ipBlocks that another peer allows as a whole, on the same ports.
+// checkVoidExceptions finds the exceptions of ipBlocks that another peer allows as a whole: on the same ports, or
+// with a wider block on any of them.
 func (l *linter) checkVoidExceptions(p policy.Policy) {
 	subjects := l.selected(p)
 	if len(subjects) == 0 {
@@ -93,10 +94,13 @@ func (l *linter) checkVoidExceptions(p policy.Policy) {
 				// This block contains nothing, so a peer for exactly the same CIDR also counts as wider.
 				excluded := policy.Peer{Block: &policy.Block{CIDR: cidr, Except: []netip.Prefix{cidr}}}
 				if wider, _, found := l.widerPeerOfAll(r, excluded, subjects); found {
-					owner := l.locate(wider.policy, "").Object
+					owner, scope := l.locate(wider.policy, "").Object, ""
+					if !coversPorts(wider, r, subjects[0]) {
+						scope = " on some ports"
+					}
 					l.add(Finding{
 						Code: VoidRule, Location: l.locate(p, r.peerField(i)+".ipBlock.except"), cause: widerRuleKey{owner, wider.field},
-						Message: fmt.Sprintf("excludes nothing with %s, because %s of %s allows those IPs", cidr, wider.field, owner), Advice: narrowAdvice,
+						Message: fmt.Sprintf("excludes nothing with %s%s, because %s of %s allows those IPs", cidr, scope, wider.field, owner), Advice: narrowAdvice,
 					}, owner)
 					break
 				}
@@ -213,20 +217,22 @@ func (l *linter) hasUnlistedPort(server pod) bool {
 // widerPeer returns a rule of the subject's NetworkPolicies that allows more than a peer of r, on all ports of r. It
 // also returns the index of the wider peer, or -1 if the rule allows everyone.
 func (l *linter) widerPeer(r rule, peer policy.Peer, subject pod) (wider rule, index int, found bool) {
-	namespace := r.policy.Namespace
+	namespace, isException := r.policy.Namespace, peer.Block != nil && slices.Contains(peer.Block.Except, peer.Block.CIDR)
 	for _, p := range subject.policies {
 		if p.Tier != policy.NetworkPolicy {
 			continue
 		}
 		for other := range eachRule(p) {
-			if other.direction != r.direction || !coversPorts(other, r, subject) {
+			if other.direction != r.direction {
 				continue
 			}
-			if other.AllPeers {
+			covers := coversPorts(other, r, subject)
+			if covers && other.AllPeers {
 				return other, -1, true
 			}
 			for i, wide := range other.Peers {
-				if l.containsPeer(wide, peer, namespace) && !l.containsPeer(peer, wide, namespace) {
+				cancels := isException && wide.Block != nil && wide.Block.CIDR.Bits() < peer.Block.CIDR.Bits() && sharePort(other, r)
+				if (covers || cancels) && l.containsPeer(wide, peer, namespace) && !l.containsPeer(peer, wide, namespace) {
 					return other, i, true
 				}
 			}
@@ -283,6 +289,14 @@ func coversPorts(wide, narrow rule, subject pod) bool {
 		return true
 	}
 	return !narrow.AllPorts && len(where(narrow.Ports, isCovered)) == len(narrow.Ports)
+}
+
+func sharePort(a, b rule) bool {
+	return a.AllPorts || b.AllPorts || slices.ContainsFunc(a.Ports, func(p policy.Port) bool {
+		return slices.ContainsFunc(b.Ports, func(q policy.Port) bool {
+			return p.Protocol == q.Protocol && p.Name == q.Name && max(p.First, q.First) <= min(p.Last, q.Last)
+		})
+	})
 }
 
 func describeWidePeer(peer policy.Peer) string {

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"go4.org/netipx"
+
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/lookup"
 	"github.com/kithnet/kith/cmd/kith/manifest"
@@ -72,18 +74,37 @@ func (o *outsideClients) ingressDoubt(ctx context.Context, m *matrix.Matrix, cel
 	isAdmitted := func(node netip.Addr) bool {
 		return m.Between(&matrix.End{Addresses: []netip.Addr{node}}, cell.To, port)[0].Allowed
 	}
-	if !slices.ContainsFunc(frontend.NodeSources(others, source), isAdmitted) {
+	sources, admitted := frontend.NodeSources(others, source), "other nodes are admitted"
+	if len(o.Nodes) == 0 {
+		sources, admitted = blockSamples(o.Policies, source), "nodes that are not in the input may be admitted"
+	}
+	if !slices.ContainsFunc(sources, isAdmitted) {
 		return ""
 	}
 	if err := o.listServices(ctx, pod.Namespace); err != nil {
-		return "other nodes are admitted, and may forward the client for a Service (" + err.Error() + ")"
+		return admitted + ", and may forward the client for a Service (" + err.Error() + ")"
 	}
 	for _, f := range o.frontends {
 		if f.IsForwarded() && f.Target.Protocol == port.Protocol && f.NumberOn(pod) == port.Number {
-			return "other nodes are admitted, and forward the clients of Service " + f.Name()
+			return admitted + ", and forward the clients of Service " + f.Name()
 		}
 	}
 	return ""
+}
+
+// blockSamples returns an IP of each range that the ipBlocks have in the family of like.
+func blockSamples(policies []policy.Policy, like netip.Addr) (ips []netip.Addr) {
+	for _, p := range policies {
+		for _, peer := range p.AllPeers() {
+			if peer.Block != nil {
+				ips = append(ips, peer.Block.CIDR.Addr())
+				for _, except := range peer.Block.Except {
+					ips = append(ips, netipx.PrefixLastIP(except).Next())
+				}
+			}
+		}
+	}
+	return slices.DeleteFunc(ips, func(ip netip.Addr) bool { return ip.BitLen() != like.BitLen() })
 }
 
 // listServices adds the Services of a namespace, which a snapshot of a cluster lacks.

@@ -21,6 +21,8 @@ type destination struct {
 	render.Release
 	// overrides is set for the targetNamespace of a Flux Kustomization. Other destinations only supply a missing namespace.
 	overrides bool
+	// lacksNamespace means that the namespace is unset or a template, so that the destination only shows what is deployed.
+	lacksNamespace bool
 }
 
 // directoryName is the namespace of a destination that names each namespace after its directory.
@@ -39,7 +41,7 @@ func (r *repository) findDestinations(files []string) {
 	}
 	// Lint checks a path once. If Flux applies it to several namespaces, the objects keep their own.
 	r.deployed = slices.Clone(r.destinations)
-	r.destinations = slices.DeleteFunc(r.destinations, func(d destination) bool { return d.overrides && d.Namespace == "" })
+	r.destinations = slices.DeleteFunc(r.destinations, func(d destination) bool { return d.lacksNamespace })
 	for i, d := range r.destinations {
 		if slices.ContainsFunc(r.deployed, func(other destination) bool { return other.pattern == d.pattern && other.Namespace != d.Namespace }) {
 			r.destinations[i].overrides = false
@@ -49,14 +51,14 @@ func (r *repository) findDestinations(files []string) {
 
 func destinationsOf(o object) (all []destination) {
 	add := func(path *yaml.Node, name, namespace string) {
-		isUnsetByFlux := namespace == "" && !strings.HasPrefix(o.Kind, "Application")
+		isUnsetForChart, lacksNamespace := namespace == "" && o.Kind == "HelmRelease", false
 		if strings.Contains(namespace, "basename") {
 			namespace = directoryName
-		} else if !namespaceName.MatchString(namespace) && !isUnsetByFlux {
-			return
+		} else if !namespaceName.MatchString(namespace) && !isUnsetForChart {
+			lacksNamespace = true
 		}
 		if pattern := filepath.Clean(strings.TrimPrefix(path.Value, "/")); pattern != "." {
-			all = append(all, destination{pattern, render.Release{Name: name, Namespace: namespace}, o.Kind == "Kustomization"})
+			all = append(all, destination{pattern, render.Release{Name: name, Namespace: namespace}, o.Kind == "Kustomization", lacksNamespace})
 		}
 	}
 	text := func(path string) string { return textAt(o.Node, path) }

@@ -86,13 +86,25 @@ func (r *repository) addKustomizations(ctx context.Context, dirs []string) (used
 		// A base outside the scanned directories may have any other overlays.
 		isOutside := !isScanned[absolute(k.dir)]
 		isUncheckedEnvironment := !slices.Contains(r.summary.Rendered, k.dir) && r.isDeployed(k.dir)
-		if k.err != nil { // nothing shows what it includes
-			r.markUsedElsewhere(all...)
+		if k.err != nil {
+			r.markUsedElsewhere(k.mayInclude(all)...)
 		} else if failures[k] != nil || isOutside || isUncheckedEnvironment {
 			r.markUsedElsewhere(k)
 		}
 	}
 	return used
+}
+
+// mayInclude returns k, which is unreadable, and what it may include: the known bases, and the paths in its text.
+func (k *kustomization) mayInclude(all []*kustomization) (bases []*kustomization) {
+	text, _ := input.ReadFile(k.file, input.MaxDocument) // k.err has the error
+	for _, other := range all {
+		path, _ := filepath.Rel(absolute(k.dir), absolute(other.dir)) // both paths are absolute
+		if bases = append(bases, other.includes...); other == k || strings.Contains(string(text), filepath.ToSlash(path)) {
+			bases = append(bases, other)
+		}
+	}
+	return bases
 }
 
 // markUsedElsewhere keeps edits out of the kustomizations, and of those that they include.
