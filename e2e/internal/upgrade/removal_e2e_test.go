@@ -30,6 +30,7 @@ func TestConditionsBecomeUnknownWhenAgentsAreRemoved(t *testing.T) {
 	t.Run("kubectl", func(t *testing.T) {
 		kubectl.run(t, "apply", "-f", "deploy/kith.yaml")
 		reportEnforced(t, kubectl)
+		fixture.MustDo(t, "prepare without a confirmation", kith.expectRejection(t, "not confirmed", "", "uninstall", "--prepare"))
 		kith.run(t, "uninstall", "--prepare", "--yes")
 		for _, object := range objectsWithConditions() {
 			fixture.Eventually(t, func() error {

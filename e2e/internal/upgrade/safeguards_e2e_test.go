@@ -86,7 +86,7 @@ func (s guardedServer) testWidening(t *testing.T) {
 		s.expect(t, want, "replace -f -", kithObject(name, parts[1]))
 	}
 	s.expect(t, accepted, "create -f -", kithObject("ssh", "management: {from: [192.0.2.0/24]}"))
-	s.expect(t, refused("management.from was removed"), "patch nodefirewall ssh --type=merge --patch-file=/dev/stdin", "spec: {management: {from: }}")
+	s.expect(t, refused("management.from was removed"), "patch nodefirewall ssh --type=merge --patch-file=/dev/stdin", "spec: {management: }")
 	s.expect(t, accepted, "replace -f -", kithObject("ssh", `management: {from: [0.0.0.0/0, "::/0"]}`))
 	s.expect(t, warned("management.from was removed"), "replace -f -", kithObject("ssh", "nodeSelector: {}"))
 }
