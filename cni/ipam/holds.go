@@ -17,7 +17,7 @@ const recentUse = 20 * time.Second
 // of the journal's format.
 type hold struct {
 	Nodes []string     `json:"nodes"`
-	IPs   []netip.Addr `json:"ips"` // the freed ones first, in the order of their release
+	IPs   []netip.Addr `json:"ips"`
 }
 
 // HoldFor sets a function that returns the names of the nodes that do not follow the changes of pod IPs now. The IPs
@@ -57,8 +57,7 @@ func (s *Store) updateHolds() error {
 		}
 	}
 	if len(withoutHold) > 0 {
-		used := slices.DeleteFunc(slices.Clone(s.state.freed.order), func(ip netip.Addr) bool { return s.state.recentlyFreed[ip].IsZero() })
-		used = append(used, slices.SortedFunc(maps.Keys(s.state.keyByIP), netip.Addr.Compare)...)
+		used := slices.AppendSeq(slices.Collect(maps.Keys(s.state.recentlyFreed)), maps.Keys(s.state.keyByIP))
 		holds = append(holds, hold{Nodes: slices.Sorted(maps.Keys(withoutHold)), IPs: used})
 	} else if !changed {
 		return nil
@@ -74,24 +73,14 @@ func (s *Store) entryTime() time.Time {
 	return time.Now()
 }
 
-// nextIPWithHolds is like nextIP, but returns a held IP only if no other is free. It then takes the first one of the
-// oldest hold, each time, so that a series of pods does not pass through all held IPs.
+// nextIPWithHolds is like nextIP, but returns a held IP only if no other is free.
 func (f *familyPool) nextIPWithHolds(st *allocationState, skip []netip.Addr) (netip.Addr, bool) {
-	rank, position := map[netip.Addr]int{}, 0 // an IP that several holds have counts with the newest
+	avoided := slices.Clone(skip)
 	for _, h := range st.holds {
-		for _, ip := range h.IPs {
-			position++
-			rank[ip] = position
-		}
+		avoided = append(avoided, h.IPs...)
 	}
-	held := slices.SortedFunc(maps.Keys(rank), func(a, b netip.Addr) int { return rank[a] - rank[b] })
-	if ip, ok := f.nextIP(st, slices.Concat(skip, held)); ok {
+	if ip, ok := f.nextIP(st, avoided); ok {
 		return ip, true
 	}
-	for _, ip := range held {
-		if st.freed.members[ip] && f.isAllocatable(ip) && !slices.Contains(skip, ip) {
-			return ip, true
-		}
-	}
-	return netip.Addr{}, false
+	return f.nextIP(st, skip)
 }

@@ -110,7 +110,7 @@ func TestPodsStartWhenOnlyHeldIPsAreFree(t *testing.T) {
 		for _, id := range pods {
 			l.del(id)
 		}
-		l.requireChurnOver("10.1.0.4")
+		l.requireChurnOver("10.1.0.2", "10.1.0.3", "10.1.0.4", "10.1.0.5", "10.1.0.6")
 		for _, id := range pods {
 			if err := l.store.Available(); err != nil {
 				l.Fatal(err)
@@ -175,4 +175,24 @@ func TestOnlyAnIPOfAnEarlierPodCountsAsReused(t *testing.T) {
 	if got, want := s.Reused(kithtest.Addrs("10.1.0.2", "fd00::3")), kithtest.Addrs("10.1.0.2"); !slices.Equal(got, want) {
 		t.Errorf("after a restart: got the reused IPs %v, want %v", got, want)
 	}
+}
+
+// A dead Node's hold must not turn the order of reuse around: a second node's silence is noticed only after seven seconds.
+func TestJustFreedIPIsNotReusedFirstBesideADeadNode(t *testing.T) {
+	inHoldLab(t, func(l *holdLab) {
+		old := []string{"a", "b", "c", "d", "e"}
+		for _, id := range old {
+			l.add(id)
+		}
+		l.silent = []string{"dead"}
+		for _, id := range old {
+			l.del(id)
+		}
+		time.Sleep(24 * time.Hour)
+		trusted := l.add("trusted")
+		l.del("trusted")
+		if got := l.add("stranger"); got == trusted {
+			l.Errorf("got %s, which was freed just now, want an IP that has been free for a day", got)
+		}
+	})
 }
