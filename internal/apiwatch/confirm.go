@@ -45,7 +45,7 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 		case !isValid():
 		case reached():
 			s.state.confirm(asked)
-		case s.isAwaitedSince(asked): // a query has shown that the watch withholds a change
+		case w.isForCheck || s.isAwaitedSince(asked): // a user waits, or a query has shown that the watch withholds a change
 			s.lists.due = s.lists.slotAfter(time.Now(), pace.shortListSpread(s.digest.Len()))
 		default:
 			s.scheduleList(pace)
@@ -61,7 +61,7 @@ func (s *Source) checkOnRequest(ctx context.Context) {
 			return
 		case <-s.checkRequested:
 		}
-		s.startWatch(ctx, shortWatchDuration)
+		s.startWatch(ctx, &stream{duration: shortWatchDuration, isForCheck: true})
 		task.Sleep(ctx, minCheckInterval)
 	}
 }

@@ -22,11 +22,12 @@ var (
 
 // stream is one watch request.
 type stream struct {
-	requested time.Time
-	duration  time.Duration // after which the server is asked to end the watch
-	position  string        // the resource version that the watch has reached
-	due       time.Time     // when the end of the open watch should arrive
-	ended     bool          // the server has ended the watch as asked; guarded by Source.mu
+	requested  time.Time
+	duration   time.Duration // after which the server is asked to end the watch
+	position   string        // the resource version that the watch has reached
+	due        time.Time     // when the end of the open watch should arrive
+	ended      bool          // the server has ended the watch as asked; guarded by Source.mu
+	isForCheck bool          // Monitor.Check has caused the watch
 }
 
 // keepWatching requests one watch after another until ctx is canceled. It requests the next watch when the previous one
@@ -39,13 +40,14 @@ func (s *Source) keepWatching(ctx context.Context) {
 		if backoff == 0 {
 			end = s.monitor.watchEnd(pace, state)
 		}
-		requested, result := time.Now(), s.startWatch(ctx, (time.Until(end)+time.Second-1).Truncate(time.Second))
+		w := &stream{duration: (time.Until(end) + time.Second - 1).Truncate(time.Second)}
+		result := s.startWatch(ctx, w)
 		var err error
 		select {
 		case <-time.After(time.Until(end)):
 		case err = <-result:
 		}
-		if err == nil || time.Since(requested) > maxRetryDelay {
+		if err == nil || time.Since(w.requested) > maxRetryDelay {
 			backoff = 0
 		}
 		if err == nil {
@@ -61,8 +63,8 @@ func (s *Source) keepWatching(ctx context.Context) {
 }
 
 // startWatch runs one watch and its check in the background, and returns a channel that receives the watch's result.
-func (s *Source) startWatch(ctx context.Context, duration time.Duration) <-chan error {
-	w := &stream{requested: time.Now(), duration: duration, position: s.State().Version}
+func (s *Source) startWatch(ctx context.Context, w *stream) <-chan error {
+	w.requested, w.position = time.Now(), s.State().Version
 	result := make(chan error, 1)
 	watchCtx, cancel := context.WithCancel(ctx)
 	s.running.Go(func() {
