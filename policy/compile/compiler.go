@@ -31,6 +31,7 @@ type Compiler struct {
 	revocations *revocationLog
 
 	closingPeriod time.Duration
+	standIns      []policy.Name // the policies that KeepIsolation has added
 }
 
 // nameHashFunc hashes the canonical description of a chain or set. The result becomes part of the object's name.

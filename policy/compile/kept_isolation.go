@@ -1,9 +1,11 @@
 package compile
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -13,58 +15,71 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// KeepIsolation stands in for the NetworkPolicies that a namespace may have lost since table was written. For each
-// direction, it adds a policy without rules, which selects all pods except those that table left unisolated. Policies
-// add up, so the namespace's remaining ones allow what they did before.
+// KeepIsolation stands in for the NetworkPolicies that a namespace may have lost since table was written. It adds
+// policies without rules. They isolate each pod of the table at the times at which the table does, and all other pods
+// always. Policies add up, so the namespace's remaining ones allow what they did before.
 func (c *Compiler) KeepIsolation(namespace string, table ruleset.Ruleset) {
+	keys := map[string]bool{}
+	for id := range c.identities.IdentitiesIn(namespace) {
+		for key := range id.Labels().All() {
+			keys[key] = true
+		}
+	}
 	if len(slices.Collect(c.identities.IdentitiesIn(namespace))) == 0 {
 		return
 	}
-	ingress, egress := c.standIn(namespace, policy.Ingress, table), c.standIn(namespace, policy.Egress, table)
-	ingress.Ingress, egress.Egress = &policy.Rules{}, &policy.Rules{}
-	c.PutPolicy(ingress)
-	c.PutPolicy(egress)
+	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+		others := labelSets{Selector: labels.Everything(), keys: keys, isInverted: true}
+		for _, a := range c.attachments.byInterface {
+			id := c.identities.Match(a.Pod, a.UID)
+			if _, wasOpen := elementOf(table, ruleset.SetOpened, ruleset.InterfaceKey(a.Interface)); !wasOpen || id == nil || a.Pod.Namespace != namespace {
+				continue
+			}
+			others.sets = append(others.sets, id.Labels())
+			pod := labelSets{Selector: labels.Everything(), keys: keys, sets: []identity.Labels{id.Labels()}}
+			for i, term := range isolationTerms(table, a.Addresses, d) {
+				c.putStandIn(namespace, d, fmt.Sprintf("-%s-%d", a.Interface, i), pod, term)
+			}
+		}
+		c.putStandIn(namespace, d, "", others, policy.Term{})
+	}
 }
 
 // EndKeptIsolation undoes KeepIsolation.
 func (c *Compiler) EndKeptIsolation(namespace string) {
-	c.DeletePolicy(policy.Name{Namespace: namespace, Name: standInName(policy.Ingress)})
-	c.DeletePolicy(policy.Name{Namespace: namespace, Name: standInName(policy.Egress)})
+	c.standIns = slices.DeleteFunc(c.standIns, func(name policy.Name) bool {
+		if name.Namespace == namespace {
+			c.DeletePolicy(name)
+		}
+		return name.Namespace == namespace
+	})
 }
 
-// standInName returns a name that the API server does not accept for a NetworkPolicy.
-func standInName(d policy.Direction) string { return "kith:terminating-" + d.String() }
-
-func (c *Compiler) standIn(namespace string, d policy.Direction, table ruleset.Ruleset) policy.Policy {
-	subject := allPodsExcept{Selector: labels.Everything(), keys: map[string]bool{}}
-	for id := range c.identities.IdentitiesIn(namespace) {
-		for key := range id.Labels().All() {
-			subject.keys[key] = true
-		}
+// putStandIn adds a policy without rules, under a name that the API server does not accept for a NetworkPolicy.
+func (c *Compiler) putStandIn(namespace string, d policy.Direction, suffix string, subject labelSets, term policy.Term) {
+	p := policy.Policy{Namespace: namespace, Name: "kith:terminating-" + d.String() + suffix, Subject: subject, Mode: policy.Enforce, Term: term}
+	if d == policy.Ingress {
+		p.Ingress = &policy.Rules{}
+	} else {
+		p.Egress = &policy.Rules{}
 	}
-	for _, a := range c.attachments.byInterface {
-		id := c.identities.Match(a.Pod, a.UID)
-		_, wasOpen := elementOf(table, ruleset.SetOpened, ruleset.InterfaceKey(a.Interface))
-		wasIsolated := slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return isolates(table, addr, d) })
-		if id != nil && a.Pod.Namespace == namespace && wasOpen && !wasIsolated {
-			subject.exempt = append(subject.exempt, id.Labels())
-		}
-	}
-	return policy.Policy{Namespace: namespace, Name: standInName(d), Subject: subject, Mode: policy.Enforce}
+	c.PutPolicy(p)
+	c.standIns = append(c.standIns, policy.Name{Namespace: namespace, Name: p.Name})
 }
 
-// allPodsExcept is a selector that matches all label sets but some. The API's selectors cannot express that.
-type allPodsExcept struct {
+// labelSets is a selector that matches exactly some label sets, or all others. The API's selectors cannot express that.
+type labelSets struct {
 	labels.Selector
-	exempt []identity.Labels
-	keys   map[string]bool // the keys by which label sets are compared
+	sets       []identity.Labels
+	keys       map[string]bool // the keys by which label sets are compared
+	isInverted bool
 }
 
 // Matches implements labels.Selector.
-func (s allPodsExcept) Matches(l labels.Labels) bool {
-	return !slices.ContainsFunc(s.exempt, func(exempt identity.Labels) bool {
+func (s labelSets) Matches(l labels.Labels) bool {
+	return s.isInverted != slices.ContainsFunc(s.sets, func(set identity.Labels) bool {
 		for key := range s.keys {
-			if exempt.Has(key) != l.Has(key) || exempt.Get(key) != l.Get(key) {
+			if set.Has(key) != l.Has(key) || set.Get(key) != l.Get(key) {
 				return false
 			}
 		}
@@ -72,27 +87,38 @@ func (s allPodsExcept) Matches(l labels.Labels) bool {
 	})
 }
 
-// isolates reports whether a table applies a NetworkPolicy to a local pod's IP in one direction.
-func isolates(table ruleset.Ruleset, addr netip.Addr, d policy.Direction) bool {
-	return slices.ContainsFunc(base.Dispatchers(), func(dispatcher base.Dispatcher) bool {
-		entry, _ := elementOf(table, dispatcher.VerdictMaps[byFamily(addr, 0, 1)], ruleset.ExactKey(ruleset.AddrPart(addr)))
-		return dispatcher.Direction == d && callsNetworkPolicy(table, entry.Verdict.Chain)
-	})
-}
-
-// callsNetworkPolicy reports whether a chain is a NetworkPolicy chain, or an entry chain or timed chain that leads to one.
-func callsNetworkPolicy(table ruleset.Ruleset, name string) bool {
-	chain := table.Chains[name]
-	if chain == nil || !strings.HasPrefix(name, "tiers_") && !strings.HasPrefix(name, "timed_") {
-		tier, _, isPolicyChain := ruleset.DeciderOf(name)
-		return isPolicyChain && tier == policy.NetworkPolicy
+// isolationTerms returns the windows in which a table applies a NetworkPolicy to a local pod's IPs in one direction.
+func isolationTerms(table ruleset.Ruleset, ips []netip.Addr, d policy.Direction) (terms []policy.Term) {
+	// visit follows entry chains and timed chains. Each rule of a timed chain applies from the end of the one before.
+	var visit func(name string, term policy.Term)
+	visit = func(name string, term policy.Term) {
+		chain := table.Chains[name]
+		if chain == nil || !strings.HasPrefix(name, "tiers_") && !strings.HasPrefix(name, "timed_") {
+			if tier, _, isPolicyChain := ruleset.DeciderOf(name); isPolicyChain && tier == policy.NetworkPolicy && !slices.Contains(terms, term) {
+				terms = append(terms, term)
+			}
+			return
+		}
+		for _, r := range chain.Rules {
+			for _, e := range r.Exprs {
+				switch e := e.(type) {
+				case ruleset.Before:
+					term.Until = time.Unix(e.Second, 0).UTC()
+				case ruleset.Verdict:
+					visit(e.Chain, term)
+				}
+			}
+			term = policy.Term{From: term.Until}
+		}
 	}
-	return slices.ContainsFunc(chain.Rules, func(r ruleset.Rule) bool {
-		return slices.ContainsFunc(r.Exprs, func(e ruleset.Expr) bool {
-			verdict, ok := e.(ruleset.Verdict)
-			return ok && callsNetworkPolicy(table, verdict.Chain)
-		})
-	})
+	for _, dispatcher := range base.Dispatchers() {
+		for _, ip := range ips {
+			if entry, _ := elementOf(table, dispatcher.VerdictMaps[byFamily(ip, 0, 1)], ruleset.ExactKey(ruleset.AddrPart(ip))); dispatcher.Direction == d {
+				visit(entry.Verdict.Chain, policy.Term{})
+			}
+		}
+	}
+	return terms
 }
 
 func elementOf(table ruleset.Ruleset, set string, key ruleset.Key) (value ruleset.Value, found bool) {

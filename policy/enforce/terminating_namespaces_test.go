@@ -31,7 +31,12 @@ func shopPods() (pods []identity.Pod, attachments []compile.Attachment) {
 
 // runAgent starts an enforcer on a table, passes it the later changes of namespaces, and stops it.
 func runAgent(t *testing.T, table *memoryTable, shop identity.Namespace, policies []policy.Policy, later ...identity.NamespaceChange) {
+	runAgentAt(t, time.Time{}, table, shop, policies, later...)
+}
+
+func runAgentAt(t *testing.T, start time.Time, table *memoryTable, shop identity.Namespace, policies []policy.Policy, later ...identity.NamespaceChange) {
 	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(start))
 		e, _ := startEnforcer(t, table)
 		in := NewInput(e.log, e, upToDateSources(), func() int { return 1 })
 		pods, attachments := shopPods()
@@ -54,12 +59,16 @@ func runAgent(t *testing.T, table *memoryTable, shop identity.Namespace, policie
 
 // deniedDirections lists the pods and directions in which a table denies connections with an outside host.
 func deniedDirections(t *testing.T, table *memoryTable) string {
+	return deniedDirectionsAt(t, time.Time{}, table)
+}
+
+func deniedDirectionsAt(t *testing.T, now time.Time, table *memoryTable) string {
 	rules, err := table.Read(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, attachments := shopPods()
-	paths, outside := sim.Local(closingNetwork(), attachments, sim.Whole(rules)), netip.MustParseAddr("203.0.113.1")
+	paths, outside := sim.Local(closingNetwork(), attachments, sim.Whole(rules)).At(now), netip.MustParseAddr("203.0.113.1")
 	var denied []string
 	for _, a := range attachments {
 		for d, f := range []policy.Flow{policy.Ingress: {Source: outside, Destination: a.Addresses[0]}, policy.Egress: {Source: a.Addresses[0], Destination: outside}} {
@@ -125,5 +134,52 @@ func TestRestartAppliesPolicyDeletionOfActiveNamespace(t *testing.T) {
 	runAgent(t, table, shop, nil)
 	if got := deniedDirections(t, table); got != "[]" {
 		t.Errorf("got the denials %s, want none", got)
+	}
+}
+
+func TestRelabeledPodDoesNotExemptAnIsolatedOne(t *testing.T) {
+	table := &memoryTable{}
+	runAgent(t, table, identity.Namespace{Name: "shop"}, []policy.Policy{isolating(labels.Set{"app": "api"})})
+	synctest.Test(t, func(t *testing.T) {
+		e, _ := startEnforcer(t, table)
+		in := NewInput(e.log, e, upToDateSources(), func() int { return 1 })
+		pods, attachments := shopPods()
+		pods[1].Labels = pods[0].Labels // while the agent was stopped
+		in.Network(closingNetwork(), func(netip.Prefix) bool { return true })
+		in.Namespaces(identity.NamespaceChange{All: true, Put: []identity.Namespace{{Name: "shop", Ends: true}}})
+		in.Pods(identity.PodChange{All: true, Put: pods})
+		e.Update(func(c *compile.Compiler) { c.ReplaceAttachments(attachments) })
+		if err := in.Complete(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+	})
+	if got, want := deniedDirections(t, table), "[api:ingress web:ingress]"; got != want {
+		t.Errorf("got the denials %s, want %s", got, want)
+	}
+}
+
+func TestRestartCutsNoAllowedTrafficOfTerminatingNamespace(t *testing.T) {
+	hour := func(h int) time.Time { return time.Date(2001, 1, 1, h, 0, 0, 0, time.UTC) }
+	for term, denialsByHour := range map[policy.Term][]string{
+		{From: hour(1)}:  {"[]", "[api:ingress]", "[api:ingress]"},
+		{Until: hour(1)}: {"[api:ingress]", "[]", "[]"},
+	} {
+		scheduled := isolating(labels.Set{"app": "api"})
+		scheduled.Term = term
+		for name, after := range map[string][]policy.Policy{"existing policy": {scheduled}, "deleted policy": nil} {
+			for _, restart := range []int{0, 2} {
+				table := &memoryTable{}
+				runAgent(t, table, identity.Namespace{Name: "shop"}, []policy.Policy{scheduled})
+				for range 2 {
+					runAgentAt(t, hour(restart), table, identity.Namespace{Name: "shop", Ends: true}, after)
+					for h := restart; h < len(denialsByHour); h++ {
+						if got := deniedDirectionsAt(t, hour(h), table); got != denialsByHour[h] {
+							t.Errorf("%s %v, restart at hour %d: got the denials %s at hour %d, want %s", name, term, restart, got, h, denialsByHour[h])
+						}
+					}
+				}
+			}
+		}
 	}
 }
