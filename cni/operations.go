@@ -124,9 +124,10 @@ var ErrExhausted = fmt.Errorf("addresses exhausted: %w", ErrUnavailable)
 // CodeMismatch is the CNI error code for a CHECK that finds the attachment changed since ADD.
 const CodeMismatch uint = 100
 
-// CodeEarlierAttempts is the CNI error code with which the agent asks the plugin to send portmap a DEL for the pod's
-// abandoned sandboxes, and then to repeat the ADD. The details are their container IDs, separated by spaces.
-const CodeEarlierAttempts uint = 101
+// CodeLeftoverHostPorts is the CNI error code with which the agent asks the plugin to send portmap a DEL for abandoned
+// sandboxes, and then to repeat the ADD. The details are their container IDs, separated by spaces. The agent cannot
+// delete rules in iptables-legacy itself.
+const CodeLeftoverHostPorts uint = 101
 
 func isTransient(err error) bool {
 	return errors.Is(err, ErrUnavailable) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)

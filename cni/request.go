@@ -44,6 +44,8 @@ type Call struct {
 	// AddError is set only in a DEL that rolls back an ADD. It holds the error with which the ADD failed in the plugin,
 	// after it had succeeded in the agent.
 	AddError string `json:"addError,omitempty"`
+	// Repeated is set in the ADD that follows CodeLeftoverHostPorts. That ADD proceeds even if the rules remain.
+	Repeated bool `json:"repeated,omitempty"`
 }
 
 // Request is a parsed and validated Call.
@@ -56,6 +58,7 @@ type Request struct {
 	InfraContainerID string
 	Config           NetConf
 	AddError         string // copied from Call.AddError
+	Repeated         bool   // copied from Call.Repeated
 }
 
 // NetConf is the network configuration that the runtime passes to the plugin.
@@ -154,7 +157,7 @@ func (c Call) Parse() (Request, error) {
 	if err != nil {
 		return Request{}, err
 	}
-	r := Request{Command: c.Command, Config: conf, AddError: c.AddError}
+	r := Request{Command: c.Command, Config: conf, AddError: c.AddError, Repeated: c.Repeated}
 	switch c.Command {
 	case CommandAdd, CommandCheck, CommandDel:
 		return c.parseAttachment(r)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -72,10 +73,13 @@ func delDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result
 	return failed
 }
 
-// delHostPortsOf sends portmap a DEL for earlier sandboxes of the pod that is being added. It ignores errors, because
-// the agent allocates no IP to which a remaining rule leads.
+// delHostPortsOf sends portmap a DEL for abandoned sandboxes. It ignores errors, because the agent allocates no IP
+// to which a remaining rule leads.
 func delHostPortsOf(ctx context.Context, conf cni.NetConf, add *skel.CmdArgs, containerIDs []string) {
-	portmap := conf.Delegates[0] // the agent asks only for a pod with host ports
+	// portmap ignores a DEL without mappings, and otherwise deletes all rules of the container.
+	portmap := cni.Delegate{Name: cni.Portmap, Runtime: map[string]json.RawMessage{
+		"portMappings": []byte(`[{"hostPort": 1, "containerPort": 1, "protocol": "tcp"}]`),
+	}}
 	path, findErr := invoke.FindInPath(portmap.Name, filepath.SplitList(add.Path))
 	data, err := conf.DelegateConf(portmap, nil)
 	if findErr != nil || err != nil {

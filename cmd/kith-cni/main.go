@@ -39,9 +39,11 @@ func cmdAdd(args *skel.CmdArgs) error {
 	}
 	ctx := context.Background()
 	result, err := addAttachment(ctx, agentClient(conf), newCall(cni.CommandAdd, args))
-	if spec := cni.ToError(err); spec != nil && spec.Code == cni.CodeEarlierAttempts {
+	if spec := cni.ToError(err); spec != nil && spec.Code == cni.CodeLeftoverHostPorts {
 		delHostPortsOf(ctx, conf, args, strings.Fields(spec.Details))
-		result, err = addAttachment(ctx, agentClient(conf), newCall(cni.CommandAdd, args))
+		c := newCall(cni.CommandAdd, args)
+		c.Repeated = true
+		result, err = addAttachment(ctx, agentClient(conf), c)
 	}
 	if err != nil {
 		return err

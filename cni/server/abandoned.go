@@ -2,34 +2,53 @@ package server
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/kithnet/kith/cni"
+)
+
+// cleanupScope says whose abandoned sandboxes an ADD cleans up.
+type cleanupScope int
+
+const (
+	ownPod cleanupScope = iota
+	allPods
 )
 
 // releaseAbandoned prepares an ADD by releasing attachments whose sandbox the runtime has discarded without a DEL. That
 // happens on every attempt while a chained plugin's program is missing, because DEL calls the plugins in reverse order
 // and stops at the first error.
 //
-// It considers the pod's own earlier attempts, and all attachments only if no IP is free. A failure does not fail the
-// ADD. It returns the container IDs of the earlier attempts that it has released.
-func (s *Server) releaseAbandoned(ctx context.Context, r cni.Request) (attempts []string) {
-	exhausted := errors.Is(s.Deps.Addresses.Available(), cni.ErrExhausted)
+// A failure does not fail the ADD.
+func (s *Server) releaseAbandoned(ctx context.Context, r cni.Request, scope cleanupScope) {
 	for _, a := range s.Deps.Records.List() {
-		samePod := r.Pod.UID != "" && a.Pod == r.Pod
-		earlierAttempt := samePod && a.IfName == r.IfName
-		if !earlierAttempt && !exhausted {
+		earlierAttempt := r.Pod.UID != "" && a.Pod == r.Pod && a.IfName == r.IfName
+		if !earlierAttempt && scope == ownPod {
 			continue
 		}
 		if err := s.releaseIfAbandoned(ctx, a.Key); err != nil {
 			s.logAbout(a).Error("failed to release an attachment whose sandbox ended without a CNI DEL", "error", err)
 		}
-		if _, kept := s.Deps.Records.Get(a.Key); earlierAttempt && !kept {
-			attempts = append(attempts, a.ContainerID)
-		}
 	}
-	return attempts
+}
+
+// leftoverHostPorts returns the IDs of the containers that have host ports in iptables-legacy, but no attachment. It
+// returns none while a veth has no record, because that veth may belong to any of the containers.
+func (s *Server) leftoverHostPorts(ctx context.Context, network string) []string {
+	if s.LegacyHostPorts == nil {
+		return nil
+	}
+	// A record is older than its rules and its veth, so read the records last.
+	ids := s.LegacyHostPorts(network)
+	unrecorded, err := s.Deps.Links.List(ctx)
+	for _, a := range s.Deps.Records.List() {
+		ids = slices.DeleteFunc(ids, func(id string) bool { return id == a.ContainerID })
+		unrecorded = slices.DeleteFunc(unrecorded, func(name string) bool { return name == a.HostInterface })
+	}
+	if err != nil || len(unrecorded) > 0 {
+		return nil
+	}
+	return ids
 }
 
 // releaseIfAbandoned deletes an attachment if neither its sandbox nor its veth exists, as cni.Reconcile does. A missing

@@ -47,8 +47,8 @@ func TestAddReleasesOnlyAbandonedAttachments(t *testing.T) {
 				release, _ := s.TryHold(old.Key)
 				defer release()
 			}
-			if _, err := s.add(t.Context(), cni.Request{Key: cni.Key{ContainerID: "new", IfName: "eth0"}, Pod: tt.newPod}); err != nil {
-				t.Fatal(err)
+			if _, err := s.add(t.Context(), cni.Request{Key: cni.Key{ContainerID: "new", IfName: "eth0"}, Pod: tt.newPod}); (err != nil) != (has("exhausted") && !tt.wantReleased) {
+				t.Fatalf("got the error %v, want one only if no IP is free", err)
 			}
 			if _, kept := n.Get(old.Key); kept == tt.wantReleased {
 				t.Errorf("got released %t, want %t", !kept, tt.wantReleased)

@@ -50,6 +50,9 @@ func newFakeNode() *fakeNode {
 func (n *fakeNode) Allocate(a cni.Attachment) (cni.Attachment, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.availableErr != nil && len(n.records) > 0 {
+		return cni.Attachment{}, n.availableErr
+	}
 	n.records[a.Key] = a
 	return a, nil
 }

@@ -53,10 +53,22 @@ func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
 			return nil, err
 		}
 	}
-	attempts := s.releaseAbandoned(ctx, r)
-	if len(attempts) > 0 && slices.ContainsFunc(r.Config.Delegates, func(d cni.Delegate) bool { return d.Name == cni.Portmap }) {
-		// Only portmap can delete rules in iptables-legacy. Without that, each attempt would use up an IP.
-		return nil, types.NewError(cni.CodeEarlierAttempts, "earlier sandboxes of the pod may have host ports", strings.Join(attempts, " "))
+	if !slices.ContainsFunc(r.Config.Delegates, func(d cni.Delegate) bool { return d.Name == cni.Portmap }) {
+		if result, err := s.cleanAndAdd(ctx, r, ownPod); !errors.Is(err, cni.ErrExhausted) {
+			return result, err
+		}
+	}
+	return s.cleanAndAdd(ctx, r, allPods)
+}
+
+// cleanAndAdd adds an attachment after it has removed what abandoned sandboxes have left. Their host port rules
+// keep an IP from being allocated, and precede a new pod's rules for the same port.
+func (s *Server) cleanAndAdd(ctx context.Context, r cni.Request, scope cleanupScope) (any, error) {
+	s.releaseAbandoned(ctx, r, scope)
+	if scope == allPods && !r.Repeated {
+		if ids := s.leftoverHostPorts(ctx, r.Config.Name); len(ids) > 0 {
+			return nil, types.NewError(cni.CodeLeftoverHostPorts, "abandoned sandboxes still have host ports", strings.Join(ids, " "))
+		}
 	}
 	deps, last := s.Deps, time.Now()
 	if s.Stepped != nil {

@@ -53,6 +53,8 @@ type Options struct {
 	Deps    cni.Deps
 	Pending Pending
 	Log     *slog.Logger
+	// LegacyHostPorts, if not nil, returns the IDs of a network's containers that have host ports in iptables-legacy.
+	LegacyHostPorts func(network string) []string
 	// Limit is the timeout of each operation. Zero means DefaultLimit.
 	Limit time.Duration
 	// Ended, if not nil, is called after each ADD, DEL, CHECK and GC has released its lock.

@@ -22,7 +22,7 @@ func runtimeMutants() []mutant {
 		},
 		{
 			name: "each failed attempt to start a pod leaks an IP", file: "cni/server/operations.go",
-			right: "s.releaseAbandoned(ctx, r)", wrong: "[]string{}",
+			right: "s.releaseAbandoned(ctx, r, scope)", wrong: "_ = scope",
 			pkg: "./cni/server", test: releaseTest, says: "earlier_attempt",
 		},
 		{

@@ -45,7 +45,7 @@ func (a *agent) serveSocket(ctx context.Context) error {
 	s := server.New(server.Options{
 		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log, Started: started,
 		Ended: func() { a.pods.hostRepairer.Ended(); a.pods.changed.Notify() },
-		Done:  a.metrics.Operated, Stepped: a.metrics.Stepped, Adding: a.pods.trackAdd,
+		Done:  a.metrics.Operated, Stepped: a.metrics.Stepped, Adding: a.pods.trackAdd, LegacyHostPorts: hostport.LegacyContainers,
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
 	s.Handle("POST "+agentapi.CheckWatchesPath, a.checkWatchesHandler())

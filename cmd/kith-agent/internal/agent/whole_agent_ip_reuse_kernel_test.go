@@ -117,9 +117,9 @@ func (l *runtimeLab) churn() (ips []netip.Addr) {
 }
 
 // abortAdd tries to start a pod while a chained plugin is missing, and discards the sandbox as a runtime does.
-func (l *runtimeLab) abortAdd(pod string, hostPort int) {
+func (l *runtimeLab) abortAdd(pod string, hostPorts ...int) {
 	l.Helper()
-	sandbox, broken := l.newSandbox(pod, hostPort), l.network(`, {"type": "missing"}`)
+	sandbox, broken := l.newSandbox(pod, hostPorts...), l.network(`, {"type": "missing"}`)
 	_, addErr := l.runtime.AddNetworkList(l.Context(), broken, sandbox)
 	for _, err := range []error{addErr, l.runtime.DelNetworkList(l.Context(), broken, sandbox)} {
 		if err == nil || !strings.Contains(err.Error(), `failed to find plugin "missing"`) {
@@ -266,5 +266,78 @@ func TestHostPortOfLegacyIPTablesLeadsToNoOtherPod(t *testing.T) {
 				l.Errorf("got the IP %s for another pod, want none of the rules %q", ip, rules)
 			}
 		}
+	})
+}
+
+// Each pod is replaced after one aborted attempt, as a Job's is. No pod runs at the end.
+func TestAbortedHostPortPodsDoNotUseUpIPsWithLegacyIPTables(t *testing.T) {
+	kithtest.RequireLegacyIPTables(t)
+	inRuntimeLab(t, func(l *runtimeLab) {
+		l.useIPTables("legacy")
+		for i := range 5 {
+			l.abortAdd(fmt.Sprint("job", i), 8000)
+		}
+		l.restartAgent()
+		l.add(l.newSandbox("healthy"))
+	})
+}
+
+// The only free IP has a rule, and the other four belong to abandoned sandboxes without host ports.
+func TestAbandonedIPsAreFreedIfOnlyAHostPortTargetIsFree(t *testing.T) {
+	kithtest.RequireLegacyIPTables(t)
+	inRuntimeLab(t, func(l *runtimeLab) {
+		l.useIPTables("legacy")
+		l.abortAdd("web", 8000)
+		l.restartAgent()
+		for i := range 4 {
+			l.abortAdd(fmt.Sprint("plain", i))
+		}
+		l.add(l.newSandbox("healthy"))
+	})
+}
+
+// The pod is replaced by one with the same host port, before and after a restart of the agent.
+func TestHostPortOfReplacedPodGoesWithLegacyIPTables(t *testing.T) {
+	kithtest.RequireLegacyIPTables(t)
+	inRuntimeLab(t, func(l *runtimeLab) {
+		rulesOf := l.useIPTables("legacy")
+		for i, meanwhile := range []func(){func() {}, l.restartAgent} {
+			l.abortAdd(fmt.Sprint("old", i), 8000+i)
+			meanwhile()
+			l.add(l.newSandbox(fmt.Sprint("new", i), 8000+i))
+		}
+		for _, port := range []int{8000, 8001} {
+			if got := rulesOf(port); len(got) != 2 {
+				l.Errorf("got the rules %q, want only those of the new pod", got)
+			}
+		}
+	})
+}
+
+func TestRunningPodKeepsLegacyHostPortAfterJournalIsLost(t *testing.T) {
+	kithtest.RequireLegacyIPTables(t)
+	inRuntimeLab(t, func(l *runtimeLab) {
+		rulesOf := l.useIPTables("legacy")
+		l.add(l.newSandbox("running", 7000))
+		l.stopAgent()
+		l.stopAgent = func() {}
+		mustDo(l, "delete the journal", os.RemoveAll(filepath.Join(l.agent.Config.StateDir, "ipam")))
+		l.restartAgent()
+		l.add(l.newSandbox("new", 8000))
+		if got := rulesOf(7000); len(got) != 2 {
+			l.Errorf("got the rules %q, want one for each family", got)
+		}
+	})
+}
+
+func TestPodStartsIfPortmapCannotDeleteLegacyHostPort(t *testing.T) {
+	kithtest.RequireLegacyIPTables(t)
+	inRuntimeLab(t, func(l *runtimeLab) {
+		path := os.Getenv("PATH")
+		l.useIPTables("legacy")
+		l.abortAdd("old", 8000)
+		l.Setenv("PATH", path)
+		l.useIPTables("nft")
+		l.add(l.newSandbox("new", 8001))
 	})
 }

@@ -1,6 +1,7 @@
 package hostport
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -82,4 +83,18 @@ func RemainingTargets() ([]netip.Addr, error) {
 		}
 	}
 	return ips, errors.Join(legacyErr, r.err)
+}
+
+// LegacyContainers returns the IDs of a network's containers for which portmap has rules in iptables-legacy. It ignores
+// the errors that RemainingTargets reports.
+func LegacyContainers(network string) (ids []string) {
+	for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6} {
+		table, _ := netwalk.LegacyNATTable(uint8(family))
+		for _, rest := range bytes.Split(table, fmt.Appendf(nil, `dnat name: %q id: "`, network))[1:] {
+			id, _, _ := bytes.Cut(rest, []byte(`"`))
+			ids = append(ids, string(id))
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
