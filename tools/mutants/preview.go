@@ -73,7 +73,7 @@ func historyMutants() []mutant {
 		{
 			name: "a dry run assumes that pods stay on their node", file: "policy/diff/recorded_flows.go",
 			right: "first.variant.breaksAfterMove(evaluators)", wrong: "false",
-			pkg: "./policy/diff", test: "TestConnectionToOwnNodeNeedsTheRuleForAnotherNode",
+			pkg: "./policy/diff", test: "TestConnectionWithOwnNodeNeedsARule",
 		},
 		{
 			name: "side effects of restarts count as denials", file: "policy/observe/observe.go",

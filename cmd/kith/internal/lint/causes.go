@@ -15,7 +15,7 @@ const maxMerged = 20
 func causeOf(f Finding, denied []side) any {
 	s := denied[len(denied)-1]
 	if s.direction == policy.Ingress {
-		return ingressDenialKey{f.Code, s.reason(false)}
+		return ingressDenialKey{f.Code, s.reason(Finding{})}
 	}
 	names := []string{s.decision().Policy.String()}
 	for _, p := range s.isolating() {

@@ -255,7 +255,7 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 	}
 	var reasons []string
 	for _, s := range denied {
-		if reasons = append(reasons, s.reason(f.hidesPort)); f.isPossible {
+		if reasons = append(reasons, s.reason(f)); f.isPossible {
 			continue // later checks must not assume a fix that the report does not show
 		}
 		if d := s.decision(); d.Policy.Name != "" {
@@ -284,7 +284,8 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 	l.add(f, related...)
 }
 
-func (s side) reason(hidesPort bool) string {
+// reason describes the denial for the message of f.
+func (s side) reason(f Finding) string {
 	var names []string
 	for _, p := range s.isolating() {
 		names = append(names, p.Name)
@@ -294,7 +295,7 @@ func (s side) reason(hidesPort bool) string {
 		cause = "ClusterNetworkPolicy " + d.Policy.Name
 	}
 	onPort := ""
-	if port, _ := s.server().resolve(s.port); port.First == port.Last && !s.peer.isUnknownAPIServer() && !hidesPort {
+	if port, _ := s.server().resolve(s.port); port.First == port.Last && !s.peer.isUnknownAPIServer() && !f.hidesPort {
 		onPort = fmt.Sprintf(" on %d/%s", port.First, port.Protocol)
 	}
 	return fmt.Sprintf("%s denies that %s%s (%s)", s.subject, s.direction, onPort, cause)
