@@ -89,7 +89,7 @@ func (s scenario) followWithoutOutage(section string) func(*fixture.Cluster) {
 // applyWithoutOutage returns a step that applies a file of the working directory, during which no request may fail.
 func (s scenario) applyWithoutOutage(file string) func(*fixture.Cluster) {
 	return func(c *fixture.Cluster) {
-		apply := "policy apply --request-timeout=1m --confirm 30s --yes-if-quiet -f " + filepath.Join(s.dir, file)
+		apply := "policy apply --request-timeout=1m --confirm 1m --yes-if-quiet -f " + filepath.Join(s.dir, file)
 		s.requireNoFailureDuring(c, func() { c.MustKith(apply, 0, "Policies kept on all nodes") })
 		s.requireSettled(c)
 	}
