@@ -24,7 +24,7 @@ kind: Pod
 metadata: {name: client, namespace: basics, labels: {app: client}}
 spec:
   nodeName: %[1]s
-  terminationGracePeriodSeconds: 0
+  terminationGracePeriodSeconds: 1
   containers: [{name: web, image: %[2]q, command: [httpd, -f, -h, /etc], readinessProbe: {httpGet: {port: 80, path: /hostname}, periodSeconds: 1, timeoutSeconds: 30}}]
 ---
 apiVersion: v1
@@ -33,7 +33,7 @@ metadata: {name: host, namespace: basics, labels: {app: host}}
 spec:
   nodeName: %[1]s
   hostNetwork: true
-  terminationGracePeriodSeconds: 0
+  terminationGracePeriodSeconds: 1
   containers: [{name: web, image: %[2]q, command: [httpd, -f, -h, /etc, -p, "18081"]}]
 ---
 apiVersion: v1
