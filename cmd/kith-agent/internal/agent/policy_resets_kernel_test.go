@@ -88,7 +88,7 @@ func TestLastingDenialResetsBothEndsAndNoOthers(t *testing.T) {
 		deny(l.connect(l.near.pod, l.far.testNetns, underlayAddrs(2)[family], 0))
 		allow(l.connect(l.far.pod, l.near.pod, pod, echoPort))
 		allow(l.connect(l.near.testNetns, l.near.pod, pod, 0))
-		allow(l.connect(l.near.pod, l.near.testNetns, underlayAddrs(1)[family], 0)) // the Node does not list its IPv6 address
+		deny(l.connect(l.near.pod, l.near.testNetns, underlayAddrs(1)[family], 0)) // the Node does not list its IPv6 address
 		client, server := l.connect(l.near.pod, l.far.pod, l.far.attachment.Addresses[family], 0)
 		closing, denied = append(closing, client), append(denied, server)
 	}
