@@ -103,7 +103,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/connectivity/echo":      {},
 	"cmd/kith-echo":                   {imports: []string{"cmd/kith/connectivity/echo"}},
 	"cmd/kith/ui":                     {imports: []string{"agentapi", "policy/flow", "policy/why"}},
-	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/lint", "cmd/kith/internal/podtemplate", "deploy", "identity", "identity/kube", "internal/apiendpoints", "internal/configvalues", "internal/egress", "internal/frontend", "internal/names", "internal/nodefirewall", "internal/peerkeys", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/least", "policy/matrix"}},
+	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "cmd/kith/internal/kinds", "cmd/kith/internal/lint", "cmd/kith/internal/podtemplate", "deploy", "identity", "identity/kube", "internal/apiendpoints", "internal/configvalues", "internal/egress", "internal/frontend", "internal/names", "internal/nodefirewall", "internal/peerkeys", "internal/software", "overlay", "overlay/kube", "policy", "policy/flow", "policy/kube", "policy/least", "policy/matrix"}},
 	"cmd/kith-agent":                  {imports: []string{"cmd/kith-agent/internal/agent", "internal/flowlog/flowexport", "cmd/kith-agent/internal/host", "cmd/kith-agent/internal/installrecord", "cni/conflist", "config", "internal/nodetask"}},
 	"config":                          {imports: []string{"internal/configvalues"}},
 	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset"}},

@@ -1,4 +1,4 @@
-// Package software recognizes ingress controllers, metrics scrapers and Konnectivity by the labels of their pods.
+// Package software recognizes ingress controllers, metrics scrapers, Konnectivity and NodeLocal DNSCache by their pods' labels.
 //
 // No API object links a route or a monitor to the pods that act on it, so these tables are guesses. They hold the labels
 // that each program's own chart or operator sets, and the words that only suggest a program. Both match whole words.
@@ -129,6 +129,11 @@ func MayScrape(labels map[string]string) bool {
 // other namespaces belong to hosted control planes. No API object shows whether the API server uses the agents.
 func IsKonnectivityAgent(namespace string, labels map[string]string) bool {
 	return namespace == "kube-system" && isApplication(labels, "konnectivity-agent")
+}
+
+// IsDNSCache reports whether a hostNetwork pod is NodeLocal DNSCache.
+func IsDNSCache(labels map[string]string) bool {
+	return isApplication(labels, "node-local-dns", "nodelocaldns")
 }
 
 // DialsPodIPs reports whether a pod gets its servers' IPs from the API server, and so needs no DNS to reach them. The

@@ -39,9 +39,9 @@ func (r *Result) unrecordedDNSRule(s *workload, d policy.Direction, members []*t
 }
 
 // unrecordedDNSClientRule returns a rule for the cluster's DNS servers, if s connects to Services but has no recorded
-// query. Such a client has usually resolved its servers before the records begin, and does so again when it restarts. Or
-// it uses NodeLocal DNSCache, whose queries are not recorded.
-// The members of a StatefulSet find each other by name.
+// query. Such a client has usually resolved its servers before the records begin, and does so again when it restarts.
+// With NodeLocal DNSCache, whose queries are not recorded, every client may use names. The members of a StatefulSet find
+// each other by name.
 func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (dns rule, isNeeded bool) {
 	isTightened := r.snapshot.isTightened(s, policy.Egress)
 	isNeeded = len(members) > 0
@@ -54,7 +54,7 @@ func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (
 		}
 		// Tightening does not take DNS from a client of other pods, even if no Service is known.
 		mayUseName := (len(t.frontends) > 0 || isTightened) && !software.DialsPodIPs(s.pods[0].Labels)
-		usesName := t.recordedDomain != "" || t.viaService && !t.to.apiServer
+		usesName := r.snapshot.hasDNSCache || t.recordedDomain != "" || t.viaService && !t.to.apiServer
 		isNeeded = isNeeded || usesName || t.to.workload != nil && mayUseName
 	}
 	if !isNeeded || s.isClusterDNS() {

@@ -36,6 +36,7 @@ import (
 	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/internal/names"
+	"github.com/kithnet/kith/internal/software"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 )
@@ -119,6 +120,11 @@ type Manifests struct {
 	// OmittedKinds names, in sorted order, the kinds of Kith's API group that have an object in Omissions. An unknown
 	// kind or version appears as "APIVERSION KIND".
 	OmittedKinds []string
+}
+
+// HasDNSCache reports whether one of the pods is NodeLocal DNSCache.
+func (m Manifests) HasDNSCache() bool {
+	return slices.ContainsFunc(m.Hosts, func(e matrix.End) bool { return software.IsDNSCache(e.Labels) })
 }
 
 // Read reads all manifests of a source. If they are invalid, the error joins a *Mistake for each validation error.

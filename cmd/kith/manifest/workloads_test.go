@@ -103,3 +103,14 @@ func TestGenerateNameIsAllowedOnlyForWorkloads(t *testing.T) {
 		t.Errorf("got error %v, want a missing name", err)
 	}
 }
+
+func TestDNSCacheIsFoundByItsPods(t *testing.T) {
+	const daemonSet = "{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: w}, spec: {template: {metadata: {labels: {%s}}, spec: {hostNetwork: true}}}}"
+	for label, want := range map[string]bool{
+		"k8s-app: node-local-dns": true, "k8s-app: nodelocaldns": true, "app.kubernetes.io/name: node-local-dns": true, "k8s-app: kube-proxy": false,
+	} {
+		if got := mustRead(t, fmt.Sprintf(daemonSet, label)).HasDNSCache(); got != want {
+			t.Errorf("%s: got %t, want %t", label, got, want)
+		}
+	}
+}

@@ -10,8 +10,9 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// lostDNS returns a query of unknown effect for each workload that loses access to the cluster's DNS, and that uses
-// names although it has no recorded query. Queries to NodeLocal DNSCache bypass conntrack, so they are never recorded.
+// lostDNS returns a query of unknown effect for each workload that loses access to the cluster's DNS, and that may use
+// names although it has no recorded query. Queries to NodeLocal DNSCache bypass conntrack, so they are never recorded,
+// and every client in a cluster with the cache may use names.
 // hadDNS reports whether a pod could query the cache before the change.
 func (e evaluation) lostDNS(hadDNS func(flow.Party) bool) (unknown []Connection) {
 	isSettled := map[string]bool{}
@@ -22,15 +23,15 @@ func (e evaluation) lostDNS(hadDNS func(flow.Party) bool) (unknown []Connection)
 	}
 	for _, x := range slices.Backward(e.traffic.Records) {
 		client := output.EndpointName(x.Source)
-		usesName := x.Destination.Domain != "" || x.ServiceName != "" && !x.Destination.APIServer
-		if !usesName || x.End != flow.Egress || x.Verdict != flow.Allowed || x.Source.QualifiedPodName() == "" || isSettled[client] {
+		mayUseName := e.hasDNSCache || x.Destination.Domain != "" || x.ServiceName != "" && !x.Destination.APIServer
+		if !mayUseName || x.End != flow.Egress || x.Verdict != flow.Allowed || x.Source.QualifiedPodName() == "" || isSettled[client] {
 			continue
 		}
 		isSettled[client] = true
-		if hadDNS(x.Source) && !mayQueryCache(e.after, x.Source) {
+		if !policy.IsDNSPod(x.Source.Namespace, x.Source.Labels[policy.DNSLabel]) && hadDNS(x.Source) && !mayQueryCache(e.after, x.Source) {
 			unknown = append(unknown, Connection{
 				From: client, To: "DNS", Port: policy.DNSPort, Protocol: identity.UDP.String(), Count: 1, Last: x.Time, FromHistory: x.Summary != nil,
-				Uncertainty: "it uses names, and no rule allows the cluster's DNS; queries to a cache on the node are not recorded",
+				Uncertainty: "it may use names, and no rule allows the cluster's DNS; queries to a cache on the node are not recorded",
 			})
 		}
 	}

@@ -77,6 +77,7 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	before.Namespaces = traffic.WithPeerNamespaces(snapshot, before.Namespaces)
 	after.Namespaces = before.Namespaces
 	e := evaluation{before: before, after: after, traffic: traffic, changed: changed, unchecked: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs()}
+	e.hasDNSCache = found.HasDNSCache()
 	r := e.report()
 	if !traffic.Uses(cluster.FromHistory) { // a history marks the API server, so its real endpoints are not needed
 		notes = append(notes, manifest.APIServerNotes(after)...)

@@ -23,6 +23,7 @@ type evaluation struct {
 	traffic       cluster.Traffic
 	unchecked     []string                // what the user may not read
 	nodeIPs       map[string][]netip.Addr // IPs of the nodes that run a namespace's pods
+	hasDNSCache   bool                    // the nodes run NodeLocal DNSCache
 }
 
 func (e evaluation) report() Report {

@@ -24,6 +24,7 @@ func OwnNodeDenials(ctx context.Context, k *cluster.Client, p Proposal, flows cl
 		return Report{}, err
 	}
 	e := withoutEgressIsolation(found.Cluster)
+	e.hasDNSCache = found.HasDNSCache()
 	flows.Pods = selectedPods(e.before, e.after, e.changed)
 	traffic, err := flows.Read(ctx, k)
 	if err != nil {

@@ -119,3 +119,19 @@ func TestOwnNodeReportMissesNoLoss(t *testing.T) {
 		}
 	}
 }
+
+func TestOwnNodeReportDoubtsEveryClientWhereTheCacheRuns(t *testing.T) {
+	web, coreDNS := recordOfWeb("172.18.0.2:6443", ""), recordOfWeb("172.18.0.2:6443", "")
+	coreDNS.Source = flow.Party{Address: netip.MustParseAddr("10.244.1.9"), Who: &flow.Who{Namespace: "kube-system", Pod: "coredns", Labels: map[string]string{"k8s-app": "kube-dns"}}}
+	egressOfSystem := egressOfShop(toBlock("172.18.0.2/32"))
+	egressOfSystem.Namespace = "kube-system"
+	e := withoutEgressIsolation(clusterWithDNS(egressOfShop(toBlock("172.18.0.2/32")), egressOfSystem))
+	traffic := cluster.Traffic{Records: []flow.Record{web, coreDNS}}
+	if r := e.ownNodeReport(traffic); len(r.Unknown) > 0 {
+		t.Errorf("without a cache: got unknown %v, want none", r.Unknown)
+	}
+	e.hasDNSCache = true
+	if r := e.ownNodeReport(traffic); len(r.Unknown) != 1 || r.Unknown[0].From != "shop/web" {
+		t.Errorf("with a cache: got unknown %v, want only the DNS of shop/web", r.Unknown)
+	}
+}
