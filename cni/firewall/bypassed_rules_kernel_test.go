@@ -117,6 +117,12 @@ func TestDefaultVerdictOfSeveralRulesKeepsPodsConnected(t *testing.T) {
 		"in a chain":      "-N deny; -A FORWARD -j deny; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
 		"with a log":      "-A FORWARD -p tcp -j REJECT; -A FORWARD -p udp -j REJECT; -A FORWARD -p icmp -j DROP; -A FORWARD -j LOG",
 		"new connections": "-A FORWARD -m conntrack --ctstate NEW -j REJECT",
+		"not established": "-A FORWARD -m conntrack ! --ctstate ESTABLISHED,RELATED -j REJECT",
+		"any port":        "-A FORWARD -p udp -m udp -j REJECT; -A FORWARD -p tcp -m tcp -j REJECT",
+		"SYN":             "-A FORWARD -p udp -j REJECT; -A FORWARD -p tcp --syn -j REJECT",
+		"no last rule":    "-N deny; -A FORWARD -j deny; -A deny -p tcp -j REJECT; -A deny -p udp -j REJECT",
+		"nested chains":   "-N log; -N deny; -A FORWARD -j deny; -A deny -j log; -A log -j LOG; -A deny -j DROP",
+		"silent drops":    "-N deny; -A FORWARD -g deny; -A deny -m addrtype --src-type BROADCAST -j DROP; -A deny -s 224.0.0.0/4 -j DROP; -A deny -j REJECT",
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTestNode(t)
@@ -131,6 +137,28 @@ func TestDefaultVerdictOfSeveralRulesKeepsPodsConnected(t *testing.T) {
 			l.expectReachable(true, "with only a default verdict")
 			l.expectNoChange(k)
 		})
+	}
+}
+
+func TestLastRuleThatSparesSomeConnectionsAppliesToPods(t *testing.T) {
+	for _, rules := range []string{
+		"-A FORWARD -p udp ! --dport 53 -j DROP",
+		"-A FORWARD -p udp -m multiport ! --dports 53,123 -j DROP",
+		"-A FORWARD ! -d 192.0.2.0/24 -j DROP",
+		"-A FORWARD ! -o eth0 -j DROP",
+		"-A FORWARD -i kith+ -j DROP",
+		"-A FORWARD -m mark ! --mark 5 -j DROP",
+		"-A FORWARD -m conntrack ! --ctstate DNAT -j DROP",
+		"-N mine; -A FORWARD -j mine; -A mine -d 192.0.2.1 -j RETURN; -A mine -j DROP",
+		"-N mine; -A FORWARD -j mine; -A mine -d 192.0.2.1 -j ACCEPT; -A mine -j DROP",
+		"-N mine; -A FORWARD -j mine; -A mine -d " + podAddress(1) + " -j DROP; -A mine -p tcp -j DROP",
+	} {
+		l := newTestNode(t)
+		k := l.newKeeper()
+		l.run(restore("iptables", rules))
+		must(t, k.Keep())
+		l.expectReachable(false, "with "+rules)
+		must(t, k.notifications.Close())
 	}
 }
 

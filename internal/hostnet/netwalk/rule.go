@@ -3,6 +3,7 @@ package netwalk
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -134,41 +135,36 @@ func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefa
 		end = len(rules)
 	}
 	for i, r := range slices.Backward(rules[:end]) {
-		isBroad, isCatchAll := r.breadth()
-		if isCatchAll && f.dropsAllMatches(r) {
+		if isCatchAll, dropsSome := f.dropsOfNewConnections(r); isCatchAll {
 			end = i
-		} else if f.MayDrop(r) && (!isBroad || !f.dropsAllMatches(r)) {
+		} else if dropsSome {
 			break
 		}
 	}
 	return rules, end, true
 }
 
-// breadth reports whether r matches only by protocol and by the states NEW and INVALID, and whether it then catches all
-// new TCP or UDP connections. Firewalls split their default verdict in that way, to send a fitting rejection.
-func (r Rule) breadth() (isBroad, isCatchAll bool) {
-	isCatchAll = true
-	for i, x := range r.Expressions {
-		info := cStruct(x.Bytes(unix.NFTA_MATCH_INFO))
-		switch {
-		case !isCondition(x):
-		case x.Name == "cmp" && x.Uint32(unix.NFTA_CMP_OP) == unix.NFT_CMP_EQ && i > 0 && loadsProtocol(r.Expressions[i-1]):
-			isCatchAll = isCatchAll && slices.ContainsFunc(x.DataValue(unix.NFTA_CMP_DATA), func(p byte) bool { return p == unix.IPPROTO_TCP || p == unix.IPPROTO_UDP })
-		case isExtension(x, "conntrack") && info.u16(conntrackOptions)&^conntrackStateAlias == conntrackByState &&
-			info.u16(conntrackInvert) == 0 && info.u16(conntrackStates)&^(stateNew|stateInvalid) == 0:
-			isCatchAll = isCatchAll && info.u16(conntrackStates)&stateNew != 0
-		default:
-			return false, false
-		}
+// dropsOfNewConnections reports whether a rule drops all new TCP or all new UDP connections, and whether it may drop any.
+// Firewalls split their default verdict by protocol, to send a fitting rejection. A chain that also has other drop
+// rules counts as a catch-all only if neither protocol gets through it.
+func (f *Firewalls) dropsOfNewConnections(r Rule) (isCatchAll, dropsSome bool) {
+	if !f.MayDrop(r) {
+		return false, false
 	}
-	return true, isCatchAll
-}
-
-// loadsProtocol reports whether x loads the transport protocol, in either of the encodings of iptables-nft.
-func loadsProtocol(x nfnetlink.Expression) bool {
-	const ipv4Protocol = 9 // the offset in the header
-	return x.Name == "meta" && x.Uint32(unix.NFTA_META_KEY) == unix.NFT_META_L4PROTO ||
-		x.Name == "payload" && x.Uint32(unix.NFTA_PAYLOAD_BASE) == unix.NFT_PAYLOAD_NETWORK_HEADER && x.Uint32(unix.NFTA_PAYLOAD_OFFSET) == ipv4Protocol
+	everywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+	if f.kernel.family == unix.AF_INET6 {
+		everywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+	}
+	isAccept := func(r Rule) bool { return r.action().code == verdictAccept }
+	isDrop := func(r Rule) bool { return r.action().code == verdictDrop }
+	s := search{Firewalls: f, follows: matchesUnknown}
+	s.wanted = func(r Rule) bool {
+		return (isAccept(r) || isDrop(r)) && (s.low.Protocol == unix.IPPROTO_TCP || s.low.Protocol == unix.IPPROTO_UDP)
+	}
+	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, baseChain{hook: unix.NF_INET_FORWARD}, []Rule{r})
+	stopsTCP, stopsUDP := !slices.Contains(passing, unix.IPPROTO_TCP), !slices.Contains(passing, unix.IPPROTO_UDP)
+	stopsAll := stopsTCP && stopsUDP || (stopsTCP || stopsUDP) && f.dropsAllMatches(r)
+	return stopsAll && !slices.ContainsFunc(s.found, isAccept), slices.ContainsFunc(s.found, isDrop)
 }
 
 // rulesOf returns the rules of a chain. It omits kube-proxy's rules for Services, which can be very many.
@@ -186,8 +182,7 @@ func (f *Firewalls) rulesOf(chain nftObject) []Rule {
 func (f *Firewalls) dropsAllMatches(r Rule) bool {
 	v := r.action()
 	for _, next := range f.rulesOf(r.chain.inSameTable(v.chain)) {
-		isBroad, _ := next.breadth()
-		if isPartOfDefault := isBroad && !next.isUnconditional() && next.action().code == verdictDrop; next.action().isFinal() && !isPartOfDefault {
+		if next.action().isFinal() {
 			return next.action().code == verdictDrop && next.isUnconditional()
 		}
 	}

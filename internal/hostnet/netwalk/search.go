@@ -109,7 +109,8 @@ func (s *search) inHooks(t Traffic, hooks ...uint32) []Rule {
 	return s.found
 }
 
-func (s *search) inBaseChain(t Traffic, c baseChain, rules []Rule) {
+// inBaseChain searches rules, and returns the protocols of which a packet may pass all of them without a verdict.
+func (s *search) inBaseChain(t Traffic, c baseChain, rules []Rule) (passing []uint8) {
 	low := packet{tuple: tuple{netip.AddrPortFrom(t.From.Addr(), 0), netip.AddrPortFrom(t.To.Addr(), 0)}}
 	high := packet{tuple: tuple{lastAddrPort(t.From), lastAddrPort(t.To)}}
 	low.in, high.in = s.linkBounds(t.In)
@@ -128,8 +129,11 @@ func (s *search) inBaseChain(t Traffic, c baseChain, rules []Rule) {
 		}
 		s.assumeAddressType(s.nodeIP, unix.RTN_LOCAL)
 		s.mayReturn = map[nftObject]bool{}
-		s.inRules(rules)
+		if s.inRules(rules) {
+			passing = append(passing, s.protocols[i])
+		}
 	}
+	return passing
 }
 
 // addProtocol extends the search to the constant of a comparison, if the compared value is the packet's protocol. ICMP
@@ -242,6 +246,9 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 		if s.coversAnyPacket {
 			return matchAnyPacket(atBounds, x)
 		}
+		if matchesAnyPort(x) {
+			return atBounds
+		}
 		switch x.Text(unix.NFTA_MATCH_NAME) {
 		case "tcp":
 			if !low.matchTCPFlags(x.Bytes(unix.NFTA_MATCH_INFO)) {
@@ -263,6 +270,12 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 		low.registers, high.registers = registers{}, registers{}
 	}
 	return atBounds
+}
+
+// matchesAnyPort reports whether x is a tcp or udp match of iptables whose two port ranges are unrestricted.
+func matchesAnyPort(x nfnetlink.Expression) bool {
+	fullRanges := []byte{0, 0, 0xff, 0xff, 0, 0, 0xff, 0xff} // at the start of struct xt_tcp and struct xt_udp
+	return (isExtension(x, "tcp") || isExtension(x, "udp")) && bytes.HasPrefix(x.Bytes(unix.NFTA_MATCH_INFO), fullRanges)
 }
 
 // omitsSingleIP reports whether a destination that a rule names singly is outside the traffic.

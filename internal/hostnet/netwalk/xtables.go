@@ -105,23 +105,19 @@ func (e *ruleEval) matchAddressType(info cStruct) bool {
 	return true
 }
 
-// Field offsets in struct xt_conntrack_mtinfo2 and xt_conntrack_mtinfo3, and two bits of their options.
-const (
-	conntrackOptions, conntrackInvert, conntrackStates = 146, 148, 150
-	conntrackByState, conntrackStateAlias              = 1 << 0, 1 << 13
-)
-
 // matchConntrack evaluates the --ctstate option of the conntrack match. Other options make the rule uncertain.
 func (e *ruleEval) matchConntrack(info cStruct) bool {
-	e.uncertain = e.uncertain || info.u16(conntrackOptions)&^(conntrackByState|conntrackStateAlias) != 0
+	// field offsets in struct xt_conntrack_mtinfo2 and xt_conntrack_mtinfo3
+	const options, invert, states = 146, 148, 150
+	const byState, stateAlias = 1 << 0, 1 << 13
+	e.uncertain = e.uncertain || info.u16(options)&^(byState|stateAlias) != 0
 	// Convert to iptables' state mask, in which the bits for SNAT, DNAT and untracked are two positions higher than in
 	// nftables.
 	state := e.conntrackState()&^stateUntracked | e.conntrackState()&stateUntracked<<2
 	if e.hasConntrackEntry() {
 		state |= e.conntrackStatus() & (statusSNAT | statusDNAT) << 2
 	}
-	isInverted := info.u16(conntrackInvert)&conntrackByState != 0
-	return info.u16(conntrackOptions)&conntrackByState == 0 || (uint32(info.u16(conntrackStates))&state != 0) != isInverted
+	return info.u16(options)&byState == 0 || (uint32(info.u16(states))&state != 0) != (info.u16(invert)&byState != 0)
 }
 
 func (e *ruleEval) evalXTTarget(name string, revision uint32, info cStruct) {
