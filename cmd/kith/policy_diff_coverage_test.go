@@ -358,3 +358,18 @@ func TestDiffOfAGitPathCountsOnlyLinksThatMayChangeAPolicy(t *testing.T) {
 		checkOutput(t, "policy diff HEAD:deploy HEAD:deploy", exitReady)
 	}
 }
+
+func TestDiffIsInconclusiveIfALinkedSubmoduleChanges(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFileAndParents(t, "deploy/a.yaml", labPolicy("a", ""))
+	const script = `git init -q; ln -s ../vendor/policies/prod deploy; git add .
+		for step in policies:1 policies:2 other:1; do
+			git update-index --add --cacheinfo "160000,$(printf %040d ${step#*:}),vendor/${step%:*}"
+			git -c user.name=a -c user.email=a@example.org commit -qm a
+		done`
+	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", script).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	checkOutput(t, "policy diff HEAD~2:deploy HEAD~:deploy", exitUsage)
+	checkOutput(t, "policy diff HEAD~:deploy HEAD:deploy", exitReady)
+}

@@ -177,7 +177,9 @@ func (r *revision) followLink(ctx context.Context, name string, entry []string) 
 	var id, kind, size string
 	_, _ = fmt.Sscan(string(text), &id, &kind, &size) // a link without a target in the repository gives other words
 	switch link := filepath.Join(r.path, filepath.FromSlash(name)); {
-	case err != nil || id == "dangling" || r.isFollowed[id]:
+	case err != nil || r.isFollowed[id]:
+	case id == "dangling":
+		err = r.addLinkIntoSubmodule(ctx, name, entry[2])
 	case kind == "blob":
 		entry[2], entry[3] = id, size
 		return true, nil
@@ -192,6 +194,22 @@ func (r *revision) followLink(ctx context.Context, name string, entry []string) 
 		r.links[name] = entry[2]
 	}
 	return false, err
+}
+
+// addLinkIntoSubmodule adds a link to r.links if its target names a submodule, because git calls such a link dangling.
+func (r *revision) addLinkIntoSubmodule(ctx context.Context, name, linkID string) error {
+	commit, _, _ := strings.Cut(r.name, ":")
+	target, targetErr := runGit(ctx, nil, "cat-file", "blob", linkID)
+	list, err := runGit(ctx, nil, "ls-tree", "-r", "-d", "-z", "--full-tree", commit)
+	for entry := range strings.SplitSeq(string(list), "\x00") {
+		head, dir, _ := strings.Cut(entry, "\t")
+		fields := strings.Fields(head) // the mode, the type and the ID
+		isSubmodule := len(fields) == 3 && fields[1] == "commit"
+		if isSubmodule && slices.Contains(strings.Split(string(target), "/"), path.Base(dir)) {
+			r.links[name] += linkID + fields[2]
+		}
+	}
+	return cmp.Or(targetErr, err)
 }
 
 // mayHaveChangedLink reports whether the other version, a revision or a working tree, differs in one of r.links.
