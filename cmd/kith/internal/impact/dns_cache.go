@@ -13,8 +13,8 @@ import (
 // lostDNS returns a query of unknown effect for each workload that loses access to the cluster's DNS, and that may use
 // names although it has no recorded query. Queries to NodeLocal DNSCache bypass conntrack, so they are never recorded,
 // and every client in a cluster with the cache may use names.
-// hadDNS reports whether a pod could query the cache before the change.
-func (e evaluation) lostDNS(hadDNS func(flow.Party) bool) (unknown []Connection) {
+// hadDNS reports whether a pod could query the cache at an IP before the change.
+func (e evaluation) lostDNS(hadDNS func(pod flow.Party, cache netip.Addr) bool) (unknown []Connection) {
 	isSettled := map[string]bool{}
 	for _, x := range e.traffic.Records {
 		if x.Destination.Port == policy.DNSPort && x.Destination.QualifiedPodName() != "" && x.Verdict == flow.Allowed {
@@ -28,7 +28,8 @@ func (e evaluation) lostDNS(hadDNS func(flow.Party) bool) (unknown []Connection)
 			continue
 		}
 		isSettled[client] = true
-		if !policy.IsDNSPod(x.Source.Namespace, x.Source.Labels[policy.DNSLabel]) && hadDNS(x.Source) && !mayQueryCache(e.after, x.Source) {
+		isLost := func(cache netip.Addr) bool { return hadDNS(x.Source, cache) && !mayQueryCache(e.after, x.Source, cache) }
+		if !policy.IsDNSPod(x.Source.Namespace, x.Source.Labels[policy.DNSLabel]) && slices.ContainsFunc(usualCacheIPs(), isLost) {
 			unknown = append(unknown, Connection{
 				From: client, To: "DNS", Port: policy.DNSPort, Protocol: identity.UDP.String(), Count: 1, Last: x.Time, FromHistory: x.Summary != nil,
 				Uncertainty: "it may use names, and no rule allows the cluster's DNS; queries to a cache on the node are not recorded",
@@ -38,13 +39,16 @@ func (e evaluation) lostDNS(hadDNS func(flow.Party) bool) (unknown []Connection)
 	return unknown
 }
 
-// mayQueryCache reports whether the policies let a recorded pod query NodeLocal DNSCache at both IPs that it usually has:
-// its link-local one, and that of kubeadm's DNS Service.
-func mayQueryCache(c policy.Cluster, client flow.Party) bool {
+// usualCacheIPs returns the link-local IPs that Kubernetes' manual and Kubespray give to NodeLocal DNSCache, and the IP
+// of kubeadm's DNS Service, which the cache takes over.
+func usualCacheIPs() []netip.Addr {
+	return []netip.Addr{netip.MustParseAddr("169.254.20.10"), netip.MustParseAddr("169.254.25.10"), netip.MustParseAddr("10.96.0.10")}
+}
+
+// mayQueryCache reports whether the policies let a recorded pod query NodeLocal DNSCache at an IP.
+func mayQueryCache(c policy.Cluster, client flow.Party, cache netip.Addr) bool {
 	pod := identity.Pod{Namespace: client.Namespace, Name: client.Pod, Labels: client.Labels, Addresses: []netip.Addr{client.Address}}
 	c.DNS, c.Pods = new(c.ClusterDNS()), []identity.Pod{pod}
-	return !slices.ContainsFunc([]string{"169.254.20.10", "10.96.0.10"}, func(ip string) bool {
-		query := policy.Flow{Source: client.Address, Destination: netip.MustParseAddr(ip), Protocol: identity.UDP, Port: policy.DNSPort, Untracked: true}
-		return !policy.Decide(c, query).Allowed
-	})
+	query := policy.Flow{Source: client.Address, Destination: cache, Protocol: identity.UDP, Port: policy.DNSPort, Untracked: true}
+	return policy.Decide(c, query).Allowed
 }

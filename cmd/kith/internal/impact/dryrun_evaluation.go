@@ -43,7 +43,8 @@ func (e evaluation) report() Report {
 	for _, s := range affected {
 		r.add(s)
 	}
-	r.Unknown = append(r.Unknown, e.lostDNS(func(pod flow.Party) bool { return mayQueryCache(e.before, pod) })...)
+	hadDNS := func(pod flow.Party, cache netip.Addr) bool { return mayQueryCache(e.before, pod, cache) }
+	r.Unknown = append(r.Unknown, e.lostDNS(hadDNS)...)
 	result := diff.Between(e.before, e.after)
 	r.Changes = DiffReport{result: result, lineUsage: result.Uses(affected)}.changes()
 	r.weighGaps(changeKinds{

@@ -2,6 +2,7 @@ package impact
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -69,7 +70,7 @@ func (e evaluation) ownNodeReport(traffic cluster.Traffic) Report {
 			r.add(s)
 		}
 	}
-	r.Unknown = append(r.Unknown, e.lostDNS(func(flow.Party) bool { return true })...)
+	r.Unknown = append(r.Unknown, e.lostDNS(func(flow.Party, netip.Addr) bool { return true })...)
 	r.weighGaps(changeKinds{narrowsEgress: true})
 	return r
 }

@@ -135,3 +135,19 @@ func TestOwnNodeReportDoubtsEveryClientWhereTheCacheRuns(t *testing.T) {
 		t.Errorf("with a cache: got unknown %v, want only the DNS of shop/web", r.Unknown)
 	}
 }
+
+func TestRemovedRuleForTheCacheIsReported(t *testing.T) {
+	web := toBlock("203.0.113.0/24")
+	traffic := cluster.Traffic{Records: []flow.Record{recordOfWeb("203.0.113.7:443", "example.com")}}
+	for _, cache := range []string{"169.254.20.10/32", "169.254.25.10/32", "10.96.0.10/32"} {
+		with, without := clusterWithDNS(egressOfShop(web, toBlock(cache))), clusterWithDNS(egressOfShop(web))
+		e := evaluation{before: with, after: without, changed: []policy.Name{with.Policies[0].Key()}, traffic: traffic}
+		if r := e.report(); len(r.Unknown) != 1 {
+			t.Errorf("without the rule for %s: got unknown %v, want the pod's DNS", cache, r.Unknown)
+		}
+		e.after = with
+		if r := e.report(); len(r.Unknown) > 0 {
+			t.Errorf("with the rule for %s: got unknown %v, want none", cache, r.Unknown)
+		}
+	}
+}
