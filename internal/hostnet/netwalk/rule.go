@@ -128,7 +128,7 @@ func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefa
 			}
 		}
 	}
-	end = slices.IndexFunc(rules, func(r Rule) bool { return r.isUnconditional() && f.dropsAllMatches(r) })
+	end = slices.IndexFunc(rules, func(r Rule) bool { return r.isUnconditional() && f.endsInDrop(r) })
 	if end < 0 && !dropsByDefault {
 		return rules, len(rules), false
 	} else if end < 0 {
@@ -184,6 +184,18 @@ func (f *Firewalls) dropsAllMatches(r Rule) bool {
 	for _, next := range f.rulesOf(r.chain.inSameTable(v.chain)) {
 		if next.action().isFinal() {
 			return next.action().code == verdictDrop && next.isUnconditional()
+		}
+	}
+	return v.code == verdictDrop
+}
+
+// endsInDrop is like dropsAllMatches, but the chain may drop some packets with earlier rules, as to reject by protocol.
+func (f *Firewalls) endsInDrop(r Rule) bool {
+	v := r.action()
+	for _, next := range f.rulesOf(r.chain.inSameTable(v.chain)) {
+		isDrop := next.action().code == verdictDrop
+		if next.action().isFinal() && (!isDrop || next.isUnconditional()) {
+			return isDrop
 		}
 	}
 	return v.code == verdictDrop
