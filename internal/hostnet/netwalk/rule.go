@@ -163,7 +163,7 @@ func (f *Firewalls) dropsOfNewConnections(r Rule) (isCatchAll, dropsSome bool) {
 	}
 	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, baseChain{hook: unix.NF_INET_FORWARD}, []Rule{r})
 	stopsTCP, stopsUDP := !slices.Contains(passing, unix.IPPROTO_TCP), !slices.Contains(passing, unix.IPPROTO_UDP)
-	stopsAll := stopsTCP && stopsUDP || (stopsTCP || stopsUDP) && f.dropsAllMatches(r)
+	stopsAll := stopsTCP && stopsUDP || (stopsTCP || stopsUDP) && f.endsInDrop(r)
 	return stopsAll && !slices.ContainsFunc(s.found, isAccept), slices.ContainsFunc(s.found, isDrop)
 }
 
