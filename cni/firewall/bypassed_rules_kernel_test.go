@@ -125,6 +125,7 @@ func TestDefaultVerdictOfSeveralRulesKeepsPodsConnected(t *testing.T) {
 		"policy ACCEPT":   ":FORWARD ACCEPT; -N deny; -A FORWARD -j deny; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
 		"appended rule":   "-N deny; -A FORWARD -g deny; -A FORWARD -s 192.0.2.1 -j DROP; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
 		"jump for UDP":    "-N deny; -A FORWARD -p udp -j deny; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
+		"rate limit":      "-A FORWARD -m limit --limit 1000/s -j REJECT",
 		"silent drops":    "-N deny; -A FORWARD -g deny; -A deny -m addrtype --src-type BROADCAST -j DROP; -A deny -s 224.0.0.0/4 -j DROP; -A deny -j REJECT",
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -59,6 +59,10 @@ func isCondition(x nfnetlink.Expression) bool {
 	return slices.Contains([]string{"cmp", "range", "lookup", "limit", "quota", "connlimit", "match"}, x.Name) && !isExtension(x, "comment")
 }
 
+func matchesBelowRate(x nfnetlink.Expression) bool {
+	return x.Name == "limit" && x.Uint32(unix.NFTA_LIMIT_FLAGS)&unix.NFT_LIMIT_F_INV == 0
+}
+
 func (r Rule) isUnconditional() bool { return !slices.ContainsFunc(r.Expressions, isCondition) }
 
 // hasStatement reports whether the rule has an nftables expression, or the equivalent iptables target.
@@ -151,6 +155,7 @@ func (f *Firewalls) dropsOfNewConnections(r Rule) (isCatchAll, dropsSome bool) {
 	if !f.MayDrop(r) {
 		return false, false
 	}
+	r.Expressions = slices.DeleteFunc(slices.Clone(r.Expressions), matchesBelowRate) // the rules that follow drop the excess
 	everywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	if f.kernel.family == unix.AF_INET6 {
 		everywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
