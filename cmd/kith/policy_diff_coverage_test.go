@@ -373,3 +373,18 @@ func TestDiffIsInconclusiveIfALinkedSubmoduleChanges(t *testing.T) {
 	checkOutput(t, "policy diff HEAD~2:deploy HEAD~:deploy", exitUsage)
 	checkOutput(t, "policy diff HEAD~:deploy HEAD:deploy", exitReady)
 }
+
+func TestDiffFollowsALinkToADirectoryWithASubmodule(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFileAndParents(t, "deploy/a.yaml", labPolicy("a", ""))
+	const script = `git init -q; ln -s ../vendor deploy; git add .
+		for commit in 1 2; do
+			git update-index --add --cacheinfo "160000,$(printf %040d $commit),vendor/policies"
+			git -c user.name=a -c user.email=a@example.org commit -qm a
+		done`
+	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", script).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	checkOutput(t, "policy diff HEAD~:deploy HEAD:deploy", exitUsage)
+	checkOutput(t, "policy diff HEAD:deploy HEAD:deploy", exitReady)
+}

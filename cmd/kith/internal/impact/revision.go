@@ -178,7 +178,7 @@ func (r *revision) followLink(ctx context.Context, name string, entry []string) 
 	_, _ = fmt.Sscan(string(text), &id, &kind, &size) // a link without a target in the repository gives other words
 	switch link := filepath.Join(r.path, filepath.FromSlash(name)); {
 	case err != nil || r.isFollowed[id]:
-	case id == "dangling":
+	case id == "dangling" && entry[1] != "commit": // git also calls a submodule behind a link dangling
 		err = r.addLinkIntoSubmodule(ctx, name, entry[2])
 	case kind == "blob":
 		entry[2], entry[3] = id, size
