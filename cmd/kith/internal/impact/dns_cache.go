@@ -28,7 +28,9 @@ func (e evaluation) lostDNS(hadDNS func(pod flow.Party, cache netip.Addr) bool) 
 			continue
 		}
 		isSettled[client] = true
-		isLost := func(cache netip.Addr) bool { return hadDNS(x.Source, cache) && !mayQueryCache(e.after, x.Source, cache) }
+		isLost := func(cache netip.Addr) bool {
+			return hadDNS(x.Source, cache) && !mayQueryCache(e.after, x.Source, cache)
+		}
 		if !policy.IsDNSPod(x.Source.Namespace, x.Source.Labels[policy.DNSLabel]) && slices.ContainsFunc(usualCacheIPs(), isLost) {
 			unknown = append(unknown, Connection{
 				From: client, To: "DNS", Port: policy.DNSPort, Protocol: identity.UDP.String(), Count: 1, Last: x.Time, FromHistory: x.Summary != nil,
