@@ -36,9 +36,9 @@ func TestSuggestedPoliciesAndFirewallSurviveMovesWithNodeEncryption(t *testing.T
 }
 
 // TestSuggestedPoliciesWorkOnSingleNode takes every namespace through all steps of the guide. The API server, the kubelet
-// and node-exporter are then on every pod's own node.
+// and node-exporter are then on every pod's own node. Lint warns first, because its files do not show the number of nodes.
 func TestSuggestedPoliciesWorkOnSingleNode(t *testing.T) {
-	page := fixture.ReadPage(t, guide).Replace("suggest shop", "suggest -A").WithoutCounts()
+	page := fixture.ReadPage(t, guide).WithoutCounts().Replace("suggest shop", "suggest -A", "No findings in", "...\nNo findings in")
 	s := followGuide(startCluster(t, 1), page)
 	s.mustStep("restart every add-on", func(c *fixture.Cluster) {
 		restartAddons(c)
