@@ -30,6 +30,9 @@ start)
 	redis-sentinel /data/sentinel.conf &
 	exec redis-server /data/redis.conf
 	;;
+# Sentinels learn of replicas from the leader every ten seconds. If a drain evicts the leader before that, a new replica
+# follows it forever.
+ready) test "$(role_of 127.0.0.1)" = master || { redis-cli role | grep -x connected && sentinel replicas shop | grep -xF "$POD_IP"; } ;;
 role) role_of 127.0.0.1 | sed s/master/leader/ ;;
 rows) redis-cli smembers orders ;;
 check)

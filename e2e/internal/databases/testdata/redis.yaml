@@ -39,5 +39,5 @@ items:
           env: [POD_ENV]
           envFrom: [{configMapRef: {name: state}}]
           ports: [{name: redis, containerPort: 6379}, {name: sentinel, containerPort: 26379}]
-          readinessProbe: {exec: {command: [sh, -c, 'redis-cli role | grep -xE "master|connected"']}, PROBE_TIMES}
+          readinessProbe: {exec: {command: [sh, /scripts/redis.sh, ready]}, PROBE_TIMES}
           volumeMounts: [DEBIAN_MOUNT, {name: data, mountPath: /data}]
