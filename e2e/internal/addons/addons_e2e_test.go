@@ -107,7 +107,9 @@ func followGuide(c *fixture.Cluster, page fixture.Page) scenario {
 	s.mustStep("limit egress", s.followWithoutOutage("2."))
 	s.mustStep("isolate workloads", s.followWithoutOutage("3."))
 	c.Step("lint the cluster", func(c *fixture.Cluster) { s.follow(c, "Check the result") })
-	s.clients = append(s.clients, newClient)
+	if len(c.Members) > 1 { // a single node hides no client's IP, so its policy admits only the recorded private clients
+		s.clients = append(s.clients, newClient)
+	}
 	s.unwanted = slices.Concat(startStranger(c), startIsolatedPod(c))
 	s.mustStep("before any move", s.requireSettled)
 	return s
