@@ -166,6 +166,30 @@ func TestLastRuleThatSparesSomeConnectionsAppliesToPods(t *testing.T) {
 	}
 }
 
+func TestDropRuleInChainThatEndsInDropAppliesToPods(t *testing.T) {
+	rule := "-d " + podAddress(1)
+	for name, rules := range map[string]string{
+		"policy DROP":   "-A mine " + rule + " -j DROP",
+		"policy ACCEPT": ":FORWARD ACCEPT; -A mine " + rule + " -j DROP",
+		"with replies":  "-A mine -m conntrack --ctstate ESTABLISHED -j ACCEPT; -A mine " + rule + " -j REJECT",
+		"nested chain":  "-N inner; -A mine -j inner; -A inner " + rule + " -j DROP",
+		"shared chain":  "-N deny; -A deny -j DROP; -A mine " + rule + " -j deny",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			k := l.newKeeper()
+			defer k.notifications.Close()
+			l.run(restore("iptables", "-N mine; -A FORWARD -j mine; "+rules+"; -A mine -j DROP"))
+			must(t, k.Keep())
+			l.expectReachable(false, "with the administrator's rule")
+			l.expectNoChange(k)
+			l.run("iptables -F mine; iptables -A mine -j DROP")
+			must(t, k.Keep())
+			l.expectReachable(true, "with only a default verdict")
+		})
+	}
+}
+
 func TestHonorForwardRulesAppliesDropRulesToPods(t *testing.T) {
 	for name, tt := range map[string]struct{ defaults, chain string }{
 		"policy":           {"iptables -P FORWARD DROP", "FORWARD"},

@@ -3,7 +3,6 @@ package netwalk
 import (
 	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -57,10 +56,6 @@ func isRedirect(x nfnetlink.Expression) bool { return x.Name == "redir" || isExt
 
 func isCondition(x nfnetlink.Expression) bool {
 	return slices.Contains([]string{"cmp", "range", "lookup", "limit", "quota", "connlimit", "match"}, x.Name) && !isExtension(x, "comment")
-}
-
-func matchesBelowRate(x nfnetlink.Expression) bool {
-	return x.Name == "limit" && x.Uint32(unix.NFTA_LIMIT_FLAGS)&unix.NFT_LIMIT_F_INV == 0
 }
 
 func (r Rule) isUnconditional() bool { return !slices.ContainsFunc(r.Expressions, isCondition) }
@@ -122,56 +117,6 @@ func (r Rule) onlyInterface(key uint32) (name string, ok bool) {
 	return string(compare.DataValue(unix.NFTA_CMP_DATA)), true
 }
 
-// FilterChain returns the rules of a built-in chain in the filter table of iptables-nft. Only rules[:end] precede the
-// chain's default verdict, which is its policy or a rule that drops all packets, with the catch-all rules before either.
-func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefault bool) {
-	for _, chains := range f.kernel.chainsByHook {
-		for _, c := range chains {
-			if c.nftObject == (nftObject{f.kernel.family, "filter", name}) {
-				rules, dropsByDefault = f.rulesOf(c.nftObject), c.policyDrop
-			}
-		}
-	}
-	end = slices.IndexFunc(rules, func(r Rule) bool { return r.isUnconditional() && f.endsInDrop(r) })
-	if end < 0 && !dropsByDefault {
-		return rules, len(rules), false
-	} else if end < 0 {
-		end = len(rules)
-	}
-	for i, r := range slices.Backward(rules[:end]) {
-		if isCatchAll, dropsSome := f.dropsOfNewConnections(r); isCatchAll {
-			end = i
-		} else if dropsSome {
-			break
-		}
-	}
-	return rules, end, true
-}
-
-// dropsOfNewConnections reports whether a rule drops all new TCP or all new UDP connections, and whether it may drop any.
-// Firewalls split their default verdict by protocol, to send a fitting rejection. A chain that also has other drop
-// rules counts as a catch-all only if neither protocol gets through it.
-func (f *Firewalls) dropsOfNewConnections(r Rule) (isCatchAll, dropsSome bool) {
-	if !f.MayDrop(r) {
-		return false, false
-	}
-	r.Expressions = slices.DeleteFunc(slices.Clone(r.Expressions), matchesBelowRate) // the rules that follow drop the excess
-	everywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
-	if f.kernel.family == unix.AF_INET6 {
-		everywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-	}
-	isAccept := func(r Rule) bool { return r.action().code == verdictAccept }
-	isDrop := func(r Rule) bool { return r.action().code == verdictDrop }
-	s := search{Firewalls: f, follows: matchesUnknown}
-	s.wanted = func(r Rule) bool {
-		return (isAccept(r) || isDrop(r)) && (s.low.Protocol == unix.IPPROTO_TCP || s.low.Protocol == unix.IPPROTO_UDP)
-	}
-	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, baseChain{hook: unix.NF_INET_FORWARD}, []Rule{r})
-	stopsTCP, stopsUDP := !slices.Contains(passing, unix.IPPROTO_TCP), !slices.Contains(passing, unix.IPPROTO_UDP)
-	stopsAll := stopsTCP && stopsUDP || (stopsTCP || stopsUDP) && f.endsInDrop(r)
-	return stopsAll && !slices.ContainsFunc(s.found, isAccept), slices.ContainsFunc(s.found, isDrop)
-}
-
 // rulesOf returns the rules of a chain. It omits kube-proxy's rules for Services, which can be very many.
 func (f *Firewalls) rulesOf(chain nftObject) []Rule {
 	if chain.name == "" || isServiceChain(chain) {
@@ -189,18 +134,6 @@ func (f *Firewalls) dropsAllMatches(r Rule) bool {
 	for _, next := range f.rulesOf(r.chain.inSameTable(v.chain)) {
 		if next.action().isFinal() {
 			return next.action().code == verdictDrop && next.isUnconditional()
-		}
-	}
-	return v.code == verdictDrop
-}
-
-// endsInDrop is like dropsAllMatches, but the chain may drop some packets with earlier rules, as to reject by protocol.
-func (f *Firewalls) endsInDrop(r Rule) bool {
-	v := r.action()
-	for _, next := range f.rulesOf(r.chain.inSameTable(v.chain)) {
-		isDrop := next.action().code == verdictDrop
-		if next.action().isFinal() && (!isDrop || next.isUnconditional()) {
-			return isDrop
 		}
 	}
 	return v.code == verdictDrop

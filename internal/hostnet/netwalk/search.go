@@ -87,6 +87,7 @@ type search struct {
 	includesNAT      bool
 	skipsGenerated   bool                  // see isGeneratedChain
 	coversAnyPacket  bool                  // otherwise, the traffic has only the usual first packet of each connection
+	omitsMulticast   bool                  // ends the ranges of IPs before the first multicast address
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
 	natPass
@@ -112,7 +113,7 @@ func (s *search) inHooks(t Traffic, hooks ...uint32) []Rule {
 // inBaseChain searches rules, and returns the protocols of which a packet may pass all of them without a verdict.
 func (s *search) inBaseChain(t Traffic, c baseChain, rules []Rule) (passing []uint8) {
 	low := packet{tuple: tuple{netip.AddrPortFrom(t.From.Addr(), 0), netip.AddrPortFrom(t.To.Addr(), 0)}}
-	high := packet{tuple: tuple{lastAddrPort(t.From), lastAddrPort(t.To)}}
+	high := packet{tuple: tuple{s.lastAddrPort(t.From), s.lastAddrPort(t.To)}}
 	low.in, high.in = s.linkBounds(t.In)
 	low.out, high.out = s.linkBounds(t.Out)
 	if s.coversAnyPacket {
@@ -149,8 +150,15 @@ func (s *search) addProtocol(value, constant []byte) {
 	}
 }
 
-func lastAddrPort(p netip.Prefix) netip.AddrPort {
-	return netip.AddrPortFrom(netipx.PrefixLastIP(p), math.MaxUint16)
+func (s *search) lastAddrPort(p netip.Prefix) netip.AddrPort {
+	last, firstMulticast := netipx.PrefixLastIP(p), netip.AddrFrom16([16]byte{0xff})
+	if last.Is4() {
+		firstMulticast = netip.AddrFrom4([4]byte{224})
+	}
+	if s.omitsMulticast && !last.Less(firstMulticast) {
+		last = firstMulticast.Prev()
+	}
+	return netip.AddrPortFrom(last, math.MaxUint16)
 }
 
 func (s *search) linkBounds(pattern string) (low, high link) {
