@@ -27,7 +27,7 @@ func (k *Keeper) findProblems(f *netwalk.Firewalls, podCIDRs []netip.Prefix, eve
 		bypassed = slices.Concat(bypassed,
 			f.FindPossibleDrops(netwalk.Traffic{From: pods, In: own, To: everywhere, Out: "*"}, afterKith),
 			f.FindPossibleDrops(netwalk.Traffic{From: everywhere, In: "*", To: pods, Out: own}, afterKith))
-		dropping = append(dropping, f.FindDrops(netwalk.Traffic{From: pods, In: own, To: pods, Out: own})...)
+		dropping = append(dropping, f.FindDrops(netwalk.Traffic{From: pods, In: own, To: pods, Out: own}, rules[:end])...)
 	}
 	return slices.Concat(
 		ruleProblems(agentapi.CodeFirewallRuleBypassed, "", "Kith accepts pod traffic before the drop rule", bypassed),

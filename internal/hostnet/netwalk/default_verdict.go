@@ -5,9 +5,10 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/kithnet/kith/internal/nfnetlink"
 )
+
+// shorewallRejectChain is Shorewall's default verdict. In IPv6 it first drops the anycast addresses of the node's subnets.
+const shorewallRejectChain = "reject"
 
 // FilterChain returns the rules of a built-in chain in the filter table of iptables-nft. Only rules[:end] precede the
 // chain's default verdict, which is its policy or a rule that drops all packets, with the catch-all rules before either.
@@ -19,72 +20,72 @@ func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefa
 			}
 		}
 	}
-	end = slices.IndexFunc(rules, func(r Rule) bool { return f.dropsEverything(r) && !f.leadsToSpecificDrop(r) })
+	end = slices.IndexFunc(rules, func(r Rule) bool { return r.isUnconditional() && f.dropsOf(r).all })
 	if end < 0 && !dropsByDefault {
 		return rules, len(rules), false
 	} else if end < 0 {
 		end = len(rules)
 	}
-	for i, r := range slices.Backward(rules[:end]) {
-		if isCatchAll, dropsSome := f.dropsOfNewConnections(r); isCatchAll {
-			end = i
-		} else if dropsSome {
-			break
-		}
-	}
-	return rules, end, true
+	return rules, f.firstCatchAll(rules[:end]), true
 }
 
-// dropsOfNewConnections reports whether a rule drops all new TCP or all new UDP connections, and whether it may drop any.
-// Firewalls split their default verdict by protocol, to send a fitting rejection, and drop multicast before they reject.
-func (f *Firewalls) dropsOfNewConnections(r Rule) (isCatchAll, dropsSome bool) {
-	if !f.MayDrop(r) {
-		return false, false
+// firstCatchAll returns the index at which the final catch-all rules start. Firewalls split their default verdict by
+// protocol, to send a fitting rejection. Rules before an accept or a jump count only if they stop both TCP and UDP.
+func (f *Firewalls) firstCatchAll(rules []Rule) int {
+	first, isFinal := len(rules), true
+	var run drops
+	for i, r := range slices.Backward(rules) {
+		switch d := f.dropsOf(r); {
+		case d.specific:
+			return first
+		case d.tcp || d.udp:
+			run = drops{tcp: run.tcp || d.tcp, udp: run.udp || d.udp}
+			if isFinal || run.tcp && run.udp {
+				first, isFinal = i, true
+			}
+		case r.action().isFinal() && !f.dropsAllMatches(r):
+			run, isFinal = drops{}, false
+		}
 	}
-	r.Expressions = slices.DeleteFunc(slices.Clone(r.Expressions), matchesBelowRate) // the rules that follow drop the excess
+	return first
+}
+
+// drops tells which new unicast connections a rule drops, itself or in the chains that it leads to.
+type drops struct {
+	specific      bool // it tells connections apart by more than their protocol, so it is the administrator's
+	tcp, udp, all bool // otherwise, it drops every connection of that kind
+}
+
+func (f *Firewalls) dropsOf(rule Rule) drops {
+	if !f.MayDrop(rule) {
+		return drops{}
+	}
 	everywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	if f.kernel.family == unix.AF_INET6 {
 		everywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 	}
-	isAccept := func(r Rule) bool { return r.action().code == verdictAccept }
-	isDrop := func(r Rule) bool { return r.action().code == verdictDrop }
-	s := search{Firewalls: f, follows: matchesUnknown, omitsMulticast: true}
+	var singlesOut, accepts bool
+	var dropped []uint8
+	s := search{Firewalls: f, follows: matchesUnknown, omitsMulticast: true, ignoresRates: true}
 	s.wanted = func(r Rule) bool {
-		return (isAccept(r) || isDrop(r)) && (s.low.Protocol == unix.IPPROTO_TCP || s.low.Protocol == unix.IPPROTO_UDP)
-	}
-	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, baseChain{hook: unix.NF_INET_FORWARD}, []Rule{r})
-	stopsTCP, stopsUDP := !slices.Contains(passing, unix.IPPROTO_TCP), !slices.Contains(passing, unix.IPPROTO_UDP)
-	stopsAll := stopsTCP && stopsUDP || (stopsTCP || stopsUDP) && f.endsInDrop(r)
-	return stopsAll && !slices.ContainsFunc(s.found, isAccept) && !f.leadsToSpecificDrop(r), slices.ContainsFunc(s.found, isDrop)
-}
-
-// leadsToSpecificDrop reports whether a rule's target chain singles out some connections and drops them. Such a chain
-// is the administrator's, even if it then drops the rest.
-func (f *Firewalls) leadsToSpecificDrop(r Rule) bool {
-	for _, next := range f.rulesOf(r.chain.inSameTable(r.action().chain)) {
-		if isCatchAll, dropsSome := f.dropsOfNewConnections(next); dropsSome && !isCatchAll {
-			return true
-		} else if f.dropsEverything(next) {
-			break
+		if s.low.Protocol == ICMPFor(everywhere.Addr()) { // default verdicts treat its types differently
+			return false
 		}
-	}
-	return false
-}
-
-func (f *Firewalls) dropsEverything(r Rule) bool { return r.isUnconditional() && f.endsInDrop(r) }
-
-// endsInDrop is like dropsAllMatches, but the chain may drop some packets with earlier rules, as to reject by protocol.
-func (f *Firewalls) endsInDrop(r Rule) bool {
-	v := r.action()
-	for _, next := range f.rulesOf(r.chain.inSameTable(v.chain)) {
-		isDrop := next.action().code == verdictDrop
-		if next.action().isFinal() && (!isDrop || next.isUnconditional()) {
-			return isDrop
+		covered, v := s.match(r)
+		singlesOut = singlesOut || covered < matchesAll && f.MayDrop(r) && r.chain.name != shorewallRejectChain
+		accepts = accepts || v.code == verdictAccept
+		if r.action().code == verdictDrop {
+			dropped = append(dropped, s.low.Protocol)
 		}
+		return false
 	}
-	return v.code == verdictDrop
-}
-
-func matchesBelowRate(x nfnetlink.Expression) bool {
-	return x.Name == "limit" && x.Uint32(unix.NFTA_LIMIT_FLAGS)&unix.NFT_LIMIT_F_INV == 0
+	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, baseChain{hook: unix.NF_INET_FORWARD}, []Rule{rule})
+	passes := func(protocol uint8) bool { return slices.Contains(passing, protocol) }
+	d := drops{tcp: !passes(unix.IPPROTO_TCP), udp: !passes(unix.IPPROTO_UDP), all: len(passing) == 0}
+	if len(dropped) == 0 {
+		return drops{}
+	} else if singlesOut || accepts || slices.ContainsFunc(dropped, passes) || rule.isUnconditional() && d.tcp != d.udp {
+		return drops{specific: true}
+	}
+	return d
 }

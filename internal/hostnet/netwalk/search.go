@@ -52,11 +52,14 @@ func (f *Firewalls) FindDNAT(t Traffic) []Rule {
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
 
-// FindDrops returns the rules that are known to single out some of t and drop it.
-func (f *Firewalls) FindDrops(t Traffic) []Rule {
+// FindDrops returns the rules that are known to single out some of t and drop it. An unconditional rule may be a default
+// verdict, so it counts only if one of forwardRules leads to it. Those must precede the default verdict of their chain.
+func (f *Firewalls) FindDrops(t Traffic, forwardRules []Rule) []Rule {
 	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesSome}
 	found := s.inHooks(t, unix.NF_INET_PRE_ROUTING, unix.NF_INET_FORWARD, unix.NF_INET_POST_ROUTING)
-	return slices.DeleteFunc(found, Rule.isUnconditional)
+	s.found = slices.DeleteFunc(found, Rule.isUnconditional)
+	s.inBaseChain(t, baseChain{hook: unix.NF_INET_FORWARD}, forwardRules)
+	return s.found
 }
 
 // FindPossibleDrops returns the administrator's rules that might drop any valid packet of t, if a forward chain
@@ -88,6 +91,7 @@ type search struct {
 	skipsGenerated   bool                  // see isGeneratedChain
 	coversAnyPacket  bool                  // otherwise, the traffic has only the usual first packet of each connection
 	omitsMulticast   bool                  // ends the ranges of IPs before the first multicast address
+	ignoresRates     bool                  // the traffic stays below every rate limit
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
 	natPass
@@ -233,6 +237,10 @@ func (v verdict) isFinal() bool { return v.code != unix.NFT_CONTINUE && v.code !
 func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) coverage {
 	atBounds := combine(low.test(x), high.test(x))
 	switch x.Name {
+	case "limit":
+		if s.ignoresRates && x.Uint32(unix.NFTA_LIMIT_FLAGS)&unix.NFT_LIMIT_F_INV == 0 {
+			return matchesAll
+		}
 	case "cmp":
 		register, constant := x.Uint32(unix.NFTA_CMP_SREG), x.DataValue(unix.NFTA_CMP_DATA)
 		s.addProtocol(low.registers.load(register, len(constant)), constant)

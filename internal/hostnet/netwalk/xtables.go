@@ -38,6 +38,9 @@ func (e *ruleEval) evalXTMatch(name string, revision uint32, info cStruct) {
 		// kube-proxy's session affinity uses --set, which always matches. Other commands depend on earlier packets.
 		const command, invert, set = 8, 9, 1 << 1 // two field offsets in struct xt_recent_mtinfo, and XT_RECENT_SET
 		e.uncertain = e.uncertain || info.u8(command) != set || info.u8(invert) != 0
+	case xtExtension{"pkttype", 0}:
+		const kind, invert = 0, 4 // field offsets in struct xt_pkttype_info
+		matches = (info.u32(kind) == uint32(e.metaValue(unix.NFT_META_PKTTYPE)[0])) != (info.u32(invert) != 0)
 	case xtExtension{"rt", 0}:
 		matches = false // the packet has no IPv6 routing header
 	case xtExtension{"rpfilter", 0}:

@@ -1,0 +1,156 @@
+//go:build kernel
+
+package firewall
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/kithtest"
+)
+
+// keepOnce returns a Keeper for a dual-stack cluster that has scanned the rules once.
+func (n *testNode) keepOnce() *Keeper {
+	n.Helper()
+	k := n.newKeeper()
+	n.Cleanup(func() { _ = k.notifications.Close() })
+	k.SetNetworks(kithtest.Prefixes("10.244.0.0/16", "fd00:244::/56"))
+	must(n, k.Keep())
+	return k
+}
+
+func TestDefaultVerdictOfSeveralRulesKeepsPodsConnected(t *testing.T) {
+	const byProtocol = "-A FORWARD -p tcp -j REJECT --reject-with tcp-reset; -A FORWARD -p udp -j REJECT; -A FORWARD -j REJECT"
+	const logAndDrop = "-N log; -A log -j LOG; -A deny -j log; -A deny -j DROP"
+	for name, rules := range map[string]string{
+		"by protocol":      byProtocol,
+		"in a chain":       "-N deny; -A FORWARD -j deny; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
+		"with a log":       "-A FORWARD -p tcp -j REJECT; -A FORWARD -p udp -j REJECT; -A FORWARD -p icmp -j DROP; -A FORWARD -j LOG",
+		"new connections":  "-A FORWARD -m conntrack --ctstate NEW -j REJECT",
+		"not established":  "-A FORWARD -m conntrack ! --ctstate ESTABLISHED,RELATED -j REJECT",
+		"any port":         "-A FORWARD -p udp -m udp -j REJECT; -A FORWARD -p tcp -m tcp -j REJECT",
+		"SYN":              "-A FORWARD -p udp -j REJECT; -A FORWARD -p tcp --syn -j REJECT",
+		"no last rule":     "-N deny; -A FORWARD -j deny; -A deny -p tcp -j REJECT; -A deny -p udp -j REJECT",
+		"nested chains":    "-N log; -N deny; -A FORWARD -j deny; -A deny -j log; -A log -j LOG; -A deny -j DROP",
+		"policy ACCEPT":    ":FORWARD ACCEPT; -N deny; -A FORWARD -j deny; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
+		"appended rule":    "-N deny; -A FORWARD -g deny; -A FORWARD -s 192.0.2.1 -j DROP; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
+		"jump for UDP":     "-N deny; -A FORWARD -p udp -j deny; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
+		"rate limit":       "-A FORWARD -m limit --limit 1000/s --limit-burst 1000 -j REJECT",
+		"limit in a chain": "-N deny; -A FORWARD -j deny; -A deny -m limit --limit 1000/s --limit-burst 1000 -j REJECT",
+		"nested, for UDP":  "-N deny; -A FORWARD -p udp -j deny; -A FORWARD -j deny; " + logAndDrop,
+		"nested, ACCEPT":   ":FORWARD ACCEPT; -N deny; -A FORWARD -j deny; " + logAndDrop,
+		"broadcasts":       "-N deny; -A FORWARD -j deny; -A deny -m pkttype --pkt-type broadcast -j DROP; -A deny -j REJECT",
+		"appended accept":  "-A FORWARD -p tcp -j REJECT; -A FORWARD -p udp -j REJECT; -A FORWARD -i eth1 -j ACCEPT",
+		"silent drops":     "-N deny; -A FORWARD -g deny; -A deny -m addrtype --src-type BROADCAST -j DROP; -A deny -s 224.0.0.0/4 -j DROP; -A deny -j REJECT",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			k := l.newKeeper()
+			defer k.notifications.Close()
+			rule := "FORWARD -d " + podAddress(1) + " -j DROP"
+			l.run(restore("iptables", "-A "+rule+"; "+rules))
+			must(t, k.Keep())
+			l.expectReachable(false, "with the administrator's rule")
+			l.run("iptables -D " + rule)
+			must(t, k.Keep())
+			l.expectReachable(true, "with only a default verdict")
+			l.expectNoChange(k)
+		})
+	}
+}
+
+func TestLastRuleThatSparesSomeConnectionsAppliesToPods(t *testing.T) {
+	for _, rules := range []string{
+		"-A FORWARD -p udp ! --dport 53 -j DROP",
+		"-A FORWARD -p udp -m multiport ! --dports 53,123 -j DROP",
+		"-A FORWARD ! -d 192.0.2.0/24 -j DROP",
+		"-A FORWARD ! -o eth0 -j DROP",
+		"-A FORWARD -i kith+ -j DROP",
+		"-A FORWARD -m mark ! --mark 5 -j DROP",
+		"-A FORWARD -m conntrack ! --ctstate DNAT -j DROP",
+		"-A FORWARD -p udp -j DROP; -A FORWARD -i eth1 -j ACCEPT",
+		"-N other; -A FORWARD -p udp -j DROP; -A FORWARD -j other",
+		"-N mine; -A FORWARD -j mine; -A mine -p udp -j DROP",
+		"-N mine; -A FORWARD -j mine; -A mine -d 192.0.2.1 -j RETURN; -A mine -j DROP",
+		"-N mine; -A FORWARD -j mine; -A mine -d 192.0.2.1 -j ACCEPT; -A mine -j DROP",
+		"-N mine; -A FORWARD -j mine; -A mine -d " + podAddress(1) + " -j DROP; -A mine -p tcp -j DROP",
+	} {
+		l := newTestNode(t)
+		k := l.newKeeper()
+		l.run(restore("iptables", rules))
+		must(t, k.Keep())
+		l.expectReachable(false, "with "+rules)
+		must(t, k.notifications.Close())
+	}
+}
+
+func TestDropRuleInChainThatEndsInDropAppliesToPods(t *testing.T) {
+	rule := "-d " + podAddress(1)
+	for name, rules := range map[string]string{
+		"policy DROP":   "-A mine " + rule + " -j DROP",
+		"policy ACCEPT": ":FORWARD ACCEPT; -A mine " + rule + " -j DROP",
+		"with replies":  "-A mine -m conntrack --ctstate ESTABLISHED -j ACCEPT; -A mine " + rule + " -j REJECT",
+		"nested chain":  "-N inner; -A mine -j inner; -A inner " + rule + " -j DROP",
+		"shared chain":  "-N deny; -A deny -j DROP; -A mine " + rule + " -j deny",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			k := l.newKeeper()
+			defer k.notifications.Close()
+			l.run(restore("iptables", "-N mine; -A FORWARD -j mine; "+rules+"; -A mine -j DROP"))
+			must(t, k.Keep())
+			l.expectReachable(false, "with the administrator's rule")
+			l.expectNoChange(k)
+			l.run("iptables -F mine; iptables -A mine -j DROP")
+			must(t, k.Keep())
+			l.expectReachable(true, "with only a default verdict")
+		})
+	}
+}
+
+// TestShorewallDefaultsKeepPodsConnected uses the end of Shorewall 5.2's FORWARD chain.
+func TestShorewallDefaultsKeepPodsConnected(t *testing.T) {
+	const byProtocol = "-A reject -p 2 -j DROP; -A reject -p tcp -j REJECT --reject-with tcp-reset; -A reject -p udp -j REJECT; -A reject -j REJECT"
+	for program, silentDrops := range map[string]string{
+		"iptables":  "-A reject -m addrtype --src-type BROADCAST -j DROP; -A reject -s 224.0.0.0/4 -j DROP; ",
+		"ip6tables": "-A reject -d 2001:db8:1:2:: -j DROP; -A reject -d 2001:db8:1:2:ffff:ffff:ffff:ff80/121 -j DROP; -A reject -s ff00::/8 -j DROP; ",
+	} {
+		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+		l.run(restore(program, "-N reject; -A FORWARD -g reject; "+silentDrops+byProtocol))
+		l.keepOnce()
+		if got := l.run(program + " -S FORWARD 1"); !strings.Contains(got, "kith+") {
+			t.Errorf("%s: got the first rule %q, want one of Kith's", program, got)
+		}
+	}
+}
+
+func TestDropRuleForSCTPPrecedesAcceptRules(t *testing.T) {
+	rule := "-d " + podAddress(1) + " -p sctp -j DROP"
+	for _, rules := range []string{
+		"-N mine; -A FORWARD -j mine; -A mine " + rule + "; -A mine -j DROP",
+		"-A FORWARD -p udp -j REJECT; -A FORWARD " + rule,
+	} {
+		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+		l.run(restore("iptables", rules))
+		l.keepOnce()
+		if got := l.run("iptables -S FORWARD | tail -n 2"); strings.Count(got, "kith+") != 2 {
+			t.Errorf("with %s: got the last rules %q, want Kith's", rules, got)
+		}
+	}
+}
+
+func TestChainThatDropsUDPBetweenPodsIsReported(t *testing.T) {
+	for _, rules := range []string{
+		"-A FORWARD -p udp --dport 53 -j mine; -A mine -d 192.0.2.53 -j ACCEPT; -A mine -j DROP",
+		"-A FORWARD -p udp -j mine; -A mine -d 192.0.2.53 -j DROP; -A mine -j REJECT",
+		"-A FORWARD -j mine; -A mine -p tcp -j ACCEPT; -A mine -j DROP",
+	} {
+		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+		l.run(restore("iptables", "-N mine; "+rules))
+		got := l.keepOnce().Diagnostics()
+		if len(got) != 1 || got[0].Code != agentapi.CodeFirewallDropsPodTraffic || !strings.Contains(got[0].Detail, "filter mine") {
+			t.Errorf("with %s: got %q, want one FirewallDropsPodTraffic for the chain", rules, got)
+		}
+	}
+}
