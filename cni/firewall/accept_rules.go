@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -18,10 +17,9 @@ import (
 // The comments identify Kith's rules, because iptables-restore may change the encoding of everything else. The comment
 // on the FORWARD rules depends on Options.HonorForwardRules, so that a change of that option replaces the rules.
 const (
-	commentPrefix      = "kith: "
-	forwardComment     = commentPrefix + "pods, whose policies are in table inet kith"
-	lastForwardComment = commentPrefix + "pods that no earlier rule drops"
-	portCommentFormat  = commentPrefix + "UDP port %d inside the tunnel"
+	forwardComment     = netwalk.CommentPrefix + "pods, whose policies are in table inet kith"
+	lastForwardComment = netwalk.CommentPrefix + "pods that no earlier rule drops"
+	portCommentFormat  = netwalk.CommentPrefix + "UDP port %d inside the tunnel"
 )
 
 // acceptRules is what Kith adds to one iptables chain that drops by default.
@@ -69,11 +67,9 @@ func (k *Keeper) acceptRulesFor(c *nftables.Chain) acceptRules {
 	return a
 }
 
-func isKithRule(r netwalk.Rule) bool { return strings.HasPrefix(r.Comment(), commentPrefix) }
-
 func kithComments(rules []netwalk.Rule) (comments []string) {
 	for _, r := range rules {
-		if isKithRule(r) {
+		if r.IsFromKith() {
 			comments = append(comments, r.Comment())
 		}
 	}
@@ -118,7 +114,7 @@ func (k *Keeper) placeAcceptRules(f *netwalk.Firewalls, c *nftables.Chain) error
 		}
 	}
 	for _, r := range rules {
-		if isKithRule(r) {
+		if r.IsFromKith() {
 			_ = k.conn.DelRule(&nftables.Rule{Table: c.Table, Chain: c, Handle: r.Handle}) // fails only for a rule without a handle
 		}
 	}

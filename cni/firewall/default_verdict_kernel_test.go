@@ -3,6 +3,7 @@
 package firewall
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -72,6 +73,7 @@ func TestLastRuleThatSparesSomeConnectionsAppliesToPods(t *testing.T) {
 		"-A FORWARD -p udp -j DROP; -A FORWARD -i eth1 -j ACCEPT",
 		"-N other; -A FORWARD -p udp -j DROP; -A FORWARD -j other",
 		"-N mine; -A FORWARD -j mine; -A mine -p udp -j DROP",
+		"-N mine; -A FORWARD -m conntrack --ctstate NEW -j mine; -A mine -p udp -j DROP",
 		"-N mine; -A FORWARD -j mine; -A mine -d 192.0.2.1 -j RETURN; -A mine -j DROP",
 		"-N mine; -A FORWARD -j mine; -A mine -d 192.0.2.1 -j ACCEPT; -A mine -j DROP",
 		"-N mine; -A FORWARD -j mine; -A mine -d " + podAddress(1) + " -j DROP; -A mine -p tcp -j DROP",
@@ -152,5 +154,68 @@ func TestChainThatDropsUDPBetweenPodsIsReported(t *testing.T) {
 		if len(got) != 1 || got[0].Code != agentapi.CodeFirewallDropsPodTraffic || !strings.Contains(got[0].Detail, "filter mine") {
 			t.Errorf("with %s: got %q, want one FirewallDropsPodTraffic for the chain", rules, got)
 		}
+	}
+}
+
+// TestChainThatLetsPodsReturnIsNotReported uses chains whose last rule drops only what an earlier rule did not exempt.
+func TestChainThatLetsPodsReturnIsNotReported(t *testing.T) {
+	for name, exemption := range map[string]string{
+		"rate limit":    "-m limit --limit 1000/s --limit-burst 1000 -j RETURN", // as in FireHOL's flood protection
+		"hashlimit":     "-m hashlimit --hashlimit-upto 1000/s --hashlimit-name flood -j RETURN",
+		"address range": "-m iprange --src-range 10.0.0.0-10.255.255.255 -j RETURN",
+		"mark":          "-m mark ! --mark 5 -j RETURN",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			l.run(restore("iptables", ":FORWARD ACCEPT; -N mine; -A FORWARD -m conntrack --ctstate NEW -j mine; -A mine "+exemption+"; -A mine -j DROP"))
+			k := l.keepOnce()
+			l.expectReachable(true, "with the exemption")
+			if got := k.Problems(); len(got) > 0 {
+				t.Errorf("got %q, want no problem", got)
+			}
+		})
+	}
+}
+
+func TestPlacementDoesNotDependOnEarlierAcceptRules(t *testing.T) {
+	const rule = "FORWARD -p udp -j DROP"
+	l := newTestNode(t)
+	l.run("iptables -P FORWARD DROP")
+	k := l.keepOnce()
+	l.run("iptables -I " + rule)
+	must(t, k.Keep())
+	before := l.run("iptables -S FORWARD")
+	l.run("iptables -F FORWARD; iptables -A " + rule)
+	must(t, k.Keep())
+	if after := l.run("iptables -S FORWARD"); after != before {
+		t.Errorf("got these rules after a reload:\n%swant those from before it:\n%s", after, before)
+	}
+}
+
+func TestCheckForLocalDestinationIsNoDefaultVerdictOfInput(t *testing.T) {
+	l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+	l.run(restore("iptables", ":INPUT DROP; -N not-local; -A not-local -m addrtype --dst-type LOCAL -j RETURN; -A not-local -j DROP; "+
+		"-A INPUT -j not-local; -A INPUT -s 10.244.3.0/24 -j DROP"))
+	k := l.newKeeper()
+	defer k.notifications.Close()
+	k.Options.TunnelPorts = []uint16{7947}
+	must(t, k.Keep())
+	if got := l.run("iptables -S INPUT | tail -n 1"); !strings.Contains(got, "kith+") {
+		t.Errorf("got the last rule %q, want Kith's", got)
+	}
+}
+
+// TestScanOfLongBlockListIsCheap counts allocations, because the time of a scan depends on the machine's load.
+func TestScanOfLongBlockListIsCheap(t *testing.T) {
+	const length, maxAllocationsPerRule = 2000, 300
+	rules := []string{"-N blocked", "-A FORWARD -j blocked"}
+	for i := range length {
+		rules = append(rules, fmt.Sprintf("-A blocked -s 11.%d.%d.1 -j DROP", i/250, i%250))
+	}
+	l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+	l.run(restore("iptables", strings.Join(rules, "; ")))
+	k := l.keepOnce()
+	if got := testing.AllocsPerRun(1, func() { must(t, k.Keep()) }) / length; got > maxAllocationsPerRule {
+		t.Errorf("got %.0f allocations per rule, want at most %d", got, maxAllocationsPerRule)
 	}
 }

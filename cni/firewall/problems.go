@@ -19,8 +19,8 @@ const maxNamedRules = 20
 func (k *Keeper) findProblems(f *netwalk.Firewalls, podCIDRs []netip.Prefix, everywhere netip.Prefix) []agentapi.Problem {
 	var afterKith, bypassed, dropping []netwalk.Rule
 	rules, end, _ := f.FilterChain("FORWARD")
-	if first := slices.IndexFunc(rules[:end], isKithRule); first >= 0 {
-		afterKith = slices.DeleteFunc(slices.Clone(rules[first:end]), isKithRule)
+	if first := slices.IndexFunc(rules[:end], netwalk.Rule.IsFromKith); first >= 0 {
+		afterKith = slices.DeleteFunc(slices.Clone(rules[first:end]), netwalk.Rule.IsFromKith)
 	}
 	own := k.ifacePrefix + "*"
 	for _, pods := range netwalk.PodRanges(podCIDRs, everywhere.Addr()) {

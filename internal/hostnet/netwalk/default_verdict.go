@@ -43,7 +43,7 @@ func (f *Firewalls) firstCatchAll(rules []Rule) int {
 			if isFinal || run.tcp && run.udp {
 				first, isFinal = i, true
 			}
-		case r.action().isFinal() && !f.dropsAllMatches(r):
+		case r.action().isFinal() && !f.dropsAllMatches(r) && !r.IsFromKith():
 			run, isFinal = drops{}, false
 		}
 	}
@@ -64,27 +64,33 @@ func (f *Firewalls) dropsOf(rule Rule) drops {
 	if f.kernel.family == unix.AF_INET6 {
 		everywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 	}
-	var singlesOut, accepts bool
-	var dropped []uint8
+	base := baseChain{hook: unix.NF_INET_FORWARD}
+	if rule.chain.name == "INPUT" {
+		base.hook = unix.NF_INET_LOCAL_IN
+	}
+	var accepts bool
+	var matched, dropped []uint8 // protocols
 	s := search{Firewalls: f, follows: matchesUnknown, omitsMulticast: true, ignoresRates: true}
 	s.wanted = func(r Rule) bool {
 		if s.low.Protocol == ICMPFor(everywhere.Addr()) { // default verdicts treat its types differently
 			return false
 		}
 		covered, v := s.match(r)
-		singlesOut = singlesOut || covered < matchesAll && f.MayDrop(r) && r.chain.name != shorewallRejectChain
+		s.isDone = covered < matchesAll && f.MayDrop(r) && r.chain.name != shorewallRejectChain
 		accepts = accepts || v.code == verdictAccept
+		matched = append(matched, s.low.Protocol)
 		if r.action().code == verdictDrop {
 			dropped = append(dropped, s.low.Protocol)
 		}
 		return false
 	}
-	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, baseChain{hook: unix.NF_INET_FORWARD}, []Rule{rule})
+	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, base, []Rule{rule})
 	passes := func(protocol uint8) bool { return slices.Contains(passing, protocol) }
 	d := drops{tcp: !passes(unix.IPPROTO_TCP), udp: !passes(unix.IPPROTO_UDP), all: len(passing) == 0}
-	if len(dropped) == 0 {
+	chainChoosesProtocol := d.tcp != d.udp && slices.Contains(matched, unix.IPPROTO_TCP) && slices.Contains(matched, unix.IPPROTO_UDP)
+	if len(dropped) == 0 && !s.isDone {
 		return drops{}
-	} else if singlesOut || accepts || slices.ContainsFunc(dropped, passes) || rule.isUnconditional() && d.tcp != d.udp {
+	} else if s.isDone || accepts || slices.ContainsFunc(dropped, passes) || chainChoosesProtocol {
 		return drops{specific: true}
 	}
 	return d

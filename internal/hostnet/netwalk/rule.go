@@ -47,6 +47,12 @@ func (r Rule) Comment() string {
 	return text
 }
 
+// CommentPrefix starts the comment of each rule that Kith adds to iptables' chains.
+const CommentPrefix = "kith: "
+
+// IsFromKith reports whether Kith added the rule to a chain of iptables.
+func (r Rule) IsFromKith() bool { return strings.HasPrefix(r.Comment(), CommentPrefix) }
+
 // isExtension reports whether x is the named iptables match or target. Both kinds use the same attribute numbers.
 func isExtension(x nfnetlink.Expression, name string) bool {
 	return slices.Contains([]string{"match", "target"}, x.Name) && x.Text(unix.NFTA_MATCH_NAME) == name

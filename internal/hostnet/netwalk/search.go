@@ -57,7 +57,7 @@ func (f *Firewalls) FindDNAT(t Traffic) []Rule {
 func (f *Firewalls) FindDrops(t Traffic, forwardRules []Rule) []Rule {
 	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesSome}
 	found := s.inHooks(t, unix.NF_INET_PRE_ROUTING, unix.NF_INET_FORWARD, unix.NF_INET_POST_ROUTING)
-	s.found = slices.DeleteFunc(found, Rule.isUnconditional)
+	s.found, s.returnsOnDoubt = slices.DeleteFunc(found, Rule.isUnconditional), true
 	s.inBaseChain(t, baseChain{hook: unix.NF_INET_FORWARD}, forwardRules)
 	return s.found
 }
@@ -92,6 +92,8 @@ type search struct {
 	coversAnyPacket  bool                  // otherwise, the traffic has only the usual first packet of each connection
 	omitsMulticast   bool                  // ends the ranges of IPs before the first multicast address
 	ignoresRates     bool                  // the traffic stays below every rate limit
+	returnsOnDoubt   bool                  // an ignored rule that may exempt the traffic ends its chain
+	isDone           bool                  // wanted sets it to end the search
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
 	natPass
@@ -189,7 +191,9 @@ func (s *search) inChain(chain nftObject) bool {
 func (s *search) inRules(rules []Rule) (mayReturn bool) {
 	for _, r := range rules {
 		covered, v := s.match(r)
-		if covered < s.follows {
+		if s.isDone || s.returnsOnDoubt && covered == matchesUnknown && r.action().isFinal() && !s.MayDrop(r) {
+			return true
+		} else if covered < s.follows {
 			continue
 		}
 		continues := false
@@ -271,6 +275,10 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 				return matchesNone
 			}
 			return matchesSome
+		case "addrtype":
+			if s.base.hook == unix.NF_INET_LOCAL_IN { // the search assumes the address types of forwarded packets
+				return matchesUnknown
+			}
 		case "udp", "multiport":
 			return matchesSome
 		case "mark", "connmark":
