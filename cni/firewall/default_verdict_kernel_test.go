@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/kithtest"
 )
 
@@ -142,41 +141,6 @@ func TestDropRuleForSCTPPrecedesAcceptRules(t *testing.T) {
 	}
 }
 
-func TestChainThatDropsUDPBetweenPodsIsReported(t *testing.T) {
-	for _, rules := range []string{
-		"-A FORWARD -p udp --dport 53 -j mine; -A mine -d 192.0.2.53 -j ACCEPT; -A mine -j DROP",
-		"-A FORWARD -p udp -j mine; -A mine -d 192.0.2.53 -j DROP; -A mine -j REJECT",
-		"-A FORWARD -j mine; -A mine -p tcp -j ACCEPT; -A mine -j DROP",
-	} {
-		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
-		l.run(restore("iptables", "-N mine; "+rules))
-		got := l.keepOnce().Diagnostics()
-		if len(got) != 1 || got[0].Code != agentapi.CodeFirewallDropsPodTraffic || !strings.Contains(got[0].Detail, "filter mine") {
-			t.Errorf("with %s: got %q, want one FirewallDropsPodTraffic for the chain", rules, got)
-		}
-	}
-}
-
-// TestChainThatLetsPodsReturnIsNotReported uses chains whose last rule drops only what an earlier rule did not exempt.
-func TestChainThatLetsPodsReturnIsNotReported(t *testing.T) {
-	for name, exemption := range map[string]string{
-		"rate limit":    "-m limit --limit 1000/s --limit-burst 1000 -j RETURN", // as in FireHOL's flood protection
-		"hashlimit":     "-m hashlimit --hashlimit-upto 1000/s --hashlimit-name flood -j RETURN",
-		"address range": "-m iprange --src-range 10.0.0.0-10.255.255.255 -j RETURN",
-		"mark":          "-m mark ! --mark 5 -j RETURN",
-	} {
-		t.Run(name, func(t *testing.T) {
-			l := newTestNode(t)
-			l.run(restore("iptables", ":FORWARD ACCEPT; -N mine; -A FORWARD -m conntrack --ctstate NEW -j mine; -A mine "+exemption+"; -A mine -j DROP"))
-			k := l.keepOnce()
-			l.expectReachable(true, "with the exemption")
-			if got := k.Problems(); len(got) > 0 {
-				t.Errorf("got %q, want no problem", got)
-			}
-		})
-	}
-}
-
 func TestPlacementDoesNotDependOnEarlierAcceptRules(t *testing.T) {
 	const rule = "FORWARD -p udp -j DROP"
 	l := newTestNode(t)
@@ -218,4 +182,34 @@ func TestScanOfLongBlockListIsCheap(t *testing.T) {
 	if got := testing.AllocsPerRun(1, func() { must(t, k.Keep()) }) / length; got > maxAllocationsPerRule {
 		t.Errorf("got %.0f allocations per rule, want at most %d", got, maxAllocationsPerRule)
 	}
+}
+
+// TestTunnelPortsPrecedeDefaultVerdictThatSilencesBroadcasts uses final chains that drop broadcasts without a log entry.
+func TestTunnelPortsPrecedeDefaultVerdictThatSilencesBroadcasts(t *testing.T) {
+	for name, rules := range map[string]string{
+		"broadcast destination": "-A deny -m addrtype --dst-type BROADCAST -j DROP; -A deny -j LOG; -A deny -j DROP",
+		"multicast destination": "-A deny -m addrtype --dst-type MULTICAST -j DROP; -A deny -j LOG; -A deny -j DROP",
+		"broadcast source":      "-A deny -m addrtype --src-type BROADCAST -j DROP; -A deny -s 224.0.0.0/4 -j DROP; -A deny -j REJECT",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+			l.run(restore("iptables", ":INPUT DROP; -N deny; -A INPUT -j deny; "+rules))
+			k := l.newKeeper()
+			defer k.notifications.Close()
+			k.Options.TunnelPorts = []uint16{7947}
+			must(t, k.Keep())
+			if got := l.run("iptables -S INPUT 1"); !strings.Contains(got, "kith+") {
+				t.Errorf("got the first rule %q, want Kith's", got)
+			}
+		})
+	}
+}
+
+// TestJumpThatDropsNoNewConnectionKeepsDefaultVerdict appends a jump to a default verdict of two rules.
+func TestJumpThatDropsNoNewConnectionKeepsDefaultVerdict(t *testing.T) {
+	l := newTestNode(t)
+	l.run(restore("iptables", "-N check; -A check -m conntrack --ctstate INVALID -j DROP; "+
+		"-A FORWARD -p tcp -j REJECT; -A FORWARD -p udp -j REJECT; -A FORWARD -i eth1 -j check"))
+	l.keepOnce()
+	l.expectReachable(true, "with only a default verdict")
 }

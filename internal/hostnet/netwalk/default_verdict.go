@@ -68,7 +68,7 @@ func (f *Firewalls) dropsOf(rule Rule) drops {
 	if rule.chain.name == "INPUT" {
 		base.hook = unix.NF_INET_LOCAL_IN
 	}
-	var accepts bool
+	var singlesOut, accepts bool
 	var matched, dropped []uint8 // protocols
 	s := search{Firewalls: f, follows: matchesUnknown, omitsMulticast: true, ignoresRates: true}
 	s.wanted = func(r Rule) bool {
@@ -76,21 +76,22 @@ func (f *Firewalls) dropsOf(rule Rule) drops {
 			return false
 		}
 		covered, v := s.match(r)
-		s.isDone = covered < matchesAll && f.MayDrop(r) && r.chain.name != shorewallRejectChain
+		singlesOut = singlesOut || covered < matchesAll && f.MayDrop(r) && r.chain.name != shorewallRejectChain
 		accepts = accepts || v.code == verdictAccept
 		matched = append(matched, s.low.Protocol)
 		if r.action().code == verdictDrop {
 			dropped = append(dropped, s.low.Protocol)
 		}
+		s.isDone = singlesOut && len(dropped) > 0
 		return false
 	}
 	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, base, []Rule{rule})
 	passes := func(protocol uint8) bool { return slices.Contains(passing, protocol) }
 	d := drops{tcp: !passes(unix.IPPROTO_TCP), udp: !passes(unix.IPPROTO_UDP), all: len(passing) == 0}
 	chainChoosesProtocol := d.tcp != d.udp && slices.Contains(matched, unix.IPPROTO_TCP) && slices.Contains(matched, unix.IPPROTO_UDP)
-	if len(dropped) == 0 && !s.isDone {
+	if len(dropped) == 0 {
 		return drops{}
-	} else if s.isDone || accepts || slices.ContainsFunc(dropped, passes) || chainChoosesProtocol {
+	} else if singlesOut || accepts || slices.ContainsFunc(dropped, passes) || chainChoosesProtocol {
 		return drops{specific: true}
 	}
 	return d

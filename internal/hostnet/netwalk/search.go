@@ -92,7 +92,7 @@ type search struct {
 	coversAnyPacket  bool                  // otherwise, the traffic has only the usual first packet of each connection
 	omitsMulticast   bool                  // ends the ranges of IPs before the first multicast address
 	ignoresRates     bool                  // the traffic stays below every rate limit
-	returnsOnDoubt   bool                  // an ignored rule that may exempt the traffic ends its chain
+	returnsOnDoubt   bool                  // skips a chain's unconditional rule if an ignored rule may exempt the traffic
 	isDone           bool                  // wanted sets it to end the search
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
@@ -189,11 +189,13 @@ func (s *search) inChain(chain nftObject) bool {
 }
 
 func (s *search) inRules(rules []Rule) (mayReturn bool) {
+	mayBeExempt := false
 	for _, r := range rules {
 		covered, v := s.match(r)
-		if s.isDone || s.returnsOnDoubt && covered == matchesUnknown && r.action().isFinal() && !s.MayDrop(r) {
+		if s.isDone || s.returnsOnDoubt && mayBeExempt && r.isUnconditional() && s.wanted(r) {
 			return true
 		} else if covered < s.follows {
+			mayBeExempt = mayBeExempt || covered == matchesUnknown && slices.Contains([]int32{verdictAccept, unix.NFT_RETURN, unix.NFT_GOTO}, r.action().code)
 			continue
 		}
 		continues := false
@@ -276,7 +278,10 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 			}
 			return matchesSome
 		case "addrtype":
-			if s.base.hook == unix.NF_INET_LOCAL_IN { // the search assumes the address types of forwarded packets
+			// The search assumes unicast addresses, but the destination of an incoming packet is local.
+			const destinationTypes = 2 // field offset in struct xt_addrtype_info_v1
+			types := cStruct(x.Bytes(unix.NFTA_MATCH_INFO)).u16(destinationTypes)
+			if s.base.hook == unix.NF_INET_LOCAL_IN && types&(1<<unix.RTN_LOCAL|1<<unix.RTN_UNICAST) != 0 {
 				return matchesUnknown
 			}
 		case "udp", "multiport":

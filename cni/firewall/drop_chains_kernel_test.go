@@ -1,0 +1,78 @@
+//go:build kernel
+
+package firewall
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/kithtest"
+)
+
+func TestChainThatDropsUDPBetweenPodsIsReported(t *testing.T) {
+	for _, rules := range []string{
+		"-A FORWARD -p udp --dport 53 -j mine; -A mine -d 192.0.2.53 -j ACCEPT; -A mine -j DROP",
+		"-A FORWARD -p udp -j mine; -A mine -d 192.0.2.53 -j DROP; -A mine -j REJECT",
+		"-A FORWARD -j mine; -A mine -p tcp -j ACCEPT; -A mine -j DROP",
+	} {
+		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+		l.run(restore("iptables", "-N mine; "+rules))
+		got := l.keepOnce().Diagnostics()
+		if len(got) != 1 || got[0].Code != agentapi.CodeFirewallDropsPodTraffic || !strings.Contains(got[0].Detail, "filter mine") {
+			t.Errorf("with %s: got %q, want one FirewallDropsPodTraffic for the chain", rules, got)
+		}
+	}
+}
+
+// TestChainThatLetsPodsReturnIsNotReported uses chains whose last rule drops only what an earlier rule did not exempt.
+func TestChainThatLetsPodsReturnIsNotReported(t *testing.T) {
+	for name, exemption := range map[string]string{
+		"rate limit":    "-m limit --limit 1000/s --limit-burst 1000 -j RETURN", // as in FireHOL's flood protection
+		"hashlimit":     "-m hashlimit --hashlimit-upto 1000/s --hashlimit-name flood -j RETURN",
+		"address range": "-m iprange --src-range 10.0.0.0-10.255.255.255 -j RETURN",
+		"mark":          "-m mark ! --mark 5 -j RETURN",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			l.run(restore("iptables", ":FORWARD ACCEPT; -N mine; -A FORWARD -m conntrack --ctstate NEW -j mine; -A mine "+exemption+"; -A mine -j DROP"))
+			k := l.keepOnce()
+			l.expectReachable(true, "with the exemption")
+			if got := k.Problems(); len(got) > 0 {
+				t.Errorf("got %q, want no problem", got)
+			}
+		})
+	}
+}
+
+// TestCutOffAfterUncertainRuleIsReported puts a rule that does not exempt pods before the last rule of a chain.
+func TestCutOffAfterUncertainRuleIsReported(t *testing.T) {
+	const allowList = "-A FORWARD -j mine; -A mine -d 192.0.2.1 -j ACCEPT; "
+	for name, rules := range map[string]string{
+		"limited jump to a log": "-N log; -A log -j LOG; " + allowList + "-A mine -m limit --limit 5/min -j log",
+		"mark in FORWARD":       "-A FORWARD -m mark --mark 0x20000/0x20000 -j ACCEPT; " + allowList + "-A mine -j LOG",
+		"bridges in FORWARD":    "-A FORWARD -m physdev --physdev-is-bridged -j ACCEPT; " + allowList + "-A mine -j LOG",
+		"IPsec in FORWARD":      "-A FORWARD -m policy --dir in --pol ipsec -j ACCEPT; " + allowList + "-A mine -j LOG",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			l.run(restore("iptables", "-N mine; "+rules+"; -A mine -j DROP"))
+			k := l.keepOnce()
+			l.expectReachable(false, "with the chain")
+			if got := k.Problems(); !strings.Contains(strings.Join(got, "\n"), "filter mine") {
+				t.Errorf("got %q, want a problem for the chain", got)
+			}
+		})
+	}
+}
+
+func TestDropRuleAfterChainThatAcceptsPodsIsNotReported(t *testing.T) {
+	l := newTestNode(t)
+	l.run(restore("iptables", "-N allow; -A FORWARD -j allow; -A FORWARD -d 10.0.0.0/8 -j DROP; "+
+		"-A allow -m mark --mark 5 -j ACCEPT; -A allow -i kith+ -j ACCEPT; -A allow -o kith+ -j ACCEPT"))
+	k := l.keepOnce()
+	l.expectReachable(true, "with the accept rules")
+	if got := k.Problems(); len(got) > 0 {
+		t.Errorf("got %q, want no problem", got)
+	}
+}
