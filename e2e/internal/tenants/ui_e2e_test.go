@@ -17,8 +17,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// uiManifest has a client and a server. Its arguments are the image, the client's node and the server's node. The
-// client must not run on the API server's node, because traffic to a pod's own node is not recorded.
+// uiManifest has a client and a server. Its arguments are the image, the client's node and the server's node.
 const uiManifest = `
 apiVersion: v1
 kind: Pod

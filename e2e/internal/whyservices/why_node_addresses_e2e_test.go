@@ -98,20 +98,24 @@ func TestWhyTracesToNodeLocalCache(t *testing.T) {
 	serveEcho(c, fixture.NodeNetns(node), cache)
 	client := c.RunningPodNetns(node, "cached")
 	query := func() error { return exchangeDatagram(client, cache) }
+	c.Await("the cache responds", query)
 
 	applyUntilEnd(c, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: cached}, spec: {
   podSelector: {matchLabels: {app: cached}}, policyTypes: [Egress]}}`)
-	other := startServer(c, "not-cached", 1)[0]
-	awaitFailure(c, "the NetworkPolicy applies", func() error { return connectFrom(client, netip.Addr{}, other) })
-	c.Await("the cache responds despite the NetworkPolicy", query)
+	awaitFailure(c, "the default deny closes the cache", query)
+	checkWhy(c, question, 1, "✗ egress")
+
+	applyUntilEnd(c, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: cached-dns}, spec: {
+  podSelector: {matchLabels: {app: cached}}, policyTypes: [Egress], egress: [
+  {to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}], ports: [{protocol: UDP, port: 53}]}]}}`)
+	c.Await("the rule for the DNS pods allows the cache", query)
 	checkWhy(c, question, 0, "node "+node+" ("+ip+") listens on 53/UDP")
 
 	applyUntilEnd(c, `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: cached}, spec: {
   tier: Admin, priority: 10, subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: cached}}}}, egress: [
-  {action: Accept, to: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}}]},
-  {action: Deny, to: [{networks: [0.0.0.0/0]}]}]}}`)
+  {action: Deny, to: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}}]}]}}`)
 	awaitFailure(c, "the Admin policy denies the cache", query)
-	checkWhy(c, question, 1, "✗ egress", "rule 1")
+	checkWhy(c, question, 1, "✗ egress", "rule 0")
 	if records := c.AwaitKith("flows --to "+ip+" -o json", 0, `"denied"`); strings.Contains(records, `"stray"`) {
 		t.Errorf("got a stray record, want an ordinary denial:\n%s", records)
 	}
