@@ -37,6 +37,8 @@ type whyFlags struct {
 	via netip.AddrPort
 	// lookup is the request with which the CLI on another machine makes this node's agent resolve a name.
 	lookup string
+	// flow is the whole flow in JSON, for the fields that the CLI on another machine cannot pass as arguments.
+	flow string
 }
 
 // whyCommand returns the `kith why` command.
@@ -80,6 +82,8 @@ The exit code is 0 if the connection gets through, 1 if it is blocked, and 2 if 
 	cmd.Flags().TextVar(&f.via, "via", netip.AddrPort{}, "With --local, the Service, NodePort or hostPort `IP:PORT` that this node translates to DST")
 	cmd.Flags().StringVar(&f.lookup, "lookup", "", "Make this node's agent resolve the name in a JSON request")
 	cmd.Flags().Lookup("lookup").Hidden = true
+	cmd.Flags().StringVar(&f.flow, "flow", "", "With --local, the whole flow in JSON")
+	cmd.Flags().Lookup("flow").Hidden = true
 	f.output.register(cmd, "text", "json", "yaml")
 	return cmd
 }
@@ -168,6 +172,9 @@ func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Question) erro
 	ctx, cancel := cluster.WithTimeout(ctx, timeout)
 	defer cancel()
 	flow.Via = f.via
+	if err := json.Unmarshal([]byte(cmp.Or(f.flow, "{}")), &flow); err != nil {
+		return fmt.Errorf("decode --flow: %w", err)
+	}
 	if f.probe {
 		p, err := client.Probe(ctx, f.node.socket, flow)
 		if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/trace"
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
 	"github.com/kithnet/kith/policy/why"
@@ -221,6 +222,27 @@ func TestMalformedObjectsDoNotBreakCommands(t *testing.T) {
 
 // TestLocalWhyCommandPrintsAgentVerdict checks that `kith why --local` prints this node's verdict for a flow between
 // two IP addresses.
+func TestLocalWhyCommandPassesEveryFieldOfFlowToAgent(t *testing.T) {
+	traced := make(chan agentapi.Flow, 1)
+	socket := startFakeAgent(t, func(w http.ResponseWriter, r *http.Request) {
+		if f, err := agentapi.ParseFlow(r.URL.Query()); err == nil {
+			traced <- f
+			_ = json.NewEncoder(w).Encode(agentapi.Passage{Passes: true})
+		}
+	})
+	for _, want := range []agentapi.Flow{{}, {Untracked: true}, {ViaSourceNodePort: true}, {Via: netip.MustParseAddrPort("10.96.0.1:80")}} {
+		want.Source, want.Destination = netip.MustParseAddr("10.244.1.2"), netip.MustParseAddr("10.96.0.10")
+		want.Protocol, want.Port = uint8(identity.UDP), 53
+		args := append([]string{"why", "--local", "--socket", socket, "10.244.1.2", "10.96.0.10:53/UDP"}, trace.FlowFlags(want)...)
+		if code, _, stderr := runKith(t, args...); code != 0 {
+			t.Fatalf("%q: got code %d, want 0: %s", args, code, stderr)
+		}
+		if got := <-traced; got != want {
+			t.Errorf("got the flow %+v, want %+v", got, want)
+		}
+	}
+}
+
 func TestLocalWhyCommandPrintsAgentVerdict(t *testing.T) {
 	socket := startFakeAgent(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {

@@ -116,12 +116,8 @@ func (a agentClient) queryAll(ctx context.Context, asks []why.Ask) []why.Answer 
 }
 
 func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {
-	var flags []string
-	if ask.Flow.Via.IsValid() {
-		flags = []string{"--via", ask.Flow.Via.String()}
-	}
 	var report LocalReport
-	err := a.runLocalWhy(ctx, ask, &report, flags...)
+	err := a.runLocalWhy(ctx, ask, &report, FlowFlags(ask.Flow)...)
 	if oldagent.IsUnsupported(err) {
 		err = a.runLocalWhy(ctx, ask, &report)
 	}
@@ -130,6 +126,18 @@ func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {
 	}
 	report.addMissingCauses()
 	return why.Answer{Report: report.Report, Passage: &report.Passage, Flows: report.Flows}
+}
+
+// FlowFlags returns the flags with which `kith why --local` gets the fields of f that its arguments cannot express.
+func FlowFlags(f agentapi.Flow) (flags []string) {
+	if f.Via.IsValid() {
+		flags = []string{"--via", f.Via.String()}
+	}
+	if f != (agentapi.Flow{Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, Port: f.Port, Via: f.Via}) {
+		text, _ := json.Marshal(f) // no field can fail
+		flags = append(flags, "--flow", string(text))
+	}
+	return flags
 }
 
 func (a agentClient) probe(ctx context.Context, j why.Journey) (result agentapi.Probe) {
