@@ -26,7 +26,7 @@ func untrackedPacketMutants() []mutant {
 		},
 		{
 			name: "untracked packets bypass egress policy", file: "policy/compile/internal/base/untracked.go", tags: kernelTag,
-			right: "untrackedDispatcher().entryRules()", wrong: "nil",
+			right: "untrackedDispatcher().entryRules()", wrong: "[]ruleset.Rule{}",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "deny its address, tier Admin",
 		},
 	}
