@@ -355,15 +355,25 @@ func TestICMPErrorsOfAllowedConnectionsPass(t *testing.T) {
 			var err error
 			kithtest.Inside(t, f.from.ns, func() { conn, err = dialFlow(f, longTimeout) })
 			must(t, "dial", err)
-			defer conn.Close()
-			_ = conn.SetDeadline(time.Now().Add(longTimeout))
-			_, err = conn.Write([]byte("anybody?"))
-			must(t, "write", err)
-			if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNREFUSED) {
-				t.Errorf("%s: no error from the closed port: %v", f, err)
-			}
+			expectRefusal(t, conn, f.String()+": the server's closed port")
+			client := conn.LocalAddr().(*net.UDPAddr)
+			kithtest.Inside(t, f.to.ns, func() { conn, err = net.DialUDP("udp", conn.RemoteAddr().(*net.UDPAddr), client) })
+			must(t, "dial in the reply direction", err)
+			expectRefusal(t, conn, f.String()+": the client's closed port")
 		}
 	})
+}
+
+// expectRefusal sends a datagram, waits for an ICMP error, and closes conn.
+func expectRefusal(t *testing.T, conn net.Conn, sender string) {
+	t.Helper()
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(longTimeout))
+	_, err := conn.Write([]byte("anybody?"))
+	must(t, "write", err)
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("%s: got %v, want a refusal", sender, err)
+	}
 }
 
 func TestPodsCannotSendRouterOrSpoofedNDPMessages(t *testing.T) {

@@ -125,6 +125,9 @@ func randomPacket(r *rand.Rand) sim.Packet {
 		TCPFlags: firewalltest.Pick[uint8](r, 2, 4, 16, 18), ICMPType: firewalltest.Pick[uint8](r, 2, 3, 8, 134, 135, 137), ICMPCode: 4,
 		Mark: firewalltest.Pick[uint32](r, 0, 0, 0, ruleset.ArrivedBit, overlay.UnderlayMark, overlay.TunnelMark, 0x0b000000),
 	}
+	if r.IntN(8) == 0 { // independent choices rarely give a packet that passes the anti-spoofing rules
+		p.In, p.EtherSource, p.Source = openVeth, &podMAC, interestingAddresses()[family][1]
+	}
 	p.Conn = sim.Conn{
 		State:     firewalltest.Pick(r, ruleset.StateNew, ruleset.StateEstablished, ruleset.StateEstablished, ruleset.StateRelated, ruleset.StateInvalid, ruleset.StateUntracked),
 		Direction: ruleset.CTDirection(r.IntN(2)), Original: addr(), Reply: addr(), Dialed: addr(), DialedPort: port(),
