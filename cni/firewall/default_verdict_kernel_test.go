@@ -27,6 +27,7 @@ func TestDefaultVerdictOfSeveralRulesKeepsPodsConnected(t *testing.T) {
 		"by protocol":      byProtocol,
 		"in a chain":       "-N deny; -A FORWARD -j deny; " + strings.ReplaceAll(byProtocol, "FORWARD", "deny"),
 		"with a log":       "-A FORWARD -p tcp -j REJECT; -A FORWARD -p udp -j REJECT; -A FORWARD -p icmp -j DROP; -A FORWARD -j LOG",
+		"with SCTP":        "-A FORWARD -p tcp -j REJECT; -A FORWARD -p udp -j REJECT; -A FORWARD -p sctp -j REJECT; -A FORWARD -j REJECT",
 		"new connections":  "-A FORWARD -m conntrack --ctstate NEW -j REJECT",
 		"not established":  "-A FORWARD -m conntrack ! --ctstate ESTABLISHED,RELATED -j REJECT",
 		"any port":         "-A FORWARD -p udp -m udp -j REJECT; -A FORWARD -p tcp -m tcp -j REJECT",
@@ -212,4 +213,56 @@ func TestJumpThatDropsNoNewConnectionKeepsDefaultVerdict(t *testing.T) {
 		"-A FORWARD -p tcp -j REJECT; -A FORWARD -p udp -j REJECT; -A FORWARD -i eth1 -j check"))
 	l.keepOnce()
 	l.expectReachable(true, "with only a default verdict")
+}
+
+// TestTunnelPortsPrecedeDefaultVerdictThatTestsForLocalDestination uses final rules that drop every packet for the node.
+func TestTunnelPortsPrecedeDefaultVerdictThatTestsForLocalDestination(t *testing.T) {
+	const jump = "-N deny; -A INPUT -j deny; "
+	for name, rules := range map[string]string{
+		"silent drop of the others": jump + "-A deny -m addrtype ! --dst-type LOCAL -j DROP; -A deny -j LOG; -A deny -j REJECT",
+		"reject of the local ones":  jump + "-A deny -m addrtype --dst-type LOCAL -j REJECT; -A deny -j DROP",
+		"after rejects by protocol": "-A INPUT -p tcp -j REJECT; -A INPUT -p udp -j REJECT; -A INPUT -m addrtype --dst-type LOCAL -j REJECT",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+			l.run(restore("iptables", ":INPUT DROP; "+rules))
+			k := l.newKeeper()
+			defer k.notifications.Close()
+			k.Options.TunnelPorts = []uint16{7947}
+			must(t, k.Keep())
+			if got := l.run("iptables -S INPUT 1"); !strings.Contains(got, "kith+") {
+				t.Errorf("got the first rule %q, want Kith's", got)
+			}
+		})
+	}
+}
+
+func TestCheckForLocalSourceIsNoDefaultVerdictOfOutput(t *testing.T) {
+	l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+	l.run(restore("iptables", ":OUTPUT DROP; -N spoofed; -A spoofed -m addrtype --src-type LOCAL -j RETURN; -A spoofed -j DROP; "+
+		"-A OUTPUT -j spoofed; -A OUTPUT -d 10.244.3.0/24 -j DROP"))
+	k := l.newKeeper()
+	defer k.notifications.Close()
+	k.Options.TunnelPorts = []uint16{7947}
+	must(t, k.Keep())
+	if got := l.run("iptables -S OUTPUT | tail -n 1"); !strings.Contains(got, "kith+") {
+		t.Errorf("got the last rule %q, want Kith's", got)
+	}
+}
+
+// TestDropRuleForRareProtocolSurvivesInsertedUDPRule inserts a rule for all UDP above a rule that already applies to pods.
+func TestDropRuleForRareProtocolSurvivesInsertedUDPRule(t *testing.T) {
+	for _, protocol := range []string{"sctp", "gre"} {
+		t.Run(protocol, func(t *testing.T) {
+			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+			l.run(restore("iptables", "-A FORWARD -p "+protocol+" -j DROP"))
+			k := l.keepOnce()
+			l.run("iptables -I FORWARD -p udp -j DROP")
+			must(t, k.Keep())
+			got := l.run("iptables -S FORWARD")
+			if before, _, _ := strings.Cut(got, "kith+"); !strings.Contains(before, "-p "+protocol) {
+				t.Errorf("got these rules and the problems %q:\n%swant the rule for %s before Kith's", k.Problems(), got, protocol)
+			}
+		})
+	}
 }

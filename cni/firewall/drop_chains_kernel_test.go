@@ -76,3 +76,28 @@ func TestDropRuleAfterChainThatAcceptsPodsIsNotReported(t *testing.T) {
 		t.Errorf("got %q, want no problem", got)
 	}
 }
+
+// TestExemptionInAnotherChainPreventsWarning lets pods pass by a rule that Kith cannot evaluate. That rule and the
+// unconditional drop are in different chains, or the exemption is a jump.
+func TestExemptionInAnotherChainPreventsWarning(t *testing.T) {
+	const flood = ":FORWARD ACCEPT; -N deny; -A FORWARD -m conntrack --ctstate NEW -j mine; " +
+		"-A mine -m limit --limit 1000/s --limit-burst 1000 -j RETURN; -A mine -j deny; "
+	const pods = "-m iprange --src-range 10.0.0.0-10.255.255.255"
+	for name, rules := range map[string]string{
+		"flood, nested log":     flood + "-N log; -A log -j LOG; -A deny -j log; -A deny -j DROP",
+		"flood, limited reject": flood + "-A deny -m limit --limit 10/s -j REJECT; -A deny -j DROP",
+		"jump that accepts":     "-N allow; -A allow -j LOG; -A allow -j ACCEPT; -A FORWARD -j mine; -A mine " + pods + " -j allow; -A mine -j DROP",
+		"return before a jump": "-N DOCKER-USER; -A FORWARD -j DOCKER-USER; -A DOCKER-USER " + pods + " -j RETURN; -A DOCKER-USER -j mine; " +
+			"-A mine -p tcp --dport 443 -j RETURN; -A mine -j DROP",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			l.run(restore("iptables", "-N mine; "+rules))
+			k := l.keepOnce()
+			l.expectReachable(true, "with the exemption")
+			if got := k.Problems(); len(got) > 0 {
+				t.Errorf("got %q, want no problem", got)
+			}
+		})
+	}
+}

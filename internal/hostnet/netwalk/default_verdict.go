@@ -30,7 +30,8 @@ func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefa
 }
 
 // firstCatchAll returns the index at which the final catch-all rules start. Firewalls split their default verdict by
-// protocol, to send a fitting rejection. Rules before an accept or a jump count only if they stop both TCP and UDP.
+// protocol, to send a fitting rejection. Rules before an accept, a jump or a drop of another protocol count only if they
+// stop both TCP and UDP.
 func (f *Firewalls) firstCatchAll(rules []Rule) int {
 	first, isFinal := len(rules), true
 	var run drops
@@ -43,6 +44,8 @@ func (f *Firewalls) firstCatchAll(rules []Rule) int {
 			if isFinal || run.tcp && run.udp {
 				first, isFinal = i, true
 			}
+		case d.some:
+			isFinal = false
 		case r.action().isFinal() && !f.dropsAllMatches(r) && !r.IsFromKith():
 			run, isFinal = drops{}, false
 		}
@@ -54,6 +57,7 @@ func (f *Firewalls) firstCatchAll(rules []Rule) int {
 type drops struct {
 	specific      bool // it tells connections apart by more than their protocol, so it is the administrator's
 	tcp, udp, all bool // otherwise, it drops every connection of that kind
+	some          bool // it drops every connection of some protocol, apart from ICMP
 }
 
 func (f *Firewalls) dropsOf(rule Rule) drops {
@@ -65,8 +69,11 @@ func (f *Firewalls) dropsOf(rule Rule) drops {
 		everywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 	}
 	base := baseChain{hook: unix.NF_INET_FORWARD}
-	if rule.chain.name == "INPUT" {
+	switch rule.chain.name {
+	case "INPUT":
 		base.hook = unix.NF_INET_LOCAL_IN
+	case "OUTPUT":
+		base.hook = unix.NF_INET_LOCAL_OUT
 	}
 	var singlesOut, accepts bool
 	var matched, dropped []uint8 // protocols
@@ -87,7 +94,7 @@ func (f *Firewalls) dropsOf(rule Rule) drops {
 	}
 	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, base, []Rule{rule})
 	passes := func(protocol uint8) bool { return slices.Contains(passing, protocol) }
-	d := drops{tcp: !passes(unix.IPPROTO_TCP), udp: !passes(unix.IPPROTO_UDP), all: len(passing) == 0}
+	d := drops{tcp: !passes(unix.IPPROTO_TCP), udp: !passes(unix.IPPROTO_UDP), all: len(passing) == 0, some: true}
 	chainChoosesProtocol := d.tcp != d.udp && slices.Contains(matched, unix.IPPROTO_TCP) && slices.Contains(matched, unix.IPPROTO_UDP)
 	if len(dropped) == 0 {
 		return drops{}

@@ -192,10 +192,10 @@ func (s *search) inRules(rules []Rule) (mayReturn bool) {
 	mayBeExempt := false
 	for _, r := range rules {
 		covered, v := s.match(r)
-		if s.isDone || s.returnsOnDoubt && mayBeExempt && r.isUnconditional() && s.wanted(r) {
+		if s.isDone || mayBeExempt && r.isUnconditional() && s.MayDrop(r) {
 			return true
 		} else if covered < s.follows {
-			mayBeExempt = mayBeExempt || covered == matchesUnknown && slices.Contains([]int32{verdictAccept, unix.NFT_RETURN, unix.NFT_GOTO}, r.action().code)
+			mayBeExempt = mayBeExempt || s.returnsOnDoubt && covered == matchesUnknown && s.exemptsFromOwnChain(r)
 			continue
 		}
 		continues := false
@@ -216,6 +216,15 @@ func (s *search) inRules(rules []Rule) (mayReturn bool) {
 		}
 	}
 	return true
+}
+
+// exemptsFromOwnChain reports whether the packets that match r may skip the rest of a user-defined chain. Such rules in
+// FORWARD itself do not count, because they are usually for bridges, IPsec or another program's mark.
+func (f *Firewalls) exemptsFromOwnChain(r Rule) bool {
+	v := r.action()
+	accepts := func(next Rule) bool { return next.action().code == verdictAccept }
+	return r.chain.name != "FORWARD" && (slices.Contains([]int32{verdictAccept, unix.NFT_RETURN, unix.NFT_GOTO}, v.code) ||
+		slices.ContainsFunc(f.rulesOf(r.chain.inSameTable(v.chain)), accepts))
 }
 
 // match returns the coverage of a rule, and its verdict for the packets that it matches.
@@ -278,12 +287,7 @@ func (s *search) matchExpression(x nfnetlink.Expression, low, high *ruleEval) co
 			}
 			return matchesSome
 		case "addrtype":
-			// The search assumes unicast addresses, but the destination of an incoming packet is local.
-			const destinationTypes = 2 // field offset in struct xt_addrtype_info_v1
-			types := cStruct(x.Bytes(unix.NFTA_MATCH_INFO)).u16(destinationTypes)
-			if s.base.hook == unix.NF_INET_LOCAL_IN && types&(1<<unix.RTN_LOCAL|1<<unix.RTN_UNICAST) != 0 {
-				return matchesUnknown
-			}
+			return s.matchLocalEnd(atBounds, low, x)
 		case "udp", "multiport":
 			return matchesSome
 		case "mark", "connmark":
@@ -370,6 +374,25 @@ func matchInterval(atBounds coverage, low, high *ruleEval, register uint32, cons
 		return matchesSome
 	}
 	return atBounds
+}
+
+// matchLocalEnd corrects the coverage of a test of address types in INPUT and OUTPUT, where one end is the node.
+func (s *search) matchLocalEnd(atBounds coverage, e *ruleEval, x nfnetlink.Expression) coverage {
+	var source, destination uint8 = unix.RTN_UNICAST, unix.RTN_UNICAST
+	switch {
+	case atBounds == matchesUnknown:
+		return atBounds
+	case s.base.hook == unix.NF_INET_LOCAL_IN:
+		destination = unix.RTN_LOCAL
+	case s.base.hook == unix.NF_INET_LOCAL_OUT:
+		source = unix.RTN_LOCAL
+	default:
+		return atBounds
+	}
+	if e.matchAddressTypes(x.Bytes(unix.NFTA_MATCH_INFO), source, destination) {
+		return matchesAll
+	}
+	return matchesNone
 }
 
 // matchSet corrects the coverage of a lookup, unless all packets have the same key or the same element.

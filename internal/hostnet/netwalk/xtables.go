@@ -31,7 +31,7 @@ func (e *ruleEval) evalXTMatch(name string, revision uint32, info cStruct) {
 	case xtExtension{"connmark", 1}:
 		matches = e.hasConntrackEntry() && matchMark(info, e.connMark)
 	case xtExtension{"addrtype", 1}:
-		matches = e.matchAddressType(info)
+		matches = e.matchAddressTypes(info, e.kernel.addressType(e.packet.source.Addr()), e.kernel.addressType(e.packet.destination.Addr()))
 	case xtExtension{"conntrack", 2}, xtExtension{"conntrack", 3}:
 		matches = e.matchConntrack(info)
 	case xtExtension{"recent", 0}, xtExtension{"recent", 1}:
@@ -93,14 +93,14 @@ func (e *ruleEval) matchMultiport(info cStruct) bool {
 	return listed != (info.u8(invert) != 0)
 }
 
-func (e *ruleEval) matchAddressType(info cStruct) bool {
+func (e *ruleEval) matchAddressTypes(info cStruct, source, destination uint8) bool {
 	// a field offset in struct xt_addrtype_info_v1, and the flags XT_ADDRTYPE_LIMIT_IFACE_IN and _OUT
 	const flags, limitedToInterface = 4, 1<<2 | 1<<3
 	if info.u32(flags)&limitedToInterface != 0 {
 		e.uncertain = true
 		return true
 	}
-	for i, kind := range []uint8{e.kernel.addressType(e.packet.source.Addr()), e.kernel.addressType(e.packet.destination.Addr())} {
+	for i, kind := range []uint8{source, destination} {
 		if kinds := info.u16(2 * i); kinds != 0 && (kinds&(1<<kind) != 0) == (info.u32(flags)&(1<<i) != 0) {
 			return false
 		}
