@@ -220,8 +220,6 @@ func TestMalformedObjectsDoNotBreakCommands(t *testing.T) {
 	}
 }
 
-// TestLocalWhyCommandPrintsAgentVerdict checks that `kith why --local` prints this node's verdict for a flow between
-// two IP addresses.
 func TestLocalWhyCommandPassesEveryFieldOfFlowToAgent(t *testing.T) {
 	traced := make(chan agentapi.Flow, 1)
 	socket := startFakeAgent(t, func(w http.ResponseWriter, r *http.Request) {
@@ -243,6 +241,8 @@ func TestLocalWhyCommandPassesEveryFieldOfFlowToAgent(t *testing.T) {
 	}
 }
 
+// TestLocalWhyCommandPrintsAgentVerdict checks that `kith why --local` prints this node's verdict for a flow between
+// two IP addresses.
 func TestLocalWhyCommandPrintsAgentVerdict(t *testing.T) {
 	socket := startFakeAgent(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
