@@ -266,3 +266,27 @@ func TestDropRuleForRareProtocolSurvivesInsertedUDPRule(t *testing.T) {
 		})
 	}
 }
+
+// TestDropOfIGMPDoesNotSplitDefaultVerdict uses default verdicts that end in an unconditional rule, and that
+// have a rule of their own for only one of TCP and UDP.
+func TestDropOfIGMPDoesNotSplitDefaultVerdict(t *testing.T) {
+	const reset = "-A CHAIN -p tcp -j REJECT --reject-with tcp-reset; "
+	for _, tt := range []struct{ name, chain, rules string }{
+		{"TCP and IGMP", "FORWARD", reset + "-A CHAIN -p igmp -j DROP; -A CHAIN -j LOG; -A CHAIN -j REJECT"},
+		{"UDP and IGMP", "INPUT", "-A CHAIN -p udp -j REJECT; -A CHAIN -p igmp -j DROP; -A CHAIN -j LOG; -A CHAIN -j DROP"},
+	} {
+		for _, program := range []string{"iptables", "ip6tables"} {
+			t.Run(tt.name+"/"+program, func(t *testing.T) {
+				l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+				l.run(restore(program, strings.ReplaceAll(tt.rules, "CHAIN", tt.chain)))
+				k := l.newKeeper()
+				defer k.notifications.Close()
+				k.Options.TunnelPorts = []uint16{7947}
+				must(t, k.Keep())
+				if got := l.run(program + " -S " + tt.chain + " 1"); !strings.Contains(got, "kith+") {
+					t.Errorf("got the first rule %q and the problems %q, want Kith's rule", got, k.Problems())
+				}
+			})
+		}
+	}
+}

@@ -101,3 +101,26 @@ func TestExemptionInAnotherChainPreventsWarning(t *testing.T) {
 		})
 	}
 }
+
+// TestDropRuleAfterNestedChainThatAcceptsPodsIsNotReported uses ufw's chains. Pods are accepted whether or not they match
+// the rule that Kith cannot evaluate.
+func TestDropRuleAfterNestedChainThatAcceptsPodsIsNotReported(t *testing.T) {
+	const chains = "-N ufw-before-forward; -N ufw-user-forward; -N ufw-after-forward; " +
+		"-A FORWARD -j ufw-before-forward; -A FORWARD -j ufw-after-forward; "
+	const rest = "; -A ufw-before-forward -j ufw-user-forward; -A ufw-user-forward -s 192.0.2.1 -j DROP; " +
+		"-A ufw-user-forward -i kith+ -j ACCEPT; -A ufw-user-forward -o kith+ -j ACCEPT; -A ufw-after-forward -d 10.0.0.0/8 -j DROP"
+	for name, match := range map[string]string{
+		"bridges": "-m physdev --physdev-is-bridged",
+		"IPsec":   "-m policy --dir in --pol ipsec",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newTestNode(t)
+			l.run(restore("iptables", chains+"-A ufw-before-forward "+match+" -j ACCEPT"+rest))
+			k := l.keepOnce()
+			l.expectReachable(true, "with the accept rules")
+			if got := k.Problems(); len(got) > 0 {
+				t.Errorf("got %q, want no problem", got)
+			}
+		})
+	}
+}

@@ -57,7 +57,7 @@ func (f *Firewalls) firstCatchAll(rules []Rule) int {
 type drops struct {
 	specific      bool // it tells connections apart by more than their protocol, so it is the administrator's
 	tcp, udp, all bool // otherwise, it drops every connection of that kind
-	some          bool // it drops every connection of some protocol, apart from ICMP
+	some          bool // it drops every connection of some protocol, apart from ICMP and IGMP
 }
 
 func (f *Firewalls) dropsOf(rule Rule) drops {
@@ -79,7 +79,8 @@ func (f *Firewalls) dropsOf(rule Rule) drops {
 	var matched, dropped []uint8 // protocols
 	s := search{Firewalls: f, follows: matchesUnknown, omitsMulticast: true, ignoresRates: true}
 	s.wanted = func(r Rule) bool {
-		if s.low.Protocol == ICMPFor(everywhere.Addr()) { // default verdicts treat its types differently
+		// Default verdicts treat the types of ICMP differently, and IGMP is multicast.
+		if s.low.Protocol == ICMPFor(everywhere.Addr()) || s.low.Protocol == unix.IPPROTO_IGMP {
 			return false
 		}
 		covered, v := s.match(r)

@@ -57,7 +57,7 @@ func (f *Firewalls) FindDNAT(t Traffic) []Rule {
 func (f *Firewalls) FindDrops(t Traffic, forwardRules []Rule) []Rule {
 	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesSome}
 	found := s.inHooks(t, unix.NF_INET_PRE_ROUTING, unix.NF_INET_FORWARD, unix.NF_INET_POST_ROUTING)
-	s.found, s.returnsOnDoubt = slices.DeleteFunc(found, Rule.isUnconditional), true
+	s.found, s.omitsDoubtful = slices.DeleteFunc(found, Rule.isUnconditional), true
 	s.inBaseChain(t, baseChain{hook: unix.NF_INET_FORWARD}, forwardRules)
 	return s.found
 }
@@ -92,7 +92,7 @@ type search struct {
 	coversAnyPacket  bool                  // otherwise, the traffic has only the usual first packet of each connection
 	omitsMulticast   bool                  // ends the ranges of IPs before the first multicast address
 	ignoresRates     bool                  // the traffic stays below every rate limit
-	returnsOnDoubt   bool                  // skips a chain's unconditional rule if an ignored rule may exempt the traffic
+	omitsDoubtful    bool                  // omits what a chain does after an ignored rule that may exempt the traffic
 	isDone           bool                  // wanted sets it to end the search
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
@@ -189,13 +189,17 @@ func (s *search) inChain(chain nftObject) bool {
 }
 
 func (s *search) inRules(rules []Rule) (mayReturn bool) {
-	mayBeExempt := false
+	certain := math.MaxInt // the number of rules that were found before the first doubt
+	defer func() { s.found = s.found[:min(certain, len(s.found))] }()
 	for _, r := range rules {
 		covered, v := s.match(r)
-		if s.isDone || mayBeExempt && r.isUnconditional() && s.MayDrop(r) {
+		if s.isDone {
 			return true
 		} else if covered < s.follows {
-			mayBeExempt = mayBeExempt || s.returnsOnDoubt && covered == matchesUnknown && s.exemptsFromOwnChain(r)
+			if s.omitsDoubtful && covered == matchesUnknown && s.exemptsFromOwnChain(r) {
+				certain = min(certain, len(s.found))
+				mayReturn = mayReturn || r.action().code == unix.NFT_RETURN || r.action().code == unix.NFT_GOTO
+			}
 			continue
 		}
 		continues := false
@@ -224,7 +228,7 @@ func (f *Firewalls) exemptsFromOwnChain(r Rule) bool {
 	v := r.action()
 	accepts := func(next Rule) bool { return next.action().code == verdictAccept }
 	return r.chain.name != "FORWARD" && (slices.Contains([]int32{verdictAccept, unix.NFT_RETURN, unix.NFT_GOTO}, v.code) ||
-		slices.ContainsFunc(f.rulesOf(r.chain.inSameTable(v.chain)), accepts))
+		!f.MayDrop(r) && slices.ContainsFunc(f.rulesOf(r.chain.inSameTable(v.chain)), accepts))
 }
 
 // match returns the coverage of a rule, and its verdict for the packets that it matches.
