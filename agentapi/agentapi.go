@@ -65,6 +65,8 @@ type Report struct {
 	Summary *Summary `json:"summary,omitempty"`
 	// EncryptNodes is the value of encryptNodes in the agent's configuration.
 	EncryptNodes bool `json:"encryptNodes,omitempty"`
+	// EncryptPodsToNodes is true if the agent's configuration has encryptPodsToNodes or encryptNodes.
+	EncryptPodsToNodes bool `json:"encryptPodsToNodes,omitempty"`
 	// IgnoresTenantAudit is true if policy.tenantAudit is false in the agent's configuration.
 	IgnoresTenantAudit bool `json:"ignoresTenantAudit,omitempty"`
 
@@ -226,6 +228,9 @@ type Peer struct {
 	// NodeTrafficEncrypted reports whether traffic to all of the peer's addresses uses the tunnel, except on exempt
 	// ports.
 	NodeTrafficEncrypted bool `json:"nodeTrafficEncrypted,omitempty"`
+	// PodsToNodeEncrypted reports whether the connections of this node's pods to all of the peer's addresses use the
+	// tunnel or a VPN device, except on exempt ports. NodeTrafficEncrypted implies it.
+	PodsToNodeEncrypted bool `json:"podsToNodeEncrypted,omitempty"`
 }
 
 // Traffic counts received and transmitted bytes.

@@ -45,6 +45,9 @@ type Config struct {
 	PodCIDRs []netip.Prefix
 	// NonMasqueradeCIDRs are destinations outside the cluster that are exempt from masquerading.
 	NonMasqueradeCIDRs []netip.Prefix
+	// EncryptPodsToNodes sends the connections of pods to other nodes' IPs, and their replies, through the WireGuard
+	// tunnel. EncryptNodes implies it.
+	EncryptPodsToNodes bool
 	// EncryptNodes sends traffic to the IPs of other nodes through the WireGuard tunnel even within one site (a group
 	// of nodes that reach each other without NAT).
 	EncryptNodes bool
@@ -236,8 +239,9 @@ func Default() Config {
 		StateDir:    "/var/lib/kith",
 		RunDir:      "/run/kith",
 
-		HoldSigningKeys:   true,
-		HonorForwardRules: true,
+		EncryptPodsToNodes: true,
+		HoldSigningKeys:    true,
+		HonorForwardRules:  true,
 		// The ports of SSH, etcd, the API server and RKE2's supervisor.
 		NodeTraffic: NodeTraffic{ExemptPorts: []uint16{22, 2379, 2380, 6443, 9345}},
 	}

@@ -74,6 +74,7 @@ func (c *Config) decoders() map[string]valueDecoder {
 		"masquerade":               boolDecoder(&c.Masquerade),
 		"podCIDRs":                 cidrListDecoder(&c.PodCIDRs),
 		"nonMasqueradeCIDRs":       cidrListDecoder(&c.NonMasqueradeCIDRs),
+		"encryptPodsToNodes":       boolDecoder(&c.EncryptPodsToNodes),
 		"encryptNodes":             boolDecoder(&c.EncryptNodes),
 		"honorForwardRules":        boolDecoder(&c.HonorForwardRules),
 		"bootProtection":           boolDecoder(&c.BootProtection),

@@ -9,8 +9,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// NodeTraffic configures which traffic to node IPs goes through the WireGuard tunnel. It applies between sites
-// (separate networks), and also within a site if Config.EncryptNodes is set.
+// NodeTraffic configures which traffic to node IPs goes through the WireGuard tunnel. It applies to
+// Config.EncryptPodsToNodes, to Config.EncryptNodes, and between sites (separate networks).
 type NodeTraffic struct {
 	// ExemptPorts are TCP ports whose traffic stays outside the tunnel, so that a node with a broken tunnel can still
 	// reach the cluster.

@@ -127,8 +127,12 @@
 # is always masqueraded, because nodes accept pod source IPs only from the tunnel.
 #nonMasqueradeCIDRs: []
 
-# Also encrypt traffic to the IPs of other nodes: hostNetwork pods, hostPorts, NodePorts and the nodes' own processes. Traffic
-# between sites is encrypted regardless (docs/concepts/node-encryption.md).
+# Encrypt the connections of pods to the IPs of other nodes: hostNetwork pods, hostPorts and NodePorts. Set this to `false` only
+# if the nodes cannot accept that traffic on Kith's interfaces (docs/concepts/encryption.md).
+#encryptPodsToNodes: true
+
+# Also encrypt the nodes' own connections to each other, including those of hostNetwork pods. This implies `encryptPodsToNodes`.
+# Traffic between sites is encrypted regardless (docs/concepts/node-encryption.md).
 #encryptNodes: false
 
 # Save the node firewall and a guard against unencrypted traffic for the next boot. Each node needs the
@@ -139,13 +143,13 @@
 # with Docker and ufw, Kith accepts pod traffic before those rules (docs/operations/firewalls.md).
 #honorForwardRules: true
 
-# Traffic to node IPs, with `encryptNodes` and between sites.
+# Traffic to node IPs that uses the tunnel.
 #nodeTraffic:
   # Up to 32 TCP ports that stay outside the tunnel, so that a node can always rejoin. They must carry their own encryption. The
   # API server's port is always exempt, and so are the kubelet's and the gossip port within a site.
   #exemptPorts: [22, 2379, 2380, 6443, 9345]
   # CIDRs that contain the IPs of all nodes. Other addresses that a Node reports are not routed to it. If empty, any address is
-  # accepted except those of the local gateways and DNS servers.
+  # accepted, with limits for the local gateways and DNS servers.
   #cidrs: []
   # CIDRs of addresses that nodes have but do not report, such as a keepalived IP. All traffic from them is unencrypted and keeps
   # its source. Replies to unencrypted requests do not need this.
