@@ -2,7 +2,7 @@ package agentapi
 
 // The problem codes of boot protection.
 const (
-	// CodeBootUnitInactive means that bootProtection is on, but the node's boot unit is missing or had no effect.
+	// CodeBootUnitInactive means that the node had saved rules, but they did not protect its last boot.
 	CodeBootUnitInactive Code = "BootUnitInactive"
 	// CodeBootRulesOutdated means that the agent cannot update the rules for the node's next boot.
 	CodeBootRulesOutdated Code = "BootRulesOutdated"
@@ -16,7 +16,7 @@ type BootCoverage string
 const (
 	// BootCovered means that the agent found the saved rules in the kernel.
 	BootCovered BootCoverage = "Covered"
-	// BootGuardExpired is like BootCovered, but the guard against unencrypted traffic expired before the mesh was up.
+	// BootGuardExpired is like BootCovered, but the saved rules expired before the mesh was up.
 	BootGuardExpired BootCoverage = "GuardExpired"
 	// BootNotCovered means that the node was open until its agent started.
 	BootNotCovered BootCoverage = "NotCovered"

@@ -54,7 +54,7 @@ type Config struct {
 	NodeTraffic  NodeTraffic
 	Migration    Migration
 	CNI          CNI
-	// BootProtection makes the agent keep a file of nftables rules in StateDir, which a systemd unit loads at boot.
+	// BootProtection makes the agent save nftables rules, which protect the node from its next boot until the agent runs.
 	BootProtection bool
 	// HonorForwardRules makes the drop rules of iptables' FORWARD chain apply to pod traffic.
 	HonorForwardRules bool
@@ -239,6 +239,7 @@ func Default() Config {
 		StateDir:    "/var/lib/kith",
 		RunDir:      "/run/kith",
 
+		BootProtection:     true,
 		EncryptPodsToNodes: true,
 		HoldSigningKeys:    true,
 		HonorForwardRules:  true,

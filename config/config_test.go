@@ -64,7 +64,8 @@ cni:
   binDir: /usr/lib/cni
   confDir: /etc/cni/conf
 encryptNodes: true
-bootProtection: true
+encryptPodsToNodes: false
+bootProtection: false
 honorForwardRules: false
 nodeTraffic: {exemptPorts: [443], cidrs: [10.50.0.0/16], virtualIPs: [10.50.0.9/32]}
 migration: {interfaces: [flannel.1], nodes: [n1, n2]}
@@ -88,13 +89,12 @@ func TestParseAppliesValuesOverDefaults(t *testing.T) {
 		Masquerade:  false,
 		NonMasqueradeCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"),
 			netip.MustParsePrefix("198.51.100.0/24"), netip.MustParsePrefix("2001:db8::/32")},
-		CNI:            CNI{BinDir: "/usr/lib/cni", ConfDir: "/etc/cni/conf"},
-		BootProtection: true,
-		EncryptNodes:   true,
-		NodeTraffic:    NodeTraffic{ExemptPorts: []uint16{443}, CIDRs: []netip.Prefix{netip.MustParsePrefix("10.50.0.0/16")}, VirtualIPs: []netip.Prefix{netip.MustParsePrefix("10.50.0.9/32")}},
-		Migration:      Migration{Interfaces: []string{"flannel.1"}, Nodes: []string{"n1", "n2"}},
-		StateDir:       "/data/kith",
-		RunDir:         "/run/other",
+		CNI:          CNI{BinDir: "/usr/lib/cni", ConfDir: "/etc/cni/conf"},
+		EncryptNodes: true,
+		NodeTraffic:  NodeTraffic{ExemptPorts: []uint16{443}, CIDRs: []netip.Prefix{netip.MustParsePrefix("10.50.0.0/16")}, VirtualIPs: []netip.Prefix{netip.MustParsePrefix("10.50.0.9/32")}},
+		Migration:    Migration{Interfaces: []string{"flannel.1"}, Nodes: []string{"n1", "n2"}},
+		StateDir:     "/data/kith",
+		RunDir:       "/run/other",
 	}
 	mtu := Default()
 	mtu.Underlay.MTU = 1280
@@ -135,7 +135,7 @@ func TestInvalidConfigErrorIncludesLineAndKey(t *testing.T) {
 		want       []string
 	}{
 		{"unknown key", "masquerade: true\nmaskerade: true\n",
-			[]string{"kith.yaml:2: maskerade: unknown key: valid keys are announce, bootProtection, cni, connections, encryptNodes, flows, gossip, health, holdSigningKeys, honorForwardRules, logLevel, masquerade, metrics, migration, nodeTraffic, nonMasqueradeCIDRs, podCIDRs, policy, probe, runDir, stateDir, underlay, wireguard"}},
+			[]string{"kith.yaml:2: maskerade: unknown key: valid keys are announce, bootProtection, cni, connections, encryptNodes, encryptPodsToNodes, flows, gossip, health, holdSigningKeys, honorForwardRules, logLevel, masquerade, metrics, migration, nodeTraffic, nonMasqueradeCIDRs, podCIDRs, policy, probe, runDir, stateDir, underlay, wireguard"}},
 		{"unknown key in a section", "wireguard:\n  prot: 1\n",
 			[]string{"kith.yaml:2: wireguard.prot: unknown key: valid keys are implementation, port"}},
 		{"key of another section", "wireguard:\n  port: 1\nport: 2\n", []string{"kith.yaml:3: port: unknown key"}},
@@ -183,7 +183,7 @@ func TestInvalidConfigErrorIncludesLineAndKey(t *testing.T) {
 		{"too many exempt ports", "nodeTraffic: {exemptPorts: [" + strings.Repeat("1, ", 33) + "]}", []string{"has 33 entries: use a list of at most 32"}},
 		{"Kith interface in migration", "migration: {interfaces: [kith0]}", []string{`migration.interfaces: "kith0" is not valid`}},
 		{"nodes without interfaces", "migration: {nodes: [n1]}", []string{"migration.nodes: has no effect without migration.interfaces"}},
-		{"list for the file", "- a\n", []string{"kith.yaml:1: is a list: use a mapping with the keys announce, bootProtection, cni, connections, encryptNodes, flows, gossip"}},
+		{"list for the file", "- a\n", []string{"kith.yaml:1: is a list: use a mapping with the keys announce, bootProtection, cni, connections, encryptNodes, encryptPodsToNodes, flows, gossip"}},
 		{"alias", "stateDir: &d /a\nrunDir: *d\n", []string{"kith.yaml:1: stateDir: uses an anchor", "kith.yaml:2: runDir: uses an anchor or alias"}},
 		{"not YAML", "logLevel: info\n\tmasquerade: true\n", []string{"kith.yaml:2: ", "invalid YAML"}},
 		{"two documents", "logLevel: info\n---\nlogLevel: info\n", []string{"kith.yaml:2: a second document begins here"}},

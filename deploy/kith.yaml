@@ -3476,11 +3476,6 @@ spec:
         resourceNames: [kith]
   validations:
     - expression: >-
-        !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*bootProtection')
-        || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*bootProtection[^#[:alnum:]]*(?i:false)')
-        || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*bootProtection')
-      message: "the new configuration omits bootProtection: true, so each node loses that protection when its agent restarts"
-    - expression: >-
         !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes')
         || oldObject.data['kith.yaml'].matches('(?m)^[^#\n]*encryptNodes[^#[:alnum:]]*(?i:false)')
         || object.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*encryptNodes')
@@ -3762,7 +3757,7 @@ rules:
     # Each agent publishes its status in a Lease. The admission policy kith-status narrows writes to the Lease of its own pod.
     verbs: [list, watch, create, update]
   - apiGroups: [apps]
-    # With bootProtection, a stopping agent removes its saved rules if Kith is being uninstalled or rolled back.
+    # With bootProtection, a stopping agent removes its saved rules if Kith is being uninstalled.
     resources: [daemonsets]
     resourceNames: [kith]
     verbs: [get, watch]
@@ -4551,25 +4546,29 @@ data:
     # is always masqueraded, because nodes accept pod source IPs only from the tunnel.
     #nonMasqueradeCIDRs: []
 
-    # Also encrypt traffic to the IPs of other nodes: hostNetwork pods, hostPorts, NodePorts and the nodes' own processes. Traffic
-    # between sites is encrypted regardless (docs/concepts/node-encryption.md).
+    # Encrypt the connections of pods to the IPs of other nodes: hostNetwork pods, hostPorts and NodePorts. Set this to `false` only
+    # if the nodes cannot accept that traffic on Kith's interfaces (docs/concepts/encryption.md).
+    #encryptPodsToNodes: true
+
+    # Also encrypt the nodes' own connections to each other, including those of hostNetwork pods. This implies `encryptPodsToNodes`.
+    # Traffic between sites is encrypted regardless (docs/concepts/node-encryption.md).
     #encryptNodes: false
 
-    # Save the node firewall and a guard against unencrypted traffic for the next boot. Each node needs the
-    # systemd unit that loads them (docs/operations/boot-protection.md).
-    #bootProtection: false
+    # Save the node firewall and a guard against unencrypted traffic, and load them at the next boot. Kith installs a systemd unit for
+    # that where it can (docs/operations/boot-protection.md).
+    #bootProtection: true
 
     # Apply the DROP and REJECT rules of iptables' FORWARD chain to pod traffic. If this is `false` and the chain drops by default, as
     # with Docker and ufw, Kith accepts pod traffic before those rules (docs/operations/firewalls.md).
     #honorForwardRules: true
 
-    # Traffic to node IPs, with `encryptNodes` and between sites.
+    # Traffic to node IPs that uses the tunnel.
     #nodeTraffic:
       # Up to 32 TCP ports that stay outside the tunnel, so that a node can always rejoin. They must carry their own encryption. The
       # API server's port is always exempt, and so are the kubelet's and the gossip port within a site.
       #exemptPorts: [22, 2379, 2380, 6443, 9345]
       # CIDRs that contain the IPs of all nodes. Other addresses that a Node reports are not routed to it. If empty, any address is
-      # accepted except those of the local gateways and DNS servers.
+      # accepted, with limits for the local gateways and DNS servers.
       #cidrs: []
       # CIDRs of addresses that nodes have but do not report, such as a keepalived IP. All traffic from them is unencrypted and keeps
       # its source. Replies to unencrypted requests do not need this.
@@ -4622,7 +4621,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: b4f68a18c24432413903e07845cd6ccf87c92ee21bce391792035e4c5e35f9b3
+        checksum/config: 6519d9686e0ce4ecbe41697f7c643838ed5d9fc7e1eb011ea2554446cd5c45bf
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4717,7 +4716,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: b4f68a18c24432413903e07845cd6ccf87c92ee21bce391792035e4c5e35f9b3
+        checksum/config: 6519d9686e0ce4ecbe41697f7c643838ed5d9fc7e1eb011ea2554446cd5c45bf
     spec:
       serviceAccountName: kith
       # Only the agent container mounts a service account token.
@@ -4740,7 +4739,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       initContainers:
-        # Copies the CNI plugins to the host, replacing each file atomically.
+        # Copies the CNI plugins to the host, replacing each file atomically, and installs the systemd unit of boot protection.
         - name: install-cni
           image: ghcr.io/kithnet/kith:v0.9.0
           imagePullPolicy: IfNotPresent
@@ -4760,6 +4759,7 @@ spec:
             - {name: config, mountPath: /etc/kith, readOnly: true}
             - {name: cni-bin, mountPath: "/opt/cni/bin" }
             - {name: install-record, mountPath: /var/lib/kith-install}
+            - {name: etc, mountPath: /host/etc}
       containers:
         - name: agent
           image: ghcr.io/kithnet/kith:v0.9.0
@@ -4882,6 +4882,10 @@ spec:
         # Lists the directories that Kith has used on the node. Its path is fixed, so that it is found without the configuration.
         - name: install-record
           hostPath: {path: /var/lib/kith-install, type: DirectoryOrCreate}
+        # Only install-cni mounts this. A mount of /etc/systemd/system would stop the pod on hosts that lack the directory and have
+        # a read-only /etc, such as Talos.
+        - name: etc
+          hostPath: {path: /etc, type: Directory}
         # The runtime's record of each pod's network, from which the agent rebuilds a damaged IPAM journal.
         - name: cni-cache
           hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}

@@ -7,7 +7,7 @@
 // Usage:
 //
 //	kith-agent [-config FILE] [-proc-sys DIR]      run the agent (the DaemonSet's main container)
-//	kith-agent install-cni [-config FILE] [-wait]  copy the CNI plugins to the node (its init container)
+//	kith-agent install-cni [-config FILE] [-wait]  install the CNI plugins and the boot unit (its init container)
 //	kith-agent export-flows                        print the agent's flow records (the container "flows")
 //	kith-agent node TASK                           run a task of kith preflight, migrate or uninstall
 //	kith-agent version                             print the version
@@ -21,9 +21,11 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/agent"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/bootrules"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/host"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
 	"github.com/kithnet/kith/cni/conflist"
@@ -86,6 +88,7 @@ func runCommand(ctx context.Context, args []string) error {
 		}
 		return agent.Run(ctx, agent.Options{Log: log, Config: cfg, ConfigFile: *file, ProcSys: *procSys, Version: version})
 	case "install-cni":
+		updateBootUnit(cfg)
 		if err := installPlugins(cfg.CNI.BinDir); err != nil || !*wait {
 			return err
 		}
@@ -113,4 +116,19 @@ func installPlugins(binDir string) error {
 		fmt.Fprintln(os.Stderr, "kith-agent: warning: cannot record the CNI plugins for kith uninstall --cleanup:", err)
 	}
 	return failure
+}
+
+// updateBootUnit installs or removes the systemd unit of boot protection, if the host's /etc is mounted. A failure, as
+// with a read-only /etc, must not stop the pod: kith-cni then loads the rules at the container runtime's first call.
+func updateBootUnit(cfg config.Config) {
+	const hostRoot = "/host"
+	update := bootrules.RemoveUnit
+	if cfg.BootProtection {
+		update = bootrules.Unit{
+			Conflist: filepath.Join(cfg.CNI.ConfDir, conflist.FileName), Plugin: filepath.Join(cfg.CNI.BinDir, "kith-cni"), RunDir: cfg.RunDir,
+		}.Install
+	}
+	if err := update(hostRoot); err != nil {
+		fmt.Fprintln(os.Stderr, "kith-agent: warning: cannot update the systemd unit of boot protection:", err)
+	}
 }

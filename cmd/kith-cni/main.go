@@ -1,11 +1,12 @@
 // Command kith-cni is Kith's CNI plugin, which the container runtime executes. It forwards each call to the node's
 // agent over a Unix socket, and prints the response. For pods with host ports or bandwidth limits, it also runs
-// kith-portmap or kith-bandwidth.
+// kith-portmap or kith-bandwidth. Its first call after a boot loads the rules of boot protection.
 package main
 
 import (
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -17,18 +18,23 @@ import (
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/client"
 	"github.com/kithnet/kith/cni/pending"
+	"github.com/kithnet/kith/internal/bootload"
 )
 
 func main() {
 	// Delegates are started with Pdeathsig, which kills them when the starting thread exits. Lock the main thread,
 	// which lives as long as the process.
 	runtime.LockOSThread()
+	if len(os.Args) == 3 && os.Args[1] == bootload.Command {
+		runBootUnit(os.Args[2])
+		return
+	}
 	skel.PluginMainFuncs(skel.CNIFuncs{
-		Add:    cmdAdd,
-		Del:    cmdDel,
-		Check:  cmdCheck,
-		GC:     cmdGC,
-		Status: cmdStatus,
+		Add:    afterBootRules(cmdAdd),
+		Del:    afterBootRules(cmdDel),
+		Check:  afterBootRules(cmdCheck),
+		GC:     afterBootRules(cmdGC),
+		Status: afterBootRules(cmdStatus),
 	}, version.PluginSupports("0.3.1", "0.4.0", "1.0.0", "1.1.0"), "CNI plugin kith-cni")
 }
 

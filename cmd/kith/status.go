@@ -21,6 +21,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/status"
 	"github.com/kithnet/kith/cmd/kith/internal/trial"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/configvalues"
 )
 
 // statusExitError returns nil if the cluster is healthy, and otherwise an error that exits with code 1.
@@ -187,7 +188,11 @@ func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.Daemo
 			all.AddFailedRead("ConfigMap "+set.Namespace+"/"+v.ConfigMap.Name, err)
 		default:
 			// The file may have keys that only a newer CLI knows.
-			if want, err := config.Parse(object.Name, []byte(object.Data[path.Base(config.DefaultPath)])); err == nil {
+			text := object.Data[path.Base(config.DefaultPath)]
+			if want, err := config.Parse(object.Name, []byte(text)); err == nil {
+				// The default of bootProtection depends on the agents' version, so only the written key counts.
+				values, _ := configvalues.Parse(text)
+				want.BootProtection = values["bootProtection"] == "true"
 				all.CheckSettings(want, set)
 			} else {
 				notChecked(settingsCheck, err)

@@ -61,7 +61,7 @@ func TestConfiguredDirectoriesAreMounted(t *testing.T) {
 	want := map[string]string{
 		"cni-bin": "/var/lib/rancher/k3s/data/cni", "cni-conf": "/var/lib/rancher/k3s/agent/etc/cni/net.d", "state": "/srv/kith",
 		"run": "/run/kith-k3s", "wireguard": "/run/kith-k3s/wireguard", "netns": "/run/netns", "sysctl": "/proc/sys/net", "tun": "/dev/net",
-		"install-record": "/var/lib/kith-install", "cni-cache": "/var/lib/cni",
+		"etc": "/etc", "install-record": "/var/lib/kith-install", "cni-cache": "/var/lib/cni",
 	}
 	if diff := cmp.Diff(want, paths); diff != "" {
 		t.Errorf("mounted from the node (-want +got):\n%s", diff)

@@ -142,7 +142,7 @@ func CompareKeys(a, b string) int {
 // the mesh to another network.
 func IsProtected(key string) bool {
 	section, _, _ := strings.Cut(key, ".")
-	sections := []string{"bootProtection", "cni", "connections", "encryptNodes", "nodeTraffic", "podCIDRs", "runDir", "stateDir", "underlay"}
+	sections := []string{"cni", "connections", "encryptNodes", "nodeTraffic", "podCIDRs", "runDir", "stateDir", "underlay"}
 	return key == "policy.tenantAudit" || slices.Contains(sections, section)
 }
 

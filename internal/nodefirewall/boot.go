@@ -3,6 +3,7 @@ package nodefirewall
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/kithnet/kith/identity"
@@ -10,9 +11,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// maxBootLease limits the management lease after a boot, because the operator's IP may have changed while the node was
-// off.
-const maxBootLease = 10 * time.Minute
+// bootLifetime limits the saved firewall, because the IPs of the other nodes and of the operator may have changed while
+// the node was off.
+const bootLifetime = 10 * time.Minute
+
+// BootSet exists only in the saved firewall. It holds every protocol number with a timeout, after which the table accepts
+// all packets. A rule can follow a timeout only by looking up a field of the packet.
+const BootSet = "boot_lifetime"
 
 // BootScript returns input for nft -f that restores [Table] at boot, or "" if no object is permanent. No rule depends
 // on the clock, which may be wrong at boot, or logs, because no agent reads the log yet.
@@ -26,13 +31,24 @@ func BootScript(in Input, lease time.Duration) string {
 	}
 	in.Logging, in.Network.LostNodes = Logging{}, nil
 	table := Compile(in)
-	for _, chain := range table.Chains { // nft 0.9.8 cannot parse the shortcuts, and no verdict depends on them
+	tableBuilder{table}.addDynamicSet(BootSet, ruleset.L4Proto)
+	hasExpired := when(ruleset.Lookup{Fields: []ruleset.Field{ruleset.L4Proto}, Op: ruleset.NotEqual, Set: BootSet})
+	for _, chain := range table.Chains {
+		// nft 0.9.8 cannot parse the shortcuts, and no verdict depends on them
 		chain.Rules = slices.DeleteFunc(chain.Rules, func(r ruleset.Rule) bool { return r.Comment == ruleset.ShortcutComment })
+		if chain.Hook != nil {
+			chain.Rules = append(hasExpired.accept(), chain.Rules...)
+		}
 	}
 	// The script first deletes the table, because the host's own configuration may have restored an older copy.
 	script := fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\n", Table) + table.AsTable(Table)
+	protocols := make([]string, 256)
+	for number := range protocols {
+		protocols[number] = fmt.Sprintf("%d timeout %.0fs", number, bootLifetime.Seconds())
+	}
+	script += fmt.Sprintf("add element inet %s %s { %s }\n", Table, BootSet, strings.Join(protocols, ", "))
 	if Enforced(in.Objects, in.Network, in.Now).Restricted {
-		script += fmt.Sprintf("add element inet %s %s { %d timeout %.0fs }\n", Table, LeaseSet, identity.TCP, min(lease, maxBootLease).Seconds())
+		script += fmt.Sprintf("add element inet %s %s { %d timeout %.0fs }\n", Table, LeaseSet, identity.TCP, min(lease, bootLifetime).Seconds())
 	}
 	return script
 }

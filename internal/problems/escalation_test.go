@@ -52,6 +52,7 @@ var lastingWarnings = map[string]string{
 	"the case that loses protection is an error":    "InputStale CRDMissing EgressGatewayBypassed",
 	"a loss is possible; a known one is an error":   "PodTrafficDiverted",
 	"the node has never had this protection":        "MigrationUnencrypted NodeBehind",
+	"the gap has ended; only a reboot clears it":    "BootUnitInactive",
 	"the rule may not be meant for Kith's traffic":  "FirewallRuleBypassed",
 	"only reports and load are affected":            "ProblemsOmitted Unclassified DirectDigestsRecommended FlowRecordingFailed FlowExportStalled HistoryWriteFailed",
 }

@@ -52,10 +52,10 @@ var nodeFirewallProblems = []Entry{
 		Remedy:  "Restore the connection to the API server. For a missing node, start it, delete its Node, or add its site's address to management.from.",
 	},
 	{
-		Code: agentapi.CodeBootUnitInactive, Severity: agentapi.SeverityError, ProtectionOnly: true,
-		Meaning: "[Boot protection](../operations/boot-protection.md) is on, but the node's unit is missing, has failed, or its rules were flushed.",
+		Code: agentapi.CodeBootUnitInactive, Severity: agentapi.SeverityWarning,
+		Meaning: "The node had saved rules for [boot protection](../operations/boot-protection.md), but some or all of them did not protect its last boot.",
 		Effect:  "After a reboot, the node is open until its agent reaches the API server.",
-		Remedy:  "On the node, install nft and kith-boot.service, and run: systemctl enable kith-boot && systemctl restart kith-boot",
+		Remedy:  "Install nft 0.9.8 or later, and read journalctl -b -u kith-boot-rules on the node. The warning ends with the next protected boot.",
 	},
 	{
 		Code: agentapi.CodeBootRulesOutdated, Severity: agentapi.SeverityError, ProtectionOnly: true,

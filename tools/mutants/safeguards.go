@@ -53,10 +53,5 @@ func safeguardMutants() []mutant {
 			right: "err != nil || len(inUse) == 0", wrong: "true",
 			pkg: "./cmd/kith/internal/install", test: "TestImageThatLacksAKindInUseIsRefused",
 		},
-		{
-			name: "a rollback leaves boot rules without a warning", file: "cmd/kith/internal/install/install.go",
-			right: "i.warnOfBootRules(withBootRules, r.keepsBootRules)", wrong: "_ = withBootRules",
-			pkg: "./cmd/kith/internal/install", test: "TestUnreachableNodeWithBootRulesIsNamed",
-		},
 	}
 }

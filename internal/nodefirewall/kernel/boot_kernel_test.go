@@ -4,6 +4,7 @@ package kernel
 
 import (
 	"cmp"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -30,9 +31,14 @@ func currentNft() string { return cmp.Or(os.Getenv("KITH_NFT"), "nft") }
 // boot loads the boot script with the nft tool, and then reads the table as a starting agent does.
 func (l *lab) boot(program string, in nodefirewall.Input) {
 	l.Helper()
+	l.loadScript(program, nodefirewall.BootScript(in, time.Hour))
+}
+
+func (l *lab) loadScript(program, script string) {
+	l.Helper()
 	l.must(l.table.Close())
 	cmd := exec.Command(program, "-f", "-")
-	cmd.Stdin, cmd.Stderr = strings.NewReader(nodefirewall.BootScript(in, time.Hour)), l.Output()
+	cmd.Stdin, cmd.Stderr = strings.NewReader(script), l.Output()
 	var err error
 	kithtest.Inside(l, l.node, func() { err = cmd.Run() })
 	l.must(err)
@@ -99,6 +105,34 @@ func TestNftToolsBootTableIsAdoptedWithoutAGap(t *testing.T) {
 		t.Errorf("got the expiry %s (%v), want the boot's lease of at most ten minutes", expiry, err)
 	}
 	l.expect(dial(outsideHosts()[0], nodeIPs, identity.TCP, 22), false)
+}
+
+// A node whose peers got new IPs needs them to start its agent, as with etcd.
+func TestSavedFirewallExpiresEvenIfTheAgentRepairsIt(t *testing.T) {
+	l := newLab(t)
+	in := nodefirewall.Input{Objects: []nodefirewall.Object{firewalltest.Object(t, "closed", "")}, Network: firewalltest.Network(), Now: time.Now()}
+	script, denied := nodefirewall.BootScript(in, time.Hour), dial(outsideHosts()[0], nodeIPs, identity.TCP, 81)
+	l.loadScript(currentNft(), script)
+	inherited, err := l.table.Read(t.Context())
+	l.must(err)
+	_, err = l.table.Sync(t.Context(), inherited)
+	l.must(err)
+	l.expect(denied, false)
+	remaining, err := l.table.table.SetWriter().Remaining(nodefirewall.BootSet)
+	l.must(err)
+	if longest := slices.Max(slices.Collect(maps.Values(remaining))); longest > 10*time.Minute {
+		t.Errorf("got a time limit of %s, want at most ten minutes", longest)
+	}
+
+	l.must(l.table.table.Remove())
+	l.loadScript(currentNft(), strings.ReplaceAll(script, "timeout 600s", "timeout 1s"))
+	kithtest.Eventually(t, "the saved firewall expires", func() bool {
+		remaining, err := l.table.table.SetWriter().Remaining(nodefirewall.BootSet)
+		return err == nil && len(remaining) == 0
+	})
+	l.expect(denied, true)
+	l.enforce(in.Objects...)
+	l.expect(dial(outsideHosts()[0], nodeIPs, identity.TCP, 82), false)
 }
 
 func TestNodeFirewallRemovesTheStandInOfAKilledAgent(t *testing.T) {

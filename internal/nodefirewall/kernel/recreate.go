@@ -18,7 +18,7 @@ func (t *Table) newStandIn() *Table {
 	return &Table{options: append(slices.Clone(t.options), nft.Named(standInTable))}
 }
 
-// recreate replaces the table and keeps its lease, while a stand-in enforces the same rules. One transaction would not
+// recreate replaces the table and keeps its time limits, while a stand-in enforces the same rules. One transaction would not
 // do: a large table does not fit in a batch, and a packet in flight can find both the old and the new base chain empty.
 func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) {
 	expiry, err := t.extendLease(ctx, time.Time{})
@@ -27,6 +27,12 @@ func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) 
 	}
 	if want.Sets[nodefirewall.LeaseSet] == nil {
 		expiry = time.Time{}
+	}
+	var bootLifetimes map[ruleset.ElementChange]time.Duration
+	if want.Sets[nodefirewall.BootSet] != nil { // the agent repairs the saved firewall before it knows the objects
+		if bootLifetimes, err = t.table.SetWriter().Remaining(nodefirewall.BootSet); err != nil {
+			return err
+		}
 	}
 	standIn := t.newStandIn()
 	defer func() { err = errors.Join(err, standIn.close()) }()
@@ -39,6 +45,9 @@ func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) 
 			return err
 		}
 		if _, err := table.extendLease(ctx, expiry); err != nil {
+			return err
+		}
+		if err := table.table.SetWriter().Learn(ctx, bootLifetimes); err != nil {
 			return err
 		}
 		if err := nft.Drain(); err != nil {

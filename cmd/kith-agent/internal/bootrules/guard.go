@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -18,7 +19,7 @@ import (
 const (
 	// guardTable is the table of the boot guard, which drops unencrypted traffic to peers and pods until the agent's own
 	// table does. boot.nft creates the table even without either, because the table shows that the file was loaded.
-	guardTable = "kith_boot"
+	guardTable = bootload.GuardTable
 	// guardLifetime is the time after which the peers and pod CIDRs in guardTable expire. Without it, a node that needs
 	// an API proxy, a DNS server or an NFS server at a guarded address would be locked out for good.
 	guardLifetime = 10 * time.Minute
@@ -74,7 +75,9 @@ const peerChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]f
 
 // guardScript returns input for nft -f that creates guardTable.
 func guardScript(g Guard, lifetime time.Duration) string {
-	script := fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\ntable inet %[1]s {\n", guardTable)
+	withoutNft := g.Pods.withoutNft(lifetime)
+	withoutNft.HasPeers = len(g.Nodes.Addresses) > 0
+	script := withoutNft.Comment() + fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\ntable inet %[1]s {\n", guardTable)
 	if len(g.Nodes.Addresses) == 0 && len(g.Pods.cidrs) == 0 {
 		return script + "}\n"
 	}

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/nft"
@@ -51,7 +53,31 @@ func (n testNode) run(stdin, program string, args ...string) {
 	must(n.t, err)
 }
 
-func (n testNode) load(script string) { n.run(script, cmp.Or(os.Getenv("KITH_NFT"), "nft"), "-f", "-") }
+func (n testNode) load(script string) {
+	program := os.Getenv("KITH_NFT")
+	if program == "" || program == withoutNft {
+		program = "nft"
+	}
+	n.run(script, program, "-f", "-")
+}
+
+// withoutNft is the value of KITH_NFT with which boot finds no nft.
+const withoutNft = "none"
+
+// boot loads saved rules as kith-cni does, before the mesh has its device.
+func (n testNode) boot(script string) (outcome bootload.Outcome) {
+	n.t.Helper()
+	node := bootload.Node{RulesPath: filepath.Join(n.t.TempDir(), rulesFile), RunDir: n.t.TempDir()}
+	must(n.t, updateFile(node.RulesPath, script))
+	n.ip("link set kith0 down\nlink set kith0 name absent")
+	var err error
+	kithtest.Inside(n.t, n.ns, func() {
+		outcome, err = node.Load(func() (string, error) { return exec.LookPath(cmp.Or(os.Getenv("KITH_NFT"), "nft")) })
+	})
+	must(n.t, err)
+	n.ip("link set absent name kith0\nlink set kith0 up\nroute add 192.0.2.4 dev kith0")
+	return outcome
+}
 
 func udpNetwork(ip netip.Addr) string {
 	if ip.Is4() {
@@ -169,7 +195,7 @@ func TestOldNftToolLoadsBootGuard(t *testing.T) {
 // The release 6f7a5da8 saves the same guard as 0dbba369.
 func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
 	for _, release := range []string{"46d732a5", "0dbba369", "639240e9"} {
-		n, saved := newRebootedNode(t, PodGuard{}), readFile("testdata/"+release+".nft")
+		n, saved := newRebootedNode(t, PodGuard{}), bootload.ReadFile("testdata/"+release+".nft")
 		n.load(saved)
 		k := n.startKeeper(t.TempDir())
 		must(t, updateFile(k.path(), saved))
@@ -178,7 +204,7 @@ func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
 		k.expectSaved(t, saved)
 		k.guard = &Guard{Pods: defaultPodGuard()}
 		n.expect(k, "Covered sends=true")
-		n.load(readFile(k.path()))
+		n.load(bootload.ReadFile(k.path()))
 		n.expectToPods(2, "dropped")
 	}
 }
@@ -187,7 +213,7 @@ func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
 	n, runDir := newTestNode(t), t.TempDir()
 	k := n.startKeeper(runDir)
 	n.expect(k, "NotCovered sends=true")
-	n.load(readFile(k.path()))
+	n.load(bootload.ReadFile(k.path()))
 
 	k = n.startKeeper(runDir)
 	guard := k.guard

@@ -1,33 +1,33 @@
-// Package bootrules keeps the nftables rules that kith-boot.service loads before a node's network comes up.
+// Package bootrules keeps the nftables rules that protect a rebooted node until its agent runs.
 //
 // Input: the node firewall's permanent rules, and the peers and pod CIDRs whose traffic must use the tunnel. Output:
-// the file boot.nft, and whether such a file covered the current boot.
+// the file boot.nft, the systemd unit that has it loaded, and whether such a file covered the current boot.
 //
 // Invariants:
-//   - The file is replaced atomically. Its path does not depend on the configuration, so one unit fits all clusters.
+//   - The file is replaced atomically. It is also input for nft -f, as kith-boot.service needs.
+//   - Every rule in the file has a time limit.
 //   - Each part of the file keeps its saved rules until the agent knows the current ones.
 //   - A failed or denied API request alone never removes the file.
 //   - The boot guard is deleted only after the agent's own guard is in the kernel.
 //
-// Out of scope: compiling and adopting the firewall's table (internal/nodefirewall).
+// Out of scope: loading the file (internal/bootload), and compiling and adopting the firewall's table
+// (internal/nodefirewall).
 package bootrules
 
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/atomicfile"
+	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/task"
@@ -35,18 +35,14 @@ import (
 
 const (
 	rulesFile = "boot.nft"
-	// checkedFile has the ID of the boot in which the unit passed its check instead of loading the rules.
+	// checkedFile has the ID of the boot in which kith-boot.service passed its check. Only agents of v0.8.0 read it.
 	checkedFile = "boot-checked"
 	// inUseFile exists while a NodeFirewall selects the node, also without bootProtection.
 	inUseFile = "firewall-in-use"
 	// CoverageFile, in the run directory, has the boot's ID and coverage, for agents that start after the guard is gone.
 	CoverageFile = "boot-coverage"
 
-	bootIDPath   = "/proc/sys/kernel/random/boot_id"
-	maxFileBytes = 64 << 20
-
-	fileHeader      = "# Written by Kith's agent for kith-boot.service. Changes are overwritten.\n"
-	firewallHeading = "# Node firewall\n"
+	fileHeader = "# Written by Kith's agent for the next boot. Changes are overwritten.\n"
 
 	// minInterval is the minimum time between two updates of the file, because the mesh may change frequently.
 	minInterval = time.Second
@@ -71,12 +67,22 @@ type Keeper struct {
 
 	nftOptions []nft.Option
 	guardGone  bool
-	routes     atomic.Pointer[routeHistory]
+	routes     routeHistory
+	outcome    bootload.Outcome
 
 	mu       sync.Mutex
 	coverage agentapi.BootCoverage // empty until the kernel has been inspected
 	saved    string                // the expected content of the file
 	saveErr  error
+}
+
+// EndLoading waits for a running load of the saved rules, and prevents any later one in this boot. The agent must call it
+// before it starts any task.
+func (k *Keeper) EndLoading() {
+	var err error
+	if k.outcome, err = (bootload.Node{RulesPath: filepath.Join(k.Dir, rulesFile), RunDir: k.RunDir}).Finish(); err != nil {
+		k.Log.Warn("cannot tell whether the saved rules were loaded in this boot", "error", err)
+	}
 }
 
 // Run keeps the file current until ctx is canceled.
@@ -127,11 +133,11 @@ func (k *Keeper) content() (text string, complete bool) {
 	if !k.Enabled {
 		return "", true
 	}
-	guardPart, firewallPart, found := strings.Cut(readFile(filepath.Join(k.Dir, rulesFile)), firewallHeading)
+	guardPart, firewallPart, found := strings.Cut(bootload.ReadFile(filepath.Join(k.Dir, rulesFile)), bootload.FirewallHeading)
 	guard, guardKnown := k.Guard()
 	firewall, _, firewallKnown := k.Firewall()
 	if guardKnown {
-		guard.Pods.hiddenGateway = k.routes.Load().hidesGatewayOf(guard.Pods.podCIDRs)
+		guard.Pods.hiddenGateway = k.routes.hidesGatewayOf(guard.Pods.podCIDRs)
 		guardPart = fileHeader + guardScript(guard, guardLifetime)
 	} else if !found {
 		guardPart = fileHeader
@@ -141,7 +147,7 @@ func (k *Keeper) content() (text string, complete bool) {
 	} else if !found {
 		return "", false // write no file: a boot with only the guard would be reported as covered
 	}
-	return guardPart + firewallHeading + firewallPart, guardKnown && firewallKnown
+	return guardPart + bootload.FirewallHeading + firewallPart, guardKnown && firewallKnown
 }
 
 // endGuard updates the boot's coverage, and deletes the boot guard if the agent's own guard has replaced it.
@@ -153,10 +159,10 @@ func (k *Keeper) endGuard(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	path, bootID := filepath.Join(k.RunDir, CoverageFile), readFile(bootIDPath)
+	path, bootID := filepath.Join(k.RunDir, CoverageFile), bootload.ReadFile(bootload.BootIDPath)
 	if k.guardGone = coverage == agentapi.BootNotCovered; k.guardGone {
 		for _, recorded := range []agentapi.BootCoverage{agentapi.BootCovered, agentapi.BootGuardExpired} {
-			if readFile(path) == bootID+string(recorded) {
+			if bootload.ReadFile(path) == bootID+string(recorded) {
 				coverage = recorded
 			}
 		}
@@ -192,7 +198,7 @@ func (k *Keeper) FirewallWasInUse() bool {
 	if _, err := os.Lstat(filepath.Join(k.Dir, inUseFile)); err == nil {
 		return true
 	}
-	_, savedFirewall, _ := strings.Cut(readFile(filepath.Join(k.Dir, rulesFile)), firewallHeading)
+	_, savedFirewall, _ := strings.Cut(bootload.ReadFile(filepath.Join(k.Dir, rulesFile)), bootload.FirewallHeading)
 	return savedFirewall != ""
 }
 
@@ -201,45 +207,35 @@ func (k *Keeper) Coverage() agentapi.BootCoverage {
 	if !k.Enabled {
 		return ""
 	}
+	if k.outcome.Failed() {
+		return agentapi.BootNotCovered
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.coverage
 }
 
-// Diagnostics returns the reasons why the next boot would not be protected. If another process has changed the file,
-// Diagnostics makes Run restore it.
+// Diagnostics returns the reasons why this boot was not protected, or the next would not be. If another process has
+// changed the file, Diagnostics makes Run restore it.
 func (k *Keeper) Diagnostics() (all []agentapi.Problem) {
 	k.mu.Lock()
 	saved, err := k.saved, k.saveErr
 	k.mu.Unlock()
 	if err != nil {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeBootRulesOutdated, Detail: err.Error()}))
-	} else if readFile(filepath.Join(k.Dir, rulesFile)) != saved {
+	} else if bootload.ReadFile(filepath.Join(k.Dir, rulesFile)) != saved {
 		k.Changed.Notify()
 	}
-	if k.Coverage() == agentapi.BootNotCovered && readFile(filepath.Join(k.Dir, checkedFile)) != readFile(bootIDPath) {
-		all = append(all, problems.WithDefaults(agentapi.Problem{
-			Code: agentapi.CodeBootUnitInactive, Detail: "no saved rules protected this boot, and kith-boot.service has not passed its check since",
-		}))
+	var gap string
+	switch {
+	case k.Enabled && k.outcome.Failed():
+		gap = string(k.outcome)
+	case k.outcome == bootload.Loaded && k.Coverage() == agentapi.BootNotCovered:
+		gap = "the rules were loaded, but were gone when the agent started"
+	default:
+		return all
 	}
-	return all
-}
-
-// readFile returns the content of a regular file, or "" if it is unreadable.
-func readFile(path string) string {
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO must not block
-	if err != nil {
-		return ""
-	}
-	defer func() { _ = file.Close() }()
-	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() > maxFileBytes {
-		return ""
-	}
-	data, err := io.ReadAll(file)
-	if err != nil {
-		return ""
-	}
-	return string(data)
+	return append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeBootUnitInactive, Detail: gap}))
 }
 
 // updateFile gives a file the content, or removes the file if content is empty.
@@ -251,7 +247,7 @@ func updateFile(path, content string) error {
 		}
 		return os.Remove(path)
 	}
-	if readFile(path) == content {
+	if bootload.ReadFile(path) == content {
 		return nil
 	}
 	return atomicfile.Write(path, []byte(content), 0o600)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy/compile"
 )
@@ -59,7 +60,7 @@ func (k *testKeeper) expectSaved(t *testing.T, wants ...string) {
 	t.Helper()
 	k.reconcile(t.Context())
 	for _, want := range wants {
-		if got := readFile(k.path()); !strings.Contains(got, want) {
+		if got := bootload.ReadFile(k.path()); !strings.Contains(got, want) {
 			t.Errorf("got %q, want it to contain %q", got, want)
 		}
 	}
@@ -86,8 +87,8 @@ func TestDisabledKeeperRemovesRulesButRemembersTheFirewall(t *testing.T) {
 	k := newTestKeeper(t)
 	k.expectSaved(t, "first")
 	k.Enabled, k.firewall = false, nil
-	if k.expectProblems(t); readFile(k.path()) != "" || !k.FirewallWasInUse() {
-		t.Errorf("got the rules %q and in use %t, want no rules and true", readFile(k.path()), k.FirewallWasInUse())
+	if k.expectProblems(t); bootload.ReadFile(k.path()) != "" || !k.FirewallWasInUse() {
+		t.Errorf("got the rules %q and in use %t, want no rules and true", bootload.ReadFile(k.path()), k.FirewallWasInUse())
 	}
 	k.firewall = new("")
 	if k.expectProblems(t); k.FirewallWasInUse() {
@@ -114,12 +115,28 @@ func TestDamagedFileIsReplacedOrReported(t *testing.T) {
 	k.expectProblems(t)
 }
 
-func TestUncoveredBootIsAnErrorUntilTheUnitPassesItsCheck(t *testing.T) {
-	k := newTestKeeper(t)
-	k.coverage = agentapi.BootNotCovered
-	k.expectProblems(t, agentapi.CodeBootUnitInactive)
-	must(t, updateFile(filepath.Join(k.Dir, checkedFile), "an earlier boot\n"))
-	k.expectProblems(t, agentapi.CodeBootUnitInactive)
-	must(t, updateFile(filepath.Join(k.Dir, checkedFile), readFile(bootIDPath)))
-	k.expectProblems(t)
+func TestOnlyABootThatMissedItsSavedRulesIsAProblem(t *testing.T) {
+	for _, tt := range []struct {
+		outcome     bootload.Outcome
+		found, want agentapi.BootCoverage
+		isProblem   bool
+	}{
+		{bootload.NotNeeded, agentapi.BootNotCovered, agentapi.BootNotCovered, false},
+		{bootload.Loaded, agentapi.BootCovered, agentapi.BootCovered, false},
+		{bootload.Loaded, agentapi.BootNotCovered, agentapi.BootNotCovered, true},
+		{"only the guard for pods was loaded", agentapi.BootCovered, agentapi.BootNotCovered, true},
+	} {
+		k := newTestKeeper(t)
+		k.outcome, k.coverage = tt.outcome, tt.found
+		k.reconcile(t.Context())
+		problems := k.Diagnostics()
+		if k.Coverage() != tt.want || (len(problems) > 0) != tt.isProblem {
+			t.Errorf("%+v: got %s and the problems %v", tt, k.Coverage(), problems)
+		}
+		if tt.isProblem && problems[0].Severity != agentapi.SeverityWarning {
+			t.Errorf("%+v: got the severity %s, want a warning", tt, problems[0].Severity)
+		}
+		k.Enabled = false
+		k.expectProblems(t)
+	}
 }

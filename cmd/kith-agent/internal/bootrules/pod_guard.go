@@ -9,6 +9,7 @@ import (
 
 	"go4.org/netipx"
 
+	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -17,8 +18,9 @@ type PodGuard struct {
 	// hiddenGateway ends the exemption of attached networks. See routeHistory.
 	hiddenGateway bool
 
-	cidrs    []netip.Prefix // disjoint
-	podCIDRs []netip.Prefix // of each node
+	cidrs    []netip.Prefix   // disjoint
+	ranges   []netipx.IPRange // the same IPs
+	podCIDRs []netip.Prefix   // of each node
 	// nextHops are the node IPs through which only another CNI plugin would route a pod CIDR.
 	nextHops []netip.Addr
 	// previousInterfaces belong to the plugin that a migration replaces.
@@ -56,7 +58,9 @@ func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.
 		guarded.RemovePrefix(cidr)
 	}
 	set, _ := guarded.IPSet() // an error only names invalid prefixes, which the set omits
-	g.cidrs = set.Prefixes()
+	g.cidrs, g.ranges = set.Prefixes(), set.Ranges()
+	slices.SortFunc(g.nextHops, netip.Addr.Compare)
+	g.nextHops = slices.Compact(g.nextHops)
 	return g
 }
 
@@ -97,6 +101,13 @@ func (g PodGuard) chains(lifetime time.Duration) string {
 		rules.WriteString("\t\tmeta oiftype ether rt ip6 nexthop @pods6 accept\n")
 	}
 	return fmt.Sprintf(podChains, lifetime.Seconds(), &rules)
+}
+
+// withoutNft returns the same rules as chains and elements, for hosts that cannot load those.
+func (g PodGuard) withoutNft(lifetime time.Duration) bootload.PodGuard {
+	return bootload.PodGuard{
+		Lifetime: lifetime, Ranges: g.ranges, NextHops: g.nextHops, PreviousInterfaces: g.previousInterfaces, HiddenGateway: g.hiddenGateway,
+	}
 }
 
 func (g PodGuard) elements() string {

@@ -10,18 +10,32 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 )
 
 // newRebootedNode returns a node with default routes and a guard, without node encryption.
 func newRebootedNode(t *testing.T, g PodGuard) testNode {
+	n := newRoutedNode(t)
+	n.bootGuard(guardScript(Guard{Pods: g}, guardLifetime))
+	return n
+}
+
+// bootGuard loads a file that has only a guard.
+func (n testNode) bootGuard(script string) {
+	n.t.Helper()
+	if got := n.boot(script + bootload.FirewallHeading); got != bootload.Loaded {
+		n.t.Fatalf("got the outcome %q, want %q", got, bootload.Loaded)
+	}
+}
+
+func newRoutedNode(t *testing.T) testNode {
 	n := newTestNode(t)
 	n.ip(`route add default via 192.0.2.254
 route add default via 2001:db8::fe
 link add other0 up type veth peer name other1
 link set other1 up`)
-	n.load(guardScript(Guard{Pods: g}, guardLifetime))
 	return n
 }
 
@@ -62,13 +76,12 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 		{"plugin with direct routes", podRoutes("via 192.0.2.2", "via 2001:db8::2"), "sent"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			n, guard := newRebootedNode(t, PodGuard{}), NewPodGuard(testNodes(), bounds, overlay.Migration{})
+			n, guard := newRoutedNode(t), NewPodGuard(testNodes(), bounds, overlay.Migration{})
 			n.ip(tt.commands)
 			k := newTestKeeper(t)
 			k.guard = &Guard{Pods: guard}
-			kithtest.Inside(t, n.ns, k.InspectRoutes)
-			k.reconcile(t.Context())
-			n.load(readFile(k.path()))
+			kithtest.Inside(t, n.ns, func() { k.reconcile(t.Context()) })
+			n.bootGuard(bootload.ReadFile(k.path()))
 			n.expectToPods(2, tt.want)
 			n.expectToPods(3, "dropped")
 			n.expectToPods(9, "sent")
@@ -162,8 +175,34 @@ func TestPodGuardStaysUntilTheAgentEnforces(t *testing.T) {
 }
 
 func TestPodGuardExpiresAndIsReported(t *testing.T) {
-	n := newRebootedNode(t, PodGuard{})
-	n.load(guardScript(Guard{Pods: defaultPodGuard()}, time.Second))
+	n := newRoutedNode(t)
+	n.bootGuard(guardScript(Guard{Pods: defaultPodGuard()}, time.Second))
 	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends(":9", "10.244.2.5:53") && n.sends(":9", "[fd00:2::5]:53") })
 	n.expect(n.startKeeper(t.TempDir()), "GuardExpired sends=true")
+}
+
+func TestPodGuardWorksOnHostsWithoutNft(t *testing.T) {
+	t.Setenv("KITH_NFT", withoutNft)
+	TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t)
+	TestBootGuardLeavesOnlyUnmigratedNodesToThePreviousPlugin(t)
+	TestBootGuardDropsForwardedAndTranslatedPodTraffic(t)
+	TestBootGuardAnswersTCPClientInThePodRange(t)
+	TestPodGuardStaysUntilTheAgentEnforces(t)
+	TestPodGuardExpiresAndIsReported(t)
+}
+
+func TestHostWithoutNftReportsTheRulesThatItCannotLoad(t *testing.T) {
+	t.Setenv("KITH_NFT", withoutNft)
+	pods, withPeer := Guard{Pods: defaultPodGuard()}, guardOfPeer("192.0.2.2")
+	withPeer.Pods = pods.Pods
+	for name, script := range map[string]string{
+		"node firewall":   guardScript(pods, guardLifetime) + bootload.FirewallHeading + "add table inet kith_firewall\n",
+		"node encryption": guardScript(*withPeer, guardLifetime) + bootload.FirewallHeading,
+	} {
+		n := newRoutedNode(t)
+		if got := n.boot(script); !got.Failed() {
+			t.Errorf("%s: got the outcome %q, want a failure", name, got)
+		}
+		n.expectToPods(2, "dropped")
+	}
 }

@@ -15,20 +15,20 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
-	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/task"
 )
 
 const (
-	// installationName names the agents' DaemonSet and ConfigMap.
+	// installationName names the agents' DaemonSet.
 	installationName = "kith"
 	// successorTimeout limits the duration of removeIfAbandoned. It fits in the pod's grace period of five seconds.
 	successorTimeout = 3 * time.Second
 )
 
 // RunInPod is like Run. Before it returns, it removes the rules if the API server has shown that no later agent will
-// maintain them, as after an uninstallation or a rollback with any tool.
+// maintain them, as after an uninstallation with any tool. A successor with bootProtection off, such as an agent of
+// v0.8.0 by default, removes the rules itself.
 func (k *Keeper) RunInPod(ctx context.Context, client kubernetes.Interface, pod types.NamespacedName) error {
 	if !k.Enabled || pod.Name == "" {
 		return k.Run(ctx)
@@ -59,7 +59,7 @@ func (k *Keeper) removeIfAbandoned(ctx context.Context, i *installation) error {
 		k.Log.Warn("keeping the rules for the next boot; if Kith was uninstalled, run kith uninstall --cleanup", "file", path, "error", err)
 		return nil
 	}
-	k.Log.Info("removing the rules for the next boot, because Kith is being uninstalled or bootProtection is now off")
+	k.Log.Info("removing the rules for the next boot, because Kith is being uninstalled")
 	return updateFile(path, "")
 }
 
@@ -128,7 +128,7 @@ func (i *installation) awaitDeletion(ctx context.Context) {
 	}
 }
 
-// isAbandoned asks the API server whether the pod is being deleted without a successor that has bootProtection.
+// isAbandoned asks the API server whether the pod is being deleted without a successor.
 func (i *installation) isAbandoned(ctx context.Context) (bool, error) {
 	namespace := i.pod.Namespace
 	// The request is a list, because the agent's role does not allow it to get a pod.
@@ -145,18 +145,6 @@ func (i *installation) isAbandoned(ctx context.Context) (bool, error) {
 		return true, nil
 	case err != nil:
 		return false, err
-	case daemonSet.DeletionTimestamp != nil:
-		return true, nil
 	}
-	configMap, err := i.client.CoreV1().ConfigMaps(namespace).Get(ctx, installationName, metav1.GetOptions{})
-	if err != nil {
-		return false, err
-	}
-	// A missing key bootProtection also reveals a rollback, because an older agent rejects that key. Only this key is
-	// parsed, because config.Parse would reject the keys of a later release.
-	var next struct{ BootProtection bool }
-	if err := yaml.Unmarshal([]byte(configMap.Data["kith.yaml"]), &next); err != nil {
-		return false, err
-	}
-	return !next.BootProtection, nil
+	return daemonSet.DeletionTimestamp != nil, nil
 }

@@ -19,6 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes/fake"
 	ktesting "k8s.io/client-go/testing"
+
+	"github.com/kithnet/kith/internal/bootload"
 )
 
 func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
@@ -41,7 +43,7 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 		events, lateEvents []watch.Event // before and after the agent is told to stop
 		wantRemoved        bool
 	}{
-		"rolling update":       {objects: []runtime.Object{daemonSet, config("bootProtection: true")}},
+		"rolling update":       {objects: []runtime.Object{daemonSet, config("{}")}},
 		"rejected token":       {err: unauthorized, events: []watch.Event{added}},
 		"missing role":         {err: forbidden},
 		"404 from a proxy":     {err: fromProxy},
@@ -49,7 +51,6 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 		"recreated DaemonSet":  {err: unauthorized, events: []watch.Event{deleted, added}},
 		"orphaned pod":         {objects: []runtime.Object{pod}, events: []watch.Event{deleted}},
 		"orphaned, no API":     {err: context.DeadlineExceeded, events: []watch.Event{{Type: watch.Modified, Object: orphaning}, deleted}},
-		"rollback":             {objects: []runtime.Object{daemonSet, config("{}")}, wantRemoved: true},
 		"missing DaemonSet":    {wantRemoved: true},
 		"foreground deletion":  {objects: []runtime.Object{terminating}, wantRemoved: true},
 		"deleted with role":    {err: forbidden, events: []watch.Event{{Type: watch.Modified, Object: terminating}}, wantRemoved: true},
@@ -73,7 +74,7 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 				defer cancel()
 				k := newTestKeeper(t)
 				must(t, k.RunInPod(ctx, client, types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}))
-				if removed := readFile(k.path()) == ""; removed != tt.wantRemoved {
+				if removed := bootload.ReadFile(k.path()) == ""; removed != tt.wantRemoved {
 					t.Errorf("got removed %t, want %t", removed, tt.wantRemoved)
 				}
 			})

@@ -1,8 +1,12 @@
 package host
 
 import (
+	"io/fs"
+	"path/filepath"
+
 	"github.com/kithnet/kith/cmd/kith-agent/internal/bootrules"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
+	"github.com/kithnet/kith/internal/bootload"
 )
 
 // findBootFiles returns the files of boot protection. The cleanup removes them even if it keeps the node's state,
@@ -10,7 +14,11 @@ import (
 func (t *taskRunner) findBootFiles(r installrecord.Record) []string {
 	paths := findByName(t.hostPath(installrecord.Dir), bootrules.PersistentFiles()...)
 	for _, dir := range r.RunDirs {
-		paths = append(paths, findByName(t.hostPath(dir), bootrules.CoverageFile)...)
+		paths = append(paths, findByName(t.hostPath(dir), bootrules.CoverageFile, bootload.AttemptFile)...)
 	}
-	return paths
+	link, unit := t.hostPath(bootrules.UnitLink), t.hostPath(bootrules.UnitPath)
+	if hasFileType(link, fs.ModeSymlink) {
+		paths = append(paths, link)
+	}
+	return append(paths, findByName(filepath.Dir(unit), filepath.Base(unit))...)
 }

@@ -116,7 +116,7 @@ func TestOnlyOmittedProtectedKeysAreRefused(t *testing.T) {
 // TestEachSectionIsClassified fails for a new top-level key until it is either protected or listed here as harmless to
 // omit.
 func TestEachSectionIsClassified(t *testing.T) {
-	harmless := strings.Fields("announce flows gossip health holdSigningKeys honorForwardRules logLevel masquerade metrics nonMasqueradeCIDRs policy probe wireguard")
+	harmless := strings.Fields("announce bootProtection encryptPodsToNodes flows gossip health holdSigningKeys honorForwardRules logLevel masquerade metrics nonMasqueradeCIDRs policy probe wireguard")
 	for key := range maps.Keys(Defaults()) {
 		section, _, _ := strings.Cut(key, ".")
 		if isHarmless := slices.Contains(harmless, section) && key != "policy.tenantAudit"; configvalues.IsProtected(key) == isHarmless {
@@ -153,7 +153,7 @@ func TestBooleansHaveOneSpelling(t *testing.T) {
 	if err := values.Set("bootProtection", "TRUE"); err != nil || values["bootProtection"] != "true" {
 		t.Errorf("got %q and error %v from Set, want true", values["bootProtection"], err)
 	}
-	if changes := Changes("encryptNodes: True\nbootProtection: False", "encryptNodes: true"); len(changes) > 0 {
+	if changes := Changes("encryptNodes: True\nbootProtection: True", "encryptNodes: true"); len(changes) > 0 {
 		t.Errorf("got the changes %v, want none", changes)
 	}
 	records := []string{"encryptNodes: False", "encryptNodes: False", "encryptNodes: true"}

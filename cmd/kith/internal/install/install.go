@@ -94,17 +94,12 @@ func (i *Installer) Install(ctx context.Context, current Current, s Settings) er
 		return err
 	}
 	i.nodePathsBefore, r.nodePathsBefore = r.checkpoint.NodePaths, r.checkpoint.NodePaths
-	withBootRules, err := r.agentsLosingBootProtection(ctx, s.Config)
-	if err != nil {
-		return r.stop(ctx, err)
-	}
 	if err = i.applyAll(ctx, current, s, objects); err == nil {
 		err = r.run(ctx)
 	}
 	if err != nil {
 		return r.stop(ctx, err)
 	}
-	i.warnOfBootRules(withBootRules, r.keepsBootRules)
 	return r.finish(context.WithoutCancel(ctx))
 }
 

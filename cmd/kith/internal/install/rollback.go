@@ -164,8 +164,7 @@ func (i Installer) restore(ctx context.Context, c *checkpoint) error {
 	return nil
 }
 
-// checkRollbackImage applies CheckKindsSupported to the checkpoint's image, if any agent runs another one. It also warns
-// about unreachable nodes with another image, because the unfinished change may have turned bootProtection on there.
+// checkRollbackImage applies CheckKindsSupported to the checkpoint's image, if any agent runs another one.
 func (i Installer) checkRollbackImage(ctx context.Context, current Current, saved *checkpoint) error {
 	imageOf := func(pod corev1.PodSpec) string {
 		for _, c := range pod.Containers {
@@ -181,9 +180,6 @@ func (i Installer) checkRollbackImage(ctx context.Context, current Current, save
 	agents = slices.DeleteFunc(agents, func(a cluster.Agent) bool { return a.Pod == nil || imageOf(a.Pod.Spec) == image.Name })
 	if err != nil || len(agents) == 0 {
 		return err
-	}
-	if !hasBootProtection(saved.Config) {
-		i.warnOfBootRules(agents, func(a cluster.Agent) bool { return a.Object != nil && !canRunPods(a.Object) })
 	}
 	return i.CheckKindsSupported(ctx, image)
 }

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
@@ -74,41 +73,5 @@ func TestLostConfigurationIsReadFromTheNodes(t *testing.T) {
 	i := oneNodeInstaller(t, corev1.ConditionTrue, nodetask.Description{Config: want})
 	if got, err := i.RecordedConfig(t.Context(), nodepod.Image{Name: "new"}); err != nil || got != want {
 		t.Errorf("got %q, %v, want %q", got, err, want)
-	}
-}
-
-func TestUnreachableNodeWithBootRulesIsNamed(t *testing.T) {
-	const on, off = "bootProtection: true\n", "logLevel: debug\n"
-	check := func(change string, i Installer, want bool) {
-		t.Helper()
-		got := fmt.Sprint(i.Out)
-		if named := strings.Contains(got, "down on n1") && strings.Contains(got, "rm -f /var/lib/kith-install/boot.nft"); named != want {
-			t.Errorf("%s: got %q, want the node and the command: %t", change, got, want)
-		}
-	}
-	for _, to := range []string{on, off} {
-		for _, from := range []string{on, off} {
-			i := oneNodeInstaller(t, corev1.ConditionUnknown, nodetask.Description{})
-			current := Current{Installed: true, configFile: &from, daemonSets: []*appsv1.DaemonSet{{}}}
-			if err := i.Install(t.Context(), current, Settings{Image: nodepod.Image{Name: "old"}, Config: to}); err != nil {
-				t.Fatal(err)
-			}
-			check(fmt.Sprintf("from %q to %q", from, to), i, from == on && to == off)
-		}
-		i := oneNodeInstaller(t, corev1.ConditionUnknown, nodetask.Description{})
-		_ = i.checkRollbackImage(t.Context(), Current{}, &checkpoint{Config: &to}) // no node can report the image's kinds
-		check(fmt.Sprintf("--rollback to %q", to), i, to == off)
-	}
-}
-
-func TestReplacedAgentKeepsBootRulesOnlyIfItWasNotRunning(t *testing.T) {
-	r := rollout{changed: map[string]bool{"n1": true}}
-	for want, state := range map[bool]corev1.ContainerState{
-		false: {Running: &corev1.ContainerStateRunning{}}, true: {Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
-	} {
-		status := corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{{Name: cluster.AgentContainer, State: state}}}
-		if got := r.keepsBootRules(cluster.Agent{Node: "n1", Pod: &corev1.Pod{Status: status}}); got != want {
-			t.Errorf("%v: got %t, want %t", &state, got, want)
-		}
 	}
 }

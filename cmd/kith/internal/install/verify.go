@@ -162,7 +162,7 @@ func (c Change) canCause(code agentapi.Code) bool {
 	switch code {
 	case agentapi.CodeNodeTrafficUnencrypted:
 		return c.Key == "encryptNodes" || strings.HasPrefix(c.Key, "nodeTraffic.")
-	case agentapi.CodeBootUnitInactive, agentapi.CodeBootRulesOutdated:
+	case agentapi.CodeBootRulesOutdated:
 		return c.Key == "bootProtection"
 	case agentapi.CodePolicyRefused:
 		return c.Key == "policy.maxElements"

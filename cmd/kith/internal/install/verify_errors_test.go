@@ -18,7 +18,7 @@ func TestLostProtectionFailsOnlyTheChangeThatAskedForIt(t *testing.T) {
 		{"encryptNodes: true", agentapi.CodeNodeTrafficUnencrypted, true},
 		{"nodeTraffic: {cidrs: [192.0.2.0/24]}", agentapi.CodeNodeTrafficUnencrypted, true},
 		{"encryptNodes: true", agentapi.CodeManagementUnconfirmed, false},
-		{"bootProtection: true", agentapi.CodeBootUnitInactive, true},
+		{"bootProtection: false", agentapi.CodeBootRulesOutdated, true},
 		{"policy: {maxElements: 1000}", agentapi.CodePolicyRefused, true},
 		{"", agentapi.CodePolicyRefused, false},
 		{"", agentapi.CodeKernelDisagrees, false},

@@ -13,11 +13,12 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// printBootCoverage writes one line for each group of nodes whose last boot had the same protection.
+// printBootCoverage writes one line for each group of nodes whose last boot had the same protection. It writes
+// nothing until a boot was covered, because no node has saved rules at first.
 func printBootCoverage(w io.Writer, nodes []cluster.NodeStatus) {
 	texts := map[agentapi.BootCoverage]string{
 		agentapi.BootCovered:      "covered",
-		agentapi.BootGuardExpired: "covered, but the cleartext guard expired",
+		agentapi.BootGuardExpired: "covered, but the rules expired",
 		agentapi.BootNotCovered:   "not covered",
 	}
 	names := map[agentapi.BootCoverage][]string{}
@@ -26,7 +27,7 @@ func printBootCoverage(w io.Writer, nodes []cluster.NodeStatus) {
 			names[n.Report.Boot] = append(names[n.Report.Boot], n.Node)
 		}
 	}
-	if len(names) == 0 {
+	if len(names[agentapi.BootCovered])+len(names[agentapi.BootGuardExpired]) == 0 {
 		return
 	}
 	fmt.Fprintln(w)

@@ -135,9 +135,9 @@
 # Traffic between sites is encrypted regardless (docs/concepts/node-encryption.md).
 #encryptNodes: false
 
-# Save the node firewall and a guard against unencrypted traffic for the next boot. Each node needs the
-# systemd unit that loads them (docs/operations/boot-protection.md).
-#bootProtection: false
+# Save the node firewall and a guard against unencrypted traffic, and load them at the next boot. Kith installs a systemd unit for
+# that where it can (docs/operations/boot-protection.md).
+#bootProtection: true
 
 # Apply the DROP and REJECT rules of iptables' FORWARD chain to pod traffic. If this is `false` and the chain drops by default, as
 # with Docker and ufw, Kith accepts pod traffic before those rules (docs/operations/firewalls.md).

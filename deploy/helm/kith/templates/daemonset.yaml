@@ -36,8 +36,9 @@ spec:
     spec:
       {{- include "kith.podSettings" . | nindent 6 }}
       initContainers:
-        # Copies the CNI plugins to the host, replacing each file atomically.
+        # Copies the CNI plugins to the host, replacing each file atomically, and installs the systemd unit of boot protection.
         {{- include "kith.installContainer" . | nindent 8 }}
+            - {name: etc, mountPath: /host/etc}
       containers:
         - name: agent
           image: {{ include "kith.image" . }}
@@ -142,6 +143,10 @@ spec:
         # Lists the directories that Kith has used on the node. Its path is fixed, so that it is found without the configuration.
         - name: install-record
           hostPath: {path: /var/lib/kith-install, type: DirectoryOrCreate}
+        # Only install-cni mounts this. A mount of /etc/systemd/system would stop the pod on hosts that lack the directory and have
+        # a read-only /etc, such as Talos.
+        - name: etc
+          hostPath: {path: /etc, type: Directory}
         # The runtime's record of each pod's network, from which the agent rebuilds a damaged IPAM journal.
         - name: cni-cache
           hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}

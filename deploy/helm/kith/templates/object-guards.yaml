@@ -276,7 +276,7 @@ spec:
         scope: "*"
         resourceNames: [kith]
   validations:
-    {{- range $key, $value := dict "encryptNodes" "true" "bootProtection" "true" "tenantAudit" "false" }}
+    {{- range $key, $value := dict "encryptNodes" "true" "tenantAudit" "false" }}
     {{- $default := eq $value "true" | ternary "false" "true" }}
     - expression: >-
         !oldObject.?data[?'kith.yaml'].orValue('').matches('(?m)^[^#\n]*{{ $key }}')

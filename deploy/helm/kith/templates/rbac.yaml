@@ -104,7 +104,7 @@ rules:
     # Each agent publishes its status in a Lease. The admission policy kith-status narrows writes to the Lease of its own pod.
     verbs: [list, watch, create, update]
   - apiGroups: [apps]
-    # With bootProtection, a stopping agent removes its saved rules if Kith is being uninstalled or rolled back.
+    # With bootProtection, a stopping agent removes its saved rules if Kith is being uninstalled.
     resources: [daemonsets]
     resourceNames: [kith]
     verbs: [get, watch]
