@@ -26,6 +26,9 @@ type Reserved struct {
 // APIServer is the description (Reserved.What) of a reserved range that contains an address of the API server.
 const APIServer = "the API server"
 
+// DNSServer is the description of a reserved range that contains a DNS server of the local node.
+const DNSServer = "this node's DNS server"
+
 // Reserve returns a Reserved range that contains only addr.
 func Reserve(addr netip.Addr, what string) Reserved {
 	return Reserved{Range: netip.PrefixFrom(addr, addr.BitLen()), What: what}

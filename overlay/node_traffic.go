@@ -3,23 +3,45 @@ package overlay
 import (
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // NodeTrafficAnnotation is the Node annotation in which an agent advertises which nodes should send traffic for its
 // node IPs through the mesh. If the annotation is absent, no node should.
 const NodeTrafficAnnotation = "kith.network/node-traffic"
 
-// The values of NodeTrafficAnnotation.
+// The modes in NodeTrafficAnnotation. Each includes the traffic of those before it.
 const (
 	FromOtherSites = "sites"
-	FromAllNodes   = "all"
+	// FromPods may be followed by a space and a comma-separated list of Routing.VPNIPs.
+	FromPods     = "pods"
+	FromAllNodes = "all"
 )
+
+// ParseNodeTraffic splits a value of NodeTrafficAnnotation. It skips malformed IPs.
+func ParseNodeTraffic(value string) (mode string, vpnIPs []netip.Addr) {
+	mode, list, hasList := strings.Cut(value, " ")
+	if hasList {
+		vpnIPs = parseValidAddresses(list, 3*maxAddresses)
+	}
+	return mode, vpnIPs
+}
+
+// AcceptsPods reports whether a value of NodeTrafficAnnotation asks for the connections of pods within a site.
+func AcceptsPods(value string) bool {
+	mode, _, _ := strings.Cut(value, " ")
+	return mode == FromPods || mode == FromAllNodes
+}
 
 // NodeTraffic returns the value of NodeTrafficAnnotation that this node should publish.
 func (r Routing) NodeTraffic(nodes []Node) string {
 	switch {
 	case r.EncryptNodes:
 		return FromAllNodes
+	case r.EncryptPodsToNodes && len(r.VPNIPs) > 0:
+		return FromPods + " " + FormatAddresses(r.VPNIPs)
+	case r.EncryptPodsToNodes:
+		return FromPods
 	case hasMultipleSites(nodes):
 		return FromOtherSites
 	}
@@ -83,7 +105,7 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 		}
 		claimants := b.nodesByIP[addr]
 		if len(claimants) > 1 {
-			b.problems.add(b.duplicateKind(claimants[0], claimants[1]), claimants[1], "address %s also belongs to node %s", addr, claimants[0])
+			b.problems.add(b.duplicateKind(addr, claimants[0], claimants[1]), claimants[1], "address %s also belongs to node %s", addr, claimants[0])
 		}
 		if slices.Contains(claimants, b.local.Name) {
 			continue
@@ -106,11 +128,13 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 // duplicateKind returns the problem of two nodes that list the same IP. Within a site, usually a new machine has the IP
 // of a dead one. The IP still does not move to the new node, because a node could then take over the encrypted traffic
 // of any node that is briefly down.
-func (b *meshBuilder) duplicateKind(older, newer string) ProblemKind {
-	site := func(name string) string {
-		return b.nodes[slices.IndexFunc(b.nodes, func(n Node) bool { return n.Name == name })].Labels[SiteLabel]
+func (b *meshBuilder) duplicateKind(addr netip.Addr, older, newer string) ProblemKind {
+	named := func(name string) Node {
+		return b.nodes[slices.IndexFunc(b.nodes, func(n Node) bool { return n.Name == name })]
 	}
-	if b.routing.EncryptNodes && site(older) == site(newer) {
+	isEndpointOfBoth := slices.Contains(named(older).Reached, addr) && slices.Contains(named(newer).Reached, addr)
+	losesTraffic := b.routing.EncryptNodes || b.routing.EncryptPodsToNodes && isEndpointOfBoth
+	if losesTraffic && named(older).Labels[SiteLabel] == named(newer).Labels[SiteLabel] {
 		return AddressReused
 	}
 	return DuplicateAddress

@@ -24,7 +24,7 @@ func Carries(size, deviceMTU int, endpoint netip.AddrPort) int {
 func (m Mesh) Within(pathMTUs map[string]int, have []Route) Mesh {
 	limits := make(map[netip.Prefix]int, len(m.Routes))
 	for _, r := range have {
-		if !IsLaneTable(r.Table) {
+		if !IsLaneTable(r.Table) && r.Table != LocalRepliesTable {
 			limits[r.CIDR] = r.MTU
 		}
 	}

@@ -33,6 +33,7 @@ const (
 
 	NotMigrated        ProblemKind = "not-migrated"
 	NodeTrafficPending ProblemKind = "node-traffic-pending"
+	PodsToNodePending  ProblemKind = "pods-to-node-pending"
 	NodeTrafficRefused ProblemKind = "node-traffic-refused"
 	DuplicateAddress   ProblemKind = "duplicate-address"
 	SitesUnsupported   ProblemKind = "sites-unsupported"

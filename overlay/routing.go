@@ -11,7 +11,8 @@ import (
 )
 
 // Kith's routing tables. They are empty, and no rule refers to them, unless the cluster uses node encryption, has
-// several sites, or is migrating from another CNI plugin. Egress gateways and reverse path checks have further tables.
+// several sites, or is migrating from another CNI plugin. Pods' connections to nodes, egress gateways and reverse path
+// checks have further tables.
 const (
 	// MeshTable has the routes to relay addresses, which reach a node in another site through a hub. During a migration
 	// it also has the routes to pod CIDRs, because other CNI plugins replace routes in the main table.
@@ -76,6 +77,11 @@ type Routing struct {
 	// EncryptNodes makes this node ask all nodes to send traffic for its node IPs through the mesh (FromAllNodes).
 	// Traffic between sites uses the mesh even if EncryptNodes is false.
 	EncryptNodes bool
+	// EncryptPodsToNodes makes this node ask for the connections of pods only (FromPods).
+	EncryptPodsToNodes bool
+	// VPNIPs are this node's IPs that are on a WireGuard or Tailscale device. EncryptPodsToNodes leaves their traffic to
+	// the VPN, which encrypts it too, and whose firewall rules may drop it on any other device.
+	VPNIPs []netip.Addr
 	// ExemptPorts are the TCP ports of nodes that are always reached outside the tunnel.
 	ExemptPorts []uint16
 	GossipPort  uint16
@@ -270,9 +276,10 @@ func (b *meshBuilder) addRules() {
 		if nodes {
 			rules, shift = slices.Concat(rules, b.exemptionRules(family), nodeLookupRules(family)), b.routing.rulePriorityShift(family)
 		}
-		if uses(EgressTable) {
-			// At the last priority, the rule also applies to packets for which an exemption rule has jumped there.
-			rules, shift = append(rules, Rule{Priority: LastRulePriority, MarkBits: EgressMark, Table: EgressTable}), b.routing.rulePriorityShift(family)
+		for _, r := range markRules() {
+			if uses(r.Table) {
+				rules, shift = append(rules, r), b.routing.rulePriorityShift(family)
+			}
 		}
 		if lanes := b.addLaneTables(family); len(lanes) > 0 {
 			rules, shift = append(rules, lanes...), b.routing.rulePriorityShift(family)
@@ -283,6 +290,16 @@ func (b *meshBuilder) addRules() {
 			r.Family, r.Priority = family, r.Priority-shift
 			b.mesh.Rules = append(b.mesh.Rules, r)
 		}
+	}
+}
+
+// markRules returns the rules that select a table by a mark alone. At the last priority, they also apply to packets for
+// which an exemption rule has jumped there.
+func markRules() []Rule {
+	return []Rule{
+		{Priority: LastRulePriority, MarkBits: EgressMark, Table: EgressTable},
+		{Priority: LastRulePriority, MarkBits: PodsToNodesMark, Table: PodsToNodesTable},
+		{Priority: LastRulePriority, MarkBits: LocalRepliesMark, Table: LocalRepliesTable},
 	}
 }
 

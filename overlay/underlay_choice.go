@@ -12,6 +12,7 @@ import (
 type Placed struct {
 	Interface string
 	Addr      netip.Addr
+	IsOnVPN   bool // the interface is a WireGuard or Tailscale device
 }
 
 // Choice is the configured rule that selects a node's underlay IP. An IP must match every field that is set.

@@ -16,7 +16,7 @@ func parseInterfaceAddrs(t *testing.T, pairs ...string) []Placed {
 		if !ok {
 			t.Fatalf("%q is not of the form INTERFACE IP", pair)
 		}
-		out = append(out, Placed{name, netip.MustParseAddr(addr)})
+		out = append(out, Placed{Interface: name, Addr: netip.MustParseAddr(addr)})
 	}
 	return out
 }

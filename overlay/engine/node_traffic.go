@@ -24,6 +24,11 @@ func diagnoseNodeTraffic(p overlay.Problem, d agentapi.Problem) agentapi.Problem
 		d.Cause = agentapi.CauseRollout
 		d.Effect = "Traffic to its node IP is not encrypted."
 		d.Remedy = "Unless a rollout is in progress, upgrade or restart its agent."
+	case overlay.PodsToNodePending:
+		d.Code = agentapi.CodeNodeTrafficUnencrypted
+		d.Cause = agentapi.CauseRollout
+		d.Effect = "The connections of pods to its node IP, and of its pods to other nodes' IPs, are not encrypted."
+		d.Remedy = "Unless a rollout is in progress, upgrade or restart its agent."
 	case overlay.NodeTrafficRefused:
 		d.Code = agentapi.CodeNodeTrafficUnencrypted
 		d.Effect = "Traffic to that address does not use the tunnel, and may be dropped."
@@ -114,8 +119,8 @@ func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []ag
 // DescribePaths fills in each peer's site, its relay, and whether traffic to its node IPs is encrypted. tunnels reports
 // whether the kernel really routes an IP into the tunnel. That check is needed because routing rules of other software
 // may precede Kith's.
-func DescribePaths(peers []agentapi.Peer, nodes []overlay.Node, state State, tunnels func(netip.Addr) bool) {
-	routed := state.Mesh.RoutedNodeAddresses()
+func DescribePaths(peers []agentapi.Peer, self string, nodes []overlay.Node, state State, tunnels func(netip.Addr) bool) {
+	routed, routedForPods := state.Mesh.RoutedNodeAddresses(), state.Mesh.RoutedPodTargets()
 	byName := make(map[string]overlay.Node, len(nodes))
 	for _, n := range nodes {
 		byName[n.Name] = n
@@ -125,5 +130,6 @@ func DescribePaths(peers []agentapi.Peer, nodes []overlay.Node, state State, tun
 		addresses := n.TunnelIPs()
 		p.Site, p.Via = n.Labels[overlay.SiteLabel], state.Sites.Via(p.Endpoint)
 		p.NodeTrafficEncrypted = len(addresses) > 0 && !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return !routed[a] || !tunnels(a) })
+		p.PodsToNodeEncrypted = p.NodeTrafficEncrypted || n.ProtectsFromPods(byName[self], routedForPods)
 	}
 }

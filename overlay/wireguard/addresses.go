@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -57,13 +58,17 @@ func listAddresses() ([]overlay.Placed, error) {
 		return nil, fmt.Errorf("list local interfaces: %w", err)
 	}
 	names := make(map[int]string, len(links))
+	vpns := map[int]bool{}
 	for _, link := range links {
 		names[link.Attrs().Index] = link.Attrs().Name
+		if isKernelWireGuard(link) || isTUN(link) && strings.HasPrefix(link.Attrs().Name, "tailscale") {
+			vpns[link.Attrs().Index] = true
+		}
 	}
 	var out, temporary []overlay.Placed
 	for _, address := range all {
 		ip, ok := netip.AddrFromSlice(address.IP)
-		p := overlay.Placed{Interface: names[address.LinkIndex], Addr: ip.Unmap()}
+		p := overlay.Placed{Interface: names[address.LinkIndex], Addr: ip.Unmap(), IsOnVPN: vpns[address.LinkIndex]}
 		switch {
 		case !ok || p.Interface == ipvsInterface:
 		case address.Flags&unix.IFA_F_TEMPORARY != 0 && p.Addr.Is6():

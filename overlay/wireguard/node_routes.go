@@ -26,7 +26,10 @@ func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict,
 			return out, err
 		}
 		// Only the rules before Kith's last table for node IPs can capture that traffic.
-		rules = rules[:max(0, slices.IndexFunc(rules, func(r netwalk.RoutingRule) bool { return r.Table == overlay.LocalSiteTable }))]
+		isLast := func(r netwalk.RoutingRule) bool {
+			return r.Table == overlay.LocalSiteTable || r.Table == overlay.PodsToNodesTable
+		}
+		rules = rules[:max(0, slices.IndexFunc(rules, isLast))]
 		if len(addresses) == 0 || !slices.ContainsFunc(rules, isForeignRule) {
 			continue // avoid listing all routes in the common case
 		}
@@ -48,14 +51,19 @@ func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict,
 	return out, nil
 }
 
-// routedNodeIPs returns the node IPs of one family that mesh routes into the tunnel. It also returns two source IPs for
-// route lookups to those node IPs: this node's IP and a local pod's IP.
+// routedNodeIPs returns the node IPs of one family that mesh routes into the tunnel. It also returns the source IPs for
+// route lookups to those node IPs: a local pod's IP, and this node's IP if its own traffic is tunneled.
 func routedNodeIPs(mesh overlay.Mesh, family overlay.Family) (sources []netip.Addr, addresses []netip.Prefix) {
 	for _, r := range mesh.Routes {
-		if (r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable) && overlay.FamilyOf(r.CIDR.Addr()) == family {
+		switch {
+		case overlay.FamilyOf(r.CIDR.Addr()) != family:
+		case r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable:
 			sources, addresses = []netip.Addr{r.Src}, append(addresses, r.CIDR)
+		case r.Table == overlay.PodsToNodesTable:
+			addresses = append(addresses, r.CIDR)
 		}
 	}
+	addresses = slices.Compact(addresses) // the routes are sorted by CIDR
 	for _, own := range mesh.OwnAddresses() {
 		if overlay.FamilyOf(own) == family {
 			sources = append(sources, own.Next())

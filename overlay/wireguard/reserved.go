@@ -31,7 +31,7 @@ func Reserved() ([]overlay.Reserved, error) {
 	gateways, err := Gateways()
 	add("this node's gateway", gateways...)
 	servers, dnsErr := NameServers()
-	add("this node's DNS server", slices.DeleteFunc(servers, isInLocalPodNetwork)...)
+	add(overlay.DNSServer, slices.DeleteFunc(servers, isInLocalPodNetwork)...)
 	if addr, err := netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")); err == nil {
 		add(overlay.APIServer, addr.Unmap())
 	}

@@ -19,7 +19,7 @@ import (
 const fallbackMetric = 4096
 
 var errNoPolicyRouting = errors.New("the kernel has no policy routing (CONFIG_IP_MULTIPLE_TABLES, CONFIG_IPV6_MULTIPLE_TABLES), " +
-	"which encryptNodes, sites, egress gateways and migration need")
+	"which encryptPodsToNodes, encryptNodes, sites, egress gateways and migration need")
 
 func fallbackRoute(f overlay.Fallback) *netlink.Route {
 	route := unreachableRoute(f.CIDR)
@@ -74,6 +74,14 @@ func (s *sharedState) addRule(r overlay.Rule) error {
 
 func lacksPolicyRouting(err error) bool {
 	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT)
+}
+
+// CheckPolicyRouting returns an error if the kernel reports that it has no routing rules for an IP family.
+func (d *Device) CheckPolicyRouting(family overlay.Family) error {
+	if _, err := d.rtnetlink.RuleList(netlinkFamily(family)); lacksPolicyRouting(err) {
+		return errNoPolicyRouting
+	}
+	return nil
 }
 
 // readRules lists the routing rules that have Kith's protocol number.

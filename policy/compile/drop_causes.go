@@ -52,7 +52,7 @@ func CauseOf(chain string, sets []string) Cause {
 		return Cause(cause)
 	}
 	switch {
-	case chain == chainNodeLeaving, chain == chainNodeGuard:
+	case chain == chainNodeLeaving, chain == chainNodeGuard, chain == chainNodePodsGuard:
 		return LeavesInClear
 	case chain == chainGatewayReplies:
 		return Unsolicited

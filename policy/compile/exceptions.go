@@ -13,7 +13,8 @@ import (
 // Exceptions permits traffic that the fixed anti-spoofing and anti-leak chains would otherwise drop: non-pod traffic
 // inside the WireGuard mesh, and pod traffic outside it. The zero value adds no rule.
 type Exceptions struct {
-	// NodeAddresses are this node's IPs if node encryption is on, and empty otherwise.
+	// NodeAddresses are this node's IPs if it accepts their traffic from the tunnel, and empty otherwise. The first of
+	// each family is the source of the connections that it tunnels to other nodes' IPs.
 	NodeAddresses []netip.Addr
 	// FirstPort and LastPort are the source port range for SNAT of connections to other nodes' IPs.
 	FirstPort, LastPort uint16
@@ -42,6 +43,7 @@ type ipFamily struct {
 
 	// names of the sets that exist only with node encryption
 	tunneledSet, sameSiteSet, sameSitePodsSet, localNodeIPSet, cleartextSet string
+	podTargetSet, untrackedClientSet                                        string
 }
 
 // unspecified returns the family's unspecified address.
@@ -57,10 +59,12 @@ func ipFamilies() []ipFamily {
 		{
 			ruleset.IPSource, ruleset.IPDestination, ruleset.OriginalDestination, ruleset.ListNet4, ruleset.SetCluster4, ruleset.SetNodes4, netip.Addr.Is4,
 			ruleset.SetTunneled4, ruleset.SetSameSite4, ruleset.SetSameSitePods4, ruleset.SetLocal4, ruleset.SetCleartext4,
+			ruleset.SetPodTargets4, ruleset.SetUntrackedClients4,
 		},
 		{
 			ruleset.IP6Source, ruleset.IP6Destination, ruleset.OriginalDestination6, ruleset.ListNet6, ruleset.SetCluster6, ruleset.SetNodes6, netip.Addr.Is6,
 			ruleset.SetTunneled6, ruleset.SetSameSite6, ruleset.SetSameSitePods6, ruleset.SetLocal6, ruleset.SetCleartext6,
+			ruleset.SetPodTargets6, ruleset.SetUntrackedClients6,
 		},
 	}
 }

@@ -16,6 +16,7 @@ func allExceptions() Exceptions {
 			Addresses: mustAddrs("172.18.0.3", "fc00::3", "192.0.2.1"), SameSite: mustAddrs("172.18.0.3", "fc00::3"),
 			ExemptPorts: []ProtocolPort{{6, 6443}, {17, 51820}}, SiteExemptPorts: []ProtocolPort{{6, 10250}},
 			ExemptSources: []netip.Prefix{netip.MustParsePrefix("172.18.0.99/32")}, UnderlayMark: 0x4b000000, TunnelMark: 0x49000000, Labels: true,
+			PodTargets: mustAddrs("172.18.0.3", "fc00::3", "172.18.0.4"), Resolvers: mustAddrs("172.18.0.4"), PodsMark: 0x47000000, LocalRepliesMark: 0x0f000000,
 		},
 		LaneMarks:          [2]uint32{0x90000000, 0xa0000000},
 		PreviousInterfaces: []string{"flannel.1"}, PreviousNodes: []string{"two"},
@@ -33,6 +34,22 @@ func TestExceptionsMatchGoldenAndAreRemovable(t *testing.T) {
 	c.SetNetwork(plain)
 	if d := cmp.Diff(Compile(coffeeCluster()).String(), c.Ruleset().String()); d != "" {
 		t.Errorf("after the exceptions were removed (-want +got):\n%s", d)
+	}
+}
+
+// TestTurningOffEncryptNodesKeepsOnlyChainsForPods also pins the rules of a cluster with default settings.
+func TestTurningOffEncryptNodesKeepsOnlyChainsForPods(t *testing.T) {
+	in := coffeeCluster()
+	in.Network.Ports.WireGuard = 51820
+	in.Network.Exceptions = allExceptions()
+	c := CompilerOf(in)
+	x := &in.Network.Exceptions
+	x.Relay, x.LaneMarks, x.PreviousInterfaces = netip.Prefix{}, [2]uint32{}, nil
+	x.NodeGuard.Addresses, x.NodeGuard.SameSite, x.NodeGuard.Resolvers = nil, nil, nil
+	c.SetNetwork(in.Network)
+	checkGoldenRuleset(t, "pods-to-nodes", c.Ruleset())
+	if d := cmp.Diff(Compile(in).String(), c.Ruleset().String()); d != "" {
+		t.Errorf("after encryptNodes was turned off (-want +got):\n%s", d)
 	}
 }
 

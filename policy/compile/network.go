@@ -19,6 +19,8 @@ type networkWriter struct {
 	current        Network
 	dirty          bool     // the Network has changed since the last update
 	exceptionLists []string // names of the shared lists that the exception rules currently use
+	// cannotClampMSS is set if the kernel refuses ruleset.ClampMSS.
+	cannotClampMSS bool
 	// cannotSetSource is set if the kernel refuses ruleset.SourceToServer.
 	cannotSetSource bool
 	// cannotRejectUnroutable is set if the kernel refuses ruleset.Unroutable, or a reject before the route lookup.

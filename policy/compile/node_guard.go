@@ -13,11 +13,17 @@ import (
 
 // NodeGuard describes the traffic to other nodes' IPs that node encryption routes into the WireGuard mesh. The table
 // drops such a packet if it is about to leave on another interface, unless it is a reply on a connection that arrived
-// outside the tunnel. If Addresses is empty, no rule is added.
+// outside the tunnel. If Addresses and PodTargets are empty, no rule is added.
 type NodeGuard struct {
 	// Addresses are the IPs of other nodes that are routed into the mesh. SameSite is the subset of Addresses in this
 	// node's site.
 	Addresses, SameSite []netip.Addr
+	// PodTargets are the IPs of other nodes in this site to which the connections of pods are routed into the mesh,
+	// whether or not the node's own are. Resolvers is the subset whose DNS port is exempt.
+	PodTargets, Resolvers []netip.Addr
+	// PodsMark holds the bits of the packet mark that route a packet for PodTargets into the mesh. LocalRepliesMark does
+	// that for the replies of the node's own sockets.
+	PodsMark, LocalRepliesMark uint32
 	// ExemptPorts are never tunneled. SiteExemptPorts are not tunneled between nodes of the same site.
 	ExemptPorts, SiteExemptPorts []ProtocolPort
 	// ExemptSources are local source addresses whose traffic is not tunneled, because peers would reject them inside
@@ -86,24 +92,66 @@ const (
 // counters in the table, its counters do not count drops.
 func CountsCleartext(chain string) bool { return chain == chainNodeCleartext }
 
-// putNodeEncryptionRules writes the sets and chains of node encryption, or deletes them if no address is tunneled.
+// putNodeEncryptionRules writes the sets and chains of node encryption, and deletes those that are not needed.
 func (r *exceptionRules) putNodeEncryptionRules() {
-	want, e := r.writer.desired, r.writer.current.Exceptions
-	g := e.NodeGuard
-	if len(g.Addresses) == 0 {
-		if want.ruleset.Chains[chainNodeGuard] != nil {
-			for _, name := range []string{
-				chainNodeOrigin, chainNodeMark, chainNodeArrival, chainNodeFromPeer, chainNodeCleartext, chainNodeSteer, chainNodeAdmit,
-				chainNodeOutput, chainNodeReroute, chainNodeGuard, chainNodeLeaving, chainNodeReply, chainNodeExemptIn, chainNodeExemptOut,
-			} {
-				want.deleteChain(name)
-			}
-			for _, s := range ruleset.NodeTrafficSets() {
-				want.deleteSet(s.Name)
-			}
+	want, g := r.writer.desired, r.writer.current.Exceptions.NodeGuard
+	chains := r.nodeEncryptionChains(g)
+	for _, name := range []string{
+		chainNodeOrigin, chainNodeMark, chainNodeArrival, chainNodeFromPeer, chainNodeCleartext, chainNodeSteer, chainNodeAdmit,
+		chainNodeOutput, chainNodeReroute, chainNodeGuard, chainNodeLeaving, chainNodeReply, chainNodeExemptIn, chainNodeExemptOut,
+		chainNodePodsSteer, chainNodePodsOutput, chainNodePodsGuard,
+	} {
+		isNeeded := slices.ContainsFunc(chains, func(c ruleset.Chain) bool { return c.Name == name })
+		if !isNeeded && want.ruleset.Chains[name] != nil {
+			want.deleteChain(name)
 		}
-		return
 	}
+	if len(chains) > 0 {
+		r.putNodeEncryptionSets(g)
+	} else if want.ruleset.Sets[ruleset.SetTunneled4] != nil {
+		for _, s := range ruleset.NodeTrafficSets() {
+			want.deleteSet(s.Name)
+		}
+	}
+	for _, chain := range chains {
+		want.putChain(chain)
+	}
+}
+
+// nodeEncryptionChains returns the chains for g.Addresses and g.PodTargets, which share three base chains.
+func (r *exceptionRules) nodeEncryptionChains(g NodeGuard) (chains []ruleset.Chain) {
+	if len(g.Addresses) > 0 {
+		chains = slices.Concat(r.nodeGuardChains(g), r.replyPathChains(g), reversePathChains(g))
+	} else if len(g.PodTargets) > 0 {
+		chains = []ruleset.Chain{nodeSteerChain(nil), nodeOutputChain(nil), nodeGuardChain(nil)}
+	}
+	var podChains []ruleset.Chain
+	var podRules map[string][]ruleset.Rule
+	if len(g.PodTargets) > 0 {
+		podChains, podRules = r.podsToNodesChains(g)
+	}
+	shortcuts := r.writer.current.nodeShortcuts()
+	for i, chain := range chains {
+		chains[i].Rules = slices.Concat(shortcuts[chain.Name], podRules[chain.Name], chain.Rules)
+	}
+	return append(chains, podChains...)
+}
+
+func nodeSteerChain(rules []ruleset.Rule) ruleset.Chain {
+	return rule.BaseChain(chainNodeSteer, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityAfterFirewalls}, rules)
+}
+
+func nodeOutputChain(rules []ruleset.Rule) ruleset.Chain {
+	return rule.BaseChain(chainNodeOutput, ruleset.Hook{Type: "route", Name: "output", Priority: priorityNodeOutput}, rules)
+}
+
+func nodeGuardChain(rules []ruleset.Rule) ruleset.Chain {
+	hook := ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}
+	return rule.BaseChain(chainNodeGuard, hook, append(rules, missingAddressRules()...))
+}
+
+func (r *exceptionRules) putNodeEncryptionSets(g NodeGuard) {
+	want, e := r.writer.desired, r.writer.current.Exceptions
 	for _, s := range ruleset.NodeTrafficSets() {
 		want.putSet(s)
 	}
@@ -112,6 +160,7 @@ func (r *exceptionRules) putNodeEncryptionRules() {
 	})
 	want.fillAddressSets(ruleset.SetLocal4, ruleset.SetLocal6, local)
 	want.fillAddressSets(ruleset.SetTunneled4, ruleset.SetTunneled6, g.Addresses)
+	want.fillAddressSets(ruleset.SetPodTargets4, ruleset.SetPodTargets6, g.PodTargets)
 	want.fillAddressSets(ruleset.SetSameSite4, ruleset.SetSameSite6, g.SameSite)
 	want.fillPrefixSets(ruleset.SetSameSitePods4, ruleset.SetSameSitePods6, r.writer.current.sameSitePodCIDRs())
 	want.replaceElements(ruleset.SetExemptPorts, protocolPortKeys(g.ExemptPorts))
@@ -121,11 +170,6 @@ func (r *exceptionRules) putNodeEncryptionRules() {
 		protocols = append(protocols, ruleset.ExactKey(ruleset.ProtocolPart(number)))
 	}
 	want.replaceElements(ruleset.SetTunneledProtocols, protocols)
-	shortcuts := r.writer.current.nodeShortcuts()
-	for _, chain := range slices.Concat(r.nodeGuardChains(g), r.replyPathChains(g), reversePathChains(g)) {
-		chain.Rules = append(shortcuts[chain.Name], chain.Rules...)
-		want.putChain(chain)
-	}
 }
 
 func protocolPortKeys(ports []ProtocolPort) (keys []ruleset.Key) {
@@ -170,9 +214,9 @@ func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 		}
 	}
 	return []ruleset.Chain{
-		rule.BaseChain(chainNodeOutput, ruleset.Hook{Type: "route", Name: "output", Priority: priorityNodeOutput}, toPeer(chainNodeReroute)),
+		nodeOutputChain(toPeer(chainNodeReroute)),
 		rule.RegularChain(chainNodeReroute, []ruleset.Rule{rule.Jump(chainNodeExemptOut), rule.Jump(chainNodeReply), inTunnel, rule.New(rerouted)}),
-		rule.BaseChain(chainNodeGuard, ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}, append(toPeer(chainNodeLeaving), missingAddressRules()...)),
+		nodeGuardChain(toPeer(chainNodeLeaving)),
 		rule.RegularChain(chainNodeLeaving, slices.Concat(permitted,
 			[]ruleset.Rule{rule.Drop(base.LeavesInClear, ruleset.Mark(rerouted)), rule.Drop(base.LeavesInClear, ruleset.Translated{})},
 			perFamily(func(f ipFamily) ruleset.Rule {

@@ -11,6 +11,7 @@ import (
 // are ruleset.KeepWhole, ruleset.ClampMSS and ruleset.SourceToServer, which modify headers but affect no verdict, and
 // ruleset.Unroutable, which matches only packets that cannot be delivered. Other expressions in unsupported are ignored.
 func (c *Compiler) Omit(unsupported []ruleset.Expr) {
+	c.network.cannotClampMSS = slices.Contains(unsupported, ruleset.Expr(ruleset.ClampMSS{}))
 	c.network.cannotSetSource = slices.Contains(unsupported, ruleset.Expr(ruleset.SourceToServer{Field: ruleset.IPSource}))
 	c.network.cannotRejectUnroutable = slices.Contains(unsupported, ruleset.Expr(ruleset.Unroutable{}))
 	refused := func(e ruleset.Expr) bool {

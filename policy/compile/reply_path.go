@@ -73,7 +73,7 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 			requests,
 		)),
 		rule.RegularChain(chainNodeExemptIn, tunnelExemptRules(func(f ipFamily) ruleset.Field { return f.source })),
-		rule.BaseChain(chainNodeSteer, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityAfterFirewalls}, slices.Concat(
+		nodeSteerChain(slices.Concat(
 			[]ruleset.Rule{rule.Jump(chainNodeAdmit, ruleset.Mark(g.setMark(g.UnderlayMark)))},
 			// IPVS repeats the route lookup for a pod's reply. Before Linux 5.13 that lookup has no protocol, so it finds the
 			// tunnel only by this mark. chainNodeReply replaces the mark if the request arrived outside the tunnel.

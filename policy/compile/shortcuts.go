@@ -15,7 +15,7 @@ import (
 // address. It returns the zero Prefix if there is none.
 func (n Network) podSupernet(f ipFamily) netip.Prefix {
 	pods := slices.Concat(n.Vacated, n.PodRanges)
-	nodes := slices.Concat(n.Exceptions.NodeGuard.Addresses, n.Exceptions.NodeAddresses)
+	nodes := slices.Concat(n.Exceptions.NodeGuard.Addresses, n.Exceptions.NodeGuard.PodTargets, n.Exceptions.NodeAddresses)
 	for _, node := range n.Nodes {
 		pods, nodes = append(pods, node.PodCIDRs...), append(nodes, node.Addresses...)
 	}
@@ -58,18 +58,26 @@ func (r *exceptionRules) addKeepSourceShortcuts(f ipFamily, own netip.Prefix) {
 // that these chains leave alone: traffic between pods, and WireGuard's own packets.
 func (n Network) nodeShortcuts() map[string][]ruleset.Rule {
 	g, all := n.Exceptions.NodeGuard, map[string][]ruleset.Rule{}
+	peers := slices.Concat(g.Addresses, g.PodTargets)
 	add := func(chain string, matches ...ruleset.Expr) {
 		all[chain] = append(all[chain], rule.Shortcut(rule.Accept(matches...)))
 	}
 	for _, f := range ipFamilies() {
 		pods := n.podSupernet(f)
-		if !pods.IsValid() || slices.ContainsFunc(slices.Concat(g.Addresses, n.Exceptions.NodeAddresses), pods.Contains) {
+		if !pods.IsValid() || slices.ContainsFunc(slices.Concat(peers, n.Exceptions.NodeAddresses), pods.Contains) {
 			continue
 		}
 		fromPod, toPod := ruleset.InPrefix{Field: f.source, Prefix: pods}, ruleset.InPrefix{Field: f.destination, Prefix: pods}
 		add(chainNodeOrigin, fromPod)
 		add(chainNodeArrival, fromPod)
-		add(chainNodeSteer, toPod, ruleset.Mark{Mask: g.UnderlayMark})
+		steersNothing := []ruleset.Expr{toPod}
+		if len(g.PodTargets) > 0 {
+			steersNothing = append(steersNothing, fromPod) // a connection from the tunnel to a hostPort needs its label
+		}
+		if len(g.Addresses) > 0 {
+			steersNothing = append(steersNothing, ruleset.Mark{Mask: g.UnderlayMark})
+		}
+		add(chainNodeSteer, steersNothing...)
 		add(chainNodeGuard, toPod)
 	}
 	udp := ruleset.Protocol{Number: uint8(identity.UDP)}
@@ -82,7 +90,7 @@ func (n Network) nodeShortcuts() map[string][]ruleset.Rule {
 		add(chainNodeOutput, udp, port)
 		for _, f := range ipFamilies() {
 			local := supernet.Of(hostPrefixes(n.Exceptions.NodeAddresses), f.unspecified())
-			if !local.IsValid() || slices.ContainsFunc(g.Addresses, local.Contains) {
+			if !local.IsValid() || slices.ContainsFunc(peers, local.Contains) {
 				continue
 			}
 			add(chainNodeSteer, udp, port, ruleset.InPrefix{Field: f.destination, Prefix: local})

@@ -19,6 +19,13 @@ const (
 	// packets arrive.
 	SetCleartext4 = "cleartext4"
 	SetCleartext6 = "cleartext6"
+	// SetPodTargets4 and SetPodTargets6 hold the addresses of other nodes to which the connections of pods are tunneled.
+	SetPodTargets4 = "podtargets4"
+	SetPodTargets6 = "podtargets6"
+	// SetUntrackedClients4 and SetUntrackedClients6 are dynamic sets of address . protocol . port. They record the
+	// senders of untracked packets that arrive through the tunnel from those addresses.
+	SetUntrackedClients4 = "untrackedclients4"
+	SetUntrackedClients6 = "untrackedclients6"
 
 	SetTunneledProtocols = "tunneledprotocols"
 	SetExemptPorts       = "exemptports"     // protocol . port pairs that are never tunneled
@@ -34,6 +41,9 @@ func NodeTrafficSets() []SetSpec {
 		{Name: SetSameSitePods4, Key: four, Interval: true}, {Name: SetSameSitePods6, Key: six, Interval: true},
 		{Name: SetLocal4, Key: four}, {Name: SetLocal6, Key: six},
 		{Name: SetCleartext4, Key: four, Learned: true}, {Name: SetCleartext6, Key: six, Learned: true},
+		{Name: SetPodTargets4, Key: four}, {Name: SetPodTargets6, Key: six},
+		{Name: SetUntrackedClients4, Key: slices.Concat(four, port), Learned: true},
+		{Name: SetUntrackedClients6, Key: slices.Concat(six, port), Learned: true},
 		{Name: SetTunneledProtocols, Key: []Type{TypeInetProto}},
 		{Name: SetExemptPorts, Key: port}, {Name: SetSiteExemptPorts, Key: port},
 	}

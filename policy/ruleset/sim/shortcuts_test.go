@@ -56,6 +56,7 @@ func encryptNodes(n *compile.Network) {
 	n.Exceptions.FirstPrivilegedPort, n.Exceptions.LastPrivilegedPort = 512, 1023
 	n.Exceptions.NodeGuard = compile.NodeGuard{
 		Addresses: n.Nodes[1].Addresses, SameSite: n.Nodes[1].Addresses, UnderlayMark: overlay.UnderlayMark, TunnelMark: overlay.TunnelMark, Labels: true,
+		PodTargets: n.Nodes[1].Addresses, PodsMark: overlay.PodsToNodesMark, LocalRepliesMark: overlay.LocalRepliesMark,
 		ExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: wireGuardPort}, {Protocol: 17, Port: wireGuardPort + 1}, {Protocol: 6, Port: 22}},
 	}
 }
@@ -96,6 +97,12 @@ func randomNetwork(r *rand.Rand) compile.Network {
 		encryptNodes(&n)
 		guard := &n.Exceptions.NodeGuard
 		guard.Labels, guard.ExemptPorts = r.IntN(4) > 0, guard.ExemptPorts[r.IntN(2):]
+		switch r.IntN(3) {
+		case 0:
+			guard.Addresses, guard.SameSite = nil, nil // the default settings
+		case 1:
+			guard.PodTargets = nil // peers in other sites only
+		}
 	}
 	return n
 }

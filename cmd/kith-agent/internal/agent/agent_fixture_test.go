@@ -19,6 +19,8 @@ import (
 	firewallcontroller "github.com/kithnet/kith/internal/nodefirewall/controller"
 	resetcontroller "github.com/kithnet/kith/internal/reset/controller"
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
@@ -52,7 +54,7 @@ func newTestAgent() *agent {
 	env := &environment{log: slog.New(slog.DiscardHandler), cfg: config.Default(), node: "n1"}
 	a := &agent{
 		environment: env,
-		mesh:        &meshComponent{environment: env},
+		mesh:        &meshComponent{environment: env, self: &engine.Self{Interfaces: noInterfaces{}}},
 		policy:      &policyComponent{environment: env, denialWatcher: resetcontroller.NewWatcher(resetcontroller.WatcherOptions{})},
 		pods:        &podComponent{environment: env},
 		egress:      &egressComponent{environment: env},
@@ -107,3 +109,8 @@ func putIsolatedPod(c *compile.Compiler) {
 	c.PutPod(identity.Pod{Namespace: "shop", Name: "api", UID: "u1"})
 	c.PutAttachment(enforce.Attachment(testAttachment))
 }
+
+// noInterfaces is a node without addresses.
+type noInterfaces struct{ engine.Interfaces }
+
+func (noInterfaces) Addresses() ([]overlay.Placed, error) { return nil, nil }

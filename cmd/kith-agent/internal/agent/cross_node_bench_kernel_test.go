@@ -41,13 +41,12 @@ import (
 // includes the CPU time of unrelated processes.
 func BenchmarkCrossNode(b *testing.B) {
 	withNetwork := func(adjust func(*compile.Network)) func(crossNodeLab) {
-		return func(l crossNodeLab) {
-			l.enforce(l.isolatedPods(), func(_ *tunnelNode, network *compile.Network) { adjust(network) })
-		}
+		return func(l crossNodeLab) { l.enforceWithDefaults(l.isolatedPods(), tunnelUnderlayMTU, adjust) }
 	}
-	enforceDefault := func(l crossNodeLab) { l.enforce(l.isolatedPods(), nil) }
+	enforceDefault := withNetwork(func(*compile.Network) {})
 	ipv4, ipv6 := newBaseline(0, workloads()), newBaseline(1, workloads())
 	ipv4.compare(b, "IPv4/default", enforceDefault)
+	ipv4.compare(b, "IPv4/encryptPodsToNodes=false", func(l crossNodeLab) { l.enforce(l.isolatedPods(), nil) })
 	ipv4.compare(b, "IPv4/encrypted", crossNodeLab.encryptNodesBehindFirewall)
 	ipv6.compare(b, "IPv6/default", enforceDefault)
 	ipv6.compare(b, "IPv6/encrypted", crossNodeLab.encryptNodesBehindFirewall)
@@ -56,7 +55,7 @@ func BenchmarkCrossNode(b *testing.B) {
 	ipv4.compare(b, "IPv4/sites", crossNodeLab.separateSites)
 	ipv4.compare(b, "IPv4/jumbo", func(l crossNodeLab) {
 		l.useJumboFrames()
-		enforceDefault(l)
+		l.enforceWithDefaults(l.isolatedPods(), jumboMTU, func(*compile.Network) {})
 	})
 	ipv4.workloads = []workload{connections(connectionRate)}
 	ipv4.compare(b, "IPv4/record=denied", func(l crossNodeLab) {
@@ -105,9 +104,11 @@ func (l crossNodeLab) replacePod(n *tunnelNode, a cni.Attachment) {
 	}))
 }
 
-// useJumboFrames raises the underlay's MTU to 9000, and the MTUs of the tunnel and the pods with it.
+const jumboMTU = 9000
+
+// useJumboFrames raises the underlay's MTU to jumboMTU, and the MTUs of the tunnel and the pods with it.
 func (l crossNodeLab) useJumboFrames() {
-	const mtu = 9000
+	const mtu = jumboMTU
 	for _, n := range l.nodes {
 		underlay := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}
 		mustDo(l, "raise the MTU", n.do(func() error { return netlink.LinkSetMTU(underlay, mtu) }))
@@ -118,6 +119,30 @@ func (l crossNodeLab) useJumboFrames() {
 		pod.MTU += mtu - tunnelUnderlayMTU
 		l.replacePod(n, pod)
 	}
+}
+
+// enforceWithDefaults enforces the policies with the routes and rules that tunnel the connections of pods to nodes.
+func (l crossNodeLab) enforceWithDefaults(objects crossNodeObjects, underlayMTU int, adjust func(*compile.Network)) {
+	for _, n := range l.nodes {
+		n.apiNode.Own, n.apiNode.NodeTraffic = n.apiNode.Addresses, overlay.FromPods
+	}
+	settings := func(n *tunnelNode) overlay.Local {
+		local := l.localSettings(n)
+		local.UnderlayMTU, local.Routing.ExemptPorts = underlayMTU, config.Default().NodeTraffic.ExemptPorts
+		return local
+	}
+	for _, n := range l.nodes {
+		l.applyMesh(n, settings(n), nil)
+	}
+	l.enforce(objects, func(n *tunnelNode, network *compile.Network) {
+		x := &network.Exceptions
+		addNodeTrafficExceptions(x, settings(n), l.apiNodes(), nil)
+		x.NodeGuard.Labels = true
+		if len(x.NodeGuard.PodTargets) == 0 {
+			l.Fatalf("%s tunnels the connections of its pods to no node", n.apiNode.Name)
+		}
+		adjust(network)
+	})
 }
 
 // encryptNodesBehindFirewall enforces the policies with encryptNodes, and adds a NodeFirewall.

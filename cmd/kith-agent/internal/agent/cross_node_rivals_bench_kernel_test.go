@@ -91,7 +91,7 @@ func (s rivalScenario) loadKith(l crossNodeLab) {
 	for _, n := range l.nodes {
 		n.apiNode.PodCIDRs = n.apiNode.PodCIDRs[:1] // the scenario's cluster has only IPv4
 	}
-	l.enforce(objects, nil)
+	l.enforceWithDefaults(objects, tunnelUnderlayMTU, func(*compile.Network) {})
 }
 
 // attachMiddlePods gives the measured pods an interface. The other pods exist only in the rules.

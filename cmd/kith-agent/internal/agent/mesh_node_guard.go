@@ -22,13 +22,16 @@ func addNodeTrafficExceptions(x *compile.Exceptions, local overlay.Local, nodes 
 	if i < 0 {
 		return
 	}
-	x.NodeAddresses = nodes[i].TunnelIPs()
+	targets := routing.PodTargets(local.Name, nodes)
+	others := slices.DeleteFunc(nodes[i].TunnelIPs(), func(addr netip.Addr) bool { return slices.Contains(targets.Sources, addr) })
+	x.NodeAddresses = slices.Concat(targets.Sources, others)
 	x.FirstPort, x.LastPort = routing.SourcePorts(local.ListenPort)
 	x.FirstPrivilegedPort, x.LastPrivilegedPort = routing.PrivilegedSourcePorts(local.ListenPort)
 	always, withinSite := routing.Exempt(local.ListenPort)
 	x.NodeGuard = compile.NodeGuard{
 		ExemptPorts: protocolPorts(always), SiteExemptPorts: protocolPorts(withinSite),
 		ExemptSources: routing.ExemptSources(x.NodeAddresses), UnderlayMark: overlay.UnderlayMark, TunnelMark: overlay.TunnelMark,
+		PodTargets: targets.All(), Resolvers: targets.Resolvers, PodsMark: overlay.PodsToNodesMark, LocalRepliesMark: overlay.LocalRepliesMark,
 	}
 	x.NodeGuard.Addresses, x.NodeGuard.SameSite = overlay.GuardedAddresses(nodes[i], nodes, routed)
 }
@@ -63,15 +66,6 @@ func (mc *meshComponent) routedNodeAddresses() map[netip.Addr]bool {
 		}
 	}
 	return routed
-}
-
-// checkConntrackLabels returns an error if the kernel lacks conntrack labels. The rules need labels to send a reply the
-// same way as its request came: inside or outside the tunnel.
-func (mc *meshComponent) checkConntrackLabels() error {
-	if m := mc.joined.Get(); m != nil {
-		return m.checkConntrackLabels()
-	}
-	return nft.CanLabel()
 }
 
 // isTunnelClosed reports whether nftables drops all traffic from the tunnel, because the kernel still has the deny-all
@@ -128,10 +122,11 @@ func (mc *meshComponent) followNodeRoutes(ctx context.Context, m *joinedMesh) er
 // nodeTrafficDiagnostics reads routes and nftables sets to report node-to-node traffic that bypasses the tunnel, in
 // either direction.
 func (mc *meshComponent) nodeTrafficDiagnostics(state engine.State, nodes []overlay.Node) []agentapi.Problem {
-	if !state.Up || len(state.Mesh.Fallbacks) == 0 {
-		return nil
+	out := mc.podsToNodesDiagnostics()
+	if !state.Up || len(state.Mesh.NodeAddresses)+len(state.Mesh.Fallbacks) == 0 {
+		return out
 	}
-	out := engine.NodeRouteProblems(mc.device.NodeRouteConflicts(state.Mesh))
+	out = append(out, engine.NodeRouteProblems(mc.device.NodeRouteConflicts(state.Mesh))...)
 	received, err := nft.Addresses([]string{ruleset.SetCleartext4, ruleset.SetCleartext6})
 	if err != nil {
 		mc.log.Warn("cannot read which nodes sent unencrypted packets", "error", err)

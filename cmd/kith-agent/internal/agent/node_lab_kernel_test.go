@@ -72,7 +72,10 @@ func (l nodeLab) localSettings(n *tunnelNode) overlay.Local {
 	mustDo(l, "list rules", err)
 	return overlay.Local{
 		Name: n.apiNode.Name, Keys: keys, Devices: n.deviceNames, ListenPort: 51820, UnderlayMTU: tunnelUnderlayMTU, Keepalive: peerKeepalive,
-		Routing: &overlay.Routing{EncryptNodes: true, ExemptPorts: []uint16{exemptPort}, GossipPort: 7950, FirstForeignRule: first},
+		Routing: &overlay.Routing{
+			EncryptNodes: n.apiNode.NodeTraffic != overlay.FromPods, EncryptPodsToNodes: true,
+			ExemptPorts: []uint16{exemptPort}, GossipPort: 7950, FirstForeignRule: first,
+		},
 	}
 }
 
@@ -108,7 +111,7 @@ func (l nodeLab) restoreDeviceNames(n *tunnelNode) {
 	}))
 }
 
-// enableEncryption configures a node's routes and nftables table for encryptNodes, as its agent would.
+// enableEncryption configures a node's routes and nftables table for the mode that it advertises, as its agent would.
 func (l nodeLab) enableEncryption(n *tunnelNode) {
 	l.Helper()
 	l.applyRoutes(n)

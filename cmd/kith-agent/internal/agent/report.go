@@ -81,7 +81,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r := agentapi.Report{
 		Node: a.node, Version: a.version, Started: a.started, Reasons: a.notReadyReasons(), EncryptNodes: a.cfg.EncryptNodes,
 		EncryptPodsToNodes: a.cfg.EncryptPodsToNodes || a.cfg.EncryptNodes,
-		Identities: e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
+		Identities:         e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
 		Inputs: inputs, Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(), HasCauses: true,
 	}
 	r.Ready = len(r.Reasons) == 0

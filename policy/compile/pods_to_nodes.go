@@ -1,0 +1,109 @@
+package compile
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/compile/internal/base"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// The chains that tunnel the connections of pods to NodeGuard.PodTargets, and their replies. The base chains of node
+// encryption call them first. All three select the same packets, so the guard does not depend on a mark.
+//
+//	node_steer  → node_pods_steer   mark a forwarded packet for the route lookup
+//	node_output → node_pods_output  the same for a local server's reply, and for a packet that IPVS forwards
+//	node_guard  → node_pods_guard   drop a packet that is about to leave outside the tunnel
+const (
+	chainNodePodsSteer  = "node_pods_steer"
+	chainNodePodsOutput = "node_pods_output"
+	chainNodePodsGuard  = "node_pods_guard"
+)
+
+const dnsPort = 53
+
+// CoversPod reports whether a pod's connection to the destination must use the tunnel.
+func (g NodeGuard) CoversPod(protocol uint8, to netip.AddrPort) bool {
+	port := ProtocolPort{protocol, to.Port()}
+	isDNS := to.Port() == dnsPort && (protocol == uint8(identity.TCP) || protocol == uint8(identity.UDP))
+	isExempt := slices.Contains(g.ExemptPorts, port) || slices.Contains(g.SiteExemptPorts, port) || isDNS && slices.Contains(g.Resolvers, to.Addr())
+	return !isExempt && slices.Contains(g.PodTargets, to.Addr()) || g.Covers(protocol, to)
+}
+
+// podsToNodesChains returns the chains for g.PodTargets, and the rules that call them, by base chain.
+func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain, calls map[string][]ruleset.Rule) {
+	mask := g.PodsMark | g.LocalRepliesMark
+	toTunnel := func(exprs ...ruleset.Expr) ruleset.Rule {
+		return rule.Accept(append(exprs, ruleset.SetMark{Mask: mask, Value: g.PodsMark})...)
+	}
+	asLocalReply := func(exprs ...ruleset.Expr) ruleset.Rule {
+		return rule.Accept(append(exprs, ruleset.SetMark{Mask: mask, Value: g.LocalRepliesMark})...)
+	}
+	drop := func(exprs ...ruleset.Expr) ruleset.Rule { return rule.Drop(base.LeavesInClear, exprs...) }
+
+	var inTunnel []ruleset.Rule
+	if !r.writer.cannotClampMSS {
+		// A connection that IPVS forwards has its route into the tunnel only here.
+		inTunnel = append(inTunnel, rule.New(rule.OutInterface(anyKithInterface), ruleset.Direction{Of: ruleset.Original}, ruleset.ClampMSS{}))
+	}
+	inTunnel = append(inTunnel, rule.Return(rule.OutInterface(anyKithInterface)))
+	chains = []ruleset.Chain{
+		rule.RegularChain(chainNodePodsSteer, r.podConnectionRules(g, toTunnel, toTunnel)),
+		rule.RegularChain(chainNodePodsOutput, r.podConnectionRules(g, toTunnel, asLocalReply)),
+		rule.RegularChain(chainNodePodsGuard, append(inTunnel, r.podConnectionRules(g, drop, drop)...)),
+	}
+	call := func(chain string) []ruleset.Rule {
+		return perFamily(func(f ipFamily) ruleset.Rule { return rule.Jump(chain, rule.InSet(f.podTargetSet, f.destination)) })
+	}
+	return chains, map[string][]ruleset.Rule{
+		chainNodeSteer:  append(tunnelArrivalRules(g), call(chainNodePodsSteer)...),
+		chainNodeOutput: call(chainNodePodsOutput),
+		chainNodeGuard:  call(chainNodePodsGuard),
+	}
+}
+
+// tunnelArrivalRules returns the rules that remember a connection which has arrived through the tunnel from another
+// node's IP, so that its replies return the same way. A server whose packets are untracked has no conntrack entry to
+// label, so a set remembers its clients.
+func tunnelArrivalRules(g NodeGuard) (rules []ruleset.Rule) {
+	isNotExempt := ruleset.Lookup{Fields: []ruleset.Field{ruleset.L4Proto, ruleset.DestinationPort}, Op: ruleset.NotEqual, Set: ruleset.SetExemptPorts}
+	for _, f := range ipFamilies() {
+		arrived := []ruleset.Expr{rule.InInterface(anyKithInterface), rule.InSet(f.podTargetSet, f.source), isNotExempt}
+		if g.Labels {
+			rules = append(rules, rule.New(slices.Concat(arrived, []ruleset.Expr{ruleset.AddConnLabel{Bit: labelTunneled}})...))
+		}
+		client := ruleset.Update{Fields: []ruleset.Field{f.source, ruleset.L4Proto, ruleset.SourcePort}, Set: f.untrackedClientSet}
+		rules = append(rules, rule.New(slices.Concat([]ruleset.Expr{ruleset.State{States: ruleset.StateUntracked}}, arrived, []ruleset.Expr{client})...))
+	}
+	return rules
+}
+
+// podConnectionRules returns rules that select the packets of pods' connections among those for PodTargets. request and
+// reply add the action for each direction.
+//
+// A connection that arrived through the tunnel stays in it in both directions, because a NodePort may forward it to a
+// third node. A pod's reply to any other connection follows its request.
+func (r *exceptionRules) podConnectionRules(g NodeGuard, request, reply func(...ruleset.Expr) ruleset.Rule) []ruleset.Rule {
+	rules := []ruleset.Rule{
+		rule.Return(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+		rule.Return(rule.InSet(ruleset.SetSiteExemptPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+	}
+	for _, f := range ipFamilies() {
+		if resolvers, ok := r.acquirePrefixList(f, hostPrefixes(g.Resolvers)); ok {
+			rules = append(rules, rule.Return(rule.InSet(resolvers, f.destination), r.matchPortRange(ruleset.DestinationPort, dnsPort, dnsPort, identity.TCP, identity.UDP)))
+		}
+	}
+	isReply := ruleset.Direction{Of: ruleset.Reply}
+	if tunneled := (ruleset.ConnLabel{Bit: labelTunneled}); g.Labels {
+		rules = append(rules, reply(tunneled, isReply), request(tunneled))
+	}
+	rules = append(rules, rule.Return(isReply))
+	for _, f := range ipFamilies() {
+		rules = append(rules,
+			request(rule.InSet(f.clusterSet, f.source)),
+			reply(ruleset.State{States: ruleset.StateUntracked}, rule.InSet(f.untrackedClientSet, f.destination, ruleset.L4Proto, ruleset.DestinationPort)))
+	}
+	return rules
+}
