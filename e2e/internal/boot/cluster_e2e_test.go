@@ -22,7 +22,13 @@ metadata: {name: web}
 spec: {nodeSelector: {}, ingress: [{ports: [{port: 80}]}]}
 `
 
-// testCluster has boot protection, node encryption, and a firewall that allows port 80.
+// The files with which Kith installs its unit.
+const (
+	unitFile = "/etc/systemd/system/kith-boot-rules.service"
+	unitLink = "/etc/systemd/system/sysinit.target.wants/kith-boot-rules.service"
+)
+
+// testCluster has boot protection by default, node encryption, and a firewall that allows port 80.
 type testCluster struct{ *fixture.Cluster }
 
 func withBootProtection(base *fixture.Cluster) testCluster {
@@ -33,7 +39,7 @@ func withBootProtection(base *fixture.Cluster) testCluster {
 	for _, worker := range c.Members[1:] {
 		c.MustKubectl("cordon", worker.Name) // keeps CoreDNS off the emulated CPU
 	}
-	c.Must(c.InstallKith(t.Context(), "encryptNodes: true", "bootProtection: true"))
+	c.Must(c.InstallKith(t.Context(), "encryptNodes: true"))
 	c.Must(c.Apply(t.Context(), firewall))
 	return c
 }
@@ -53,24 +59,24 @@ func (c testCluster) awaitSavedRules(node, want string) {
 	})
 }
 
-// awaitCoverage waits until the last node reports the coverage, and the only error is that some nodes lack the unit.
-func (c testCluster) awaitCoverage(want string, withoutUnit ...string) {
+// awaitCoverage waits until the last node reports the coverage, and the cluster is healthy without a boot problem.
+func (c testCluster) awaitCoverage(want string) {
 	c.T.Helper()
 	c.Await("the boot is "+want, func() error {
 		var s struct {
 			Problems []fixture.Problem
 			Nodes    []struct{ Report struct{ Boot string } }
 		}
-		out, err := c.CheckKith("status -o json", 1) // always 1, because the first node has no boot unit
+		out, err := c.CheckKith("status -o json", 0)
 		if err := errors.Join(err, json.Unmarshal([]byte(out), &s)); err != nil {
 			return err
 		}
-		errs := slices.DeleteFunc(slices.Clone(s.Problems), func(p fixture.Problem) bool { return p.Severity != "error" })
-		if len(errs) != 1 || errs[0].Code != "BootUnitInactive" || !slices.Equal(errs[0].Nodes, withoutUnit) || s.Nodes[len(s.Nodes)-1].Report.Boot != want {
+		isAboutBoot := func(p fixture.Problem) bool { return strings.HasPrefix(p.Code, "Boot") }
+		if slices.ContainsFunc(s.Problems, isAboutBoot) || s.Nodes[len(s.Nodes)-1].Report.Boot != want {
 			return fmt.Errorf("got %+v", s)
 		}
 		return nil
 	})
-	out, err := c.CheckKith("status", 1)
+	out, err := c.CheckKith("status", 0)
 	c.T.Logf("kith status (%v):\n%s", err, out)
 }

@@ -1,3 +1,3 @@
-// Package boot tests boot protection: the shipped unit on a node that boots systemd in a QEMU guest, and the removal
-// of the saved rules.
+// Package boot tests boot protection: the units on a node that boots systemd in a QEMU guest, and the removal of the
+// saved rules and of Kith's unit.
 package boot

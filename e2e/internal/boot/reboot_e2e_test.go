@@ -4,6 +4,7 @@ package boot
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"net"
@@ -41,6 +42,12 @@ while true; do send pod %s; send node %s; read -t 0.1 <>/run/pause; done 2>/dev/
 	// senderUnit starts before the network does.
 	senderUnit = "[Unit]\nDefaultDependencies=no\nBefore=network.service\n[Service]\nExecStart=/bin/bash /etc/sender.sh\n[Install]\nWantedBy=multi-user.target\n"
 
+	// nodeMounts is an fstab that shows the guest's units the node's directories.
+	nodeMounts = `%[1]s/cni-bin /opt/cni/bin none bind
+%[1]s/cni-conf /etc/cni/net.d none bind
+%[1]s/var/kith-install /var/lib/kith-install none bind
+`
+
 	// answerCounters count whatever the scanned node sends, so that a late answer, a reset or an ICMP error counts too.
 	// The sets identify each unwanted answer, and their expiry tells when it arrived. An ICMP error is identified by the
 	// ports of the probe that it quotes.
@@ -63,15 +70,15 @@ while true; do send pod %s; send node %s; read -t 0.1 <>/run/pause; done 2>/dev/
 )
 
 // TestBootUnitProtectsARebootedNode boots a node twice under a port scan, while the node sends markers to its peer and
-// to a pod there. In the first boot, the agent takes over from the saved rules. In the second, the API server is
-// unreachable until the guard has expired.
+// to a pod there. In the first boot, an administrator's kith-boot.service loads the saved rules, and the agent takes
+// over. In the second, Kith's own unit loads them, and the API server is unreachable until they have expired.
 func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	c := withBootProtection(fixture.Up(t, cluster.Spec{Name: "boot", Nodes: 2, Stack: cluster.IPv4}, artifacts.Tests))
 	c.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
 	c.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
 	c.awaitSavedRules(guestNode, "kith_firewall")
 	c.awaitSavedRules(guestNode, "same_site4 { "+c.Members[0].Addresses[0].String())
-	c.awaitCoverage("NotCovered", hostNode, guestNode)
+	c.awaitCoverage("NotCovered")
 	c.MustApply(fixture.IdlePod("sink", hostNode))
 	c.MustKubectl("wait", "--for=condition=Ready", "--timeout=10m", "pod/sink")
 	lastMarker, lastPodMarker := c.receiveMarkers(fixture.NodeNetns(hostNode)), c.receiveMarkers(c.RunningPodNetns(hostNode, "sink"))
@@ -81,7 +88,7 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	if readable := c.readableMarkers(func() {
 		run = c.bootGuest(c.MustKubectl("get", "pod/sink", "-o", "jsonpath={.status.podIP}"))
 		c.awaitNewMarker(lastMarker, "")
-		c.awaitCoverage("Covered", hostNode)
+		c.awaitCoverage("Covered")
 		c.awaitGuardDeleted(run)
 		c.awaitNewMarker(lastPodMarker, "")
 	}); len(readable) > 0 {
@@ -90,10 +97,17 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	// An administrator starts the unit on a running node, where it must only check the rules.
 	run("systemctl restart kith-boot && grep -qFf /proc/sys/kernel/random/boot_id /var/lib/kith-install/boot-checked && ! nft list tables | grep kith_boot")
 
+	// The node's /etc is an overlay of the guest's, so the files that install-cni wrote must be copied for systemd.
+	run(fmt.Sprintf("systemctl disable kith-boot && rm /etc/systemd/system/kith-boot.service && for f in %s %s; do cp -a /proc/$(cat %s/pid)/root$f $f; done",
+		unitFile, unitLink, c.NodeDir(guestNode)))
+
 	firstBoot := run("cat /proc/sys/kernel/random/boot_id")
 	readable := c.readableMarkers(func() {
 		c.Must(c.LoseAPI())
+		beforeExpiry := time.After(guardSeconds * time.Second)
 		run("(sleep 2; systemctl --no-block start reboot.target) &")
+		<-beforeExpiry
+		c.checkFirewallHeld(probes.Load())
 		c.awaitNewMarker(lastMarker, firstBoot)
 	})
 	earliest := math.Inf(1)
@@ -109,29 +123,43 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 		t.Error("the search missed the markers that arrived after the guard had expired")
 	}
 	t.Logf("the first marker was readable at an uptime of %.0f s; the guard: %s", earliest, run("nft list table inet kith_boot | grep drop"))
-	before := c.answers("allowed")
-	c.Await("the allowed port answers without an agent", func() error {
-		if c.answers("allowed") == before {
-			return fmt.Errorf("no answer after the first %d", before)
+	c.Await("a denied port answers once the saved firewall has expired", func() error {
+		if c.answers("denied") == 0 {
+			return errors.New("no answer")
 		}
 		return nil
 	})
+	t.Log(run("journalctl -b -o short-monotonic -u kith-boot-rules -u nftables -u network"))
 
 	c.Must(c.ReturnAPI())
 	c.awaitGuardDeleted(run)
-	c.awaitCoverage("GuardExpired", hostNode)
+	c.awaitCoverage("GuardExpired")
 	if readable := c.readableMarkers(func() {
 		c.awaitNewMarker(lastMarker, "")
 		c.awaitNewMarker(lastPodMarker, "")
 	}); len(readable) > 0 {
 		t.Errorf("got readable markers after the node rejoined, want none: %v", readable)
 	}
-	denied := c.answers("denied")
-	t.Logf("%d probes, %d answers from the allowed port, %d from denied ports", probes.Load(), c.answers("allowed"), denied)
+	// The unit changes no rule on a running node, and removes itself once the node has lost Kith's conflist.
+	run("systemctl restart kith-boot-rules && ! nft list tables | grep kith_boot && test -e " + unitLink)
+	run("umount /etc/cni/net.d && systemctl restart kith-boot-rules && ! find /etc/systemd -name 'kith-boot*' | grep .")
+}
+
+// checkFirewallHeld checks that only the allowed port has ever answered, and that it still does.
+func (c testCluster) checkFirewallHeld(probes int64) {
+	c.T.Helper()
+	allowed, denied := c.answers("allowed"), c.answers("denied")
+	c.T.Logf("%d probes, %d answers from the allowed port, %d from denied ports", probes, allowed, denied)
 	if denied > 0 {
-		table, err := c.OutsideRun(t.Context(), "nft", "list table ip scan")
-		t.Errorf("want no answer from a denied port; the scanner's table at %s (%v):\n%s", time.Now().UTC().Format(time.TimeOnly), err, table)
+		table, err := c.OutsideRun(c.T.Context(), "nft", "list table ip scan")
+		c.T.Errorf("want no answer from a denied port; the scanner's table at %s (%v):\n%s", time.Now().UTC().Format(time.TimeOnly), err, table)
 	}
+	c.Await("the allowed port answers without an agent", func() error {
+		if c.answers("allowed") == allowed {
+			return fmt.Errorf("no answer after the first %d", allowed)
+		}
+		return nil
+	})
 }
 
 // bootGuest moves the worker to a guest with the shipped unit, and returns a function that runs a command there.
@@ -145,9 +173,10 @@ func (c testCluster) bootGuest(podIP string) func(command string) string {
 		Files: map[string]string{
 			"etc/systemd/system/kith-boot.service": string(unit),
 			"etc/systemd/system/sender.service":    senderUnit,
+			"etc/fstab":                            fmt.Sprintf(nodeMounts, c.NodeDir(guestNode)),
 			"etc/sender.sh":                        fmt.Sprintf(senderScript, podIP, c.Members[0].Addresses[0]),
 			// Debian's nftables.service flushes the ruleset. The delay makes that flush erase Kith's rules unless
-			// kith-boot.service is ordered after it.
+			// Kith's units are ordered after it.
 			"etc/systemd/system/nftables.service.d/slow.conf": "[Service]\nExecStartPre=/bin/sleep 10\n",
 		},
 	})

@@ -149,7 +149,7 @@ func checkNodeIsClean(c *fixture.Cluster, node int) {
 	c.T.Helper()
 	left := c.RunOnNode(node, `find /etc/cni/net.d /opt/cni/bin /var/lib/kith /var/lib/kith-install /run/kith /run/other \
 		/var/log/shared /var/log/moved /var/log/net.d ! -type d 2>/dev/null || true
-		{ ip -o link; nft list tables; } | grep kith || true; ip rule | grep 'proto 75' || true`)
+		{ ip -o link; nft list tables; find /etc/systemd; } | grep kith || true; ip rule | grep 'proto 75' || true`)
 	if strings.TrimSpace(left) != foreignFile {
 		c.T.Errorf("node %s: want only %s, got:\n%s", c.NodeName(node), foreignFile, left)
 	}
