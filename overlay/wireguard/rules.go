@@ -78,7 +78,7 @@ func lacksPolicyRouting(err error) bool {
 
 // CheckPolicyRouting returns an error if the kernel reports that it has no routing rules for an IP family.
 func (d *Device) CheckPolicyRouting(family overlay.Family) error {
-	if _, err := d.rtnetlink.RuleList(netlinkFamily(family)); lacksPolicyRouting(err) {
+	if _, err := nldump.Rules(netlinkFamily(family)); lacksPolicyRouting(err) {
 		return errNoPolicyRouting
 	}
 	return nil

@@ -7,6 +7,7 @@ func nodeTrafficMutants() []mutant {
 
 		foreignRule, rebooted, forged = "TestForeignRoutingRuleDoesNotLeakNodeTraffic", "TestRebootedNodeReachesPeerBeforeItsAgentStarts", "TestForgedCleartextPacketCannotDivertConnectionFromTunnel"
 
+		podsToNodes = "policy/compile/pods_to_nodes.go"
 		ownNodePort = "TestNodeKeepsItsIPThroughOwnNodePortOnlyIfRepliesAreTunneled"
 	)
 	kernel := func(name, file, right, wrong, test string) mutant {
@@ -21,8 +22,8 @@ func nodeTrafficMutants() []mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./overlay", test: test}
 	}
 	return []mutant{
-		kernel("node traffic has no guard", guard, "append(toPeer(chainNodeLeaving), missingAddressRules()...)", "missingAddressRules()", foreignRule),
-		kernel("a node forwards decrypted traffic for its missing IP", guard, "append(toPeer(chainNodeLeaving), missingAddressRules()...)", "toPeer(chainNodeLeaving)",
+		kernel("node traffic has no guard", guard, "nodeGuardChain(toPeer(chainNodeLeaving))", "nodeGuardChain(nil)", foreignRule),
+		kernel("a node forwards decrypted traffic for its missing IP", guard, "append(rules, missingAddressRules()...)", "rules",
 			"TestNodeDoesNotForwardDecryptedTrafficForItsMissingIP"),
 		kernel("the guard misses a VPN's source address", guard, "rule.Drop(base.LeavesInClear, ruleset.Mark(rerouted)),", "", foreignRule),
 		waiting("a foreign rule stays ahead of Kith's", routing, "r.Priority-shift", "r.Priority-0*shift", foreignRule),
@@ -44,6 +45,11 @@ func nodeTrafficMutants() []mutant {
 		kernel("a node's own NodePort hides its IP", "policy/compile/network.go", "x.addOwnNodePortRules(f)", "", ownNodePort),
 		kernel("a node's second IP reaches a remote pod's policies", "policy/compile/own_node_port.go", "n.Behind(mesh, policy.Accept))",
 			"append(n.KnownBy(policy.Accept), mesh)...)", ownNodePort),
+		kernel("pods' connections to nodes have no guard", podsToNodes, "call(chainNodePodsGuard),", "nil,", "TestMisroutedPodConnectionsToNodesAreDropped"),
+		kernel("replies to pods leave unencrypted", podsToNodes, "reply(tunneled, isReply), request(tunneled)", "rule.New(tunneled, ruleset.Counter{})",
+			"TestOnlyPodConnectionsToNodesUseTunnelByDefault"),
+		kernel("a large reply to a pod lowers the underlay's MTU", podsToNodes, "Value: g.LocalRepliesMark}", "Value: g.PodsMark}",
+			"TestLargeRepliesToPodsLeaveUnderlayMTUAlone"),
 		unit("a rebooted node routes its API traffic into a closed tunnel", "overlay/node_traffic.go", "if b.routing.TunnelClosed &&", "if false &&",
 			"TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),
 		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", "&& !b.routing.Current.routesNodeTraffic()", "", "TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),

@@ -12,7 +12,7 @@ func shortcutMutants() []mutant {
 		compared("a shortcut lets a pod reach the node's loopback", guards, `"127.0.0.0/8"`, `"126.0.0.0/8"`),
 		compared("a shortcut ignores a deleted node's pod CIDR", nodes, "slices.Concat(n.Vacated, n.PodRanges)", "slices.Concat(n.PodRanges)"),
 		compared("a shortcut ignores the pod range", nodes, "slices.Concat(n.Vacated, n.PodRanges)", "slices.Concat(n.Vacated)"),
-		compared("a shortcut takes a node's IP for a pod's", nodes, "slices.Concat(g.Addresses, n.Exceptions.NodeAddresses), pods.Contains", "g.Addresses[:0], pods.Contains"),
+		compared("a shortcut takes a node's IP for a pod's", nodes, "slices.Concat(peers, n.Exceptions.NodeAddresses), pods.Contains", "g.Addresses[:0], pods.Contains"),
 		compared("a shortcut lets a pod's IP reach a node's IP", nodes, "len(r.writer.current.Exceptions.NodeAddresses) > 0", "false"),
 		compared("only a shortcut keeps a pod's source IP", "policy/compile/internal/base/hooks.go",
 			"rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", "rule.Accept(rule.InSet(ruleset.SetOwn4, ruleset.IPSource))"),
