@@ -128,7 +128,7 @@ var nodeTrafficProblems = []Entry{
 	{
 		Code: agentapi.CodeNodeTrafficUnencrypted, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseRollout,
 		ProtectionOnly: true, ErrorAfter: rolloutStepTime,
-		Meaning: "A node does not advertise `encryptNodes`, or the kernel does [not route its address](../concepts/node-encryption.md#routing) into the tunnel. `Rollout` is the first case, and its time counts from the rollout's last progress.",
+		Meaning: "A node does not advertise `encryptPodsToNodes` or `encryptNodes`, its kernel lacks an option, or the kernel does [not route its address](../concepts/node-encryption.md#routing) into the tunnel. `Rollout` is the first case, and its time counts from the rollout's last progress.",
 		Advice:  "Finish the rollout, correct `nodeTraffic.cidrs`, or check `ip rule`.",
 	},
 	{
@@ -140,8 +140,8 @@ var nodeTrafficProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeDuplicateNodeAddress, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseTrafficLost,
-		Meaning: "Two Nodes have the same IP. `TrafficLost` applies within one site with `encryptNodes`, as when a new node reuses the IP of a dead Node.",
-		Effect:  "Traffic to the address reaches only the node that had it first, or neither. Pod traffic is not affected.",
+		Meaning: "Two Nodes have the same IP. `TrafficLost` applies within one site, as when a new node reuses the IP of a dead Node.",
+		Effect:  "Traffic to the address reaches only the node that had it first, or neither, if it uses the tunnel. Traffic between pods is not affected.",
 		Remedy:  "Give every node in every site its own IP, or delete the Node that no longer exists.",
 	},
 	{

@@ -33,7 +33,7 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 		d.Code = agentapi.CodeNodeAddressRefused
 	case overlay.AddressReused:
 		d.Code, d.Cause = agentapi.CodeDuplicateNodeAddress, agentapi.CauseTrafficLost
-		d.Effect = "With encryptNodes, traffic to the address reaches only the node that had it first, or neither, except on the exempt ports."
+		d.Effect = "Pods' traffic to the address, and with encryptNodes the nodes' too, reaches only the node that had it first, or neither, except on the exempt ports."
 		d.Remedy = "Run `kubectl delete node` for the Node whose machine no longer exists. If both exist, give each its own IP."
 	case overlay.EndpointRefused, overlay.NoEndpoint:
 		d.Code = agentapi.CodePeerEndpointUnusable

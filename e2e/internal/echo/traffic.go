@@ -147,8 +147,8 @@ func (c *Cluster) StartEchoServer(namespace string, port int) {
 type Path struct {
 	Name, ClientNetns, Network string
 	To                         netip.AddrPort
-	// toNodeIP is true if the packets cross the underlay with a node IP as their destination.
-	toNodeIP bool
+	// betweenHosts is true for a node's own connection to another node's IP.
+	betweenHosts bool
 }
 
 // PathsBetween returns every combination of client and server between two nodes, for each IP family.
@@ -158,7 +158,7 @@ func PathsBetween(from, to *Node) (all []Path) {
 			add := func(server, network string, address netip.Addr, port int) {
 				all = append(all, Path{
 					Name:        fmt.Sprintf("%s on %s to %s on %s (%s %s)", client, from.Name, server, to.Name, network, address),
-					ClientNetns: namespace, Network: network, To: netip.AddrPortFrom(address, uint16(port)), toNodeIP: server != "pod",
+					ClientNetns: namespace, Network: network, To: netip.AddrPortFrom(address, uint16(port)), betweenHosts: client == "node" && server != "pod",
 				})
 			}
 			for _, network := range []string{"tcp", "udp"} {
@@ -363,7 +363,7 @@ func StreamsWithoutNode(all []*Stream, node string) []*Stream {
 }
 
 // CheckOnlyNodeTrafficIsCleartext checks that the payload of a connection is readable on the underlay if and only if
-// the connection goes to a node IP.
+// a node itself connects to another node's IP.
 func (c *Cluster) CheckOnlyNodeTrafficIsCleartext() {
 	c.T.Helper()
 	search, err := c.SearchUnderlay(CleartextMarker)
@@ -372,7 +372,7 @@ func (c *Cluster) CheckOnlyNodeTrafficIsCleartext() {
 	found, err := search.Stop()
 	c.Must(err)
 	for _, r := range c.AllPaths() {
-		if readable := found[r.Name] > 0; readable != r.toNodeIP {
+		if readable := found[r.Name] > 0; readable != r.betweenHosts {
 			c.T.Errorf("without encryptNodes, %s is readable on the underlay: %t", r.Name, readable)
 		}
 	}

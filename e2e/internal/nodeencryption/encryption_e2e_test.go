@@ -32,12 +32,14 @@ func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 	l.Must(l.InstallKith(t.Context()))
 	l.StartServers()
 	first, worker := l.Servers[0], l.Servers[2]
-	toHost := fmt.Sprintf("why default/pod-0 node/%s:%d", worker.Name, echo.NodePort)
+	toHost := fmt.Sprintf("why node/%s node/%s:%d", first.Name, worker.Name, echo.NodePort)
+	podToHost := fmt.Sprintf("why default/pod-0 node/%s:%d", worker.Name, echo.NodePort)
 	l.CheckOnlyNodeTrafficIsCleartext()
 	checkSourceIPIsNodeIP(l, first, worker)
 	checkIPBlockVerdicts(l)
 	checkPrivilegedPort(l, worker, first, 830)
 	l.AwaitKith(toHost, 0, "gets through", "Encrypted: no")
+	l.AwaitKith(podToHost, 0, "gets through", "Encrypted: yes")
 
 	streams := l.OpenStreams()
 	l.ReconfigureAgents("encryptNodes: true")
@@ -85,6 +87,10 @@ func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 	l.CheckStreamsSurvive("turning encryption off", streams)
 	l.AwaitKith("status", fixture.AnyExitCode, "Traffic to node IPs is not encrypted")
 	l.CheckOnlyNodeTrafficIsCleartext()
+
+	l.ReconfigureAgents("encryptPodsToNodes: false")
+	l.AwaitKith(podToHost, 0, "gets through", "Encrypted: no")
+	l.AwaitPaths(l.AllPaths())
 	for _, m := range l.Servers {
 		if left := l.MustExec(m.Name, "sh", "-c", "ip rule; ip -6 rule; ip route show table all"); strings.Contains(left, " 795") || strings.Contains(left, "goto") {
 			t.Errorf("%s still has rules or routes for node traffic:\n%s", m.Name, left)
