@@ -20,6 +20,9 @@ type Summary struct {
 	Handshakes           int            `json:"handshakes"`
 	NodeTrafficEncrypted int            `json:"nodeTrafficEncrypted"`
 	Relayed              map[string]int `json:"relayed,omitempty"`
+	// PodsToNodesEncrypted counts the peers to whose IPs at least the pods' connections are encrypted. Agents up to
+	// 0.8.0 do not send it.
+	PodsToNodesEncrypted int `json:"podsToNodesEncrypted,omitempty"`
 	// Confirmed counts the peers that have responded to a probe through the tunnel since the agent started, and are not
 	// unresponsive now. Unconfirmed names up to MaxSummaryPeers of the other nodes, starting with those that have a
 	// tunnel. Agents of older releases send neither field in a summary.
@@ -51,6 +54,9 @@ func (r Report) Totals() Summary {
 		}
 		if p.NodeTrafficEncrypted {
 			s.NodeTrafficEncrypted++
+		}
+		if p.PodsToNodeEncrypted {
+			s.PodsToNodesEncrypted++
 		}
 		if p.Via != "" {
 			s.Relayed[p.Via]++

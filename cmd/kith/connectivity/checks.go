@@ -41,6 +41,8 @@ const (
 	Nodes     = "nodes"
 	Policy    = "policy"
 	Tunnel    = "tunnel"
+	// PodsToNodes is reported together with Tunnel, if the test has several nodes.
+	PodsToNodes = "pods-to-nodes"
 	// NodeTraffic is reported together with Tunnel, if an agent has encryptNodes set.
 	NodeTraffic = "node-traffic"
 	Throughput  = "throughput"

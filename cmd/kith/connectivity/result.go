@@ -66,7 +66,7 @@ func (r Report) Count(o Outcome) int {
 // diagnosticCommand returns the command that helps to diagnose a failure of the named check.
 func diagnosticCommand(check string) string {
 	switch check {
-	case Agents, Start, Policy, NodeTraffic:
+	case Agents, Start, Policy, PodsToNodes, NodeTraffic:
 		return "kith status"
 	case Pods, MTU, Tunnel:
 		return "kith status --matrix"

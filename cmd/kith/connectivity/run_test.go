@@ -76,10 +76,10 @@ func newFakeCluster(t *testing.T, objects ...runtime.Object) *fakeCluster {
 func (f *fakeCluster) agentReports(context.Context) ([]Agent, error) {
 	var all []Agent
 	for _, node := range []string{"n1", "n2", "n3"} {
-		r := &agentapi.Report{Node: node, Ready: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear"}}}
+		r := &agentapi.Report{Node: node, Ready: true, EncryptPodsToNodes: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear"}}}
 		for _, other := range []string{"n1", "n2", "n3"} {
 			if other != node {
-				r.Peers = append(r.Peers, agentapi.Peer{Node: other, TxBytes: f.bytesSent.Load()})
+				r.Peers = append(r.Peers, agentapi.Peer{Node: other, TxBytes: f.bytesSent.Load(), PodsToNodeEncrypted: true})
 			}
 		}
 		all = append(all, Agent{Node: node, Report: r})
@@ -182,7 +182,7 @@ func TestRunReportsFailedAndSkippedChecks(t *testing.T) {
 		{"ClusterIP connections fail", ClusterIP, "", strings.Replace(healthyOutcomes, "pod → external", "pod → ClusterIP over TCP and UDP: failed\npod → external", 1)},
 		{"all pod-to-pod connections fail", Pods, "", "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → pod over TCP: failed\npod → pod over UDP: failed\nall other checks: not run"},
 		{"pods do not start on one node", "", "n2", "pods start on each node: failed\npods on the other nodes: not run\npod → pod on another node: not run\npod → pod over IPv6: not run\n" +
-			"pod → external: not run\npod traffic between nodes is encrypted: not run\nthroughput of one connection: measured"},
+			"pod → external: not run\npod-to-pod traffic is encrypted: not run\nthroughput of one connection: measured"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newFakeCluster(t)

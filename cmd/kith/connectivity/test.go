@@ -138,6 +138,9 @@ func (t *Test) runAll(ctx context.Context) error {
 			sent = 0 // the large transfers failed, which the MTU check reports, so require no minimum byte count
 		}
 		t.addResult(checkTunnel(t.agentsBefore, after, t.topology.nodeNames(), sent))
+		if len(t.topology.Nodes) > 1 {
+			t.addResult(checkPodsToNodes(after, t.topology.nodeNames()))
+		}
 		if r, applies := checkNodeTraffic(after, t.topology.nodeNames()); applies {
 			t.addResult(r)
 		}

@@ -38,7 +38,7 @@ func unencryptedDropCauses() []string { return []string{"leaves-in-clear", "come
 // every other node. At least that many bytes must have gone through the tunnel, and no packet may have been dropped for
 // bypassing the tunnel.
 func checkTunnel(before, after []Agent, nodes []string, minBytes int64) Result {
-	r := Result{Check: Tunnel, Title: "pod traffic between nodes is encrypted", Outcome: Passed}
+	r := Result{Check: Tunnel, Title: "pod-to-pod traffic is encrypted", Outcome: Passed}
 	if len(nodes) < 2 {
 		r.Outcome, r.Says = NotRun, "only one node, so there is no traffic between nodes"
 		return r
@@ -103,6 +103,43 @@ func tunnelShortfallFailures(before, after *agentapi.Report, nodes []string, wan
 		}
 	}
 	return all
+}
+
+// checkPodsToNodes checks that each node's kernel routes its pods' connections to the other nodes' IPs into the tunnel.
+// A pair encrypts only if both agents are configured to, so any other pair makes the result NotRun instead of Failed.
+func checkPodsToNodes(agents []Agent, nodes []string) Result {
+	r := Result{Check: PodsToNodes, Title: "pod traffic to node IPs is encrypted", Outcome: Passed}
+	agents = slices.DeleteFunc(slices.Clone(agents), func(a Agent) bool { return a.Report == nil || !slices.Contains(nodes, a.Node) })
+	configured := map[string]bool{}
+	for _, a := range agents {
+		configured[a.Node] = a.Report.EncryptPodsToNodes
+	}
+	verified, disabled := 0, 0
+	for _, a := range agents {
+		for _, p := range a.Report.Peers {
+			peerIsConfigured, peerHasReported := configured[p.Node]
+			switch {
+			case !peerHasReported:
+			case p.PodsToNodeEncrypted || p.NodeTrafficEncrypted:
+				verified++
+			case configured[a.Node] && peerIsConfigured:
+				r.Failures = append(r.Failures, Failure{From: a.Node, To: p.Node, Seen: "the pods' route to its IP is outside the tunnel"})
+			default:
+				disabled++
+			}
+		}
+	}
+	pairs := len(nodes) * (len(nodes) - 1)
+	r.Says = fmt.Sprintf("verified %d of %d routes", verified, pairs)
+	switch {
+	case len(r.Failures) > 0:
+		r.Outcome, r.Next = Failed, diagnosticCommand(PodsToNodes)
+	case disabled > 0:
+		r.Outcome, r.Says = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: encryptPodsToNodes is off, or an agent is older", disabled, pairs)
+	case verified < pairs:
+		r.Outcome, r.Says = NotRun, r.Says+": no agent reported the others"
+	}
+	return r
 }
 
 // checkNodeTraffic checks that each node's kernel routes the other nodes' IPs into the tunnel. The check applies if any

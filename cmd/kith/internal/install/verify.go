@@ -161,7 +161,7 @@ func (i Installer) addErrors(o *observation, found []status.Problem) {
 func (c Change) canCause(code agentapi.Code) bool {
 	switch code {
 	case agentapi.CodeNodeTrafficUnencrypted:
-		return c.Key == "encryptNodes" || strings.HasPrefix(c.Key, "nodeTraffic.")
+		return c.Key == "encryptNodes" || c.Key == "encryptPodsToNodes" || strings.HasPrefix(c.Key, "nodeTraffic.")
 	case agentapi.CodeBootRulesOutdated:
 		return c.Key == "bootProtection"
 	case agentapi.CodePolicyRefused:

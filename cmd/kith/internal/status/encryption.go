@@ -13,14 +13,22 @@ import (
 // node that forwards traffic for nodes that cannot connect directly) relays.
 func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
 	sum := sumTotals(nodes)
-	tunnels, covered, relayed := sum.Tunnels, sum.NodeTrafficEncrypted, sum.Relayed
-	switch {
-	case tunnels == 0:
+	tunnels, relayed := sum.Tunnels, sum.Relayed
+	if tunnels == 0 {
 		return
-	case covered == 0:
-		fmt.Fprintln(w, "\nThe tunnels encrypt pod traffic. Traffic to node IPs is not encrypted (see encryptNodes).")
+	}
+	const podToPod, exceptExempt = "\nThe tunnels encrypt pod-to-pod traffic.", "to node IPs, except on exempt ports."
+	switch fromPods, fromAll := sum.PodsToNodesEncrypted, sum.NodeTrafficEncrypted; {
+	case fromPods == 0:
+		fmt.Fprintln(w, podToPod, "Traffic to node IPs is not encrypted (see encryptPodsToNodes).")
+	case fromAll == 0:
+		fmt.Fprintln(w, podToPod, fromPods, "of", tunnels, "also encrypt pods' connections", exceptExempt)
+		fmt.Fprintln(w, "The connections of nodes and hostNetwork pods to node IPs are not encrypted (see encryptNodes).")
 	default:
-		fmt.Fprintf(w, "\nThe tunnels encrypt pod traffic. %d of %d also encrypt traffic to node IPs, except on exempt ports.\n", covered, tunnels)
+		fmt.Fprintln(w, podToPod, fromAll, "of", tunnels, "also encrypt traffic", exceptExempt)
+		if fromPods > fromAll {
+			fmt.Fprintf(w, "Another %d encrypt only pods' connections to node IPs.\n", fromPods-fromAll)
+		}
 	}
 	for _, hub := range slices.Sorted(maps.Keys(relayed)) {
 		printLine(w, "%d of %d tunnels are relayed by %s.", relayed[hub], tunnels, hub)
