@@ -6,7 +6,11 @@
 // and the image may be of different versions, so tasks and fields are only ever added.
 package nodetask
 
-import "net/netip"
+import (
+	"net/netip"
+
+	"github.com/kithnet/kith/agentapi"
+)
 
 // Task is the argument of `kith-agent node`.
 type Task string
@@ -49,6 +53,10 @@ type Request struct {
 	PodCIDRs    []netip.Prefix `json:"podCIDRs,omitempty"`
 	InternalIPs []netip.Addr   `json:"internalIPs,omitempty"`
 	APIServers  []netip.Addr   `json:"apiServers,omitempty"`
+	// PeerIPs are the IPs of another node whose pods would connect to this node through the tunnel. APIServerPorts
+	// stay outside the tunnel.
+	PeerIPs        []netip.Addr `json:"peerIPs,omitempty"`
+	APIServerPorts []uint16     `json:"apiServerPorts,omitempty"`
 	// HasAgent means that the node has an agent pod, and AgentReady that the pod is ready. InstalledConfig is the text
 	// of the configuration in the ConfigMap, whose ports belong to that agent.
 	HasAgent        bool   `json:"hasAgent,omitempty"`
@@ -125,6 +133,9 @@ type Facts struct {
 	// node encryption in that IP family.
 	ReversePathConflict4 string `json:"reversePathConflict4,omitempty"`
 	ReversePathConflict6 string `json:"reversePathConflict6,omitempty"`
+	// PodsToNodesProblems describes what the node's kernel and firewalls would do to the connections of another node's
+	// pods, once they use the tunnel. It is empty without Request.PeerIPs.
+	PodsToNodesProblems []agentapi.Problem `json:"podsToNodesProblems,omitempty"`
 }
 
 // Route is a route of the node.

@@ -242,7 +242,7 @@ var podProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityWarning,
-		Meaning: "With `honorForwardRules: false`, Kith accepts pod traffic before a drop rule of iptables' FORWARD chain. Or [encrypted node traffic](../operations/firewalls.md#allow-traffic-to-the-node) misses a drop rule.",
+		Meaning: "With `honorForwardRules: false`, Kith accepts pod traffic before a drop rule of iptables' FORWARD chain. Or [encrypted node traffic](../operations/firewalls.md#allow-traffic-to-the-node) misses a drop rule or a port forward.",
 		Effect:  "The rule does not apply to pods.",
 		Remedy:  "Remove honorForwardRules: false from the configuration to apply it. If it is not meant for pods, add ! -i kith+ ! -o kith+ to it.",
 	},

@@ -87,8 +87,18 @@ var preflightProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeReversePathConflict, Severity: agentapi.SeverityError,
-		Meaning: "With `encryptNodes` or sites, another firewall's reverse path check would drop traffic between nodes.",
+		Meaning: "Another firewall's reverse path check would drop pods' connections to nodes, and with `encryptNodes` or sites all traffic between nodes.",
 		Advice:  "[Make the check use packet marks](../operations/reverse-path.md).",
+	},
+	{
+		Code: agentapi.CodeFirewallDropsNodeTraffic, Severity: agentapi.SeverityError,
+		Meaning: "Another firewall allows connections on the node's network interface, but would drop those of other nodes' pods, which arrive through the tunnel.",
+		Advice:  "[Allow traffic to the node](../operations/firewalls.md#allow-traffic-to-the-node), or set `encryptPodsToNodes: false`.",
+	},
+	{
+		Code: agentapi.CodeFirewallRuleBypassed, Severity: agentapi.SeverityWarning,
+		Meaning: "The connections of other nodes' pods would miss a drop rule or a port forward for the node's network interface.",
+		Advice:  "[Make the rule apply to the tunnel](../operations/firewalls.md#allow-traffic-to-the-node), or set `encryptPodsToNodes: false`.",
 	},
 	{
 		Code: PreflightRouteConflict, Severity: agentapi.SeverityError,

@@ -105,7 +105,7 @@ func tunnelShortfallFailures(before, after *agentapi.Report, nodes []string, wan
 	return all
 }
 
-// checkPodsToNodes checks that each node's kernel routes its pods' connections to the other nodes' IPs into the tunnel.
+// checkPodsToNodes checks that each agent has routed its pods' connections to the other nodes' IPs into the tunnel.
 // A pair encrypts only if both agents are configured to, so any other pair makes the result NotRun instead of Failed.
 func checkPodsToNodes(agents []Agent, nodes []string) Result {
 	r := Result{Check: PodsToNodes, Title: "pod traffic to node IPs is encrypted", Outcome: Passed}

@@ -62,7 +62,7 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 		}
 		found.check(firewalls, p.needs)
 		for _, problem := range slices.Concat(
-			p.forwardingProblems(), bypassedRules(firewalls, p.needs), p.serviceRuleProblems(firewalls),
+			p.forwardingProblems(), bypassedRules(firewalls, p.needs), p.bypassedPortForwards(firewalls), p.serviceRuleProblems(firewalls),
 			p.untrackedTraffic(firewalls), p.proxiedTraffic(firewalls), p.wireGuardProblems(firewalls), p.misroutedGateways(),
 		) {
 			others = appendNew(others, problem)

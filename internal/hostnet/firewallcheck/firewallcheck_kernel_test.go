@@ -412,6 +412,7 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 			}
 			c := clusterOf(2)
 			c.Egress.Objects = nil
+			c.Exceptions.NodeGuard.Addresses = nil // tunneled traffic to the node misses the uplink's port forwards
 			c.Nodes[0].Stated = kithtest.Addrs("203.0.113.1")
 			c.Nodes[0].Secondary = kithtest.Addrs("192.0.2.200")
 			onNode(t, func() {

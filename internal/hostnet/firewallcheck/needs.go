@@ -108,6 +108,8 @@ type planner struct {
 	node, pod, internet endpoint
 	underlay            string
 	needs               []need
+	// tunneledPeer is the IP of a node whose connections, or those of its pods, arrive through the tunnel.
+	tunneledPeer netip.Addr
 }
 
 // add adds a need, unless the IP family lacks one of its addresses.
@@ -145,9 +147,14 @@ func (p *planner) plan() {
 				p.planPeerDetails(peer, device)
 			}
 		}
-		if encrypted < maxDetailedPeers && len(peer.ips) > 0 && slices.Contains(p.Exceptions.NodeGuard.Addresses, peer.ips[0]) {
+		switch guard := p.Exceptions.NodeGuard; {
+		case encrypted == maxDetailedPeers || len(peer.ips) == 0:
+		case slices.Contains(guard.Addresses, peer.ips[0]):
 			encrypted++
 			p.planEncryptedNodeTraffic(peer.ips[0])
+		case slices.Contains(guard.PodTargets, peer.ips[0]) && peer.pod.IsValid():
+			encrypted++
+			p.planEncryptedPodsToNodes(peer.ips[0])
 		}
 	}
 	p.planNodeServices()
@@ -247,22 +254,48 @@ func (p *planner) planPeerDetails(peer nodeAddresses, device string) {
 	}
 }
 
-// planEncryptedNodeTraffic requires that the connections that the firewalls allow on the underlay interface also pass
-// through the tunnel.
+// addTunneled requires that a connection passes through the tunnel if the firewalls allow it on the underlay interface.
+func (p *planner) addTunneled(n need, onUnderlay netwalk.Sample) {
+	n.ifAllowed, n.replacesUnderlay = &onUnderlay, true
+	p.add(n)
+}
+
+// planEncryptedNodeTraffic adds the connections between this node and a peer's IP.
 func (p *planner) planEncryptedNodeTraffic(peer netip.Addr) {
-	direct := endpoint{peer, p.underlay}
-	add := func(n need, onUnderlay netwalk.Sample) {
-		n.ifAllowed, n.replacesUnderlay = &onUnderlay, true
-		p.add(n)
-	}
+	p.planTunneledArrivals(peer, "encrypted traffic from other nodes", p.Exceptions.NodeGuard.Covers)
 	for _, device := range compile.Devices {
-		tunneled := endpoint{peer, device}
-		add(need{Sample: anyConnection(tunneled, p.node), traffic: "encrypted traffic from other nodes"}, anyConnection(direct, p.node))
-		add(need{Sample: anyConnection(p.node, tunneled), traffic: "encrypted traffic to other nodes"}, anyConnection(p.node, direct))
+		n := need{Sample: anyConnection(p.node, endpoint{peer, device}), traffic: "encrypted traffic to other nodes"}
+		p.addTunneled(n, anyConnection(p.node, endpoint{peer, p.underlay}))
+	}
+}
+
+// fromRemotePods names the connections of other nodes' pods to this node's IP. They have their node's IP as the source.
+const fromRemotePods = "encrypted traffic from other nodes' pods"
+
+// planEncryptedPodsToNodes adds the connections of a peer's pods to this node's IP, and those of local pods to the peer's.
+func (p *planner) planEncryptedPodsToNodes(peer netip.Addr) {
+	p.planTunneledArrivals(peer, fromRemotePods, p.Exceptions.NodeGuard.CoversPod)
+	for _, device := range compile.Devices {
+		tunneled, direct := endpoint{peer, device}, endpoint{peer, p.underlay}
+		p.addTunneled(need{Sample: anyConnection(p.pod, tunneled), traffic: "encrypted traffic from pods to other nodes"}, anyConnection(p.pod, direct))
+		published, onUnderlay := anyConnection(tunneled, p.pod), anyConnection(direct, p.pod)
+		published.Dialed = netip.AddrPortFrom(p.node.ip, anyPort)
+		onUnderlay.Dialed = published.Dialed
+		p.addTunneled(need{Sample: published, traffic: fromRemotePods + " to hostPorts or NodePorts"}, onUnderlay)
+	}
+}
+
+// planTunneledArrivals adds the connections from a peer's IP to this node's servers. isTunneled is asked about the
+// opposite direction, because both nodes exempt the same ports.
+func (p *planner) planTunneledArrivals(peer netip.Addr, traffic string, isTunneled func(protocol uint8, to netip.AddrPort) bool) {
+	p.tunneledPeer = peer
+	for _, device := range compile.Devices {
+		tunneled, direct := endpoint{peer, device}, endpoint{peer, p.underlay}
+		p.addTunneled(need{Sample: anyConnection(tunneled, p.node), traffic: traffic}, anyConnection(direct, p.node))
 		for _, l := range p.listeners {
-			if l.accepts(p.node.ip) && p.Exceptions.NodeGuard.Covers(l.protocol, netip.AddrPortFrom(peer, l.Port())) {
-				n := need{Sample: connection(l.protocol, tunneled, p.node, l.Port()), traffic: "encrypted traffic from other nodes to " + l.portName(), onePort: true}
-				add(n, connection(l.protocol, direct, p.node, l.Port()))
+			if l.accepts(p.node.ip) && isTunneled(l.protocol, netip.AddrPortFrom(peer, l.Port())) {
+				n := need{Sample: connection(l.protocol, tunneled, p.node, l.Port()), traffic: traffic + " to " + l.portName(), onePort: true}
+				p.addTunneled(n, connection(l.protocol, direct, p.node, l.Port()))
 			}
 		}
 	}

@@ -42,7 +42,7 @@ func (s *ReversePaths) SearchBeforeNodesAreKnown() {
 }
 
 // Search records the strict checks of the calling thread's network namespace, and reports those that Kith's marks cannot
-// satisfy. Such a check breaks node encryption, sites and egress gateways. Otherwise it affects only the idle lane.
+// satisfy. Such a check breaks the tunneled traffic to node IPs, and egress gateways. Otherwise it affects only the idle lane.
 func (s *ReversePaths) Search(n compile.Network) (found []agentapi.Problem, failed error) {
 	var reported []string
 	search := func(sample netwalk.ReversePathSample, problem func(rule string) agentapi.Problem) (strict bool) {
@@ -73,8 +73,13 @@ func featureSamples(n compile.Network) (samples []netwalk.ReversePathSample) {
 	for _, family := range outsideHosts() {
 		self := addressesOf(n.LocalNode(), family)
 		peers := addressesOf(policy.Node{Addresses: n.Exceptions.NodeGuard.Addresses}, family)
-		if len(self.ips) > 0 && len(peers.ips) > 0 {
+		podTargets := addressesOf(policy.Node{Addresses: n.Exceptions.NodeGuard.PodTargets}, family)
+		switch {
+		case len(self.ips) == 0:
+		case len(peers.ips) > 0:
 			samples = append(samples, netwalk.ReversePathSample{Source: peers.ips[0], Destination: self.ips[0]})
+		case len(podTargets.ips) > 0 && self.pod.IsValid():
+			samples = append(samples, netwalk.ReversePathSample{Source: podTargets.ips[0], Destination: self.ips[0], TunnelOnly: true})
 		}
 		i := slices.IndexFunc(n.Egress.Routed, func(p netip.Prefix) bool { return p.Addr().BitLen() == self.pod.BitLen() })
 		if i >= 0 {

@@ -32,7 +32,9 @@ type Connection struct {
 	// SourceAfterSNAT, if valid, is the source that Kith's rules choose. Mark holds the bits that they set before routing.
 	SourceAfterSNAT netip.Addr
 	Mark            uint32
-	Client, Server  Side
+	// MarkTowardMesh holds the bits that they set on the packets for a side that is reached through the mesh.
+	MarkTowardMesh uint32
+	Client, Server Side
 }
 
 // Side locates the client or the server of a connection. The zero value accepts whatever route the kernel selects.

@@ -52,6 +52,14 @@ func (f *Firewalls) FindDNAT(t Traffic) []Rule {
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
 
+// FindPortForwards returns the DNAT and REDIRECT rules that are known to apply to some of t, whose destination is an IP
+// of the node. It may repeat a rule.
+func (f *Firewalls) FindPortForwards(t Traffic) []Rule {
+	s := search{Firewalls: f, follows: matchesSome, includesNAT: true, nodeIP: t.To.Addr()}
+	s.wanted = func(r Rule) bool { return r.isRedirect() || r.isDNAT() && !r.chain.reservesPorts() }
+	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
+}
+
 // FindDrops returns the rules that are known to single out some of t and drop it. An unconditional rule may be a default
 // verdict, so it counts only if one of forwardRules leads to it. Those must precede the default verdict of their chain.
 func (f *Firewalls) FindDrops(t Traffic, forwardRules []Rule) []Rule {

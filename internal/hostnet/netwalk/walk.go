@@ -79,6 +79,9 @@ func (w *walk) send(p packet, from, to Side) (err error) {
 	if err != nil {
 		return err
 	}
+	if slices.Equal(to.Interfaces, meshDevices) {
+		w.packet.mark |= w.MarkTowardMesh
+	}
 	r, err := w.routePacket(to)
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 // the guard of the pod range are skipped, because their verdict depends on routes: see Forward.
 func Local(network compile.Network, attached []compile.Attachment, table Table) *Paths {
 	p := &Paths{nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}, tunneledNodeIPs: network.Exceptions.NodeGuard.Addresses}
+	p.podTargets = network.Exceptions.NodeGuard.PodTargets
 	for _, n := range network.Nodes {
 		p.nodes[n.Name] = &simulatedNode{Node: n}
 	}

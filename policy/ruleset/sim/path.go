@@ -22,6 +22,8 @@ type Paths struct {
 	// tunneledNodeIPs are the node addresses that are routed into the mesh. Ports that are exempt from tunneling are
 	// not modeled, because they do not affect verdicts.
 	tunneledNodeIPs []netip.Addr
+	// podTargets is like tunneledNodeIPs, for the packets of pods only.
+	podTargets []netip.Addr
 }
 
 // At returns a copy of p whose nodes' clocks show now. The default is the zero time.
@@ -236,7 +238,7 @@ func (p *Paths) route(src, dst netip.Addr) []nodeHop {
 			h.out = a.Interface
 		case local:
 			h.out = ""
-		case meshed || slices.Contains(p.tunneledNodeIPs, dst):
+		case meshed, slices.Contains(p.tunneledNodeIPs, dst), inPodCIDRs(from.Node, src) && slices.Contains(p.podTargets, dst):
 			h.out = compile.Devices[0]
 		}
 		hops = append(hops, h)

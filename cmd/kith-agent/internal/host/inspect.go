@@ -47,6 +47,7 @@ func (t *taskRunner) gatherFacts(wantedPorts, installedPorts cni.ReservedPorts) 
 	if err := t.inspectNetwork(&f); err != nil {
 		return f, err
 	}
+	f.PodsToNodesProblems = t.podsToNodesProblems()
 	processes := t.commandLines()
 	f.Runtime, f.KubeProxy = t.detectRuntime(processes), runsKubeProxy(processes)
 	f.CNIConfigs, f.Shadowing = t.cniConfigs()

@@ -60,6 +60,8 @@ type endpoint struct {
 	// interfaces lists the interfaces through which a remoteNode or unmigratedPodCIDR address must be reached. It is
 	// empty if any route is acceptable.
 	interfaces []string
+	// mark selects the route to a remoteNode address into the tunnel, for a pod's connection and its replies.
+	mark uint32
 }
 
 // tunnelled reports whether the endpoint is reached through the mesh.
@@ -127,15 +129,17 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 		p.Checks, p.GuardCause = append(p.Checks, unknownNodeCheck(to.address)), string(compile.NodeUnknown)
 		return
 	}
-	if keepsNodeIP(network.Exceptions.NodeGuard, f, from) {
+	guard := network.Exceptions.NodeGuard
+	if keepsNodeIP(guard, f, from) {
 		from.interfaces, p.Source = compile.Devices[:], from.address
 	} else {
-		from = sourceAfterSNAT(f, from, n.classifyAddr(network, f.Dialed().Addr()))
+		from = sourceAfterSNAT(guard, f, from, n.classifyAddr(network, f.Dialed().Addr()))
 	}
-	to = resolveDestinationRoute(network.Exceptions.NodeGuard, f, to, p)
+	to = resolveDestinationRoute(guard, f, from, to, p)
 	c := netwalk.Connection{
 		Protocol: f.Protocol, Source: from.address, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port),
 		Client: from.netwalkSide(), Server: to.netwalkSide(), Masquerade: isMasqueraded(network, from, to),
+		MarkTowardMesh: from.mark | to.mark,
 	}
 	if from.location != localPod || f.Source != c.Dialed.Addr() { // a pod's traffic to its own IP stays inside the pod
 		if from.location == localPod {

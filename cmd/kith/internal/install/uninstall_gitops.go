@@ -65,7 +65,7 @@ func (c Current) SyncWarning(nodes []corev1.Node) string {
 	}
 	var encrypting []string
 	for _, n := range nodes {
-		if n.Annotations[overlay.NodeTrafficAnnotation] == overlay.FromAllNodes && !cluster.NodeUnreachable(&n) {
+		if nodeTrafficMode(&n) == overlay.FromAllNodes && !cluster.NodeUnreachable(&n) {
 			encrypting = append(encrypting, n.Name)
 		}
 	}

@@ -25,11 +25,14 @@ import (
 // Two nodes tunnel this traffic only while both have overlay.NodeTrafficAnnotation, and a configured agent accepts it
 // from the tunnel regardless. Removing the annotations therefore switches all nodes without loss and without a rollout,
 // which a dead node would hold up. It works with the agents of every release.
+//
+// The pods' connections to nodes (overlay.FromPods) need none of this. No node depends on them, and they last as long as
+// the tunnels between pods.
 
 // confirmTimeout is how long the agents get to confirm that node traffic has left the mesh. They need milliseconds.
 const confirmTimeout = 45 * time.Second
 
-// NodeTraffic describes which traffic to node IPs uses the mesh.
+// NodeTraffic describes which of the nodes' own connections use the mesh.
 type NodeTraffic struct {
 	// Encrypted is true if encryptNodes is in effect on a node.
 	Encrypted bool
@@ -41,13 +44,18 @@ type NodeTraffic struct {
 func NodeTrafficOf(nodes []corev1.Node) (t NodeTraffic) {
 	sites := map[string]bool{}
 	for _, n := range nodes {
-		if value := n.Annotations[overlay.NodeTrafficAnnotation]; value != "" {
+		if mode := nodeTrafficMode(&n); mode != "" {
 			sites[n.Labels[overlay.SiteLabel]] = true
-			t.Encrypted = t.Encrypted || value == overlay.FromAllNodes
+			t.Encrypted = t.Encrypted || mode == overlay.FromAllNodes
 		}
 	}
 	t.Sites = len(sites) > 1
 	return t
+}
+
+func nodeTrafficMode(n *corev1.Node) string {
+	mode, _ := overlay.ParseNodeTraffic(n.Annotations[overlay.NodeTrafficAnnotation])
+	return mode
 }
 
 // MayEncryptNodes reports whether a node may route traffic to other nodes into the mesh. It checks the configuration as

@@ -61,7 +61,7 @@ func TestCleanupReportClaimsOnlyVerifiedNodes(t *testing.T) {
 }
 
 func TestControlPlaneIsCleanedLastWhileNodeTrafficUsesTheMesh(t *testing.T) {
-	for value, want := range map[string]string{"": "[[a b] []]", overlay.FromAllNodes: "[[b] [a]]"} {
+	for value, want := range map[string]string{"": "[[a b] []]", "pods": "[[a b] []]", "pods 100.64.0.1": "[[a b] []]", overlay.FromAllNodes: "[[b] [a]]"} {
 		nodes := []corev1.Node{annotatedNode("a", overlay.NodeTrafficAnnotation, value), annotatedNode("b", overlay.NodeTrafficAnnotation, value)}
 		nodes[0].Labels["node-role.kubernetes.io/control-plane"] = ""
 		if got := fmt.Sprint(cleanupOrder(nodes)); got != want {

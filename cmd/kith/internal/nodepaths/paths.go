@@ -79,7 +79,8 @@ func plan(nodes []*corev1.Node, apiServers []netip.AddrPort) (all []Result) {
 }
 
 func planPair(from, to *corev1.Node, apiServers []netip.AddrPort) (all []Result) {
-	a, b := from.Annotations[overlay.NodeTrafficAnnotation], to.Annotations[overlay.NodeTrafficAnnotation]
+	a, _ := overlay.ParseNodeTraffic(from.Annotations[overlay.NodeTrafficAnnotation])
+	b, _ := overlay.ParseNodeTraffic(to.Annotations[overlay.NodeTrafficAnnotation])
 	routed := a == overlay.FromAllNodes && b == overlay.FromAllNodes
 	ports := []uint16{cmp.Or(uint16(to.Status.DaemonEndpoints.KubeletEndpoint.Port), defaultKubeletPort), kubeProxyHealthPort}
 	if from.Labels[overlay.SiteLabel] != to.Labels[overlay.SiteLabel] {

@@ -78,6 +78,7 @@ func TestBlockedPathIsBrokenOnlyWithEvidence(t *testing.T) {
 		{"one family", "all", "[fd00::2]:10250", "[fd00::2]:10250"},
 		{"both families", "all", "[fd00::2]:10256 192.0.2.2:10256", ""},
 		{"the API server", "all", "[fd00::1]:6443 192.0.2.1:6443", "192.0.2.1:6443"},
+		{"only pods use the tunnel", "pods", "[fd00::2]:10250", ""},
 		{"not routed by Kith", "", "[fd00::2]:10250", ""},
 	} {
 		if got := addressesOf(Broken(respond(planFor(tt.nodeTraffic, "", ""), Blocked, tt.blocked))); got != tt.want {

@@ -58,6 +58,7 @@ func (c *clusterFacts) evaluate() Report {
 			c.checkTailscale(f, n)
 			checkReversePath(f, n)
 		}
+		checkPodsToNodes(f, n)
 		c.checkPorts(f, n)
 		if previous == nil {
 			c.checkLeftovers(f, n)
@@ -264,9 +265,7 @@ func checkReversePath(f findings, n *node) {
 // packets from 100.64.0.0/10 that arrive on any interface but its own.
 func (c *clusterFacts) checkTailscale(f findings, n *node) {
 	for _, ip := range n.facts.TailscaleIPs {
-		cidrs := c.cfg.NodeTraffic.CIDRs
-		tunneled := len(cidrs) == 0 || slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Contains(ip) })
-		if tunneled && slices.Contains(slices.Concat(n.InternalIPs, n.ExternalIPs), ip) {
+		if c.inNodeTrafficCIDRs(ip) && slices.Contains(slices.Concat(n.InternalIPs, n.ExternalIPs), ip) {
 			f.addWarning(problems.PreflightTailscaleConflict, n.Name, "encryptNodes or sites would tunnel the Node's Tailscale IP, and Tailscale would drop that traffic",
 				"Set nodeTraffic.cidrs to the other node networks, or use neither encryptNodes nor sites. See docs/install/requirements.md.")
 		}

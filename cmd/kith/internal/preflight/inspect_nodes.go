@@ -33,6 +33,7 @@ func (c *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Op
 	c.forEachSupportedNode(ctx, func(n *node) {
 		request := common
 		request.InternalIPs, request.HasAgent, request.AgentReady = n.InternalIPs, n.hasAgent, n.agentReady
+		request.PeerIPs, request.APIServerPorts = c.tunneledPeerIPs(n), c.addresses.ServerPorts
 		n.facts, n.inspectErr = gatherFacts(ctx, runner, n.Name, nodetask.GatherFacts, request)
 		if n.oldImage = errors.Is(n.inspectErr, nodepod.ErrUnknownTask); n.oldImage {
 			n.facts, n.inspectErr = gatherFacts(ctx, runner, n.Name, nodetask.Inspect, request)
