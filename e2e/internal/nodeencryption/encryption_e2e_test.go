@@ -85,7 +85,7 @@ func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 
 	l.ReconfigureAgents("encryptNodes: false")
 	l.CheckStreamsSurvive("turning encryption off", streams)
-	l.AwaitKith("status", fixture.AnyExitCode, "Traffic to node IPs is not encrypted")
+	l.AwaitKith("status", fixture.AnyExitCode, "6 of 6 also encrypt pods' connections to node IPs")
 	l.CheckOnlyNodeTrafficIsCleartext()
 
 	l.ReconfigureAgents("encryptPodsToNodes: false")
