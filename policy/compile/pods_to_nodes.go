@@ -34,12 +34,9 @@ func (g NodeGuard) CoversPod(protocol uint8, to netip.AddrPort) bool {
 
 // podsToNodesChains returns the chains for g.PodTargets, and the rules that call them, by base chain.
 func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain, calls map[string][]ruleset.Rule) {
-	mask := g.PodsMark | g.LocalRepliesMark
-	toTunnel := func(exprs ...ruleset.Expr) ruleset.Rule {
-		return rule.Accept(append(exprs, ruleset.SetMark{Mask: mask, Value: g.PodsMark})...)
-	}
+	toTunnel := func(exprs ...ruleset.Expr) ruleset.Rule { return rule.Accept(append(exprs, g.setMark(g.PodsMark))...) }
 	asLocalReply := func(exprs ...ruleset.Expr) ruleset.Rule {
-		return rule.Accept(append(exprs, ruleset.SetMark{Mask: mask, Value: g.LocalRepliesMark})...)
+		return rule.Accept(append(exprs, g.setMark(g.LocalRepliesMark))...)
 	}
 	drop := func(exprs ...ruleset.Expr) ruleset.Rule { return rule.Drop(base.LeavesInClear, exprs...) }
 

@@ -46,7 +46,7 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 			label(labelCleartextReply, r.matchPortRange(ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),
 				r.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1, identity.UDP)),
 		}
-		reply = underlayReplyRules(g.UnderlayMark)
+		reply = underlayReplyRules(g.setMark(g.UnderlayMark))
 	}
 	return []ruleset.Chain{
 		rule.BaseChain(chainNodeArrival, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeArrival}, fromPeer(chainNodeFromPeer)),
@@ -90,10 +90,9 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 	}
 }
 
-// underlayReplyRules returns the rules that set mark on the replies of connections that reached the node outside the
+// underlayReplyRules returns the rules that mark the replies of connections that reached the node outside the
 // tunnel. The mark makes routing use the node network instead of the tunnel.
-func underlayReplyRules(mark uint32) []ruleset.Rule {
-	underlay := ruleset.SetMark{Mask: mark, Value: mark}
+func underlayReplyRules(underlay ruleset.SetMark) []ruleset.Rule {
 	tunneled, opened := ruleset.ConnLabel{Bit: labelTunneled}, ruleset.ConnLabel{Bit: labelCleartextSYN}
 	reply := []ruleset.Rule{
 		rule.Return(ruleset.Direction{Of: ruleset.Original}),

@@ -40,9 +40,10 @@ func reversePathChains(g NodeGuard) []ruleset.Chain {
 	}
 }
 
-// setMark returns a statement that replaces the bits of the packet mark that node encryption uses.
+// setMark returns a statement that replaces the bits of the packet mark that node encryption uses. It clears all
+// of them, because a bit from other software could otherwise turn one of Kith's marks into another.
 func (g NodeGuard) setMark(value uint32) ruleset.SetMark {
-	return ruleset.SetMark{Mask: g.UnderlayMark, Value: value}
+	return ruleset.SetMark{Mask: g.UnderlayMark | g.PodsMark | g.LocalRepliesMark, Value: value}
 }
 
 // fromPeer returns rules that send packets from tunneled node IPs to chain.

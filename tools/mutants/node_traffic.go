@@ -48,7 +48,7 @@ func nodeTrafficMutants() []mutant {
 		kernel("pods' connections to nodes have no guard", podsToNodes, "call(chainNodePodsGuard),", "nil,", "TestMisroutedPodConnectionsToNodesAreDropped"),
 		kernel("replies to pods leave unencrypted", podsToNodes, "reply(tunneled, isReply), request(tunneled)", "rule.New(tunneled, ruleset.Counter{})",
 			"TestOnlyPodConnectionsToNodesUseTunnelByDefault"),
-		kernel("a large reply to a pod lowers the underlay's MTU", podsToNodes, "Value: g.LocalRepliesMark}", "Value: g.PodsMark}",
+		kernel("a large reply to a pod lowers the underlay's MTU", podsToNodes, "g.setMark(g.LocalRepliesMark)", "g.setMark(g.PodsMark)",
 			"TestLargeRepliesToPodsLeaveUnderlayMTUAlone"),
 		unit("a rebooted node routes its API traffic into a closed tunnel", "overlay/node_traffic.go", "if b.routing.TunnelClosed &&", "if false &&",
 			"TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),
