@@ -39,6 +39,8 @@ const (
 	CodePodCIDRMissing Code = "PodCIDRMissing"
 	// CodePodCIDRRefused means that a Node's pod CIDR is out of range or overlaps addresses that are in use.
 	CodePodCIDRRefused Code = "PodCIDRRefused"
+	// CodePodRangeDropsHost means that a node keeps dropping packets for an address in the pod range that no Node has.
+	CodePodRangeDropsHost Code = "PodRangeDropsHost"
 	// CodeNodeAddressRefused means that an address of a Node belongs to a pod, a Service or another node.
 	CodeNodeAddressRefused Code = "NodeAddressRefused"
 	// CodePeerEndpointUnusable means that a node advertises no usable WireGuard endpoint.

@@ -50,6 +50,7 @@ const (
 // The remedies that are suggested to the operator for a rejected pod CIDR.
 const (
 	remedyRecreateNode   = "delete the Node, so that it registers again and is allocated a free CIDR"
+	remedyExtendPodRange = "delete the Node, or add the range to podCIDRs of Kith's configuration or, without podCIDRs, to podSubnet in the ConfigMap kubeadm-config"
 	remedyChangePodRange = "choose a pod range outside of it (kubeadm: podSubnet) and let the node register again"
 )
 
@@ -234,7 +235,7 @@ func (b Bounds) cidrViolation(cidr netip.Prefix) (why, fix string) {
 	}
 	inside := func(p netip.Prefix) bool { return p.Bits() <= cidr.Bits() && p.Contains(cidr.Addr()) }
 	if len(b.Within) > 0 && !slices.ContainsFunc(b.Within, inside) {
-		return fmt.Sprintf("it is outside the cluster's pod ranges %s", b.Within), "delete the Node, or add the range to podCIDRs of Kith's configuration"
+		return fmt.Sprintf("it is outside the cluster's pod ranges %s", b.Within), remedyExtendPodRange
 	}
 	if i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0 {
 		return fmt.Sprintf("%s is the Service CIDR", b.Services[i]), remedyChangePodRange

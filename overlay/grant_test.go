@@ -106,7 +106,7 @@ func TestGrantRejectsInvalidPodCIDRs(t *testing.T) {
 		"248.0.0.0/24":          "224.0.0.0/3 are multicast or reserved; " + remedyRecreateNode,
 		"239.0.0.0/24":          "224.0.0.0/3 are multicast or reserved; " + remedyRecreateNode,
 		"::ffff:10.244.9.0/120": "::ffff:0.0.0.0/96 are IPv4 in IPv6; " + remedyRecreateNode,
-		"8.8.8.0/24":            "it is outside the cluster's pod ranges [10.244.0.0/16 fd00:244::/48 172.16.0.0/12]; delete the Node, or add the range to podCIDRs of Kith's configuration",
+		"8.8.8.0/24":            "it is outside the cluster's pod ranges [10.244.0.0/16 fd00:244::/48 172.16.0.0/12]; delete the Node, or add the range to podCIDRs of Kith's configuration or, without podCIDRs, to podSubnet in the ConfigMap kubeadm-config",
 		"10.244.2.128/25":       "node b already has 10.244.2.0/24; " + remedyRecreateNode,
 		"10.244.0.0/16":         "node a already has 10.244.1.0/24; " + remedyRecreateNode,
 		"172.18.0.0/16":         "it covers address 172.18.0.1 of node a; " + remedyChangePodRange,

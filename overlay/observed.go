@@ -47,6 +47,8 @@ type ClusterAddresses struct {
 	Services    []netip.Prefix // ServiceCIDRs (Kubernetes 1.33 and newer), and kubeadm's serviceSubnet
 	Servers     []netip.Addr   // the endpoints of the Service default/kubernetes
 	ServerPorts []uint16
+	// ControlPlaneHost is the IP or DNS name in kubeadm's controlPlaneEndpoint.
+	ControlPlaneHost string
 	// Incomplete is set if RBAC denied a request, so that a missing address may still be in use.
 	Incomplete bool
 }

@@ -45,7 +45,7 @@ var lastingWarnings = map[string]string{
 		HubUnreachable SitesUnsupported SigningKeyChanged ClaimMissing ClaimRejected PolicyRefused PolicyModeInvalid AuditIgnored
 		PodIPUntrusted DNSServerUntrusted DNSRateExceeded ConntrackPodLimited ConntrackNearlyFull KernelFeatureMissing EgressGatewayRejected
 		EgressGatewayUnavailable EgressGatewayNodeUnknown EgressGatewayMisrouted NodeFirewallInvalid NodeAddressUnproved LocalNetworkOverlap
-		PodCIDRFamilyMissing`,
+		PodCIDRFamilyMissing PodRangeDropsHost`,
 	"traffic stays encrypted with the current keys": "LaneStalled GossipMemberDown GossipDropped GossipKeyWanted KeyRotationWaiting ClaimNotPublished",
 	"the agent has repaired the fault":              "StateDamaged PolicyTableModified KernelDisagrees",
 	"the object applies as it is written":           "EgressGatewayUnused EgressGatewayOrderedByAge EgressDestinationIgnored NodeFirewallUnused",

@@ -60,10 +60,16 @@ var tunnelProblems = []Entry{
 		Remedy:  "Pod CIDRs cannot change. Drain the node, delete its Node and reboot it, as in docs/install/dual-stack.md.",
 	},
 	{
-		Code: agentapi.CodePodCIDRRefused, Severity: agentapi.SeverityWarning,
-		Meaning: "A pod CIDR failed [validation](../concepts/node-trust.md#pod-cidr-validation).",
+		Code: agentapi.CodePodCIDRRefused, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseTrafficLost,
+		Meaning: "A pod CIDR failed [validation](../concepts/node-trust.md#pod-cidr-validation). It is an error if a tunnel fails for that reason.",
 		Effect:  "The CIDR is not routed, and no pod gets an IP from it.",
-		Advice:  "Correct the Node or `podCIDRs`.",
+		Advice:  "Correct the Node, or [the pod range](../concepts/pod-range.md#enlarge-the-range).",
+	},
+	{
+		Code: agentapi.CodePodRangeDropsHost, Severity: agentapi.SeverityWarning, Grace: 30 * time.Second, Retention: 5 * time.Minute,
+		Meaning: "The node keeps dropping packets for an address that is in the [pod range](../concepts/pod-range.md), but in no Node's pod CIDR.",
+		Effect:  "If a real host has that address, the node and its pods cannot connect to it.",
+		Remedy:  "Add a route to the host's network on each node, or set podCIDRs to a range without it. If no host has the address, correct the client.",
 	},
 	{
 		Code: agentapi.CodeLocalNetworkOverlap, Severity: agentapi.SeverityWarning,

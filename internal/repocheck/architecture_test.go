@@ -165,7 +165,7 @@ var packageRules = map[string]packageRule{
 	"internal/conditions/writer":            {controller: true, shared: true, imports: []string{"internal/conditions"}},
 	"internal/conditions/exchange":          {imports: []string{"agentapi", "internal/conditions", "internal/peermessage", "internal/problems"}},
 	"cmd/kith-agent/internal/bootrules":     {imports: []string{"agentapi", "internal/atomicfile", "internal/bootload", "internal/linkwatch", "internal/nldump", "internal/problems", "overlay", "policy/compile", "policy/nft", "policy/ruleset"}},
-	"cmd/kith-agent/internal/podrange":      {imports: []string{"config", "internal/linkwatch", "internal/nldump", "overlay"}},
+	"cmd/kith-agent/internal/podrange":      {imports: []string{"agentapi", "config", "internal/linkwatch", "internal/nldump", "internal/phrase", "internal/problems", "internal/sockdiag", "internal/supernet", "overlay"}},
 	"cmd/kith-agent/internal/staterecovery": {imports: []string{"agentapi", "cni", "cni/ipam", "cni/veth", "internal/atomicfile", "internal/problems", "overlay/disk", "overlay/wireguard"}},
 	"cmd/kith-agent/internal/widening":      {pure: true, imports: []string{"internal/nodefirewall", "internal/egress"}},
 	"internal/configvalues":                 {pure: true},

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/netip"
@@ -66,6 +67,13 @@ func (b *Bounds) ServerPorts() []uint16 {
 	return b.cluster.ServerPorts
 }
 
+// ControlPlaneHost returns the IP or DNS name in kubeadm's controlPlaneEndpoint, or "".
+func (b *Bounds) ControlPlaneHost() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.cluster.ControlPlaneHost
+}
+
 // Wait blocks until Run has read the cluster's ranges, or ctx is canceled.
 func (b *Bounds) Wait(ctx context.Context) {
 	select {
@@ -107,6 +115,7 @@ func (b *Bounds) withKnownRanges(c overlay.ClusterAddresses) overlay.ClusterAddr
 	if len(c.Pods) > 0 {
 		known.Pods = c.Pods
 	}
+	known.ControlPlaneHost = cmp.Or(c.ControlPlaneHost, known.ControlPlaneHost)
 	if len(c.Servers) > 0 {
 		known.Servers, known.ServerPorts = c.Servers, c.ServerPorts
 	}
@@ -116,18 +125,29 @@ func (b *Bounds) withKnownRanges(c overlay.ClusterAddresses) overlay.ClusterAddr
 	return known
 }
 
-// clusterRangesInterval is how often the cluster's ranges, which rarely change, are read from the API server.
-const clusterRangesInterval = time.Hour
+const (
+	// clusterRangesInterval is how often the cluster's ranges, which rarely change, are read from the API server.
+	clusterRangesInterval = time.Hour
+	// A kubelet can register its Node with any pod CIDR, so the reads that Nodes cause are limited: to one per
+	// minRereadInterval on a node, and to one per rereadTimePerNode in the cluster.
+	minRereadInterval = 2 * time.Second
+	rereadTimePerNode = 50 * time.Millisecond
+	// refusalRereadFactor multiplies that limit while a pod CIDR stays refused. The agent may not watch kubeadm's
+	// ConfigMap, so no event tells that an administrator has corrected the range.
+	refusalRereadFactor = 10
+)
 
-// Run periodically reads the cluster's ranges until ctx is canceled. When they change, it triggers a new validation of
-// all nodes.
+// Run reads the cluster's ranges periodically, and when a Node has a pod CIDR outside kubeadm's range, until ctx is
+// canceled. When the ranges change, it triggers a new validation of all nodes.
 func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Context) (overlay.ClusterAddresses, error)) error {
 	if err := nodes.WaitSynced(ctx); err != nil {
 		return nil
 	}
 	responded := sync.OnceFunc(func() { close(b.clusterRead) })
 	afterDenial := task.Backoff{First: 2 * time.Second, Last: clusterRangesInterval}
+	nodesChanged := nodes.Changed()
 	for {
+		known := nodes.List() // before the read, so that the range is not older than these Nodes
 		cluster, err := task.Retry(ctx, b.log, "cluster's address ranges", func() (overlay.ClusterAddresses, error) { return read(ctx) })
 		if err != nil {
 			return task.IgnoreCanceled(ctx, err)
@@ -139,39 +159,88 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 		} else {
 			afterDenial.Reset()
 		}
-		changed := b.SetCluster(dropUnusedPodRange(cluster, b.node, nodes.List()))
+		inUse := dropUnusedPodRange(cluster, b.node, nodes.List())
+		changed := b.SetCluster(inUse)
 		// The pause is this long after a complete read, or after about a minute of denials.
 		isFirstResult := pause >= time.Minute && !b.hasRead.Swap(true)
 		if changed || isFirstResult {
 			nodes.Touch()
 		}
 		responded()
-		if !task.Sleep(ctx, pause) {
+		limit := max(minRereadInterval, time.Duration(len(known))*rereadTimePerNode)
+		outside := b.cidrsOutside(cluster.Pods, known)
+		if len(outside) > 0 && len(inUse.Pods) > 0 {
+			pause = min(pause, refusalRereadFactor*limit)
+		}
+		paused, cancel := context.WithTimeout(ctx, pause)
+		awaitChange(paused, nodesChanged, limit, func() bool {
+			return len(cluster.Pods) > 0 && !slices.Equal(outside, b.cidrsOutside(cluster.Pods, nodes.List()))
+		})
+		cancel()
+		if ctx.Err() != nil {
 			return nil
 		}
 	}
 }
 
-// dropUnusedPodRange returns c without kubeadm's pod range if this node's pod CIDR, or most nodes' CIDRs, lie outside
-// that range. The cluster then evidently allocates pod CIDRs from elsewhere, so the range must not be used to reject
-// them.
-func dropUnusedPodRange(c overlay.ClusterAddresses, self string, nodes []overlay.Node) overlay.ClusterAddresses {
-	inside, outside := 0, 0
+// awaitChange returns once hasChanged is true after a signal, or ctx ends. It first waits for limit. A burst of
+// signals causes few calls of hasChanged.
+func awaitChange(ctx context.Context, signal <-chan struct{}, limit time.Duration, hasChanged func() bool) {
+	for pause := limit; task.Sleep(ctx, pause); pause = minRereadInterval {
+		select {
+		case <-ctx.Done():
+			return
+		case <-signal:
+		}
+		if hasChanged() {
+			return
+		}
+	}
+}
+
+// cidrsOutside returns the sorted pod CIDRs that are outside kubeadm's range, unless podCIDRs replaces that range.
+func (b *Bounds) cidrsOutside(podRanges []netip.Prefix, nodes []overlay.Node) (outside []netip.Prefix) {
+	if len(b.configuredPodRanges) > 0 {
+		return nil
+	}
 	for _, n := range nodes {
 		for _, cidr := range n.Requested {
-			in := slices.ContainsFunc(c.Pods, func(p netip.Prefix) bool { return p.Bits() <= cidr.Bits() && p.Contains(cidr.Addr()) })
-			switch {
-			case in:
-				inside++
-			case n.Name == self:
-				c.Pods = nil
-				return c
-			default:
-				outside++
+			if !isWithin(cidr, podRanges) {
+				outside = append(outside, cidr)
 			}
 		}
 	}
-	if outside > inside {
+	slices.SortFunc(outside, netip.Prefix.Compare)
+	return outside
+}
+
+func isWithin(cidr netip.Prefix, ranges []netip.Prefix) bool {
+	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Bits() <= cidr.Bits() && p.Contains(cidr.Addr()) })
+}
+
+// dropUnusedPodRange returns c without kubeadm's pod range if the cluster evidently allocates pod CIDRs from elsewhere:
+// most CIDRs lie outside the range, or every node has such a CIDR. All nodes come to the same result, so a node starts
+// no pod in a CIDR that its peers refuse.
+//
+// The exception is a node with a CIDR of an IP family that the range lacks, as during a conversion to dual stack. The
+// nodes that refuse such a CIDR have no pods in that family.
+func dropUnusedPodRange(c overlay.ClusterAddresses, self string, nodes []overlay.Node) overlay.ClusterAddresses {
+	var inside, outside int
+	var hasNodeInside, lacksOwnFamily bool
+	for _, n := range nodes {
+		outsideBefore := outside
+		for _, cidr := range n.Requested {
+			if isWithin(cidr, c.Pods) {
+				inside++
+				continue
+			}
+			outside++
+			hasFamily := slices.ContainsFunc(c.Pods, func(p netip.Prefix) bool { return p.Addr().Is4() == cidr.Addr().Is4() })
+			lacksOwnFamily = lacksOwnFamily || n.Name == self && !hasFamily
+		}
+		hasNodeInside = hasNodeInside || len(n.Requested) > 0 && outside == outsideBefore
+	}
+	if outside > inside || outside > 0 && !hasNodeInside || lacksOwnFamily {
 		c.Pods = nil
 	}
 	return c

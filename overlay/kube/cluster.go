@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -47,8 +48,9 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 	if err := ignoreMissingOrForbidden(err); err != nil {
 		return c, fmt.Errorf("read ConfigMap %s/%s: %w", kubeadmNamespace, kubeadmConfigMap, err)
 	}
-	pods, services := kubeadmRanges(config)
-	c.Pods, c.Services = pods, append(c.Services, services...)
+	kubeadm := kubeadmAddresses(config)
+	c.Pods, c.ControlPlaneHost = kubeadm.Pods, kubeadm.ControlPlaneHost
+	c.Services = append(c.Services, kubeadm.Services...)
 	slices.SortFunc(c.Services, netip.Prefix.Compare)
 	c.Services = slices.Compact(c.Services)
 	slice, err := apiendpoints.Get(ctx, client)
@@ -71,18 +73,27 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 	return c, nil
 }
 
-// kubeadmRanges returns the pod and Service subnets in kubeadm's ClusterConfiguration (any version of kubeadm.k8s.io).
-func kubeadmRanges(config *corev1.ConfigMap) (pods, services []netip.Prefix) {
+// kubeadmAddresses returns the addresses in kubeadm's ClusterConfiguration (any version of kubeadm.k8s.io).
+func kubeadmAddresses(config *corev1.ConfigMap) overlay.ClusterAddresses {
 	var c struct {
-		Networking struct {
+		ControlPlaneEndpoint string `json:"controlPlaneEndpoint"`
+		Networking           struct {
 			PodSubnet     string `json:"podSubnet"`
 			ServiceSubnet string `json:"serviceSubnet"`
 		} `json:"networking"`
 	}
 	if err := yaml.Unmarshal([]byte(config.Data["ClusterConfiguration"]), &c); err != nil {
-		return nil, nil
+		return overlay.ClusterAddresses{}
 	}
-	return parsePrefixes(strings.Split(c.Networking.PodSubnet, ",")...), parsePrefixes(strings.Split(c.Networking.ServiceSubnet, ",")...)
+	host, _, err := net.SplitHostPort(c.ControlPlaneEndpoint)
+	if err != nil { // the port is optional
+		host = strings.Trim(c.ControlPlaneEndpoint, "[]")
+	}
+	return overlay.ClusterAddresses{
+		Pods:             parsePrefixes(strings.Split(c.Networking.PodSubnet, ",")...),
+		Services:         parsePrefixes(strings.Split(c.Networking.ServiceSubnet, ",")...),
+		ControlPlaneHost: host,
+	}
 }
 
 // parsePrefixes returns the valid CIDRs among its arguments, masked and sorted.

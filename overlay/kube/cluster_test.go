@@ -57,8 +57,8 @@ func TestClusterRangesAreMergedFromServiceCIDRsAndKubeadm(t *testing.T) {
 		t.Errorf("servers %v, want %v", got.Servers, want)
 	}
 	config.Data["ClusterConfiguration"] = "networking: [\n"
-	if pods, services := kubeadmRanges(config); len(pods)+len(services) > 0 {
-		t.Errorf("got ranges %v and %v from malformed YAML, want none", pods, services)
+	if c := kubeadmAddresses(config); len(c.Pods)+len(c.Services) > 0 {
+		t.Errorf("got ranges %v and %v from malformed YAML, want none", c.Pods, c.Services)
 	}
 }
 
@@ -96,5 +96,17 @@ subsets:
 	got, err := ReadCluster(t.Context(), fake.NewClientset(&endpoints))
 	if err != nil || !slices.Equal(got.Servers, []netip.Addr{netip.MustParseAddr("192.0.2.1")}) || !slices.Equal(got.ServerPorts, []uint16{7443}) {
 		t.Errorf("got the servers %v, the ports %v and the error %v, want 192.0.2.1 and 7443", got.Servers, got.ServerPorts, err)
+	}
+}
+
+func TestControlPlaneEndpointGivesItsHost(t *testing.T) {
+	for endpoint, want := range map[string]string{
+		"": "", "10.244.9.9": "10.244.9.9", "10.244.9.9:6443": "10.244.9.9", "api.example.org:443": "api.example.org",
+		"api.example.org": "api.example.org", "[fd00::9]:6443": "fd00::9", "fd00::9": "fd00::9", "[fd00::9]": "fd00::9",
+	} {
+		config := &corev1.ConfigMap{Data: map[string]string{"ClusterConfiguration": "controlPlaneEndpoint: '" + endpoint + "'"}}
+		if got := kubeadmAddresses(config).ControlPlaneHost; got != want {
+			t.Errorf("%q: got %q, want %q", endpoint, got, want)
+		}
 	}
 }

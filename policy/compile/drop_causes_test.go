@@ -24,6 +24,7 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 	in.Network.Exceptions = allExceptions()
 	in.Network.Vacated = []netip.Prefix{netip.MustParsePrefix("10.244.9.0/24"), netip.MustParsePrefix("fd00:9::/64")}
 	in.Network.PodRanges = []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00::/24")}
+	in.Network.NextBlocks = []netip.Prefix{netip.MustParsePrefix("10.245.0.0/19"), netip.MustParsePrefix("fd01::/59")}
 	in.Network.Egress = gatewayRulesOf(gatewayFor("coffeeshop", "one", "0.0.0.0/0", "::/0"))
 	everyone := mustSelector(t, "*")
 	pods := policy.Peer{Namespaces: everyone, Pods: everyone}

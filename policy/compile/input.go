@@ -38,7 +38,10 @@ type Network struct {
 	Vacated []netip.Prefix
 	// PodRanges are the addresses that only pods can have, including those of Nodes that are not in Nodes yet. Traffic
 	// to them leaves only through the tunnel. For enforce.Input, nil means "unknown", and keeps the table's ranges.
-	PodRanges    []netip.Prefix
+	PodRanges []netip.Prefix
+	// NextBlocks may become the pod CIDRs of new Nodes. Pods' new connections to them are dropped unless the table has
+	// ruleset.NodeLease.
+	NextBlocks   []netip.Prefix
 	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports
 	Resets       bool // the kernel can reject with a TCP RST; used for lost conntrack entries and for IPs without a pod

@@ -120,12 +120,14 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 	x.putNodeEncryptionRules()
 	x.putGatewayChains()
 	x.putLaneMarkChains()
+	x.putPodRangeSets()
 	for _, f := range ipFamilies() {
 		x.addNodeTrafficRules(f)
 		x.addOwnNodePortRules(f)
 		x.addPreviousPluginRules(f)
 		x.addDeletedNodeRule(f)
 		x.addUnknownNodeRules(f)
+		x.addNextBlockRules(f)
 		x.addUnassignedIPRules(f)
 	}
 	for _, chain := range base.GuardAndNATChains(mesh, x.outsideMesh) {

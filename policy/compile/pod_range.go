@@ -14,11 +14,52 @@ func (r *exceptionRules) addUnknownNodeRules(f ipFamily) {
 	if !ok {
 		return
 	}
+	// A rule ends if its update finds the set full, so the drops are separate rules.
+	record := ruleset.Update{Fields: []ruleset.Field{f.destination}, Set: byFamily(f.unspecified(), ruleset.SetUnknown4, ruleset.SetUnknown6)}
+	r.outsideMesh = append(r.outsideMesh, rule.New(
+		rule.InSet(list, f.destination), rule.NotInSet(f.destination, f.clusterSet), ruleset.Direction{Of: ruleset.Original}, record))
 	for _, isNoReply := range []ruleset.Expr{
 		ruleset.Direction{Of: ruleset.Original},
 		ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked},
 	} {
 		r.outsideMesh = append(r.outsideMesh, rule.Drop(base.NodeUnknown,
 			rule.InSet(list, f.destination), rule.NotInSet(f.destination, f.clusterSet), isNoReply))
+	}
+}
+
+// addNextBlockRules drops new connections to the allocator's next blocks while the agent's lease has expired: those of
+// pods, and those that a Service has translated. The node's other connections pass, because the agent may need a host in
+// those blocks to start again.
+//
+// The rules are in a NAT chain, after the shortcuts, so only the first packet of a connection that leaves the cluster
+// pays for them.
+func (r *exceptionRules) addNextBlockRules(f ipFamily) {
+	list, ok := r.acquirePrefixList(f, r.writer.current.NextBlocks)
+	if !ok {
+		return
+	}
+	notThrough := func(name string) ruleset.Expr {
+		return ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: name}
+	}
+	for _, mayBeForPod := range []ruleset.Expr{rule.InSet(f.clusterSet, f.source), ruleset.Translated{}} {
+		// A lookup needs a key from the packet. Clearing the priority gives all packets the same one.
+		r.add(base.ChainMeshNAT, rule.Drop(base.NodeUnknown, rule.InSet(list, f.destination), mayBeForPod, notThrough(anyKithInterface), notThrough("lo"),
+			ruleset.PriorityNone{}, rule.NotInSet(ruleset.Priority, ruleset.SetNodeLease)))
+	}
+}
+
+// putPodRangeSets writes the dynamic sets that the rules for the pod range use, and deletes the others.
+func (r *exceptionRules) putPodRangeSets() {
+	network, want := r.writer.current, r.writer.desired
+	for _, set := range ruleset.PodRangeSets() {
+		guarded := network.PodRanges
+		if set.Name == ruleset.SetNodeLease {
+			guarded = network.NextBlocks
+		}
+		if len(guarded) > 0 {
+			want.putSet(set)
+		} else if want.ruleset.Sets[set.Name] != nil {
+			want.deleteSet(set.Name)
+		}
 	}
 }

@@ -106,8 +106,7 @@ func (t *Table) open(o options) (err error) {
 			return fmt.Errorf("probe support for owned tables: %w", err)
 		}
 	}
-	t.setWriter = &SetWriter{socket: t.writeSocket, readSocket: t.readSocket, table: t.nftTable}
-	t.setWriter.conn, err = newEncoder(t.writeSocket)
+	t.setWriter, err = t.NewSetWriter()
 	return errors.Join(err, t.resetEncoder())
 }
 
@@ -124,6 +123,12 @@ func (t *Table) limitBatchToSendBuffer() error {
 // SetWriter returns the writer for the sets of IPs learned from DNS. The writer may be used concurrently with the
 // Table, until the Table is closed.
 func (t *Table) SetWriter() *SetWriter { return t.setWriter }
+
+// NewSetWriter returns a further writer, for use beside that of SetWriter.
+func (t *Table) NewSetWriter() (*SetWriter, error) {
+	conn, err := newEncoder(t.writeSocket)
+	return &SetWriter{conn: conn, socket: t.writeSocket, readSocket: t.readSocket, table: t.nftTable}, err
+}
 
 // Close closes the sockets and stops Watch. The table stays in the kernel.
 func (t *Table) Close() error {

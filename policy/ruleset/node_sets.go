@@ -50,4 +50,6 @@ func NodeTrafficSets() []SetSpec {
 }
 
 // constantNamedSets returns all sets whose names are constants.
-func constantNamedSets() []SetSpec { return slices.Concat(FixedSets(), NodeTrafficSets()) }
+func constantNamedSets() []SetSpec {
+	return slices.Concat(FixedSets(), NodeTrafficSets(), PodRangeSets())
+}

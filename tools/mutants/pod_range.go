@@ -10,11 +10,11 @@ func podRangeMutants() []mutant {
 	return []mutant{
 		{
 			name: "the agent does not guard the pod range", file: "cmd/kith-agent/internal/agent/nodes.go",
-			right: "n.PodRanges = a.guardedPodRanges(nodes)", wrong: "", pkg: agent, test: dropTest, says: "pod with IPv6",
+			right: "= guard.Ranges, guard.NextBlocks", wrong: "= nil, guard.NextBlocks", pkg: agent, test: dropTest, says: "pod with IPv6",
 		},
 		{
 			name: "the guard of the pod range drops replies", file: "policy/compile/pod_range.go",
-			right: "ruleset.Original", wrong: "ruleset.Reply", pkg: agent, test: dropTest, says: "reply to a host",
+			right: "\truleset.Direction{Of: ruleset.Original}", wrong: "\truleset.Direction{Of: ruleset.Reply}", pkg: agent, test: dropTest, says: "reply to a host",
 		},
 		{
 			name: "the guard of the pod range cuts home networks", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
@@ -27,6 +27,18 @@ func podRangeMutants() []mutant {
 		{
 			name: "a route for the whole pod range ends its guard", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
 			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, says: "whole range",
+		},
+		{
+			name: "the agent does not renew the node lease", file: "cmd/kith-agent/internal/agent/pod_range_lease.go", tags: kernelTag,
+			right: "due = task.Beat(nodeLeaseRenewInterval)", wrong: "due = task.Beat(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
+		},
+		{
+			name: "an agent without the API server renews the node lease", file: "cmd/kith-agent/internal/agent/pod_range_lease.go", tags: kernelTag,
+			right: " && watch.Err == nil && !a.inputs.monitor.IsStale(watch)", wrong: ` && watch.Name != ""`, pkg: agent, test: "TestAgentThatIsCutOffFromTheAPIServerCountsAsStopped",
+		},
+		{
+			name: "a refused pod CIDR cuts off any network", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
+			right: "if isPlausible {", wrong: "if isPlausible || true {", pkg: podRange, test: "TestGuardFollowsTheAllocator", says: "refused CIDR elsewhere",
 		},
 	}
 }

@@ -30,7 +30,6 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/bootrules"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/podrange"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/events"
 	"github.com/kithnet/kith/internal/apiwatch"
@@ -73,7 +72,7 @@ type agent struct {
 	egress   *egressComponent
 	firewall *firewallComponent
 	boot     *bootrules.Keeper
-	podRange podrange.Tracker
+	podRange podRangeState
 
 	client       kubernetes.Interface
 	apiState     apiReachability
@@ -112,6 +111,7 @@ func Run(ctx context.Context, o Options) error {
 	maps.Copy(tasks, a.egress.tasks())
 	maps.Copy(tasks, a.firewall.tasks())
 	maps.Copy(tasks, a.interfaceTasks())
+	maps.Copy(tasks, a.podRangeTasks())
 	maps.Copy(tasks, a.bootTasks(a.boot))
 	maps.Copy(tasks, a.objectEventTasks(&a.policy.tenantAudit))
 	return a.runTasks(ctx, tasks)
@@ -270,7 +270,6 @@ func (a *agent) tasks() map[string]task.Func {
 	return map[string]task.Func{
 		"gather input":      a.awaitInitialSync,
 		"follow nodes":      a.followNodes,
-		"follow routes":     a.followPodRangeRoutes,
 		"serve":             a.serveSocket,
 		"limit heap growth": limitHeapGrowth,
 		"answer probes": func(ctx context.Context) error {

@@ -42,7 +42,7 @@ func TestStartupWiresAllComponents(t *testing.T) {
 		}
 	}
 	seen := map[string]bool{}
-	for _, tasks := range []map[string]task.Func{a.tasks(), a.mesh.tasks(), a.policy.tasks(), a.pods.tasks()} {
+	for _, tasks := range []map[string]task.Func{a.tasks(), a.mesh.tasks(), a.policy.tasks(), a.pods.tasks(), a.podRangeTasks()} {
 		for name := range tasks {
 			if seen[name] {
 				t.Errorf("two tasks are named %q", name)

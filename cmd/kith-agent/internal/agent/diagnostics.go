@@ -18,7 +18,8 @@ import (
 func (a *agent) diagnostics() []agentapi.Problem {
 	all := slices.Concat(a.pods.conflist.Diagnostics(), a.pods.lastCheckProblems(), a.pods.hostRepairer.Diagnostics(), a.policy.firewalls.diagnostics(),
 		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics(), a.egress.diagnostics(), a.firewall.controller.Diagnostics(),
-		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics(), a.configCheck.diagnostics(), a.bypassedGateways(), a.policy.problems.Diagnostics())
+		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics(), a.configCheck.diagnostics(), a.bypassedGateways(), a.policy.problems.Diagnostics(),
+		a.podRangeDiagnostics())
 	if self, known := a.mesh.validatedNodes.Get(a.mesh.node); known {
 		all = append(all, servicesOnReservedPorts(ReservedPorts(a.cfg), self.Addresses, a.policy.flowOutputs.serviceNames.Lookup)...)
 	}

@@ -65,7 +65,7 @@ func (a *agent) nameResolver() inspect.Resolver {
 func (a *agent) currentNetwork() compile.Network {
 	nodes := a.mesh.validatedNodes.List()
 	n := compilerNetwork(a.node, nodes, a.noMasquerade())
-	n.Exceptions, n.PodRanges = a.mesh.guardExceptions(nodes), a.guardedPodRanges(nodes)
+	n.Exceptions, n.PodRanges = a.mesh.guardExceptions(nodes), a.podRangeGuard(nodes).Ranges
 	return n
 }
 

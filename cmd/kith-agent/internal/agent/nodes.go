@@ -35,7 +35,7 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 	return nil
 }
 
-// followNodes calls propagateNodes whenever the Nodes, their validated pod CIDRs or the routes into the pod range
+// followNodes calls propagateNodes whenever the Nodes, their validated pod CIDRs or the guard of the pod range
 // change. It runs even if this node cannot join the mesh (missing gossip key, port in use). Otherwise nftables would
 // not learn the pod CIDRs of new nodes, and could let traffic to their pods leave unencrypted.
 func (a *agent) followNodes(ctx context.Context) error {
@@ -43,7 +43,7 @@ func (a *agent) followNodes(ctx context.Context) error {
 		return nil
 	}
 	nodes, claims := a.mesh.validatedNodes.Changed(), a.mesh.claims.Changed()
-	routes := a.podRange.Changed.Subscribe()
+	podRange := a.podRange.Changed.Subscribe()
 	for {
 		a.propagateNodes()
 		select {
@@ -51,7 +51,7 @@ func (a *agent) followNodes(ctx context.Context) error {
 			return nil
 		case <-nodes:
 		case <-claims:
-		case <-routes:
+		case <-podRange:
 		}
 	}
 }
@@ -66,7 +66,8 @@ func (a *agent) propagateNodes() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := compilerNetwork(a.node, nodes, a.noMasquerade())
-	n.PodRanges = a.guardedPodRanges(nodes)
+	guard := a.podRangeGuard(nodes)
+	n.PodRanges, n.NextBlocks = guard.Ranges, guard.NextBlocks
 	n.APIServer = a.policy.apiServerWatch.Endpoints()
 	n.Resets = a.policy.conntrackLimiter.CanReset()
 	n.Reports = a.policy.flowRecorder.Reports()

@@ -25,6 +25,7 @@ func newAgentInPodRange(t *testing.T) *agent {
 func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
 	a := newAgentInPodRange(t)
 	a.mesh.reservedRanges.SetCluster(kubeadmRanges())
+	a.podRange.apiServers.Store(new([]netip.Addr))
 	a.propagateNodes()
 	var table ruleset.Ruleset
 	a.withCompiler(func(c *compile.Compiler) { table = c.Ruleset() })
@@ -41,7 +42,8 @@ func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
 		{"untracked packet", "192.0.2.1", "203.0.113.200", sim.Conn{State: ruleset.StateUntracked}, "node-unknown"},
 		{"misrouted packet for a known node", "192.0.2.1", "203.0.113.70", first, "leaves-in-clear"},
 		{"reply to a host in the range", "192.0.2.1", "203.0.113.200", sim.Conn{State: ruleset.StateEstablished, Direction: ruleset.Reply}, ""},
-		{"host outside the range", "203.0.113.5", "203.0.114.5", first, ""},
+		{"next block after a filling range, without the lease", "203.0.113.5", "203.0.114.5", first, "node-unknown"},
+		{"host outside the range", "203.0.113.5", "203.0.200.5", first, ""},
 	} {
 		p := sim.Packet{Out: "eth0", Source: netip.MustParseAddr(tt.from), Destination: netip.MustParseAddr(tt.to), Protocol: 17, Conn: tt.conn}
 		p.Address = netip.MustParseAddr("192.0.2.1")

@@ -29,6 +29,9 @@ func (a *agent) notReadyReasons() []string {
 	if reason := a.mesh.missingTunnels(); reason != "" {
 		return []string{reason}
 	}
+	if a.isYoungNode() {
+		return []string{"the Node is new: waiting a few seconds, until nodes with a stopped agent drop the packets for its pods"}
+	}
 	return nil
 }
 

@@ -34,6 +34,7 @@ func runIP(t *testing.T, commands string) {
 
 func testNodes() []overlay.Node {
 	return []overlay.Node{{
+		Name:        "n1",
 		InternalIPs: kithtest.Addrs("192.0.2.1", "10.244.1.1"), // some kubelets also list the mesh IP
 		Stated:      kithtest.Addrs("10.244.88.1"), Secondary: kithtest.Addrs("10.244.88.2"),
 		PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:0:1::/64"),
@@ -41,16 +42,16 @@ func testNodes() []overlay.Node {
 }
 
 func testBounds() overlay.Bounds {
-	return overlay.Bounds{Within: kithtest.Prefixes("10.244.0.0/16", "192.168.0.0/16", "fd00::/56")}
+	return overlay.Bounds{Self: "n1", Within: kithtest.Prefixes("10.244.0.0/16", "192.168.0.0/16", "fd00::/56")}
 }
 
 func isGuarded(t *testing.T, tracker *Tracker, cfg config.Config, bounds overlay.Bounds, ip string) bool {
 	t.Helper()
-	guarded, err := tracker.Guarded(&cfg, bounds, testNodes())
+	guard, err := tracker.Guard(Cluster{Config: &cfg, Bounds: bounds, Nodes: testNodes()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return supernet.AnyContains(guarded, netip.MustParseAddr(ip))
+	return supernet.AnyContains(guard.Ranges, netip.MustParseAddr(ip))
 }
 
 //kith:quick
@@ -141,8 +142,8 @@ func TestNetworkIsNotGuardedOnceTheNodeThatOverlappedItIsDeleted(t *testing.T) {
 	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
 		runIP(t, nodeNetwork+"address add 10.244.9.1/24 dev eth1")
 		var tracker Tracker
-		overlapping := overlay.Node{PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}
-		if _, err := tracker.Guarded(&config.Config{}, testBounds(), append(testNodes(), overlapping)); err != nil {
+		overlapping := overlay.Node{Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}
+		if _, err := tracker.Guard(Cluster{Config: &config.Config{}, Bounds: testBounds(), Nodes: append(testNodes(), overlapping)}); err != nil {
 			t.Fatal(err)
 		}
 		if isGuarded(t, &tracker, config.Config{}, testBounds(), "10.244.9.5") {

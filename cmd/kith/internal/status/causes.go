@@ -36,6 +36,7 @@ func replaceSymptomsWithCauses(nodes []cluster.NodeStatus, seen []observation) [
 			}
 		}
 	}
+	blameRefusedPodCIDRs(seen)
 	seen = f.dropExplained(seen)
 	for i, o := range seen {
 		if p, found := f.siteMismatch(o); found {
@@ -92,7 +93,8 @@ func (o observation) isSymptom() bool {
 func (f *causeFinder) dropExplained(seen []observation) []observation {
 	mismatched := map[[2]string]bool{}
 	for _, o := range seen {
-		if o.Code == problems.CodeSiteMismatch {
+		isRefusal := o.Code == agentapi.CodePodCIDRRefused && o.Cause == agentapi.CauseTrafficLost
+		if o.Code == problems.CodeSiteMismatch || isRefusal {
 			mismatched[[2]string{o.observer, o.peer()}], mismatched[[2]string{o.peer(), o.observer}] = true, true
 		}
 	}
@@ -198,6 +200,22 @@ func (f *causeFinder) blameMissingHub(seen []observation) {
 		if o.Code == agentapi.CodeHubMissing {
 			seen[i].Problem = problems.WithCause(o.Problem, agentapi.CauseTrafficLost)
 			f.withoutHub[o.observer] = true
+		}
+	}
+}
+
+// blameRefusedPodCIDRs makes the refusal of a node's pod CIDR an error if a tunnel to that node is down. The tunnel's
+// probes use an IP from that CIDR.
+func blameRefusedPodCIDRs(seen []observation) {
+	isDown := map[[2]string]bool{}
+	for _, o := range seen {
+		if o.isTunnelFailure() {
+			isDown[[2]string{o.observer, o.peer()}], isDown[[2]string{o.peer(), o.observer}] = true, true
+		}
+	}
+	for i, o := range seen {
+		if o.Code == agentapi.CodePodCIDRRefused && isDown[[2]string{o.observer, o.peer()}] {
+			seen[i].Problem = problems.WithCause(o.Problem, agentapi.CauseTrafficLost)
 		}
 	}
 }

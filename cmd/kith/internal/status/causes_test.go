@@ -57,6 +57,10 @@ func TestFailedTunnelsAreAttributedToTheirCause(t *testing.T) {
 	}{
 		{"blocked UDP", homeIsolated, func(n nodes) { n[1].Report.Diagnostics = []agentapi.Problem{hubUnreachable} },
 			"error HubUnreachable node hub", "outbound UDP"},
+		{"refused pod CIDR", homeIsolated, func(n nodes) {
+			refusal := []agentapi.Problem{{Code: agentapi.CodePodCIDRRefused, Severity: agentapi.SeverityWarning, Object: "node home"}}
+			n[0].Report.Diagnostics, n[2].Report.Diagnostics = refusal, refusal
+		}, "error PodCIDRRefused node home", ""},
 		{"lost state", homeIsolated, func(n nodes) {
 			n[0].Report.Diagnostics, n[1].Report.Diagnostics = keyChanged("key-of-home"), []agentapi.Problem{hubUnreachable}
 		}, "error SigningKeyChanged node home", ""},

@@ -34,7 +34,7 @@ var causeOfChain = map[string]string{
 	chainPodICMPErrors: ICMPError, ChainMeshErrors: ICMPError, chainExternalICMPErrors: ICMPError, ChainICMPErrorTypes: ICMPError, chainUntrackedICMPErrors: ICMPError,
 	chainMeshPortsForward: MeshPort, chainMeshPortsInput: MeshPort, ChainMeshOnly: MeshPort, chainFragmentedProbes: CutProbe,
 	chainHostNoConntrack: NoConnection, chainForwardNoConntrack: NoConnection, chainForwardLostTCP: NoConnection, chainHostLostTCP: NoConnection,
-	ChainReservedPrerouting: Unassigned,
+	ChainReservedPrerouting: Unassigned, ChainMeshNAT: NodeUnknown,
 }
 
 // CauseOf returns the cause of a drop rule, given its chain and the sets that it looks up. It returns false unless the

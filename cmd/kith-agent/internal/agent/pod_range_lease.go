@@ -1,0 +1,77 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/task"
+)
+
+// While the agent would notice a new Node, it renews the node lease, an nftables element with a timeout. Without the
+// lease, the kernel drops pods' new connections to the allocator's next blocks.
+//
+// No pod may start in such a block before the lease of a stopped agent has expired. A new node waits at least 10 s for
+// a stopped peer, and 35 s for a peer that still gossips, which needs up to apiDeadConnectionTimeout to notice that it
+// has lost the API server. A node that registers again waits for no peer, so it waits for youngNodeAge.
+const (
+	nodeLeaseDuration      = 6 * time.Second
+	nodeLeaseRenewInterval = 2 * time.Second
+	youngNodeAge           = nodeLeaseDuration + time.Second // a creationTimestamp is rounded down
+)
+
+// renewNodeLease renews the lease while the table has next blocks. It does not end the lease when the agent stops, so
+// that a quick restart drops nothing.
+func (a *agent) renewNodeLease(ctx context.Context) error {
+	sets, err := a.policy.table.NewSetWriter()
+	if err != nil {
+		return err
+	}
+	written := a.readyChanged.Subscribe()
+	var wasYoung bool
+	for {
+		isYoung := a.isYoungNode()
+		if wasYoung && !isYoung {
+			a.readyChanged.Notify()
+		}
+		wasYoung = isYoung
+		var due <-chan time.Time
+		wake := written // a write may create the set
+		if a.podRange.hasNextBlocks.Load() {
+			due = task.Beat(nodeLeaseRenewInterval)
+		}
+		if due != nil && a.followsNodes() {
+			err := sets.Learn(ctx, map[ruleset.ElementChange]time.Duration{ruleset.NodeLease(): nodeLeaseDuration})
+			if err == nil {
+				wake = nil
+			} else if !errors.Is(err, unix.ENOENT) && ctx.Err() == nil {
+				a.log.Warn("failed to renew the node lease; pods may not reach hosts beside the pod CIDRs", "error", err)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-due:
+		case <-wake:
+		}
+	}
+}
+
+// followsNodes reports whether a new Node would reach the table.
+func (a *agent) followsNodes() bool {
+	watch := watchState(&a.inputs.monitor, apiwatch.Nodes)
+	return a.policy.enforcer.Enforcement().Enforcing && watch.Err == nil && !a.inputs.monitor.IsStale(watch)
+}
+
+// isYoungNode reports whether an agent that stopped before this Node was created may still hold its lease.
+func (a *agent) isYoungNode() bool {
+	if !a.podRange.hasNextBlocks.Load() {
+		return false
+	}
+	self, _ := a.mesh.validatedNodes.Get(a.node)
+	return time.Since(self.Created).Abs() < youngNodeAge // the node's clock may be behind
+}

@@ -1,0 +1,208 @@
+//go:build kernel
+
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/podrange"
+	"github.com/kithnet/kith/kithtest"
+)
+
+const (
+	inNextBlock = "10.244.2.5"
+	// serviceIP is translated to inNextBlock.
+	serviceIP = "10.96.0.53"
+)
+
+func isReady(r agentapi.Report) bool { return r.Ready }
+
+func (l agentLab) dropsFromPodCIDR(ip string) bool { return l.dropsNewFlow("10.244.1.1", ip) }
+func (l agentLab) dropsFromNode(ip string) bool    { return l.dropsNewFlow("192.0.2.1", ip) }
+
+// dropsNewFlow is like drops, but also varies the destination port, because a reused source port would continue an
+// earlier flow.
+func (l agentLab) dropsNewFlow(from, to string) bool {
+	conn, err := net.DialUDP("udp", &net.UDPAddr{IP: net.ParseIP(from)}, &net.UDPAddr{IP: net.ParseIP(to), Port: 10_000 + rand.N(40_000)})
+	mustDo(l, "open a socket", err)
+	defer conn.Close()
+	_, err = conn.Write([]byte("cleartext"))
+	return errors.Is(err, unix.EPERM)
+}
+
+func (l agentLab) awaitNextBlockDrop(want bool) {
+	l.Helper()
+	kithtest.Eventually(l, fmt.Sprint("a datagram for the next block is dropped: ", want), func() bool { return l.dropsFromPodCIDR(inNextBlock) == want })
+}
+
+// serveKubeadmConfig replaces the API server with one that has kubeadm's ConfigMap.
+func (l agentLab) serveKubeadmConfig(clusterConfiguration func() string) {
+	l.serveAPIBehindService("198.51.100.10", func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/kubeadm-config") {
+			l.answerAPIRequest(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"apiVersion": "v1", "kind": "ConfigMap", "data": {"ClusterConfiguration": %q}}`, clusterConfiguration())
+	})
+}
+
+func TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		l.runProgram("table ip proxy { chain output { type nat hook output priority -100; ip daddr "+serviceIP+" dnat to "+inNextBlock+"; }; }\n", "nft", "-f", "-")
+		o := l.options("")
+		stop := l.startAgent(o)
+		l.awaitReport(o, "the agent is ready", isReady)
+		l.awaitNextBlockDrop(false)
+		for start := time.Now(); time.Since(start) < nodeLeaseDuration+nodeLeaseRenewInterval; time.Sleep(20 * time.Millisecond) {
+			if l.dropsFromPodCIDR(inNextBlock) || l.dropsFromNode(serviceIP) {
+				l.Fatal("got a drop while the agent runs, want none")
+			}
+		}
+		stop()
+		time.Sleep(nodeLeaseDuration + 100*time.Millisecond)
+		if fromPod, throughService := l.dropsFromPodCIDR(inNextBlock), l.dropsFromNode(serviceIP); !fromPod || !throughService {
+			l.Errorf("got drops from the pod CIDR: %t, and through a Service: %t, want both", fromPod, throughService)
+		}
+		if fromNode, farAway := l.dropsFromNode(inNextBlock), l.dropsFromPodCIDR("10.244.200.5"); fromNode || farAway {
+			l.Errorf("got drops from the node's IP: %t, and for a distant block: %t, want neither", fromNode, farAway)
+		}
+		l.startAgent(o)
+		l.awaitNextBlockDrop(false)
+	})
+}
+
+func TestAgentThatIsCutOffFromTheAPIServerCountsAsStopped(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		l.serveKubeadmConfig(func() string { return "" })
+		o := l.options("")
+		l.startAgent(o)
+		l.awaitReport(o, "the agent is ready", isReady)
+		l.awaitNextBlockDrop(false)
+		l.runProgram("table ip cut { chain input { type filter hook input priority 0; tcp sport 6443 drop; }; }\n", "nft", "-f", "-")
+		const joinWait = 35 * time.Second // of a new node, for a peer that still gossips
+		start := time.Now()
+		for !l.dropsFromPodCIDR(inNextBlock) {
+			if time.Since(start) > joinWait {
+				l.Fatalf("got no drop within %s, want one", joinWait)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		l.runProgram("delete table ip cut\n", "nft", "-f", "-")
+		l.awaitNextBlockDrop(false)
+	})
+}
+
+func TestYoungNodeWaitsForTheLeasesOfStoppedAgents(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		node := newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24")
+		node.CreationTimestamp = metav1.Now()
+		l.api.writeNode(l.T, watch.Modified, node)
+		l.startAgent(l.options(""))
+		kithtest.Eventually(l, "the agent marks its Node as usable", l.hasPatchedNodeStatus.Load)
+		if age := time.Since(node.CreationTimestamp.Time); age < nodeLeaseDuration {
+			l.Errorf("got a usable Node after %s, want at least %s", age, nodeLeaseDuration)
+		}
+	})
+}
+
+func TestKubeProxysRangeGuardsButRefusesNoNode(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		l.api.writeNode(l.T, watch.Added, newAPINode("n2", 2, "192.0.2.2", "10.1.2.0/24"))
+		o := l.options("")
+		l.startAgent(o)
+		l.awaitReport(o, "the agent is ready", isReady)
+		listener, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", podrange.KubeProxyPort)) // in the lab's network namespace
+		mustDo(l, "listen", err)
+		defer listener.Close()
+		go http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(w, `{"kubeproxy.config.k8s.io": {"clusterCIDR": "10.244.0.0/16"}}`)
+		}))
+		l.awaitDrop(inPodRange, true)
+		if r := l.awaitReport(o, "the agent is ready", isReady); hasProblem(r, agentapi.CodePodCIDRRefused, "") {
+			l.Errorf("got the problems %v, want no refusal", r.Problems)
+		}
+	})
+}
+
+func hasProblem(r agentapi.Report, code agentapi.Code, text string) bool {
+	return slices.ContainsFunc(r.Diagnostics, func(p agentapi.Problem) bool { return p.Code == code && strings.Contains(p.Detail, text) })
+}
+
+func TestNodeOutsidePodSubnetStartsNoPodUntilTheRangeGrows(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		var podSubnet atomic.Value
+		podSubnet.Store("10.244.2.0/23")
+		l.serveKubeadmConfig(func() string { return fmt.Sprintf("networking: {podSubnet: %s}", podSubnet.Load()) })
+		for i := int64(2); i <= 3; i++ {
+			l.api.writeNode(l.T, watch.Added, newAPINode(fmt.Sprint("n", i), i, fmt.Sprint("192.0.2.", i), fmt.Sprintf("10.244.%d.0/24", i)))
+		}
+		o := l.options("")
+		l.startAgent(o)
+		l.awaitReport(o, "the range keeps the agent from being ready", func(r agentapi.Report) bool {
+			return strings.Contains(strings.Join(r.Reasons, ""), "outside the cluster's pod ranges")
+		})
+		podSubnet.Store("10.244.0.0/16")
+		l.api.writeNode(l.T, watch.Added, newAPINode("n4", 4, "192.0.2.4", "10.244.4.0/24"))
+		l.awaitReport(o, "the agent is ready and refuses no Node", func(r agentapi.Report) bool {
+			return r.Ready && !hasProblem(r, agentapi.CodePodCIDRRefused, "")
+		})
+	})
+}
+
+func TestGuardOfThePodRangeSparesLoadBalancersOfTheAPIServer(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		const named, ofKubelet = "10.244.77.6", "10.244.77.7"
+		l.writeFile("/var/run/hosts", []byte(named+" api.example.org\n"))
+		mustDo(l, "replace the hosts file in the lab's mount namespace", unix.Mount("/var/run/hosts", "/etc/hosts", "", unix.MS_BIND, ""))
+		l.serveKubeadmConfig(func() string {
+			return "{controlPlaneEndpoint: 'api.example.org:6443', networking: {podSubnet: 10.244.0.0/16}}"
+		})
+		// The address is local only while the kubelet connects, because a local address is never guarded.
+		l.ip("address add " + ofKubelet + "/32 dev lo")
+		listener, err := net.Listen("tcp4", ofKubelet+":8443")
+		mustDo(l, "listen", err)
+		defer listener.Close()
+		kubelet, err := net.Dial("tcp4", ofKubelet+":8443")
+		mustDo(l, "connect", err)
+		defer kubelet.Close()
+		l.ip("address delete " + ofKubelet + "/32 dev lo")
+		l.startAgent(l.options(""))
+		l.awaitDrop(inPodRange, true)
+		for _, ip := range []string{named, ofKubelet} {
+			if l.drops(ip) {
+				l.Errorf("got a drop for %s, want it reachable", ip)
+			}
+		}
+	})
+}
+
+func TestLastingDropsOfAHostAreAProblemUntilItHasARoute(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		o := l.options(withPodRange)
+		l.startAgent(o)
+		l.awaitDrop(inPodRange, true)
+		namesHost := func(r agentapi.Report) bool { return hasProblem(r, agentapi.CodePodRangeDropsHost, inPodRange) }
+		for start := time.Now(); !namesHost(l.awaitReport(o, "the agent is ready", isReady)); time.Sleep(time.Second) {
+			if !l.drops(inPodRange) || time.Since(start) > time.Minute {
+				l.Fatal("got no drop, or no problem within a minute, want both")
+			}
+		}
+		l.ip("route add 10.244.77.0/24 via 192.0.2.254")
+		l.awaitReport(o, "the problem ends", func(r agentapi.Report) bool { return !namesHost(r) })
+	})
+}

@@ -1,0 +1,22 @@
+package ruleset
+
+// The dynamic sets of the pod range's guard. A ruleset has each only while a rule uses it.
+const (
+	// SetNodeLease has one element with a timeout, which the agent renews while it would notice a new Node.
+	SetNodeLease = "nodelease"
+	// SetUnknown4 and SetUnknown6 record the destinations in the pod range for which packets were dropped.
+	SetUnknown4 = "unknown4"
+	SetUnknown6 = "unknown6"
+)
+
+// NodeLease returns the element of SetNodeLease. Its key is the packet priority zero.
+func NodeLease() ElementChange { return ElementChange{Set: SetNodeLease, Key: ExactKey(NumberPart(0))} }
+
+// PodRangeSets returns the sets of the pod range's guard.
+func PodRangeSets() []SetSpec {
+	return []SetSpec{
+		{Name: SetNodeLease, Key: []Type{TypeClassID}, Learned: true},
+		{Name: SetUnknown4, Key: []Type{TypeIPv4Addr}, Learned: true},
+		{Name: SetUnknown6, Key: []Type{TypeIPv6Addr}, Learned: true},
+	}
+}
