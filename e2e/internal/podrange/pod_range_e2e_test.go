@@ -20,20 +20,27 @@ import (
 
 const (
 	podSubnet = "192.168.0.0/16,fd00:10:244::/56"
-	// homeHost is in a part of podSubnet that no Node has. The nodes reach it through their default route.
+	// homeHost and nearHost are in a part of podSubnet that no Node has, and nearHost is in the allocator's next blocks.
+	// The nodes reach them through their default route.
 	homeHost = "192.168.200.5"
+	nearHost = "192.168.7.5"
 	marker   = "readable:"
-
-	kubeadmConfig = `{apiVersion: v1, kind: ConfigMap, metadata: {name: kubeadm-config, namespace: kube-system},
-  data: {ClusterConfiguration: "networking: {podSubnet: '` + podSubnet + `'}"}}`
 )
+
+func kubeadmConfig(podSubnet string) string {
+	return `{apiVersion: v1, kind: ConfigMap, metadata: {name: kubeadm-config, namespace: kube-system},
+  data: {ClusterConfiguration: "networking: {podSubnet: '` + podSubnet + `'}"}}`
+}
 
 func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 	c := fixture.Start(t, cluster.Spec{Name: "range", Nodes: 2, Stack: cluster.Dual, PodRange: netip.MustParsePrefix("192.168.0.0/16")})
-	c.MustApply(kubeadmConfig)
+	assigned := strings.Fields(c.MustKubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.podCIDRs[*]}"))
+	c.MustApply(kubeadmConfig(strings.Join(assigned, ",")))
 	c.Must(c.InstallKith(t.Context()))
-	_, err := c.OutsideRun(t.Context(), "ip", "address", "add", homeHost+"/32", "dev", "lo")
-	c.Must(err)
+	for _, host := range []string{homeHost, nearHost} {
+		_, err := c.OutsideRun(t.Context(), "ip", "address", "add", host+"/32", "dev", "lo")
+		c.Must(err)
+	}
 	for _, router := range c.OutsideAddresses() {
 		c.RunOnNode(0, "ip route replace default via "+router.String())
 	}
@@ -41,11 +48,36 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 	client := c.PodNetns(c.NodeName(0), "client")
 	reachesHomeHost := func() error { return connect(client, homeHost, 2*time.Second) }
 
-	c.Step("kubeadm's range is guarded unless home networks use it", func(c *fixture.Cluster) {
+	c.Step("a node outside podSubnet starts no pod until the range grows", func(c *fixture.Cluster) {
+		rejoin(c)
+		c.MustApply(fixture.WebServerPod("waiting", c.NodeName(1)))
+		if out := c.AwaitKith("status", 1, "AgentNotReady", "outside the cluster's pod ranges"); strings.Contains(out, "firewalls") {
+			c.T.Errorf("got a status that blames firewalls, want only the range:\n%s", out)
+		}
+		time.Sleep(10 * time.Second) // a pod would start in this time
+		if ip := c.MustKubectl("get", "pod", "waiting", "-o", "jsonpath={.status.podIP}"); ip != "" {
+			c.T.Errorf("got a pod with the IP %s in a refused pod CIDR, want none", ip)
+		}
+		c.MustApply(kubeadmConfig(podSubnet))
+		for _, ip := range awaitPodIPs(c, "waiting") {
+			c.Must(connect(client, ip.String(), fixture.WaitTimeout))
+		}
+	})
+	// The node's own packets to the next blocks are not guarded. They also show that the capture finds a leak.
+	onlyFromNode := []string{"node/IPv4"}
+	c.Step("a range that home networks use is guarded only while the agent is stopped", func(c *fixture.Cluster) {
 		c.Await("the pod reaches the host", reachesHomeHost)
-		// The IPv4 packets also show that the capture finds a leak.
-		if got, want := joinBesideStoppedAgent(c, client, "first"), []string{"IPv4"}; !slices.Equal(got, want) {
-			c.T.Errorf("got readable packets of %v, want %v", got, want)
+		c.Must(connect(client, nearHost, 2*time.Second))
+		if got := joinBesideStoppedAgent(c, client, "first"); !slices.Equal(got, onlyFromNode) {
+			c.T.Errorf("got readable packets of %v, want %v", got, onlyFromNode)
+		}
+		c.Await("the pod reaches the host in the next blocks", func() error { return connect(client, nearHost, 2*time.Second) })
+	})
+	c.Step("kube-proxy gives the range without kubeadm", func(c *fixture.Cluster) {
+		c.MustKubectl("-n", "kube-system", "delete", "configmap", "kubeadm-config")
+		c.ReconfigureAgents("{}")
+		if got := joinBesideStoppedAgent(c, client, "without-kubeadm"); !slices.Equal(got, onlyFromNode) {
+			c.T.Errorf("got readable packets of %v, want %v", got, onlyFromNode)
 		}
 	})
 	c.Step("podCIDRs are guarded", func(c *fixture.Cluster) {
@@ -54,10 +86,14 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 			c.T.Errorf("got readable packets of %v, want none", got)
 		}
 	})
-	c.Step("why gives the remedy for a real host", func(c *fixture.Cluster) {
-		if reachesHomeHost() == nil {
-			c.T.Fatal("the pod reaches a host in podCIDRs without a route")
-		}
+	c.Step("status and why give the remedy for a real host", func(c *fixture.Cluster) {
+		c.Await("status names the host", func() error {
+			if reachesHomeHost() == nil {
+				c.T.Fatal("the pod reaches a host in podCIDRs without a route")
+			}
+			_, err := c.CheckKith("status", 0, "PodRangeDropsHost", homeHost, "Add a route")
+			return err
+		})
 		why := "why default/client " + homeHost + ":8080"
 		if out := c.MustKith(why, 1, "add a route to its network"); strings.Contains(out, "drops traffic that the policies allow") {
 			c.T.Errorf("got an alarm about the kernel, want none:\n%s", out)
@@ -70,27 +106,29 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 }
 
 // joinBesideStoppedAgent lets the second node join with new pod CIDRs while the first node's agent is stopped. It
-// returns the IP families in which datagrams for a new pod, from the first node or its pod client, were readable on the
-// underlay. A connection that starts meanwhile must open once the agent continues.
-func joinBesideStoppedAgent(c *fixture.Cluster, client, pod string) (families []string) {
+// returns the senders (the first node or its pod client) and IP families whose datagrams for a new pod were readable on
+// the underlay. A connection that starts meanwhile must open once the agent continues.
+func joinBesideStoppedAgent(c *fixture.Cluster, client, pod string) (leaks []string) {
 	signal := func(s syscall.Signal) {
 		// The kubelet would restart the agent after its liveness probe has failed.
 		c.Must(c.Signal(c.NodeName(0), "kubelet", s))
 		c.Must(c.Signal(c.NodeName(0), "kith-agent", s))
 	}
 	signal(syscall.SIGSTOP)
-	podIPs := rejoinAndStartPod(c, pod)
+	rejoin(c)
+	c.MustApply(fixture.WebServerPod(pod, c.NodeName(1)))
+	podIPs := awaitPodIPs(c, pod)
 	search, err := c.SearchUnderlay(marker)
 	c.Must(err)
-	for _, netns := range []string{client, fixture.NodeNetns(c.NodeName(0))} {
+	for sender, netns := range map[string]string{"pod": client, "node": fixture.NodeNetns(c.NodeName(0))} {
 		for _, ip := range podIPs {
-			c.Must(nsenter.Path(netns, func() error { return sendDatagrams(ip) }))
+			c.Must(nsenter.Path(netns, func() error { return sendDatagrams(sender, ip) }))
 		}
 	}
 	found, err := search.Stop()
 	c.Must(err)
-	for family := range found {
-		families = append(families, family)
+	for leak := range found {
+		leaks = append(leaks, leak)
 	}
 
 	waiting := make(chan error)
@@ -109,11 +147,12 @@ func joinBesideStoppedAgent(c *fixture.Cluster, client, pod string) (families []
 	signal(syscall.SIGCONT)
 	c.Must(<-waiting)
 	c.WaitForNodes()
-	slices.Sort(families)
-	return families
+	slices.Sort(leaks)
+	return leaks
 }
 
-func rejoinAndStartPod(c *fixture.Cluster, pod string) (podIPs []netip.Addr) {
+// rejoin registers the second node again, which gives it new pod CIDRs.
+func rejoin(c *fixture.Cluster) {
 	node := c.NodeName(1)
 	before := c.MustKubectl("get", "node", node, "-o", "jsonpath={.spec.podCIDR}")
 	c.MustKubectl("delete", "node", node)
@@ -124,7 +163,9 @@ func rejoinAndStartPod(c *fixture.Cluster, pod string) (podIPs []netip.Addr) {
 		}
 		return nil
 	})
-	c.MustApply(fixture.WebServerPod(pod, node))
+}
+
+func awaitPodIPs(c *fixture.Cluster, pod string) (podIPs []netip.Addr) {
 	c.KubectlWithTimeout("wait", "--for=condition=Ready", "pod/"+pod)
 	for ip := range strings.FieldsSeq(c.MustKubectl("get", "pod", pod, "-o", "jsonpath={.status.podIPs[*].ip}")) {
 		podIPs = append(podIPs, netip.MustParseAddr(ip))
@@ -132,7 +173,7 @@ func rejoinAndStartPod(c *fixture.Cluster, pod string) (podIPs []netip.Addr) {
 	return podIPs
 }
 
-func sendDatagrams(to netip.Addr) error {
+func sendDatagrams(sender string, to netip.Addr) error {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 53)))
 	if err != nil {
 		return err
@@ -142,7 +183,7 @@ func sendDatagrams(to netip.Addr) error {
 		family = "IPv4"
 	}
 	for range 20 {
-		_, _ = fmt.Fprintln(conn, marker+family) // a drop on the sending node is an error
+		_, _ = fmt.Fprintln(conn, marker+sender+"/"+family) // a drop on the sending node is an error
 		time.Sleep(10 * time.Millisecond)
 	}
 	return conn.Close()
