@@ -9,6 +9,7 @@ import (
 	"encoding/pem"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -24,6 +25,7 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/watch"
 
@@ -45,6 +47,7 @@ type agentLab struct {
 	*testing.T
 	api                  *modelAPIServer
 	hasPatchedNodeStatus *atomic.Bool
+	patching             *sync.Mutex
 }
 
 // inAgentLab runs a top-level test again in a process with new network and mount namespaces, and calls test there. A
@@ -64,7 +67,7 @@ func inAgentLab(t *testing.T, test func(agentLab)) {
 }
 
 func newAgentLab(t *testing.T) agentLab {
-	l := agentLab{t, newPromptAPIServer("v1.36.0"), new(atomic.Bool)}
+	l := agentLab{t, newPromptAPIServer("v1.36.0"), new(atomic.Bool), new(sync.Mutex)}
 	mustDo(t, "reset the sysctls", kithtest.ResetInheritedSysctls())
 	for _, dir := range []string{"/var/run", "/var/lib"} {
 		mustDo(t, "hide the host's "+dir, unix.Mount("tmpfs", dir, "tmpfs", 0, ""))
@@ -135,7 +138,8 @@ func (l agentLab) serveAPI() {
 	l.writeFile(account+"ca.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 }
 
-// answerAPIRequest serves the model's resources, the local Node and the API server's EndpointSlice. It refuses all writes.
+// answerAPIRequest serves the model's resources, the local Node and the API server's EndpointSlice. It refuses
+// all writes except the local Node's annotations, for which a new node waits.
 func (l agentLab) answerAPIRequest(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	_, isModeled := modelKinds()[path.Base(r.URL.Path)]
@@ -146,6 +150,9 @@ func (l agentLab) answerAPIRequest(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/api/v1/nodes/n1/status" && r.Method == http.MethodPatch:
 		l.hasPatchedNodeStatus.Store(true)
 		w.WriteHeader(http.StatusConflict)
+	case r.URL.Path == "/api/v1/nodes/n1" && r.Method == http.MethodPatch:
+		l.patchAnnotations(r.Body)
+		fallthrough
 	case r.URL.Path == "/api/v1/nodes/n1" && r.Method == http.MethodGet:
 		_, _ = io.WriteString(w, `{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}}`)
 	case isModeled || r.URL.Path == "/version" || r.URL.Query().Has("watch"):
@@ -156,6 +163,33 @@ func (l agentLab) answerAPIRequest(w http.ResponseWriter, r *http.Request) {
 	default:
 		w.WriteHeader(http.StatusNotFound)
 	}
+}
+
+// patchAnnotations applies a merge patch of annotations to the local Node.
+func (l agentLab) patchAnnotations(body io.Reader) {
+	var patch metav1.PartialObjectMetadata
+	if json.NewDecoder(body).Decode(&patch) != nil { // the agent has stopped
+		return
+	}
+	l.patching.Lock()
+	defer l.patching.Unlock()
+	var self *unstructured.Unstructured
+	l.api.do(func() {
+		for _, node := range l.api.objects("nodes") {
+			if node.GetName() == "n1" {
+				self = node.DeepCopy()
+			}
+		}
+	})
+	if self == nil {
+		return
+	}
+	annotations := map[string]string{}
+	maps.Copy(annotations, self.GetAnnotations())
+	maps.Copy(annotations, patch.Annotations)
+	maps.DeleteFunc(annotations, func(_, value string) bool { return value == "" })
+	self.SetAnnotations(annotations)
+	l.api.write(watch.Modified, "nodes", self)
 }
 
 type flushingWriter struct{ w http.ResponseWriter }
