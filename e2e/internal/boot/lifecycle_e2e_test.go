@@ -70,7 +70,7 @@ func TestSavedRulesOutliveTheAgentButNotTheInstallation(t *testing.T) {
 	c.MustKubectl("delete", "--ignore-not-found", "-f", c.DeployFile("uninstall.yaml"))
 	expectRules("an uninstallation", fs.ErrNotExist)
 	c.expectUnit("an uninstallation, which leaves the unit to remove itself", unitFile, unitLink)
-	c.RunKith(0, "uninstall", "--cleanup", "--yes", "--image", c.Image)
+	c.RunKith(0, "uninstall", "--cleanup", "--yes")
 	c.expectUnit("the cleanup")
 	if left := c.RunOnNode(0, "find /var/lib/kith-install /run/kith ! -type d 2>/dev/null || true"); strings.TrimSpace(left) != "" {
 		t.Errorf("got these files after the cleanup, want none:\n%s", left)
