@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
@@ -178,7 +179,13 @@ func TestPodGuardExpiresAndIsReported(t *testing.T) {
 	n := newRoutedNode(t)
 	n.bootGuard(guardScript(Guard{Pods: defaultPodGuard()}, time.Second))
 	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends(":9", "10.244.2.5:53") && n.sends(":9", "[fd00:2::5]:53") })
-	n.expect(n.startKeeper(t.TempDir()), "GuardExpired sends=true")
+	k := n.startKeeper(t.TempDir())
+	// An element's timeout starts when it is added, and nft adds intervals before the peers that the Keeper reads.
+	kithtest.Eventually(t, "the peers expire too", func() bool {
+		coverage, err := k.inspectGuard()
+		return err == nil && coverage == agentapi.BootGuardExpired
+	})
+	n.expect(k, "GuardExpired sends=true")
 }
 
 func TestPodGuardWorksOnHostsWithoutNft(t *testing.T) {
