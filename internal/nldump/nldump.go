@@ -54,6 +54,31 @@ func Routes(link netlink.Link, family int) ([]netlink.Route, error) {
 	return Retry(func() ([]netlink.Route, error) { return netlink.RouteList(link, family) })
 }
 
+// RoutePerNextHop lists a route of the main table for each next hop. It drops the other routes while it reads them,
+// because a node that speaks BGP may have a million. A route whose gateway is its own destination is listed besides.
+func RoutePerNextHop() ([]netlink.Route, error) {
+	type nextHop struct {
+		link          int
+		gateway       string
+		isDestination bool
+	}
+	return Retry(func() (routes []netlink.Route, err error) {
+		seen := map[nextHop]bool{}
+		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{}, 0, func(r netlink.Route) bool {
+			before := len(seen)
+			seen[nextHop{r.LinkIndex, string(r.Gw), r.Dst != nil && r.Dst.IP.Equal(r.Gw)}] = true
+			for _, hop := range r.MultiPath {
+				seen[nextHop{link: hop.LinkIndex, gateway: string(hop.Gw)}] = true
+			}
+			if len(seen) > before {
+				routes = append(routes, r)
+			}
+			return true
+		})
+		return routes, err
+	})
+}
+
 // RoutesOfAllTables lists the routes of every routing table.
 func RoutesOfAllTables(family int) ([]netlink.Route, error) {
 	return Retry(func() ([]netlink.Route, error) {

@@ -146,13 +146,17 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 	responded := sync.OnceFunc(func() { close(b.clusterRead) })
 	afterDenial := task.Backoff{First: 2 * time.Second, Last: clusterRangesInterval}
 	nodesChanged := nodes.Changed()
+	var localRead time.Time
 	for {
 		known := nodes.List() // before the read, so that the range is not older than these Nodes
 		cluster, err := task.Retry(ctx, b.log, "cluster's address ranges", func() (overlay.ClusterAddresses, error) { return read(ctx) })
 		if err != nil {
 			return task.IgnoreCanceled(ctx, err)
 		}
-		b.refreshLocalReserved()
+		if time.Since(localRead) >= clusterRangesInterval { // a Node must not cause a dump of the routes
+			b.refreshLocalReserved()
+			localRead = time.Now()
+		}
 		pause := clusterRangesInterval
 		if cluster.Incomplete { // a starting API server denies requests until it has loaded the roles
 			cluster, pause = b.withKnownRanges(cluster), afterDenial.Next()

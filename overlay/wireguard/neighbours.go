@@ -107,7 +107,7 @@ func nextHops(reached []netip.Addr) (map[neighborKey]struct{}, error) {
 			out[neighborKey{link, addr.Unmap()}] = struct{}{}
 		}
 	}
-	routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
+	routes, err := nldump.RoutePerNextHop()
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}

@@ -41,7 +41,7 @@ func Reserved() ([]overlay.Reserved, error) {
 // Gateways returns the next hops of this node's routes. It omits next hops that are pods, which are legitimately inside
 // a pod CIDR.
 func Gateways() ([]netip.Addr, error) {
-	routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
+	routes, err := nldump.RoutePerNextHop()
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}

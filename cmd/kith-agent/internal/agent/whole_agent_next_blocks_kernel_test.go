@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/podrange"
 	"github.com/kithnet/kith/kithtest"
 )
@@ -188,6 +191,13 @@ func TestGuardOfThePodRangeSparesLoadBalancersOfTheAPIServer(t *testing.T) {
 				l.Errorf("got a drop for %s, want it reachable", ip)
 			}
 		}
+		kithtest.Eventually(l, "the rules for the next boot guard the addresses around the load balancers", func() bool {
+			files, _ := filepath.Glob(filepath.Join(installrecord.Dir, "*.nft")) // the pattern is valid
+			return slices.ContainsFunc(files, func(name string) bool {
+				script, _ := os.ReadFile(name) // the agent may be replacing the file
+				return strings.Contains(string(script), "10.244.77.4/31, 10.244.77.8/29")
+			})
+		})
 	})
 }
 

@@ -7,14 +7,17 @@ import (
 	"net/netip"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/nldump"
 	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
@@ -178,7 +181,12 @@ func TestUnrelatedRoutesAreNotHeldInMemory(t *testing.T) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		whenGuarded(t, new(Tracker), clusterOf("10.244.0.0/24").within("10.244.0.0/16"), "10.244.9.5")
+		hops, err := nldump.RoutePerNextHop() // the source of the gateways in the bounds
 		runtime.ReadMemStats(&after)
+		isToGateway := func(r netlink.Route) bool { return r.Gw.String() == "192.0.2.2" }
+		if err != nil || !slices.ContainsFunc(hops, isToGateway) {
+			t.Errorf("got the routes %v and the error %v, want one through 192.0.2.2", hops, err)
+		}
 		if growth := int64(after.HeapSys-after.HeapReleased) - int64(before.HeapSys-before.HeapReleased); growth > maxGrowth {
 			t.Errorf("got a heap that grew by %d MiB, want at most %d", growth>>20, maxGrowth>>20)
 		}
