@@ -87,7 +87,7 @@ func programSpecs() map[string]programSpec {
 		"pause":                   {localDir: "cmd/pause", pkg: "."},
 		"webload":                 {localDir: "cmd/webload", pkg: "."},
 		"csiplugin":               {localDir: "cmd/csiplugin", pkg: "."},
-		"flows":                   {localDir: "cmd/flows", pkg: "."},
+		"flows":                   {localDir: "cmd/flows", pkg: ".", inputDirs: []string{"internal/cleartext/marker"}},
 		"tcpend":                  {localDir: "cmd/tcpend", pkg: ".", inputDirs: []string{"internal/ends/tcpend"}},
 		"node":                    {localDir: "cmd/node", pkg: ".", inputDirs: []string{"node"}},
 	}

@@ -201,6 +201,23 @@ func (c *Cluster) Restart(name string) error {
 	return c.startNode(n)
 }
 
+// Wipe powers a node off, and erases the state of its kubelet and of its CNI plugin. Restart then boots it as a new
+// machine with the same name, IPs and images.
+func (c *Cluster) Wipe(name string) error {
+	n, err := c.nodeByName(name)
+	if err != nil {
+		return err
+	}
+	if err := c.stopNode(*n); err != nil {
+		return err
+	}
+	var errs []error
+	for _, dir := range []string{"cni-bin", "cni-conf", "var/cni", "var/kith", "var/kith-install", "var/kubelet"} {
+		errs = append(errs, os.RemoveAll(filepath.Join(c.NodeDir(name), dir)))
+	}
+	return errors.Join(errs...)
+}
+
 func (c *Cluster) stopNode(n Node) error {
 	initProcess, _ := c.nodeInit(n.Name)
 	if err := errors.Join(n.Process.kill(), initProcess.waitExit()); err != nil {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 
 	"github.com/vishvananda/netlink"
@@ -271,6 +272,20 @@ func (c *Cluster) Cut(node string) error { return c.setNodePort(node, portDetach
 
 // Heal reconnects a node after Cut.
 func (c *Cluster) Heal(node string) error { return c.setNodePort(node, portAttached) }
+
+// BlockTunnels makes the node network drop WireGuard's UDP ports until UnblockTunnels is called. Unlike a rule on a
+// node, the block survives a reboot.
+func (c *Cluster) BlockTunnels() error {
+	return c.runNftOnUnderlay("table bridge tunnels { chain forward { type filter hook forward priority 0; udp dport 51820-51821 drop; }; }")
+}
+
+// UnblockTunnels reverts BlockTunnels.
+func (c *Cluster) UnblockTunnels() error { return c.runNftOnUnderlay("delete table bridge tunnels") }
+
+func (c *Cluster) runNftOnUnderlay(nft string) error {
+	_, err := commandOutput(exec.Command("nsenter", "--net="+filepath.Join(netnsDir, c.underlayNetns()), "--", "nft", nft))
+	return err
+}
 
 func (c *Cluster) setNodePort(node string, state portState) error {
 	if _, err := c.nodeByName(node); err != nil {

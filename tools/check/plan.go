@@ -31,8 +31,8 @@ const extendedPlan = `compat unit:extended mesh-simulation chart manual ui guest
 const fullPlan = `lint vuln compat workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
 	smoke first-run neighbors multus versions ipvs kind runtime ipv6 reregister pod-range inputs safeguards k3s
-	installer:full preflight rollout uninstall upgrade:full node-encryption site-status sites:full egress firewall tenants policy-lint
-	addons databases why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
+	installer:full preflight rollout uninstall upgrade:full cleartext node-encryption site-status sites:full egress firewall tenants
+	policy-lint addons databases why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
 
 // aloneStages lists the stages that run with no other stage. ends, faults:full and migrate measure delays, which other
 // load would distort, and release rebuilds the shared binaries with another version.
@@ -140,6 +140,7 @@ func e2eStages() []stage {
 		e2eStage("inputs", "kith status under churn, with stale agents, without a CRD and without the API server's ClusterIP; a slow API server", "./internal/inputs"),
 		e2eStage("safeguards", "tenants' audit annotations, widened objects and a deleted namespace", "./internal/safeguards"),
 
+		e2eStage("cleartext", "no pod payload on the node network with default settings, through reboots, joins and blocked tunnels", "./internal/cleartext"),
 		e2eStage("node-encryption", "encrypted node traffic on a dual-stack cluster", "./internal/nodeencryption"),
 		e2eStage("sites", "relays behind NAT routers; at full length, failures of hubs, routers and lines", "./internal/sites"),
 		e2eStage("site-status", "kith status with wrong CNI directories, and for sites without a tunnel", "./internal/sitestatus"),

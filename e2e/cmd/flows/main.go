@@ -5,6 +5,9 @@
 //	flows probe ADDRESS...       keep connecting and sending datagrams to each address
 //	flows once ADDRESS...        send one datagram to each address, then connect to each, and exit
 //	flows app ROLE=ADDRESS...    act as a workload; see runApplication
+//	flows marker-serve PORT...   answer the requests of package marker
+//	flows marker-exchange PATHS  send one such request on each path of a JSON list
+//	flows marker-repeat PATHS    keep sending on each path
 //
 // hold and probe print their counters as one line of JSON every second, so the last line of a pod's log is its current
 // state.
@@ -18,6 +21,8 @@ import (
 	"os"
 	"strconv"
 	"sync"
+
+	"github.com/kithnet/kith/e2e/internal/cleartext/marker"
 )
 
 func main() {
@@ -29,7 +34,8 @@ func main() {
 
 func run(args []string) error {
 	if len(args) < 2 {
-		return errors.New("usage: flows hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | app ROLE=ADDRESS... | serve ADDRESS")
+		return errors.New("usage: flows hold COUNT ADDRESS... | probe ADDRESS... | once ADDRESS... | app ROLE=ADDRESS... | serve ADDRESS" +
+			" | marker-serve PORT... | marker-exchange PATHS | marker-repeat PATHS")
 	}
 	switch args[0] {
 	case "serve":
@@ -46,6 +52,12 @@ func run(args []string) error {
 		return runApplication(args[1:])
 	case "once":
 		return connectOnce(args[1:])
+	case "marker-serve":
+		return marker.Serve(args[1:])
+	case "marker-exchange":
+		return runMarkerClient(marker.Exchange, args[1])
+	case "marker-repeat":
+		return runMarkerClient(marker.Repeat, args[1])
 	}
 	return fmt.Errorf("unknown command %q", args[0])
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/guest"
+	"github.com/kithnet/kith/e2e/internal/cleartext"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
@@ -100,6 +101,10 @@ func TestEncryptionAndPolicyWorkOnDebianKernel(t *testing.T) {
 	seen, err := capture.Stop()
 	if err != nil || seen.Leaks != 0 || seen.MissedAt != 0 || seen.Classes[cluster.WireGuardClass] == 0 {
 		t.Errorf("want WireGuard and no pod IP on the underlay (%v):\n%s", err, seen)
+	}
+	if len(l.PodCIDRs()) > 1 { // CI runs this test with one IP family, and has no time for more pods on an emulated CPU
+		l.MustKubectl("delete", "pod", "client", "server", "--wait=false")
+		l.Step("no pod payload is readable", cleartext.Check)
 	}
 	if events := l.MustKubectl("get", "events", "-A", "--field-selector=reason=KernelDisagrees"); events != "" {
 		t.Errorf("the kernel disagrees with the policies:\n%s", events)

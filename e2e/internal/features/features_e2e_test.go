@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/cleartext"
 	"github.com/kithnet/kith/e2e/internal/echo"
 	"github.com/kithnet/kith/e2e/internal/ends"
 	"github.com/kithnet/kith/e2e/internal/fixture"
@@ -33,6 +34,7 @@ func TestFeaturesWorkAfterMigrationFromFlannel(t *testing.T) {
 	migrate(c, fmt.Sprintf("flows: {history: true}\nconnections: {resetAfter: %s}", resetAfter))
 
 	servers := echo.On(c)
+	c.Step("no pod payload is readable", cleartext.Check)
 	servers.StartServers()
 	servers.StartEchoServer(c.OutsideNetns(), externalPort)
 	servers.CheckOnlyNodeTrafficIsCleartext()
