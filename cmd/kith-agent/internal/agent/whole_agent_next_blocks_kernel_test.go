@@ -195,7 +195,7 @@ func TestGuardOfThePodRangeSparesLoadBalancersOfTheAPIServer(t *testing.T) {
 			files, _ := filepath.Glob(filepath.Join(installrecord.Dir, "*.nft")) // the pattern is valid
 			return slices.ContainsFunc(files, func(name string) bool {
 				script, _ := os.ReadFile(name) // the agent may be replacing the file
-				return strings.Contains(string(script), "10.244.77.4/31, 10.244.77.8/29")
+				return strings.Contains(string(script), "10.244.77.4/31") && strings.Contains(string(script), "10.244.77.8/29")
 			})
 		})
 	})
