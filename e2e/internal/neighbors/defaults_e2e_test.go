@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/kithnet/kith/e2e/internal/echo"
@@ -35,7 +36,7 @@ func TestDefaultSettingsWorkBesideFirewalls(t *testing.T) {
 			fixture.CheckContains(t, c.RunKith(0, "install", "--image", c.Image), "0 errors")
 			c.StartServers()
 			c.AwaitKith("status", 0, "2 of 2 also encrypt pods' connections to node IPs")
-			c.AwaitPaths(c.AllPaths())
+			c.AwaitPaths(pathsFromPods(c))
 			c.AwaitPeers("kith status reports no problem", func(string, fixture.Peer) bool { return true })
 			fixture.CheckContains(t, c.RunKith(0, "test"), "✓ pod traffic to node IPs is encrypted")
 			checkWhyReportsEncryption(c)
@@ -44,6 +45,14 @@ func TestDefaultSettingsWorkBesideFirewalls(t *testing.T) {
 			fixture.CheckContains(t, c.RunKith(0, "uninstall", "--cleanup", "--yes"), "Cleaned up all 2 nodes")
 		})
 	}
+}
+
+// pathsFromPods omits the nodes' own connections. Those stay on the uplink, where the firewalls do not forward them from
+// a NodePort to another node.
+func pathsFromPods(c *echo.Cluster) []echo.Path {
+	return slices.DeleteFunc(c.AllPaths(), func(p echo.Path) bool {
+		return !slices.ContainsFunc(c.Servers, func(n *echo.Node) bool { return n.PodNetns == p.ClientNetns })
+	})
 }
 
 // checkWhyReportsEncryption traces a pod's connections to the worker. Only SSH's port is exempt.
@@ -67,7 +76,7 @@ func checkPreflightNamesUplinkRule(c *echo.Cluster, worker *neighbor.Neighbor) {
 		worker.MustRun(command[1])
 	}
 	c.AwaitPaths(tcpPaths(c.Servers[0].PodNetns, c.Members[1].Addresses, unlistedPort))
-	awaitNoProblem(c.Cluster, "FirewallDrops")
+	awaitNoProblem(c.Cluster, finding) // a warning remains, because the rule never applied to the worker's own pods
 	worker.MustRun(`ufw show added | grep -E ' on (kith|eth0)' | sed 's/^ufw/ufw delete/' | sh -e`)
 }
 
