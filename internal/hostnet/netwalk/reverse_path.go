@@ -35,7 +35,9 @@ type reversePathCheck struct {
 // marksArrivals reports whether o is one of Kith's base chains that set the packet mark for reverse path checks. These
 // chains drop nothing.
 func (o nftObject) marksArrivals() bool {
-	return o.family == unix.NFPROTO_INET && o.table == "kith" && slices.Contains([]string{"node_origin", "node_arrival", "node_steer", "gateway_origin"}, o.name)
+	return o.family == unix.NFPROTO_INET && o.table == "kith" && slices.Contains([]string{
+		"node_origin", "node_arrival", "node_steer", "gateway_origin", "lane_origin", "lane_routing", "lane_forward", "lane_forwarded",
+	}, o.name)
 }
 
 func (l link) isMeshDevice() bool { return slices.Contains(meshDevices, l.name) }

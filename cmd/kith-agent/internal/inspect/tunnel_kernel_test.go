@@ -21,6 +21,10 @@ func TestInspectFollowsTheMarkOfPodsConnectionsToNodes(t *testing.T) {
 		for name in uplink kith0; do ip link add $name up type veth peer name $name-end; ip link set $name-end up; done
 		ip address add 192.0.2.1/24 dev uplink; ip address add 10.2.0.1/32 dev lo
 		ip route add 192.0.2.2 dev kith0 table 7; ip rule add fwmark 0x47000000/0x47000000 table 7`
+	const strictCheck = `ip route add default dev kith0 table 8; ip rule add fwmark 0x90000000/0x90000000 table 8
+		nft 'table inet kith { chain lane_origin { type filter hook prerouting priority -100000; iifname kith0 meta mark set 0x90000000; }; }'
+		nft 'table inet kith { chain lane_routing { type filter hook prerouting priority 100000; meta mark set 0; }; }'
+		nft 'table inet mine { chain c { type filter hook prerouting priority 10; fib saddr . mark . iif oif missing drop; }; }'`
 	const localPod, remotePod, localNode, remoteNode = "10.1.0.2", "10.2.0.2", "192.0.2.1", "192.0.2.2"
 	for _, tt := range []struct {
 		name, script, from, to string
@@ -35,6 +39,7 @@ func TestInspectFollowsTheMarkOfPodsConnectionsToNodes(t *testing.T) {
 		{"reply to a pod", "", remotePod, localNode, 80, "return route (dev kith0", false},
 		{"reply from an exempt port", "", remotePod, localNode, 22, "return route (dev uplink", false},
 		{"reply to a node", "", remoteNode, localNode, 80, "return route (dev uplink", false},
+		{"strict reverse path check", strictCheck, remotePod, localNode, 80, "firewall passed", false},
 		{"firewall for the uplink", "iptables -A INPUT ! -i uplink -p tcp -j DROP", remotePod, localNode, 80, "firewall failed", false},
 	} {
 		runInTestNode(t, "ip route add default via 10.1.0.1", func(n Node) {
