@@ -100,7 +100,9 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 			continue // Grant reports this as a problem
 		}
 		if !b.routing.inNodeCIDRs(addr) {
-			b.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, b.routing.NodeCIDRs)
+			if table != 0 || slices.Contains(n.Reached, addr) {
+				b.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, b.routing.NodeCIDRs)
+			}
 			continue
 		}
 		claimants := b.nodesByIP[addr]

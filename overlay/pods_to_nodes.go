@@ -31,6 +31,10 @@ type PodTargets struct {
 	Sources []netip.Addr
 	// ByNode has the IPs of the other nodes, by node name.
 	ByNode map[string][]netip.Addr
+	// ByFurtherSource has the IPs in ByNode whose source is not the first of its family in Sources. A node's second IP is
+	// reached from the second own IP, and so on, because a UDP server on the wildcard address would otherwise reply from
+	// an IP that the pod has not dialed.
+	ByFurtherSource map[netip.Addr][]netip.Addr
 	// Resolvers are the IPs in ByNode that are DNS servers of the node. Their DNS port is exempt, because any node could
 	// otherwise answer the cluster's DNS queries by reporting such an IP.
 	Resolvers []netip.Addr
@@ -38,18 +42,15 @@ type PodTargets struct {
 	owners map[netip.Addr]int // the number of nodes whose agents report each IP
 }
 
-// PodTargets returns the node IPs to which the node named self tunnels the connections of its pods. Another node counts
-// while it advertises FromPods. self counts as soon as it intends to, so that its first pod sends nothing unencrypted.
+// PodTargets returns the node IPs to which the node named self tunnels the connections of its pods. The result
+// depends only on the Node objects, so that both nodes of a pair start and stop in response to the same update.
 func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 	i := slices.IndexFunc(nodes, func(n Node) bool { return n.Name == self })
 	if i < 0 {
 		return PodTargets{}
 	}
 	local := nodes[i]
-	if intended := r.NodeTraffic(nodes); AcceptsPods(intended) {
-		local.NodeTraffic = intended
-	}
-	t := PodTargets{ByNode: map[string][]netip.Addr{}, owners: make(map[netip.Addr]int, len(nodes))}
+	t := PodTargets{ByNode: map[string][]netip.Addr{}, ByFurtherSource: map[netip.Addr][]netip.Addr{}, owners: make(map[netip.Addr]int, len(nodes))}
 	for _, n := range nodes {
 		for _, addr := range n.TunnelIPs() {
 			t.owners[addr]++
@@ -61,18 +62,26 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 		if n.Labels[SiteLabel] != local.Labels[SiteLabel] {
 			continue // RemoteSiteTable has its IPs
 		}
-		for _, addr := range r.podTargetsOf(n, t.owners) {
-			hasSource := slices.ContainsFunc(t.Sources, func(source netip.Addr) bool { return source.Is4() == addr.Is4() })
-			if !hasSource || slices.Contains(ownIPs, addr) {
+		targets := r.podTargetsOf(n, t.owners)
+		for _, addr := range targets {
+			sources := sameFamily(t.Sources, addr)
+			if len(sources) == 0 || slices.Contains(ownIPs, addr) {
 				continue
 			}
 			t.ByNode[n.Name] = append(t.ByNode[n.Name], addr)
+			if rank := slices.Index(sameFamily(targets, addr), addr); 0 < rank && rank < len(sources) {
+				t.ByFurtherSource[sources[rank]] = append(t.ByFurtherSource[sources[rank]], addr)
+			}
 			if len(r.NodeCIDRs) == 0 && slices.Contains(r.Bounds.Reserved, Reserve(addr, DNSServer)) {
 				t.Resolvers = append(t.Resolvers, addr)
 			}
 		}
 	}
 	return t
+}
+
+func sameFamily(all []netip.Addr, like netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(all), func(addr netip.Addr) bool { return addr.Is4() != like.Is4() })
 }
 
 // podTargetsOf returns the IPs of n that pods reach through the tunnel.
@@ -103,34 +112,20 @@ func (t PodTargets) All() (all []netip.Addr) {
 	return slices.Compact(all)
 }
 
-// RoutedPodTargets returns the IPs of other nodes that have a route for the connections of pods.
-func (m Mesh) RoutedPodTargets() map[netip.Addr]bool {
-	routed := map[netip.Addr]bool{}
-	for _, r := range m.Routes {
-		if r.Table == PodsToNodesTable {
-			routed[r.CIDR.Addr()] = true
-		}
-	}
-	return routed
-}
-
-// ProtectsFromPods reports whether all connections of pods to n's IPs are encrypted, apart from exempt ports. local is
-// the node of the pods, and routed is the result of its [Mesh.RoutedPodTargets].
-func (n Node) ProtectsFromPods(local Node, routed map[netip.Addr]bool) bool {
-	_, vpnIPs := ParseNodeTraffic(n.NodeTraffic)
-	isExposed := func(addr netip.Addr) bool {
-		return local.hasPodsLike(addr) && !supernet.AnyContains(n.PodCIDRs, addr) && !slices.Contains(vpnIPs, addr) && !routed[addr]
-	}
-	addresses := n.TunnelIPs()
-	return len(addresses) > 0 && !slices.ContainsFunc(addresses, isExposed)
-}
-
 // addPodTargetRoutes adds the routes for pods' connections to n's IPs. allowed are the node IPs that are allowed IPs of
 // n's peer already, and the result has the further ones. nftables drops the connections to an IP that gets no route.
 func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (further []netip.Prefix) {
-	if !AcceptsPods(n.NodeTraffic) {
-		b.reportPendingPodTarget(n)
+	if !b.mesh.AdvertisesPods || n.Labels[SiteLabel] != b.self.Labels[SiteLabel] {
+		return nil
 	}
+	if !AcceptsPods(n.NodeTraffic) {
+		hasStarted := n.SigningKey != "" && len(n.PodCIDRs) > 0
+		if hasStarted && b.localNodeTrafficMode != FromAllNodes { // NodeTrafficPending covers encryptNodes
+			b.problems.add(PodsToNodePending, n.Name, "its agent does not advertise encryptPodsToNodes")
+		}
+		return nil
+	}
+	var routed []netip.Addr
 	for _, addr := range b.podTargets.ByNode[n.Name] {
 		cidr := hostPrefix(addr)
 		if !slices.Contains(allowed, cidr) {
@@ -141,19 +136,24 @@ func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (furth
 			}
 			further, b.mesh.NodeAddresses = append(further, cidr), append(b.mesh.NodeAddresses, addr)
 		}
+		routed = append(routed, addr)
 		b.addRoute(n, Route{CIDR: cidr, Table: PodsToNodesTable})
 		b.mesh.Routes = append(b.mesh.Routes, Route{CIDR: cidr, Lane: b.paths[n.Name].Lane, Table: LocalRepliesTable})
+	}
+	isExposed := func(addr netip.Addr) bool { return !slices.Contains(routed, addr) && b.needsTunnelFromPods(n, addr) }
+	if addresses := n.TunnelIPs(); len(addresses) > 0 && !slices.ContainsFunc(addresses, isExposed) {
+		b.mesh.ProtectedFromPods = append(b.mesh.ProtectedFromPods, n.Name)
 	}
 	return further
 }
 
-// reportPendingPodTarget records a problem for a node that does not accept pods' connections, if this node does. With
-// encryptNodes and between sites, other problems cover that.
-func (b *meshBuilder) reportPendingPodTarget(n *Node) {
-	mode, _ := ParseNodeTraffic(b.localNodeTrafficMode)
-	self, _ := b.localNode()
-	hasStarted := n.SigningKey != "" && len(n.PodCIDRs) > 0
-	if mode == FromPods && hasStarted && n.Labels[SiteLabel] == self.Labels[SiteLabel] {
-		b.problems.add(PodsToNodePending, n.Name, "its agent does not advertise encryptPodsToNodes")
-	}
+// needsTunnelFromPods reports whether the connections of this node's pods to an IP of n count as unencrypted if they are
+// not tunneled. They do not if both nodes are on a VPN, or if the settings say that the IP is not one of the node's own.
+func (b *meshBuilder) needsTunnelFromPods(n *Node, addr netip.Addr) bool {
+	_, ownVPNIPs := ParseNodeTraffic(b.self.NodeTraffic)
+	_, vpnIPs := ParseNodeTraffic(n.NodeTraffic)
+	usesVPN := slices.Contains(vpnIPs, addr) && len(sameFamily(ownVPNIPs, addr)) > 0
+	isExcluded := !slices.Contains(n.Reached, addr) && (!b.routing.inNodeCIDRs(addr) || supernet.AnyContains(b.routing.VirtualIPs, addr))
+	crossesNetwork := b.self.hasPodsLike(addr) && !supernet.AnyContains(n.PodCIDRs, addr) && !slices.Contains(b.localTunnelIPs, addr)
+	return crossesNetwork && !usesVPN && !isExcluded
 }

@@ -29,14 +29,14 @@ func TestPodTargetsAreIPsOfAdvertisingNodes(t *testing.T) {
 		want   string
 	}{
 		"default":                    {func(*Routing, []Node) {}, everyIP},
-		"before the own annotation":  {func(_ *Routing, n []Node) { n[0].NodeTraffic = "" }, everyIP},
+		"before the own annotation":  {func(_ *Routing, n []Node) { n[0].NodeTraffic = "" }, "[]"},
 		"until its removal":          {func(r *Routing, _ []Node) { r.EncryptPodsToNodes = false }, everyIP},
 		"turned off":                 {func(r *Routing, n []Node) { r.EncryptPodsToNodes, n[0].NodeTraffic = false, "" }, "[]"},
 		"a peer with encryptNodes":   {func(_ *Routing, n []Node) { n[1].NodeTraffic = FromAllNodes }, everyIP},
 		"a peer without the feature": {func(_ *Routing, n []Node) { n[1].NodeTraffic = FromOtherSites }, onlyC},
 		"another site":               {func(_ *Routing, n []Node) { n[1].Labels = map[string]string{SiteLabel: "far"} }, onlyC},
 		"a peer on a VPN":            {func(_ *Routing, n []Node) { n[1].NodeTraffic = "pods 192.0.2.2,2001:db8::2" }, onlyC},
-		"the own IPv4 is on a VPN":   {func(r *Routing, n []Node) { r.VPNIPs = n[0].Reached }, "[2001:db8::2 2001:db8::3]"},
+		"the own IPv4 is on a VPN":   {func(_ *Routing, n []Node) { n[0].NodeTraffic = "pods 192.0.2.1" }, "[2001:db8::2 2001:db8::3]"},
 		"no IPv6 pods":               {func(_ *Routing, n []Node) { n[0].PodCIDRs = n[0].PodCIDRs[:1] }, "[192.0.2.2 192.0.2.3]"},
 		"outside nodeTraffic.cidrs":  {func(r *Routing, _ []Node) { r.NodeCIDRs = kithtest.Prefixes("192.0.2.0/24") }, "[192.0.2.2 192.0.2.3]"},
 		"a listed mesh IP":           {func(_ *Routing, n []Node) { n[1].Own = append(n[1].Own, MeshAddress(n[1].PodCIDRs[0])) }, everyIP},
@@ -65,8 +65,10 @@ func TestDNSServerOnNodeIsResolverUnlessNodeCIDRsConfirmIt(t *testing.T) {
 	}
 }
 
+// computeDefault returns the mesh of node a, for which 203.0.113.0/24 is outside nodeTraffic.cidrs.
 func computeDefault(nodes []Node) (Mesh, []ProblemKind) {
-	mesh, problems := Compute(Local{Name: "a", UnderlayMTU: 1500, Routing: &Routing{EncryptPodsToNodes: true}}, nodes, nil, nil)
+	routing := Routing{EncryptPodsToNodes: true, NodeCIDRs: kithtest.Prefixes("192.0.2.0/24", "2001:db8::/64")}
+	mesh, problems := Compute(Local{Name: "a", UnderlayMTU: 1500, Routing: &routing}, nodes, nil, nil)
 	var kinds []ProblemKind
 	for _, p := range problems {
 		if p.Kind != ClaimMissing {
@@ -104,11 +106,14 @@ func TestPodTargetProblemsAreReported(t *testing.T) {
 		want      []ProblemKind
 		protectsB bool
 	}{
-		"an agent without the feature": {func(n []Node) { n[1].NodeTraffic = "" }, []ProblemKind{PodsToNodePending}, false},
-		"a node without an agent":      {func(n []Node) { n[1].NodeTraffic, n[1].SigningKey = "", "" }, nil, false},
-		"a VPN":                        {func(n []Node) { n[1].NodeTraffic = "pods 192.0.2.2" }, nil, true},
-		"a reused endpoint":            {func(n []Node) { n[2].Reached, n[2].Own = n[1].Reached, n[1].Reached }, []ProblemKind{AddressReused}, false},
-		"a shared ExternalIP":          {func(n []Node) { n[2].ExternalIPs = n[1].Reached }, []ProblemKind{DuplicateAddress}, true},
+		"an agent without the feature":    {func(n []Node) { n[1].NodeTraffic = "" }, []ProblemKind{PodsToNodePending}, false},
+		"a node without an agent":         {func(n []Node) { n[1].NodeTraffic, n[1].SigningKey = "", "" }, nil, false},
+		"a VPN":                           {func(n []Node) { n[0].NodeTraffic, n[1].NodeTraffic = "pods 192.0.2.1", "pods 192.0.2.2" }, nil, true},
+		"only the peer is on a VPN":       {func(n []Node) { n[1].NodeTraffic = "pods 192.0.2.2" }, nil, false},
+		"only this node is on a VPN":      {func(n []Node) { n[0].NodeTraffic = "pods 192.0.2.1" }, nil, false},
+		"an IP that the settings exclude": {func(n []Node) { n[1].Own = append(n[1].Own, netip.MustParseAddr("203.0.113.2")) }, nil, true},
+		"a reused endpoint":               {func(n []Node) { n[2].Reached, n[2].Own = n[1].Reached, n[1].Reached }, []ProblemKind{AddressReused}, false},
+		"a shared ExternalIP":             {func(n []Node) { n[2].ExternalIPs = n[1].Reached }, []ProblemKind{DuplicateAddress}, true},
 	} {
 		nodes := defaultCluster()
 		c.change(nodes)
@@ -116,8 +121,8 @@ func TestPodTargetProblemsAreReported(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: got the problems %v, want %v", name, got, c.want)
 		}
-		if got := nodes[1].ProtectsFromPods(nodes[0], mesh.RoutedPodTargets()); got != c.protectsB {
-			t.Errorf("%s: got ProtectsFromPods %t, want %t", name, got, c.protectsB)
+		if got := slices.Contains(mesh.ProtectedFromPods, "b"); got != c.protectsB {
+			t.Errorf("%s: got b as protected: %t, want %t", name, got, c.protectsB)
 		}
 	}
 }

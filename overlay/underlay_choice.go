@@ -15,6 +15,11 @@ type Placed struct {
 	IsOnVPN   bool // the interface is a WireGuard or Tailscale device
 }
 
+// IsTailscaleIP reports whether addr is in the ranges from which Tailscale assigns IPs.
+func IsTailscaleIP(addr netip.Addr) bool {
+	return netip.MustParsePrefix("100.64.0.0/10").Contains(addr) || netip.MustParsePrefix("fd7a:115c:a1e0::/48").Contains(addr)
+}
+
 // Choice is the configured rule that selects a node's underlay IP. An IP must match every field that is set.
 type Choice struct {
 	Family    Family

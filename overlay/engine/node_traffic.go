@@ -119,8 +119,8 @@ func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []ag
 // DescribePaths fills in each peer's site, its relay, and whether traffic to its node IPs is encrypted. tunnels reports
 // whether the kernel really routes an IP into the tunnel. That check is needed because routing rules of other software
 // may precede Kith's.
-func DescribePaths(peers []agentapi.Peer, self string, nodes []overlay.Node, state State, tunnels func(netip.Addr) bool) {
-	routed, routedForPods := state.Mesh.RoutedNodeAddresses(), state.Mesh.RoutedPodTargets()
+func DescribePaths(peers []agentapi.Peer, nodes []overlay.Node, state State, tunnels func(netip.Addr) bool) {
+	routed := state.Mesh.RoutedNodeAddresses()
 	byName := make(map[string]overlay.Node, len(nodes))
 	for _, n := range nodes {
 		byName[n.Name] = n
@@ -130,6 +130,7 @@ func DescribePaths(peers []agentapi.Peer, self string, nodes []overlay.Node, sta
 		addresses := n.TunnelIPs()
 		p.Site, p.Via = n.Labels[overlay.SiteLabel], state.Sites.Via(p.Endpoint)
 		p.NodeTrafficEncrypted = len(addresses) > 0 && !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return !routed[a] || !tunnels(a) })
-		p.PodsToNodeEncrypted = p.NodeTrafficEncrypted || n.ProtectsFromPods(byName[self], routedForPods)
+		_, isProtected := slices.BinarySearch(state.Mesh.ProtectedFromPods, p.Node)
+		p.PodsToNodeEncrypted = p.NodeTrafficEncrypted || isProtected
 	}
 }

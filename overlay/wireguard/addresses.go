@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 
@@ -57,18 +56,17 @@ func listAddresses() ([]overlay.Placed, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list local interfaces: %w", err)
 	}
-	names := make(map[int]string, len(links))
-	vpns := map[int]bool{}
+	byIndex := make(map[int]netlink.Link, len(links))
 	for _, link := range links {
-		names[link.Attrs().Index] = link.Attrs().Name
-		if isKernelWireGuard(link) || isTUN(link) && strings.HasPrefix(link.Attrs().Name, "tailscale") {
-			vpns[link.Attrs().Index] = true
-		}
+		byIndex[link.Attrs().Index] = link
 	}
 	var out, temporary []overlay.Placed
 	for _, address := range all {
 		ip, ok := netip.AddrFromSlice(address.IP)
-		p := overlay.Placed{Interface: names[address.LinkIndex], Addr: ip.Unmap(), IsOnVPN: vpns[address.LinkIndex]}
+		p := overlay.Placed{Addr: ip.Unmap()}
+		if link := byIndex[address.LinkIndex]; link != nil {
+			p.Interface, p.IsOnVPN = link.Attrs().Name, isKernelWireGuard(link) || isTUN(link) && overlay.IsTailscaleIP(p.Addr)
+		}
 		switch {
 		case !ok || p.Interface == ipvsInterface:
 		case address.Flags&unix.IFA_F_TEMPORARY != 0 && p.Addr.Is6():

@@ -16,6 +16,11 @@ type Exceptions struct {
 	// NodeAddresses are this node's IPs if it accepts their traffic from the tunnel, and empty otherwise. The first of
 	// each family is the source of the connections that it tunnels to other nodes' IPs.
 	NodeAddresses []netip.Addr
+	// FurtherSources maps another of NodeAddresses to the IPs of other nodes for which it is the source instead.
+	FurtherSources map[netip.Addr][]netip.Addr
+	// OnlyFromKnownNodes admits traffic from the tunnel to NodeAddresses only from the IPs in NodeGuard. Replies to any
+	// other IP would leave unencrypted, as they would while the table lacks a node that the mesh already has.
+	OnlyFromKnownNodes bool
 	// FirstPort and LastPort are the source port range for SNAT of connections to other nodes' IPs.
 	FirstPort, LastPort uint16
 	// FirstPrivilegedPort and LastPrivilegedPort are the SNAT port range for connections from source ports below 1024.
@@ -43,7 +48,7 @@ type ipFamily struct {
 
 	// names of the sets that exist only with node encryption
 	tunneledSet, sameSiteSet, sameSitePodsSet, localNodeIPSet, cleartextSet string
-	podTargetSet, untrackedClientSet                                        string
+	podTargetSet, dialedPortSet                                             string
 }
 
 // unspecified returns the family's unspecified address.
@@ -59,12 +64,12 @@ func ipFamilies() []ipFamily {
 		{
 			ruleset.IPSource, ruleset.IPDestination, ruleset.OriginalDestination, ruleset.ListNet4, ruleset.SetCluster4, ruleset.SetNodes4, netip.Addr.Is4,
 			ruleset.SetTunneled4, ruleset.SetSameSite4, ruleset.SetSameSitePods4, ruleset.SetLocal4, ruleset.SetCleartext4,
-			ruleset.SetPodTargets4, ruleset.SetUntrackedClients4,
+			ruleset.SetPodTargets4, ruleset.SetDialedPorts4,
 		},
 		{
 			ruleset.IP6Source, ruleset.IP6Destination, ruleset.OriginalDestination6, ruleset.ListNet6, ruleset.SetCluster6, ruleset.SetNodes6, netip.Addr.Is6,
 			ruleset.SetTunneled6, ruleset.SetSameSite6, ruleset.SetSameSitePods6, ruleset.SetLocal6, ruleset.SetCleartext6,
-			ruleset.SetPodTargets6, ruleset.SetUntrackedClients6,
+			ruleset.SetPodTargets6, ruleset.SetDialedPorts6,
 		},
 	}
 }
@@ -108,15 +113,34 @@ func (r *exceptionRules) addNodeTrafficRules(f ipFamily) {
 	if !ok {
 		return
 	}
-	r.add(base.ChainFromMesh, rule.Accept(rule.InSet(own, f.destination)))
+	if toOwn := rule.InSet(own, f.destination); !e.OnlyFromKnownNodes {
+		r.add(base.ChainFromMesh, rule.Accept(toOwn))
+	} else if len(e.NodeGuard.PodTargets)+len(e.NodeGuard.Addresses) > 0 {
+		for _, senders := range []string{f.podTargetSet, f.tunneledSet, f.clusterSet} {
+			r.add(base.ChainFromMesh, rule.Accept(toOwn, rule.InSet(senders, f.source)))
+		}
+	}
 	// Let node IPs reach Kith's own ports through the mesh, as gossip between sites does.
 	r.add(base.ChainMeshOnly, rule.New(rule.InSet(f.nodesSet, f.source), ruleset.Verdict{Kind: ruleset.Return}))
-	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.isInFamily)], rule.NotInSet(f.destination, f.clusterSet)
+	toNode := rule.NotInSet(f.destination, f.clusterSet)
+	for _, device := range Devices {
+		r.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), rule.InSet(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
+	}
+	for _, source := range e.NodeAddresses {
+		if targets, ok := r.acquirePrefixList(f, hostPrefixes(e.FurtherSources[source])); ok {
+			r.addNodeSourceNAT(rule.InSet(targets, f.destination), source)
+		}
+	}
+	r.addNodeSourceNAT(toNode, e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.isInFamily)])
+}
+
+// addNodeSourceNAT gives the source address to the connections that match toNode and enter the tunnel.
+func (r *exceptionRules) addNodeSourceNAT(toNode ruleset.Lookup, address netip.Addr) {
+	e := r.writer.current.Exceptions
 	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
 	withPrivilegedPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPrivilegedPort, LastPort: e.LastPrivilegedPort}
 	privileged := r.matchPortRange(ruleset.SourcePort, 1, 1023, identity.TCP, identity.UDP)
 	for _, device := range Devices {
-		r.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), rule.InSet(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
 		for _, protocol := range []ruleset.Protocol{{Number: 6}, {Number: 17}} {
 			r.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), toNode, privileged, protocol, withPrivilegedPort), rule.New(rule.OutInterface(device), toNode, protocol, withPort))
 		}

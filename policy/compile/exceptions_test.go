@@ -45,6 +45,7 @@ func TestTurningOffEncryptNodesKeepsOnlyChainsForPods(t *testing.T) {
 	c := CompilerOf(in)
 	x := &in.Network.Exceptions
 	x.Relay, x.LaneMarks, x.PreviousInterfaces = netip.Prefix{}, [2]uint32{}, nil
+	x.OnlyFromKnownNodes = true
 	x.NodeGuard.Addresses, x.NodeGuard.SameSite, x.NodeGuard.Resolvers = nil, nil, nil
 	c.SetNetwork(in.Network)
 	checkGoldenRuleset(t, "pods-to-nodes", c.Ruleset())

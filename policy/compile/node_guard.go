@@ -99,7 +99,7 @@ func (r *exceptionRules) putNodeEncryptionRules() {
 	for _, name := range []string{
 		chainNodeOrigin, chainNodeMark, chainNodeArrival, chainNodeFromPeer, chainNodeCleartext, chainNodeSteer, chainNodeAdmit,
 		chainNodeOutput, chainNodeReroute, chainNodeGuard, chainNodeLeaving, chainNodeReply, chainNodeExemptIn, chainNodeExemptOut,
-		chainNodePodsSteer, chainNodePodsOutput, chainNodePodsGuard,
+		chainNodePodsArrival, chainNodePodsSteer, chainNodePodsOutput, chainNodePodsGuard,
 	} {
 		isNeeded := slices.ContainsFunc(chains, func(c ruleset.Chain) bool { return c.Name == name })
 		if !isNeeded && want.ruleset.Chains[name] != nil {

@@ -11,15 +11,17 @@ import (
 )
 
 // The chains that tunnel the connections of pods to NodeGuard.PodTargets, and their replies. The base chains of node
-// encryption call them first. All three select the same packets, so the guard does not depend on a mark.
+// encryption call them first. The last three select the same packets, so the guard does not depend on a mark.
 //
-//	node_steer  → node_pods_steer   mark a forwarded packet for the route lookup
+//	node_steer  → node_pods_arrival remember what has arrived through the tunnel
+//	            → node_pods_steer   mark a forwarded packet for the route lookup
 //	node_output → node_pods_output  the same for a local server's reply, and for a packet that IPVS forwards
 //	node_guard  → node_pods_guard   drop a packet that is about to leave outside the tunnel
 const (
-	chainNodePodsSteer  = "node_pods_steer"
-	chainNodePodsOutput = "node_pods_output"
-	chainNodePodsGuard  = "node_pods_guard"
+	chainNodePodsArrival = "node_pods_arrival"
+	chainNodePodsSteer   = "node_pods_steer"
+	chainNodePodsOutput  = "node_pods_output"
+	chainNodePodsGuard   = "node_pods_guard"
 )
 
 const dnsPort = 53
@@ -47,6 +49,7 @@ func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain,
 	}
 	inTunnel = append(inTunnel, rule.Return(rule.OutInterface(anyKithInterface)))
 	chains = []ruleset.Chain{
+		rule.RegularChain(chainNodePodsArrival, tunnelArrivalRules(g)),
 		rule.RegularChain(chainNodePodsSteer, r.podConnectionRules(g, toTunnel, toTunnel)),
 		rule.RegularChain(chainNodePodsOutput, r.podConnectionRules(g, toTunnel, asLocalReply)),
 		rule.RegularChain(chainNodePodsGuard, append(inTunnel, r.podConnectionRules(g, drop, drop)...)),
@@ -54,25 +57,30 @@ func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain,
 	call := func(chain string) []ruleset.Rule {
 		return perFamily(func(f ipFamily) ruleset.Rule { return rule.Jump(chain, rule.InSet(f.podTargetSet, f.destination)) })
 	}
+	arrivals := perFamily(func(f ipFamily) ruleset.Rule {
+		return rule.Jump(chainNodePodsArrival, rule.InInterface(anyKithInterface), rule.InSet(f.podTargetSet, f.source))
+	})
 	return chains, map[string][]ruleset.Rule{
-		chainNodeSteer:  append(tunnelArrivalRules(g), call(chainNodePodsSteer)...),
+		chainNodeSteer:  append(arrivals, call(chainNodePodsSteer)...),
 		chainNodeOutput: call(chainNodePodsOutput),
 		chainNodeGuard:  call(chainNodePodsGuard),
 	}
 }
 
 // tunnelArrivalRules returns the rules that remember a connection which has arrived through the tunnel from another
-// node's IP, so that its replies return the same way. A server whose packets are untracked has no conntrack entry to
-// label, so a set remembers its clients.
-func tunnelArrivalRules(g NodeGuard) (rules []ruleset.Rule) {
-	isNotExempt := ruleset.Lookup{Fields: []ruleset.Field{ruleset.L4Proto, ruleset.DestinationPort}, Op: ruleset.NotEqual, Set: ruleset.SetExemptPorts}
+// node's IP, so that its replies return the same way. They also record the server's port, for a reply that conntrack
+// does not recognize: its server is untracked, or the entry has expired or was deleted.
+func tunnelArrivalRules(g NodeGuard) []ruleset.Rule {
+	rules := []ruleset.Rule{rule.Return(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, ruleset.DestinationPort))}
+	if g.Labels {
+		rules = append(rules, rule.New(ruleset.AddConnLabel{Bit: labelTunneled}))
+	}
+	rules = append(rules, rule.Return(ruleset.Direction{Of: ruleset.Reply}))
 	for _, f := range ipFamilies() {
-		arrived := []ruleset.Expr{rule.InInterface(anyKithInterface), rule.InSet(f.podTargetSet, f.source), isNotExempt}
-		if g.Labels {
-			rules = append(rules, rule.New(slices.Concat(arrived, []ruleset.Expr{ruleset.AddConnLabel{Bit: labelTunneled}})...))
+		for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP} {
+			dialed := ruleset.Update{Fields: []ruleset.Field{f.source, ruleset.L4Proto, ruleset.DestinationPort}, Set: f.dialedPortSet}
+			rules = append(rules, rule.New(ruleset.Protocol{Number: uint8(protocol)}, dialed))
 		}
-		client := ruleset.Update{Fields: []ruleset.Field{f.source, ruleset.L4Proto, ruleset.SourcePort}, Set: f.untrackedClientSet}
-		rules = append(rules, rule.New(slices.Concat([]ruleset.Expr{ruleset.State{States: ruleset.StateUntracked}}, arrived, []ruleset.Expr{client})...))
 	}
 	return rules
 }
@@ -97,10 +105,11 @@ func (r *exceptionRules) podConnectionRules(g NodeGuard, request, reply func(...
 		rules = append(rules, reply(tunneled, isReply), request(tunneled))
 	}
 	rules = append(rules, rule.Return(isReply))
+	x := r.writer.current.Exceptions
+	toTranslatedPort := r.matchPortRange(ruleset.DestinationPort, x.FirstPort, x.LastPort, identity.TCP, identity.UDP)
 	for _, f := range ipFamilies() {
-		rules = append(rules,
-			request(rule.InSet(f.clusterSet, f.source)),
-			reply(ruleset.State{States: ruleset.StateUntracked}, rule.InSet(f.untrackedClientSet, f.destination, ruleset.L4Proto, ruleset.DestinationPort)))
+		fromDialedPort := rule.InSet(f.dialedPortSet, f.destination, ruleset.L4Proto, ruleset.SourcePort)
+		rules = append(rules, request(rule.InSet(f.clusterSet, f.source)), reply(fromDialedPort, toTranslatedPort))
 	}
 	return rules
 }

@@ -22,10 +22,10 @@ const (
 	// SetPodTargets4 and SetPodTargets6 hold the addresses of other nodes to which the connections of pods are tunneled.
 	SetPodTargets4 = "podtargets4"
 	SetPodTargets6 = "podtargets6"
-	// SetUntrackedClients4 and SetUntrackedClients6 are dynamic sets of address . protocol . port. They record the
-	// senders of untracked packets that arrive through the tunnel from those addresses.
-	SetUntrackedClients4 = "untrackedclients4"
-	SetUntrackedClients6 = "untrackedclients6"
+	// SetDialedPorts4 and SetDialedPorts6 are dynamic sets of address . protocol . port. They record the ports to which
+	// each of those addresses has sent requests through the tunnel.
+	SetDialedPorts4 = "dialedports4"
+	SetDialedPorts6 = "dialedports6"
 
 	SetTunneledProtocols = "tunneledprotocols"
 	SetExemptPorts       = "exemptports"     // protocol . port pairs that are never tunneled
@@ -42,8 +42,8 @@ func NodeTrafficSets() []SetSpec {
 		{Name: SetLocal4, Key: four}, {Name: SetLocal6, Key: six},
 		{Name: SetCleartext4, Key: four, Learned: true}, {Name: SetCleartext6, Key: six, Learned: true},
 		{Name: SetPodTargets4, Key: four}, {Name: SetPodTargets6, Key: six},
-		{Name: SetUntrackedClients4, Key: slices.Concat(four, port), Learned: true},
-		{Name: SetUntrackedClients6, Key: slices.Concat(six, port), Learned: true},
+		{Name: SetDialedPorts4, Key: slices.Concat(four, port), Learned: true},
+		{Name: SetDialedPorts6, Key: slices.Concat(six, port), Learned: true},
 		{Name: SetTunneledProtocols, Key: []Type{TypeInetProto}},
 		{Name: SetExemptPorts, Key: port}, {Name: SetSiteExemptPorts, Key: port},
 	}

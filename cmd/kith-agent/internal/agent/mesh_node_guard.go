@@ -25,6 +25,8 @@ func addNodeTrafficExceptions(x *compile.Exceptions, local overlay.Local, nodes 
 	targets := routing.PodTargets(local.Name, nodes)
 	others := slices.DeleteFunc(nodes[i].TunnelIPs(), func(addr netip.Addr) bool { return slices.Contains(targets.Sources, addr) })
 	x.NodeAddresses = slices.Concat(targets.Sources, others)
+	x.FurtherSources = targets.ByFurtherSource
+	x.OnlyFromKnownNodes = routing.EncryptPodsToNodes && !routing.EncryptNodes && nodes[i].NodeTraffic != overlay.FromAllNodes
 	x.FirstPort, x.LastPort = routing.SourcePorts(local.ListenPort)
 	x.FirstPrivilegedPort, x.LastPrivilegedPort = routing.PrivilegedSourcePorts(local.ListenPort)
 	always, withinSite := routing.Exempt(local.ListenPort)

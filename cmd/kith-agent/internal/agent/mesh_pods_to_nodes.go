@@ -67,12 +67,12 @@ func (mc *meshComponent) vpnIPs(self overlay.Node) []netip.Addr {
 	})
 }
 
-// awaitsPodsAdvertisement reports whether a new node must not start pods yet. Until its Node advertises
-// overlay.FromPods, the other nodes would answer its pods outside the tunnel.
-func (mc *meshComponent) awaitsPodsAdvertisement(m *joinedMesh) bool {
-	self, _ := mc.validatedNodes.Get(mc.node)
-	if overlay.AcceptsPods(self.NodeTraffic) {
+// awaitsPodsAdvertisement reports whether a new node must not start pods yet. Their connections to other nodes' IPs are
+// tunneled only once the mesh has been applied for a Node that advertises overlay.FromPods.
+func (m *joinedMesh) awaitsPodsAdvertisement() bool {
+	state := m.engine.State()
+	if state.Mesh.AdvertisesPods {
 		m.isNewNode.Store(false)
 	}
-	return m.isNewNode.Load() && overlay.AcceptsPods(m.engine.State().Advertisement.NodeTraffic)
+	return m.isNewNode.Load() && overlay.AcceptsPods(state.Advertisement.NodeTraffic)
 }

@@ -133,8 +133,9 @@ func TestRepliesOfUntrackedServerUseTunnel(t *testing.T) {
 		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{&expr.Notrack{}}})
 	}
 	mustDo(t, "turn conntrack off", conn.Flush())
-	l.requirePodReachesServerEncrypted()
 	l.requireReadable("from the node", l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "hello"))
+	l.requirePodReachesServerEncrypted()
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "hello")
 }
 
 //kith:guest

@@ -62,7 +62,7 @@ func (mc *meshComponent) addMeshToReport(ctx context.Context, r *agentapi.Report
 	}
 	r.Peers = engine.Peers(state.Mesh, statuses, lanes.Peers)
 	var bypassing []netip.Addr
-	engine.DescribePaths(r.Peers, mc.node, nodes, state, func(routed netip.Addr) bool {
+	engine.DescribePaths(r.Peers, nodes, state, func(routed netip.Addr) bool {
 		tunneled := inspect.Tunnels(routed)
 		if !tunneled {
 			bypassing = append(bypassing, routed)
