@@ -14,7 +14,8 @@ import (
 )
 
 // Check starts servers on every node, and requires that every path between them works and is encrypted. The nodes' own
-// connections and the exempt ports must be readable, so encryptNodes must be off. Check deletes its pods.
+// connections and the exempt ports must be readable, so encryptNodes must be off. The nodes need the image flows.
+// Check deletes its pods.
 func Check(base *fixture.Cluster) {
 	c := newTestCluster(base)
 	defer c.MustKubectl("-n", namespace, "delete", "pods,services", "--all")

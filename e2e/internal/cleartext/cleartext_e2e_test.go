@@ -25,6 +25,7 @@ func TestNoPodPayloadIsReadableByDefault(t *testing.T) {
 	base := fixture.Start(t, cluster.Spec{Name: "clear", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
 	echo.On(base)
 	base.Must(base.InstallKith(t.Context()))
+	base.LoadImage("flows")
 	c := newTestCluster(base)
 	for _, step := range []struct {
 		name string

@@ -75,7 +75,6 @@ type testCluster struct {
 // newTestCluster creates the namespace and the Services. startServers creates the pods.
 func newTestCluster(base *fixture.Cluster) testCluster {
 	c := testCluster{Cluster: base}
-	c.LoadImage("flows")
 	manifests := "apiVersion: v1\nkind: Namespace\nmetadata: {name: " + namespace + "}\n"
 	for i, member := range c.Members {
 		n := &node{

@@ -34,6 +34,7 @@ func TestFeaturesWorkAfterMigrationFromFlannel(t *testing.T) {
 	migrate(c, fmt.Sprintf("flows: {history: true}\nconnections: {resetAfter: %s}", resetAfter))
 
 	servers := echo.On(c)
+	c.LoadImage("flows")
 	c.Step("no pod payload is readable", cleartext.Check)
 	servers.StartServers()
 	servers.StartEchoServer(c.OutsideNetns(), externalPort)
