@@ -54,6 +54,12 @@ func (r Routing) AcceptsNodeTraffic(self string, nodes []Node) bool {
 	return r.NodeTraffic(nodes) != "" || slices.ContainsFunc(nodes, func(n Node) bool { return n.Name == self && n.NodeTraffic != "" })
 }
 
+// MayTunnelOwnTraffic reports whether the node named self may route its own connections to other nodes into the tunnel.
+func (r Routing) MayTunnelOwnTraffic(self string, nodes []Node) bool {
+	advertisesAll := func(n Node) bool { return n.Name == self && n.NodeTraffic == FromAllNodes }
+	return r.EncryptNodes || hasMultipleSites(nodes) || slices.ContainsFunc(nodes, advertisesAll)
+}
+
 // Vouched returns the IPs that the node's agent has confirmed: first its advertised WireGuard endpoints, then the IPs
 // that it found on its interfaces.
 func (n Node) Vouched() []netip.Addr { return distinctRoutable(n.Reached, n.Own) }
