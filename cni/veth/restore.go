@@ -128,12 +128,20 @@ func (w *Watch) readLinkState(link netlink.Link) cni.HostSide {
 	return h
 }
 
-// readRoutes adds the host routes of each veth to sides. It lets the kernel filter by routing protocol, because the
+// readRoutes adds the host routes of each veth to sides. It filters while it reads, because the
 // node may have a million other routes.
 func (w *Watch) readRoutes(family int, names map[int]string, sides map[string]cni.HostSide) error {
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN, Protocol: unix.RTPROT_BOOT, Type: unix.RTN_UNICAST}
 	mask := netlink.RT_FILTER_TABLE | netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE
-	routes, err := nldump.Retry(func() ([]netlink.Route, error) { return w.handle.RouteListFiltered(family, filter, mask) })
+	routes, err := nldump.Retry(func() (ofVeths []netlink.Route, err error) {
+		err = w.handle.RouteListFilteredIter(family, filter, mask, func(r netlink.Route) bool {
+			if _, ours := names[r.LinkIndex]; ours && r.Dst != nil && len(r.Gw) == 0 {
+				ofVeths = append(ofVeths, r)
+			}
+			return true
+		})
+		return ofVeths, err
+	})
 	if errors.Is(err, unix.ENOENT) { // the kernel creates the main table only with its first route
 		return nil
 	}
@@ -141,13 +149,9 @@ func (w *Watch) readRoutes(family int, names map[int]string, sides map[string]cn
 		return err
 	}
 	for _, r := range routes {
-		name, ours := names[r.LinkIndex]
-		if !ours || r.Dst == nil || len(r.Gw) > 0 {
-			continue
-		}
 		if addr, ok := netip.AddrFromSlice(r.Dst.IP); ok {
 			if ones, bits := r.Dst.Mask.Size(); ones == bits {
-				sides[name].Routes[addr.Unmap()] = true
+				sides[names[r.LinkIndex]].Routes[addr.Unmap()] = true
 			}
 		}
 	}
