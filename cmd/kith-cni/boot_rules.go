@@ -24,7 +24,9 @@ func afterBootRules(command func(*skel.CmdArgs) error) func(*skel.CmdArgs) error
 }
 
 func loadBootRules(runDir string) error {
-	outcome, err := bootload.Node{RulesPath: bootload.RulesPath, RunDir: runDir}.Load(bootload.FindNft)
+	node := bootload.Node{RulesPath: bootload.RulesPath, RunDir: runDir}
+	node.IsLate = os.Getenv("CNI_COMMAND") == "ADD" // hostNetwork pods may have started long before
+	outcome, err := node.Load(bootload.FindNft)
 	if outcome.Failed() {
 		return fmt.Errorf("load %s: %s", bootload.RulesPath, outcome)
 	}

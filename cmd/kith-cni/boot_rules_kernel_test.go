@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -47,4 +48,18 @@ func TestDamagedBootRulesDoNotFailAnAdd(t *testing.T) {
 	n := newTestNode(t, "1.1.0")
 	saveBootRules(t, "damaged\n")
 	n.addPod(t, "aaa", kithtest.Sandbox(t))
+}
+
+// Without the unit, containerd 1 first calls the plugin on a drained node with an ADD.
+func TestLoadAtAnAddDoesNotCoverTheBoot(t *testing.T) {
+	if !reexecInNamespaces(t) {
+		return
+	}
+	n := newTestNode(t, "1.0.0")
+	saveBootRules(t, "add table inet "+bootload.GuardTable+"\n")
+	n.addPod(t, "aaa", kithtest.Sandbox(t))
+	outcome, err := bootload.Node{RulesPath: bootload.RulesPath, RunDir: filepath.Join(n.dir, "run")}.Finish()
+	if err != nil || !strings.Contains(string(outcome), "before the kubelet started pods") {
+		t.Errorf("got the outcome %q (%v), want one that tells of the late load", outcome, err)
+	}
 }

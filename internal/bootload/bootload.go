@@ -25,6 +25,8 @@ import (
 	"time"
 
 	"github.com/google/nftables"
+
+	"github.com/kithnet/kith/internal/atomicfile"
 )
 
 const (
@@ -32,6 +34,8 @@ const (
 	RulesPath = "/var/lib/kith-install/boot.nft"
 	// AttemptFile, in the run directory, has the boot's ID and the Outcome. It is also the lock for an attempt.
 	AttemptFile = "boot-load"
+	// LoadsFile, beside the saved rules, has a byte for each boot that has loaded them since an agent last started.
+	LoadsFile = "boot-loads"
 	// Command is the argument with which kith-cni only loads the rules. The run directory follows it.
 	Command = "load-boot-rules"
 	// GuardTable drops unencrypted traffic to peers and pods until the agent's own table does.
@@ -44,6 +48,9 @@ const (
 	// The names of the agent's first WireGuard device and of its table, which are the same in every release.
 	meshDevice, policyTable = "kith0", "kith"
 
+	// maxLoads is the number of boots without an agent after which the rules count as abandoned, as after kubeadm reset.
+	maxLoads = 5
+
 	nftTimeout   = 20 * time.Second
 	maxFileBytes = 64 << 20
 )
@@ -54,7 +61,7 @@ type Outcome string
 // The outcomes that are not failures.
 const (
 	Loaded Outcome = "loaded"
-	// NotNeeded means that the node had no saved rules, or that an agent had already run in this boot.
+	// NotNeeded means that the node had no saved guard, or that an agent had already run in this boot.
 	NotNeeded Outcome = "not needed"
 )
 
@@ -64,6 +71,8 @@ func (o Outcome) Failed() bool { return o != "" && o != Loaded && o != NotNeeded
 // Node has the paths that a node's loader and its agent share.
 type Node struct {
 	RulesPath, RunDir string
+	// IsLate is true if the kubelet already starts pods, so that a load no longer covers the boot.
+	IsLate bool
 }
 
 // Load loads the saved rules with the program nft, unless this boot has had its attempt. It creates no file on a node
@@ -73,19 +82,37 @@ func (n Node) Load(nft func() (path string, err error)) (Outcome, error) {
 		return NotNeeded, nil
 	}
 	return n.once(func() Outcome {
+		if n.countLoad() > maxLoads && os.Remove(n.RulesPath) == nil {
+			_ = os.Remove(n.loadsPath())
+			return Outcome(fmt.Sprintf("the rules were deleted, because no agent had started in %d boots", maxLoads))
+		}
 		if hasTable(GuardTable) { // kith-boot.service keeps no record
 			return Loaded
 		}
 		if _, err := net.InterfaceByName(meshDevice); err == nil { // nor does an agent of v0.8.0
 			return NotNeeded
 		}
-		return load(ReadFile(n.RulesPath), nft)
+		outcome := load(ReadFile(n.RulesPath), nft)
+		if outcome == Loaded && n.IsLate {
+			return "neither systemd nor the container runtime called kith-cni before the kubelet started pods"
+		}
+		return outcome
 	})
+}
+
+func (n Node) loadsPath() string { return filepath.Join(filepath.Dir(n.RulesPath), LoadsFile) }
+
+// countLoad returns the number of boots since an agent last started, including this one.
+func (n Node) countLoad() int {
+	loads := ReadFile(n.loadsPath()) + "."
+	_ = atomicfile.Write(n.loadsPath(), []byte(loads), 0o600) // a full or read-only disk must not prevent the load
+	return len(loads)
 }
 
 // Finish waits for a running attempt, prevents any later one, and returns the outcome. An agent calls it before it
 // reads or writes a table.
 func (n Node) Finish() (Outcome, error) {
+	defer func() { _ = os.Remove(n.loadsPath()) }() // the file is usually missing
 	return n.once(func() Outcome {
 		switch {
 		case hasTable(GuardTable):
@@ -125,7 +152,9 @@ func (n Node) once(attempt func() Outcome) (_ Outcome, err error) {
 // load falls back to netlink for the pod guard, which is all that a node with default settings saves.
 func load(script string, nft func() (string, error)) Outcome {
 	nftErr := runNft(script, nft)
-	if nftErr == nil {
+	if nftErr == nil && !HasGuard(script) {
+		return NotNeeded // only the guard's table shows the agent that a boot is covered
+	} else if nftErr == nil {
 		return Loaded
 	}
 	guard, err := findPodGuard(script)
@@ -135,10 +164,20 @@ func load(script string, nft func() (string, error)) Outcome {
 	switch {
 	case err != nil:
 		return Outcome(fmt.Sprintf("%v; load the guard for pods without nft: %v", nftErr, err))
-	case guard.HasPeers || !strings.HasSuffix(script, FirewallHeading):
+	case ProtectsNode(script):
 		return Outcome(fmt.Sprintf("only the guard for pods was loaded: %v", nftErr))
 	}
 	return Loaded
+}
+
+// HasGuard reports whether saved rules create GuardTable.
+func HasGuard(script string) bool { return strings.Contains(script, "table inet "+GuardTable) }
+
+// ProtectsNode reports whether saved rules have a node firewall, or guard the traffic to node IPs.
+func ProtectsNode(script string) bool {
+	guard, _ := findPodGuard(script) // the file may have no guard
+	_, firewall, _ := strings.Cut(script, FirewallHeading)
+	return guard.HasPeers || firewall != ""
 }
 
 // FindNft returns the path of nft. A container runtime's PATH may lack the system's directories.

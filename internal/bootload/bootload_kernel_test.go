@@ -126,3 +126,31 @@ func TestDamagedRulesAreTriedOnceAndReported(t *testing.T) {
 	n.expect(n.load, outcome, 1)
 	n.expect(n.Finish, outcome, 1)
 }
+
+// kubeadm reset deletes neither the conflist, the plugin nor the saved rules.
+func TestRulesAreDeletedAfterSeveralBootsWithoutAnAgent(t *testing.T) {
+	n := newTestNode(t)
+	boot := func() Outcome {
+		n.ns, n.RunDir = kithtest.NewNamespace(t), t.TempDir()
+		return n.call(n.load)
+	}
+	boot()
+	n.call(n.Finish)
+	for i := range maxLoads {
+		if got := boot(); got != Loaded {
+			t.Fatalf("boot %d: got %q, want %q", i, got, Loaded)
+		}
+	}
+	got := boot()
+	if left, err := os.ReadDir(filepath.Dir(n.RulesPath)); !got.Failed() || len(left) > 0 || err != nil {
+		t.Errorf("got %q and the files %v (%v), want a failure and no file", got, left, err)
+	}
+}
+
+// The agent would take the missing table of the guard for a flushed ruleset.
+func TestFileWithoutAGuardDoesNotCoverTheBoot(t *testing.T) {
+	n := newTestNode(t)
+	n.shell("echo add table inet kith_firewall >" + n.RulesPath)
+	n.expect(n.load, NotNeeded, 1)
+	n.shell("nft list table inet kith_firewall")
+}

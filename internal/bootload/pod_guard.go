@@ -20,6 +20,8 @@ const (
 	podGuardPrefix = "# Without nft: "
 	// elementsPerMessage keeps a list of elements below the 64 KiB of a netlink attribute.
 	elementsPerMessage = 1000
+	// statusDNAT is IPS_DST_NAT in linux/netfilter/nf_conntrack_common.h.
+	statusDNAT = 1 << 5
 )
 
 // PodGuard repeats the file's rules for traffic to pods as data, for hosts without nft, such as those of k0s. The
@@ -27,6 +29,8 @@ const (
 type PodGuard struct {
 	Lifetime           time.Duration    `json:"lifetime"`
 	Ranges             []netipx.IPRange `json:"ranges"`
+	NextBlocks         []netipx.IPRange `json:"nextBlocks"`
+	Services           []netipx.IPRange `json:"services"`
 	NextHops           []netip.Addr     `json:"nextHops"`
 	PreviousInterfaces []string         `json:"previousInterfaces"`
 	HiddenGateway      bool             `json:"hiddenGateway"`
@@ -91,18 +95,22 @@ func (g PodGuard) load() error {
 	for _, name := range g.PreviousInterfaces {
 		b.addRule(toPod, metaIs(expr.MetaKeyOIFNAME, []byte(name+"\x00")...), drop)
 	}
+	toNextBlock := b.addNextBlockChain(toPod)
 	for _, f := range []ipFamily{
 		{suffix: "4", protocol: unix.NFPROTO_IPV4, addressType: nftables.TypeIPAddr, destinationOffset: 16, nextHop: expr.RtNexthop4},
 		{suffix: "6", protocol: unix.NFPROTO_IPV6, addressType: nftables.TypeIP6Addr, destinationOffset: 24, nextHop: expr.RtNexthop6},
 	} {
-		pods, nextHops := b.addSets(g, f)
+		pods, nextHops := b.addRanges("pods", g.Ranges, f, g.Lifetime), b.addNextHops(g.NextHops, f)
 		nextHop := &expr.Rt{Key: f.nextHop, Register: 1}
 		if !g.HiddenGateway {
 			b.addRule(toPod, metaIs(expr.MetaKeyOIFTYPE, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)...), isIn(nextHop, pods), accept)
 		}
 		b.addRule(toPod, isIn(nextHop, nextHops), accept)
 		destination := &expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: f.destinationOffset, Len: f.addressType.Bytes, DestRegister: 1}
-		b.addRule(postrouting, metaIs(expr.MetaKeyNFPROTO, f.protocol), isIn(destination, pods), []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: toPod.Name}})
+		isOfFamily, isUDP := metaIs(expr.MetaKeyNFPROTO, f.protocol), metaIs(expr.MetaKeyL4PROTO, unix.IPPROTO_UDP)
+		b.addRule(postrouting, isOfFamily, isIn(destination, pods), goTo(toPod))
+		b.addRule(postrouting, isOfFamily, isUDP, isIn(destination, b.addRanges("services", g.Services, f, g.Lifetime)), goTo(toPod))
+		b.addRule(postrouting, isOfFamily, isUDP, isIn(destination, b.addRanges("next_blocks", g.NextBlocks, f, g.Lifetime)), goTo(toNextBlock))
 	}
 	b.addRule(toPod, drop)
 	// The agent takes a guard without peers for an expired one.
@@ -114,9 +122,22 @@ func (g PodGuard) load() error {
 	return conn.Flush()
 }
 
-func (b *guardBuilder) addSets(g PodGuard, f ipFamily) (pods, nextHops *nftables.Set) {
-	var bounds, hops []nftables.SetElement
-	for _, r := range g.Ranges {
+func (b *guardBuilder) addNextBlockChain(toPod *nftables.Chain) *nftables.Chain {
+	chain := b.conn.AddChain(&nftables.Chain{Table: b.table, Name: "to_next_block"})
+	translated := binaryutil.NativeEndian.PutUint32(statusDNAT)
+	masked := &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: translated, Xor: make([]byte, 4)}
+	b.addRule(chain, []expr.Any{&expr.Ct{Key: expr.CtKeySTATUS, Register: 1}}, equals(masked, translated...), goTo(toPod))
+	destinationPort := &expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2, DestRegister: 1}
+	for _, port := range []byte{53, 123} {
+		b.addRule(chain, equals(destinationPort, 0, port), []expr.Any{&expr.Verdict{Kind: expr.VerdictAccept}})
+	}
+	b.addRule(chain, goTo(toPod))
+	return chain
+}
+
+func (b *guardBuilder) addRanges(name string, ranges []netipx.IPRange, f ipFamily, lifetime time.Duration) *nftables.Set {
+	var bounds []nftables.SetElement
+	for _, r := range ranges {
 		if f.has(r.From()) {
 			bounds = append(bounds, nftables.SetElement{Key: r.From().AsSlice()})
 		}
@@ -124,13 +145,17 @@ func (b *guardBuilder) addSets(g PodGuard, f ipFamily) (pods, nextHops *nftables
 			bounds = append(bounds, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
 		}
 	}
-	for _, addr := range g.NextHops {
+	return b.addSet(&nftables.Set{Name: name + f.suffix, KeyType: f.addressType, Interval: true, HasTimeout: true, Timeout: lifetime}, bounds)
+}
+
+func (b *guardBuilder) addNextHops(all []netip.Addr, f ipFamily) *nftables.Set {
+	var hops []nftables.SetElement
+	for _, addr := range all {
 		if f.has(addr) {
 			hops = append(hops, nftables.SetElement{Key: addr.AsSlice()})
 		}
 	}
-	pods = &nftables.Set{Name: "pods" + f.suffix, KeyType: f.addressType, Interval: true, HasTimeout: true, Timeout: g.Lifetime}
-	return b.addSet(pods, bounds), b.addSet(&nftables.Set{Name: "next_hops" + f.suffix, KeyType: f.addressType}, hops)
+	return b.addSet(&nftables.Set{Name: "next_hops" + f.suffix, KeyType: f.addressType}, hops)
 }
 
 func (b *guardBuilder) addSet(set *nftables.Set, elements []nftables.SetElement) *nftables.Set {
@@ -153,6 +178,10 @@ func equals(load expr.Any, value ...byte) []expr.Any {
 
 func metaIs(key expr.MetaKey, value ...byte) []expr.Any {
 	return equals(&expr.Meta{Key: key, Register: 1}, value...)
+}
+
+func goTo(chain *nftables.Chain) []expr.Any {
+	return []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chain.Name}}
 }
 
 func isIn(load expr.Any, set *nftables.Set) []expr.Any {

@@ -52,10 +52,10 @@ var nodeFirewallProblems = []Entry{
 		Remedy:  "Restore the connection to the API server. For a missing node, start it, delete its Node, or add its site's address to management.from.",
 	},
 	{
-		Code: agentapi.CodeBootUnitInactive, Severity: agentapi.SeverityWarning,
-		Meaning: "The node had saved rules for [boot protection](../operations/boot-protection.md), but some or all of them did not protect its last boot.",
+		Code: agentapi.CodeBootUnitInactive, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseFailsOpen, ProtectionOnly: true,
+		Meaning: "The node had saved rules for [boot protection](../operations/boot-protection.md), but some or all of them did not protect its last boot. `FailsOpen` applies if it saves a NodeFirewall or a guard for node IPs.",
 		Effect:  "After a reboot, the node is open until its agent reaches the API server.",
-		Remedy:  "Install nft 0.9.8 or later, and read journalctl -b -u kith-boot-rules on the node. The warning ends with the next protected boot.",
+		Remedy:  "Install nft 0.9.8 or later, and read journalctl -b -u kith-boot-rules on the node. The problem ends with the next protected boot.",
 	},
 	{
 		Code: agentapi.CodeBootRulesOutdated, Severity: agentapi.SeverityError, ProtectionOnly: true,

@@ -29,6 +29,8 @@ const (
 type Guard struct {
 	Nodes compile.NodeGuard
 	Pods  PodGuard
+	// LacksPodRange is true until the agent has read the pod range. Such a guard replaces no earlier one.
+	LacksPodRange bool
 }
 
 // peerChains is the format string for the guard of node IPs. Its arguments are the lifetime in seconds and the rules

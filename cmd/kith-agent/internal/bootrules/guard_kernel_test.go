@@ -102,11 +102,11 @@ func (n testNode) sendsPayload(from, to, payload string) bool {
 	return err == nil
 }
 
-// sendsFromSSHPort reports whether a TCP segment from port 22 to a peer's port 9 leaves.
-func (n testNode) sendsFromSSHPort(flags byte) bool {
+// sendsFromSSHPort reports whether a TCP segment from port 22 to a host's port 9 leaves.
+func (n testNode) sendsFromSSHPort(to string, flags byte) bool {
 	var conn net.Conn
 	var err error
-	kithtest.Inside(n.t, n.ns, func() { conn, err = net.Dial("ip4:tcp", "192.0.2.2") })
+	kithtest.Inside(n.t, n.ns, func() { conn, err = net.Dial("ip4:tcp", to) })
 	must(n.t, err)
 	defer conn.Close()
 	const headerWords = 5
@@ -173,7 +173,7 @@ func TestBootGuardDropsOnlyUnencryptedTrafficToPeers(t *testing.T) {
 	}
 	const syn, rst, ack = 0x02, 0x04, 0x10
 	for flags, want := range map[byte]bool{syn: false, syn | ack: true, ack: true, rst: true} {
-		if got := n.sendsFromSSHPort(flags); got != want {
+		if got := n.sendsFromSSHPort("192.0.2.2", flags); got != want {
 			t.Errorf("TCP flags %#x from an exempt port: got sent %t, want %t", flags, got, want)
 		}
 	}

@@ -49,7 +49,9 @@ const (
 )
 
 // PersistentFiles returns the names of the files in Keeper.Dir that an uninstallation must remove.
-func PersistentFiles() []string { return []string{rulesFile, checkedFile, inUseFile} }
+func PersistentFiles() []string {
+	return []string{rulesFile, checkedFile, inUseFile, bootload.LoadsFile}
+}
 
 // Keeper maintains the file boot.nft, and deletes the boot guard once the agent's own table has replaced it.
 type Keeper struct {
@@ -67,8 +69,10 @@ type Keeper struct {
 
 	nftOptions []nft.Option
 	guardGone  bool
-	routes     routeHistory
-	outcome    bootload.Outcome
+	// savedPartialGuard is true if the saved guard is this Keeper's, and lacks the pod range.
+	savedPartialGuard bool
+	routes            routeHistory
+	outcome           bootload.Outcome
 
 	mu       sync.Mutex
 	coverage agentapi.BootCoverage // empty until the kernel has been inspected
@@ -136,7 +140,9 @@ func (k *Keeper) content() (text string, complete bool) {
 	guardPart, firewallPart, found := strings.Cut(bootload.ReadFile(filepath.Join(k.Dir, rulesFile)), bootload.FirewallHeading)
 	guard, guardKnown := k.Guard()
 	firewall, _, firewallKnown := k.Firewall()
-	if guardKnown {
+	hasBetterGuard := guard.LacksPodRange && bootload.HasGuard(guardPart) && !k.savedPartialGuard
+	if guardKnown && !hasBetterGuard {
+		k.savedPartialGuard = guard.LacksPodRange
 		guard.Pods.hiddenGateway = k.routes.hidesGatewayOf(guard.Pods.podCIDRs)
 		guardPart = fileHeader + guardScript(guard, guardLifetime)
 	} else if !found {
@@ -147,7 +153,10 @@ func (k *Keeper) content() (text string, complete bool) {
 	} else if !found {
 		return "", false // write no file: a boot with only the guard would be reported as covered
 	}
-	return guardPart + bootload.FirewallHeading + firewallPart, guardKnown && firewallKnown
+	if guardPart == fileHeader && firewallPart == "" {
+		return "", false // there is nothing to load
+	}
+	return guardPart + bootload.FirewallHeading + firewallPart, guardKnown && !guard.LacksPodRange && firewallKnown
 }
 
 // endGuard updates the boot's coverage, and deletes the boot guard if the agent's own guard has replaced it.
@@ -171,7 +180,7 @@ func (k *Keeper) endGuard(ctx context.Context) error {
 	k.coverage = coverage
 	k.mu.Unlock()
 	guard, known := k.Guard()
-	if k.guardGone || !known {
+	if k.guardGone || !known || guard.LacksPodRange {
 		return nil
 	}
 	if replaced, err := k.agentGuards(guard.Nodes.Addresses); !replaced {
@@ -235,7 +244,11 @@ func (k *Keeper) Diagnostics() (all []agentapi.Problem) {
 	default:
 		return all
 	}
-	return append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeBootUnitInactive, Detail: gap}))
+	problem := agentapi.Problem{Code: agentapi.CodeBootUnitInactive, Detail: gap}
+	if bootload.ProtectsNode(saved) {
+		problem.Cause = agentapi.CauseFailsOpen
+	}
+	return append(all, problems.WithDefaults(problem))
 }
 
 // updateFile gives a file the content, or removes the file if content is empty.

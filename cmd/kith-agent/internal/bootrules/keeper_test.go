@@ -127,6 +127,7 @@ func TestOnlyABootThatMissedItsSavedRulesIsAProblem(t *testing.T) {
 		{"only the guard for pods was loaded", agentapi.BootCovered, agentapi.BootNotCovered, true},
 	} {
 		k := newTestKeeper(t)
+		k.firewall, k.guard = new(""), &Guard{}
 		k.outcome, k.coverage = tt.outcome, tt.found
 		k.reconcile(t.Context())
 		problems := k.Diagnostics()
@@ -138,5 +139,32 @@ func TestOnlyABootThatMissedItsSavedRulesIsAProblem(t *testing.T) {
 		}
 		k.Enabled = false
 		k.expectProblems(t)
+	}
+}
+
+func TestUnloadedFirewallOrGuardOfPeersIsAnError(t *testing.T) {
+	for firewall, guard := range map[string]*Guard{"# rules\n": {}, "": guardOfPeer("192.0.2.2")} {
+		k := newTestKeeper(t)
+		k.firewall, k.guard, k.outcome = &firewall, guard, "nft is not installed"
+		k.reconcile(t.Context())
+		if got := k.Diagnostics(); len(got) != 1 || got[0].Severity != agentapi.SeverityError {
+			t.Errorf("firewall %q: got %+v, want an error", firewall, got)
+		}
+	}
+}
+
+func TestGuardWithoutThePodRangeReplacesNoCompleteOne(t *testing.T) {
+	k := newTestKeeper(t)
+	k.firewall, k.guard = new(""), nil
+	if k.reconcile(t.Context()); bootload.ReadFile(k.path()) != "" {
+		t.Errorf("got %q without any rule, want no file", bootload.ReadFile(k.path()))
+	}
+	for _, step := range []struct {
+		peer, want    string
+		lacksPodRange bool
+	}{{"192.0.2.2", "192.0.2.2", true}, {"192.0.2.3", "192.0.2.3", true}, {"192.0.2.4", "192.0.2.4", false}, {"192.0.2.5", "192.0.2.4", true}} {
+		k.guard = guardOfPeer(step.peer)
+		k.guard.LacksPodRange = step.lacksPodRange
+		k.expectSaved(t, step.want)
 	}
 }

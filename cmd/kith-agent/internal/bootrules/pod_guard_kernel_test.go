@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -80,9 +81,9 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 			n, guard := newRoutedNode(t), NewPodGuard(testNodes(), bounds, overlay.Migration{})
 			n.ip(tt.commands)
 			k := newTestKeeper(t)
-			k.guard = &Guard{Pods: guard}
+			k.firewall, k.guard = new(""), &Guard{Pods: guard}
 			kithtest.Inside(t, n.ns, func() { k.reconcile(t.Context()) })
-			n.bootGuard(bootload.ReadFile(k.path()))
+			n.bootGuard(strings.TrimSuffix(bootload.ReadFile(k.path()), bootload.FirewallHeading))
 			n.expectToPods(2, tt.want)
 			n.expectToPods(3, "dropped")
 			n.expectToPods(9, "sent")
@@ -149,6 +150,31 @@ func TestBootGuardDropsForwardedAndTranslatedPodTraffic(t *testing.T) {
 	}
 }
 
+func TestBootGuardDropsOnlyUDPForNextBlocksAndServices(t *testing.T) {
+	bounds := overlay.Bounds{
+		Services: kithtest.Prefixes("10.96.0.0/12", "10.96.0.0/16", "fd00:96::/108", "10.1.0.0/16"),
+		Reserved: append(reserve(overlay.APIServer, "10.96.0.1"), reserve(overlay.DNSServer, "10.1.0.53")...),
+	}
+	guard := NewPodGuard(testNodes(), bounds, overlay.Migration{})
+	guard.NextBlocks = kithtest.Prefixes("10.244.4.0/22", "fd00:4::/64")
+	n := newRebootedNode(t, guard)
+	n.load("table ip proxy { chain output { type nat hook output priority -100; ip daddr 10.96.0.53 dnat to 10.244.4.5; " +
+		"ip daddr 10.96.0.54 dnat to 192.0.2.9; }; }")
+	for to, want := range map[string]bool{
+		"10.244.4.5:9": false, "[fd00:4::5]:9": false, "10.244.4.5:53": true, "[fd00:4::5]:123": true, "10.96.0.53:53": false,
+		"10.96.0.10:53": false, "[fd00:96::10]:53": false, "10.96.0.54:53": true, "10.1.0.5:9": true,
+	} {
+		if got := n.sends(":0", to); got != want {
+			t.Errorf("%s: got sent %t, want %t", to, got, want)
+		}
+	}
+	for _, registry := range []string{"10.244.4.5", "10.96.0.10"} {
+		if !n.sendsFromSSHPort(registry, 0x02) {
+			t.Errorf("a SYN to %s was dropped", registry)
+		}
+	}
+}
+
 func TestBootGuardAnswersTCPClientInThePodRange(t *testing.T) {
 	n := newRebootedNode(t, defaultPodGuard())
 	var listener net.Listener
@@ -194,6 +220,7 @@ func TestPodGuardWorksOnHostsWithoutNft(t *testing.T) {
 	TestBootGuardLeavesOnlyUnmigratedNodesToThePreviousPlugin(t)
 	TestBootGuardDropsForwardedAndTranslatedPodTraffic(t)
 	TestBootGuardAnswersTCPClientInThePodRange(t)
+	TestBootGuardDropsOnlyUDPForNextBlocksAndServices(t)
 	TestPodGuardStaysUntilTheAgentEnforces(t)
 	TestPodGuardExpiresAndIsReported(t)
 }
