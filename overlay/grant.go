@@ -15,6 +15,8 @@ type Bounds struct {
 	Within   []netip.Prefix // the cluster's pod ranges, one of which must contain each pod CIDR; empty if unknown
 	Services []netip.Prefix // the known Service CIDRs
 	Reserved []Reserved     // addresses that this node must keep reaching outside the tunnel
+	// LoadBalancers are the addresses of the API server's names. No pod CIDR may cover one, but a pod range may.
+	LoadBalancers []netip.Addr
 }
 
 // Reserved is an address range that no pod CIDR may overlap.
@@ -244,6 +246,9 @@ func (b Bounds) cidrViolation(cidr netip.Prefix) (why, fix string) {
 		if cidr.Overlaps(r.Range) {
 			return fmt.Sprintf("it covers %s, %s", r.Range.Addr(), r.What), remedyChangePodRange
 		}
+	}
+	if i := slices.IndexFunc(b.LoadBalancers, cidr.Contains); i >= 0 {
+		return fmt.Sprintf("it covers %s, %s", b.LoadBalancers[i], APIServer), remedyChangePodRange
 	}
 	return "", ""
 }

@@ -27,6 +27,13 @@ type Cache struct {
 	// ServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while the
 	// API server is unreachable.
 	ServerPorts []uint16
+	PodRangeSources
+}
+
+// PodRangeSources has the inputs for the guard of the pod range that may be unreadable when an agent starts.
+type PodRangeSources struct {
+	APIServers  []netip.Addr   // further addresses at which nodes reach the API server
+	ProxyRanges []netip.Prefix // the pod range of the node's kube-proxy
 }
 
 // Publication holds the annotations that an agent publishes on its own Node.

@@ -23,9 +23,11 @@ type (
 		Number uint64   `json:"Number"`
 	}
 	meshRecord struct {
-		Nodes       []nodeRecord `json:"Nodes"`
-		GossipKeys  [][]byte     `json:"GossipKeys"`
-		ServerPorts []uint16     `json:"ServerPorts,omitempty"`
+		Nodes       []nodeRecord   `json:"Nodes"`
+		GossipKeys  [][]byte       `json:"GossipKeys"`
+		ServerPorts []uint16       `json:"ServerPorts,omitempty"`
+		APIServers  []netip.Addr   `json:"APIServers,omitempty"`
+		ProxyRanges []netip.Prefix `json:"ProxyRanges,omitempty"`
 	}
 	nodeRecord struct {
 		Name        string            `json:"Name"`
@@ -63,7 +65,7 @@ type (
 // field to overlay.Node is a compile error here. The author of the change must then decide what to store and how to
 // read older files.
 func newMeshRecord(c overlay.Cache) meshRecord {
-	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts}
+	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts, APIServers: c.APIServers, ProxyRanges: c.ProxyRanges}
 	for _, n := range c.Nodes {
 		r.Nodes = append(r.Nodes, nodeRecord(n))
 	}
@@ -75,6 +77,7 @@ func newMeshRecord(c overlay.Cache) meshRecord {
 // the newer layout, PodCIDRs are the granted subset of Requested.
 func (r meshRecord) toCache() overlay.Cache {
 	c := overlay.Cache{GossipKeys: r.GossipKeys, ServerPorts: r.ServerPorts}
+	c.APIServers, c.ProxyRanges = r.APIServers, r.ProxyRanges
 	for _, n := range r.Nodes {
 		if n.Requested == nil {
 			n.Requested, n.PodCIDRs = n.PodCIDRs, nil

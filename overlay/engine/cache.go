@@ -43,6 +43,8 @@ type Cache struct {
 	GossipKeys GossipKeys
 	// ServerPorts returns the API server's ports. It may be nil.
 	ServerPorts func() []uint16
+	// PodRange returns what the guard of the pod range has learned. It may be nil.
+	PodRange func() overlay.PodRangeSources
 
 	changed task.Signal
 
@@ -102,6 +104,9 @@ func (c *Cache) snapshot() (overlay.Cache, bool) {
 	cache := overlay.Cache{Nodes: nodes, GossipKeys: keys}
 	if c.ServerPorts != nil {
 		cache.ServerPorts = c.ServerPorts()
+	}
+	if c.PodRange != nil {
+		cache.PodRangeSources = c.PodRange()
 	}
 	return cache, err == nil && len(nodes) > 0
 }

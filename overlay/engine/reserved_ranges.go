@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/task"
 )
@@ -29,6 +30,7 @@ type Bounds struct {
 	mu            sync.Mutex
 	localReserved []overlay.Reserved // this node's gateways and DNS servers
 	cluster       overlay.ClusterAddresses
+	loadBalancers []netip.Addr
 }
 
 // NewBounds returns a Bounds for the named node. configured are the pod ranges from the configuration, if any. reserved
@@ -44,6 +46,7 @@ func (b *Bounds) Get() overlay.Bounds {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := overlay.Bounds{Self: b.node, Within: b.configuredPodRanges, Services: b.cluster.Services, Reserved: slices.Clone(b.localReserved)}
+	out.LoadBalancers = b.loadBalancers
 	if len(out.Within) == 0 {
 		out.Within = b.cluster.Pods
 	}
@@ -72,6 +75,20 @@ func (b *Bounds) ControlPlaneHost() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.cluster.ControlPlaneHost
+}
+
+// AddLoadBalancers reserves the addresses of the API server's names, and reports whether one is new. It skips those in
+// the pod CIDRs of the settled nodes, because a DNS record must not disconnect running pods.
+func (b *Bounds) AddLoadBalancers(ips []netip.Addr, settled []overlay.Node) (changed bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, ip := range ips {
+		isInUse := slices.ContainsFunc(settled, func(n overlay.Node) bool { return supernet.AnyContains(n.PodCIDRs, ip) })
+		if !isInUse && !slices.Contains(b.loadBalancers, ip) {
+			b.loadBalancers, changed = append(slices.Clip(b.loadBalancers), ip), true
+		}
+	}
+	return changed
 }
 
 // Wait blocks until Run has read the cluster's ranges, or ctx is canceled.

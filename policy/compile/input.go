@@ -34,6 +34,9 @@ type Network struct {
 	Node      string // name of the local node in Nodes
 	Nodes     []policy.Node
 	APIServer []netip.AddrPort // endpoints of the Service default/kubernetes
+	// APIService is the IP that the agent dials for the API server. Neither PodRanges nor NextBlocks drop connections to
+	// it, because an agent that is cut off cannot learn that the API server has moved there.
+	APIService netip.Addr
 	// pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
 	Vacated []netip.Prefix
 	// PodRanges are the addresses that only pods can have, including those of Nodes that are not in Nodes yet. Traffic

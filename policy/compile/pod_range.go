@@ -1,6 +1,9 @@
 package compile
 
 import (
+	"net/netip"
+	"slices"
+
 	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -16,15 +19,22 @@ func (r *exceptionRules) addUnknownNodeRules(f ipFamily) {
 	}
 	// A rule ends if its update finds the set full, so the drops are separate rules.
 	record := ruleset.Update{Fields: []ruleset.Field{f.destination}, Set: byFamily(f.unspecified(), ruleset.SetUnknown4, ruleset.SetUnknown6)}
-	r.outsideMesh = append(r.outsideMesh, rule.New(
-		rule.InSet(list, f.destination), rule.NotInSet(f.destination, f.clusterSet), ruleset.Direction{Of: ruleset.Original}, record))
-	for _, isNoReply := range []ruleset.Expr{
-		ruleset.Direction{Of: ruleset.Original},
-		ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked},
-	} {
-		r.outsideMesh = append(r.outsideMesh, rule.Drop(base.NodeUnknown,
-			rule.InSet(list, f.destination), rule.NotInSet(f.destination, f.clusterSet), isNoReply))
+	isUnknown := []ruleset.Expr{rule.InSet(list, f.destination), rule.NotInSet(f.destination, f.clusterSet)}
+	isRequest := slices.Concat(isUnknown, []ruleset.Expr{ruleset.Direction{Of: ruleset.Original}}, r.notForAPIService(f))
+	hasNoConnection := ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}
+	r.outsideMesh = append(r.outsideMesh,
+		rule.New(append(slices.Clone(isRequest), record)...),
+		rule.Drop(base.NodeUnknown, isRequest...),
+		rule.Drop(base.NodeUnknown, append(isUnknown, hasNoConnection)...))
+}
+
+// notForAPIService matches the connections whose client has not dialed Network.APIService.
+func (r *exceptionRules) notForAPIService(f ipFamily) []ruleset.Expr {
+	if ip := r.writer.current.APIService; f.isInFamily(ip) {
+		list, _ := r.acquirePrefixList(f, hostPrefixes([]netip.Addr{ip}))
+		return []ruleset.Expr{rule.NotInSet(f.dialed, list)}
 	}
+	return nil
 }
 
 // addNextBlockRules drops new connections to the allocator's next blocks while the agent's lease has expired: those of
@@ -43,8 +53,9 @@ func (r *exceptionRules) addNextBlockRules(f ipFamily) {
 	}
 	for _, mayBeForPod := range []ruleset.Expr{rule.InSet(f.clusterSet, f.source), ruleset.Translated{}} {
 		// A lookup needs a key from the packet. Clearing the priority gives all packets the same one.
-		r.add(base.ChainMeshNAT, rule.Drop(base.NodeUnknown, rule.InSet(list, f.destination), mayBeForPod, notThrough(anyKithInterface), notThrough("lo"),
-			ruleset.PriorityNone{}, rule.NotInSet(ruleset.Priority, ruleset.SetNodeLease)))
+		hasNoLease := []ruleset.Expr{ruleset.PriorityNone{}, rule.NotInSet(ruleset.Priority, ruleset.SetNodeLease)}
+		leaves := []ruleset.Expr{rule.InSet(list, f.destination), mayBeForPod, notThrough(anyKithInterface), notThrough("lo")}
+		r.add(base.ChainMeshNAT, rule.Drop(base.NodeUnknown, slices.Concat(leaves, r.notForAPIService(f), hasNoLease)...))
 	}
 }
 

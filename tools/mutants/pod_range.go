@@ -14,7 +14,7 @@ func podRangeMutants() []mutant {
 		},
 		{
 			name: "the guard of the pod range drops replies", file: "policy/compile/pod_range.go",
-			right: "\truleset.Direction{Of: ruleset.Original}", wrong: "\truleset.Direction{Of: ruleset.Reply}", pkg: agent, test: dropTest, says: "reply to a host",
+			right: "[]ruleset.Expr{ruleset.Direction{Of: ruleset.Original}}, ", wrong: "", pkg: agent, test: dropTest, says: "reply to a host",
 		},
 		{
 			name: "the guard of the pod range cuts home networks", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,

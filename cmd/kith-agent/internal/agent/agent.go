@@ -175,6 +175,7 @@ func (a *agent) prepareWatches(api apiClients) (err error) {
 	if err := a.mesh.prepareWatches(api.typed); err != nil {
 		return err
 	}
+	a.podRange.sources, a.mesh.diskCache.PodRange = a.mesh.cached.PodRangeSources, a.podRange.currentSources
 	if err := a.pods.prepareWatch(api.typed); err != nil {
 		return err
 	}

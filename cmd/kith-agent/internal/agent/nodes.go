@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"net/netip"
+	"os"
 	"runtime/debug"
 	"slices"
 
@@ -69,6 +70,7 @@ func (a *agent) propagateNodes() {
 	guard := a.podRangeGuard(nodes)
 	n.PodRanges, n.NextBlocks = guard.Ranges, guard.NextBlocks
 	n.APIServer = a.policy.apiServerWatch.Endpoints()
+	n.APIService, _ = netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")) // a DNS name is not a Service's
 	n.Resets = a.policy.conntrackLimiter.CanReset()
 	n.Reports = a.policy.flowRecorder.Reports()
 	n.Exceptions = a.mesh.guardExceptions(nodes)

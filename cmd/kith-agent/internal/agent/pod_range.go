@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"os"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,25 +24,48 @@ import (
 type podRangeState struct {
 	podrange.Tracker
 	drops podrange.Drops
-	// proxyRanges and apiServers are nil until the first attempt to read them has ended.
-	proxyRanges atomic.Pointer[[]netip.Prefix]
-	apiServers  atomic.Pointer[[]netip.Addr]
+	// hasTriedProxy and hasTriedAPIServers are set once the guard no longer waits for that source.
+	hasTriedProxy, hasTriedAPIServers atomic.Bool
 	// hasRanges and hasNextBlocks tell which fields of the latest podrange.Guard are not empty.
 	hasRanges, hasNextBlocks atomic.Bool
+
+	// localNode is when the local Node was created, and when this agent first saw it.
+	localNode atomic.Pointer[struct{ created, seen time.Time }]
+
+	mu      sync.Mutex
+	sources overlay.PodRangeSources // starts with the previous agent's
+}
+
+func (s *podRangeState) currentSources() overlay.PodRangeSources {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.sources
+}
+
+// updateSources calls update, which must replace a slice to change it.
+func (s *podRangeState) updateSources(update func(*overlay.PodRangeSources)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before := s.sources
+	if update(&s.sources); !reflect.DeepEqual(before, s.sources) {
+		s.Changed.Notify()
+	}
+}
+
+func (s *podRangeState) stopWaitingFor(hasTried *atomic.Bool) {
+	if !hasTried.Swap(true) {
+		s.Changed.Notify()
+	}
 }
 
 // podRangeGuard returns the addresses that are guarded beside the known pod CIDRs. Ranges is nil only while its sources
 // have not been read, so that the enforcer keeps the previous agent's ranges.
 func (a *agent) podRangeGuard(nodes []overlay.Node) podrange.Guard {
 	hasRead := a.mesh.reservedRanges.HasRead() // before Get, so that the bounds are not older
-	proxyRanges, apiServers := a.podRange.proxyRanges.Load(), a.podRange.apiServers.Load()
+	hasTriedProxy, hasTriedAPIServers := a.podRange.hasTriedProxy.Load(), a.podRange.hasTriedAPIServers.Load()
 	c := podrange.Cluster{Config: &a.cfg, Bounds: a.mesh.reservedRanges.Get(), Nodes: nodes}
-	if proxyRanges != nil {
-		c.ProxyRanges = *proxyRanges
-	}
-	if apiServers != nil {
-		c.APIServers = *apiServers
-	}
+	sources := a.podRange.currentSources()
+	c.ProxyRanges, c.APIServers = sources.ProxyRanges, sources.APIServers
 	// The bounds may not have the API server's current IPs, and an agent that is cut off from it cannot recover.
 	for _, endpoint := range a.policy.apiServerWatch.Endpoints() {
 		c.Bounds.Reserved = append(c.Bounds.Reserved, overlay.Reserve(endpoint.Addr(), overlay.APIServer))
@@ -50,8 +74,8 @@ func (a *agent) podRangeGuard(nodes []overlay.Node) podrange.Guard {
 	if err != nil {
 		a.log.Warn("failed to look for networks in the pod range; packets for a new one are dropped", "error", err)
 	}
-	knowsRange := len(c.Bounds.Within) > 0 || hasRead && proxyRanges != nil
-	if !knowsRange || apiServers == nil {
+	knowsRange := len(c.Bounds.Within) > 0 || hasRead && hasTriedProxy
+	if !knowsRange || !hasTriedAPIServers {
 		guard.Ranges = nil
 	} else if guard.Ranges == nil {
 		guard.Ranges = []netip.Prefix{} // an empty result ends the guard
@@ -86,55 +110,88 @@ func (a *agent) followPodRangeRoutes(ctx context.Context) error {
 const sourceRefreshInterval = 5 * time.Minute
 
 // followKubeProxy reads the pod range from kube-proxy, which may start after the agent, or not run at all. After a
-// failure, the last range stays in use.
+// failure, the last range stays in use, even the previous agent's.
 func (a *agent) followKubeProxy(ctx context.Context) error {
 	backoff := task.Backoff{First: time.Second, Last: sourceRefreshInterval}
 	for {
 		ranges, err := podrange.ReadKubeProxy(ctx, podrange.KubeProxyPort)
-		pause, previous := sourceRefreshInterval, a.podRange.proxyRanges.Load()
-		if err != nil {
+		pause := sourceRefreshInterval
+		if err == nil {
+			a.podRange.updateSources(func(s *overlay.PodRangeSources) { s.ProxyRanges = ranges })
+		} else {
 			a.log.Debug("kube-proxy does not give the pod range", "error", err)
 			pause = backoff.Next()
 		}
-		if previous == nil || err == nil && !slices.Equal(ranges, *previous) {
-			a.podRange.proxyRanges.Store(&ranges)
-			a.podRange.Changed.Notify()
-		}
+		a.podRange.stopWaitingFor(&a.podRange.hasTriedProxy)
 		if !task.Sleep(ctx, pause) {
 			return nil
 		}
 	}
 }
 
-// followAPIServerAddresses collects the addresses at which this node or another may reach the API server. It keeps
-// earlier ones, because a kubelet's connection or a DNS record is missing just when the API server is in trouble.
+// followAPIServerAddresses collects the addresses at which this node or another may reach the API server.
 func (a *agent) followAPIServerAddresses(ctx context.Context) error {
-	const maxAddresses = 256
+	const maxGuardDelay = 5 * time.Second // a failing request or a slow DNS server must not leave the range unguarded
+	if err := a.mesh.validatedNodes.Wait(ctx); err != nil {
+		return nil
+	}
+	stopWaiting := func() { a.podRange.stopWaitingFor(&a.podRange.hasTriedAPIServers) }
+	defer time.AfterFunc(maxGuardDelay, stopWaiting).Stop()
 	bounds := a.mesh.reservedRanges
-	bounds.Wait(ctx)
-	var known []netip.Addr
-	for backoff := (task.Backoff{First: time.Second, Last: sourceRefreshInterval}); ctx.Err() == nil; task.Sleep(ctx, backoff.Next()) {
+	var hasCluster, hasResolved bool
+	for backoff := (task.Backoff{First: time.Second, Last: sourceRefreshInterval}); ctx.Err() == nil; {
+		self, _ := a.mesh.validatedNodes.Get(a.node)
+		connected, err := podrange.ConnectedServers(bounds.ServerPorts(), self.PodCIDRs, bounds.Get().Services)
+		if err != nil {
+			a.log.Debug("failed to look for the kubelet's API server", "error", err)
+		}
+		a.exemptAPIServers(connected)
 		named, err := podrange.ResolveHosts(ctx, bounds.ControlPlaneHost(), os.Getenv("KUBERNETES_SERVICE_HOST"))
 		if err != nil && ctx.Err() == nil {
 			a.log.Warn("failed to resolve the API server's name; a new address in the pod range is dropped", "error", err)
 		}
-		self, _ := a.mesh.validatedNodes.Get(a.node)
-		connected, err := podrange.ConnectedServers(bounds.ServerPorts(), self.PodCIDRs)
-		if err != nil {
-			a.log.Debug("failed to look for the kubelet's API server", "error", err)
+		a.exemptAPIServers(named)
+		settled := a.mesh.cached.Nodes // until the names are resolved, this agent has accepted pod CIDRs unchecked
+		if hasResolved {
+			settled = a.mesh.validatedNodes.List()
 		}
-		before := len(known)
-		for _, ip := range slices.Concat(named, connected) {
-			if !slices.Contains(known, ip) && (len(known) < maxAddresses || slices.Contains(named, ip)) {
+		if bounds.AddLoadBalancers(named, settled) {
+			a.mesh.nodeWatch.Touch()
+		}
+		pause, cancel := context.WithTimeout(ctx, backoff.Next())
+		if hasCluster {
+			hasResolved = hasResolved || err == nil
+			stopWaiting()
+			<-pause.Done()
+		} else {
+			bounds.Wait(pause)
+			hasCluster = pause.Err() == nil
+		}
+		cancel()
+	}
+	return nil
+}
+
+// exemptAPIServers adds addresses that the guard must spare. It keeps the latest earlier ones, because a kubelet's
+// connection or a DNS record is missing just when the API server is in trouble.
+func (a *agent) exemptAPIServers(ips []netip.Addr) {
+	const maxAddresses = 256
+	a.podRange.updateSources(func(s *overlay.PodRangeSources) {
+		known := slices.Clone(s.APIServers)
+		for _, ip := range ips {
+			if !slices.Contains(known, ip) {
 				known = append(known, ip)
 			}
 		}
-		if len(known) > before || a.podRange.apiServers.Load() == nil {
-			a.podRange.apiServers.Store(new(slices.Clone(known)))
-			a.podRange.Changed.Notify()
-		}
-	}
-	return nil
+		excess := len(known) - maxAddresses
+		s.APIServers = slices.DeleteFunc(known, func(ip netip.Addr) bool {
+			isEvicted := excess > 0 && !slices.Contains(ips, ip)
+			if isEvicted {
+				excess--
+			}
+			return isEvicted
+		})
+	})
 }
 
 // podRangeDiagnostics returns the problem for lasting drops in the pod range.

@@ -73,5 +73,10 @@ func (a *agent) isYoungNode() bool {
 		return false
 	}
 	self, _ := a.mesh.validatedNodes.Get(a.node)
-	return time.Since(self.Created).Abs() < youngNodeAge // the node's clock may be behind
+	node := a.podRange.localNode.Load()
+	if node == nil || !node.created.Equal(self.Created) {
+		node = &struct{ created, seen time.Time }{self.Created, time.Now()}
+		a.podRange.localNode.Store(node)
+	}
+	return max(time.Since(node.created), time.Since(node.seen)) < youngNodeAge // the node's clock may be behind
 }

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
@@ -25,7 +26,7 @@ func newAgentInPodRange(t *testing.T) *agent {
 func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
 	a := newAgentInPodRange(t)
 	a.mesh.reservedRanges.SetCluster(kubeadmRanges())
-	a.podRange.apiServers.Store(new([]netip.Addr))
+	a.podRange.hasTriedAPIServers.Store(true)
 	a.propagateNodes()
 	var table ruleset.Ruleset
 	a.withCompiler(func(c *compile.Compiler) { table = c.Ruleset() })
@@ -54,5 +55,28 @@ func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
 		if err != nil || got.Dropped != (tt.wantCause != "") || !strings.Contains(got.By, tt.wantCause) {
 			t.Errorf("%s: got a drop by %q (%v), want the cause %q", tt.name, got.By, err, tt.wantCause)
 		}
+	}
+}
+
+func TestSlowClockKeepsANodeYoungOnlyAtFirst(t *testing.T) {
+	node := newAPINode("n1", 1, "192.0.2.1", "203.0.113.0/26")
+	node.CreationTimestamp.Time = time.Now().Add(3 * time.Second)
+	a := newAgentWithNodes(t, node)
+	a.podRange.hasNextBlocks.Store(true)
+	if !a.isYoungNode() {
+		t.Fatal("got an old Node at first sight, want a young one")
+	}
+	a.podRange.localNode.Load().seen = time.Now().Add(-youngNodeAge)
+	if a.isYoungNode() {
+		t.Errorf("got a young Node after %s, want an old one", youngNodeAge)
+	}
+}
+
+func TestLoadBalancerRevokesNoSettledPodCIDR(t *testing.T) {
+	a := newAgentInPodRange(t)
+	nodes := a.mesh.validatedNodes.List()
+	a.mesh.reservedRanges.AddLoadBalancers(kithtest.Addrs("203.0.113.70"), nodes)
+	if peer, _ := a.mesh.validatedNodes.Get("n2"); len(peer.PodCIDRs) != 2 {
+		t.Errorf("got the pod CIDRs %v, want both", peer.PodCIDRs)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,7 +24,9 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/podrange"
+	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay/disk"
 )
 
 const (
@@ -123,18 +126,106 @@ func TestYoungNodeWaitsForTheLeasesOfStoppedAgents(t *testing.T) {
 	})
 }
 
+// serveKubeProxy answers on the loopback address of the lab's network namespace.
+func (l agentLab) serveKubeProxy() (stop func()) {
+	listener, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", podrange.KubeProxyPort))
+	mustDo(l, "listen", err)
+	go http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"kubeproxy.config.k8s.io": {"clusterCIDR": "10.244.0.0/16"}}`)
+	}))
+	return func() { listener.Close() }
+}
+
+func (l agentLab) awaitSavedRules(text string) {
+	l.Helper()
+	kithtest.Eventually(l, "the rules for the next boot have "+text, func() bool {
+		return strings.Contains(bootload.ReadFile(bootload.RulesPath), text)
+	})
+}
+
+// translateAPIService gives the Service kubernetes a new endpoint, as kube-proxy does when the API server moves.
+func (l agentLab) translateAPIService(endpoint string) {
+	l.runProgram("flush chain ip proxy output\nadd rule ip proxy output ip daddr 10.96.0.1 dnat to "+endpoint+"\n", "nft", "-f", "-")
+}
+
+func TestAPIServerThatMovesIntoGuardedAddressesStaysReachable(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		// The range is half full, so the next blocks follow it.
+		l.serveKubeadmConfig(func() string { return "networking: {podSubnet: 10.244.0.0/23}" })
+		o := l.options("")
+		stop := l.startAgent(o)
+		l.awaitReport(o, "the agent is ready", isReady)
+		l.awaitDrop("10.244.0.5", true)
+		stop()
+		l.awaitNextBlockDrop(true)
+		for _, endpoint := range []string{"10.244.0.5", inNextBlock} {
+			if l.translateAPIService(endpoint); l.dropsFromNode("10.96.0.1") || l.dropsFromPodCIDR("10.96.0.1") {
+				l.Errorf("got a drop for the Service kubernetes at %s, want none", endpoint)
+			}
+		}
+	})
+}
+
+func TestRestartKeepsKubeProxysRangeAndTheKubeletsServer(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		const balancer = "10.244.77.7"
+		stopProxy := l.serveKubeProxy()
+		var listener net.Listener
+		var err error
+		kithtest.Inside(l, l.attachRouter(balancer), func() { listener, err = net.Listen("tcp4", balancer+":6443") })
+		mustDo(l, "listen", err)
+		defer listener.Close()
+		kubelet, err := net.Dial("tcp4", balancer+":6443")
+		mustDo(l, "connect", err)
+		o := l.options("")
+		stop := l.startAgent(o)
+		kithtest.Eventually(l, "the agent has saved both", func() bool {
+			cache, _ := disk.Folder(o.Config.StateDir).LoadCache() // the condition fails
+			return len(cache.ProxyRanges) > 0 && slices.Contains(cache.APIServers, netip.MustParseAddr(balancer))
+		})
+		stop()
+		stopProxy()
+		kubelet.Close()
+		l.runProgram("flush ruleset\n", "nft", "-f", "-") // as a reboot does
+		l.startAgent(o)
+		if l.awaitDrop(inPodRange, true); l.drops(balancer) {
+			l.Error("got a drop for the server of a kubelet that is reconnecting, want none")
+		}
+	})
+}
+
+func TestNextBlocksOfAHomeRangeAreSavedForTheNextBoot(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		l.api.writeNode(l.T, watch.Modified, newAPINode("n1", 1, "192.0.2.1", "192.168.0.0/24"))
+		l.serveKubeadmConfig(func() string { return "networking: {podSubnet: 192.168.0.0/16, serviceSubnet: 10.96.0.0/12}" })
+		l.startAgent(l.options(""))
+		l.awaitSavedRules("next_blocks4 { 192.168.1.0/24")
+		l.awaitSavedRules("services4 { 10.96.0.0/12")
+	})
+}
+
+func TestNewPodCIDRThatCoversTheControlPlaneEndpointIsRefused(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		const balancer = "10.244.2.50"
+		l.serveKubeadmConfig(func() string {
+			return "{controlPlaneEndpoint: " + balancer + ", networking: {podSubnet: 10.244.0.0/16}}"
+		})
+		l.api.writeNode(l.T, watch.Added, newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+		o := l.options("")
+		l.startAgent(o)
+		l.awaitReport(o, "the pod CIDR is refused", func(r agentapi.Report) bool { return hasProblem(r, agentapi.CodePodCIDRRefused, balancer) })
+		l.awaitDrop(inPodRange, true)
+		kithtest.Eventually(l, "the load balancer is reachable outside the tunnel", func() bool { return !l.dropsFromNode(balancer) })
+	})
+}
+
 func TestKubeProxysRangeGuardsButRefusesNoNode(t *testing.T) {
 	inAgentLab(t, func(l agentLab) {
 		l.api.writeNode(l.T, watch.Added, newAPINode("n2", 2, "192.0.2.2", "10.1.2.0/24"))
 		o := l.options("")
 		l.startAgent(o)
 		l.awaitReport(o, "the agent is ready", isReady)
-		listener, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", podrange.KubeProxyPort)) // in the lab's network namespace
-		mustDo(l, "listen", err)
-		defer listener.Close()
-		go http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			fmt.Fprint(w, `{"kubeproxy.config.k8s.io": {"clusterCIDR": "10.244.0.0/16"}}`)
-		}))
+		defer l.serveKubeProxy()()
 		l.awaitDrop(inPodRange, true)
 		if r := l.awaitReport(o, "the agent is ready", isReady); hasProblem(r, agentapi.CodePodCIDRRefused, "") {
 			l.Errorf("got the problems %v, want no refusal", r.Problems)

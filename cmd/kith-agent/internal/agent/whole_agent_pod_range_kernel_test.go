@@ -137,9 +137,9 @@ func TestGuardOfThePodRangeNeverCutsOffTheAPIServer(t *testing.T) {
 			}
 			l.answerAPIRequest(w, r)
 		})
-		o := l.options(withPodRange)
-		l.startAgent(o)
-		l.awaitReport(o, "the agent is ready", func(r agentapi.Report) bool { return r.Ready })
+		l.startAgent(l.options("podCIDRs: [10.244.0.0/16, 10.250.0.0/16]"))
+		l.awaitDrop("10.250.0.5", true) // although the cluster's ranges stay unreadable
+		l.awaitSavedRules("10.250.0.0/16")
 		if l.drops(inPodRange) {
 			l.Error("got a drop for the API server's IP, want it reachable")
 		}

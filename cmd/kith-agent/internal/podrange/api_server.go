@@ -37,7 +37,7 @@ func ResolveHosts(ctx context.Context, hosts ...string) (all []netip.Addr, err e
 
 // ConnectedServers returns the hosts near the pod CIDRs to which this node has a TCP connection that may be for the API
 // server. That finds the address in the kubelet's kubeconfig, a file that the agent cannot read.
-func ConnectedServers(serverPorts []uint16, ownPodCIDRs []netip.Prefix) (all []netip.Addr, err error) {
+func ConnectedServers(serverPorts []uint16, ownPodCIDRs, services []netip.Prefix) (all []netip.Addr, err error) {
 	const widestRangeBits = 8
 	ports := append([]uint16{443, 6443, 8443}, serverPorts...) // a load balancer's port may differ from its backends'
 	var near []netip.Prefix
@@ -51,7 +51,8 @@ func ConnectedServers(serverPorts []uint16, ownPodCIDRs []netip.Prefix) (all []n
 		}
 		for _, s := range sockets {
 			isToPod := supernet.AnyContains(ownPodCIDRs, s.Local.Addr()) // its source is the mesh IP
-			if slices.Contains(ports, s.Remote.Port()) && supernet.AnyContains(near, s.Remote.Addr()) && !isToPod {
+			isNearHost := supernet.AnyContains(near, s.Remote.Addr()) && !supernet.AnyContains(services, s.Remote.Addr())
+			if slices.Contains(ports, s.Remote.Port()) && isNearHost && !isToPod {
 				all = append(all, s.Remote.Addr())
 			}
 		}

@@ -78,7 +78,7 @@ func (c Cluster) knownRanges() []netip.Prefix {
 // hasNoHosts reports whether a prefix has no node, gateway, DNS server, Service or endpoint of the API server.
 func (c Cluster) hasNoHosts(p netip.Prefix) bool {
 	bounds := c.Bounds
-	bounds.Within = nil
+	bounds.Within, bounds.LoadBalancers = nil, nil
 	return bounds.Fits(p, c.Nodes)
 }
 
