@@ -119,7 +119,9 @@ var featureBudgets = []struct {
 	{"default", func(*budgetCluster) {}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"hub", func(c *budgetCluster) { c.Network.Exceptions.Relay = overlay.RelayRange() }, ruleBudget{[2]int{39, 56}, [2]int{112, 137}, 20}},
 	{"deleted Node", func(c *budgetCluster) { c.Network.Vacated = kithtest.Prefixes("10.244.3.0/24", "fd00:1:3::/64") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
-	{"known pod range", func(c *budgetCluster) { c.Network.PodRanges = kithtest.Prefixes("10.244.0.0/16", "fd00:1::/32") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	{"known pod range", func(c *budgetCluster) {
+		c.Network.PodRanges, c.Network.APIService = kithtest.Prefixes("10.244.0.0/16", "fd00:1::/32"), kithtest.Addrs("10.96.0.1")[0]
+	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"unknown pod range", func(c *budgetCluster) { c.Network.NextBlocks = kithtest.Prefixes("10.244.32.0/19", "fd00:1:20::/59") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"noMasquerade", func(c *budgetCluster) {
 		c.Network.NoMasquerade = kithtest.Prefixes("198.51.100.0/24", "2001:db8:5::/64")
