@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"net/netip"
 	"reflect"
 	"testing"
 	"time"
@@ -111,12 +112,19 @@ type ruleBudget struct {
 }
 
 // featureBudgets has a row for the default installation, and one for each optional feature and temporary state.
+// Those rows have encryptPodsToNodes off, so that each shows the cost of one feature.
 var featureBudgets = []struct {
 	name   string
 	enable func(*budgetCluster)
 	want   ruleBudget
 }{
-	{"default", func(*budgetCluster) {}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	{"default", func(c *budgetCluster) {
+		encryptNodes(&c.Network)
+		x := &c.Network.Exceptions
+		x.NodeGuard.Addresses, x.NodeGuard.SameSite = nil, nil
+		x.OnlyFromKnownNodes, x.FurtherSources = true, map[netip.Addr][]netip.Addr{x.NodeAddresses[0]: x.NodeGuard.PodTargets[:1]}
+	}, ruleBudget{[2]int{44, 67}, [2]int{115, 146}, 27}},
+	{"encryptPodsToNodes: false", func(*budgetCluster) {}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"hub", func(c *budgetCluster) { c.Network.Exceptions.Relay = overlay.RelayRange() }, ruleBudget{[2]int{39, 56}, [2]int{112, 137}, 20}},
 	{"deleted Node", func(c *budgetCluster) { c.Network.Vacated = kithtest.Prefixes("10.244.3.0/24", "fd00:1:3::/64") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"known pod range", func(c *budgetCluster) {
