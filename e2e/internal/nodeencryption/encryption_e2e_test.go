@@ -71,6 +71,8 @@ func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 		l.AwaitPeers("the devices are back", echo.IsFullyEncrypted)
 	})
 
+	// Boot protection would keep the node from its proxy, whose port is not exempt. The stage boot tests that guard.
+	l.ReconfigureAgents("encryptNodes: true\nbootProtection: false")
 	streams = echo.StreamsWithoutNode(streams, worker.Name)
 	rebootBehindProxy(l, worker, first)
 	l.AwaitPeers("the rebooted node has rejoined", echo.IsFullyEncrypted)

@@ -87,7 +87,7 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 		}
 	})
 	c.Step("status and why give the remedy for a real host", func(c *fixture.Cluster) {
-		c.MustKubectl("delete", "pod", "waiting", "first", "without-kubeadm") // their IPs are in earlier pod CIDRs
+		c.MustKubectl("delete", "pod", "waiting", "first", "without-kubeadm")                                                 // their IPs are in earlier pod CIDRs
 		c.MustKubectl("-n", "kube-system", "delete", "pods", "--field-selector=spec.nodeName="+c.NodeName(1), "--wait=false") // CoreDNS may be there
 		c.Await("status names the host", func() error {
 			if reachesHomeHost() == nil {
