@@ -27,7 +27,7 @@ func ParseNodeTraffic(value string) (mode string, vpnIPs []netip.Addr) {
 	return mode, vpnIPs
 }
 
-// AcceptsPods reports whether a value of NodeTrafficAnnotation asks for the connections of pods within a site.
+// AcceptsPods reports whether a value of NodeTrafficAnnotation asks for the connections of pods.
 func AcceptsPods(value string) bool {
 	mode, _, _ := strings.Cut(value, " ")
 	return mode == FromPods || mode == FromAllNodes

@@ -11,7 +11,7 @@ import (
 // routing rule can tell the replies of the two apart, so nftables marks the packets that belong in the tunnel.
 
 const (
-	// PodsToNodesTable has the routes to the IPs of the nodes in this site that accept pods' connections from the tunnel.
+	// PodsToNodesTable has the routes to the IPs of the nodes that accept pods' connections from the tunnel.
 	PodsToNodesTable = 7956
 	// PodsToNodesMark is a fwmark that makes a route lookup use PodsToNodesTable, if all of its bits are set.
 	PodsToNodesMark = 0x47000000
@@ -59,9 +59,6 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 	t.Sources = r.podTargetsOf(local, t.owners)
 	ownIPs := local.TunnelIPs()
 	for _, n := range nodes {
-		if n.Labels[SiteLabel] != local.Labels[SiteLabel] {
-			continue // RemoteSiteTable has its IPs
-		}
 		targets := r.podTargetsOf(n, t.owners)
 		for _, addr := range targets {
 			sources := sameFamily(t.Sources, addr)
@@ -115,12 +112,13 @@ func (t PodTargets) All() (all []netip.Addr) {
 // addPodTargetRoutes adds the routes for pods' connections to n's IPs. allowed are the node IPs that are allowed IPs of
 // n's peer already, and the result has the further ones. nftables drops the connections to an IP that gets no route.
 func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (further []netip.Prefix) {
-	if !b.mesh.AdvertisesPods || n.Labels[SiteLabel] != b.self.Labels[SiteLabel] {
+	if !b.mesh.AdvertisesPods {
 		return nil
 	}
 	if !AcceptsPods(n.NodeTraffic) {
 		hasStarted := n.SigningKey != "" && len(n.PodCIDRs) > 0
-		if hasStarted && b.localNodeTrafficMode != FromAllNodes { // NodeTrafficPending covers encryptNodes
+		// Other problems cover encryptNodes and sites.
+		if hasStarted && b.localNodeTrafficMode != FromAllNodes && n.Labels[SiteLabel] == b.self.Labels[SiteLabel] {
 			b.problems.add(PodsToNodePending, n.Name, "its agent does not advertise encryptPodsToNodes")
 		}
 		return nil

@@ -34,7 +34,7 @@ func TestPodTargetsAreIPsOfAdvertisingNodes(t *testing.T) {
 		"turned off":                 {func(r *Routing, n []Node) { r.EncryptPodsToNodes, n[0].NodeTraffic = false, "" }, "[]"},
 		"a peer with encryptNodes":   {func(_ *Routing, n []Node) { n[1].NodeTraffic = FromAllNodes }, everyIP},
 		"a peer without the feature": {func(_ *Routing, n []Node) { n[1].NodeTraffic = FromOtherSites }, onlyC},
-		"another site":               {func(_ *Routing, n []Node) { n[1].Labels = map[string]string{SiteLabel: "far"} }, onlyC},
+		"another site":               {func(_ *Routing, n []Node) { n[1].Labels = map[string]string{SiteLabel: "far"} }, everyIP},
 		"a peer on a VPN":            {func(_ *Routing, n []Node) { n[1].NodeTraffic = "pods 192.0.2.2,2001:db8::2" }, onlyC},
 		"the own IPv4 is on a VPN":   {func(_ *Routing, n []Node) { n[0].NodeTraffic = "pods 192.0.2.1" }, "[2001:db8::2 2001:db8::3]"},
 		"no IPv6 pods":               {func(_ *Routing, n []Node) { n[0].PodCIDRs = n[0].PodCIDRs[:1] }, "[192.0.2.2 192.0.2.3]"},

@@ -48,7 +48,7 @@ type ipFamily struct {
 
 	// names of the sets that exist only with node encryption
 	tunneledSet, sameSiteSet, sameSitePodsSet, localNodeIPSet, cleartextSet string
-	podTargetSet, dialedPortSet                                             string
+	podTargetSet, dialedPortSet, requestSet                                 string
 }
 
 // unspecified returns the family's unspecified address.
@@ -64,12 +64,12 @@ func ipFamilies() []ipFamily {
 		{
 			ruleset.IPSource, ruleset.IPDestination, ruleset.OriginalDestination, ruleset.ListNet4, ruleset.SetCluster4, ruleset.SetNodes4, netip.Addr.Is4,
 			ruleset.SetTunneled4, ruleset.SetSameSite4, ruleset.SetSameSitePods4, ruleset.SetLocal4, ruleset.SetCleartext4,
-			ruleset.SetPodTargets4, ruleset.SetDialedPorts4,
+			ruleset.SetPodTargets4, ruleset.SetDialedPorts4, ruleset.SetRequests4,
 		},
 		{
 			ruleset.IP6Source, ruleset.IP6Destination, ruleset.OriginalDestination6, ruleset.ListNet6, ruleset.SetCluster6, ruleset.SetNodes6, netip.Addr.Is6,
 			ruleset.SetTunneled6, ruleset.SetSameSite6, ruleset.SetSameSitePods6, ruleset.SetLocal6, ruleset.SetCleartext6,
-			ruleset.SetPodTargets6, ruleset.SetDialedPorts6,
+			ruleset.SetPodTargets6, ruleset.SetDialedPorts6, ruleset.SetRequests6,
 		},
 	}
 }

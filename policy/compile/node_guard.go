@@ -18,7 +18,7 @@ type NodeGuard struct {
 	// Addresses are the IPs of other nodes that are routed into the mesh. SameSite is the subset of Addresses in this
 	// node's site.
 	Addresses, SameSite []netip.Addr
-	// PodTargets are the IPs of other nodes in this site to which the connections of pods are routed into the mesh,
+	// PodTargets are the IPs of other nodes to which the connections of pods are routed into the mesh,
 	// whether or not the node's own are. Resolvers is the subset whose DNS port is exempt.
 	PodTargets, Resolvers []netip.Addr
 	// PodsMark holds the bits of the packet mark that route a packet for PodTargets into the mesh. LocalRepliesMark does

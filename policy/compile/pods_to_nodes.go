@@ -24,7 +24,11 @@ const (
 	chainNodePodsGuard   = "node_pods_guard"
 )
 
-const dnsPort = 53
+const (
+	dnsPort = 53
+	// requestSeconds is how long a request stays in its set. It exceeds conntrack's timeouts for UDP.
+	requestSeconds = 300
+)
 
 // CoversPod reports whether a pod's connection to the destination must use the tunnel.
 func (g NodeGuard) CoversPod(protocol uint8, to netip.AddrPort) bool {
@@ -68,8 +72,9 @@ func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain,
 }
 
 // tunnelArrivalRules returns the rules that remember a connection which has arrived through the tunnel from another
-// node's IP, so that its replies return the same way. They also record the server's port, for a reply that conntrack
-// does not recognize: its server is untracked, or the entry has expired or was deleted.
+// node's IP, so that its replies return the same way. They also record its ports, for a reply that conntrack
+// does not recognize: its server is untracked, or the entry has expired or was deleted. A busy server can fill the set
+// of requests, so an untracked one is also recognized by its port alone.
 func tunnelArrivalRules(g NodeGuard) []ruleset.Rule {
 	rules := []ruleset.Rule{rule.Return(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, ruleset.DestinationPort))}
 	if g.Labels {
@@ -77,9 +82,10 @@ func tunnelArrivalRules(g NodeGuard) []ruleset.Rule {
 	}
 	rules = append(rules, rule.Return(ruleset.Direction{Of: ruleset.Reply}))
 	for _, f := range ipFamilies() {
-		for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP} {
-			dialed := ruleset.Update{Fields: []ruleset.Field{f.source, ruleset.L4Proto, ruleset.DestinationPort}, Set: f.dialedPortSet}
-			rules = append(rules, rule.New(ruleset.Protocol{Number: uint8(protocol)}, dialed))
+		dialed := ruleset.Update{Fields: []ruleset.Field{f.source, ruleset.L4Proto, ruleset.DestinationPort}, Set: f.dialedPortSet}
+		request := ruleset.Update{Fields: append(slices.Clone(dialed.Fields), ruleset.SourcePort), Set: f.requestSet, Seconds: requestSeconds}
+		for _, protocol := range []ruleset.Protocol{{Number: uint8(identity.TCP)}, {Number: uint8(identity.UDP)}} {
+			rules = append(rules, rule.New(protocol, dialed), rule.New(protocol, request))
 		}
 	}
 	return rules
@@ -105,11 +111,11 @@ func (r *exceptionRules) podConnectionRules(g NodeGuard, request, reply func(...
 		rules = append(rules, reply(tunneled, isReply), request(tunneled))
 	}
 	rules = append(rules, rule.Return(isReply))
-	x := r.writer.current.Exceptions
-	toTranslatedPort := r.matchPortRange(ruleset.DestinationPort, x.FirstPort, x.LastPort, identity.TCP, identity.UDP)
 	for _, f := range ipFamilies() {
-		fromDialedPort := rule.InSet(f.dialedPortSet, f.destination, ruleset.L4Proto, ruleset.SourcePort)
-		rules = append(rules, request(rule.InSet(f.clusterSet, f.source)), reply(fromDialedPort, toTranslatedPort))
+		rules = append(rules,
+			request(rule.InSet(f.clusterSet, f.source)),
+			reply(rule.InSet(f.requestSet, f.destination, ruleset.L4Proto, ruleset.SourcePort, ruleset.DestinationPort)),
+			reply(ruleset.State{States: ruleset.StateUntracked}, rule.InSet(f.dialedPortSet, f.destination, ruleset.L4Proto, ruleset.SourcePort)))
 	}
 	return rules
 }

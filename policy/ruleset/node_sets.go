@@ -26,6 +26,9 @@ const (
 	// each of those addresses has sent requests through the tunnel.
 	SetDialedPorts4 = "dialedports4"
 	SetDialedPorts6 = "dialedports6"
+	// SetRequests4 and SetRequests6 are like those, with the client's port as a further field.
+	SetRequests4 = "requests4"
+	SetRequests6 = "requests6"
 
 	SetTunneledProtocols = "tunneledprotocols"
 	SetExemptPorts       = "exemptports"     // protocol . port pairs that are never tunneled
@@ -44,6 +47,8 @@ func NodeTrafficSets() []SetSpec {
 		{Name: SetPodTargets4, Key: four}, {Name: SetPodTargets6, Key: six},
 		{Name: SetDialedPorts4, Key: slices.Concat(four, port), Learned: true},
 		{Name: SetDialedPorts6, Key: slices.Concat(six, port), Learned: true},
+		{Name: SetRequests4, Key: slices.Concat(four, port, []Type{TypeInetService}), Learned: true},
+		{Name: SetRequests6, Key: slices.Concat(six, port, []Type{TypeInetService}), Learned: true},
 		{Name: SetTunneledProtocols, Key: []Type{TypeInetProto}},
 		{Name: SetExemptPorts, Key: port}, {Name: SetSiteExemptPorts, Key: port},
 	}

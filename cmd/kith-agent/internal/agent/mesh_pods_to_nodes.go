@@ -67,12 +67,15 @@ func (mc *meshComponent) vpnIPs(self overlay.Node) []netip.Addr {
 	})
 }
 
-// awaitsPodsAdvertisement reports whether a new node must not start pods yet. Their connections to other nodes' IPs are
-// tunneled only once the mesh has been applied for a Node that advertises overlay.FromPods.
+// awaitsPodsAdvertisement reports whether the node must not start pods yet. Their connections to other nodes' IPs are
+// tunneled only once the mesh has been applied for a Node that advertises that. With encryptNodes, only a new node
+// waits, because kith uninstall --prepare removes the annotation from running nodes.
 func (m *joinedMesh) awaitsPodsAdvertisement() bool {
 	state := m.engine.State()
 	if state.Mesh.AdvertisesPods {
 		m.isNewNode.Store(false)
+		return false
 	}
-	return m.isNewNode.Load() && overlay.AcceptsPods(state.Advertisement.NodeTraffic)
+	mode, _ := overlay.ParseNodeTraffic(state.Advertisement.NodeTraffic)
+	return mode == overlay.FromPods || mode == overlay.FromAllNodes && m.isNewNode.Load()
 }
