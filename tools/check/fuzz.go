@@ -16,7 +16,7 @@ import (
 
 const (
 	// fuzzBudget is the time that all fuzz targets share.
-	fuzzBudget = time.Hour
+	fuzzBudget = 65 * time.Minute
 	// minFuzzTime is the least time for one target. It takes precedence over the budget.
 	minFuzzTime = 30 * time.Second
 	// networkDirective marks a target whose input arrives from the network. Such a target gets networkShares shares of

@@ -116,7 +116,7 @@ func hostStages() []stage {
 			prepare: prepareKernelTests, tests: []goTest{quickKernelTests}},
 		{name: "kernel:extended", description: "the other tests of nftables, wireguard-go and pod interfaces in network namespaces",
 			prepare: prepareKernelTestsWithOldNft, tests: []goTest{otherKernelTests}},
-		{name: "fuzz", description: "every fuzz target, for an hour in total", run: runFuzzing},
+		{name: "fuzz", description: "every fuzz target, for 65 minutes in total", run: runFuzzing},
 		{name: "mutants", description: "the tests catch each known fault when it is injected", run: runMutationTests},
 		{name: "macos", description: "make build for macOS", run: buildForMacOS},
 	}
