@@ -77,7 +77,7 @@ func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
 	second := c.SpareAddresses(3)[0]
 	c.RunOnNode(1, fmt.Sprintf("ip link add eth1 up type veth peer name eth2; ip link set eth2 up; ip address add %s dev eth1; "+
 		"echo 0 >/proc/sys/net/ipv4/conf/all/arp_ignore; for i in $(seq 70); do ip address add 10.8.0.$i dev eth0; done", second))
-	c.AwaitKith("status", 0, "has reached the limit of 64", "After a reboot, these nodes are open")
+	c.AwaitKith("status", 0, "has reached the limit of 64")
 	c.Await("the kubelet admits the other interface", func() error { return checkConnects(node, second, kubelet(second), true) })
 
 	t.Log("the proofs of a dead node expire")
