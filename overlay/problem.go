@@ -41,6 +41,12 @@ const (
 	NoHub              ProblemKind = "no-hub"
 )
 
+// IsStepOfJoin reports whether a healthy new node can pass through this state. A node publishes its pod CIDR, its keys
+// and its advertisement in separate updates.
+func (k ProblemKind) IsStepOfJoin() bool {
+	return k == NoPodCIDR || k == ClaimMissing || k == NodeTrafficPending || k == PodsToNodePending
+}
+
 // Problem tells the operator what was left out of the mesh, and why. Problems are comparable, so that a caller can
 // report each one once.
 type Problem struct {

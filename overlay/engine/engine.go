@@ -295,7 +295,7 @@ func (e *Engine) setState(next State, err error) {
 	for _, p := range next.Problems {
 		switch {
 		case logged[p]:
-		case p.Kind == overlay.ClaimMissing || p.Kind == overlay.NoPodCIDR: // every new node passes through these states
+		case p.Kind.IsStepOfJoin():
 			e.Log.Info("waiting for a node to join", "kind", p.Kind, "node", p.Node, "state", p.Detail)
 		default:
 			e.Log.Warn("mesh problem", "kind", p.Kind, "node", p.Node, "problem", p.Detail)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -290,4 +291,18 @@ func TestBurstOfEventsSharesReconciliations(t *testing.T) {
 			t.Errorf("got error %v and %d reconciliations, the last at %s, want 2 and the last after %s", err, count, last, lastEvent)
 		}
 	})
+}
+
+func TestOnlyLastingProblemsOfANodeAreLoggedAsWarnings(t *testing.T) {
+	for kind, want := range map[overlay.ProblemKind]string{
+		overlay.NoPodCIDR: "INFO", overlay.ClaimMissing: "INFO", overlay.PodsToNodePending: "INFO", overlay.NodeTrafficPending: "INFO",
+		overlay.CIDRRefused: "WARN",
+	} {
+		var logged strings.Builder
+		e := &Engine{Log: slog.New(slog.NewTextHandler(&logged, nil))}
+		e.setState(State{Problems: []overlay.Problem{{Kind: kind, Node: "n2"}}}, nil)
+		if !strings.Contains(logged.String(), "level="+want) {
+			t.Errorf("%s: got %q, want the level %s", kind, logged.String(), want)
+		}
+	}
 }
