@@ -29,11 +29,15 @@ type Claims struct {
 	lastLogged map[claim.Rejection]time.Time
 	// time of the last rejection that is a problem, with keys like those of lastLogged
 	lastRejected map[claim.Rejection]time.Time
+	// when gossip last had a claim that fits no known Node; zero if the Nodes have changed since
+	unknownNodeHeard time.Time
 }
 
 const (
 	rejectionLogInterval = time.Minute
 	maxLoggedRejections  = 4096
+	// unknownNodeRetention covers several of gossip's full state exchanges, each of which repeats every member's claim.
+	unknownNodeRetention = 10 * time.Minute
 )
 
 // NewClaims returns an empty store. A node's gossip must come from gossipPort on one of the IPs in its claim.
@@ -60,7 +64,18 @@ func (c *Claims) Verify(h claim.Heard) error {
 	if errors.As(err, &r) {
 		c.noteRejection(r)
 	}
+	if r.Cause == claim.UnknownNode || r.Cause == claim.BadSignature { // a signature covers the Node's UID
+		c.unknownNodeHeard = c.now()
+	}
 	return err
+}
+
+// HearsUnknownNode reports whether gossip has a member whose Node is new, or has registered again, but has not reached
+// SetNodes.
+func (c *Claims) HearsUnknownNode() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.now().Sub(c.unknownNodeHeard) < unknownNodeRetention
 }
 
 // Conflict records that gossip reported a live member at a second address.
@@ -82,6 +97,7 @@ func (c *Claims) SetNodes(nodes []overlay.Node) []claim.Claim {
 		c.noteRejection(r)
 	}
 	if c.store.Revision() != before {
+		c.unknownNodeHeard = time.Time{}
 		c.changed.Notify() // the validation of pod CIDRs and node IPs depends on the claims, and must run again
 	}
 	return c.store.Claims()

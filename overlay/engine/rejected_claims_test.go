@@ -64,3 +64,33 @@ func TestClaimRejectedEndsAnHourAfterTheLastRejection(t *testing.T) {
 		}
 	}
 }
+
+func TestUnknownNodeIsHeardUntilItsNodeArrivesOrItFallsSilent(t *testing.T) {
+	own := newTestOwnClaim(t, disk.Folder(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
+	_, signed := own.Current()
+	heard := claim.Heard{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: signed}
+	current := overlay.Node{Name: "n1", UID: "u1", SigningKey: own.SigningKey().String()}
+	for name, known := range map[string][]overlay.Node{
+		"new Node":                       nil,
+		"Node that has registered again": {{Name: "n1", UID: "u0", SigningKey: current.SigningKey}},
+	} {
+		claims, now := NewClaims(slog.New(slog.DiscardHandler), 7946), time.Now()
+		claims.now = func() time.Time { return now }
+		for _, step := range []struct {
+			after string
+			do    func()
+			want  bool
+		}{
+			{"the start", func() { claims.SetNodes(known) }, false},
+			{"its gossip", func() { _ = claims.Verify(heard) }, true},
+			{"the same Nodes", func() { claims.SetNodes(known) }, true},
+			{"a long silence", func() { now = now.Add(unknownNodeRetention) }, false},
+			{"more gossip", func() { _ = claims.Verify(heard) }, true},
+			{"its Node", func() { claims.SetNodes([]overlay.Node{current}) }, false},
+		} {
+			if step.do(); claims.HearsUnknownNode() != step.want {
+				t.Errorf("%s: got %t after %s, want %t", name, !step.want, step.after, step.want)
+			}
+		}
+	}
+}

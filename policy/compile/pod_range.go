@@ -4,10 +4,13 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
+
+const ntpPort = 123
 
 // addUnknownNodeRules drops packets for the part of the pod range that no known Node has. A Node may join while the
 // agent is stopped, and its pod CIDR then has no route into the tunnel. The rules do not reject, because the agent may
@@ -38,8 +41,8 @@ func (r *exceptionRules) notForAPIService(f ipFamily) []ruleset.Expr {
 }
 
 // addNextBlockRules drops new connections to the allocator's next blocks while the agent's lease has expired: those of
-// pods, and those that a Service has translated. The node's other connections pass, because the agent may need a host in
-// those blocks to start again.
+// pods, those that a Service has translated, and the node's own UDP. The agent may need a host in those blocks to start
+// again, so the node's DNS, NTP and TCP pass. TCP sends no data unless a real host answers.
 //
 // The rules are in a NAT chain, after the shortcuts, so only the first packet of a connection that leaves the cluster
 // pays for them.
@@ -51,11 +54,17 @@ func (r *exceptionRules) addNextBlockRules(f ipFamily) {
 	notThrough := func(name string) ruleset.Expr {
 		return ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: name}
 	}
-	for _, mayBeForPod := range []ruleset.Expr{rule.InSet(f.clusterSet, f.source), ruleset.Translated{}} {
+	notForPort := func(port uint16) ruleset.Expr {
+		lookup := r.matchPortRange(ruleset.DestinationPort, port, port, identity.UDP)
+		lookup.Op = ruleset.NotEqual
+		return lookup
+	}
+	isOtherUDP := []ruleset.Expr{ruleset.Protocol{Number: uint8(identity.UDP)}, notForPort(dnsPort), notForPort(ntpPort)}
+	for _, mayBeForPod := range [][]ruleset.Expr{{rule.InSet(f.clusterSet, f.source)}, {ruleset.Translated{}}, isOtherUDP} {
 		// A lookup needs a key from the packet. Clearing the priority gives all packets the same one.
 		hasNoLease := []ruleset.Expr{ruleset.PriorityNone{}, rule.NotInSet(ruleset.Priority, ruleset.SetNodeLease)}
-		leaves := []ruleset.Expr{rule.InSet(list, f.destination), mayBeForPod, notThrough(anyKithInterface), notThrough("lo")}
-		r.add(base.ChainMeshNAT, rule.Drop(base.NodeUnknown, slices.Concat(leaves, r.notForAPIService(f), hasNoLease)...))
+		leaves := []ruleset.Expr{rule.InSet(list, f.destination), notThrough(anyKithInterface), notThrough("lo")}
+		r.add(base.ChainMeshNAT, rule.Drop(base.NodeUnknown, slices.Concat(leaves, mayBeForPod, r.notForAPIService(f), hasNoLease)...))
 	}
 }
 

@@ -33,8 +33,8 @@ func podRangeMutants() []mutant {
 			right: "due = task.Beat(nodeLeaseRenewInterval)", wrong: "due = task.Beat(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
 		},
 		{
-			name: "an agent without the API server renews the node lease", file: "cmd/kith-agent/internal/agent/pod_range_lease.go", tags: kernelTag,
-			right: " && watch.Err == nil && !a.inputs.monitor.IsStale(watch)", wrong: ` && watch.Name != ""`, pkg: agent, test: "TestAgentThatIsCutOffFromTheAPIServerCountsAsStopped",
+			name: "an agent that has missed a Node renews the node lease", file: "cmd/kith-agent/internal/agent/pod_range_lease.go", tags: kernelTag,
+			right: " || a.mesh.claims.HearsUnknownNode()", wrong: "", pkg: agent, test: "TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin",
 		},
 		{
 			name: "a refused pod CIDR cuts off any network", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,

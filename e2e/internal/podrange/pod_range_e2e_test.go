@@ -63,21 +63,21 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 			c.Must(connect(client, ip.String(), fixture.WaitTimeout))
 		}
 	})
-	// The node's own packets to the next blocks are not guarded. They also show that the capture finds a leak.
-	onlyFromNode := []string{"node/IPv4"}
+	// The node's own DNS to the next blocks is not guarded. It also shows that the capture finds a leak.
+	onlyNodeDNS := []string{"node/IPv4/53"}
 	c.Step("a range that home networks use is guarded only while the agent is stopped", func(c *fixture.Cluster) {
 		c.Await("the pod reaches the host", reachesHomeHost)
 		c.Must(connect(client, nearHost, 2*time.Second))
-		if got := joinBesideStoppedAgent(c, client, "first"); !slices.Equal(got, onlyFromNode) {
-			c.T.Errorf("got readable packets of %v, want %v", got, onlyFromNode)
+		if got := joinBesideStoppedAgent(c, client, "first"); !slices.Equal(got, onlyNodeDNS) {
+			c.T.Errorf("got readable packets of %v, want %v", got, onlyNodeDNS)
 		}
 		c.Await("the pod reaches the host in the next blocks", func() error { return connect(client, nearHost, 2*time.Second) })
 	})
 	c.Step("kube-proxy gives the range without kubeadm", func(c *fixture.Cluster) {
 		c.MustKubectl("-n", "kube-system", "delete", "configmap", "kubeadm-config")
 		c.ReconfigureAgents("{}")
-		if got := joinBesideStoppedAgent(c, client, "without-kubeadm"); !slices.Equal(got, onlyFromNode) {
-			c.T.Errorf("got readable packets of %v, want %v", got, onlyFromNode)
+		if got := joinBesideStoppedAgent(c, client, "without-kubeadm"); !slices.Equal(got, onlyNodeDNS) {
+			c.T.Errorf("got readable packets of %v, want %v", got, onlyNodeDNS)
 		}
 	})
 	c.Step("podCIDRs are guarded", func(c *fixture.Cluster) {
@@ -108,8 +108,8 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 }
 
 // joinBesideStoppedAgent lets the second node join with new pod CIDRs while the first node's agent is stopped. It
-// returns the senders (the first node or its pod client) and IP families whose datagrams for a new pod were readable on
-// the underlay. A connection that starts meanwhile must open once the agent continues.
+// returns the senders (the first node or its pod client), IP families and ports whose datagrams for a new pod were
+// readable on the underlay. A connection that starts meanwhile must open once the agent continues.
 func joinBesideStoppedAgent(c *fixture.Cluster, client, pod string) (leaks []string) {
 	signal := func(s syscall.Signal) {
 		// The kubelet would restart the agent after its liveness probe has failed.
@@ -124,7 +124,9 @@ func joinBesideStoppedAgent(c *fixture.Cluster, client, pod string) (leaks []str
 	c.Must(err)
 	for sender, netns := range map[string]string{"pod": client, "node": fixture.NodeNetns(c.NodeName(0))} {
 		for _, ip := range podIPs {
-			c.Must(nsenter.Path(netns, func() error { return sendDatagrams(sender, ip) }))
+			for _, port := range []uint16{53, 8125} {
+				c.Must(nsenter.Path(netns, func() error { return sendDatagrams(sender, netip.AddrPortFrom(ip, port)) }))
+			}
 		}
 	}
 	found, err := search.Stop()
@@ -175,17 +177,17 @@ func awaitPodIPs(c *fixture.Cluster, pod string) (podIPs []netip.Addr) {
 	return podIPs
 }
 
-func sendDatagrams(sender string, to netip.Addr) error {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 53)))
+func sendDatagrams(sender string, to netip.AddrPort) error {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
 	if err != nil {
 		return err
 	}
 	family := "IPv6"
-	if to.Is4() {
+	if to.Addr().Is4() {
 		family = "IPv4"
 	}
 	for range 20 {
-		_, _ = fmt.Fprintln(conn, marker+sender+"/"+family) // a drop on the sending node is an error
+		_, _ = fmt.Fprintf(conn, "%s%s/%s/%d\n", marker, sender, family, to.Port()) // a drop on the sending node is an error
 		time.Sleep(10 * time.Millisecond)
 	}
 	return conn.Close()

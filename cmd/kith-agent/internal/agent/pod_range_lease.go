@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// While the agent would notice a new Node, it renews the node lease, an nftables element with a timeout. Without the
+// The agent renews the node lease, an nftables element with a timeout, unless its table may lack a new Node. Without the
 // lease, the kernel drops pods' new connections to the allocator's next blocks.
 //
 // No pod may start in such a block before the lease of a stopped agent has expired. A new node waits at least 10 s for
@@ -44,7 +44,7 @@ func (a *agent) renewNodeLease(ctx context.Context) error {
 		if a.podRange.hasNextBlocks.Load() {
 			due = task.Beat(nodeLeaseRenewInterval)
 		}
-		if due != nil && a.followsNodes() {
+		if due != nil && !a.mayLackNode() {
 			err := sets.Learn(ctx, map[ruleset.ElementChange]time.Duration{ruleset.NodeLease(): nodeLeaseDuration})
 			if err == nil {
 				wake = nil
@@ -61,10 +61,18 @@ func (a *agent) renewNodeLease(ctx context.Context) error {
 	}
 }
 
-// followsNodes reports whether a new Node would reach the table.
-func (a *agent) followsNodes() bool {
+// mayLackNode reports whether a Node may have joined without reaching the table. The loss of the API server is no
+// evidence of that, because no Node can join during an outage. Gossip reveals a Node that only this agent has missed.
+func (a *agent) mayLackNode() bool {
+	if !a.policy.enforcer.Enforcement().Enforcing {
+		return true
+	}
 	watch := watchState(&a.inputs.monitor, apiwatch.Nodes)
-	return a.policy.enforcer.Enforcement().Enforcing && watch.Err == nil && !a.inputs.monitor.IsStale(watch)
+	if watch.Err == nil && !a.inputs.monitor.IsStale(watch) {
+		return false
+	}
+	gossips := a.mesh.joined.Get() != nil
+	return !gossips || a.mesh.claims.HearsUnknownNode()
 }
 
 // isYoungNode reports whether an agent that stopped before this Node was created may still hold its lease.

@@ -5,6 +5,7 @@ package agent
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -27,6 +28,7 @@ import (
 	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay/disk"
+	"github.com/kithnet/kith/overlay/gossip"
 )
 
 const (
@@ -43,7 +45,11 @@ func (l agentLab) dropsFromNode(ip string) bool    { return l.dropsNewFlow("192.
 // dropsNewFlow is like drops, but also varies the destination port, because a reused source port would continue an
 // earlier flow.
 func (l agentLab) dropsNewFlow(from, to string) bool {
-	conn, err := net.DialUDP("udp", &net.UDPAddr{IP: net.ParseIP(from)}, &net.UDPAddr{IP: net.ParseIP(to), Port: 10_000 + rand.N(40_000)})
+	return l.dropsDatagram(from, to, 10_000+rand.N(40_000))
+}
+
+func (l agentLab) dropsDatagram(from, to string, port int) bool {
+	conn, err := net.DialUDP("udp", &net.UDPAddr{IP: net.ParseIP(from)}, &net.UDPAddr{IP: net.ParseIP(to), Port: port})
 	mustDo(l, "open a socket", err)
 	defer conn.Close()
 	_, err = conn.Write([]byte("cleartext"))
@@ -75,7 +81,7 @@ func TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped(t *testing.T) {
 		l.awaitReport(o, "the agent is ready", isReady)
 		l.awaitNextBlockDrop(false)
 		for start := time.Now(); time.Since(start) < nodeLeaseDuration+nodeLeaseRenewInterval; time.Sleep(20 * time.Millisecond) {
-			if l.dropsFromPodCIDR(inNextBlock) || l.dropsFromNode(serviceIP) {
+			if l.dropsFromPodCIDR(inNextBlock) || l.dropsFromNode(serviceIP) || l.dropsFromNode(inNextBlock) {
 				l.Fatal("got a drop while the agent runs, want none")
 			}
 		}
@@ -84,15 +90,34 @@ func TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped(t *testing.T) {
 		if fromPod, throughService := l.dropsFromPodCIDR(inNextBlock), l.dropsFromNode(serviceIP); !fromPod || !throughService {
 			l.Errorf("got drops from the pod CIDR: %t, and through a Service: %t, want both", fromPod, throughService)
 		}
-		if fromNode, farAway := l.dropsFromNode(inNextBlock), l.dropsFromPodCIDR("10.244.200.5"); fromNode || farAway {
-			l.Errorf("got drops from the node's IP: %t, and for a distant block: %t, want neither", fromNode, farAway)
+		if l.dropsFromPodCIDR("10.244.200.5") {
+			l.Error("got a drop for a distant block, want none")
+		}
+		for port, want := range map[int]bool{8125: true, 53: false, 123: false} {
+			if got := l.dropsDatagram("192.0.2.1", inNextBlock, port); got != want {
+				l.Errorf("port %d: got a drop of the node's own UDP: %t, want %t", port, got, want)
+			}
+		}
+		if !l.dropsDatagram("192.0.2.1", serviceIP, 53) {
+			l.Error("got no drop of the node's DNS through a Service, want one")
 		}
 		l.startAgent(o)
 		l.awaitNextBlockDrop(false)
 	})
 }
 
-func TestAgentThatIsCutOffFromTheAPIServerCountsAsStopped(t *testing.T) {
+// gossipAsUnknownNode joins the agent's gossip under a name that has no Node.
+func (l agentLab) gossipAsUnknownNode() {
+	member, err := gossip.Start(gossip.Config{
+		Name: "n2", Bind: netip.MustParseAddrPort("192.0.2.1:7951"), Keys: [][]byte{make([]byte, 32)}, Record: []byte("claim"),
+		Verifier: acceptAllVerifier{}, Log: slog.New(slog.DiscardHandler),
+	})
+	mustDo(l, "start gossip", err)
+	member.SetSeeds(map[string][]netip.AddrPort{"n1": {netip.MustParseAddrPort("192.0.2.1:7950")}})
+	l.background(member.Run)
+}
+
+func TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin(t *testing.T) {
 	inAgentLab(t, func(l agentLab) {
 		l.serveKubeadmConfig(func() string { return "" })
 		o := l.options("")
@@ -101,13 +126,13 @@ func TestAgentThatIsCutOffFromTheAPIServerCountsAsStopped(t *testing.T) {
 		l.awaitNextBlockDrop(false)
 		l.runProgram("table ip cut { chain input { type filter hook input priority 0; tcp sport 6443 drop; }; }\n", "nft", "-f", "-")
 		const joinWait = 35 * time.Second // of a new node, for a peer that still gossips
-		start := time.Now()
-		for !l.dropsFromPodCIDR(inNextBlock) {
-			if time.Since(start) > joinWait {
-				l.Fatalf("got no drop within %s, want one", joinWait)
+		for start := time.Now(); time.Since(start) < joinWait; time.Sleep(100 * time.Millisecond) {
+			if l.dropsFromPodCIDR(inNextBlock) {
+				l.Fatalf("got a drop after %s without the API server, want none before a node joins", time.Since(start))
 			}
-			time.Sleep(100 * time.Millisecond)
 		}
+		l.gossipAsUnknownNode()
+		l.awaitNextBlockDrop(true)
 		l.runProgram("delete table ip cut\n", "nft", "-f", "-")
 		l.awaitNextBlockDrop(false)
 	})
