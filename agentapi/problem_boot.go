@@ -16,7 +16,7 @@ type BootCoverage string
 const (
 	// BootCovered means that the agent found the saved rules in the kernel.
 	BootCovered BootCoverage = "Covered"
-	// BootGuardExpired is like BootCovered, but the saved rules expired before the mesh was up.
+	// BootGuardExpired is like BootCovered, but the saved rules expired before the mesh or kube-proxy was up.
 	BootGuardExpired BootCoverage = "GuardExpired"
 	// BootNotCovered means that the node was open until its agent started.
 	BootNotCovered BootCoverage = "NotCovered"

@@ -3,6 +3,7 @@
 package cleartext
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -34,6 +35,7 @@ func TestNoPodPayloadIsReadableByDefault(t *testing.T) {
 		{"every path", checkEveryPath},
 		{"reboot", checkReboot},
 		{"reboot after a drain", checkRebootAfterDrain},
+		{"reboot with a late kube-proxy", checkRebootWithLateKubeProxy},
 		{"blocked tunnels", checkBlockedTunnels},
 		{"join beside a stopped agent", checkJoinBesideStoppedAgent},
 		{"join in a larger range", checkJoinInLargerRange}, // last, because the cluster keeps kubeadm's ConfigMap
@@ -85,6 +87,33 @@ func rebootWithLateAgent(c testCluster, beforeReboot func()) {
 	startAgent()
 	c.awaitReplies(hostSender, booted)
 	c.awaitReplies(podSender, booted)
+	c.awaitMesh(n, booted)
+}
+
+// checkRebootWithLateKubeProxy lets the agent become ready while packets for ClusterIPs still follow the default route.
+func checkRebootWithLateKubeProxy(c testCluster) {
+	n := c.nodes[2]
+	destinations := c.nodes[1].podDestinations()
+	byPodIP, byClusterIP := destinations[:1], destinations[1:]
+	podSender, hostSender := c.startSender(n, podNetwork, byPodIP), c.startSender(n, hostNetwork, byClusterIP)
+	c.awaitReplies(hostSender, time.Time{})
+	startKubeProxy := c.holdKubeProxy(n)
+	booted := c.boot(n)
+
+	c.awaitReplies(podSender, booted)
+	c.awaitRequests(hostSender, booted)
+	if progress, err := c.readProgress(hostSender, booted); err != nil || progress.Answered[hostSender.paths[0].Name] > 0 {
+		c.T.Fatalf("got the replies %v (%v), want none without kube-proxy", progress.Answered, err)
+	}
+
+	startKubeProxy()
+	c.awaitReplies(hostSender, booted)
+	c.Await("the boot guard is gone", func() error {
+		if strings.Contains(c.RunOnNode(2, "nft list tables"), "kith_boot") {
+			return errors.New("its table exists")
+		}
+		return nil
+	})
 	c.awaitMesh(n, booted)
 }
 

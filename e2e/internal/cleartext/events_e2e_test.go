@@ -31,6 +31,23 @@ func (c testCluster) holdContainer(n *node, container string) (release func()) {
 	return release
 }
 
+// holdKubeProxy keeps a kube-proxy that starts from reading Services, until release is called or the test ends. The
+// running ones keep their watches.
+func (c testCluster) holdKubeProxy(n *node) (release func()) {
+	const binding = "clusterrolebinding/system:node-proxier"
+	subjects := c.MustKubectl("get", binding, "-o", "jsonpath={.subjects}")
+	setSubjects := func(list string) {
+		c.kubectlInCleanup("patch", binding, "--type=merge", "-p", `{"subjects": `+list+"}")
+	}
+	setSubjects("[]")
+	release = sync.OnceFunc(func() {
+		setSubjects(subjects)
+		_ = c.Kill(n.Name, "kube-proxy") // it may have exited; the restart only skips its backoff
+	})
+	c.T.Cleanup(release)
+	return release
+}
+
 // checkAgentIsDown returns an error if a node runs its agent.
 func (c testCluster) checkAgentIsDown(n *node) error {
 	pids, err := c.Processes(n.Name, "kith-agent")

@@ -8,7 +8,8 @@
 //   - Every rule in the file has a time limit.
 //   - Each part of the file keeps its saved rules until the agent knows the current ones.
 //   - A failed or denied API request alone never removes the file.
-//   - The boot guard is deleted only after the agent's own guard is in the kernel.
+//   - The boot guard is deleted only after the agent's own guard and kube-proxy's rules are in the kernel, or once it
+//     has expired.
 //
 // Out of scope: loading the file (internal/bootload), and compiling and adopting the firewall's table
 // (internal/nodefirewall).
@@ -185,6 +186,9 @@ func (k *Keeper) endGuard(ctx context.Context) error {
 	}
 	if replaced, err := k.agentGuards(guard.Nodes.Addresses); !replaced {
 		return err
+	}
+	if coverage == agentapi.BootCovered && guard.Pods.awaitsKubeProxy(ctx) {
+		return nil
 	}
 	recordErr := updateFile(path, bootID+string(coverage))
 	err = k.deleteGuard(ctx)

@@ -17,8 +17,9 @@ import (
 type PodGuard struct {
 	// NextBlocks may have the pods of nodes that join while this one is down, but also real hosts.
 	NextBlocks []netip.Prefix
-	// services are the Service CIDRs, which follow the default route until kube-proxy has written its rules.
-	services []netip.Prefix
+	// allServices are the Service CIDRs, which follow the default route until kube-proxy has written its rules. services
+	// are those that show no sign of real hosts.
+	allServices, services []netip.Prefix
 	// hiddenGateway ends the exemption of attached networks. See routeHistory.
 	hiddenGateway bool
 
@@ -34,7 +35,7 @@ type PodGuard struct {
 // NewPodGuard returns the guard for nodes that overlay.Grant has validated. It covers the cluster's whole pod ranges
 // where possible, because nodes can join while this one is down.
 func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.Migration) PodGuard {
-	g := PodGuard{previousInterfaces: migration.Interfaces}
+	g := PodGuard{previousInterfaces: migration.Interfaces, allServices: bounds.Services}
 	var guarded netipx.IPSetBuilder
 	var exempt []netip.Prefix
 	for _, podRange := range bounds.Within {

@@ -201,6 +201,28 @@ func TestPodGuardStaysUntilTheAgentEnforces(t *testing.T) {
 	n.expectToPods(2, "sent")
 }
 
+func TestServiceGuardStaysUntilKubeProxyHasWrittenItsRules(t *testing.T) {
+	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{Services: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
+	n := newRebootedNode(t, guard.Pods)
+	k := n.startKeeper(t.TempDir())
+	k.guard = &guard
+	n.ip("link set lo up")
+	kithtest.Inside(t, n.ns, func() { k.reconcile(t.Context()) })
+	if n.sends(":9", "10.96.0.10:53") {
+		t.Error("a datagram for a Service left untranslated")
+	}
+	n.load("table ip proxy { chain output { type nat hook output priority -100; ip daddr 10.96.0.1 tcp dport 443 dnat to 192.0.2.1:6443; }; }")
+	kithtest.Inside(t, n.ns, func() {
+		apiServer, err := net.Listen("tcp4", ":6443")
+		must(t, err)
+		defer apiServer.Close()
+		k.reconcile(t.Context())
+	})
+	if !n.sends(":9", "10.96.0.10:53") {
+		t.Error("the guard has stayed after kube-proxy has written its rules")
+	}
+}
+
 func TestPodGuardExpiresAndIsReported(t *testing.T) {
 	n := newRoutedNode(t)
 	n.bootGuard(guardScript(Guard{Pods: defaultPodGuard()}, time.Second))
