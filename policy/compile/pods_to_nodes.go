@@ -73,20 +73,22 @@ func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain,
 
 // tunnelArrivalRules returns the rules that remember a connection which has arrived through the tunnel from another
 // node's IP, so that its replies return the same way. They also record its ports, for a reply that conntrack
-// does not recognize: its server is untracked, or the entry has expired or was deleted. A busy server can fill the set
-// of requests, so an untracked one is also recognized by its port alone.
+// does not recognize: its server is untracked, or the entry has expired or was deleted.
+//
+// A busy node can fill the set of requests, so another set has only the server's port. UDP uses it as a last resort,
+// because a node also sends its own datagrams from such a port. Those of a VPN below the tunnel would loop.
 func tunnelArrivalRules(g NodeGuard) []ruleset.Rule {
 	rules := []ruleset.Rule{rule.Return(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, ruleset.DestinationPort))}
 	if g.Labels {
 		rules = append(rules, rule.New(ruleset.AddConnLabel{Bit: labelTunneled}))
 	}
 	rules = append(rules, rule.Return(ruleset.Direction{Of: ruleset.Reply}))
+	tcp, udp := ruleset.Protocol{Number: uint8(identity.TCP)}, ruleset.Protocol{Number: uint8(identity.UDP)}
 	for _, f := range ipFamilies() {
 		dialed := ruleset.Update{Fields: []ruleset.Field{f.source, ruleset.L4Proto, ruleset.DestinationPort}, Set: f.dialedPortSet}
 		request := ruleset.Update{Fields: append(slices.Clone(dialed.Fields), ruleset.SourcePort), Set: f.requestSet, Seconds: requestSeconds}
-		for _, protocol := range []ruleset.Protocol{{Number: uint8(identity.TCP)}, {Number: uint8(identity.UDP)}} {
-			rules = append(rules, rule.New(protocol, dialed), rule.New(protocol, request))
-		}
+		// A rule ends if its update finds the set full, so only then does a datagram reach the last rule.
+		rules = append(rules, rule.New(tcp, dialed), rule.New(tcp, request), rule.Return(udp, request), rule.New(udp, dialed))
 	}
 	return rules
 }
@@ -111,11 +113,18 @@ func (r *exceptionRules) podConnectionRules(g NodeGuard, request, reply func(...
 		rules = append(rules, reply(tunneled, isReply), request(tunneled))
 	}
 	rules = append(rules, rule.Return(isReply))
+	x := r.writer.current.Exceptions
+	toTranslatedUDPPort := r.matchPortRange(ruleset.DestinationPort, x.FirstPort, x.LastPort, identity.UDP)
 	for _, f := range ipFamilies() {
+		ports := []ruleset.Field{f.destination, ruleset.L4Proto, ruleset.SourcePort, ruleset.DestinationPort}
+		answersRequest := rule.InSet(f.requestSet, ports...)
+		fromDialedPort := rule.InSet(f.dialedPortSet, f.destination, ruleset.L4Proto, ruleset.SourcePort)
 		rules = append(rules,
 			request(rule.InSet(f.clusterSet, f.source)),
-			reply(rule.InSet(f.requestSet, f.destination, ruleset.L4Proto, ruleset.SourcePort, ruleset.DestinationPort)),
-			reply(ruleset.State{States: ruleset.StateUntracked}, rule.InSet(f.dialedPortSet, f.destination, ruleset.L4Proto, ruleset.SourcePort)))
+			rule.New(answersRequest, ruleset.Update{Fields: ports, Set: f.requestSet, Seconds: requestSeconds}), // a stream of replies needs no further request
+			reply(answersRequest),
+			reply(fromDialedPort, ruleset.State{States: ruleset.StateUntracked}),
+			reply(fromDialedPort, toTranslatedUDPPort))
 	}
 	return rules
 }
