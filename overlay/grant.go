@@ -31,6 +31,9 @@ const APIServer = "the API server"
 // DNSServer is the description of a reserved range that contains a DNS server of the local node.
 const DNSServer = "this node's DNS server"
 
+// Gateway is the description of a reserved range that contains a gateway of the local node.
+const Gateway = "this node's gateway"
+
 // Reserve returns a Reserved range that contains only addr.
 func Reserve(addr netip.Addr, what string) Reserved {
 	return Reserved{Range: netip.PrefixFrom(addr, addr.BitLen()), What: what}

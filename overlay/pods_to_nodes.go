@@ -62,19 +62,26 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 		targets := r.podTargetsOf(n, t.owners)
 		for _, addr := range targets {
 			sources := sameFamily(t.Sources, addr)
-			if len(sources) == 0 || slices.Contains(ownIPs, addr) {
+			// The subnets of two sites may overlap.
+			isLocalGateway := n.Labels[SiteLabel] != local.Labels[SiteLabel] && r.reserves(addr, Gateway)
+			if len(sources) == 0 || slices.Contains(ownIPs, addr) || isLocalGateway {
 				continue
 			}
 			t.ByNode[n.Name] = append(t.ByNode[n.Name], addr)
 			if rank := slices.Index(sameFamily(targets, addr), addr); 0 < rank && rank < len(sources) {
 				t.ByFurtherSource[sources[rank]] = append(t.ByFurtherSource[sources[rank]], addr)
 			}
-			if len(r.NodeCIDRs) == 0 && slices.Contains(r.Bounds.Reserved, Reserve(addr, DNSServer)) {
+			if r.reserves(addr, DNSServer) {
 				t.Resolvers = append(t.Resolvers, addr)
 			}
 		}
 	}
 	return t
+}
+
+// reserves reports whether the local node uses addr for the purpose, and NodeCIDRs does not confirm that a node has it.
+func (r Routing) reserves(addr netip.Addr, what string) bool {
+	return len(r.NodeCIDRs) == 0 && slices.Contains(r.Bounds.Reserved, Reserve(addr, what))
 }
 
 func sameFamily(all []netip.Addr, like netip.Addr) []netip.Addr {

@@ -29,7 +29,7 @@ func Reserved() ([]overlay.Reserved, error) {
 		}
 	}
 	gateways, err := Gateways()
-	add("this node's gateway", gateways...)
+	add(overlay.Gateway, gateways...)
 	servers, dnsErr := NameServers()
 	add(overlay.DNSServer, slices.DeleteFunc(servers, isInLocalPodNetwork)...)
 	if addr, err := netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")); err == nil {

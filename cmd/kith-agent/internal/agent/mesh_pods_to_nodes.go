@@ -67,15 +67,13 @@ func (mc *meshComponent) vpnIPs(self overlay.Node) []netip.Addr {
 	})
 }
 
-// awaitsPodsAdvertisement reports whether the node must not start pods yet. Their connections to other nodes' IPs are
-// tunneled only once the mesh has been applied for a Node that advertises that. With encryptNodes, only a new node
-// waits, because kith uninstall --prepare removes the annotation from running nodes.
-func (m *joinedMesh) awaitsPodsAdvertisement() bool {
+// awaitsPodsAdvertisement reports whether a new Node must not start pods yet. Their connections to other nodes' IPs are
+// tunneled only once the mesh has been applied for a Node that advertises that. Any other Node has pods already, and may
+// need to start a webhook's pod before it can be annotated.
+func (m *joinedMesh) awaitsPodsAdvertisement(self overlay.Node) bool {
 	state := m.engine.State()
-	if state.Mesh.AdvertisesPods {
-		m.isNewNode.Store(false)
-		return false
+	if state.Mesh.AdvertisesPods && overlay.AcceptsPods(self.NodeTraffic) {
+		m.joinedUID.Store(&self.UID)
 	}
-	mode, _ := overlay.ParseNodeTraffic(state.Advertisement.NodeTraffic)
-	return mode == overlay.FromPods || mode == overlay.FromAllNodes && m.isNewNode.Load()
+	return *m.joinedUID.Load() != self.UID && overlay.AcceptsPods(state.Advertisement.NodeTraffic)
 }

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -88,6 +90,34 @@ func TestDNSServerInOtherSiteReachesNode(t *testing.T) {
 	}
 }
 
+// The subnets of two sites may overlap, so a node in another site can have the IP of the local gateway.
+func TestPodsReachGatewayWhoseIPANodeInOtherSiteHas(t *testing.T) {
+	for _, mode := range []string{overlay.FromOtherSites, overlay.FromPods} {
+		t.Run(mode, func(t *testing.T) {
+			l, gateway, gatewayIP := newNodeLab(t), newTestNetns(t), netip.MustParseAddr("192.0.2.1")
+			l.link("eth1", l.client.testNetns, "192.0.2.2/24", gateway, "192.0.2.1/24")
+			l.runIP(gateway, "route add default via 192.0.2.2")
+			l.startEchoServer(gateway, netip.AddrPortFrom(gatewayIP, echoPort))
+			l.addAddresses(l.server, "eth0", []netip.Addr{gatewayIP})
+			l.server.apiNode.Own = append(l.server.apiNode.Own, gatewayIP)
+			for _, n := range l.nodes {
+				n.apiNode.NodeTraffic, n.apiNode.Labels = mode, map[string]string{overlay.SiteLabel: n.apiNode.Name}
+			}
+			for _, n := range l.nodes {
+				local := l.sitesSettings(n, mode == overlay.FromPods)
+				if n == l.client {
+					local.Routing.Bounds.Reserved = []overlay.Reserved{overlay.Reserve(gatewayIP, overlay.Gateway)}
+				}
+				l.applyMesh(n, local, nil)
+				l.loadSitesTable(n, local)
+			}
+			l.awaitTunnel()
+			mustDo(t, "control from the node", l.tryEcho(l.client.testNetns, "tcp", 0, netip.AddrPortFrom(gatewayIP, echoPort)))
+			mustDo(t, "connect from the pod", l.tryEcho(l.client.pod, "tcp", 0, netip.AddrPortFrom(gatewayIP, echoPort)))
+		})
+	}
+}
+
 // The engine writes the table before it applies routes.
 func TestLabelingSiteKeepsPodConnectionsEncrypted(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
@@ -124,5 +154,29 @@ func TestNodeThatRegistersAgainWaitsForAnnotation(t *testing.T) {
 		if isReady {
 			l.Error("got a node that starts pods, want it to wait for its annotation")
 		}
+	})
+}
+
+// A webhook for Nodes fails closed, and its pod cannot start on a node that is not ready.
+func TestUpgradedNodeStartsPodsWhileAnnotationsAreRefused(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		var isRefused atomic.Bool
+		l.serveAPIBehindService("198.51.100.10", func(w http.ResponseWriter, r *http.Request) {
+			if isRefused.Load() && r.Method == http.MethodPatch {
+				http.Error(w, "failed calling webhook", http.StatusInternalServerError)
+				return
+			}
+			l.answerAPIRequest(w, r)
+		})
+		likeOlderAgent := l.options(withPodRange + "\nencryptPodsToNodes: false")
+		stop := l.startAgent(likeOlderAgent)
+		l.awaitReport(likeOlderAgent, "the first agent is ready", isReady)
+		l.awaitCache(likeOlderAgent, "the node's signing key", func(c overlay.Cache) bool { return len(c.Nodes) == 1 && c.Nodes[0].SigningKey != "" })
+		stop()
+
+		isRefused.Store(true)
+		o := l.options(withPodRange)
+		l.startAgent(o)
+		l.awaitReport(o, "the upgraded agent is ready", isReady)
 	})
 }

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -99,7 +100,7 @@ func (s *modelAPIServer) write(kind watch.EventType, resource string, o *unstruc
 			return
 		}
 		stamp(o, resource, len(s.log)+1)
-		o.SetUID(types.UID(o.GetName()))
+		o.SetUID(cmp.Or(o.GetUID(), types.UID(o.GetName())))
 		s.log = append(s.log, loggedEvent{kind, o, resource})
 	})
 	s.changed.Notify()

@@ -34,6 +34,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith-agent/internal/staterecovery"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/disk"
 	"github.com/kithnet/kith/overlay/engine"
@@ -58,6 +59,7 @@ func inAgentLab(t *testing.T, test func(agentLab)) {
 		test(newAgentLab(t))
 		return
 	}
+	t.Parallel() // these tests mostly wait for timers
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), inside+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
@@ -248,4 +250,12 @@ func (l agentLab) awaitReport(o Options, what string, condition func(agentapi.Re
 		return condition(report)
 	})
 	return report
+}
+
+func (l agentLab) awaitCache(o Options, what string, condition func(overlay.Cache) bool) {
+	l.Helper()
+	kithtest.Eventually(l, "the mesh cache has "+what, func() bool {
+		cache, err := disk.Folder(o.Config.StateDir).LoadCache()
+		return err == nil && condition(cache)
+	})
 }
