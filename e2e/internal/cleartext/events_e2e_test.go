@@ -34,14 +34,14 @@ func (c testCluster) holdContainer(n *node, container string) (release func()) {
 // holdKubeProxy keeps a kube-proxy that starts from reading Services, until release is called or the test ends. The
 // running ones keep their watches.
 func (c testCluster) holdKubeProxy(n *node) (release func()) {
-	const binding = "clusterrolebinding/system:node-proxier"
-	subjects := c.MustKubectl("get", binding, "-o", "jsonpath={.subjects}")
-	setSubjects := func(list string) {
-		c.kubectlInCleanup("patch", binding, "--type=merge", "-p", `{"subjects": `+list+"}")
+	const role = "clusterrole/system:node-proxier"
+	rules := c.MustKubectl("get", role, "-o", "jsonpath={.rules}")
+	setRules := func(list string) {
+		c.kubectlInCleanup("patch", role, "--type=merge", "-p", `{"rules": `+list+"}")
 	}
-	setSubjects("[]")
+	setRules("[]")
 	release = sync.OnceFunc(func() {
-		setSubjects(subjects)
+		setRules(rules)
 		_ = c.Kill(n.Name, "kube-proxy") // it may have exited; the restart only skips its backoff
 	})
 	c.T.Cleanup(release)
