@@ -34,6 +34,8 @@ type Cache struct {
 type PodRangeSources struct {
 	APIServers  []netip.Addr   // further addresses at which nodes reach the API server
 	ProxyRanges []netip.Prefix // the pod range of the node's kube-proxy
+	// LoadBalancers are those of APIServers to which the API server's names last resolved. No new pod CIDR may contain one.
+	LoadBalancers []netip.Addr
 }
 
 // Publication holds the annotations that an agent publishes on its own Node.

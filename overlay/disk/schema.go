@@ -23,11 +23,12 @@ type (
 		Number uint64   `json:"Number"`
 	}
 	meshRecord struct {
-		Nodes       []nodeRecord   `json:"Nodes"`
-		GossipKeys  [][]byte       `json:"GossipKeys"`
-		ServerPorts []uint16       `json:"ServerPorts,omitempty"`
-		APIServers  []netip.Addr   `json:"APIServers,omitempty"`
-		ProxyRanges []netip.Prefix `json:"ProxyRanges,omitempty"`
+		Nodes         []nodeRecord   `json:"Nodes"`
+		GossipKeys    [][]byte       `json:"GossipKeys"`
+		ServerPorts   []uint16       `json:"ServerPorts,omitempty"`
+		APIServers    []netip.Addr   `json:"APIServers,omitempty"`
+		ProxyRanges   []netip.Prefix `json:"ProxyRanges,omitempty"`
+		LoadBalancers []netip.Addr   `json:"LoadBalancers,omitempty"`
 	}
 	nodeRecord struct {
 		Name        string            `json:"Name"`
@@ -65,7 +66,8 @@ type (
 // field to overlay.Node is a compile error here. The author of the change must then decide what to store and how to
 // read older files.
 func newMeshRecord(c overlay.Cache) meshRecord {
-	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts, APIServers: c.APIServers, ProxyRanges: c.ProxyRanges}
+	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts}
+	r.APIServers, r.ProxyRanges, r.LoadBalancers = c.APIServers, c.ProxyRanges, c.LoadBalancers
 	for _, n := range c.Nodes {
 		r.Nodes = append(r.Nodes, nodeRecord(n))
 	}
@@ -77,7 +79,7 @@ func newMeshRecord(c overlay.Cache) meshRecord {
 // the newer layout, PodCIDRs are the granted subset of Requested.
 func (r meshRecord) toCache() overlay.Cache {
 	c := overlay.Cache{GossipKeys: r.GossipKeys, ServerPorts: r.ServerPorts}
-	c.APIServers, c.ProxyRanges = r.APIServers, r.ProxyRanges
+	c.APIServers, c.ProxyRanges, c.LoadBalancers = r.APIServers, r.ProxyRanges, r.LoadBalancers
 	for _, n := range r.Nodes {
 		if n.Requested == nil {
 			n.Requested, n.PodCIDRs = n.PodCIDRs, nil

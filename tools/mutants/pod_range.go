@@ -37,6 +37,11 @@ func podRangeMutants() []mutant {
 			right: " || a.mesh.claims.HearsUnknownNode()", wrong: "", pkg: agent, test: "TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin",
 		},
 		{
+			name: "a restarted agent forgets the API server's load balancer", file: "cmd/kith-agent/internal/agent/mesh.go", tags: kernelTag,
+			right: "AddLoadBalancers(cached.LoadBalancers, ", wrong: "AddLoadBalancers(nil, ",
+			pkg: agent, test: "TestRefusalOfPodCIDRThatCoversControlPlaneEndpointSurvivesRestart",
+		},
+		{
 			name: "a refused pod CIDR cuts off any network", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
 			right: "if isPlausible {", wrong: "if isPlausible || true {", pkg: podRange, test: "TestGuardFollowsTheAllocator", says: "refused CIDR elsewhere",
 		},

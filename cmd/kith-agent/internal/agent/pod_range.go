@@ -146,11 +146,17 @@ func (a *agent) followAPIServerAddresses(ctx context.Context) error {
 			a.log.Debug("failed to look for the kubelet's API server", "error", err)
 		}
 		a.exemptAPIServers(connected)
+		knowsNames := bounds.HasRead()
 		named, err := podrange.ResolveHosts(ctx, bounds.ControlPlaneHost(), os.Getenv("KUBERNETES_SERVICE_HOST"))
 		if err != nil && ctx.Err() == nil {
 			a.log.Warn("failed to resolve the API server's name; a new address in the pod range is dropped", "error", err)
 		}
 		a.exemptAPIServers(named)
+		if knowsNames && err == nil {
+			a.podRange.updateSources(func(s *overlay.PodRangeSources) {
+				s.LoadBalancers = slices.SortedFunc(slices.Values(named), netip.Addr.Compare)
+			})
+		}
 		settled := a.mesh.cached.Nodes // until the names are resolved, this agent has accepted pod CIDRs unchecked
 		if hasResolved {
 			settled = a.mesh.validatedNodes.List()

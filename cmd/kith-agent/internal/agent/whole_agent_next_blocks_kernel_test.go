@@ -27,7 +27,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith-agent/internal/podrange"
 	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/kithtest"
-	"github.com/kithnet/kith/overlay/disk"
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/gossip"
 )
 
@@ -204,8 +204,7 @@ func TestRestartKeepsKubeProxysRangeAndTheKubeletsServer(t *testing.T) {
 		mustDo(l, "connect", err)
 		o := l.options("")
 		stop := l.startAgent(o)
-		kithtest.Eventually(l, "the agent has saved both", func() bool {
-			cache, _ := disk.Folder(o.Config.StateDir).LoadCache() // the condition fails
+		l.awaitCache(o, "both", func(cache overlay.Cache) bool {
 			return len(cache.ProxyRanges) > 0 && slices.Contains(cache.APIServers, netip.MustParseAddr(balancer))
 		})
 		stop()

@@ -238,3 +238,27 @@ func TestPodRangeIsGuardedAgainAfterAPodOfAFormerCIDRIsGone(t *testing.T) {
 		l.awaitDrop(inPodRange, true)
 	})
 }
+
+// After a reboot, kube-proxy needs controlPlaneEndpoint before the agent can read that address again.
+func TestRefusalOfPodCIDRThatCoversControlPlaneEndpointSurvivesRestart(t *testing.T) {
+	inAgentLab(t, func(l agentLab) {
+		const balancer = "10.244.2.50"
+		l.serveKubeadmConfig(func() string {
+			return "{controlPlaneEndpoint: " + balancer + ", networking: {podSubnet: 10.244.0.0/16}}"
+		})
+		l.api.writeNode(l.T, watch.Added, newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+		isRefused := func(r agentapi.Report) bool { return hasProblem(r, agentapi.CodePodCIDRRefused, balancer) }
+		o := l.options("")
+		stop := l.startAgent(o)
+		l.awaitCache(o, "the refusal", func(c overlay.Cache) bool {
+			return len(c.LoadBalancers) > 0 && len(c.Nodes) == 2 && len(c.Nodes[1].PodCIDRs) == 0
+		})
+		stop()
+
+		l.runProgram("table ip cut { chain input { type filter hook input priority 0; tcp sport 6443 drop; }; }\n", "nft", "-f", "-")
+		l.startAgent(o)
+		l.awaitReport(o, "the pod CIDR is refused without the API server", isRefused)
+		l.runProgram("delete table ip cut\n", "nft", "-f", "-")
+		l.awaitReport(o, "the pod CIDR stays refused", func(r agentapi.Report) bool { return r.Ready && isRefused(r) })
+	})
+}
