@@ -31,7 +31,7 @@ const extendedPlan = `compat unit:extended mesh-simulation chart manual ui guest
 const fullPlan = `lint vuln compat workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
 	smoke first-run neighbors multus versions ipvs kind runtime ipv6 reregister pod-range inputs safeguards k3s
-	installer:full preflight rollout uninstall upgrade:full cleartext node-encryption site-status sites:full egress firewall tenants
+	installer:full preflight rollout uninstall upgrade:full cleartext cleartext:6.12 node-encryption site-status sites:full egress firewall tenants
 	policy-lint addons databases why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
 
 // aloneStages lists the stages that run with no other stage. ends, faults:full and migrate measure delays, which other

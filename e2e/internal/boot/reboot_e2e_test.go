@@ -30,9 +30,6 @@ const (
 	marker              = "KITH-BOOT-MARKER "
 	guardSeconds        = 600
 
-	// emulatedCPUPatch keeps the kubelet from killing or starving a slow agent.
-	emulatedCPUPatch = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
-
 	// senderScript sends the boot's ID and the uptime to a pod and to its node. It waits by reading a FIFO, because
 	// starting a process is slow under emulation.
 	senderScript = `mkfifo /run/pause; read id </proc/sys/kernel/random/boot_id
@@ -74,7 +71,7 @@ while true; do send pod %s; send node %s; read -t 0.1 <>/run/pause; done 2>/dev/
 // over. In the second, Kith's own unit loads them, and the API server is unreachable until they have expired.
 func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	c := withBootProtection(fixture.Up(t, cluster.Spec{Name: "boot", Nodes: 2, Stack: cluster.IPv4}, artifacts.Tests))
-	c.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
+	c.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", fixture.EmulatedCPUPatch)
 	c.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
 	c.awaitSavedRules(guestNode, "kith_firewall")
 	c.awaitSavedRules(guestNode, "same_site4 { "+c.Members[0].Addresses[0].String())

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/guest"
 	"github.com/kithnet/kith/e2e/internal/echo"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
@@ -21,12 +22,20 @@ const kubeadmConfig = `{apiVersion: v1, kind: ConfigMap, metadata: {name: kubead
   data: {ClusterConfiguration: "networking: {podSubnet: '%s'}"}}`
 
 // TestNoPodPayloadIsReadableByDefault uses a dual-stack cluster of three nodes with strict reverse path filtering. The
-// first node runs the control plane, and the last one reboots and joins. -run can select any subtest alone.
+// first node runs the control plane, and the last one reboots and joins. If a guest kernel is selected, the second node
+// runs on it, with kernel WireGuard. -run can select any subtest alone.
 func TestNoPodPayloadIsReadableByDefault(t *testing.T) {
 	base := fixture.Start(t, cluster.Spec{Name: "clear", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
 	echo.On(base)
-	base.Must(base.InstallKith(t.Context()))
-	base.LoadImage("flows")
+	if hasGuest() {
+		base.InstallKithWithGuestWorker("")
+		if kind := readStatus(base).Nodes[1].Report.Device.Kind; kind != "kernel" {
+			t.Fatalf("the guest's WireGuard is %q, want kernel", kind)
+		}
+	} else {
+		base.Must(base.InstallKith(t.Context()))
+		base.LoadImage("flows")
+	}
 	c := newTestCluster(base)
 	for _, step := range []struct {
 		name string
@@ -53,6 +62,8 @@ func TestNoPodPayloadIsReadableByDefault(t *testing.T) {
 	}
 	c.Must(c.CheckNoDisagreement(t.Context(), ""))
 }
+
+func hasGuest() bool { return os.Getenv(guest.KernelEnv) != "" }
 
 func checkEveryPath(c testCluster) { c.awaitPaths(c.tunneledPaths(allMessages()...)) }
 

@@ -4,7 +4,9 @@ package cleartext
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,6 +52,14 @@ func (c testCluster) holdKubeProxy(n *node) (release func()) {
 
 // checkAgentIsDown returns an error if a node runs its agent.
 func (c testCluster) checkAgentIsDown(n *node) error {
+	if hasGuest() && n == c.nodes[1] { // the host does not see a guest's processes
+		states := c.MustKubectl("-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
+			"--field-selector=spec.nodeName="+n.Name, "-o", "jsonpath={.items[0].status.containerStatuses[0].state}")
+		if strings.Contains(states, `"running"`) {
+			return fmt.Errorf("the agent of %s runs", n.Name)
+		}
+		return nil
+	}
 	pids, err := c.Processes(n.Name, "kith-agent")
 	if len(pids) > 0 {
 		return fmt.Errorf("the agent of %s runs", n.Name)
@@ -72,16 +82,20 @@ func (c testCluster) remove(n *node) {
 	c.MustKubectl("delete", "node", n.Name)
 	c.MustKubectl("delete", "pods", "--all-namespaces", "--field-selector=spec.nodeName="+n.Name, "--force")
 	c.Await("the agents have forgotten "+n.Name, func() error {
-		for _, other := range c.nodes {
-			if other == n {
-				continue
-			}
-			if status, err := c.FetchAgentStatus(other.Name); err != nil || len(status.Peers) != len(c.nodes)-2 {
-				return fmt.Errorf("%s has the peers %+v (%v)", other.Name, status.Peers, err)
-			}
+		if status := readStatus(c.Cluster); !status.All(func(r fixture.AgentStatus) bool { return len(r.Peers) == len(c.nodes)-2 }) {
+			return fmt.Errorf("got the problems %+v, and an agent with another number of peers", status.Problems)
 		}
 		return nil
 	})
+}
+
+// readStatus returns the result of kith status, which may have problems.
+func readStatus(c *fixture.Cluster) (status fixture.ClusterStatus) {
+	out, err := c.KithOutput("status", "-o", "json")
+	if json.Unmarshal([]byte(out), &status) != nil {
+		c.T.Fatalf("kith status printed %q: %v", out, err)
+	}
+	return status
 }
 
 // join boots a node after remove, and returns its first pod, which sends to the IPs of the other nodes.

@@ -13,21 +13,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
-	"github.com/kithnet/kith/e2e/guest"
-	"github.com/kithnet/kith/e2e/internal/cleartext"
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const (
 	hostNode, guestNode = "dist-n1", "dist-n2"
-
-	// emulatedCPUPatch adapts the agent's DaemonSet to the slow emulated CPU: it removes the liveness probe, so that
-	// the kubelet does not kill the agent, and raises the CPU request.
-	emulatedCPUPatch = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
 
 	serverPolicy = `
 apiVersion: networking.k8s.io/v1
@@ -102,10 +95,6 @@ func TestEncryptionAndPolicyWorkOnDebianKernel(t *testing.T) {
 	if err != nil || seen.Leaks != 0 || seen.MissedAt != 0 || seen.Classes[cluster.WireGuardClass] == 0 {
 		t.Errorf("want WireGuard and no pod IP on the underlay (%v):\n%s", err, seen)
 	}
-	if len(l.PodCIDRs()) > 1 { // CI runs this test with one IP family, and has no time for more pods on an emulated CPU
-		l.MustKubectl("delete", "pod", "client", "server", "--wait=false")
-		l.Step("no pod payload is readable", cleartext.Check)
-	}
 	if events := l.MustKubectl("get", "events", "-A", "--field-selector=reason=KernelDisagrees"); events != "" {
 		t.Errorf("the kernel disagrees with the policies:\n%s", events)
 	}
@@ -133,30 +122,11 @@ func (c testCluster) checkEgressGateway() {
 type testCluster struct{ *fixture.Cluster }
 
 func startWithGuestWorker(t *testing.T) testCluster {
-	ctx := t.Context()
-	kernel, err := guest.Fetch(ctx, fixture.NewBuilder(t))
-	fixture.Must(t, err)
 	spec := cluster.Spec{Name: "dist", Nodes: 2, Stack: cmp.Or(cluster.Stack(os.Getenv("KITH_E2E_STACK")), cluster.IPv4)}
 	l := testCluster{fixture.Up(t, spec, artifacts.Tests)}
-	l.Poller = fixture.Poller{Timeout: 6 * time.Minute, Interval: 2 * time.Second}
-	l.CLI.RequestTimeout = time.Minute
-	l.Must(l.BuildKith(ctx))
-	l.LoadKith()
-	l.LoadImage("flows")
-	l.MustKubectl("cordon", guestNode) // keeps CoreDNS off the emulated CPU
-	l.Must(l.MoveToGuest(ctx, guestNode, kernel))
-	fixture.RaiseEmulatorPriority(t, l.Members[1].Process.PID)
-	manifest, err := os.ReadFile(l.DeployFile("kith.yaml"))
-	l.Must(err)
+	l.Must(l.BuildKith(t.Context()))
 	// The test's connections must resume after a denial, which can outlast the default delay on a slow guest.
-	l.MustApply(strings.Replace(string(manifest), "#encryptNodes: false", "connections: {resetAfter: 10m}", 1))
-	l.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
-	l.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=15m")
-	release := l.MustKubectl("get", "node", guestNode, "-o", "jsonpath={.status.nodeInfo.kernelVersion}")
-	if "linux-image-"+release != kernel.Package {
-		t.Fatalf("%s runs Linux %s, want %s", guestNode, release, kernel.Package)
-	}
-	l.Builder.Say("Kith is ready on Linux %s", release)
+	l.InstallKithWithGuestWorker("connections: {resetAfter: 10m}")
 	return l
 }
 
