@@ -22,6 +22,7 @@ import (
 	"github.com/kithnet/kith/internal/bootload"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/conntrack/kernel"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -122,6 +123,11 @@ func (n testNode) startKeeper(runDir string) *testKeeper {
 	k := newTestKeeper(n.t)
 	k.RunDir, k.guardGone = runDir, false
 	k.nftOptions = []nft.Option{nft.InNamespace(int(n.ns))}
+	k.IsTranslated = func(client, dialed netip.AddrPort) bool { // the caller is in the namespace
+		entry, _, err := kernel.Table{}.FindTCP(client, dialed)
+		must(n.t, err)
+		return entry.RedirectedFrom.IsValid()
+	}
 	return k
 }
 

@@ -20,6 +20,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -65,6 +66,8 @@ type Keeper struct {
 	// Guard returns the traffic that is routed into the tunnel, and whether these routes are complete and the agent's
 	// own table guards the pod CIDRs.
 	Guard func() (Guard, bool)
+	// IsTranslated reports whether this node has applied DNAT to a TCP connection.
+	IsTranslated func(client, dialed netip.AddrPort) bool
 	// Changed must be notified when the result of Firewall or Guard may have changed.
 	Changed task.Signal
 
@@ -187,7 +190,7 @@ func (k *Keeper) endGuard(ctx context.Context) error {
 	if replaced, err := k.agentGuards(guard.Nodes.Addresses); !replaced {
 		return err
 	}
-	if coverage == agentapi.BootCovered && guard.Pods.awaitsKubeProxy(ctx) {
+	if coverage == agentapi.BootCovered && k.awaitsKubeProxy(ctx, guard.Pods) {
 		return nil
 	}
 	recordErr := updateFile(path, bootID+string(coverage))

@@ -262,3 +262,22 @@ func TestHostWithoutNftReportsTheRulesThatItCannotLoad(t *testing.T) {
 		n.expectToPods(2, "dropped")
 	}
 }
+
+// A transparent proxy, or the outer cluster of a nested one, accepts connections to the Service kubernetes.
+func TestServiceGuardStaysIfTheGatewayAnswersForTheAPIService(t *testing.T) {
+	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{Services: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
+	n := newRebootedNode(t, guard.Pods)
+	gateway := n.attachGateway()
+	gateway.ip("address add 10.96.0.1/32 dev lan1")
+	kithtest.Inside(t, gateway.ns, func() {
+		proxy, err := net.Listen("tcp4", ":443")
+		must(t, err)
+		t.Cleanup(func() { proxy.Close() })
+	})
+	k := n.startKeeper(t.TempDir())
+	k.guard = &guard
+	kithtest.Inside(t, n.ns, func() { k.reconcile(t.Context()) })
+	if n.sends(":9", "10.96.0.10:53") {
+		t.Error("a datagram for a Service left untranslated")
+	}
+}

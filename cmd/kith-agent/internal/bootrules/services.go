@@ -18,15 +18,20 @@ const (
 // can be ready before kube-proxy, because it also knows the API server's endpoints.
 //
 // kube-proxy sends no event, and is healthy before its first sync. It writes the rules of all Services at once, so a
-// connection to the Service kubernetes stands for them. That Service has the first IP of one of the Service CIDRs.
-func (g PodGuard) awaitsKubeProxy(ctx context.Context) bool {
+// connection to the Service kubernetes stands for them. That Service has the first IP of one of the Service CIDRs. The
+// connection must be translated, because a transparent proxy or an outer cluster may answer on the default route.
+func (k *Keeper) awaitsKubeProxy(ctx context.Context, g PodGuard) bool {
 	hasAPIService := func(cidr netip.Prefix) bool {
-		dialer := net.Dialer{Timeout: apiServiceTimeout}
-		conn, err := dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(cidr.Masked().Addr().Next(), apiServicePort).String())
-		if err == nil {
-			_ = conn.Close() // nothing was sent
+		service := netip.AddrPortFrom(cidr.Masked().Addr().Next(), apiServicePort)
+		conn, err := (&net.Dialer{Timeout: apiServiceTimeout}).DialTCP(ctx, "tcp", netip.AddrPort{}, service)
+		if err != nil {
+			return false
 		}
-		return err == nil
+		defer func() { _ = conn.Close() }() // nothing was sent
+		local := conn.LocalAddr().(*net.TCPAddr).AddrPort()
+		client := netip.AddrPortFrom(local.Addr().Unmap(), local.Port())
+		usesIPVS := client.Addr() == service.Addr() // IPVS puts the ClusterIPs on an interface
+		return usesIPVS || k.IsTranslated(client, service)
 	}
 	return len(g.services) > 0 && !slices.ContainsFunc(g.allServices, hasAPIService)
 }
