@@ -38,6 +38,9 @@ type PodTargets struct {
 	// Resolvers are the IPs in ByNode that are DNS servers of the node. Their DNS port is exempt, because any node could
 	// otherwise answer the cluster's DNS queries by reporting such an IP.
 	Resolvers []netip.Addr
+	// Gateways are the IPs in ByNode of nodes in other sites that are also gateways of the node, because the sites' subnets
+	// overlap. The pods' own connections to them are exempt.
+	Gateways []netip.Addr
 
 	owners map[netip.Addr]int // the number of nodes whose agents report each IP
 }
@@ -62,9 +65,7 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 		targets := r.podTargetsOf(n, t.owners)
 		for _, addr := range targets {
 			sources := sameFamily(t.Sources, addr)
-			// The subnets of two sites may overlap.
-			isLocalGateway := n.Labels[SiteLabel] != local.Labels[SiteLabel] && r.reserves(addr, Gateway)
-			if len(sources) == 0 || slices.Contains(ownIPs, addr) || isLocalGateway {
+			if len(sources) == 0 || slices.Contains(ownIPs, addr) {
 				continue
 			}
 			t.ByNode[n.Name] = append(t.ByNode[n.Name], addr)
@@ -73,6 +74,9 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 			}
 			if r.reserves(addr, DNSServer) {
 				t.Resolvers = append(t.Resolvers, addr)
+			}
+			if n.Labels[SiteLabel] != local.Labels[SiteLabel] && r.reserves(addr, Gateway) {
+				t.Gateways = append(t.Gateways, addr)
 			}
 		}
 	}
@@ -141,7 +145,9 @@ func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (furth
 			}
 			further, b.mesh.NodeAddresses = append(further, cidr), append(b.mesh.NodeAddresses, addr)
 		}
-		routed = append(routed, addr)
+		if !slices.Contains(b.podTargets.Gateways, addr) {
+			routed = append(routed, addr)
+		}
 		b.addRoute(n, Route{CIDR: cidr, Table: PodsToNodesTable})
 		b.mesh.Routes = append(b.mesh.Routes, Route{CIDR: cidr, Lane: b.paths[n.Name].Lane, Table: LocalRepliesTable})
 	}

@@ -19,8 +19,9 @@ type NodeGuard struct {
 	// node's site.
 	Addresses, SameSite []netip.Addr
 	// PodTargets are the IPs of other nodes to which the connections of pods are routed into the mesh,
-	// whether or not the node's own are. Resolvers is the subset whose DNS port is exempt.
-	PodTargets, Resolvers []netip.Addr
+	// whether or not the node's own are. Resolvers is the subset whose DNS port is exempt, and Gateways the one to which
+	// no connection is opened through the mesh.
+	PodTargets, Resolvers, Gateways []netip.Addr
 	// PodsMark holds the bits of the packet mark that route a packet for PodTargets into the mesh. LocalRepliesMark does
 	// that for the replies of the node's own sockets.
 	PodsMark, LocalRepliesMark uint32

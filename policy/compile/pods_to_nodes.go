@@ -35,7 +35,8 @@ func (g NodeGuard) CoversPod(protocol uint8, to netip.AddrPort) bool {
 	port := ProtocolPort{protocol, to.Port()}
 	isDNS := to.Port() == dnsPort && (protocol == uint8(identity.TCP) || protocol == uint8(identity.UDP))
 	isExempt := slices.Contains(g.ExemptPorts, port) || slices.Contains(g.SiteExemptPorts, port) || isDNS && slices.Contains(g.Resolvers, to.Addr())
-	return !isExempt && slices.Contains(g.PodTargets, to.Addr()) || g.Covers(protocol, to)
+	isTarget := slices.Contains(g.PodTargets, to.Addr()) && !slices.Contains(g.Gateways, to.Addr())
+	return !isExempt && isTarget || g.Covers(protocol, to)
 }
 
 // podsToNodesChains returns the chains for g.PodTargets, and the rules that call them, by base chain.
@@ -115,16 +116,21 @@ func (r *exceptionRules) podConnectionRules(g NodeGuard, request, reply func(...
 	rules = append(rules, rule.Return(isReply))
 	x := r.writer.current.Exceptions
 	toTranslatedUDPPort := r.matchPortRange(ruleset.DestinationPort, x.FirstPort, x.LastPort, identity.UDP)
+	toPrivilegedUDPPort := r.matchPortRange(ruleset.DestinationPort, x.FirstPrivilegedPort, x.LastPrivilegedPort, identity.UDP)
 	for _, f := range ipFamilies() {
 		ports := []ruleset.Field{f.destination, ruleset.L4Proto, ruleset.SourcePort, ruleset.DestinationPort}
 		answersRequest := rule.InSet(f.requestSet, ports...)
 		fromDialedPort := rule.InSet(f.dialedPortSet, f.destination, ruleset.L4Proto, ruleset.SourcePort)
+		if gateways, ok := r.acquirePrefixList(f, hostPrefixes(g.Gateways)); ok {
+			rules = append(rules, rule.Return(rule.InSet(f.clusterSet, f.source), rule.InSet(gateways, f.destination)))
+		}
 		rules = append(rules,
 			request(rule.InSet(f.clusterSet, f.source)),
 			rule.New(answersRequest, ruleset.Update{Fields: ports, Set: f.requestSet, Seconds: requestSeconds}), // a stream of replies needs no further request
 			reply(answersRequest),
 			reply(fromDialedPort, ruleset.State{States: ruleset.StateUntracked}),
-			reply(fromDialedPort, toTranslatedUDPPort))
+			reply(fromDialedPort, toTranslatedUDPPort),
+			reply(fromDialedPort, toPrivilegedUDPPort))
 	}
 	return rules
 }

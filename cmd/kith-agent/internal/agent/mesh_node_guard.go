@@ -33,7 +33,8 @@ func addNodeTrafficExceptions(x *compile.Exceptions, local overlay.Local, nodes 
 	x.NodeGuard = compile.NodeGuard{
 		ExemptPorts: protocolPorts(always), SiteExemptPorts: protocolPorts(withinSite),
 		ExemptSources: routing.ExemptSources(x.NodeAddresses), UnderlayMark: overlay.UnderlayMark, TunnelMark: overlay.TunnelMark,
-		PodTargets: targets.All(), Resolvers: targets.Resolvers, PodsMark: overlay.PodsToNodesMark, LocalRepliesMark: overlay.LocalRepliesMark,
+		PodTargets: targets.All(), Resolvers: targets.Resolvers, Gateways: targets.Gateways,
+		PodsMark: overlay.PodsToNodesMark, LocalRepliesMark: overlay.LocalRepliesMark,
 	}
 	x.NodeGuard.Addresses, x.NodeGuard.SameSite = overlay.GuardedAddresses(nodes[i], nodes, routed)
 }

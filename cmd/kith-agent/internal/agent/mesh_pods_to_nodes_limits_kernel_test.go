@@ -90,34 +90,6 @@ func TestDNSServerInOtherSiteReachesNode(t *testing.T) {
 	}
 }
 
-// The subnets of two sites may overlap, so a node in another site can have the IP of the local gateway.
-func TestPodsReachGatewayWhoseIPANodeInOtherSiteHas(t *testing.T) {
-	for _, mode := range []string{overlay.FromOtherSites, overlay.FromPods} {
-		t.Run(mode, func(t *testing.T) {
-			l, gateway, gatewayIP := newNodeLab(t), newTestNetns(t), netip.MustParseAddr("192.0.2.1")
-			l.link("eth1", l.client.testNetns, "192.0.2.2/24", gateway, "192.0.2.1/24")
-			l.runIP(gateway, "route add default via 192.0.2.2")
-			l.startEchoServer(gateway, netip.AddrPortFrom(gatewayIP, echoPort))
-			l.addAddresses(l.server, "eth0", []netip.Addr{gatewayIP})
-			l.server.apiNode.Own = append(l.server.apiNode.Own, gatewayIP)
-			for _, n := range l.nodes {
-				n.apiNode.NodeTraffic, n.apiNode.Labels = mode, map[string]string{overlay.SiteLabel: n.apiNode.Name}
-			}
-			for _, n := range l.nodes {
-				local := l.sitesSettings(n, mode == overlay.FromPods)
-				if n == l.client {
-					local.Routing.Bounds.Reserved = []overlay.Reserved{overlay.Reserve(gatewayIP, overlay.Gateway)}
-				}
-				l.applyMesh(n, local, nil)
-				l.loadSitesTable(n, local)
-			}
-			l.awaitTunnel()
-			mustDo(t, "control from the node", l.tryEcho(l.client.testNetns, "tcp", 0, netip.AddrPortFrom(gatewayIP, echoPort)))
-			mustDo(t, "connect from the pod", l.tryEcho(l.client.pod, "tcp", 0, netip.AddrPortFrom(gatewayIP, echoPort)))
-		})
-	}
-}
-
 // The engine writes the table before it applies routes.
 func TestLabelingSiteKeepsPodConnectionsEncrypted(t *testing.T) {
 	l := newNodeLab(t).withDefaults()

@@ -91,6 +91,9 @@ func TestRepliesOfHalfTrackedServerUseTunnelOnBusyNode(t *testing.T) {
 		}
 	}
 	l.requireUnreadable("the reply", func() { l.requireEcho(l.dialEcho(l.client.pod, 0, l.server.apiNode.Own[0]), plaintextMarker) })
+	l.requireUnreadable("the reply to a privileged port", func() {
+		l.requireEcho(l.dialEcho(l.client.pod, 123, l.server.apiNode.Own[0]), plaintextMarker)
+	})
 }
 
 func TestReplyOfUntrackedServerRenewsItsRequest(t *testing.T) {
