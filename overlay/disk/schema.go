@@ -26,6 +26,7 @@ type (
 		Nodes         []nodeRecord   `json:"Nodes"`
 		GossipKeys    [][]byte       `json:"GossipKeys"`
 		ServerPorts   []uint16       `json:"ServerPorts,omitempty"`
+		JoinedUID     *string        `json:"JoinedUID,omitempty"`
 		APIServers    []netip.Addr   `json:"APIServers,omitempty"`
 		ProxyRanges   []netip.Prefix `json:"ProxyRanges,omitempty"`
 		LoadBalancers []netip.Addr   `json:"LoadBalancers,omitempty"`
@@ -66,7 +67,7 @@ type (
 // field to overlay.Node is a compile error here. The author of the change must then decide what to store and how to
 // read older files.
 func newMeshRecord(c overlay.Cache) meshRecord {
-	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts}
+	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts, JoinedUID: c.JoinedUID}
 	r.APIServers, r.ProxyRanges, r.LoadBalancers = c.APIServers, c.ProxyRanges, c.LoadBalancers
 	for _, n := range c.Nodes {
 		r.Nodes = append(r.Nodes, nodeRecord(n))
@@ -78,7 +79,7 @@ func newMeshRecord(c overlay.Cache) meshRecord {
 // Requested field, and its PodCIDRs are the Node's unvalidated spec.podCIDRs, which must still pass overlay.Grant. In
 // the newer layout, PodCIDRs are the granted subset of Requested.
 func (r meshRecord) toCache() overlay.Cache {
-	c := overlay.Cache{GossipKeys: r.GossipKeys, ServerPorts: r.ServerPorts}
+	c := overlay.Cache{GossipKeys: r.GossipKeys, ServerPorts: r.ServerPorts, JoinedUID: r.JoinedUID}
 	c.APIServers, c.ProxyRanges, c.LoadBalancers = r.APIServers, r.ProxyRanges, r.LoadBalancers
 	for _, n := range r.Nodes {
 		if n.Requested == nil {

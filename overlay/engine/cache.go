@@ -43,6 +43,8 @@ type Cache struct {
 	GossipKeys GossipKeys
 	// ServerPorts returns the API server's ports. It may be nil.
 	ServerPorts func() []uint16
+	// JoinedUID returns the value of overlay.Cache.JoinedUID. It may be nil.
+	JoinedUID func() *string
 	// PodRange returns what the guard of the pod range has learned. It may be nil.
 	PodRange func() overlay.PodRangeSources
 
@@ -104,6 +106,9 @@ func (c *Cache) snapshot() (overlay.Cache, bool) {
 	cache := overlay.Cache{Nodes: nodes, GossipKeys: keys}
 	if c.ServerPorts != nil {
 		cache.ServerPorts = c.ServerPorts()
+	}
+	if c.JoinedUID != nil {
+		cache.JoinedUID = c.JoinedUID()
 	}
 	if c.PodRange != nil {
 		cache.PodRangeSources = c.PodRange()

@@ -91,6 +91,15 @@ func (b *Bounds) AddLoadBalancers(ips []netip.Addr, settled []overlay.Node) (cha
 	return changed
 }
 
+// RetainLoadBalancers releases the reserved addresses that are not among ips, and reports whether there was one.
+func (b *Bounds) RetainLoadBalancers(ips []netip.Addr) (changed bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	before := len(b.loadBalancers)
+	b.loadBalancers = slices.DeleteFunc(slices.Clone(b.loadBalancers), func(ip netip.Addr) bool { return !slices.Contains(ips, ip) })
+	return len(b.loadBalancers) < before
+}
+
 // Wait blocks until Run has read the cluster's ranges, or ctx is canceled.
 func (b *Bounds) Wait(ctx context.Context) {
 	select {

@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
 	"github.com/kithnet/kith/policy/nft"
 )
 
@@ -70,10 +71,15 @@ func (mc *meshComponent) vpnIPs(self overlay.Node) []netip.Addr {
 // awaitsPodsAdvertisement reports whether a new Node must not start pods yet. Their connections to other nodes' IPs are
 // tunneled only once the mesh has been applied for a Node that advertises that. Any other Node has pods already, and may
 // need to start a webhook's pod before it can be annotated.
-func (m *joinedMesh) awaitsPodsAdvertisement(self overlay.Node) bool {
-	state := m.engine.State()
-	if state.Mesh.AdvertisesPods && overlay.AcceptsPods(self.NodeTraffic) {
-		m.joinedUID.Store(&self.UID)
+func (mc *meshComponent) awaitsPodsAdvertisement(state engine.State) bool {
+	self, found := mc.validatedNodes.Get(mc.node)
+	if !found || *mc.joinedUID.Load() == self.UID {
+		return false
 	}
-	return *m.joinedUID.Load() != self.UID && overlay.AcceptsPods(state.Advertisement.NodeTraffic)
+	if state.Mesh.AdvertisesPods && overlay.AcceptsPods(self.NodeTraffic) {
+		mc.joinedUID.Store(&self.UID)
+		mc.diskCache.Touch()
+		return false
+	}
+	return overlay.AcceptsPods(state.Advertisement.NodeTraffic)
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/disk"
 )
 
 func (l nodeLab) dialEcho(from *testNetns, port int, to netip.Addr) net.Conn {
@@ -145,6 +146,11 @@ func TestUpgradedNodeStartsPodsWhileAnnotationsAreRefused(t *testing.T) {
 		l.awaitReport(likeOlderAgent, "the first agent is ready", isReady)
 		l.awaitCache(likeOlderAgent, "the node's signing key", func(c overlay.Cache) bool { return len(c.Nodes) == 1 && c.Nodes[0].SigningKey != "" })
 		stop()
+		stateDir := disk.Folder(likeOlderAgent.Config.StateDir)
+		cache, err := stateDir.LoadCache()
+		mustDo(l, "read the cache", err)
+		cache.JoinedUID = nil
+		mustDo(l, "write the cache in the earlier layout", stateDir.SaveCache(cache))
 
 		isRefused.Store(true)
 		o := l.options(withPodRange)

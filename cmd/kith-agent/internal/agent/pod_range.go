@@ -138,7 +138,7 @@ func (a *agent) followAPIServerAddresses(ctx context.Context) error {
 	stopWaiting := func() { a.podRange.stopWaitingFor(&a.podRange.hasTriedAPIServers) }
 	defer time.AfterFunc(maxGuardDelay, stopWaiting).Stop()
 	bounds := a.mesh.reservedRanges
-	var hasCluster, hasResolved bool
+	var hasCluster, hasResolved, hasReplacedCached bool
 	for backoff := (task.Backoff{First: time.Second, Last: sourceRefreshInterval}); ctx.Err() == nil; {
 		self, _ := a.mesh.validatedNodes.Get(a.node)
 		connected, err := podrange.ConnectedServers(bounds.ServerPorts(), self.PodCIDRs, bounds.Get().Services)
@@ -156,6 +156,11 @@ func (a *agent) followAPIServerAddresses(ctx context.Context) error {
 			a.podRange.updateSources(func(s *overlay.PodRangeSources) {
 				s.LoadBalancers = slices.SortedFunc(slices.Values(named), netip.Addr.Compare)
 			})
+			// Later results only add addresses, because a DNS server may return some of them at a time.
+			if !hasReplacedCached && bounds.RetainLoadBalancers(named) {
+				a.mesh.nodeWatch.Touch()
+			}
+			hasReplacedCached = true
 		}
 		settled := a.mesh.cached.Nodes // until the names are resolved, this agent has accepted pod CIDRs unchecked
 		if hasResolved {

@@ -17,11 +17,13 @@ import (
 //
 // No pod may start in such a block before the lease of a stopped agent has expired. A new node waits at least 10 s for
 // a stopped peer, and 35 s for a peer that still gossips, which needs up to apiDeadConnectionTimeout to notice that it
-// has lost the API server. A node that registers again waits for no peer, so it waits for youngNodeAge.
+// has lost the API server. A node that registers again waits for no peer, so it waits for reregisteredNodeWait.
 const (
 	nodeLeaseDuration      = 6 * time.Second
 	nodeLeaseRenewInterval = 2 * time.Second
 	youngNodeAge           = nodeLeaseDuration + time.Second // a creationTimestamp is rounded down
+	// reregisteredNodeWait includes time for gossip, through which a peer without the API server learns of the Node.
+	reregisteredNodeWait = 2 * nodeLeaseDuration
 )
 
 // renewNodeLease renews the lease while the table has next blocks. It does not end the lease when the agent stops, so
@@ -75,7 +77,7 @@ func (a *agent) mayLackNode() bool {
 	return !gossips || a.mesh.claims.HearsUnknownNode()
 }
 
-// isYoungNode reports whether an agent that stopped before this Node was created may still hold its lease.
+// isYoungNode reports whether an agent that has missed this Node may still hold its lease.
 func (a *agent) isYoungNode() bool {
 	if !a.podRange.hasNextBlocks.Load() {
 		return false
@@ -85,6 +87,9 @@ func (a *agent) isYoungNode() bool {
 	if node == nil || !node.created.Equal(self.Created) {
 		node = &struct{ created, seen time.Time }{self.Created, time.Now()}
 		a.podRange.localNode.Store(node)
+	}
+	if earlier := a.mesh.cachedUID(); earlier != "" && earlier != self.UID {
+		return time.Since(node.seen) < reregisteredNodeWait
 	}
 	return max(time.Since(node.created), time.Since(node.seen)) < youngNodeAge // the node's clock may be behind
 }
