@@ -27,8 +27,8 @@ type Cache struct {
 	// ServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while the
 	// API server is unreachable.
 	ServerPorts []uint16
-	// JoinedUID is the UID with which the local Node last advertised FromPods, or "" if it never has. A Node with another
-	// UID must do so before it starts pods. It is nil in a cache from before that wait, whose Node has pods already.
+	// JoinedUID is the UID with which the local Node could last start pods, or "". A Node with another UID must first
+	// advertise FromPods, if it is configured to. JoinedUID is nil in an earlier layout, whose Node has pods already.
 	JoinedUID *string
 	PodRangeSources
 }

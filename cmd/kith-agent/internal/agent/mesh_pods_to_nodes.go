@@ -76,7 +76,9 @@ func (mc *meshComponent) awaitsPodsAdvertisement(state engine.State) bool {
 	if !found || *mc.joinedUID.Load() == self.UID {
 		return false
 	}
-	if state.Mesh.AdvertisesPods && overlay.AcceptsPods(self.NodeTraffic) {
+	isOff := !mc.cfg.EncryptPodsToNodes && !mc.cfg.EncryptNodes
+	isAdvertised := state.Mesh.AdvertisesPods && overlay.AcceptsPods(self.NodeTraffic)
+	if isOff || isAdvertised {
 		mc.joinedUID.Store(&self.UID)
 		mc.diskCache.Touch()
 		return false

@@ -131,30 +131,37 @@ func TestNodeThatRegistersAgainWaitsForAnnotation(t *testing.T) {
 }
 
 // A webhook for Nodes fails closed, and its pod cannot start on a node that is not ready.
-func TestUpgradedNodeStartsPodsWhileAnnotationsAreRefused(t *testing.T) {
-	inAgentLab(t, func(l agentLab) {
-		var isRefused atomic.Bool
-		l.serveAPIBehindService("198.51.100.10", func(w http.ResponseWriter, r *http.Request) {
-			if isRefused.Load() && r.Method == http.MethodPatch {
-				http.Error(w, "failed calling webhook", http.StatusInternalServerError)
-				return
-			}
-			l.answerAPIRequest(w, r)
-		})
-		likeOlderAgent := l.options(withPodRange + "\nencryptPodsToNodes: false")
-		stop := l.startAgent(likeOlderAgent)
-		l.awaitReport(likeOlderAgent, "the first agent is ready", isReady)
-		l.awaitCache(likeOlderAgent, "the node's signing key", func(c overlay.Cache) bool { return len(c.Nodes) == 1 && c.Nodes[0].SigningKey != "" })
-		stop()
-		stateDir := disk.Folder(likeOlderAgent.Config.StateDir)
-		cache, err := stateDir.LoadCache()
-		mustDo(l, "read the cache", err)
-		cache.JoinedUID = nil
-		mustDo(l, "write the cache in the earlier layout", stateDir.SaveCache(cache))
+func TestNodeWithPodsStaysReadyWhileItsAnnotationIsRefused(t *testing.T) {
+	for _, change := range []string{"upgrade", "setting"} {
+		t.Run(change, func(t *testing.T) {
+			inAgentLab(t, func(l agentLab) {
+				var isRefused atomic.Bool
+				l.serveAPIBehindService("198.51.100.10", func(w http.ResponseWriter, r *http.Request) {
+					if isRefused.Load() && r.Method == http.MethodPatch {
+						http.Error(w, "failed calling webhook", http.StatusInternalServerError)
+						return
+					}
+					l.answerAPIRequest(w, r)
+				})
+				off := l.options(withPodRange + "\nencryptPodsToNodes: false")
+				stop := l.startAgent(off)
+				l.awaitReport(off, "the first agent is ready", isReady)
+				l.awaitCache(off, "the node's signing key and UID", func(c overlay.Cache) bool {
+					return len(c.Nodes) == 1 && c.Nodes[0].SigningKey != "" && *c.JoinedUID != ""
+				})
+				stop()
+				if stateDir := disk.Folder(off.Config.StateDir); change == "upgrade" {
+					cache, err := stateDir.LoadCache()
+					mustDo(l, "read the cache", err)
+					cache.JoinedUID = nil
+					mustDo(l, "write the cache in the earlier layout", stateDir.SaveCache(cache))
+				}
 
-		isRefused.Store(true)
-		o := l.options(withPodRange)
-		l.startAgent(o)
-		l.awaitReport(o, "the upgraded agent is ready", isReady)
-	})
+				isRefused.Store(true)
+				o := l.options(withPodRange)
+				l.startAgent(o)
+				l.awaitReport(o, "the second agent is ready", isReady)
+			})
+		})
+	}
 }

@@ -79,16 +79,16 @@ func (a *agent) mayLackNode() bool {
 
 // isYoungNode reports whether an agent that has missed this Node may still hold its lease.
 func (a *agent) isYoungNode() bool {
-	if !a.podRange.hasNextBlocks.Load() {
-		return false
-	}
 	self, _ := a.mesh.validatedNodes.Get(a.node)
 	node := a.podRange.localNode.Load()
 	if node == nil || !node.created.Equal(self.Created) {
 		node = &struct{ created, seen time.Time }{self.Created, time.Now()}
 		a.podRange.localNode.Store(node)
 	}
-	if earlier := a.mesh.cachedUID(); earlier != "" && earlier != self.UID {
+	if !a.podRange.hasNextBlocks.Load() {
+		return false
+	}
+	if earlier := a.mesh.earlierUID(); earlier != "" && earlier != self.UID {
 		return time.Since(node.seen) < reregisteredNodeWait
 	}
 	return max(time.Since(node.created), time.Since(node.seen)) < youngNodeAge // the node's clock may be behind

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"k8s.io/apimachinery/pkg/watch"
 
@@ -65,26 +64,5 @@ func TestFormerControlPlaneEndpointRefusesNoPodCIDRAfterRestart(t *testing.T) {
 		l.awaitCache(o, "the current load balancer", hasBalancer(current))
 		l.api.writeNode(l.T, watch.Added, newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
 		l.awaitCache(o, "the pod CIDR of the new Node", func(c overlay.Cache) bool { return len(c.Nodes) == 2 && len(c.Nodes[1].PodCIDRs) == 1 })
-	})
-}
-
-// A peer without the API server learns of the Node only once its agent gossips, however old the Node is by then.
-func TestNodeThatRegistersAgainWaitsForTheLeasesOfCutOffAgents(t *testing.T) {
-	inAgentLab(t, func(l agentLab) {
-		o := l.options("")
-		stop := l.startAgent(o)
-		l.awaitCache(o, "the local Node", func(c overlay.Cache) bool { return len(c.Nodes) == 1 })
-		stop()
-
-		node := newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24")
-		l.api.writeNode(l.T, watch.Deleted, node)
-		node.UID = "again"
-		l.api.writeNode(l.T, watch.Added, node)
-		started := time.Now()
-		l.startAgent(o)
-		l.awaitReport(o, "the second agent is ready", isReady)
-		if waited := time.Since(started); waited < nodeLeaseDuration {
-			l.Errorf("got a node that starts pods after %s, want at least %s", waited, nodeLeaseDuration)
-		}
 	})
 }
