@@ -198,7 +198,20 @@ func (l nodeLab) readUntil(conn net.Conn, text string) {
 
 //kith:guest
 func TestRebootedNodeReachesPeerBeforeItsAgentStarts(t *testing.T) {
+	checkRebootedClient(t, newNodeLab(t))
+}
+
+// The rules for pods' connections also keep replies in the tunnel, but sites can do without them.
+func TestRebootedNodeReachesPeerWithoutRulesForPods(t *testing.T) {
 	l := newNodeLab(t)
+	network := compilerNetwork(l.server.apiNode.Name, l.apiNodes(), nil)
+	addNodeTrafficExceptions(&network.Exceptions, l.localSettings(l.server), l.apiNodes(), l.server.mesh.RoutedNodeAddresses())
+	network.Exceptions.NodeGuard.Labels, network.Exceptions.NodeGuard.PodTargets = true, nil
+	l.loadTable(l.server, network)
+	checkRebootedClient(t, l)
+}
+
+func checkRebootedClient(t *testing.T, l nodeLab) {
 	l.overwriteMarks(0x84000001)
 	conns := l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "before the agent runs")
 	for _, addr := range l.server.apiNode.Own {
