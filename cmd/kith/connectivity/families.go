@@ -81,3 +81,16 @@ func destinationsFor(client Pod, server []netip.Addr) []netip.Addr {
 func hasAddressOfSameFamily(all []netip.Addr, like netip.Addr) bool {
 	return slices.ContainsFunc(all, func(a netip.Addr) bool { return a.Is4() == like.Is4() })
 }
+
+// haveSameFamilies reports whether two nodes have the same IP families, both for their pods and for their own IPs.
+func (p Place) haveSameFamilies(a, b string) bool {
+	type families struct{ pods4, pods6, node4, node6 bool }
+	byNode := map[string]families{}
+	for _, n := range p.Nodes {
+		byNode[n.Name] = families{
+			pods4: slices.ContainsFunc(n.Open.Addresses, netip.Addr.Is4), pods6: slices.ContainsFunc(n.Open.Addresses, netip.Addr.Is6),
+			node4: slices.ContainsFunc(n.Addresses, netip.Addr.Is4), node6: slices.ContainsFunc(n.Addresses, netip.Addr.Is6),
+		}
+	}
+	return byNode[a] == byNode[b]
+}

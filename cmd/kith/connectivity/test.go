@@ -139,7 +139,7 @@ func (t *Test) runAll(ctx context.Context) error {
 		}
 		t.addResult(checkTunnel(t.agentsBefore, after, t.topology.nodeNames(), sent))
 		if len(t.topology.Nodes) > 1 {
-			t.addResult(checkPodsToNodes(after, t.topology.nodeNames()))
+			t.addResult(checkPodsToNodes(after, t.topology.nodeNames(), t.topology.haveSameFamilies))
 		}
 		if r, applies := checkNodeTraffic(after, t.topology.nodeNames()); applies {
 			t.addResult(r)

@@ -106,15 +106,16 @@ func tunnelShortfallFailures(before, after *agentapi.Report, nodes []string, wan
 }
 
 // checkPodsToNodes checks that each agent has routed its pods' connections to the other nodes' IPs into the tunnel.
-// A pair encrypts only if both agents are configured to, so any other pair makes the result NotRun instead of Failed.
-func checkPodsToNodes(agents []Agent, nodes []string) Result {
+// A pair encrypts only if both agents are configured to, and only in the IP families that both nodes have. Any other pair
+// makes the result NotRun instead of Failed.
+func checkPodsToNodes(agents []Agent, nodes []string, haveSameFamilies func(a, b string) bool) Result {
 	r := Result{Check: PodsToNodes, Title: "pod traffic to node IPs is encrypted", Outcome: Passed}
 	agents = slices.DeleteFunc(slices.Clone(agents), func(a Agent) bool { return a.Report == nil || !slices.Contains(nodes, a.Node) })
 	configured := map[string]bool{}
 	for _, a := range agents {
 		configured[a.Node] = a.Report.EncryptPodsToNodes
 	}
-	verified, disabled := 0, 0
+	verified, disabled, mixed := 0, 0, 0
 	for _, a := range agents {
 		for _, p := range a.Report.Peers {
 			peerIsConfigured, peerHasReported := configured[p.Node]
@@ -122,10 +123,12 @@ func checkPodsToNodes(agents []Agent, nodes []string) Result {
 			case !peerHasReported:
 			case p.PodsToNodeEncrypted || p.NodeTrafficEncrypted:
 				verified++
-			case configured[a.Node] && peerIsConfigured:
-				r.Failures = append(r.Failures, Failure{From: a.Node, To: p.Node, Seen: "the pods' route to its IP is outside the tunnel"})
-			default:
+			case !configured[a.Node] || !peerIsConfigured:
 				disabled++
+			case !haveSameFamilies(a.Node, p.Node):
+				mixed++
+			default:
+				r.Failures = append(r.Failures, Failure{From: a.Node, To: p.Node, Seen: "the pods' route to its IP is outside the tunnel"})
 			}
 		}
 	}
@@ -136,6 +139,8 @@ func checkPodsToNodes(agents []Agent, nodes []string) Result {
 		r.Outcome, r.Next = Failed, diagnosticCommand(PodsToNodes)
 	case disabled > 0:
 		r.Outcome, r.Says = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: encryptPodsToNodes is off, or an agent is older", disabled, pairs)
+	case mixed > 0:
+		r.Outcome, r.Says = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: the two nodes have different IP families", mixed, pairs)
 	case verified < pairs:
 		r.Outcome, r.Says = NotRun, r.Says+": no agent reported the others"
 	}

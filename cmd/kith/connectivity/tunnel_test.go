@@ -20,6 +20,7 @@ func TestPodsToNodesPassesOnlyIfEveryRouteIsVerified(t *testing.T) {
 	}{
 		{"default", configured(encrypted), configured(encrypted), Passed, "verified 2 of 2 routes"},
 		{"not in effect in one direction", configured(encrypted), configured(plain), Failed, "verified 1 of 2 routes"},
+		{"conversion to dual stack", configured(encrypted), configured(plain), NotRun, "different IP families"},
 		{"rollout", configured(plain), notConfigured(plain), NotRun, "not encrypted on 2 of 2 routes"},
 		{"turned off", notConfigured(plain), notConfigured(plain), NotRun, "encryptPodsToNodes is off"},
 		{"older agents with encryptNodes", notConfigured(peer{NodeTrafficEncrypted: true}), notConfigured(peer{NodeTrafficEncrypted: true}), Passed, "2 of 2"},
@@ -29,7 +30,8 @@ func TestPodsToNodesPassesOnlyIfEveryRouteIsVerified(t *testing.T) {
 		if tt.second != nil {
 			tt.second.Peers[0].Node = "n1"
 		}
-		got := checkPodsToNodes([]Agent{{Node: "n1", Report: tt.first}, {Node: "n2", Report: tt.second}}, []string{"n1", "n2"})
+		haveSameFamilies := func(_, _ string) bool { return tt.name != "conversion to dual stack" }
+		got := checkPodsToNodes([]Agent{{Node: "n1", Report: tt.first}, {Node: "n2", Report: tt.second}}, []string{"n1", "n2"}, haveSameFamilies)
 		if got.Outcome != tt.want || !strings.Contains(got.Says, tt.says) {
 			t.Errorf("%s: got %s with %q, want %s with %q", tt.name, got.Outcome, got.Says, tt.want, tt.says)
 		}
