@@ -40,8 +40,9 @@ type runtimeLab struct {
 
 func inRuntimeLab(t *testing.T, test func(*runtimeLab)) {
 	const binVariable = "KITH_TEST_PLUGINS"
-	if os.Getenv(binVariable) == "" {
-		bin := t.TempDir()
+	bin := os.Getenv(binVariable)
+	if bin == "" {
+		bin = t.TempDir()
 		for name, source := range map[string]string{
 			"kith-cni": "github.com/kithnet/kith/cmd/kith-cni", cni.Portmap: "github.com/containernetworking/plugins/plugins/meta/portmap",
 		} {
@@ -49,16 +50,15 @@ func inRuntimeLab(t *testing.T, test func(*runtimeLab)) {
 				t.Fatalf("build %s: %v\n%s", name, err, out)
 			}
 		}
-		t.Setenv(binVariable, bin)
 	}
 	inAgentLab(t, func(lab agentLab) {
 		l := &runtimeLab{agentLab: lab, agent: lab.options(""), stopAgent: func() {}}
-		l.runtime = libcni.NewCNIConfigWithCacheDir([]string{os.Getenv(binVariable)}, lab.TempDir(), nil)
+		l.runtime = libcni.NewCNIConfigWithCacheDir([]string{bin}, lab.TempDir(), nil)
 		l.api.writeNode(l.T, watch.Modified, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/29", "fd00::/125"))
 		l.api.write(watch.Added, "namespaces", &unstructured.Unstructured{Object: map[string]any{"metadata": map[string]any{"name": "shop"}}})
 		l.restartAgent()
 		test(l)
-	})
+	}, binVariable+"="+bin)
 }
 
 func (l *runtimeLab) restartAgent() {

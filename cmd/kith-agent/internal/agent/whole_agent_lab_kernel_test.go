@@ -53,7 +53,8 @@ type agentLab struct {
 
 // inAgentLab runs a top-level test again in a process with new network and mount namespaces, and calls test there. A
 // thread's namespace is not enough, because the agent opens sockets on many goroutines and uses fixed paths.
-func inAgentLab(t *testing.T, test func(agentLab)) {
+// env has further variables for that process.
+func inAgentLab(t *testing.T, test func(agentLab), env ...string) {
 	const inside = "KITH_IN_AGENT_LAB"
 	if os.Getenv(inside) != "" {
 		test(newAgentLab(t))
@@ -61,7 +62,7 @@ func inAgentLab(t *testing.T, test func(agentLab)) {
 	}
 	t.Parallel() // these tests mostly wait for timers
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.Env = append(append(os.Environ(), env...), inside+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("run in new namespaces: %v\n%s", err, out)
