@@ -230,11 +230,7 @@ func TestNextBlocksOfAHomeRangeAreSavedForTheNextBoot(t *testing.T) {
 
 func TestNewPodCIDRThatCoversTheControlPlaneEndpointIsRefused(t *testing.T) {
 	inAgentLab(t, func(l agentLab) {
-		const balancer = "10.244.2.50"
-		l.serveKubeadmConfig(func() string {
-			return "{controlPlaneEndpoint: " + balancer + ", networking: {podSubnet: 10.244.0.0/16}}"
-		})
-		l.api.writeNode(l.T, watch.Added, newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+		balancer := l.addNodeAroundControlPlaneEndpoint()
 		o := l.options("")
 		l.startAgent(o)
 		l.awaitReport(o, "the pod CIDR is refused", func(r agentapi.Report) bool { return hasProblem(r, agentapi.CodePodCIDRRefused, balancer) })

@@ -239,14 +239,20 @@ func TestPodRangeIsGuardedAgainAfterAPodOfAFormerCIDRIsGone(t *testing.T) {
 	})
 }
 
+// addNodeAroundControlPlaneEndpoint adds a Node whose pod CIDR contains kubeadm's controlPlaneEndpoint, and returns that IP.
+func (l agentLab) addNodeAroundControlPlaneEndpoint() string {
+	const balancer = "10.244.2.50"
+	l.serveKubeadmConfig(func() string {
+		return "{controlPlaneEndpoint: " + balancer + ", networking: {podSubnet: 10.244.0.0/16}}"
+	})
+	l.api.writeNode(l.T, watch.Added, newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+	return balancer
+}
+
 // After a reboot, kube-proxy needs controlPlaneEndpoint before the agent can read that address again.
 func TestRefusalOfPodCIDRThatCoversControlPlaneEndpointSurvivesRestart(t *testing.T) {
 	inAgentLab(t, func(l agentLab) {
-		const balancer = "10.244.2.50"
-		l.serveKubeadmConfig(func() string {
-			return "{controlPlaneEndpoint: " + balancer + ", networking: {podSubnet: 10.244.0.0/16}}"
-		})
-		l.api.writeNode(l.T, watch.Added, newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+		balancer := l.addNodeAroundControlPlaneEndpoint()
 		isRefused := func(r agentapi.Report) bool { return hasProblem(r, agentapi.CodePodCIDRRefused, balancer) }
 		o := l.options("")
 		stop := l.startAgent(o)
