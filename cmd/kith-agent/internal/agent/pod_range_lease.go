@@ -13,7 +13,7 @@ import (
 )
 
 // The agent renews the node lease, an nftables element with a timeout, unless its table may lack a new Node. Without the
-// lease, the kernel drops pods' new connections to the allocator's next blocks.
+// lease, the kernel drops pods' new connections, and most of the node's new UDP flows, to the allocator's next blocks.
 //
 // No pod may start in such a block before the lease of a stopped agent has expired. A new node waits at least 10 s for
 // a stopped peer, and 35 s for a peer that still gossips, which needs up to apiDeadConnectionTimeout to notice that it

@@ -17,9 +17,9 @@ const (
 // awaitsKubeProxy reports whether packets for the guarded Service CIDRs would still follow the default route. The agent
 // can be ready before kube-proxy, because it also knows the API server's endpoints.
 //
-// kube-proxy sends no event, and is healthy before its first sync. It writes the rules of all Services at once, so a
-// connection to the Service kubernetes stands for them. That Service has the first IP of one of the Service CIDRs. The
-// connection must be translated, because a transparent proxy or an outer cluster may answer on the default route.
+// kube-proxy sends no event, and is healthy before its first sync. It writes the rules of all Services of an IP family
+// at once, so this method tests one Service: default/kubernetes, which has the first IP of a Service CIDR. The connection
+// must be translated, because a transparent proxy or an outer cluster may answer on the default route.
 func (k *Keeper) awaitsKubeProxy(ctx context.Context, g PodGuard) bool {
 	hasAPIService := func(cidr netip.Prefix) bool {
 		service := netip.AddrPortFrom(cidr.Masked().Addr().Next(), apiServicePort)
