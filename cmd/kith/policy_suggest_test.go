@@ -14,13 +14,13 @@ import (
 )
 
 // TestPolicySuggestMatchesGoldenAndDocs checks the output of `kith policy suggest`, that the policies deny unrecorded
-// traffic, and that the example in docs/policy/suggest.md is current.
+// traffic, and that the example in docs/policy/tutorial.md is current.
 func TestPolicySuggestMatchesGoldenAndDocs(t *testing.T) {
 	dir, err := filepath.Abs("testdata/suggest")
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile("../../docs/policy/suggest.md")
+	page, err := os.ReadFile("../../docs/policy/tutorial.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func TestPolicySuggestMatchesGoldenAndDocs(t *testing.T) {
 			continue
 		}
 		if shown := strings.TrimSpace(stdout); tt.name == "web" && !strings.Contains(string(page), shown) {
-			t.Errorf("docs/policy/suggest.md does not contain this output:\n%s", shown)
+			t.Errorf("docs/policy/tutorial.md does not contain this output:\n%s", shown)
 		}
 		to := "shop/db-0"
 		if tt.name == "web" {

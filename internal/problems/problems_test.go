@@ -63,7 +63,7 @@ func TestCatalogEntriesAreCompleteAndUnique(t *testing.T) {
 	}
 }
 
-const preflightIntroduction = "[`kith preflight`](../install/preflight.md) reports these codes. " +
+const preflightIntroduction = "[`kith preflight`](../install/requirements.md#check-a-cluster) reports these codes. " +
 	"Where the severity varies, a problem is an error unless its\ndescription calls it a warning."
 
 func TestManualMatchesCatalog(t *testing.T) {

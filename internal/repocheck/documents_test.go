@@ -264,12 +264,9 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 	mention := regexp.MustCompile(`(?i:\b(?:tcp|udp|ports?|portrange)\b[^\d.|;]{0,24}|ufw allow )(\d{4,5}(?:/TCP)?)(?:(?:\s+and\s+|[:-])(\d{4,5}))?`)
 	date := regexp.MustCompile(`\d{4}-\d\d-\d\dT`)
 	examples := map[string][]string{
-		"docs/reference/older-versions.md": {"7946"}, // the former gossip port
-		"CHANGELOG.md":                     {"7946"},
 		// the kubelet's port, and the boundaries of source port ranges
 		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"},
 		"docs/install/sites.md":            {"6443"},
-		"docs/install/k0s.md":              {"9443"},
 		"docs/policy/node-firewall.md":     {"6443", "4501", "2222"},
 		"docs/reference/node-firewall.md":  {"6443", "9345", "50000"},
 		"docs/reference/cli.md":            {"30080"},
@@ -277,8 +274,8 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 		"docs/policy/service-meshes.md":    {"15008"},
 		// the port of MetalLB's speakers
 		"docs/operations/load-balancers.md": {"7946"},
-		// an alternative WireGuard port, because Talos's KubeSpan uses 51820
-		"docs/install/talos.md":           {"51830"},
+		// a webhook's port, and an alternative WireGuard port, because Talos's KubeSpan uses 51820
+		"docs/install/distributions.md":   {"9443", "51830"},
 		"docs/reference/configuration.md": {"7951"}, // the example for metrics.address
 	}
 	var found int

@@ -17,6 +17,8 @@ from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = "docs/README.md"
+# These pages are published, but not in the navigation. CONTRIBUTING.md lists them.
+CONTRIBUTOR_PAGES = ("CONTRIBUTING.md", "ARCHITECTURE.md", "docs/design/", "docs/invariants.md")
 PAGE_LINK = re.compile(r"\[([^\]]+)\]\(([^)#:\s]+\.md)\)")
 RELATIVE_TARGET = re.compile(r"(?<=\]\()[^)#:\s]+(?=[)#])")
 LIST_MARKER = re.compile(r"(-|\d+\.) ")
@@ -61,10 +63,10 @@ def on_files(files: Files, config: Config) -> Files:
 
 
 def search_weight(path: str) -> float:
-    """Ranks symptoms first, and the pages on internals and past versions last. Material 8.2 ignores the weight."""
+    """Ranks symptoms first, and the pages for contributors last. Material 8.2 ignores the weight."""
     if path == "docs/operations/troubleshooting.md":
         return 3
-    return 0.2 if path.startswith(("docs/design/", "docs/invariants.md", "docs/reference/older-versions.md")) else 1
+    return 0.2 if path.startswith(CONTRIBUTOR_PAGES) else 1
 
 
 def on_page_markdown(markdown: str, page: Page, config: Config, files: Files) -> str:
@@ -114,7 +116,7 @@ def on_env(env: object, config: Config, files: Files) -> None:
     """Checks the rendered pages for two faults that MkDocs 1.4 accepts: an unlisted page, and a missing anchor."""
     pages = {urljoin("/", file.url): file.page for file in files.documentation_pages()}
     for url, page in pages.items():
-        if page.parent is None:
+        if page.parent is None and not page.file.src_uri.startswith(CONTRIBUTOR_PAGES):
             log.warning("%s is not listed in %s", page.file.src_uri, INDEX)
         for href in re.findall(r'href="([^":]*#[^"]+)"', page.content):
             target, anchor = urldefrag(urljoin(url, href))
