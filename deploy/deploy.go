@@ -15,8 +15,8 @@ var admissionPolicies string
 //go:embed kith.yaml
 var manifest string
 
-//go:embed pre-upgrade.yaml
-var preUpgrade string
+//go:embed uninstall.yaml
+var uninstall string
 
 //go:embed flow-export.yaml
 var flowExport string
@@ -24,8 +24,8 @@ var flowExport string
 // Manifest returns the Helm chart rendered with its default values.
 func Manifest() string { return manifest }
 
-// PreUpgrade returns the DaemonSet that installs the CNI plugin before an upgrade from v0.1.0.
-func PreUpgrade() string { return preUpgrade }
+// Uninstall returns the objects that an uninstallation deletes, in order. They have only a kind and a name.
+func Uninstall() string { return uninstall }
 
 // FlowExport returns the strategic merge patch that adds the container for flows.export to the agents' DaemonSet.
 func FlowExport() string { return flowExport }

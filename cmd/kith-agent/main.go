@@ -6,11 +6,11 @@
 //
 // Usage:
 //
-//	kith-agent [-config FILE] [-proc-sys DIR]      run the agent (the DaemonSet's main container)
-//	kith-agent install-cni [-config FILE] [-wait]  install the CNI plugins and the boot unit (its init container)
-//	kith-agent export-flows                        print the agent's flow records (the container "flows")
-//	kith-agent node TASK                           run a task of kith preflight, migrate or uninstall
-//	kith-agent version                             print the version
+//	kith-agent [-config FILE] [-proc-sys DIR]  run the agent (the DaemonSet's main container)
+//	kith-agent install-cni [-config FILE]      install the CNI plugins and the boot unit (its init container)
+//	kith-agent export-flows                    print the agent's flow records (the container "flows")
+//	kith-agent node TASK                       run a task of kith preflight, migrate or uninstall
+//	kith-agent version                         print the version
 package main
 
 import (
@@ -57,7 +57,6 @@ func runCommand(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("kith-agent "+name, flag.ContinueOnError)
 	file := flags.String("config", config.DefaultPath, "configuration `file`")
 	procSys := flags.String("proc-sys", "/proc/sys", "`directory` where the node's /proc/sys is mounted writable")
-	wait := flags.Bool("wait", false, "install-cni only: keep running after the installation until terminated")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -89,11 +88,7 @@ func runCommand(ctx context.Context, args []string) error {
 		return agent.Run(ctx, agent.Options{Log: log, Config: cfg, ConfigFile: *file, ProcSys: *procSys, Version: version})
 	case "install-cni":
 		updateBootUnit(cfg)
-		if err := installPlugins(cfg.CNI.BinDir); err != nil || !*wait {
-			return err
-		}
-		<-ctx.Done()
-		return nil
+		return installPlugins(cfg.CNI.BinDir)
 	}
 	return fmt.Errorf("unknown command %q: use install-cni, export-flows or version, or omit the command to run the agent", name)
 }

@@ -155,16 +155,11 @@ func TestUninstallManifestIsTheChartsObjectList(t *testing.T) {
 		}
 		documents = append(documents, document)
 	}
-	checkGeneratedFile(t, "../uninstall.yaml", header+strings.Join(documents, "---\n"))
-}
-
-// TestPreUpgradeManifestIsTheChartOutput checks that pre-upgrade.yaml installs the CNI plugin as the chart does.
-func TestPreUpgradeManifestIsTheChartOutput(t *testing.T) {
-	c, all := loadChart(t, defaultNamespace, nil)
-	c.Templates = append(c.Templates, &chart.File{Name: "templates/manual.yaml", Data: []byte(readFile(t, "testdata/pre-upgrade.tpl"))})
-	files, err := engine.Render(c, all)
-	if err != nil {
-		t.Fatal(err)
+	// Release 0.8.0 installed these policies. An upgrade with kubectl or kith install leaves them in the cluster.
+	for _, name := range []string{"kith-downgrade-nodefirewalls", "kith-downgrade-egressgateways"} {
+		for _, kind := range []string{"ValidatingAdmissionPolicyBinding", "ValidatingAdmissionPolicy"} {
+			documents = append(documents, fmt.Sprintf("apiVersion: admissionregistration.k8s.io/v1\nkind: %s\nmetadata:\n  name: %s\n", kind, name))
+		}
 	}
-	checkGeneratedFile(t, "../pre-upgrade.yaml", joinTemplates(files, "manual.yaml"))
+	checkGeneratedFile(t, "../uninstall.yaml", header+strings.Join(documents, "---\n"))
 }

@@ -38,7 +38,7 @@ func TestMonitoringManifestIsTheChartOutput(t *testing.T) {
 // a variable, and the escape $$. Flux leaves $name alone.
 func TestManifestsSurviveFluxSubstitution(t *testing.T) {
 	files := renderRelease(t, defaultNamespace, monitoringValues("0.0.0.0:7951"))
-	for _, path := range []string{manifestPath, "../flow-export.yaml", "../pre-upgrade.yaml"} {
+	for _, path := range []string{manifestPath, "../flow-export.yaml"} {
 		files[path] = readFile(t, path)
 	}
 	for name, text := range files {

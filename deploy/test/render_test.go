@@ -40,7 +40,7 @@ const (
 
 // orderedTemplates lists the chart's templates in the order in which they are applied.
 var orderedTemplates = [...]string{"definition.yaml", "history-crd.yaml", "egress-crd.yaml", "firewall-crd.yaml", "object-guards.yaml", "namespace.yaml", "rbac.yaml", "flowschema.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "standby.yaml", "daemonset.yaml", "monitoring.yaml",
-	"pre-upgrade.yaml", "delete-hook.yaml"}
+	"delete-hook.yaml"}
 
 // renderRelease renders the chart as the release "kith" in namespace, and returns the output by file name.
 func renderRelease(t *testing.T, namespace string, values map[string]any) map[string]string {

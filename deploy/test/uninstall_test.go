@@ -8,7 +8,6 @@ import (
 	"helm.sh/helm/v3/pkg/engine"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic/fake"
 )
 
@@ -17,8 +16,7 @@ func renderUpgrade(t *testing.T, values string) (map[string]string, error) {
 	t.Helper()
 	installed := &unstructured.Unstructured{Object: parseValues(t, renderRelease(t, defaultNamespace, nil)["kith/templates/daemonset.yaml"])}
 	namespace := &unstructured.Unstructured{Object: parseValues(t, "{apiVersion: v1, kind: Namespace, metadata: {name: kube-system}}")}
-	lists := map[schema.GroupVersionResource]string{{Version: "v1", Resource: "pods"}: "PodList"}
-	client := fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists, installed, namespace)
+	client := fake.NewSimpleDynamicClient(runtime.NewScheme(), installed, namespace)
 	chart, all := loadChart(t, defaultNamespace, parseValues(t, values))
 	return engine.RenderWithClientProvider(chart, all, fakeLookupProvider{client})
 }

@@ -142,7 +142,7 @@ func buildTag(ctx context.Context, root string) (string, error) {
 // pinManifests writes copies of the manifests, and a Helm values file, to the build directory, with the image tag set
 // to tag.
 func pinManifests(root, tag string) error {
-	for _, name := range []string{"kith.yaml", "pre-upgrade.yaml", "flow-export.yaml"} {
+	for _, name := range []string{"kith.yaml", "flow-export.yaml"} {
 		manifest, err := os.ReadFile(filepath.Join(root, "deploy", name))
 		if err != nil {
 			return err

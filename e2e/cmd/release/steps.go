@@ -75,7 +75,7 @@ func (r release) extractImage(ctx context.Context) (dir, digest string, err erro
 func (r release) writeManifests(image string) error {
 	const label = "app.kubernetes.io/version: "
 	pin := strings.NewReplacer(artifacts.KithImage, image, label+`"`+artifacts.KithVersion+`"`, label+`"`+r.version+`"`)
-	for _, name := range []string{"kith.yaml", "pre-upgrade.yaml", "flow-export.yaml", "uninstall.yaml", "kith-boot.service"} {
+	for _, name := range []string{"kith.yaml", "flow-export.yaml", "uninstall.yaml", "kith-boot.service"} {
 		text, err := os.ReadFile(filepath.Join(r.root, "deploy", name))
 		if err != nil {
 			return err

@@ -51,7 +51,6 @@ func TestDefaultImagesAreInRepositoryThatWorkflowPushesTo(t *testing.T) {
 	}
 	for name, pattern := range map[string]string{
 		"deploy/kith.yaml":                    `(?m)^ +image: ([^:\s]+):`,
-		"deploy/pre-upgrade.yaml":             `(?m)^ +image: ([^:\s]+):`,
 		"deploy/flow-export.yaml":             `(?m)^ +image: ([^:\s]+):`,
 		"deploy/helm/kith/values.yaml":        `(?m)^  repository: (\S+)`,
 		"examples/install/kustomization.yaml": `images:\n  - name: (\S+)`,

@@ -167,6 +167,9 @@ func TestInstallUpgradesManifestButRefusesHelmRelease(t *testing.T) {
 	}
 	l.RunKith(0, "test")
 	l.RunKith(0, "uninstall", "--yes")
+	if left := l.MustKubectl("get", "validatingadmissionpolicies,validatingadmissionpolicybindings", "-o", "name"); strings.Contains(left, "/kith") {
+		t.Errorf("the uninstallation left\n%s", left)
+	}
 	l.RunOnNode(1, "nft list table inet kith")
 	fixture.CheckContains(t, l.RunKith(1, "install", "--image", "localhost/INVALID", "--timeout=1m"), "NodeUnchecked", "InvalidImageName", "nothing was changed")
 

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -17,15 +16,12 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// testAtomicValues checks that the API server stores each atomic value exactly as the manifests have it. Argo CD
+// testAtomicValues checks that the API server stores each atomic value exactly as the manifest has it. Argo CD
 // predicts a server-side apply by replacing such a value as a whole, so a default inside it can look like a change.
 func (s guardedServer) testAtomicValues(t *testing.T) {
-	var manifest string
-	for _, name := range []string{"kith.yaml", "pre-upgrade.yaml"} {
-		text, err := os.ReadFile(filepath.Join(filepath.Dir(s.manifest), name))
-		fixture.Must(t, err)
-		manifest += "---\n" + string(text)
-	}
+	text, err := os.ReadFile(s.manifest)
+	fixture.Must(t, err)
+	manifest := string(text)
 	const manager = "argocd-controller"
 	out, err := s.tryRun(t, manifest, "apply", "--server-side", "--force-conflicts", "--field-manager="+manager, "--dry-run=server",
 		"--show-managed-fields", "-o=json", "-f=-")
@@ -49,7 +45,7 @@ func (s guardedServer) testAtomicValues(t *testing.T) {
 		compareManagedFields(t, stored.GetKind()+"/"+stored.GetName(), fields, written, item)
 	}
 	if err := documents.Decode(new(any)); err != io.EOF {
-		t.Errorf("got only %d objects from the API server, want all of the manifests' objects", len(list.Items))
+		t.Errorf("got only %d objects from the API server, want all of the manifest's objects", len(list.Items))
 	}
 }
 

@@ -54,7 +54,6 @@ func testGuards(t *testing.T, kubectl clusterTool) {
 	t.Run("explicit refuses omissions", s.testExplicit)
 	t.Run("Helm cannot empty a list silently", s.testHelm)
 	t.Run("the largest object fits the cost limits", s.testLargestObject)
-	t.Run("a downgrade is refused while objects exist", s.testDowngrade)
 	t.Run("CRDs are kept until the uninstallation", s.testCRDs)
 }
 
@@ -229,24 +228,9 @@ func (s guardedServer) testLargestObject(t *testing.T) {
 	s.expect(t, accepted, "replace -f -", firewall(312, 300))
 }
 
-func (s guardedServer) testDowngrade(t *testing.T) {
-	const relabel = "label --dry-run=server --overwrite -n kith-system daemonset/kith app.kubernetes.io/version="
-	s.awaitOutcome(t, refused("would not enforce"), relabel+"v0.2.0", "")
-	s.expect(t, accepted, relabel+"v0.20.0", "")
-	const setImage = "set image --dry-run=server -n kith-system daemonset/kith agent=example.com:5000/kith:"
-	s.expect(t, refused("would not enforce"), setImage+"v0.2.0", "")
-	s.expect(t, refused("would not enforce"), setImage+"v0.1.0@sha256:"+strings.Repeat("0", 64), "")
-	s.expect(t, accepted, setImage+"v0.20.0", "")
-	s.expect(t, refused("would not enforce"), strings.Replace(relabel, "daemonset", "configmap", 1)+"v0.2.0", "")
-	s.expect(t, accepted, "delete nodefirewalls --all --wait=false", "")
-	s.awaitOutcome(t, refused("would not enforce EgressGateway"), relabel+"v0.2.0", "")
-	s.expect(t, accepted, "delete egressgateways --all --wait=false", "")
-	s.awaitOutcome(t, accepted, relabel+"v0.2.0", "")
-	s.expect(t, accepted, "create -f -", kithObject("web", "nodeSelector: {}"))
-	s.awaitOutcome(t, refused("would not enforce NodeFirewall web"), relabel+"v0.1.0", "")
-}
-
 func (s guardedServer) testCRDs(t *testing.T) {
+	s.expect(t, accepted, "delete nodefirewalls,egressgateways --all --wait=false", "")
+	s.expect(t, accepted, "create -f -", kithObject("web", "nodeSelector: {}"))
 	all := []string{"egressgateways.kith.network", "nodefirewalls.kith.network", "traffichistories.kith.network", "clusternetworkpolicies.policy.networking.k8s.io"}
 	kept := refused("the CRD was kept")
 	for _, name := range all {
@@ -257,7 +241,6 @@ func (s guardedServer) testCRDs(t *testing.T) {
 	s.expect(t, kept, `patch --type=json -p [{"op":"replace","path":"/spec/versions/0/served","value":false}] crd `+all[1], "")
 	s.expect(t, accepted, "annotate crd "+all[0]+" kith.network/allow-deletion=true", "")
 	s.expect(t, accepted, "delete crd "+all[0], "")
-	s.expect(t, accepted, "label -n kith-system daemonset/kith updated=without-the-crd", "")
 	s.expect(t, kept, "delete --ignore-not-found --wait=false -f "+s.manifest, "")
 	s.expect(t, accepted, "get nodefirewall web", "")
 	// The API server can take minutes to finalize a CRD whose storage it has not initialized yet.

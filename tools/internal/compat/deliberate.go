@@ -18,6 +18,8 @@ func deliberateChanges() []deliberateChange {
 			"kith policy lint -o json -f lint/denied -f lint/route.yaml", []string{"$.findings[].advice", "$.findings[].edits"},
 			"no edit opens a port to everyone when the client is unknown",
 		},
+		{"command kith-agent -wait", []string{"removed"}, "an upgrade needs no separate DaemonSet, which alone passed this flag"},
+		{"command kith-agent install-cni -wait", []string{"removed"}, "an upgrade needs no separate DaemonSet, which alone passed this flag"},
 	}
 }
 

@@ -322,8 +322,7 @@ func (r *rollout) update(ctx context.Context, b batch) error {
 }
 
 // prepare runs the new template's install-cni container beside the running agents, and returns the nodes that are
-// still reachable. A missing image or a configuration that it rejects thus fails before an agent is stopped. The step
-// also replaces the CNI plugin of v0.1.0, which makes a Node NotReady while it has no agent.
+// still reachable. A missing image or a configuration that it rejects thus fails before an agent is stopped.
 func (r *rollout) prepare(ctx context.Context, b batch) ([]string, error) {
 	if r.rollingBack {
 		return b.nodes, nil

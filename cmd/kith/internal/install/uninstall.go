@@ -17,6 +17,7 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
+	"github.com/kithnet/kith/deploy"
 	"github.com/kithnet/kith/internal/nodetask"
 )
 
@@ -68,14 +69,14 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 	return nil
 }
 
-// deleteObjects deletes the objects of the manifest, except for the namespace, the CRDs and those of keptKinds.
+// deleteObjects deletes the objects that uninstall.yaml lists, except for those of keptKinds.
 func (i Installer) deleteObjects(ctx context.Context, keptKinds ...string) error {
-	objects, err := Render(Settings{})
+	objects, err := decodeManifest(deploy.Uninstall())
 	if err != nil {
 		return err
 	}
-	for _, u := range slices.Backward(objects) {
-		if u.GetKind() == "Namespace" || u.GetKind() == "CustomResourceDefinition" || slices.Contains(keptKinds, u.GetKind()) {
+	for _, u := range objects {
+		if slices.Contains(keptKinds, u.GetKind()) {
 			continue
 		}
 		err := i.Retry(ctx, func() error {

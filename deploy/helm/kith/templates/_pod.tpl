@@ -27,28 +27,6 @@ securityContext:
     type: RuntimeDefault
 {{- end }}
 
-{{- define "kith.installContainer" -}}
-- name: install-cni
-  image: {{ include "kith.image" . }}
-  imagePullPolicy: {{ .Values.image.pullPolicy }}
-  command: [/kith-agent, install-cni]
-  args: [--config=/etc/kith/kith.yaml]
-  terminationMessagePolicy: FallbackToLogsOnError
-  securityContext:
-    allowPrivilegeEscalation: false
-    readOnlyRootFilesystem: true
-    capabilities:
-      drop: [ALL]
-      # Root may not own the directory, for example with Kubespray.
-      add: [DAC_OVERRIDE]
-  resources:
-    requests: {cpu: 10m, memory: 16Mi}
-  volumeMounts:
-    - {name: config, mountPath: /etc/kith, readOnly: true}
-    - {name: cni-bin, mountPath: {{ include "kith.binDir" . | quote }} }
-    - {name: install-record, mountPath: /var/lib/kith-install}
-{{- end }}
-
 {{- define "kith.wireguardContainer" -}}
 - name: wireguard
   image: {{ include "kith.image" . }}

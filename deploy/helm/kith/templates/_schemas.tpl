@@ -52,8 +52,7 @@ items:
 {{- end -}}
 
 {{- /*
-Takes the values of matchAll. Both fields are outside the spec, because the agents of v0.3.0 treat an unknown field in
-the spec as an invalid selector, and would close all nodes during an upgrade or after a rollback.
+Takes the values of matchAll. Both fields are outside the spec, where stored objects have them.
 */ -}}
 {{- define "kith.explicitFields" -}}
 explicit:

@@ -37,7 +37,25 @@ spec:
       {{- include "kith.podSettings" . | nindent 6 }}
       initContainers:
         # Copies the CNI plugins to the host, replacing each file atomically, and installs the systemd unit of boot protection.
-        {{- include "kith.installContainer" . | nindent 8 }}
+        - name: install-cni
+          image: {{ include "kith.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [/kith-agent, install-cni]
+          args: [--config=/etc/kith/kith.yaml]
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              # Root may not own the directory, for example with Kubespray.
+              add: [DAC_OVERRIDE]
+          resources:
+            requests: {cpu: 10m, memory: 16Mi}
+          volumeMounts:
+            - {name: config, mountPath: /etc/kith, readOnly: true}
+            - {name: cni-bin, mountPath: {{ include "kith.binDir" . | quote }} }
+            - {name: install-record, mountPath: /var/lib/kith-install}
             - {name: etc, mountPath: /host/etc}
       containers:
         - name: agent
