@@ -162,11 +162,6 @@ func (c *Cluster) Install(ctx context.Context, imageArchive, manifest string) er
 	return c.WaitReady(ctx)
 }
 
-// InstallWithNodeEncryption is Install with encryptNodes turned on in a copy of the manifest.
-func (c *Cluster) InstallWithNodeEncryption(ctx context.Context, imageArchive, manifest string) error {
-	return c.InstallWithConfig(ctx, imageArchive, manifest, "encryptNodes: true")
-}
-
 // InstallWithConfig is Install with settings added to a copy of the manifest. Each is one line of YAML, such as
 // "flows: {history: true}".
 func (c *Cluster) InstallWithConfig(ctx context.Context, imageArchive, manifest string, settings ...string) error {

@@ -43,8 +43,3 @@ func (c *Cluster) seal() error {
 	}
 	return fmt.Errorf("%w\nThe cluster cannot be sealed without the egress hook or the bridge family of nftables: %s", errors.Join(errs...), useOtherKernel)
 }
-
-// FenceHost keeps the nodes' packets from leaving the cluster through this machine.
-//
-// Deprecated: Up does this unless Spec.Open is set.
-func (c *Cluster) FenceHost() error { return c.seal() }

@@ -188,22 +188,3 @@ func e2eStage(name, description string, packages ...string) stage {
 		tests:   []goTest{{module: "e2e", tag: "e2e", packages: packages, flags: []string{"-count=1", "-v", "-timeout=3h"}}},
 	}
 }
-
-// stageAliases maps each deprecated stage name to the stages that have its tests.
-func stageAliases() map[string]string {
-	return map[string]string{
-		"install":               "chart",
-		"page":                  "ui",
-		"adopt":                 "installer workflows",
-		"adopt-full":            "installer:full preflight",
-		"soak":                  "cluster:full",
-		"upgrades":              "upgrade:full",
-		"faults-full":           "faults:full",
-		"site-faults":           "sites:full",
-		"line-outages":          "sites:full",
-		"sig-network-encrypted": "sig-network",
-		"node-6.12":             "node:6.12:dual",
-		"guest-all":             "guest:full",
-		"guest-6.12":            "guest:full:6.12",
-	}
-}

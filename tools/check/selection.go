@@ -19,23 +19,16 @@ func stageOptions() map[string]string {
 	}
 }
 
-// selectStages returns the stages with the given names, which may have options or be aliases. Each appears once.
+// selectStages returns the stages with the given names, which may have options. Each appears once.
 func selectStages(names []string) (plan []stage, err error) {
 	for _, name := range names {
-		subject, options, _ := strings.Cut(name, ":")
-		targets := []string{subject}
-		if alias, ok := stageAliases()[subject]; ok {
-			targets = strings.Fields(alias)
+		found, err := findStages(name)
+		if err != nil {
+			return nil, err
 		}
-		for _, target := range targets {
-			found, err := findStages(strings.TrimSuffix(target+":"+options, ":"))
-			if err != nil {
-				return nil, err
-			}
-			for _, s := range found {
-				if !slices.Contains(stageNames(plan), s.name) {
-					plan = append(plan, s)
-				}
+		for _, s := range found {
+			if !slices.Contains(stageNames(plan), s.name) {
+				plan = append(plan, s)
 			}
 		}
 	}

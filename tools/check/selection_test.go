@@ -15,15 +15,8 @@ func mustSelect(t *testing.T, names string) []stage {
 	return plan
 }
 
-func TestEarlierStageNamesStillSelectStages(t *testing.T) {
-	mustSelect(t, `lint vuln compat unit install page kernel guest runtime kind upgrade sites adopt cluster netpol faults node
-		mutants ipv6 node-6.12 reregister node-encryption egress firewall inputs safeguards site-faults site-status
-		line-outages mesh-simulation adopt-full rollout k3s preflight uninstall tenants macos guest-all guest-6.12
-		guest-lab boot conformance upgrades soak sig-network sig-network-encrypted faults-full migrate release`)
-}
-
-func TestAliasesAndOptionsSelectEachStageOnce(t *testing.T) {
-	plan := mustSelect(t, "guest-all:6.12 soak cluster:full faults-full faults")
+func TestOptionsSelectEachStageOnce(t *testing.T) {
+	plan := mustSelect(t, "guest:full:6.12 cluster:full cluster:full faults:full faults")
 	if got, want := stageNames(plan), []string{"guest:full:6.12", "cluster:full", "faults:full", "faults"}; !slices.Equal(got, want) {
 		t.Fatalf("got %q, want %q", got, want)
 	}

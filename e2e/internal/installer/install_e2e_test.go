@@ -145,7 +145,7 @@ func decodeManifest(t *testing.T, manifest string) map[string]map[string]any {
 // TestInstallUpgradesManifestButRefusesHelmRelease runs `kith install` over an installation made from the release's
 // manifest, and then changes the configuration. The CLI must refuse to change an installation that Helm manages.
 func TestInstallUpgradesManifestButRefusesHelmRelease(t *testing.T) {
-	fixture.SkipUnlessFull(t, "needs Helm, and builds an old release")
+	fixture.SkipUnlessFull(t, "needs Helm, and builds the release")
 	l := fixture.StartForInstaller(t, cluster.Spec{Name: "install", Nodes: 2, Stack: cluster.Dual})
 	l.InstallCNIPlugins("loopback") // a plugin installed by the distribution must survive the cleanup
 	before := l.Snapshot()

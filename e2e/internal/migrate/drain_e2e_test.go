@@ -32,7 +32,7 @@ func TestMigrationHandlesVolumesCordonsAndDeadNodes(t *testing.T) {
 		{"volume is unmounted before its plugin stops", drainTest.volumeIsUnmountedFirst},
 		{"cordon releases a budget and outlasts an interruption", drainTest.cordonReleasesBudget},
 		{"rollback keeps an administrator's cordon", drainTest.foreignCordonIsKept},
-		{"drain of v0.2.0 is resumed", drainTest.earlierDrainIsResumed},
+		{"drain without a cordon is resumed", drainTest.drainWithoutCordonIsResumed},
 		{"dead node is named and skipped", drainTest.deadNodeIsSkipped},
 	} {
 		l.Step(tt.name, func(c *fixture.Cluster) { tt.run(drainTest{c}) })
@@ -183,9 +183,9 @@ func (d drainTest) foreignCordonIsKept() {
 	d.checkNodeState(2, "cordoned")
 }
 
-// earlierDrainIsResumed starts from the state that an interrupted drain of v0.2.0 leaves: a taint without a value, no
+// drainWithoutCordonIsResumed starts from an interrupted drain in its earlier stored form: a taint without a value, no
 // cordon, no node plugin, and a pod that cannot terminate without the plugin.
-func (d drainTest) earlierDrainIsResumed() {
+func (d drainTest) drainWithoutCordonIsResumed() {
 	node := d.NodeName(1)
 	d.waitForDatabaseOn(1)
 	d.MustKubectl("taint", "node", node, "kith.network/migrating:NoSchedule")

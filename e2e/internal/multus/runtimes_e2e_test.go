@@ -68,11 +68,11 @@ func checkCRIORestart(c *fixture.Cluster) {
 	c.KubectlWithTimeout("wait", "--for=condition=Ready", "pod/survivor")
 	sandboxes := strings.Fields(c.RunOnNode(runtimeNode, "ls /var/lib/cni/results | grep '^kith-' | cut -d- -f2"))
 	current := editedConflist(c, func(map[string]any) {})
-	older := editedConflist(c, func(list map[string]any) { delete(list, "disableGC") })
+	withGC := editedConflist(c, func(list map[string]any) { delete(list, "disableGC") })
 	want := podVeths(c)
 	for _, tt := range []struct{ name, list, cache string }{
 		{"pods behind Multus", current, "/run/crio-test"},
-		{"pods behind Multus, with the list of an older agent", older, "/run/crio-test"},
+		{"pods behind Multus, with a list that lacks disableGC", withGC, "/run/crio-test"},
 		{"pods that started before Multus", current, "/var/lib/cni"},
 	} {
 		c.RunOnNode(runtimeNode, fmt.Sprintf(`mkdir -p /run/crio-test/results; cd /run/crio-test

@@ -253,7 +253,7 @@ func checkUninstallWithSites(c *fixture.Cluster) {
 }
 
 // checkCleanupWithoutRecord cleans up when nothing names the state directory. It deletes the nodes' records of their
-// directories, which older agents do not write, and the configuration that a plain uninstall saves.
+// directories, and the configuration that a plain uninstall saves.
 func checkCleanupWithoutRecord(c *fixture.Cluster) {
 	config := "encryptNodes: true\nstateDir: " + sharedStateDir
 	rollOutManifest(c, renderManifest(c, config))
