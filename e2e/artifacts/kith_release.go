@@ -33,12 +33,33 @@ func (b *Builder) Export(ctx context.Context, commit, dir string, paths ...strin
 
 // ReleaseImage returns the path of a release's image archive, building it from the Git history if it is not cached.
 func (b *Builder) ReleaseImage(ctx context.Context, r Release) (string, error) {
+	return b.buildFromRelease(ctx, r, "kith-"+r.Commit+".tar", func(root, out string) error {
+		img, err := b.kithImage(ctx, root, r.Version, runtime.GOARCH)
+		if err != nil {
+			return err
+		}
+		img.Names = []string{KithRepository + ":" + r.Version}
+		return image.Write(out, img)
+	})
+}
+
+// ReleaseCLI returns the path of a release's CLI, building it from the Git history if it is not cached.
+func (b *Builder) ReleaseCLI(ctx context.Context, r Release) (string, error) {
+	return b.buildFromRelease(ctx, r, "kith-"+r.Commit, func(root, out string) error {
+		args := []string{"-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=" + r.Version, "-o", out, "./cmd/kith"}
+		return b.goBuild(ctx, root, []string{"CGO_ENABLED=0"}, args)
+	})
+}
+
+// buildFromRelease returns the path of a cached file. If the file is missing, build writes it from the release's source
+// tree at root.
+func (b *Builder) buildFromRelease(ctx context.Context, r Release, name string, build func(root, out string) error) (string, error) {
 	unlock, err := b.lock()
 	if err != nil {
 		return "", err
 	}
 	defer unlock()
-	return b.buildCached("kith-"+r.Commit+".tar", cacheKey(r.Commit, r.Version), func(out string) error {
+	return b.buildCached(name, cacheKey(r.Commit, r.Version), func(out string) error {
 		root, err := os.MkdirTemp("", "kith-release-")
 		if err != nil {
 			return err
@@ -47,11 +68,6 @@ func (b *Builder) ReleaseImage(ctx context.Context, r Release) (string, error) {
 		if err := b.Export(ctx, r.Commit, root); err != nil {
 			return err
 		}
-		img, err := b.kithImage(ctx, root, r.Version, runtime.GOARCH)
-		if err != nil {
-			return err
-		}
-		img.Names = []string{KithRepository + ":" + r.Version}
-		return image.Write(out, img)
+		return build(root, out)
 	})
 }

@@ -82,6 +82,17 @@ func TestPublishedReleaseCanBeInstalled(t *testing.T) {
 	}
 }
 
+// TestGoInstallBuildsPullRequestTools runs the command of docs/policy/pull-requests.md in the checkout.
+func TestGoInstallBuildsPullRequestTools(t *testing.T) {
+	const install = "install ./cmd/kith ./examples/render-gitops"
+	fixture.CheckContains(t, fixture.RunCommand(t, fixture.RepoPath(t), nil, "cat", "docs/policy/pull-requests.md"), install)
+	bin := t.TempDir()
+	fixture.RunCommand(t, fixture.RepoPath(t), []string{"GOBIN=" + bin}, strings.Fields("go "+install)...)
+	fixture.RunCommand(t, bin, nil, filepath.Join(bin, "kith"), "--version")
+	usage, _ := exec.Command(filepath.Join(bin, "render-gitops")).CombinedOutput() // it fails without arguments
+	fixture.CheckContains(t, string(usage), "usage: render-gitops")
+}
+
 // installImportedRelease installs the release in dir on two nodes that cannot reach its registry. Until a node has
 // imported the archive, the CLI must name that node and the remedy.
 func installImportedRelease(c *fixture.Cluster, dir string) {

@@ -24,7 +24,7 @@ func TestNewNodesJoinRotatedCluster(t *testing.T) {
 	image, err := fixture.NewBuilder(t).Kith(t.Context())
 	fixture.Must(t, err)
 	latest := artifacts.LatestRelease()
-	s := &joinScenario{upgradeScenario: newScenarioWithNodes(t, latest, image, 4)}
+	s := &joinScenario{upgradeScenario: newScenario(t, latest, image, 4)}
 	s.traffic = newTrafficGenerator(t, s.Cluster, s.kubectl)
 	s.applyToLabeledNodes(t, filepath.Join(exportRelease(t, latest), "deploy", "kith.yaml"))
 	first := s.Members[0]

@@ -4,8 +4,10 @@ package upgrade
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -35,6 +37,36 @@ func (s *upgradeScenario) runMixedVersions(t *testing.T, release artifacts.Relea
 		waitDelivered(t, "UDP", s.traffic.udp...)
 	}
 	s.traffic.checkDenied(t, "mixed versions")
+}
+
+// checkCLI runs the commands that query the agents, with a CLI whose version differs from the agents'.
+func (s *upgradeScenario) checkCLI(t *testing.T, path string) {
+	t.Helper()
+	cli := clusterTool{path, s.Kubeconfig()}
+	for _, tt := range []struct {
+		args     string
+		wantCode int
+		want     []string
+	}{
+		{"status --wait", 0, []string{s.Members[0].Name, s.Members[1].Name}},
+		{"flows --denied --from default/unlisted --to default/app1", 0, []string{"default/unlisted", "default/app1"}},
+		{"why default/app1 default/app2:icmp", 0, []string{"rule 0 of default/apps allows it"}},
+		{"why default/banned default/app2:80", 1, []string{"rule 0 of banned"}},
+	} {
+		fixture.Eventually(t, func() error {
+			out, err := cli.tryRun(t, "", strings.Fields(tt.args)...)
+			code := 0
+			if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+				code = exit.ExitCode()
+			} else if err != nil {
+				return err
+			}
+			if code != tt.wantCode {
+				return errors.Join(fmt.Errorf("%s %s: got exit code %d, want %d:\n%s", path, tt.args, code, tt.wantCode, out), err)
+			}
+			return fixture.Contains(out, tt.want...)
+		})
+	}
 }
 
 // upgradeOneNode applies the checkout's manifest with the update strategy OnDelete, and deletes the given node's agent

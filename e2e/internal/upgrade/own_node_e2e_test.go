@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -22,7 +21,7 @@ spec: {podSelector: {matchLabels: {role: isolated}}, policyTypes: [Egress]}
 
 // previewOwnNodeDenial connects from an isolated pod to its kubelet, which the release allows. The new CLI must list
 // that connection. The returned function checks that the upgraded agent denies it.
-func (s *upgradeScenario) previewOwnNodeDenial(t *testing.T, image string) (checkDenied func()) {
+func (s *upgradeScenario) previewOwnNodeDenial(t *testing.T, cliPath string) (checkDenied func()) {
 	t.Helper()
 	s.kubectl.apply(t, egressDeny+podManifest("isolated", "isolated", s.Members[1]))
 	pod := s.traffic.awaitPod(t, "isolated")
@@ -33,7 +32,7 @@ func (s *upgradeScenario) previewOwnNodeDenial(t *testing.T, image string) (chec
 		}
 		return conn.Close()
 	}
-	cli := clusterTool{filepath.Join(filepath.Dir(image), "image", "kith"), s.Kubeconfig()}
+	cli := clusterTool{cliPath, s.Kubeconfig()}
 	fixture.Eventually(t, func() error {
 		if err := pod.Inside(dial); err != nil {
 			return err

@@ -18,19 +18,24 @@ import (
 
 // TestUpgradeKeepsConnectionsAndPolicies installs the release on two nodes, upgrades to the checkout and uninstalls,
 // under allowed and denied traffic. The upgrade from the manifest pauses halfway, to test nodes that run different
-// versions. With KITH_SCALE=full the test also uses Helm, and rolls back.
+// versions. With KITH_SCALE=full the test also uses Helm, rolls back, and runs each CLI with the other
+// version's agents.
 func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 	image, err := fixture.NewBuilder(t).Kith(t.Context())
 	fixture.Must(t, err)
 	release, isFull := artifacts.LatestRelease(), fixture.ShortOrFull(false, true)
+	cli := filepath.Join(filepath.Dir(image), "image", "kith")
 	helmPackages := map[string]string{"helm3": helm3Package, "helm4": helm4Package}
 	for _, installer := range fixture.ShortOrFull([]string{"manifest"}, []string{"manifest", "helm3", "helm4"}) {
 		t.Run(installer, func(t *testing.T) {
 			primary := installer == "manifest"
-			s := newScenario(t, release, image)
+			s := newScenario(t, release, image, 2)
 			steps := s.install(t, release, helmPackages[installer])
 			s.startWorkloads(t)
-			checkOwnNodeDenied := s.previewOwnNodeDenial(t, image)
+			checkOwnNodeDenied := s.previewOwnNodeDenial(t, cli)
+			if primary && isFull {
+				s.checkCLI(t, cli)
+			}
 			s.rolloutKeepingNodesReady(t, "upgrade", func() {
 				if primary {
 					s.runMixedVersions(t, release)
@@ -41,6 +46,9 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 			checkOwnNodeDenied()
 			if primary && isFull {
 				s.traffic.checkNoDelayedReset(t)
+				releaseCLI, err := fixture.NewBuilder(t).ReleaseCLI(t.Context(), release)
+				fixture.Must(t, err)
+				s.checkCLI(t, releaseCLI)
 			}
 			if primary {
 				s.checkRestart(t)
@@ -63,12 +71,7 @@ type upgradeScenario struct {
 	checkUserObjectsUnchanged func()
 }
 
-func newScenario(t *testing.T, release artifacts.Release, image string) *upgradeScenario {
-	t.Helper()
-	return newScenarioWithNodes(t, release, image, 2)
-}
-
-func newScenarioWithNodes(t *testing.T, release artifacts.Release, image string, nodes int) *upgradeScenario {
+func newScenario(t *testing.T, release artifacts.Release, image string, nodes int) *upgradeScenario {
 	t.Helper()
 	old, err := fixture.NewBuilder(t).ReleaseImage(t.Context(), release)
 	fixture.Must(t, err)
