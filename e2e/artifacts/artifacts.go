@@ -49,7 +49,7 @@ func New(progress io.Writer) (*Builder, error) {
 	if cache == "" {
 		home, err := os.UserHomeDir()
 		if err != nil {
-			return nil, fmt.Errorf("cache folder: %w", err)
+			return nil, fmt.Errorf("cache directory: %w", err)
 		}
 		cache = filepath.Join(home, ".cache", "kith")
 	}
@@ -58,7 +58,7 @@ func New(progress io.Writer) (*Builder, error) {
 		return nil, err
 	}
 	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return nil, fmt.Errorf("cache folder: %w", err)
+		return nil, fmt.Errorf("cache directory: %w", err)
 	}
 	return &Builder{Cache: cache, Module: filepath.Join(root, "e2e"), Progress: progress, start: time.Now()}, nil
 }
@@ -95,12 +95,12 @@ func (b *Builder) lockDir(dir string) (func(), error) {
 	}
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("lock parts: %w", err)
+		return nil, fmt.Errorf("lock the artifacts: %w", err)
 	}
 	if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
-		b.Say("waiting for another build of parts (%s)", f.Name())
+		b.Say("waiting for another build of artifacts (%s)", f.Name())
 		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
-			return nil, fmt.Errorf("lock parts: %w", err)
+			return nil, fmt.Errorf("lock the artifacts: %w", err)
 		}
 	}
 	return func() { f.Close() }, nil
@@ -124,7 +124,7 @@ func (b *Builder) buildCached(name, key string, build func(out string) error) (s
 	}
 	dir := filepath.Dir(out)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", fmt.Errorf("part %s: %w", name, err)
+		return "", fmt.Errorf("artifact %s: %w", name, err)
 	}
 	b.Say("building %s", name)
 	start := time.Now()
@@ -133,7 +133,7 @@ func (b *Builder) buildCached(name, key string, build func(out string) error) (s
 		return "", fmt.Errorf("build %s: %w", name, err)
 	}
 	if err := os.Rename(tmp, out); err != nil {
-		return "", fmt.Errorf("part %s: %w", name, err)
+		return "", fmt.Errorf("artifact %s: %w", name, err)
 	}
 	b.Say("built %s in %.0fs", name, time.Since(start).Seconds())
 	return out, nil

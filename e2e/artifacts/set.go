@@ -100,7 +100,7 @@ func (b *Builder) assembleSet(paths map[string]string) (Set, error) {
 	set := Set{Dir: filepath.Join(b.Cache, "sets", cacheKey(fmt.Sprint(paths)))}
 	for name, path := range paths {
 		if err := hardLink(path, filepath.Join(set.Dir, name)); err != nil {
-			return Set{}, fmt.Errorf("assemble parts: %w", err)
+			return Set{}, fmt.Errorf("assemble the artifacts: %w", err)
 		}
 	}
 	return set, nil

@@ -110,7 +110,7 @@ func runNode(t *testing.T, dir string) {
 	path := filepath.Join(dir, "usr/bin") + ":" + filepath.Join(dir, "bin") + ":" + os.Getenv("PATH")
 	fixture.MustDo(t, "path", os.Setenv("PATH", path))
 	fixture.MustDo(t, "configuration", os.WriteFile(dir+"/config.toml", fmt.Appendf(nil, containerdConfig, artifacts.PauseImage, dir+"/bin/runc-clamp", dir+"/cni", dir+"/net.d"), 0o600))
-	fixture.MustDo(t, "agent's folder", os.Symlink("node/run", "/run/kith"))
+	fixture.MustDo(t, "link the agent's directory", os.Symlink("node/run", "/run/kith"))
 	startDaemon(t, []string{"KITH_TEST_AGENT=/run/node"}, dir+"/agent.test")
 	startDaemon(t, nil, dir+"/usr/bin/containerd", "--config", dir+"/config.toml")
 	conn, err := grpc.NewClient("unix:///run/containerd/containerd.sock", grpc.WithTransportCredentials(insecure.NewCredentials()))

@@ -77,7 +77,7 @@ func run(ctx context.Context, out io.Writer, wanted []string) error {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(root, "tools", "go.mod")); err != nil {
-		return errors.New("run it in the folder tools of a checkout")
+		return errors.New("run it in the directory tools of a checkout")
 	}
 	var errs []error
 	for _, name := range wanted {

@@ -37,7 +37,7 @@ func run(ctx context.Context) (int, error) {
 		j.Env = append(j.Env, value)
 		return nil
 	})
-	flag.Func("file", "`GUESTPATH=HOSTPATH`, a file or folder to copy in (repeatable)", func(value string) error {
+	flag.Func("file", "`GUESTPATH=HOSTPATH`, a file or directory to copy in (repeatable)", func(value string) error {
 		at, source, ok := strings.Cut(value, "=")
 		if !ok {
 			return fmt.Errorf("want GUESTPATH=HOSTPATH")

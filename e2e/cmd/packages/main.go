@@ -16,7 +16,7 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	unpack := flag.String("unpack", "", "`folder` in which the packages are laid out")
+	unpack := flag.String("unpack", "", "`directory` into which the packages are extracted")
 	release := flag.String("release", "", "with -unpack: the `name` of the release of Debian that they are of, if it is not this machine's")
 	nodes := flag.Bool("nodes", false, "add the packages that every cluster needs")
 	harness := flag.Bool("harness", false, "add every package that the cluster and guest tests install")

@@ -5,8 +5,8 @@
 // A simulated peer runs Kith's own gossip with all nodes. It runs the mesh engine, the prober and wireguard-go only with
 // the real nodes, so a real agent sees a full mesh at a linear cost. A peer has no nftables rules and no pods.
 //
-// The peers must behave like the release that is measured, so these files belong to no module and use only exported
-// packages. Pass them to "go build" in the root of that release's source.
+// The peers must behave like the commit that is measured, so each commit builds its own copy of these files. They
+// import the root module, which the e2e module does not require: pass them to "go build" in the repository's root.
 //
 // The process needs a /run of its own, and a network namespace in which the simulated Nodes' IPs are local.
 package main

@@ -29,7 +29,7 @@ func (o Options) build(ctx context.Context, builder *artifacts.Builder, commit s
 		return "", err
 	}
 	if o.Simulate {
-		files, err := filepath.Glob(filepath.Join(builder.Module, "cmd", "simpeers", "*.go"))
+		files, err := filepath.Glob(filepath.Join(source, "e2e", "cmd", "simpeers", "*.go"))
 		if err := errors.Join(err, goBuild(ctx, source, filepath.Join(bin, "simpeers"), files...)); err != nil {
 			return "", err
 		}
