@@ -40,14 +40,14 @@ type Report struct {
 	Reasons []string `json:"reasons,omitempty"`
 	// NotReadyCause is set if one cause accounts for all Reasons.
 	NotReadyCause Cause `json:"notReadyCause,omitempty"`
-	// HasCauses is false for older agents, which set no [Cause] and no [Problem.Subject] in any response.
+	// HasCauses is always true. Without it, the CLI of 0.8.0 derives causes from the text of messages.
 	HasCauses bool `json:"hasCauses,omitempty"`
 	// Problems need an operator's attention but do not make the node unready, such as a policy that could not be
 	// translated or another node's key advertisement that failed verification.
 	Problems []string `json:"problems,omitempty"`
-	// Diagnostics is Problems in structured form. Older agents send only Problems.
+	// Diagnostics is Problems in structured form.
 	Diagnostics []Problem `json:"diagnostics,omitempty"`
-	// Inputs has an entry for each watch of the API server, sorted by resource. Older agents send none.
+	// Inputs has an entry for each watch of the API server, sorted by resource.
 	Inputs []Input `json:"inputs,omitempty"`
 
 	Claim  Claim  `json:"claim"`
@@ -135,9 +135,6 @@ type Gossip struct {
 	Undecryptable uint64 `json:"undecryptable"`
 	// Dropped counts the gossip traffic that was dropped before it was processed.
 	Dropped []Dropped `json:"dropped,omitempty"`
-	// Strangers and Unheard duplicate Undecryptable and Dropped under the names that the first release used.
-	Strangers uint64    `json:"strangers"`
-	Unheard   []Dropped `json:"unheard,omitempty"`
 }
 
 // Dropped counts the packets, streams or messages dropped for one cause. Node is the sender, or empty if the traffic
@@ -276,7 +273,8 @@ type Term struct {
 // Audit describes the policies in audit mode. Policies is their number. Denied counts how often enforcing them would
 // have denied traffic that was allowed, and Allowed counts the reverse.
 type Audit struct {
-	// Terms lists the enforcement windows of all policies that have one. Clock is the current time on the node.
+	// Terms lists the enforcement windows of all policies that have one. Clock is the current time on the node,
+	// with which the report's other times must be compared.
 	Terms    []Term    `json:"terms,omitempty"`
 	Clock    time.Time `json:"clock,omitzero"`
 	Policies int       `json:"policies"`

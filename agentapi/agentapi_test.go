@@ -20,7 +20,7 @@ func TestReportJSONIsStable(t *testing.T) {
 		Node: "n1", Version: "v1", Started: at, Ready: false, Reasons: []string{"waits for policies"}, Problems: []string{"p"},
 		Diagnostics: []Problem{{Code: "C", Severity: SeverityError, Object: "node n2", Detail: "d", Effect: "E.", Remedy: "R."}},
 		Claim:       Claim{SigningKey: "s1=", Epoch: 9},
-		Gossip:      Gossip{Keys: []string{"f1"}, Undecryptable: 10, Strangers: 10},
+		Gossip:      Gossip{Keys: []string{"f1"}, Undecryptable: 10},
 		Refused:     []Refused{{Node: "n2", Cause: "bad-signature", Count: 11}},
 		Device:      Device{Name: "kith0", Kind: "kernel", MTU: 1420, Port: 51820, PublicKey: "k1="},
 		Members:     []Member{{Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), State: Alive}},

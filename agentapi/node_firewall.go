@@ -63,7 +63,7 @@ type Exposure struct {
 	// ManagementClients are the clients outside the cluster that have an answered connection to a management port. The
 	// list comes from conntrack, so it includes recently closed connections.
 	ManagementClients []netip.AddrPort `json:"managementClients,omitempty"`
-	// ManagementConnections are the connections of ManagementClients, in the same order. Older agents omit them.
+	// ManagementConnections are the connections of ManagementClients, in the same order.
 	ManagementConnections []ManagementConnection `json:"managementConnections,omitempty"`
 	// Cut lists the established TCP sockets whose clients the firewall denies, even if they are idle.
 	Cut []CutConnection `json:"cut,omitempty"`

@@ -103,8 +103,7 @@ type Passage struct {
 	// HasDialedIP is true if the flow's destination before DNAT is on one of the node's interfaces, even one that is down.
 	HasDialedIP bool `json:"hasDialedIP,omitempty"`
 	// Checks are the results of the agent's checks of routes, NAT, firewalls and interfaces for this flow, in path
-	// order. If present, they should be used instead of Obstacles, which are not specific to this flow. Older agents
-	// send no Checks.
+	// order. Unlike Obstacles, they are specific to this flow.
 	Checks []Check `json:"checks,omitempty"`
 	// SourcePod and DestinationPod are the pods (NAMESPACE/NAME) that are attached to this node with the flow's
 	// addresses.

@@ -69,7 +69,7 @@ func (r Report) Publication() (string, error) {
 		case len(r.Members)+len(r.Peers)+len(r.Ways)+len(r.Refused)+len(r.Audit.Terms) > 0:
 			r.Members, r.Peers = nil, nil
 			r.Ways, r.Refused = nil, nil
-			r.Gossip.Dropped, r.Gossip.Unheard = nil, nil
+			r.Gossip.Dropped = nil
 			r.Audit.Terms = nil
 		default:
 			return "", fmt.Errorf("the status has %d bytes, but the limit is %d", len(text), MaxPublicationBytes)

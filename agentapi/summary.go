@@ -111,7 +111,7 @@ func (r Report) Summarize() Report {
 	r.Peers = filterCopy(r.Peers, func(p Peer) bool { return slices.Contains(listed, p.Node) })
 	r.Ways = filterCopy(r.Ways, func(w Way) bool { return slices.Contains(listed, w.Node) })
 	r.Keys.WaitsFor, r.Refused = truncateToMaxPeers(r.Keys.WaitsFor), truncateToMaxPeers(r.Refused)
-	r.Gossip.Dropped, r.Gossip.Unheard = truncateToMaxPeers(r.Gossip.Dropped), truncateToMaxPeers(r.Gossip.Unheard)
+	r.Gossip.Dropped = truncateToMaxPeers(r.Gossip.Dropped)
 	if len(r.Diagnostics) > 0 {
 		counts := map[Problem]int{}
 		r.Diagnostics = filterCopy(r.Diagnostics, func(p Problem) bool {

@@ -69,7 +69,7 @@ func TestOneQueryGivesEveryIPItsRealOwner(t *testing.T) {
 				t.Fatalf("seed %d: %s has the owner %q, want %q", seed, testIP(i), got.UID, want.UID)
 			}
 		}
-		stale.DropHints(hintExpiry)
+		stale.ExpireHints(hintExpiry, hintExpiry)
 		expectNoLeaks(t, stale)
 	}
 }

@@ -110,9 +110,6 @@ func (t *Table) Released(a netip.Addr) bool {
 // Announced reports whether the stored hint for an IP assigns it to a pod, which the table may not have yet.
 func (t *Table) Announced(a netip.Addr) bool { return t.hintByAddress[a].pod != Pin{} }
 
-// DropHints is ExpireHints for a table whose pods are current.
-func (t *Table) DropHints(now time.Time) { t.ExpireHints(now, now) }
-
 // ExpireHints deletes the hints that have expired by now. podsAsOf is the last time at which the table's pods are known
 // to have been current. A hint that differs from the statuses expires by that time instead, so it outlasts an outage of
 // the API server.
@@ -128,9 +125,6 @@ func (t *Table) ExpireHints(now, podsAsOf time.Time) {
 		}
 	}
 }
-
-// Stated reports whether the pod's status lists IPs.
-func (t *Table) Stated(p Pin) bool { return len(t.StatusIPs(p)) > 0 }
 
 // StatusIPs returns the IPs that the pod's status lists. The caller must not modify them.
 func (t *Table) StatusIPs(p Pin) []netip.Addr {

@@ -63,8 +63,8 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 		{"pod deleted", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
 		{"pod replaced under the same name", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
 		{"pod moved to another node", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(moved)}, ""},
-		{"hint expired", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry) }}, ""},
-		{"hint not yet expired", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry.Add(-1)) }}, "x"},
+		{"hint expired", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.ExpireHints(hintExpiry, hintExpiry) }}, ""},
+		{"hint not yet expired", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.ExpireHints(hintExpiry.Add(-1), hintExpiry.Add(-1)) }}, "x"},
 		{"withdrawn", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "", 2, 1))}, ""},
 		{"withdrawn, then a delayed older hint", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "", 2, 1)), announce(newHint("n1", "x", 1, 1))}, ""},
 		{"IP reused", []do{put(podOnNodeN1("x", 2)), put(podOnNodeN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1))}, "y"},
@@ -88,7 +88,7 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 		if got != tt.want {
 			t.Errorf("%s: got owner %q, want %q", tt.name, got, tt.want)
 		}
-		table.DropHints(hintExpiry)
+		table.ExpireHints(hintExpiry, hintExpiry)
 		expectNoLeaks(t, table)
 	}
 }
@@ -154,7 +154,7 @@ func applyInterleaved(t *testing.T, sequences [][]func(*Table), r *rand.Rand) ma
 		expectChangesMatchTable(t, table, seen)
 	}
 	v := snapshotTable(table)
-	table.DropHints(hintExpiry)
+	table.ExpireHints(hintExpiry, hintExpiry)
 	expectNoLeaks(t, table)
 	return v
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/containernetworking/cni/pkg/version"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/cni/conflist"
 )
 
 // Environment variables for the fake delegates. callLogEnv names the file in which they log their calls.
@@ -145,14 +144,7 @@ func newDelegateFixture(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.N
 			t.Fatal(err)
 		}
 	}
-	data, err := conflist.Render(socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	list, err = libcni.NetworkConfFromBytes(data)
-	if err != nil {
-		t.Fatal(err)
-	}
+	list = agentConfList(t, socket)
 	list.DisableCheck = false
 	return libcni.NewCNIConfigWithCacheDir([]string{bin}, t.TempDir(), nil), list, func() string {
 		text, _ := os.ReadFile(file)

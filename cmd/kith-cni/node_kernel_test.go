@@ -17,7 +17,6 @@ import (
 	"github.com/containernetworking/cni/libcni"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/kithtest"
 )
@@ -183,18 +182,4 @@ func runCommand(t *testing.T, args ...string) string {
 func runInNetns(t *testing.T, netns string, args ...string) string {
 	t.Helper()
 	return runCommand(t, append([]string{"nsenter", "--net=" + netns}, args...)...)
-}
-
-// agentConfList returns the conflist that the agent writes.
-func agentConfList(t *testing.T, socket string) *libcni.NetworkConfigList {
-	t.Helper()
-	data, err := conflist.Render(socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	list, err := libcni.NetworkConfFromBytes(data)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return list
 }

@@ -10,9 +10,13 @@ import (
 	"os/signal"
 	"path/filepath"
 	"syscall"
+	"testing"
 	"time"
 
+	"github.com/containernetworking/cni/libcni"
+
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/cni/pending"
 	"github.com/kithnet/kith/cni/repair"
@@ -112,4 +116,18 @@ func serveTestAgent(dir string) error {
 	go func() { _ = watch.Run(ctx) }()
 	go func() { _ = pods.Run(ctx, watch, s.TryHold) }()
 	return s.Serve(ctx, l)
+}
+
+// agentConfList returns the conflist that the agent writes.
+func agentConfList(t *testing.T, socket string) *libcni.NetworkConfigList {
+	t.Helper()
+	dir := t.TempDir()
+	if err := conflist.Write(dir, socket); err != nil {
+		t.Fatal(err)
+	}
+	list, err := libcni.NetworkConfFromFile(filepath.Join(dir, conflist.FileName))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return list
 }

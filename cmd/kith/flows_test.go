@@ -96,9 +96,6 @@ func TestFlowsShowsResetsOrSaysThatTheAgentIsTooOld(t *testing.T) {
 		}
 		return nil
 	}).ServeHTTP)
-	old := startFakeAgent(t, func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, `read query: json: unknown field "resets"`, http.StatusBadRequest)
-	})
 	const line = "shop/web → data/db-0:5432 TCP  reset sent to the server: pod-deleted\n"
 	for _, tt := range []struct {
 		socket, args   string
@@ -111,7 +108,6 @@ func TestFlowsShowsResetsOrSaysThatTheAgentIsTooOld(t *testing.T) {
 		{current, "--resets --denied", 2, "", "--resets cannot be combined with"},
 		{current, "--verdict reset", 2, "", "use kith flows --resets"},
 		{current, "top --resets", 2, "", "unknown flag"},
-		{old, "--resets", exitNotReady, "", "the agent is too old to record resets"},
 	} {
 		code, stdout, stderr := runKith(t, strings.Fields("flows "+tt.args+" --local --socket "+tt.socket)...)
 		if code != tt.code || !strings.Contains(stdout, tt.stdout) || !strings.Contains(stderr, tt.stderr) || strings.Contains(stderr, "No matching") {

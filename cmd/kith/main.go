@@ -64,7 +64,7 @@ func programName(arg0 string) string {
 // run runs a command and returns its exit code.
 func (c console) run(ctx context.Context, args []string) int {
 	root := c.rootCommand()
-	root.SetArgs(rewriteLegacyArgs(root, args))
+	root.SetArgs(append([]string{}, args...)) // with nil, cobra would read os.Args
 	cmd, err := root.ExecuteContextC(ctx)
 	return c.reportError(cmd, args, err)
 }

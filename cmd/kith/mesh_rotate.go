@@ -10,7 +10,6 @@ import (
 	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/keys"
-	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // meshRotateCommand returns the `kith mesh rotate` command.
@@ -36,15 +35,11 @@ replaces the key of one at a time. Traffic moves to a new key after its handshak
 				return output.Write(c.out, wanted)
 			}
 			text := "Rotating WireGuard keys to generation %d"
-			if node.local {
-				text = oldagent.RotationReply
-			}
 			_, err = fmt.Fprintf(c.out, text+". Run '%s status' to follow the progress.\n", wanted.Generation, c.name)
 			return err
 		},
 	}
 	node.register(cmd)
-	f.addLegacyTimeout(cmd)
 	output.register(cmd, "text", "json", "yaml")
 	return cmd
 }

@@ -37,7 +37,7 @@ func (c console) rootCommand() *cobra.Command {
 	root.SetUsageFunc(printUsage)
 	root.SetFlagErrorFunc(flagError)
 	f.register(root)
-	addLegacyVersion(root)
+	addVersionFlag(root)
 	return root
 }
 

@@ -43,7 +43,7 @@ type statusFlags struct {
 	wait    bool
 	// checkWatches is how --wait asks the agent of a node for a check of its watches.
 	checkWatches bool
-	// timeout limits --wait. Without --wait, it is an alias of --request-timeout, as in the first release.
+	// timeout limits --wait.
 	timeout string
 }
 
@@ -99,7 +99,7 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 		return client.CheckWatches(ctx, f.node.socket)
 	}
 	if !f.wait && f.timeout != "" {
-		f.cluster.overrides.Timeout = f.timeout
+		return errors.New("--timeout needs --wait; to limit each request, use --request-timeout")
 	}
 	if !f.node.local && !f.wait && len(f.nodes) == 0 && f.node.hasOnlyLocalAgent(f.cluster) {
 		fmt.Fprintf(c.err, "No kubeconfig found: showing the status of this node only.\n\n")
@@ -143,21 +143,17 @@ func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *ap
 	if err != nil {
 		return status.Cluster{}, err
 	}
-	all := status.New(nodes, time.Now())
+	all := status.New(nodes)
 	if len(f.nodes) == 0 {
 		all.CheckMeshIsCovered()
 	}
 	for _, warning := range all.AddComparison(comparison) {
 		k.Warn(warning)
 	}
-	if firewallsErr == nil { // older installations lack the CRD, and their roles the permission
+	if firewallsErr == nil { // the user may lack the permission
 		if latest, err := k.ListNodeFirewalls(ctx); err == nil {
 			all.CheckNodeFirewalls(firewalls, latest)
 		}
-	}
-	if len(comparison.OldAgents) > 0 {
-		gateways, _ := k.Names(ctx, cluster.EgressGateways()) // after an error, the warning about old agents stands
-		all.CheckEgressGatewaysAreKnown(gateways, comparison.OldAgents)
 	}
 	checkInstallation(ctx, k, set, &all)
 	return all, nil
@@ -221,7 +217,7 @@ func (c console) localStatus(ctx context.Context, f *statusFlags) error {
 	if f.summary {
 		report = report.Summarize()
 	}
-	all := status.New([]cluster.NodeStatus{{Node: report.Node, Report: &report}}, time.Now())
+	all := status.New([]cluster.NodeStatus{{Node: report.Node, Report: &report}})
 	if !f.output.Structured() || f.matrix {
 		return c.printStatus(f, all)
 	}

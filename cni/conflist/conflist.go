@@ -73,13 +73,9 @@ type pluginConfig struct {
 	Capabilities map[string]bool `json:"capabilities"`
 }
 
-// Render returns the configuration list for an agent that listens on socket. The list has only kith-cni, which itself
+// render returns the configuration list for an agent that listens on socket. The list has only kith-cni, which itself
 // calls portmap and bandwidth for the pods that need them. If those two plugins were listed, they would run for every
 // pod, and a failure of either during DEL would stop the runtime from calling kith-cni.
-//
-// The list offers every CNI version. A Keeper offers only those that the node's runtime can use.
-func Render(socket string) ([]byte, error) { return render(socket, allVersions()) }
-
 func render(socket string, versions []string) ([]byte, error) {
 	kith := pluginConfig{Type: pluginType, Capabilities: map[string]bool{"portMappings": true, "bandwidth": true}}
 	if socket != cni.DefaultSocket {
@@ -99,8 +95,8 @@ func render(socket string, versions []string) ([]byte, error) {
 	return append(data, '\n'), nil
 }
 
-// Write writes the result of Render into the list in the runtime's directory. Plugins that other programs have chained
-// there are kept.
+// Write writes Kith's entry into the list in the runtime's directory. Plugins that other programs have chained there are
+// kept. The list offers every CNI version; a Keeper offers only those that the node's runtime can use.
 func Write(dir, socket string) error {
 	_, _, err := updateList(dir, socket, allVersions(), nil)
 	return err

@@ -16,7 +16,7 @@ import (
 
 func TestRenderMatchesGoldenFiles(t *testing.T) {
 	for name, socket := range map[string]string{"default": cni.DefaultSocket, "socket": "/run/other.sock"} {
-		got, err := Render(socket)
+		got, err := render(socket, allVersions())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,7 +50,7 @@ func TestConflistIsValidDespiteOutdatedReferencePlugins(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	data, err := Render(cni.DefaultSocket)
+	data, err := render(cni.DefaultSocket, allVersions())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -327,11 +327,6 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 	return out
 }
 
-// Problems returns Diagnostics as text.
-//
-// Deprecated: Use Diagnostics.
-func (r *Repairer) Problems() []string { return agentapi.ProblemTexts(r.Diagnostics()) }
-
 // objectName returns the name of an attachment's veth in logs, problems and Repairer.history.
 func objectName(a cni.Attachment) string {
 	return fmt.Sprintf("pod %s/%s (%s)", a.Pod.Namespace, a.Pod.Name, a.HostInterface)

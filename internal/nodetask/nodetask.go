@@ -25,11 +25,6 @@ const (
 	Respond Task = "respond"
 	// ProbePeers returns a Path for each of Request.Peers.
 	ProbePeers Task = "probe-peers"
-	// Inspect prints Facts as one line of JSON, and then continues like Respond. It is all that images and CLIs up to
-	// v0.2.0 have.
-	Inspect Task = "inspect"
-	// Probe is like ProbePeers, but uses standard input and output. Only CLIs up to v0.2.0 run it.
-	Probe Task = "probe"
 	// Cleanup removes Kith from a node whose agent has stopped.
 	Cleanup Task = "cleanup"
 	// DetachPrevious removes the previous plugin's pod interfaces, bridge and IP allocations.
@@ -76,7 +71,7 @@ type Request struct {
 type Result struct {
 	// Notes describe what the task could not remove, and what to do about it.
 	Notes []string `json:"notes,omitempty"`
-	// Verified means that Cleanup inspected the node afterwards, and found nothing of Kith. Images up to v0.2.0 do not.
+	// Verified means that Cleanup inspected the node afterwards, and found nothing of Kith.
 	Verified bool `json:"verified,omitempty"`
 	// Recorded means that Cleanup found the agent's record of the directories that it has used.
 	Recorded bool `json:"recorded,omitempty"`

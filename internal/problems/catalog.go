@@ -21,7 +21,6 @@ const (
 	CodeGossipMemberDown    agentapi.Code = "GossipMemberDown"
 	CodeKeyRotationWaiting  agentapi.Code = "KeyRotationWaiting"
 	CodeProblemsOmitted     agentapi.Code = "ProblemsOmitted"
-	CodeUnclassified        agentapi.Code = "Unclassified"
 	CodeNodeBehind          agentapi.Code = "NodeBehind" // an agent also reports it, for an outdated configuration
 
 	CodePodCIDRFamilyMissing agentapi.Code = "PodCIDRFamilyMissing" // the preflight also reports it
@@ -109,11 +108,6 @@ var agentProblems = []Entry{
 		Meaning: "More nodes have problems than [a summary](status.md#large-clusters) lists.",
 		Effect:  "This list is incomplete.",
 		Remedy:  "Run kith status --node NODE for one node's full report, or kith status --matrix for all.",
-	},
-	{
-		Code: CodeUnclassified, Severity: agentapi.SeverityWarning,
-		Meaning: "An older agent reported a problem without a code.",
-		Advice:  "Read the message, and finish the upgrade.",
 	},
 	{
 		Code: CodeNodeBehind, Severity: agentapi.SeverityError, WarningIf: agentapi.CauseRollout, UnknownIf: agentapi.CauseCheckFailed,

@@ -68,7 +68,7 @@ func TestCLIDoesNotMatchOnMessages(t *testing.T) {
 			for _, match := range textMatches(decl, f.syntax.Name.Name, constants) {
 				needed[name] = true
 				if otherTextReaders[name] == "" {
-					t.Errorf("%s: %s matches on a text with %s: use a typed field, and internal/oldagent for older agents",
+					t.Errorf("%s: %s matches on a text with %s: use a typed field",
 						f.position(match), name, types.ExprString(match))
 				}
 			}

@@ -26,7 +26,15 @@ func Full() bool { return os.Getenv("KITH_SCALE") == "full" }
 // Seed returns KITH_SEED, or fallback if it is unset.
 func Seed(t testing.TB, fallback uint64) uint64 {
 	t.Helper()
-	return Override(t, "KITH_SEED", fallback)
+	text := os.Getenv("KITH_SEED")
+	if text == "" {
+		return fallback
+	}
+	seed, err := strconv.ParseUint(text, 10, 63)
+	if err != nil {
+		t.Fatalf("KITH_SEED=%s: want a whole number that is not negative", text)
+	}
+	return seed
 }
 
 // Count returns the number of cases to run, given the number in CI. It rounds up, so no test runs zero cases.
@@ -54,19 +62,4 @@ func Seeds(t testing.TB, short int) iter.Seq[uint64] {
 			}
 		}
 	}
-}
-
-// Override returns the number in an environment variable, or value if the variable is unset. It keeps the deprecated
-// variables of single tests working.
-func Override[N int | uint64](t testing.TB, variable string, value N) N {
-	t.Helper()
-	text := os.Getenv(variable)
-	if text == "" {
-		return value
-	}
-	n, err := strconv.ParseUint(text, 10, 63)
-	if err != nil {
-		t.Fatalf("%s=%s: want a whole number that is not negative", variable, text)
-	}
-	return N(n)
 }

@@ -38,7 +38,7 @@ func (f Folder) EraseDamagedKeys(keyFile string) error {
 		if err != nil || info.Size() == 0 {
 			continue
 		}
-		if err := file.WriteDated(nil, info.ModTime()); err != nil {
+		if err := file.Write(nil, info.ModTime()); err != nil {
 			errs = append(errs, os.Remove(file.String())) // on a full disk, the report is lost instead
 		}
 	}

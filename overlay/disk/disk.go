@@ -21,6 +21,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"time"
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
@@ -71,7 +72,7 @@ func fileHeader(name string, body []byte) []byte {
 func (f Folder) save(name string, v any) error {
 	body, err := json.Marshal(v)
 	if err == nil {
-		err = f.File(name).Write(append(fileHeader(name, body), body...))
+		err = f.File(name).Write(append(fileHeader(name, body), body...), time.Time{})
 	}
 	if err != nil {
 		return fmt.Errorf("save state file %s: %w", name, err)

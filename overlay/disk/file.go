@@ -43,11 +43,8 @@ func (f File) Written() (time.Time, error) {
 }
 
 // Write atomically replaces the file's contents, creating the directory if needed. A repeated failure always has the
-// same error text.
-func (f File) Write(data []byte) error { return f.WriteDated(data, time.Time{}) }
-
-// WriteDated is like Write, but [File.Written] then returns the given time, unless that time is zero.
-func (f File) WriteDated(data []byte, written time.Time) error {
+// same error text. [File.Written] then returns written, or the time of the write if written is zero.
+func (f File) Write(data []byte, written time.Time) error {
 	if err := os.MkdirAll(filepath.Dir(string(f)), 0o700); err != nil {
 		return err
 	}

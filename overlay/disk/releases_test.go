@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
@@ -134,7 +135,7 @@ func TestStoredKeysAreDiscardedOnlyIfCopiedFromAnotherNode(t *testing.T) {
 		"same node":           {"n1", intact, false},
 		"lost signing key":    {"n1", without("signing.key"), false},
 		"lost claim":          {"n1", without("claim"), false},
-		"corrupt claim":       {"n1", func(f disk.Folder) error { return f.File("claim").Write([]byte("x")) }, false},
+		"corrupt claim":       {"n1", func(f disk.Folder) error { return f.File("claim").Write([]byte("x"), time.Time{}) }, false},
 		"clone":               {"n3", intact, true},
 		"interrupted discard": {"n3", without("signing.key"), true},
 	} {

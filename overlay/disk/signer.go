@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"strings"
+	"time"
 
 	"github.com/kithnet/kith/overlay/claim"
 )
@@ -70,7 +71,7 @@ func parseSigner(text []byte) (_ Signer, valid bool) {
 func generateSigner(file File) (Signer, error) {
 	var s Signer
 	rand.Read(s.seed[:])
-	if err := file.Write([]byte(base64.StdEncoding.EncodeToString(s.seed[:]) + "\n")); err != nil {
+	if err := file.Write([]byte(base64.StdEncoding.EncodeToString(s.seed[:])+"\n"), time.Time{}); err != nil {
 		return Signer{}, fmt.Errorf("write signing key: %w", err)
 	}
 	return s, nil

@@ -19,6 +19,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
@@ -121,7 +122,7 @@ func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
 	}
 	a := newCacheFromDisk(t, all[0])
 	a.Claims.SetNodes(a.Nodes.List())
-	all[1].Rotate()
+	all[1].mustRotate(t)
 	awaitRotationComplete(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
 	for _, n := range all {
 		from := netip.AddrPortFrom(n.node.InternalIPs[0], 7946)
@@ -173,14 +174,14 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 		if len(claims) != 2 || claims[1].Epoch != 2 || claims[1].Keys != victim.claim.Keys {
 			t.Errorf("%s: got claims %+v, want the victim's own", when, claims)
 		}
-		problems := strings.Join(a.Claims.Problems(), "\n")
+		problems := strings.Join(agentapi.ProblemTexts(a.Claims.Diagnostics()), "\n")
 		if !strings.Contains(problems, "kubectl kith mesh accept n2`") || !strings.Contains(problems, thief.node.SigningKey) {
 			t.Errorf("%s: problems %s", when, problems)
 		}
 		odd := forged[1]
 		odd.SigningKey = "$(reboot)"
 		a.Claims.SetNodes([]overlay.Node{forged[0], odd})
-		if problems := strings.Join(a.Claims.Problems(), "\n"); strings.Contains(problems, "reboot") || !strings.Contains(problems, "node n2") {
+		if problems := strings.Join(agentapi.ProblemTexts(a.Claims.Diagnostics()), "\n"); strings.Contains(problems, "reboot") || !strings.Contains(problems, "node n2") {
 			t.Errorf("%s: problems %s", when, problems)
 		}
 		changed := a.Claims.Changed()
@@ -191,7 +192,7 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 		default:
 			t.Errorf("%s: Changed did not fire after Accept", when)
 		}
-		if claims := a.Claims.SetNodes(forged); claims[1].Epoch != 9 || len(a.Claims.Problems()) != 0 {
+		if claims := a.Claims.SetNodes(forged); claims[1].Epoch != 9 || slices.ContainsFunc(a.Claims.Diagnostics(), func(p agentapi.Problem) bool { return p.Code == agentapi.CodeSigningKeyChanged }) {
 			t.Errorf("%s: got claims %+v after Accept, want the new key's and no problems", when, claims)
 		}
 	}

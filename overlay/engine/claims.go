@@ -125,19 +125,6 @@ func (c *Claims) Accept(all map[string]claim.Acceptance) {
 	c.changed.Notify()
 }
 
-// Problems describes each signing key change that no administrator has accepted, with the remedy.
-//
-// Deprecated: Use Diagnostics.
-func (c *Claims) Problems() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var out []string
-	for _, change := range c.store.KeyChanges() {
-		out = append(out, keyChangeProblem(change).String())
-	}
-	return out
-}
-
 // Published returns nodes with the signing key and claim annotations replaced by the verified ones in the store.
 func (c *Claims) Published(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()

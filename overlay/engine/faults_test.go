@@ -164,7 +164,7 @@ func TestNodeWithCorruptPresharedKeysReconnects(t *testing.T) {
 		all := newLaneTestNodes(t, true, true)
 		now := time.Now()
 		awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
-		if err := all[loser].stateDir.File("preshared").Write([]byte("torn")); err != nil {
+		if err := all[loser].stateDir.File("preshared").Write([]byte("torn"), time.Time{}); err != nil {
 			t.Fatal(err)
 		}
 		all[loser].restart()

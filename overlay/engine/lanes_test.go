@@ -233,7 +233,7 @@ func TestEachRotationNegotiatesPresharedKeys(t *testing.T) {
 	now := time.Now()
 	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	for g := uint32(claim.FirstGeneration + 1); g < claim.FirstGeneration+6; g++ {
-		if got := all[int(g)%len(all)].Rotate(); got != g {
+		if got := all[int(g)%len(all)].mustRotate(t); got != g {
 			t.Fatalf("Rotate returned generation %d, want %d", got, g)
 		}
 		awaitRotationComplete(t, all, &now, g, PresharedAgreed)
@@ -267,7 +267,7 @@ func TestWireGuardKeysRotateWithPresharedKeysDisabled(t *testing.T) {
 	now := time.Now()
 	all := newLaneTestNodes(t, false, false)
 	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedOff)
-	all[0].Rotate()
+	all[0].mustRotate(t)
 	awaitRotationComplete(t, all, &now, claim.FirstGeneration+1, PresharedOff)
 }
 
@@ -295,7 +295,7 @@ func TestRotationWaitsForStoppedAgent(t *testing.T) {
 	all[2].agentStopped = true
 	sent := all[2].deviceState.Lanes[claim.FirstGeneration%claim.Lanes].Key
 	for range 2 {
-		all[0].Rotate()
+		all[0].mustRotate(t)
 		for range 60 {
 			now = now.Add(activeStepInterval)
 			stepAllNodes(t, all, now)

@@ -5,9 +5,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/internal/problems"
-	"github.com/kithnet/kith/overlay/claim"
 )
 
 func TestMissingPresharedKeyIsAnErrorOnlyWithoutProgress(t *testing.T) {
@@ -23,14 +21,5 @@ func TestMissingPresharedKeyIsAnErrorOnlyWithoutProgress(t *testing.T) {
 		if wantError := i == len(negotiated)-1; (all[0].Severity == agentapi.SeverityError) != wantError {
 			t.Errorf("minute %d: got %s, want an error: %t", i+1, all[0].Severity, wantError)
 		}
-	}
-}
-
-// An older CLI needs the new key to decide whether SigningKeyChanged is an error.
-func TestOlderCLIFindsTheChangedSigningKeyInTheDetail(t *testing.T) {
-	p := keyChangeProblem(claim.KeyChange{Node: "n2", Acceptance: claim.Acceptance{Key: claim.SigningKey{1}}, Held: claim.SigningKey{2}})
-	parsed := oldagent.Report(agentapi.Report{Diagnostics: []agentapi.Problem{{Code: p.Code, Detail: p.Detail}}})
-	if got := parsed.Diagnostics[0].Subject; got == "" || got != p.Subject {
-		t.Errorf("got the key %q from %q, want %q", got, p.Detail, p.Subject)
 	}
 }

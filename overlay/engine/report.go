@@ -2,15 +2,11 @@ package engine
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
-	"github.com/kithnet/kith/overlay/path"
 )
 
 // Members returns the gossip state of every Node, and of every gossip member that has no Node, sorted by name.
@@ -63,28 +59,6 @@ func Peers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]Pe
 		})
 	}
 	return out
-}
-
-// unresponsiveReportDelay is how long a node must be unresponsive before it is reported. Until then, recreating its
-// WireGuard peer may fix it.
-const unresponsiveReportDelay = time.Minute
-
-// Silent returns a message that lists the nodes that are alive in gossip but do not respond through the tunnel, or ""
-// if there are none. The message is needed because the gossip member list shows those nodes as healthy.
-func Silent(paths []path.Path, members []overlay.Member, now time.Time) string {
-	var names []string
-	for _, p := range paths {
-		lives := slices.ContainsFunc(members, func(m overlay.Member) bool { return m.Alive && m.Name == p.Node })
-		if lives && !p.Silent.IsZero() && now.Sub(p.Silent) >= unresponsiveReportDelay {
-			names = append(names, p.Node)
-		}
-	}
-	if len(names) == 0 {
-		return ""
-	}
-	slices.Sort(names)
-	return fmt.Sprintf("Pods here and on %s do not reach each other: the nodes are alive, but do not respond through the tunnel. "+
-		"Check that firewalls between them allow WireGuard's UDP ports.", phrase.List(names, maxListedNodes))
 }
 
 // maxListedNodes is the maximum number of node names in a message.

@@ -3,9 +3,7 @@ package engine
 import (
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -14,7 +12,6 @@ import (
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
-	"github.com/kithnet/kith/overlay/path"
 )
 
 // TestMemberListMergesNodesAndGossipMembers checks that each Node and gossip member appears once, with its gossip
@@ -46,28 +43,5 @@ func TestPeerStatusHasSendingDeviceAndTotalBytes(t *testing.T) {
 	if len(got) != 1 || got[0].Node != "n2" || got[0].Lane != 1 || got[0].PublicKey != keys[1].String() || got[0].RxBytes != 3 || got[0].TxBytes != 30 ||
 		!slices.Equal(got[0].Lanes, []agentapi.Traffic{{RxBytes: 1, TxBytes: 10}, {RxBytes: 2, TxBytes: 20}}) {
 		t.Errorf("got peers %+v, want n2 on lane 1 with the bytes of both lanes", got)
-	}
-}
-
-// TestLiveNodesAreReportedAfterBeingUnresponsiveForAMinute checks that Silent lists only the nodes that are alive in
-// gossip and have been unresponsive for a minute, and that it truncates a long list.
-func TestLiveNodesAreReportedAfterBeingUnresponsiveForAMinute(t *testing.T) {
-	now := time.Unix(1000, 0)
-	members := []overlay.Member{{Name: "dead"}}
-	paths := []path.Path{{Node: "dead", Silent: now.Add(-time.Hour)}, {Node: "unknown", Silent: now.Add(-time.Hour)}}
-	add := func(name string, silent time.Time) {
-		members = append(members, overlay.Member{Name: name, Alive: true})
-		paths = append(paths, path.Path{Node: name, Silent: silent})
-	}
-	add("well", time.Time{})
-	add("since now", now.Add(-unresponsiveReportDelay+1))
-	if got := Silent(paths, members, now); got != "" {
-		t.Errorf("got %q, want no report yet", got)
-	}
-	for _, name := range []string{"g", "f", "e", "d", "c", "b", "a"} {
-		add(name, now.Add(-unresponsiveReportDelay))
-	}
-	if got := Silent(paths, members, now); !strings.Contains(got, "on a, b, c, d, e and 2 more do not") {
-		t.Error(got)
 	}
 }

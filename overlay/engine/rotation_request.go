@@ -17,7 +17,12 @@ func (l *Lanes) RequestRotation() (uint32, error) {
 	if err := l.saveRotationRequest(current + 1); err != nil {
 		return 0, err
 	}
-	return l.Rotate(), nil
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, current = l.keys.Public() // a rotation may have ended during the write
+	l.requestedGeneration = current + 1
+	l.changed.Notify()
+	return l.requestedGeneration, nil
 }
 
 func (l *Lanes) saveRotationRequest(generation uint32) error {
@@ -48,16 +53,6 @@ func (l *Lanes) renumberKeys(generation uint32) error {
 	l.requestedGeneration = max(l.requestedGeneration, requested)
 	l.changed.Notify()
 	return nil
-}
-
-// Rotate is like [Lanes.RequestRotation], but does not store the request, so a restart can lose it.
-func (l *Lanes) Rotate() uint32 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	_, current := l.keys.Public()
-	l.requestedGeneration = current + 1
-	l.changed.Notify()
-	return l.requestedGeneration
 }
 
 // resumeRotationRequest restores the last rotation request that the agent accepted before it restarted. A request takes

@@ -59,7 +59,7 @@ func TestRotationRequestSurvivesLossOfKeys(t *testing.T) {
 		all, now := newLaneTestNodes(t, true, true, true), time.Now()
 		awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 		for range earlierRotations {
-			awaitRotationComplete(t, all, &now, all[1].Rotate(), PresharedAgreed)
+			awaitRotationComplete(t, all, &now, all[1].mustRotate(t), PresharedAgreed)
 		}
 		requested, err := all[0].RequestRotation()
 		if err != nil {
@@ -86,7 +86,7 @@ func TestRotationRequestForDiscardedKeysIsIgnored(t *testing.T) {
 	if got := all[0].Status().Requested; got != 0 {
 		t.Errorf("the status shows a request for generation %d, want none", got)
 	}
-	if got := all[0].Rotate(); got != claim.FirstGeneration+1 {
+	if got := all[0].mustRotate(t); got != claim.FirstGeneration+1 {
 		t.Errorf("a new request is for generation %d, want %d", got, claim.FirstGeneration+1)
 	}
 }
@@ -200,4 +200,13 @@ func TestNodeLagsOnlyIfMostPeersAreAhead(t *testing.T) {
 			t.Errorf("%+v: got %t, want %t", tt.peers, got, tt.want)
 		}
 	}
+}
+
+func (n *laneTestNode) mustRotate(t *testing.T) (generation uint32) {
+	t.Helper()
+	generation, err := n.RequestRotation()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return generation
 }

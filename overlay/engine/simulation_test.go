@@ -30,9 +30,9 @@ var tracedSeed = flag.Int("trace-seed", -1, "run only this `seed` of the mesh si
 // forSeeds runs a scenario once for each random seed. short is the number of seeds in CI. The rare seeds, with
 // which only long runs found a fault, run in addition.
 func forSeeds(t *testing.T, short int, layouts []topology, scenario func(*simulation), rare ...uint64) {
-	first, count := testscale.Seed(t, 0), uint64(testscale.Override(t, "KITH_MESH_SEEDS", testscale.Count(t, short)))
+	first, count := testscale.Seed(t, 0), uint64(testscale.Count(t, short))
 	name, trace := t.Name(), io.Writer(nil)
-	if seed := testscale.Override(t, "KITH_MESH_SEED", *tracedSeed); seed >= 0 {
+	if seed := *tracedSeed; seed >= 0 {
 		first, count, trace = uint64(seed), 1, t.Output()
 		rare = nil
 	}

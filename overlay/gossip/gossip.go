@@ -55,9 +55,6 @@ type Config struct {
 	Intervals Intervals
 	Log       *slog.Logger
 
-	// Deprecated: Use Verifier.
-	Judge Judge
-
 	// wrapTransport, if set, wraps the transport so that tests can inject faults.
 	wrapTransport func(memberlist.NodeAwareTransport) memberlist.NodeAwareTransport
 }
@@ -114,9 +111,6 @@ type Gossip struct {
 // Start binds the gossip port and starts responding to other members. Call Run to join them.
 func Start(config Config) (*Gossip, error) {
 	config.Intervals = config.Intervals.withDefaults()
-	if config.Verifier == nil {
-		config.Verifier = judgeVerifier{config.Judge}
-	}
 	keys, err := newKeyring(config.Keys)
 	if err != nil {
 		return nil, fmt.Errorf("start gossip: %w", err)

@@ -210,10 +210,14 @@ func (t *Table) AnswerOnLane(now time.Time, node string, number uint64, arrival 
 
 // LaneProbed records that a probe of a node's lane check has arrived, and returns the lanes on which to respond. It
 // starts a check in return, because the node may leave a stalled lane before this node has lost a probe on it.
-func (t *Table) LaneProbed(now time.Time, node string) (lanes []int) {
+//
+// The result includes the lane that carried the probe. That lane has a session, even if a slow agent has not read it
+// yet. Without a response on it, the node would consider the lane stalled.
+func (t *Table) LaneProbed(now time.Time, node string, number uint64) (lanes []int) {
+	arrival, _ := Probe{Number: number}.Lane()
 	ps := t.paths[node]
 	if ps == nil {
-		return nil
+		return []int{arrival}
 	}
 	if _, checking := ps.nextLaneRound(); !checking && now.Sub(ps.lanes.roundStart) >= t.config.Interval {
 		ps.lanes.requested, ps.idleUntil = true, time.Time{}
@@ -223,14 +227,6 @@ func (t *Table) LaneProbed(now time.Time, node string) (lanes []int) {
 			lanes = append(lanes, lane)
 		}
 	}
-	return lanes
-}
-
-// LaneProbedWithNumber is like LaneProbed, and also returns the lane that carried the probe. That lane has a session,
-// even if a slow agent has not read it yet. Without a response on it, the node would consider the lane stalled.
-func (t *Table) LaneProbedWithNumber(now time.Time, node string, number uint64) []int {
-	lanes := t.LaneProbed(now, node)
-	arrival, _ := Probe{Number: number}.Lane()
 	if !slices.Contains(lanes, arrival) {
 		lanes = append(lanes, arrival)
 	}

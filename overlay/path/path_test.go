@@ -159,8 +159,8 @@ func TestRaisedLimitStartsSearch(t *testing.T) {
 // runWithPeerProbes advances the simulation by a minute, in which the peer "n" checks the given MTU as an agent would.
 func (s *simNetwork) runWithPeerProbes(size int) {
 	for end := s.now.Add(time.Minute); s.now.Before(end); s.runFor(s.table.config.Check) {
-		s.table.ProbedWithSize(s.now, "n", 44)
-		s.table.ProbedWithSize(s.now, "n", size)
+		s.table.Probed(s.now, "n", 44)
+		s.table.Probed(s.now, "n", size)
 	}
 }
 

@@ -57,13 +57,13 @@ func (p *simPair) sendProbe(from int, probe Probe) {
 	lane, checksLane := probe.Lane()
 	if !checksLane {
 		p.send(1-from, 0, func() {
-			peer.ProbedWithSize(p.now(), pairName(from), probe.Size)
+			peer.Probed(p.now(), pairName(from), probe.Size)
 			p.send(from, 0, func() { own.Answer(p.now(), probe.Node, probe.Number) })
 		})
 		return
 	}
 	p.send(1-from, lane, func() {
-		for _, back := range peer.LaneProbedWithNumber(p.now(), pairName(from), probe.Number) {
+		for _, back := range peer.LaneProbed(p.now(), pairName(from), probe.Number) {
 			p.send(from, back, func() { own.AnswerOnLane(p.now(), probe.Node, probe.Number, back) })
 		}
 	})

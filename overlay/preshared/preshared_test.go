@@ -108,7 +108,7 @@ func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
 func TestLowerNamedNodeWinsSimultaneousRequests(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	fromA, fromB := a.mustRequest(t, b, 0, testTime), b.mustRequest(t, a, 0, testTime)
-	if _, err := a.Hear(fromB, a.peerInfoFor(b), testTime); !errors.Is(err, ErrBusy) {
+	if _, err := a.accept(fromB, a.peerInfoFor(b), testTime); !errors.Is(err, ErrBusy) {
 		t.Errorf("the node with the lower name: got %v, want ErrBusy", err)
 	}
 	a.mustReceive(t, b, b.mustReceive(t, a, fromA))
@@ -120,7 +120,7 @@ func TestReorderedOlderRequestIsRejected(t *testing.T) {
 	first := a.mustRequest(t, b, 0, testTime)
 	second := a.mustRequest(t, b, 0, testTime.Add(time.Minute))
 	reply := b.mustReceive(t, a, second)
-	if _, err := b.Hear(first, b.peerInfoFor(a), testTime); !errors.Is(err, ErrReplay) {
+	if _, err := b.accept(first, b.peerInfoFor(a), testTime); !errors.Is(err, ErrReplay) {
 		t.Errorf("the older request: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
@@ -156,7 +156,7 @@ func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 		"trailing byte":                {append(bytes.Clone(good), 0), b, other, ErrMalformed},
 		"empty":                        {nil, b, other, ErrMalformed},
 	} {
-		if reply, err := test.by.Hear(test.message, test.from, testTime); !errors.Is(err, test.want) || reply != nil {
+		if reply, err := test.by.accept(test.message, test.from, testTime); !errors.Is(err, test.want) || reply != nil {
 			t.Errorf("%s: %v, want %v", name, err, test.want)
 		}
 		if len(test.by.Secrets()) > 0 {
@@ -164,19 +164,19 @@ func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 		}
 	}
 	reply := b.mustReceive(t, a, good)
-	if _, err := b.Hear(good, other, testTime); !errors.Is(err, ErrReplay) {
+	if _, err := b.accept(good, other, testTime); !errors.Is(err, ErrReplay) {
 		t.Errorf("a repeated request: got %v, want ErrReplay", err)
 	}
 	again := New(b.newSelf("b"), b.Secrets())
-	if _, err := again.Hear(good, other, testTime); !errors.Is(err, ErrReplay) {
+	if _, err := again.accept(good, other, testTime); !errors.Is(err, ErrReplay) {
 		t.Errorf("a repeated request after a restart: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
-	if _, err := a.Hear(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnasked) {
+	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnasked) {
 		t.Errorf("a repeated response: got %v, want ErrUnasked", err)
 	}
 	a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
-	if _, err := a.Hear(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnasked) {
+	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnasked) {
 		t.Errorf("a response to another request: got %v, want ErrUnasked", err)
 	}
 	checkSharedKey(t, a, b, 0)
@@ -190,7 +190,7 @@ func TestRequestForDeviceInUseIsRejectedButItsTimeRecorded(t *testing.T) {
 	b.inUse[0] = true
 	checkRejected := func(message []byte, from Other, at time.Time, want error) {
 		t.Helper()
-		if reply, err := b.Hear(message, from, at); !errors.Is(err, want) || reply != nil {
+		if reply, err := b.accept(message, from, at); !errors.Is(err, want) || reply != nil {
 			t.Errorf("error %v, want %v", err, want)
 		}
 	}
@@ -261,7 +261,7 @@ func TestSecretIsRedactedInLogs(t *testing.T) {
 	}
 }
 
-// FuzzHear checks that Agreements.Hear, which processes received messages, rejects any message without a valid
+// FuzzHear checks that Agreements.accept, which processes received messages, rejects any message without a valid
 // signature, and that the encoding is canonical.
 //
 //kith:network
@@ -271,7 +271,7 @@ func FuzzHear(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	reply, err := b.Hear(m, b.peerInfoFor(a), testTime)
+	reply, err := b.accept(m, b.peerInfoFor(a), testTime)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -286,7 +286,7 @@ func FuzzHear(f *testing.F) {
 		}
 		o := c.peerInfoFor(a)
 		o.Signing = claim.SigningKey{}
-		if _, err := c.Hear(data, o, testTime); err == nil {
+		if _, err := c.accept(data, o, testTime); err == nil {
 			t.Error("Hear accepted a message without a valid signature")
 		}
 	})

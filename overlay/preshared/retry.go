@@ -65,13 +65,13 @@ func (q *pendingRequest) observeLateResponse(m *message) {
 	}
 }
 
-// Answer is like [Agreements.Hear], but also returns a reply for a valid request that it rejects. The reply is the
-// earlier response if the request is a copy, and otherwise a refusal.
+// Answer processes a message from peer o, and returns the reply to send, or nil if there is none. A valid request that
+// is rejected gets both an error and a reply: the earlier response if the request is a copy, and otherwise a refusal.
 //
 // A refusal carries a sequence number that this node accepts as new, so that the peer's clock need not be correct. It
 // is encoded as a decline whose sequence number differs from the request's, which older agents ignore.
 func (a *Agreements) Answer(b []byte, o Other, now time.Time) ([]byte, error) {
-	reply, rejection := a.Hear(b, o, now)
+	reply, rejection := a.accept(b, o, now)
 	if !errors.Is(rejection, ErrReplay) && !errors.Is(rejection, ErrBusy) {
 		return reply, rejection
 	}

@@ -21,7 +21,7 @@ func (l slowLink) negotiate(t *testing.T, a, b *testNode) (seconds, requests, ke
 	toA, toB, derived := map[int][]byte{}, map[int][]byte{}, map[overlay.Preshared]bool{}
 	respond := b.Answer
 	if l.oldResponder {
-		respond = b.Hear
+		respond = b.accept
 	}
 	for ; seconds < 600; seconds++ {
 		now := testTime.Add(time.Duration(seconds) * time.Second)

@@ -53,7 +53,7 @@ func (p *Prober) sendLaneProbe(probe path.Probe, lane int) {
 }
 
 func (p *Prober) respondOnLanes(node string, number uint64) {
-	for _, lane := range p.table.LaneProbedWithNumber(time.Now(), node, number) {
+	for _, lane := range p.table.LaneProbed(time.Now(), node, number) {
 		p.sendPacketOnLane(node, lane, packet{kindResponseOnLane0 + packetKind(lane), number}.encode(0))
 	}
 }

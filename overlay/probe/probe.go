@@ -200,7 +200,7 @@ func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort, payloa
 		p.respondOnLanes(name, got.number)
 	case got.kind == kindRequest:
 		s.send(packet{kindResponse, got.number}, s.headerBytes+p.responseLength(), from)
-		if !p.table.ProbedWithSize(time.Now(), name, s.headerBytes+headerLength+len(payload)) {
+		if !p.table.Probed(time.Now(), name, s.headerBytes+headerLength+len(payload)) {
 			return
 		}
 	}

@@ -159,7 +159,7 @@ func (a *rotatingAgent) negotiateKeys(o *rotatingAgent, party preshared.Other) {
 	for _, message := range a.inbox {
 		if from, _ := preshared.Sender(message); from != o.object.Name {
 			left = append(left, message)
-		} else if reply, _ := a.agreements.Hear(message, party, time.Now()); reply != nil {
+		} else if reply, _ := a.agreements.Answer(message, party, time.Now()); reply != nil {
 			o.inbox = append(o.inbox, reply)
 		}
 	}

@@ -32,10 +32,7 @@ func (c *Compiler) ReplacePods(pods []identity.Pod) {
 // Hint records a node's announcement of which pod has an IP, which may arrive before the pod's status does.
 func (c *Compiler) Hint(h identity.Hint) { c.identities.Hint(h) }
 
-// DropHints removes the pod IP announcements (see Hint) that have expired.
-func (c *Compiler) DropHints(now time.Time) { c.identities.DropHints(now) }
-
-// ExpireHints is DropHints for pods that were last known to be current at podsAsOf. See [identity.Table.ExpireHints].
+// ExpireHints removes the pod IP announcements that have expired. See [identity.Table.ExpireHints].
 func (c *Compiler) ExpireHints(now, podsAsOf time.Time) { c.identities.ExpireHints(now, podsAsOf) }
 
 // PutNamespace adds a namespace, or updates its labels and its audit mode.

@@ -57,14 +57,6 @@ type Connection struct {
 	Unacknowledged bool
 }
 
-// IsOpenTCP reports whether the client may be waiting for data on a TCP connection.
-//
-// Deprecated: Kith no longer uses this method. Read Class and Offloaded instead.
-func (c Connection) IsOpenTCP() bool {
-	const established, closeWait = 3, 5
-	return c.Class.Protocol == protocolTCP && (c.Offloaded || established <= c.Class.State && c.Class.State <= closeWait)
-}
-
 // Class identifies a group of connections that have the same conntrack timeout.
 type Class struct {
 	Protocol uint8

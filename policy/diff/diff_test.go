@@ -182,7 +182,7 @@ func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*End {
 // TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares Between with policy.Decide on random policy changes.
 func TestDiffContainsExactlyTheFlowsWhoseVerdictChanges(t *testing.T) {
 	const parts = 4
-	firstSeed, seeds := testscale.Seed(t, 0), testscale.Override(t, "KITH_CHANGES", testscale.Count(t, 250))
+	firstSeed, seeds := testscale.Seed(t, 0), testscale.Count(t, 250)
 	var flowsChecked, changes atomic.Int64
 	t.Run("seeds", func(t *testing.T) {
 		for part := range uint64(parts) {

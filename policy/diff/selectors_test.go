@@ -49,7 +49,7 @@ func randomEdit(r *rand.Rand, before []policy.Policy) []policy.Policy {
 // evaluates their connections with policy.Decide. Every decision that changes must be covered by a selector line with
 // the same rules and port, so an empty diff implies that no decision changes.
 func TestSelectorLinesCoverEveryChangedDecision(t *testing.T) {
-	firstSeed, seeds := testscale.Seed(t, 0), testscale.Override(t, "KITH_CHANGES", testscale.Count(t, 250))
+	firstSeed, seeds := testscale.Seed(t, 0), testscale.Count(t, 250)
 	var unchanged, changes int
 	for seed := firstSeed; seed < firstSeed+uint64(seeds); seed++ {
 		r := random.New(seed)

@@ -37,6 +37,9 @@ type idleDNSTap struct{}
 func (idleDNSTap) Listen(dns.Audience) error     { return nil }
 func (idleDNSTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (idleDNSTap) Close() error                  { return nil }
+func (idleDNSTap) CatchUp(context.Context)       {}
+
+func (idleDNSTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
 // TestLearnedIPsAreRestoredToRecreatedSets checks that learned IPs are written again, without a new DNS response, after
 // another process empties the table and after a domain's sets are recreated.

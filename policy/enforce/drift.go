@@ -65,11 +65,6 @@ func (e *Enforcer) recordDrift(have ruleset.Ruleset, t, own ruleset.Transaction)
 	}
 }
 
-// Problems returns Diagnostics as text.
-//
-// Deprecated: Use Diagnostics.
-func (e *Enforcer) Problems() []string { return agentapi.ProblemTexts(e.Diagnostics()) }
-
 // Diagnostics returns a problem if another process has changed the table within the last hour.
 func (e *Enforcer) Diagnostics() []agentapi.Problem {
 	u := e.Enforcement().Undone

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -28,7 +29,7 @@ func TestDriftIsReportedForAnHour(t *testing.T) {
 		expectProblem := func(when, want string) {
 			t.Helper()
 			synctest.Wait()
-			got := strings.Join(e.Problems(), "; ")
+			got := strings.Join(agentapi.ProblemTexts(e.Diagnostics()), "; ")
 			if want == "" && got != "" || !strings.Contains(got, want) {
 				t.Errorf("%s: %q, want %q", when, got, want)
 			}

@@ -54,11 +54,7 @@ type Options struct {
 	Names     Names
 	// NamesOfAllPods makes Names inspect the DNS responses of pods without FQDN rules too.
 	NamesOfAllPods bool
-	// Offload is never called.
-	//
-	// Deprecated: Use FastPath.
-	Offload  func(interfaces []string) error
-	FastPath FastPath
+	FastPath       FastPath
 	// Unsupported lists the optional expressions that the kernel rejects. Rules that use them are omitted.
 	Unsupported []ruleset.Expr
 	// ClosingPeriod is passed to [compile.Compiler.SetClosingPeriod].

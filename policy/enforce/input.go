@@ -156,16 +156,6 @@ func (in *Input) LabelsWait(pod identity.PodKey) bool { return in.barrier.hasDef
 // Hint queues another node's announcement of pod IPs, and returns immediately.
 func (in *Input) Hint(h identity.Hint) { in.hints.add(h) }
 
-// DropHints removes the announcements of pod IPs that have expired.
-//
-// Deprecated: Use ExpireHints, which allows for a pod watch that lags.
-func (in *Input) DropHints(now time.Time) { in.hints.dropExpired(now, now) }
-
-// Problems returns Diagnostics as text.
-//
-// Deprecated: Use Diagnostics.
-func (in *Input) Problems() []string { return agentapi.ProblemTexts(in.Diagnostics()) }
-
 // Diagnostics reports untrusted pod IPs, label changes that wait long for the API server, and invalid policy modes.
 func (in *Input) Diagnostics() []agentapi.Problem {
 	return slices.Concat(in.ipFilter.Problems(), in.barrier.Problems(), in.invalidModes.Problems())

@@ -106,7 +106,7 @@ func startLaggingPolicyWatch(t *testing.T, initialPolicy networkingv1.NetworkPol
 		return true, l.apiPolicies.DeepCopy(), nil
 	})
 	client.PrependWatchReactor("networkpolicies", func(kubetesting.Action) (bool, watch.Interface, error) { return true, l.watch, nil })
-	policies := policykube.NewBatched(client, l.metadataClient(), func(batch []policykube.Change) {
+	policies := policykube.NewWatch(client, l.metadataClient(), func(batch []policykube.Change) {
 		for _, c := range batch {
 			e.Put(c.Name, func(r *compile.Compiler) { r.PutPolicy(*c.Put) })
 		}

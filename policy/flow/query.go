@@ -9,17 +9,23 @@ import (
 	"time"
 )
 
+// Subscription selects the records that an output in the agent receives.
+type Subscription struct {
+	Verdict  Verdict // of the policies' records; empty means any
+	Firewall bool    // also all records of the node firewall
+}
+
 // Query is a request for a node's flow records.
 type Query struct {
 	Since  time.Time `json:"since,omitzero"`
 	Last   int       `json:"last,omitempty"`   // return only the newest Last records; 0 means all, or none with Follow
 	Follow bool      `json:"follow,omitempty"` // keep streaming new records
 	// Coverage requests a first record with the node's [Coverage], and a record of each connection that is open now,
-	// regardless of its age. Older agents reject such a query.
+	// regardless of its age.
 	Coverage bool `json:"coverage,omitempty"`
-	// Firewall requests the records of the node firewall instead of those of the policies. Older agents reject it.
+	// Firewall requests the records of the node firewall instead of those of the policies.
 	Firewall bool `json:"firewall,omitempty"`
-	// Resets requests the records of the resets that the node sent, instead of any others. Older agents reject it.
+	// Resets requests the records of the resets that the node sent, instead of any others.
 	Resets bool `json:"resets,omitempty"`
 	Filter
 }

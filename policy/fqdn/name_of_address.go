@@ -24,24 +24,17 @@ func isPlainHostname(name string) bool {
 // catchUpTimeout limits CatchUp while pods receive responses faster than the tap inspects them.
 const catchUpTimeout = 500 * time.Millisecond
 
-// CatchUp waits until NameOf knows the answers that pods have already received. A response that is not delayed may be
+// CatchUp waits until NamesOf knows the answers that pods have already received. A response that is not delayed may be
 // inspected after the connection that follows it.
 func (t *Tracker) CatchUp(ctx context.Context) {
 	t.mu.Lock()
-	dnsTap, ok := t.dnsTap.(interface{ CatchUp(context.Context) })
+	dnsTap := t.dnsTap
 	t.mu.Unlock()
-	if ok {
+	if dnsTap != nil {
 		ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		defer cancel()
 		dnsTap.CatchUp(ctx)
 	}
-}
-
-// NameOf returns the domain name that a local pod most recently resolved to address. It returns "" if there is none, or
-// if the pod's DNS responses are not inspected. The name only reflects what the DNS server returned, and does not prove
-// who owns the IP.
-func (t *Tracker) NameOf(pod, address netip.Addr) string {
-	return t.NamesOf(pod, address, time.Now()).Domain
 }
 
 // maxOtherDomains limits flow.Party.OtherDomains.

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestIPMapsToNameThatPodLastQueried checks that NameOf ignores CNAME targets, names with control characters, other
+// TestIPMapsToNameThatPodLastQueried checks that NamesOf ignores CNAME targets, names with control characters, other
 // pods and pods that are no longer monitored, and that the stored names are bounded.
 func TestIPMapsToNameThatPodLastQueried(t *testing.T) {
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
@@ -34,12 +34,12 @@ func TestIPMapsToNameThatPodLastQueried(t *testing.T) {
 			records = append(records, dns.Telling{Name: name, Address: address})
 		}
 		l.handleResponse(t.Context(), pod, records)
-		if got := l.NameOf(pod, address); got != tt.want {
-			t.Errorf("after a response with names %q: NameOf = %q, want %q", tt.names, got, tt.want)
+		if got := l.NamesOf(pod, address, time.Now()).Domain; got != tt.want {
+			t.Errorf("after a response with names %q: NamesOf = %q, want %q", tt.names, got, tt.want)
 		}
 	}
-	if got := l.NameOf(netip.MustParseAddr("10.244.1.6"), address); got != "" {
-		t.Errorf("another pod: NameOf = %q, want none", got)
+	if got := l.NamesOf(netip.MustParseAddr("10.244.1.6"), address, time.Now()).Domain; got != "" {
+		t.Errorf("another pod: NamesOf = %q, want none", got)
 	}
 	for i := range 1000 {
 		l.handleResponse(t.Context(), pod, []dns.Telling{{Name: policy.Domain(fmt.Sprintf("n%d.example.org", i)), Address: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)})}})
@@ -48,8 +48,8 @@ func TestIPMapsToNameThatPodLastQueried(t *testing.T) {
 		t.Errorf("stored names for %d IPs, want at most %d", n, maxRecentAnswers)
 	}
 	l.Listen(map[netip.Addr]compile.Listener{})
-	if got := l.NameOf(pod, address); got != "" {
-		t.Errorf("pod no longer monitored: NameOf = %q, want none", got)
+	if got := l.NamesOf(pod, address, time.Now()).Domain; got != "" {
+		t.Errorf("pod no longer monitored: NamesOf = %q, want none", got)
 	}
 }
 
@@ -79,8 +79,8 @@ func TestRotatingNameDoesNotDisplaceNameThatWasResolvedOnce(t *testing.T) {
 	for i := range 4 * maxRecentAnswers {
 		l.handleResponse(t.Context(), pod, []dns.Telling{{Name: "s3.example.org", Address: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)})}})
 	}
-	if got := l.NameOf(pod, database); got != "db.example.org" {
-		t.Errorf("NameOf = %q, want db.example.org", got)
+	if got := l.NamesOf(pod, database, time.Now()).Domain; got != "db.example.org" {
+		t.Errorf("NamesOf = %q, want db.example.org", got)
 	}
 }
 

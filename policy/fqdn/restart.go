@@ -19,12 +19,6 @@ const (
 	rotationMemory = time.Hour
 )
 
-// withholder is an optional extension of DNSTap.
-type withholder interface {
-	// Withhold drops the responses for the given names of each pod IP, until the next tap runs or the timeout passes.
-	Withhold(names map[netip.Addr][]policy.Domain, timeout time.Duration) error
-}
-
 // withholdUntilNextAgent keeps pods from caching an answer whose IPs no agent would allow.
 func (t *Tracker) withholdUntilNextAgent(dnsTap DNSTap) {
 	t.mu.Lock()
@@ -39,8 +33,8 @@ func (t *Tracker) withholdUntilNextAgent(dnsTap DNSTap) {
 		}
 	}
 	t.mu.Unlock()
-	if w, ok := dnsTap.(withholder); ok && len(names) > 0 {
-		if err := w.Withhold(names, withholdTimeout); err != nil {
+	if len(names) > 0 {
+		if err := dnsTap.Withhold(names, withholdTimeout); err != nil {
 			t.log.Warn("pods may cache DNS answers that no agent has seen, and whose IPs stay blocked", "error", err)
 		}
 	}

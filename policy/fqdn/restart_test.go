@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/dns"
@@ -67,7 +68,7 @@ func TestPodWithoutRulesIsNeitherDelayedNorReported(t *testing.T) {
 		t.Errorf("got the filter %+v and the error %v, want an undelayed pod", filter.audience, err)
 	}
 	l.recordUninspected(dns.Unheard{Pod: pod, Busy: true})
-	if got := l.Problems(); len(got) > 0 {
+	if got := agentapi.ProblemTexts(l.Diagnostics()); len(got) > 0 {
 		t.Errorf("got the problems %q", got)
 	}
 }

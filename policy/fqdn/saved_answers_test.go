@@ -81,6 +81,9 @@ type idleTap struct{}
 func (idleTap) Listen(dns.Audience) error     { return nil }
 func (idleTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (idleTap) Close() error                  { return nil }
+func (idleTap) CatchUp(context.Context)       {}
+
+func (idleTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
 func TestAnswersAreSavedAfterChangesAndAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -104,8 +107,8 @@ func TestAnswersAreSavedAfterChangesAndAtShutdown(t *testing.T) {
 			}
 			restarted := restartedTracker(t, file.Load().(string), sizeLimitedSets{})
 			restarted.Listen(podWithDomains("kith0"))
-			if got := restarted.NameOf(podIP(0), address); got != "db.example" {
-				t.Errorf("step %d: after a restart, NameOf = %q, want db.example", i, got)
+			if got := restarted.NamesOf(podIP(0), address, time.Now()).Domain; got != "db.example" {
+				t.Errorf("step %d: after a restart, NamesOf = %q, want db.example", i, got)
 			}
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/dns"
 )
 
@@ -104,3 +105,6 @@ type filterRecordingTap struct{ filters chan dns.Audience }
 func (f filterRecordingTap) Listen(a dns.Audience) error   { f.filters <- a; return nil }
 func (f filterRecordingTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (f filterRecordingTap) Close() error                  { return nil }
+func (filterRecordingTap) CatchUp(context.Context)         {}
+
+func (filterRecordingTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }

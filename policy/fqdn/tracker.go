@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/dns"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -45,6 +46,10 @@ type SetWriter interface {
 type DNSTap interface {
 	Listen(dns.Audience) error
 	Run(context.Context) error
+	// CatchUp waits until the responses that pods have already received are inspected.
+	CatchUp(context.Context)
+	// Withhold drops the responses for the given names of each pod IP, until the next tap runs or the timeout passes.
+	Withhold(names map[netip.Addr][]policy.Domain, timeout time.Duration) error
 	Close() error
 }
 
@@ -113,11 +118,6 @@ func (t *Tracker) Listen(pods map[netip.Addr]compile.Listener) {
 		}
 	}
 }
-
-// InspectionStarted returns a new channel that receives a value after a pod has become monitored.
-//
-// Deprecated: With the traffic history, every pod is monitored from its start.
-func (t *Tracker) InspectionStarted() <-chan struct{} { return t.podAdded.Subscribe() }
 
 // syncTap opens, updates or closes the tap to match the monitored pods and trusted servers. t.mu must be held.
 func (t *Tracker) syncTap() {
@@ -263,11 +263,6 @@ func (t *Tracker) recordUninspected(u dns.Unheard) {
 		t.uninspectedResponses.record(missedResponse{u, pod.Namespace})
 	}
 }
-
-// Problems returns Diagnostics as text.
-//
-// Deprecated: Use Diagnostics.
-func (t *Tracker) Problems() []string { return agentapi.ProblemTexts(t.Diagnostics()) }
 
 // Diagnostics reports recently used DNS servers that are not trusted, and pods that receive too many responses.
 func (t *Tracker) Diagnostics() []agentapi.Problem { return t.uninspectedResponses.problems() }

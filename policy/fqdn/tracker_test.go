@@ -47,6 +47,9 @@ type fakeTap struct{ podUpdates chan []netip.Addr }
 func (f *fakeTap) Listen(a dns.Audience) error   { f.podUpdates <- a.Pods; return nil }
 func (f *fakeTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (f *fakeTap) Close() error                  { close(f.podUpdates); return nil }
+func (*fakeTap) CatchUp(context.Context)         {}
+
+func (*fakeTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
 // dualStackMonitoredPod returns the argument for Tracker.Listen that monitors one pod with an IPv4 and an IPv6 address,
 // whose rules name the given domains.
@@ -94,7 +97,10 @@ func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 // brokenTap is a fakeTap whose Listen fails once its channel is full.
 type brokenTap struct{ fakeTap }
 
-func (b *brokenTap) Close() error { return nil }
+func (b *brokenTap) Close() error          { return nil }
+func (*brokenTap) CatchUp(context.Context) {}
+
+func (*brokenTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
 func (b *brokenTap) Listen(a dns.Audience) error {
 	select {

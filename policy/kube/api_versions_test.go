@@ -76,7 +76,7 @@ func followServedVersions(t *testing.T) {
 		return true, w, err
 	})
 	changes := make(chan Change, 100)
-	w := NewClusterBatched(client, sendTo(changes))
+	w := NewClusterWatch(client, sendTo(changes))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
@@ -135,7 +135,7 @@ func TestSetStatusUsesServedAPIVersion(t *testing.T) {
 			wrote = append(wrote, string(action.(clienttesting.PatchActionImpl).Patch))
 			return true, parseUnstructured(t, denyAllYAML), nil
 		})
-		w := NewClusterBatched(client, func([]Change) {})
+		w := NewClusterWatch(client, func([]Change) {})
 		if err := w.SetStatus(t.Context(), Status{Name: "a", Version: "5"}); err != nil || len(wrote) != 1 {
 			t.Errorf("%s: got error %v and patches %q, want one patch", version, err, wrote)
 		}

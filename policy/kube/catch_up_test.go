@@ -20,7 +20,7 @@ import (
 func TestCatchUpFailsOnTimeoutOrListError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, names := fake.NewClientset(), newFakeMetadataClient()
-		w := NewBatched(client, names, func([]Change) {})
+		w := NewWatch(client, names, func([]Change) {})
 		pod := identity.PodKey{Namespace: "a", Name: "b"}
 		one := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "b", ResourceVersion: "7"}}
 		// the list type that the fake metadata client expects

@@ -3,7 +3,6 @@ package kube
 import (
 	"context"
 	"fmt"
-	"log/slog"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -34,16 +33,9 @@ type decodedPolicy struct {
 	policy policy.Policy
 }
 
-// NewCluster is like NewClusterBatched, but calls sink for each change.
-//
-// Deprecated: Use NewClusterBatched. Applying part of a list can briefly allow traffic that a policy denies.
-func NewCluster(client dynamic.Interface, _ *slog.Logger, sink func(Change)) (*ClusterWatch, error) {
-	return NewClusterBatched(client, oneByOne(sink)), nil
-}
-
-// NewClusterBatched returns a ClusterWatch that calls sink from one goroutine at a time. The changes of one call must
+// NewClusterWatch returns a ClusterWatch that calls sink from one goroutine at a time. The changes of one call must
 // take effect together. Run starts the watch.
-func NewClusterBatched(client dynamic.Interface, sink func([]Change)) *ClusterWatch {
+func NewClusterWatch(client dynamic.Interface, sink func([]Change)) *ClusterWatch {
 	w := &ClusterWatch{sink: sink, lastDecoded: map[string]decodedPolicy{}}
 	w.watch = crdwatch.New(client, crdwatch.Kind[*unstructured.Unstructured]{
 		Resource: schema.GroupResource{Group: ClusterGroup, Resource: apiwatch.ClusterNetworkPolicies}, Versions: ClusterVersions(),

@@ -83,7 +83,7 @@ func startClusterWatch(t *testing.T, crdInstalled *atomic.Bool, objects ...runti
 		return !crdInstalled.Load(), nil, apierrors.NewNotFound(v1alpha2Resource.GroupResource(), "")
 	})
 	changes := make(chan Change, 10)
-	w := NewClusterBatched(client, sendTo(changes))
+	w := NewClusterWatch(client, sendTo(changes))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
@@ -118,7 +118,7 @@ const denyAllYAML = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: Clust
 // resource version as a precondition, and does not treat NotFound and Conflict as errors.
 func TestStatusWriteRequiresUnchangedResourceVersion(t *testing.T) {
 	client := v1alpha2Client()
-	w := NewClusterBatched(client, func([]Change) {})
+	w := NewClusterWatch(client, func([]Change) {})
 	patches := make(chan string, 10)
 	var apiErr error
 	client.PrependReactor("patch", "clusternetworkpolicies", func(action clienttesting.Action) (bool, runtime.Object, error) {
@@ -217,7 +217,7 @@ func TestClusterWatchIsNotSyncedWhileListFails(t *testing.T) {
 		listed <- struct{}{}
 		return true, nil, errors.New("away")
 	})
-	w := NewClusterBatched(client, func([]Change) {})
+	w := NewClusterWatch(client, func([]Change) {})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- w.Run(ctx) }()

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -65,23 +64,6 @@ func Digest(objects []Object) string {
 	slices.Sort(lines)
 	sum := sha256.Sum256([]byte(strings.Join(lines, "")))
 	return hex.EncodeToString(sum[:8])
-}
-
-// Conditions returns the status updates, sorted by name, for the objects whose conditions are out of date. digests maps
-// each node that runs an agent to the Digest of its applied policies. now is used as the transition time. All
-// agents are assumed to respond.
-//
-// Deprecated: The agent uses [AppliedPolicies.Conditions], which also handles agents that do not respond.
-func Conditions(objects []Object, digests map[string]string, now time.Time) []Status {
-	return outdatedStatuses(objects, liveNodesWith(digests), now)
-}
-
-// liveNodesWith returns a live node for each entry of digests, sorted by name.
-func liveNodesWith(digests map[string]string) (nodes []conditions.Node) {
-	for _, name := range slices.Sorted(maps.Keys(digests)) {
-		nodes = append(nodes, conditions.Node{Name: name, Report: conditions.Report{Policies: digests[name]}, Live: true})
-	}
-	return nodes
 }
 
 func outdatedStatuses(objects []Object, nodes []conditions.Node, now time.Time) []Status {

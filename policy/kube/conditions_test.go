@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -8,6 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/internal/conditions"
 )
 
 var (
@@ -64,7 +67,7 @@ func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
 			if tt.want != nil {
 				want = []Status{{Name: "a", Version: "5", Conditions: tt.want}}
 			}
-			if diff := cmp.Diff(want, Conditions([]Object{o}, digests, testNow)); diff != "" {
+			if diff := cmp.Diff(want, statusesWithLiveNodes([]Object{o}, digests, testNow)); diff != "" {
 				t.Error(diff)
 			}
 		})
@@ -74,7 +77,7 @@ func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
 // TestAuditedPolicyIsReportedAsNotEnforced also checks that the mode is part of the digest.
 func TestAuditedPolicyIsReportedAsNotEnforced(t *testing.T) {
 	o := Object{Name: "a", UID: "1", Generation: 2, Audited: true}
-	if c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
+	if c := statusesWithLiveNodes([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
 		t.Errorf("got condition %+v, want Enforced=False with reason Audit", c)
 	}
 	if enforced := (Object{Name: "a", UID: "1", Generation: 2}); Digest([]Object{o}) == Digest([]Object{enforced}) {
@@ -106,4 +109,13 @@ func TestDigestDependsOnUIDAndGenerationNotOrderOrStatus(t *testing.T) {
 	if Digest([]Object{a, b}) != Digest([]Object{b, other}) {
 		t.Error("the digest depends on order, status or problems")
 	}
+}
+
+// statusesWithLiveNodes returns the outdated statuses if each node of digests is live and has applied that digest.
+func statusesWithLiveNodes(objects []Object, digests map[string]string, now time.Time) []Status {
+	var nodes []conditions.Node
+	for _, name := range slices.Sorted(maps.Keys(digests)) {
+		nodes = append(nodes, conditions.Node{Name: name, Report: conditions.Report{Policies: digests[name]}, Live: true})
+	}
+	return outdatedStatuses(objects, nodes, now)
 }

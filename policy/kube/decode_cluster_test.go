@@ -88,7 +88,7 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 			t.Fatalf("%s: CatchUp: %v", when, err)
 		}
 		want := map[int]metav1.ConditionStatus{0: metav1.ConditionTrue, 1: metav1.ConditionFalse}[problems]
-		if accepted := Conditions([]Object{*c.Object}, nil, testNow)[0].Conditions[0]; accepted.Type != ConditionAccepted || accepted.Status != want {
+		if accepted := statusesWithLiveNodes([]Object{*c.Object}, nil, testNow)[0].Conditions[0]; accepted.Type != ConditionAccepted || accepted.Status != want {
 			t.Errorf("%s: got condition %+v, want Accepted=%s", when, accepted, want)
 		}
 		if problems > 0 && c.Problems[0].Field != "spec.priority" {

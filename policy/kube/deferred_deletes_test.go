@@ -26,7 +26,7 @@ func startWatchWithPolicy(t *testing.T, objects ...runtime.Object) (*fake.Client
 	np := parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}}}`)
 	client := fake.NewClientset(append(objects, np)...)
 	changes := make(chan Change, 10)
-	w := NewBatched(client, newFakeMetadataClient(), sendTo(changes))
+	w := NewWatch(client, newFakeMetadataClient(), sendTo(changes))
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() { done <- w.Run(ctx) }()
@@ -135,7 +135,7 @@ func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
 // because a namespace may stay in the terminating state forever.
 func TestCatchUpDoesNotWaitForDeletionsInTerminatingNamespace(t *testing.T) {
 	client := fake.NewClientset(newNamespace(true))
-	w := NewBatched(client, newFakeMetadataClient(), func(batch []Change) {
+	w := NewWatch(client, newFakeMetadataClient(), func(batch []Change) {
 		for _, c := range batch {
 			t.Errorf("unexpected change %+v", c)
 		}

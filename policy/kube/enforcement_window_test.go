@@ -63,7 +63,7 @@ func TestExpiryIsReportedInEventsAndConditions(t *testing.T) {
 	}
 	o := Object{Name: "a", UID: "1", Generation: 2, Term: policy.Term{Until: testNow.Add(time.Minute)}}
 	for after, want := range map[time.Duration]string{0: "enforced on 1 of 1 nodes, until ", time.Minute: "expired at "} {
-		c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow.Add(after))[0].Conditions[1]
+		c := statusesWithLiveNodes([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow.Add(after))[0].Conditions[1]
 		if !strings.HasPrefix(c.Message, want) || (c.Status == metav1.ConditionTrue) != (after == 0) {
 			t.Errorf("after %v: got condition %+v, want a message that starts with %q", after, c, want)
 		}

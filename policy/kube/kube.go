@@ -50,26 +50,11 @@ type Watch struct {
 	Stays func(namespace string) bool
 }
 
-// New is like NewBatched, but calls sink for each change.
-//
-// Deprecated: Use NewBatched. Applying part of a list can briefly remove a pod's isolation.
-func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
-	return NewBatched(client, names, oneByOne(sink)), nil
-}
-
-func oneByOne(sink func(Change)) func([]Change) {
-	return func(changes []Change) {
-		for _, c := range changes {
-			sink(c)
-		}
-	}
-}
-
-// NewBatched returns a Watch that calls sink from one goroutine at a time. The changes of one call must take effect
+// NewWatch returns a Watch that calls sink from one goroutine at a time. The changes of one call must take effect
 // together, because a part of a list is a state that the API server never had. Run starts the watch. The parameter names
 // is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every pod start could
 // exhaust memory.
-func NewBatched(client kubernetes.Interface, names metadata.Interface, sink func([]Change)) *Watch {
+func NewWatch(client kubernetes.Interface, names metadata.Interface, sink func([]Change)) *Watch {
 	s := &forwardingStore{known: map[policy.Name]struct{}{}}
 	w := &Watch{metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), store: s}
 	w.source = apiwatch.New(client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), s, apiwatch.Options{

@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"time"
 
@@ -35,7 +34,7 @@ func TestWatchDeliversAddUpdateAndDelete(t *testing.T) {
 	np := parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}, ingress: [{ports: [{port: 2, endPort: 1}]}]}}`)
 	client := fake.NewClientset(np)
 	changes := make(chan Change, 10)
-	w := NewBatched(client, newFakeMetadataClient(), sendTo(changes))
+	w := NewWatch(client, newFakeMetadataClient(), sendTo(changes))
 	if w.HasSynced() {
 		t.Error("synced before Run")
 	}
@@ -77,23 +76,11 @@ func TestWatchDeliversAddUpdateAndDelete(t *testing.T) {
 	}
 }
 
-func TestDeprecatedConstructorsDeliverEachChange(t *testing.T) {
-	var got []string
-	sink := func(c Change) { got = append(got, c.Name.String()) }
-	namespaced, err := New(fake.NewClientset(), newFakeMetadataClient(), sink)
-	if err != nil {
-		t.Fatal(err)
-	}
-	list := []any{parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}}`)}
-	if err := namespaced.store.Replace(list, "1"); err != nil {
-		t.Fatal(err)
-	}
-	clusterWide, err := NewCluster(v1alpha2Client(), nil, sink)
-	if err != nil {
-		t.Fatal(err)
-	}
-	clusterWide.handleChanges(nil, []string{"c", "d"})
-	if want := []string{"a/b", "c", "d"}; !slices.Equal(got, want) {
-		t.Errorf("got the changes %q, want %q", got, want)
+// oneByOne returns a sink that passes each change of a batch to sink.
+func oneByOne(sink func(Change)) func([]Change) {
+	return func(changes []Change) {
+		for _, c := range changes {
+			sink(c)
+		}
 	}
 }

@@ -65,7 +65,7 @@ func withTerminatingNamespace(t *testing.T, test func(*testing.T, *scriptedNames
 		s.current.Store(newNamespace(true))
 		s.delay.Store(int64(100 * time.Millisecond))
 		client := scriptedCoreClient{fake.NewClientset(), scriptedCore{namespace: s}}
-		s.policies = NewBatched(client, newFakeMetadataClient(), func(c []Change) { s.deletions.Add(int64(len(c))) })
+		s.policies = NewWatch(client, newFakeMetadataClient(), func(c []Change) { s.deletions.Add(int64(len(c))) })
 		go s.policies.store.deletions.run(t.Context())
 		s.policies.NoteNamespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "a", Ends: true}}})
 		s.deletePolicy("old")

@@ -14,7 +14,7 @@ import (
 
 func TestRelistDeletesMissingPoliciesAfterAddingNewOnes(t *testing.T) {
 	var got []string
-	w := NewBatched(fake.NewClientset(), metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme()), func(batch []Change) {
+	w := NewWatch(fake.NewClientset(), metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme()), func(batch []Change) {
 		for _, c := range batch {
 			got = append(got, fmt.Sprint(c.Name, " ", c.Put != nil))
 		}

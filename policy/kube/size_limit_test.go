@@ -40,7 +40,7 @@ func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
 			t.Errorf("%q is not in %q", part, c.Problems[0])
 		}
 	}
-	status := Conditions([]Object{*c.Object}, nil, time.Unix(0, 0))
+	status := statusesWithLiveNodes([]Object{*c.Object}, nil, time.Unix(0, 0))
 	if cond := meta.FindStatusCondition(status[0].Conditions, ConditionAccepted); cond == nil || cond.Status != "False" || !strings.Contains(cond.Message, "spec.egress[1]") {
 		t.Errorf("got condition %v, want Accepted=False that names spec.egress[1]", cond)
 	}

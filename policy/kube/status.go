@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -108,21 +107,15 @@ const debounceDelay = time.Second
 
 // Conditions returns what the agent's writer of conditions needs for ClusterNetworkPolicies. set stores a status.
 func (p *AppliedPolicies) Conditions(set func(context.Context, Status) error) writer.Kind {
-	kind := conditionsKind(p.List, p.Changed(), set)
-	kind.HasObjects = func() bool {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return p.committedDigest != "" && len(p.byName) > 0
-	}
-	return kind
-}
-
-// conditionsKind returns a kind that is always polled, because list may change without a signal on changed.
-func conditionsKind(list func() []Object, changed <-chan struct{}, set func(context.Context, Status) error) writer.Kind {
 	return writer.Kind{
-		Name: "ClusterNetworkPolicy", Changed: changed, HasObjects: func() bool { return true },
+		Name: "ClusterNetworkPolicy", Changed: p.Changed(),
+		HasObjects: func() bool {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			return p.committedDigest != "" && len(p.byName) > 0
+		},
 		Updates: func(nodes []conditions.Node) (all []conditions.Update) {
-			objects, uids := list(), map[string]string{}
+			objects, uids := p.List(), map[string]string{}
 			for _, o := range objects {
 				uids[o.Name] = o.UID
 			}
@@ -132,30 +125,4 @@ func conditionsKind(list func() []Object, changed <-chan struct{}, set func(cont
 			return all
 		},
 	}
-}
-
-// StatusWriter writes the conditions of ClusterNetworkPolicies. It assumes that all agents respond.
-type StatusWriter struct {
-	log          *slog.Logger
-	listPolicies func() []Object
-	nodeDigests  func() map[string]string
-	setStatus    func(context.Context, Status) error
-}
-
-// NewStatusWriter returns a StatusWriter that writes conditions by calling set. The function policies returns the
-// policies to update, and must return none while another node is responsible for writing conditions. The function nodes
-// returns the policy digest of each node.
-//
-// Deprecated: The agent uses [AppliedPolicies.Conditions], which also handles agents that do not respond.
-func NewStatusWriter(log *slog.Logger, policies func() []Object, nodes func() map[string]string, set func(context.Context, Status) error) *StatusWriter {
-	return &StatusWriter{log: log, listPolicies: policies, nodeDigests: nodes, setStatus: set}
-}
-
-// Run keeps the conditions up to date until ctx is canceled. A signal on the policies or nodes channel triggers a write.
-func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{}) {
-	loop := writer.Loop{
-		Log: w.log, Kind: conditionsKind(w.listPolicies, policies, w.setStatus), ReportsChanged: nodes,
-		Nodes: func() ([]conditions.Node, bool) { return liveNodesWith(w.nodeDigests()), true },
-	}
-	loop.Run(ctx)
 }

@@ -6,26 +6,31 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/kithnet/kith/internal/conditions"
+	"github.com/kithnet/kith/internal/conditions/writer"
+	"github.com/kithnet/kith/policy"
 )
 
 // TestStatusWriterPollsRarelyWhenIdle also checks that conditions are written within three seconds of a change.
 func TestStatusWriterPollsRarelyWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		object := Object{Name: "a", UID: "1", Generation: 1}
-		var policies []Object
+		var applied AppliedPolicies
 		polls, writes := 0, 0
-		w := NewStatusWriter(slog.New(slog.DiscardHandler), func() []Object { polls++; return policies },
-			func() map[string]string { return map[string]string{"n": "x"} }, func(context.Context, Status) error { writes++; return nil })
-		changed, done := make(chan struct{}), make(chan struct{})
-		go func() { w.Run(ctx, changed, nil); close(done) }()
+		loop := writer.Loop{
+			Log: slog.New(slog.DiscardHandler), Kind: applied.Conditions(func(context.Context, Status) error { writes++; return nil }),
+			Nodes: func() ([]conditions.Node, bool) { polls++; return []conditions.Node{{Name: "n", Live: true}}, true },
+		}
+		done := make(chan struct{})
+		go func() { loop.Run(ctx); close(done) }()
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if polls > 13 {
 			t.Errorf("got %d polls in a minute without policies, want at most 13", polls)
 		}
-		policies = []Object{object}
-		changed <- struct{}{}
+		applied.Take(Change{Name: policy.Name{Name: "a"}, Object: &Object{Name: "a", UID: "1", Generation: 1}})
+		applied.Written()
 		time.Sleep(3 * time.Second)
 		synctest.Wait()
 		if writes == 0 {

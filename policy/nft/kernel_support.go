@@ -38,11 +38,6 @@ func CanReport() error {
 	return nil
 }
 
-// CanFindSockets reports whether the kernel supports [ruleset.HasSocket] (CONFIG_NFT_SOCKET, module nft_socket).
-//
-// Deprecated: Kith's rules no longer use that expression.
-func CanFindSockets() bool { return probeExpr(loadSocketTransparent()) == nil }
-
 // probeExpr returns an error if the kernel rejects a rule with the expression e. Optional expressions are probed before
 // use, because one unsupported expression would fail a whole transaction, including the policies in it.
 func probeExpr(e expr.Any) error {

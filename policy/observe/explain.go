@@ -28,13 +28,7 @@ type recordBuilder struct {
 }
 
 func newRecordBuilder(o Options) recordBuilder {
-	namesOf := o.NamesOf
-	if namesOf == nil && o.NameOf != nil {
-		namesOf = func(pod, address netip.Addr, _ time.Time) flow.Party {
-			return flow.Party{Domain: o.NameOf(pod, address)}
-		}
-	}
-	return recordBuilder{o.Node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Gateway]{}, internPool[flow.Why]{}, namesOf, o.AnswerExpired}
+	return recordBuilder{o.Node, internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}, internPool[flow.Gateway]{}, internPool[flow.Why]{}, o.NamesOf, o.AnswerExpired}
 }
 
 // internPool deduplicates the values that records point to. This saves memory, and lets records be compared by pointer.

@@ -29,7 +29,7 @@ func TestFollowAccountsForEveryDenial(t *testing.T) {
 		var recorded, lost [2]uint64
 		for i := range 2 {
 			go func() {
-				err := o.Follow(ctx, flow.Denied, func(records []flow.Record) {
+				err := o.Follow(ctx, flow.Subscription{Verdict: flow.Denied}, func(records []flow.Record) {
 					for _, r := range records {
 						recorded[i], lost[i] = recorded[i]+r.Count, lost[i]+r.Lost
 					}

@@ -47,7 +47,7 @@ func TestRecordsMarkAPIServerAndNameTheDomainRule(t *testing.T) {
 		if tt.to == pod {
 			sight.End = flow.Ingress
 		}
-		builder := newRecordBuilder(Options{Node: "worker", NameOf: func(_, _ netip.Addr) string { return tt.domain }})
+		builder := newRecordBuilder(Options{Node: "worker", NamesOf: func(_, _ netip.Addr, _ time.Time) flow.Party { return flow.Party{Domain: tt.domain} }})
 		builder.answerExpired = func(_ netip.Addr, name string, _ netip.Addr, _ time.Time) bool { return name == "expired.example.org" }
 		r := builder.build(tt.verdict, sight, tt.part)
 		if r.Why == nil || r.Policy != tt.policy || (r.Source.APIServer || r.Destination.APIServer) != tt.marked || (r.Audit != nil) != tt.audits {

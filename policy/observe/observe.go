@@ -81,9 +81,7 @@ type Options struct {
 	Ask func(ctx context.Context, question func(*compile.Compiler)) error
 	// Differs, if set, is called for each flow whose kernel verdict differs from the policies. It must not block.
 	Differs func(flow.Sight, flow.Record)
-	// NameOf, if set, returns the domain name that a pod resolved to address, or "".
-	NameOf func(pod, address netip.Addr) string
-	// NamesOf, if set, replaces NameOf. It returns the Domain, Aliases and OtherDomains of a connection at a given time.
+	// NamesOf, if set, returns the Domain, Aliases and OtherDomains of a connection at a given time.
 	NamesOf func(pod, address netip.Addr, at time.Time) flow.Party
 	// AwaitNames, if set, blocks until NamesOf knows the DNS answers that pods have received so far.
 	AwaitNames func(context.Context)
@@ -169,11 +167,6 @@ func (o *Observer) SetNetwork(n compile.Network) {
 // Reports returns true if recording is enabled and the kernel supports it, so that the nftables rules should log denied
 // packets.
 func (o *Observer) Reports() bool { return o.Memory > 0 && o.checkKernelSupport() == nil }
-
-// Problems returns Diagnostics as text.
-//
-// Deprecated: Use Diagnostics.
-func (o *Observer) Problems() []string { return agentapi.ProblemTexts(o.Diagnostics()) }
 
 // Diagnostics returns the problems that prevent flows from being recorded.
 func (o *Observer) Diagnostics() []agentapi.Problem {

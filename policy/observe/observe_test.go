@@ -14,6 +14,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
@@ -164,7 +165,9 @@ func TestDenialByPendingLabelsNamesItsPolicy(t *testing.T) {
 // TestRecordHasDomainOnlyForExternalEgress checks that the resolved name is set only for egress to an IP outside the
 // cluster.
 func TestRecordHasDomainOnlyForExternalEgress(t *testing.T) {
-	e := newRecordBuilder(Options{Node: "two", NameOf: func(pod, address netip.Addr) string { return fmt.Sprintf("%s.%s", address, pod) }})
+	e := newRecordBuilder(Options{Node: "two", NamesOf: func(pod, address netip.Addr, _ time.Time) flow.Party {
+		return flow.Party{Domain: fmt.Sprintf("%s.%s", address, pod)}
+	}})
 	for _, tt := range []struct {
 		flow.Sight
 		want string
@@ -317,15 +320,15 @@ func TestRecordingFailureIsReportedAndRetried(t *testing.T) {
 		}
 		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"))
 		time.Sleep(time.Second)
-		if got := o.Problems(); len(got) > 0 || readRecordsAsText(t, o, flow.Query{}) == "" {
+		if got := agentapi.ProblemTexts(o.Diagnostics()); len(got) > 0 || readRecordsAsText(t, o, flow.Query{}) == "" {
 			t.Errorf("unexpected problems: %q", got)
 		}
 	})
 	missing := func() error { return errors.New("no module") }
 	unable := New(Options{Log: slog.New(slog.DiscardHandler), Memory: 8 << 20, Able: missing})
 	off := New(Options{Able: missing})
-	if unable.Reports() || len(unable.Problems()) != 1 || off.Reports() || len(off.Problems()) != 0 {
-		t.Errorf("got problems %q without kernel support and %q when disabled, want one and none", unable.Problems(), off.Problems())
+	if unable.Reports() || len(agentapi.ProblemTexts(unable.Diagnostics())) != 1 || off.Reports() || len(agentapi.ProblemTexts(off.Diagnostics())) != 0 {
+		t.Errorf("got problems %q without kernel support and %q when disabled, want one and none", agentapi.ProblemTexts(unable.Diagnostics()), agentapi.ProblemTexts(off.Diagnostics()))
 	}
 	if err := errors.Join(unable.Run(t.Context()), off.Run(t.Context())); err != nil {
 		t.Error(err)

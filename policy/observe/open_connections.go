@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/internal/peercidrs"
-	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow"
@@ -85,7 +84,6 @@ func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error
 			open.MayBeProbe = isFromNode(c.Source.Addr(), scan.nodeIPs) && scan.localPods[c.Destination.Addr()].mayBeProbedBy(c.Connection)
 			if key.End == flow.Ingress && r.Source.Who == nil {
 				open.OtherClientCIDRs = scan.external[c.Destination].others
-				open.OtherClients = enclosingCIDR(open.OtherClientCIDRs)
 			}
 			all = append(all, open)
 		}
@@ -189,13 +187,4 @@ func (s *openScan) admitClient(c flow.Connection) bool {
 	}
 	s.external[c.Destination] = clients
 	return admit
-}
-
-// enclosingCIDR returns the narrowest CIDR of whole bytes that contains all the given ones, which are of one family.
-func enclosingCIDR(all []netip.Prefix) netip.Prefix {
-	if len(all) == 0 {
-		return netip.Prefix{}
-	}
-	bits := max(supernet.Of(all, all[0].Addr()).Bits(), 0)
-	return netip.PrefixFrom(all[0].Addr(), bits&^7).Masked()
 }

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -72,7 +72,7 @@ func TestScanSummarizesExternalClientsButListsAllPods(t *testing.T) {
 		for _, o := range all {
 			if o.Source.Who != nil {
 				pods++
-			} else if o.OtherClients == netip.MustParsePrefix("203.0.0.0/16") {
+			} else if len(o.OtherClientCIDRs) > 0 && supernet.Of(o.OtherClientCIDRs, o.OtherClientCIDRs[0].Addr()).Bits() >= 16 {
 				external++
 			}
 		}
@@ -90,8 +90,8 @@ func TestScanKeepsTheNetworksOfUnlistedClientsApart(t *testing.T) {
 		}
 	}
 	var got string
-	err := newObserverWithTable(table...).ScanOpen(t.Context(), func(all []Observation) { got = fmt.Sprint(all[0].OtherClientCIDRs, all[0].OtherClients) })
-	if want := "[192.168.7.0/24 198.51.100.0/24 203.0.113.0/24] 0.0.0.0/0"; got != want || err != nil {
+	err := newObserverWithTable(table...).ScanOpen(t.Context(), func(all []Observation) { got = fmt.Sprint(all[0].OtherClientCIDRs) })
+	if want := "[192.168.7.0/24 198.51.100.0/24 203.0.113.0/24]"; got != want || err != nil {
 		t.Errorf("got %s and the error %v, want %s", got, err, want)
 	}
 }

@@ -43,29 +43,20 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	}
 }
 
-// Follow passes every record since the Observer was created to take, in batches, until ctx is canceled. It then calls
-// take once more, with the repeats that were still being merged. If verdict is not empty, only records with that
-// verdict are passed. Follow returns an error at once if this node records no flows.
+// Follow passes every selected record since the Observer was created to take, in batches, until ctx is canceled. It
+// then calls take once more, with the repeats that were still being merged. Follow returns an error at once if this
+// node records no flows.
 //
 // take runs on the caller's goroutine and may block, which delays neither the Observer nor other readers. Records that
 // are evicted meanwhile are reported by a loss record, like all other losses. A record is passed once, usually before
 // its connection ends and therefore without an Ending. Its pointer fields are shared and must not be modified.
-func (o *Observer) Follow(ctx context.Context, verdict flow.Verdict, take func([]flow.Record)) error {
-	return o.follow(ctx, o.backlogsWith(verdict), take)
-}
-
-// FollowWithFirewall is like Follow, but also passes all records of the node firewall.
-func (o *Observer) FollowWithFirewall(ctx context.Context, verdict flow.Verdict, take func([]flow.Record)) error {
-	return o.follow(ctx, append(o.backlogsWith(verdict), o.firewall...), take)
-}
-
-func (o *Observer) backlogsWith(verdict flow.Verdict) []*backlog {
-	return slices.DeleteFunc(o.backlogs(), func(b *backlog) bool { return verdict != "" && b.verdict != verdict })
-}
-
-func (o *Observer) follow(ctx context.Context, backlogs []*backlog, take func([]flow.Record)) error {
+func (o *Observer) Follow(ctx context.Context, s flow.Subscription, take func([]flow.Record)) error {
 	if err := o.checkRecording(); err != nil {
 		return err
+	}
+	backlogs := slices.DeleteFunc(o.backlogs(), func(b *backlog) bool { return s.Verdict != "" && b.verdict != s.Verdict })
+	if s.Firewall {
+		backlogs = append(backlogs, o.firewall...)
 	}
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)

@@ -109,7 +109,7 @@ func TestFloodOfResetsIsLimitedAndChangesNoOtherResult(t *testing.T) {
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
 	exported := 0
-	if err := o.FollowWithFirewall(stopped, "", func(all []flow.Record) { exported += len(all) }); err != nil || exported != 1 {
+	if err := o.Follow(stopped, flow.Subscription{Firewall: true}, func(all []flow.Record) { exported += len(all) }); err != nil || exported != 1 {
 		t.Errorf("the export got %d records (%v), want only the denial", exported, err)
 	}
 	if len(sink.observed) != 1 || len(sink.lostIn) > 0 {

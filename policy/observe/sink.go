@@ -17,10 +17,6 @@ type Observation struct {
 	// the same server that have no Observation, if there were too many. Observations share that slice.
 	Answered         bool
 	OtherClientCIDRs []netip.Prefix
-	// OtherClients contains all of OtherClientCIDRs.
-	//
-	// Deprecated: Use OtherClientCIDRs. A single CIDR hides private clients among public ones.
-	OtherClients netip.Prefix
 	// MayBeProbe, also set only by ScanOpen, marks a connection from the node to a port that the kubelet probes. It is
 	// not a probe if it stays open.
 	MayBeProbe bool

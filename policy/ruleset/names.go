@@ -267,15 +267,6 @@ var domainSetPrefixes = [...]string{SetDNS4, SetDNS6, SetActive4, SetActive6}
 // DomainSet returns the name of one of a domain's sets. kind is a prefix such as SetDNS4.
 func DomainSet(kind string, d policy.Domain) string { return kind + strings.TrimPrefix(string(d), "*") }
 
-// DomainSets returns the names of all four sets of a domain.
-func DomainSets(d policy.Domain) []string {
-	var out []string
-	for _, kind := range domainSetPrefixes {
-		out = append(out, DomainSet(kind, d))
-	}
-	return out
-}
-
 // chainPrefixes holds the name prefix of policy chains and their sets, by tier and direction.
 var chainPrefixes = [...][2]string{
 	policy.NetworkPolicy: {policy.Ingress: "in_", policy.Egress: "eg_"},
@@ -330,16 +321,6 @@ func (c ElementChange) Listed() bool {
 // the traffic that it restricts becomes possible, and deleted afterward.
 func (c ElementChange) Restrains() bool {
 	return strings.Contains(c.Set, actionInfixes[policy.Deny]) || strings.Contains(c.Set, actionInfixes[policy.Pass])
-}
-
-// Decides reports whether the set belongs to a policy chain and a match in it is final: Accept or Deny, but not Pass.
-func (s SetSpec) Decides() bool {
-	if strings.Contains(s.Name, actionInfixes[policy.Pass]) {
-		return false
-	}
-	return slices.ContainsFunc(chainPrefixes[:], func(of [2]string) bool {
-		return strings.HasPrefix(s.Name, of[policy.Ingress]) || strings.HasPrefix(s.Name, of[policy.Egress])
-	})
 }
 
 // Counted is the packet counter of one rule. Most rules with a counter are drop rules.

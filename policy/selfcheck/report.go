@@ -81,11 +81,6 @@ func (c *Checker) State() agentapi.SelfCheck {
 	return state
 }
 
-// Problems returns Diagnostics as text.
-//
-// Deprecated: Use Diagnostics.
-func (c *Checker) Problems() []string { return agentapi.ProblemTexts(c.Diagnostics()) }
-
 // Diagnostics returns an error for each ongoing mismatch, and a warning for each other one of the last hour.
 func (c *Checker) Diagnostics() []agentapi.Problem {
 	c.mu.Lock()

@@ -283,7 +283,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 
 func checkProblemsContain(t *testing.T, w *fakeNode, want ...string) {
 	t.Helper()
-	got := strings.Join(w.Problems(), "\n")
+	got := strings.Join(agentapi.ProblemTexts(w.Diagnostics()), "\n")
 	if len(want) == 0 && got != "" {
 		t.Errorf("got problems %q, want none", got)
 	}

@@ -31,7 +31,7 @@ func (r agentResponses) byNode(node string) Answer {
 	return r.byIndex(slices.IndexFunc(r.requests, func(a Ask) bool { return a.Node == node }))
 }
 
-// hasNodeChecks reports whether the agent responded with checks of its node. Older agents do not perform node checks.
+// hasNodeChecks reports whether the agent responded with checks of its node.
 func (a Answer) hasNodeChecks() bool { return a.Passage != nil && len(a.Passage.Checks) > 0 }
 
 func (a Answer) checksOfKind(kinds ...agentapi.CheckKind) []agentapi.Check {
@@ -81,8 +81,8 @@ func (a Answer) mayHaveSkippedChecks() bool {
 	return slices.ContainsFunc(a.Passage.Checks, func(c agentapi.Check) bool { return c.Result != agentapi.CheckPassed })
 }
 
-// markIfUnverified marks the hop s as Unclear and adds a note, if the agent of the hop's node did not respond or is too
-// old to check the node.
+// markIfUnverified marks the hop s as Unclear and adds a note, if the agent of the hop's node did not respond or sent no
+// checks of the node.
 func (r agentResponses) markIfUnverified(s *Station, a Answer) {
 	switch {
 	case a.Passage == nil:
@@ -91,10 +91,7 @@ func (r agentResponses) markIfUnverified(s *Station, a Answer) {
 			s.addNote("%s responds to tunnel probes; if its kubelet accepts no connections, its conntrack table may be full", s.Node)
 		}
 	case !a.hasNodeChecks():
-		for _, obstacle := range a.Passage.Obstacles {
-			s.markUnclear(s.Node + ": " + s.addNote("%s", obstacle))
-		}
-		s.markUnclear(s.addNote("the agent on %s is too old to check routes, interfaces and NAT rules; upgrade Kith", s.Node))
+		s.markUnclear(s.addNote("the agent on %s did not check routes, interfaces and NAT rules", s.Node))
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -63,9 +62,6 @@ func (c *connectionPath) relevantProblems(r *agentapi.Report, k *Kernel) []strin
 		if p != nil {
 			pods = append(pods, p.String())
 		}
-	}
-	if !r.HasCauses {
-		return oldagent.ProblemsOf(r, pods)
 	}
 	return agentapi.ProblemTexts(slices.DeleteFunc(slices.Clone(r.Diagnostics), func(p agentapi.Problem) bool {
 		name, _, _ := strings.Cut(strings.TrimPrefix(cmp.Or(p.Subject, p.Object), "pod "), " ") // an interface may follow

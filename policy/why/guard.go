@@ -1,7 +1,6 @@
 package why
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/kithnet/kith/policy"
@@ -9,22 +8,17 @@ import (
 	"github.com/kithnet/kith/policy/internal/guards"
 )
 
-// guardCause returns why the node drops the flow whatever the policies say, or "". Older agents name only the rule.
+// guardCause returns why the node drops the flow whatever the policies say, or "".
 func (a Answer) guardCause() compile.Cause {
 	if a.Passage == nil {
 		return ""
 	}
-	return cmp.Or(compile.Cause(a.Passage.GuardCause), guards.CauseOf(a.Passage.DroppedBy))
+	return compile.Cause(a.Passage.GuardCause)
 }
 
 // explainGuard updates the hop s of a node that drops the connection whatever the policies say.
 func (c *connectionPath) explainGuard(s *Station, a Answer) {
 	cause := a.guardCause()
-	if cause == compile.ComesInClear && len(c.from.holders) > 0 && s.Node == c.from.node {
-		// Older agents simulate the reply to a secondary address as if it bypassed the tunnel.
-		s.markUnclear(s.addNote("the agent on %s is too old to trace from a secondary address; upgrade Kith", s.Node))
-		return
-	}
 	e := guards.Explain(cause)
 	s.Kernel = &Kernel{DroppedBy: a.Passage.DroppedBy, GuardCause: string(cause)}
 	s.markStopped(s.addNote("Kith drops it on %s: %s", s.Node, e.Reason))

@@ -1,7 +1,6 @@
 package why
 
 import (
-	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -35,15 +34,6 @@ func TestDropByAGuardHasAReasonAndARemedyButNoAlarm(t *testing.T) {
 	}
 }
 
-func TestGuardCauseOfAnOlderAgentComesFromItsRule(t *testing.T) {
-	const rule = `n-1 forward forward_ingress: ct state new counter reject with tcp reset comment "node-deleted"`
-	for reported, want := range map[string]compile.Cause{"": compile.NodeDeleted, "future": "future"} {
-		if got := (Answer{Passage: &agentapi.Passage{DroppedBy: rule, GuardCause: reported}}).guardCause(); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
-
 func TestIPInThePodRangeIsNotOutsideTheCluster(t *testing.T) {
 	j := mustPlan(t, shopCluster(), "deploy/web", "10.244.9.9:80")
 	for _, cause := range []compile.Cause{compile.NodeDeleted, compile.NodeUnknown} {
@@ -68,17 +58,6 @@ func TestPodOfADeletedNodeHasNoTunnel(t *testing.T) {
 	answers := healthyResponses(j)
 	answers[0].dropByGuard(compile.ComesInClear)
 	if r := j.Arrive(answers, time.Time{}); r.Verdict != Stops || strings.Contains(resultText(r), "is outside the cluster") {
-		t.Error(resultText(r))
-	}
-}
-
-func TestOlderAgentsDropOfAFloatingSourceIsUnknown(t *testing.T) {
-	w := clusterWithoutPolicies()
-	w.Secondary = map[netip.Addr][]string{netip.MustParseAddr("192.0.2.100"): {"n-1"}}
-	j := mustPlan(t, w, "192.0.2.100", "api-0:8080")
-	answers := healthyResponses(j)
-	answers[0].dropByGuard(compile.ComesInClear)
-	if r := j.Arrive(answers, time.Time{}); r.Verdict != Unclear || !strings.Contains(r.Cause, "too old") {
 		t.Error(resultText(r))
 	}
 }

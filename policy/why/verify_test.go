@@ -37,7 +37,7 @@ func mustPlan(t *testing.T, w World, from, to string) Journey {
 }
 
 // TestTracePassesOnlyIfAllNodeChecksPass checks on every kind of path that the trace does not pass if any node's agent
-// does not respond, is too old, or reports a failed or unknown check.
+// does not respond, sends no checks, or reports a failed or unknown check.
 func TestTracePassesOnlyIfAllNodeChecksPass(t *testing.T) {
 	results := map[agentapi.CheckResult]Verdict{
 		agentapi.CheckPassed: Passes, agentapi.CheckFailed: Stops, agentapi.CheckUnknown: Unclear, agentapi.CheckDiverted: Unclear, "future": Unclear,
@@ -77,7 +77,7 @@ func TestAgentChecksDetermineVerdict(t *testing.T) {
 		wantText        string
 	}{
 		{func(a []Answer) { a[1].Passage.Obstacles = []string{"a rule drops port 22"} }, Passes, ""},
-		{func(a []Answer) { a[1].Passage.Checks = nil }, Unclear, "the agent on n-2 is too old"},
+		{func(a []Answer) { a[1].Passage.Checks = nil }, Unclear, "the agent on n-2 did not check routes"},
 		{func(a []Answer) { a[1].Passage.Listening = nil }, Unclear, "could not check whether a process listens"},
 		{func(a []Answer) { a[0].Passage.SourcePod = "" }, Unclear, "Kith did not attach shop/web-5d9-x"},
 		{func(a []Answer) { a[1].Passage.DestinationPod = "den/other" }, Unclear, "belongs to pod den/other"},

@@ -290,14 +290,9 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 		{"name already resolved", "shy-0", "203.0.113.80:443", func(a []Answer) { a[0].Passage.Passes = true }, Passes, "shop/shy-0 has resolved example.com to 203.0.113.80"},
 		{"firewall", "deploy/web", "api-0:http", func(a []Answer) { a[1].addCheck(agentapi.CheckFirewall, agentapi.CheckFailed) }, Stops, "at ingress: n-2: firewall failed"},
 		{"problem about the source pod", "deploy/web", "api-0:http", func(a []Answer) {
-			a[0].Report.Problems = []string{"pod shop/web-5d9-x opened 9", "pod shop/web-5d9-xy is other"}
-		}, Passes, "; pod shop/web-5d9-x opened 9\n"},
-		{"typed problem about the source pod", "deploy/web", "api-0:http", func(a []Answer) {
-			a[0].Report.HasCauses = true
 			a[0].Report.Diagnostics = []agentapi.Problem{{Subject: "pod shop/web-5d9-x", Detail: "reworded"}, {Detail: "policy shop/web-5d9-x"}}
 		}, Passes, "; reworded\n"},
-		{"typed problem about the source pod's interface", "deploy/web", "api-0:http", func(a []Answer) {
-			a[0].Report.HasCauses = true
+		{"problem about the source pod's interface", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Diagnostics = []agentapi.Problem{{Object: "pod shop/web-5d9-x (kith-1)", Detail: "contended"}}
 		}, Passes, "(kith-1): contended\n"},
 		{"agent not synced", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage.Passes, a[0].Report.Reasons = false, []string{"waits for lists"} }, Stops, "for egress; waits for lists"},

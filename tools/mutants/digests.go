@@ -13,7 +13,7 @@ func directDigestMutants() []mutant {
 		{
 			name: "an older writer gets no digests", file: file,
 			right: `writerAnnotation != "" && !isMarker(writerAnnotation)`, wrong: `writerAnnotation != "" && !isMarker(writerAnnotation) && false`,
-			pkg: pkg, test: "TestConditionsStayCorrectDuringUpgradeAndRollback", says: "older writer",
+			pkg: pkg, test: "TestConditionsStayCorrectWhileTheModeChanges", says: "older writer",
 		},
 		{
 			name: "an isolated agent keeps overwriting conditions", file: "internal/conditions/conditions.go",

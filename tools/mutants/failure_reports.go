@@ -26,13 +26,8 @@ func falseReportMutants() []mutant {
 			pkg: "./overlay", test: "TestComputeReportsIncompleteOrConflictingNodes",
 		},
 		{
-			name: "status repeats that an older agent's refused pod CIDR is missing", file: "cmd/kith/internal/status/problems.go",
-			right: "withoutFalseMissingCIDR(r.Diagnostics)", wrong: "slices.Clone(r.Diagnostics)",
-			pkg: "./cmd/kith/internal/status", test: "TestRefusedPodCIDRIsNotReportedAsMissing",
-		},
-		{
 			name: "renumbered keys count as new", file: "overlay/wireguard/key.go",
-			right: "store.WriteDated(text, rotated)", wrong: "store.WriteDated(text, rotated.Add(time.Since(rotated)))",
+			right: "return rotated\n", wrong: "return rotated.Add(time.Since(rotated))\n",
 			pkg: "./overlay/engine", test: "TestRenumberingDoesNotShowAsRotation",
 		},
 		{

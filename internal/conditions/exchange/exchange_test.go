@@ -38,7 +38,7 @@ type fakeAgent struct {
 	cluster  *fakeCluster
 	name     string
 	applied  kube.AppliedPolicies
-	exchange *Exchange // nil in modeLegacy
+	exchange *Exchange
 	stop     func()
 }
 
@@ -48,7 +48,6 @@ const (
 	modeAutomatic = publishMode(Automatic)
 	modeDirect    = publishMode(Direct)
 	modeAnnotate  = publishMode(Annotated)
-	modeLegacy    = publishMode(-1) // an older release: annotates its digest, and reads only annotations
 )
 
 func nodeName(i int) string { return fmt.Sprintf("n%04d", i) }
@@ -128,26 +127,14 @@ func (f *fakeCluster) startAgent(i int, r publishMode) {
 	f.stopAgent(i)
 	a := &fakeAgent{cluster: f, name: nodeName(i)}
 	log := slog.New(slog.DiscardHandler)
-	policies := func() []kube.Object {
-		if a.writer() != a.name {
-			return nil
-		}
-		return a.applied.List()
+	a.exchange = &Exchange{Node: a.name, Nodes: a, Mode: Mode(r), ClusterSize: f.size, Writer: a.writer, Send: a.send}
+	publish := func(ctx context.Context, digest string) error {
+		return a.exchange.Publish(ctx, conditions.Report{Policies: digest})
 	}
-	publish, write := a.PublishEnforced, func(ctx context.Context) {
-		//lint:ignore SA1019 modeLegacy imitates the older agents, which used this writer.
-		kube.NewStatusWriter(log, policies, a.Enforced, f.setStatus).Run(ctx, a.applied.Changed(), nil)
-	}
-	if r != modeLegacy {
-		a.exchange = &Exchange{Node: a.name, Nodes: a, Mode: Mode(r), ClusterSize: f.size, Writer: a.writer, Send: a.send}
-		publish = func(ctx context.Context, digest string) error {
-			return a.exchange.Publish(ctx, conditions.Report{Policies: digest})
-		}
-		write = (&writer.Loop{
-			Log: log, Kind: a.applied.Conditions(f.setStatus), ReportsChanged: a.exchange.Changed.Subscribe(),
-			Nodes: func() ([]conditions.Node, bool) { return a.exchange.Collect(a.membership) },
-		}).Run
-	}
+	write := (&writer.Loop{
+		Log: log, Kind: a.applied.Conditions(f.setStatus), ReportsChanged: a.exchange.Changed.Subscribe(),
+		Nodes: func() ([]conditions.Node, bool) { return a.exchange.Collect(a.membership) },
+	}).Run
 	ctx, cancel := context.WithCancel(f.Context())
 	var loops sync.WaitGroup
 	a.stop = func() { cancel(); loops.Wait() }
@@ -264,26 +251,24 @@ func TestAutomaticModeCountsNodesWithoutAgent(t *testing.T) {
 	})
 }
 
-func TestAutomaticModeWaitsForUpgradeOfWriter(t *testing.T) {
-	for _, older := range []publishMode{modeLegacy, modeAnnotate} {
-		runFakeCluster(t, largeClusterSize, older, func(f *fakeCluster) {
-			for i := 1; i < largeClusterSize; i++ {
-				f.startAgent(i, modeAutomatic)
+func TestAutomaticModeAnnotatesWhileTheWriterDoes(t *testing.T) {
+	runFakeCluster(t, largeClusterSize, modeAnnotate, func(f *fakeCluster) {
+		for i := 1; i < largeClusterSize; i++ {
+			f.startAgent(i, modeAutomatic)
+		}
+		for _, step := range []struct {
+			writer        publishMode
+			writesPerEdit int
+		}{{modeAnnotate, largeClusterSize}, {modeAutomatic, 0}, {modeAnnotate, largeClusterSize}} {
+			f.startAgent(0, step.writer)
+			f.waitForConvergence()
+			if writes, _ := f.editPolicy(f.policyGeneration + 1); writes != step.writesPerEdit {
+				f.Errorf("writer in mode %d: got %d Node writes for an edit, want %d", step.writer, writes, step.writesPerEdit)
 			}
-			for _, step := range []struct {
-				writer        publishMode
-				writesPerEdit int
-			}{{older, largeClusterSize}, {modeAutomatic, 0}, {older, largeClusterSize}} {
-				f.startAgent(0, step.writer)
-				f.waitForConvergence()
-				if writes, _ := f.editPolicy(f.policyGeneration + 1); writes != step.writesPerEdit {
-					f.Errorf("writer in mode %d: got %d Node writes for an edit, want %d", step.writer, writes, step.writesPerEdit)
-				}
-				f.waitForConvergence()
-				f.expectEnforcedCount("after the edit", largeClusterSize, largeClusterSize)
-			}
-		})
-	}
+			f.waitForConvergence()
+			f.expectEnforcedCount("after the edit", largeClusterSize, largeClusterSize)
+		}
+	})
 }
 
 func TestUnconfirmedNodeIsNotCountedAsEnforcing(t *testing.T) {
@@ -360,23 +345,21 @@ func TestIsolatedAgentDoesNotKeepOverwritingConditions(t *testing.T) {
 	}
 }
 
-func TestConditionsStayCorrectDuringUpgradeAndRollback(t *testing.T) {
-	runFakeCluster(t, largeClusterSize, modeLegacy, func(f *fakeCluster) {
+func TestConditionsStayCorrectWhileTheModeChanges(t *testing.T) {
+	runFakeCluster(t, largeClusterSize, modeAnnotate, func(f *fakeCluster) {
 		for _, step := range []struct {
 			name        string
 			first, last int
 			to          publishMode
 			writes      int
 		}{
-			{"older writer", 10, largeClusterSize - 1, modeDirect, largeClusterSize},
-			{"new writer and nine older agents", 0, 0, modeDirect, 9},
-			{"upgraded", 1, 9, modeDirect, 0},
+			{"writer annotates", 10, largeClusterSize - 1, modeDirect, largeClusterSize},
+			{"nine agents annotate", 0, 0, modeDirect, 9},
+			{"turned on everywhere", 1, 9, modeDirect, 0},
 			{"turned off on one agent", 20, 20, modeAnnotate, 1},
 			{"turned off on the writer", 0, 0, modeAnnotate, largeClusterSize},
 			{"turned on again", 0, 20, modeDirect, 0},
-			{"one agent rolled back", 20, 20, modeLegacy, 1},
-			{"writer rolled back", 0, 0, modeLegacy, largeClusterSize},
-			{"all rolled back", 1, largeClusterSize - 1, modeLegacy, largeClusterSize},
+			{"turned off everywhere", 0, largeClusterSize - 1, modeAnnotate, largeClusterSize},
 		} {
 			for i := step.first; i <= step.last; i++ {
 				f.startAgent(i, step.to)

@@ -54,8 +54,8 @@ type Options struct {
 	Log    *slog.Logger
 	Client kubernetes.Interface
 	Node   string
-	// Follow passes the node's records with a verdict to take, until ctx is canceled.
-	Follow      func(ctx context.Context, verdict flow.Verdict, take func([]flow.Record)) error
+	// Follow passes the node's selected records to take, until ctx is canceled.
+	Follow      func(ctx context.Context, s flow.Subscription, take func([]flow.Record)) error
 	Attachments func() []cni.Attachment
 	NodeCount   func() int
 	// IsProbe reports whether a connection from client belongs to `kith why --probe`, whose denials get no Event.
@@ -94,7 +94,7 @@ func (w *Writer) Counts() Counts {
 func (w *Writer) Run(ctx context.Context) error {
 	var writer sync.WaitGroup
 	writer.Go(func() { w.writeLoop(ctx) })
-	if err := w.Follow(ctx, flow.Denied, w.enqueue); err != nil {
+	if err := w.Follow(ctx, flow.Subscription{Verdict: flow.Denied}, w.enqueue); err != nil {
 		w.Log.Debug("creating no PolicyDenied Events", "error", err)
 	}
 	writer.Wait()

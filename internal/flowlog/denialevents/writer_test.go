@@ -79,7 +79,7 @@ func (s *eventStore) startNode(t *testing.T, nodes int, pods ...flow.Party) *Wri
 	}
 	w := New(Options{
 		Log: slog.New(slog.DiscardHandler), Client: s.client, Node: "one",
-		Follow:      func(context.Context, flow.Verdict, func([]flow.Record)) error { return nil },
+		Follow:      func(context.Context, flow.Subscription, func([]flow.Record)) error { return nil },
 		Attachments: func() []cni.Attachment { return local }, NodeCount: func() int { return nodes },
 		IsProbe: func(client netip.AddrPort) bool { return client.Port() == flow.FirstProbePort },
 	})

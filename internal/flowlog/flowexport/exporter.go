@@ -47,10 +47,10 @@ type Options struct {
 	Log    *slog.Logger
 	Node   string
 	Socket string
-	// Verdict selects the records to export. If it is empty, all are exported.
-	Verdict flow.Verdict
-	// Follow passes the node's records with a verdict to take, until ctx is canceled.
-	Follow func(ctx context.Context, verdict flow.Verdict, take func([]flow.Record)) error
+	// Subscription selects the records to export.
+	flow.Subscription
+	// Follow passes the node's selected records to take, until ctx is canceled.
+	Follow func(ctx context.Context, s flow.Subscription, take func([]flow.Record)) error
 }
 
 // Exporter sends a node's flow records to Print.
@@ -108,7 +108,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 			e.listenErr = err
 		}
 	})
-	if err := e.Follow(ctx, e.Verdict, e.queue.add); err != nil {
+	if err := e.Follow(ctx, e.Subscription, e.queue.add); err != nil {
 		e.Log.Warn("cannot export flow records", "error", err)
 		<-ctx.Done()
 	}

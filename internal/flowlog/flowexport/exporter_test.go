@@ -32,8 +32,8 @@ func startExporter(t *testing.T, socket string, last ...flow.Record) runningExpo
 	ctx, cancel := context.WithCancel(context.Background())
 	following := make(chan struct{})
 	e := New(Options{
-		Log: slog.New(slog.DiscardHandler), Node: "one", Socket: socket, Verdict: flow.Denied,
-		Follow: func(ctx context.Context, _ flow.Verdict, take func([]flow.Record)) error {
+		Log: slog.New(slog.DiscardHandler), Node: "one", Socket: socket, Subscription: flow.Subscription{Verdict: flow.Denied},
+		Follow: func(ctx context.Context, _ flow.Subscription, take func([]flow.Record)) error {
 			close(following)
 			<-ctx.Done()
 			take(last)

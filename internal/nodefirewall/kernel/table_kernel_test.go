@@ -46,7 +46,7 @@ func randomConnection(r *rand.Rand, protocols ...identity.Protocol) nodefirewall
 //
 //kith:guest
 func TestNodeFirewallMatchesReferenceEvaluator(t *testing.T) {
-	seed, rounds := testscale.Seed(t, 1), testscale.Override(t, "KITH_FIREWALLS", testscale.Count(t, 30))
+	seed, rounds := testscale.Seed(t, 1), testscale.Count(t, 30)
 	l, r := newLab(t), rand.New(rand.NewPCG(seed, 0))
 	l.keepUDPEntries()
 	open, verdicts := map[socketPair]nodefirewall.Connection{}, map[bool]int{}

@@ -27,10 +27,15 @@ import (
 )
 
 // Table accesses the conntrack table in the network namespace of the thread that calls its methods.
-type Table struct{ procSys string }
+type Table struct {
+	// BeforeDelete, if set, is called for each entry that DeleteOf deletes.
+	BeforeDelete func(conntrack.Connection)
+
+	procSys string
+}
 
 // New returns a Table that reads the conntrack sysctls below procSys, usually /proc/sys.
-func New(procSys string) Table { return Table{procSys} }
+func New(procSys string) Table { return Table{procSys: procSys} }
 
 // Fill returns the current and the maximum number of conntrack entries. Callers must poll, because the kernel sends
 // events only for individual connections, not for table usage.
@@ -113,11 +118,6 @@ const (
 // DeleteOf deletes all entries whose client or server is one of addresses. If it returns nil, none remain, unless new
 // packets have created more.
 func (t Table) DeleteOf(addresses []netip.Addr) error {
-	return t.TakeOf(addresses, func(conntrack.Connection) {})
-}
-
-// TakeOf is like DeleteOf, and also calls taken for each entry before it is deleted.
-func (t Table) TakeOf(addresses []netip.Addr, taken func(conntrack.Connection)) error {
 	toDelete := map[netip.Addr]bool{}
 	for _, a := range addresses {
 		toDelete[a.Unmap()] = true
@@ -129,7 +129,9 @@ func (t Table) TakeOf(addresses []netip.Addr, taken func(conntrack.Connection)) 
 	take := func(c conntrack.Connection) bool {
 		matches := toDelete[c.Opener] || toDelete[c.Answerer]
 		if matches {
-			taken(c)
+			if t.BeforeDelete != nil {
+				t.BeforeDelete(c)
+			}
 		}
 		return matches
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/testscale"
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
@@ -125,7 +124,7 @@ func TestDeleteSparesNewEntryWithSameTuple(t *testing.T) {
 // to evict (Selection) retain little memory.
 func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 	enterNewNetns(t)
-	count := testscale.Override(t, "KITH_CONNECTIONS", *connectionCount)
+	count := *connectionCount
 	table := New("/proc/sys")
 	createEntries(t, "10.244.1.5", "10.244.1.6", count)
 	createEntries(t, "10.244.1.7", "10.244.1.6", 100)

@@ -13,11 +13,6 @@ import (
 // maxPodsListed limits the number of pods named in the problems or in one log message.
 const maxPodsListed = 8
 
-// Problems returns Diagnostics as text.
-//
-// Deprecated: Use Diagnostics.
-func (l *Limiter) Problems() []string { return agentapi.ProblemTexts(l.Diagnostics()) }
-
 // Diagnostics returns the current problems: rate-limited pods, a nearly full table, and missing kernel features.
 func (l *Limiter) Diagnostics() []agentapi.Problem {
 	l.mu.Lock()

@@ -36,7 +36,7 @@ func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {
 	l := newLab(t)
 	l.createUnownedTable()
 	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
-	for i := range testscale.Override(t, "KITH_CLUSTERS", testscale.Count(t, 8)) {
+	for i := range testscale.Count(t, 8) {
 		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 2))}
 		in := l.compilerInput(r.cluster(l))
 		if (seed+i)%2 == 0 {

@@ -30,6 +30,9 @@ type silentTap struct{}
 func (silentTap) Listen(dns.Audience) error     { return nil }
 func (silentTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (silentTap) Close() error                  { return nil }
+func (silentTap) CatchUp(context.Context)       {}
+
+func (silentTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
 // routerConntrack is the conntrack table of a lab's node.
 type routerConntrack struct{ l *lab }

@@ -156,7 +156,7 @@ func TestRulesetUpdatesUnderFloodLeakNoPacket(t *testing.T) {
 			nfttest.Reconcile(t, l.table, rulesets[0])
 			changes := [2]ruleset.Transaction{ruleset.Diff(rulesets[0], rulesets[1]), ruleset.Diff(rulesets[1], rulesets[0])}
 
-			stop, commits := l.startFlood(denied, allowed), testscale.Override(t, "KITH_COMMITS", testscale.Count(t, 200))/c.costPerChange
+			stop, commits := l.startFlood(denied, allowed), testscale.Count(t, 200)/c.costPerChange
 			for i := range commits {
 				must(t, "apply", l.table.Apply(t.Context(), changes[i%2]))
 				// Pause after every other change, to cover two paths. A pause usually lets the cleanup delete the

@@ -141,7 +141,7 @@ func TestIPVSDoesNotBypassPolicies(t *testing.T) {
 	l.startEchoServers()
 	l.addIPVSServices()
 	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
-	clusters := testscale.Override(t, "KITH_CLUSTERS", testscale.Count(t, 4))
+	clusters := testscale.Count(t, 4)
 	var counts verdictCounts
 	for i := 0; counts.needMoreClusters(i, clusters); i++ {
 		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}

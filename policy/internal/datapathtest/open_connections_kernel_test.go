@@ -101,7 +101,7 @@ func TestOpenConnectionsFollowEachPolicyChange(t *testing.T) {
 		}
 		conns = append(conns, h)
 	}
-	changes := testscale.Override(t, "KITH_SEQUENCES", testscale.Count(t, 50))
+	changes := testscale.Count(t, 50)
 	var counts verdictCounts
 	for i := 0; counts.needMoreClusters(i, changes); i++ {
 		c := r.cluster(l)

@@ -25,7 +25,7 @@ func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 	l.startEchoServers()
 	l.addNodePorts()
 	seed := int(testscale.Seed(t, uint64(time.Now().Unix())))
-	clusters := testscale.Override(t, "KITH_CLUSTERS", testscale.Count(t, 8))
+	clusters := testscale.Count(t, 8)
 	var counts verdictCounts
 	var named namedPeerCounts
 	for i := 0; counts.needMoreClusters(i, clusters); i++ {

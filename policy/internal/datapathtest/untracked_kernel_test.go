@@ -86,7 +86,7 @@ func TestPodToNodeTrafficFollowsPolicyWithAndWithoutConntrack(t *testing.T) {
 		if tracked == "untracked" {
 			l.notrackPodToNode()
 		}
-		clusters := testscale.Override(t, "KITH_CLUSTERS", testscale.Count(t, 6))
+		clusters := testscale.Count(t, 6)
 		var counts verdictCounts
 		for i := 0; counts.needMoreClusters(i, clusters); i++ {
 			r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}

@@ -47,7 +47,6 @@ func (mc *meshComponent) addMeshToReport(ctx context.Context, r *agentapi.Report
 	r.Gossip.Undecryptable = m.gossip.Undecryptable()
 	nodes := mc.validatedNodes.List()
 	r.Gossip.Dropped = gossipDropsByNode(nodes, m.gossip.Dropped())
-	r.Gossip.Strangers, r.Gossip.Unheard = r.Gossip.Undecryptable, r.Gossip.Dropped
 	r.Members = engine.Members(slices.DeleteFunc(slices.Clone(nodes), mc.routingConfig().Migration.Pending), m.gossip.Members())
 	statuses, err := mc.device.Peers(ctx)
 	if err != nil {

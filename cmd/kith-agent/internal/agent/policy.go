@@ -131,10 +131,10 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 			pc.policyWatch.NoteNamespaces(c)
 		},
 	}))
-	pc.policyWatch = policykube.NewBatched(api.typed, api.metadata, pc.onPolicyChanges)
+	pc.policyWatch = policykube.NewWatch(api.typed, api.metadata, pc.onPolicyChanges)
 	pc.prepareAPIServerWatch(api)
 	pc.policyWatch.Stays = pc.identityWatch.Stays
-	pc.clusterPolicyWatch = policykube.NewClusterBatched(api.dynamic, pc.onPolicyChanges)
+	pc.clusterPolicyWatch = policykube.NewClusterWatch(api.dynamic, pc.onPolicyChanges)
 	pc.prepareFlowOutputs(api.typed)
 	pc.dnsServerWatch, err = policykube.NewNameServers(api.typed, pc.onDNSServersChanged)
 	return err

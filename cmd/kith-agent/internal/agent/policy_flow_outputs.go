@@ -38,9 +38,7 @@ func (pc *policyComponent) wireFlowOutputs() {
 	if pc.cfg.Flows.Export == config.ExportDenied {
 		export.Verdict = flow.Denied
 	}
-	if pc.cfg.Flows.ExportFirewall {
-		export.Follow = pc.flowRecorder.FollowWithFirewall
-	}
+	export.Firewall = pc.cfg.Flows.ExportFirewall
 	o.exporter = flowexport.New(export)
 }
 

@@ -148,7 +148,9 @@ type resettingTable struct {
 
 func (t resettingTable) DeleteOf(addresses []netip.Addr) error {
 	var peers []reset.End
-	err := t.TakeOf(addresses, func(c conntrack.Connection) { peers = appendPeers(peers, c, addresses) })
+	table := t.Table
+	table.BeforeDelete = func(c conntrack.Connection) { peers = appendPeers(peers, c, addresses) }
+	err := table.DeleteOf(addresses)
 	t.resets.Reset(reset.PodDeleted, peers)
 	return err
 }

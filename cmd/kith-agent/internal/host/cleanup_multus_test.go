@@ -1,6 +1,8 @@
 package host
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,7 +13,11 @@ import (
 
 // The formats follow Multus's source: its thin plugin embeds the default network, and its thick plugin names the file.
 func TestCleanupWarnsAboutConfigurationsThatStillCallKith(t *testing.T) {
-	own, err := conflist.Render(cni.DefaultSocket)
+	dir := t.TempDir()
+	if err := conflist.Write(dir, cni.DefaultSocket); err != nil {
+		t.Fatal(err)
+	}
+	own, err := os.ReadFile(filepath.Join(dir, conflist.FileName))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -42,9 +42,6 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 	if n.cfg, err = config.Parse("kith.yaml", []byte(n.Config)); err != nil {
 		return err
 	}
-	if task == nodetask.Probe {
-		return n.probeFromStream(ctx, os.Stdin, os.Stdout)
-	}
 	loopback, err := os.ReadFile("/loopback")
 	if err != nil {
 		return fmt.Errorf("read the image's loopback plugin: %w", err)
@@ -61,8 +58,6 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 	}
 	var result any = &n.result
 	switch task {
-	case nodetask.Inspect:
-		return n.inspectAndServe(ctx, ports(n.cfg), os.Stdout)
 	case nodetask.GatherFacts:
 		result, err = n.factsPage(ports)
 	case nodetask.Describe:

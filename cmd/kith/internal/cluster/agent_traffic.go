@@ -14,7 +14,6 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -22,7 +21,7 @@ import (
 type nodeTraffic struct {
 	Agent
 	records  []flow.Record
-	coverage *flow.Coverage // nil for an older agent
+	coverage *flow.Coverage // nil after an error
 	err      error
 }
 
@@ -64,7 +63,7 @@ func (f FlowSource) readAgents(ctx context.Context, k *Client, since time.Time) 
 	return f.agentTraffic(nodes, since, now), ctx.Err()
 }
 
-// queryWithCoverage queries one agent, and repeats the query without coverage if the agent is too old for that.
+// queryWithCoverage queries one agent.
 func (c *Client) queryWithCoverage(ctx context.Context, a Agent, q flow.Query) nodeTraffic {
 	n := nodeTraffic{Agent: a}
 	n.err = c.Records(ctx, a, q, func(r flow.Record) error {
@@ -75,10 +74,6 @@ func (c *Client) queryWithCoverage(ctx context.Context, a Agent, q flow.Query) n
 		}
 		return nil
 	})
-	if q.Coverage && oldagent.IsUnsupported(n.err) {
-		q.Coverage = false
-		return c.queryWithCoverage(ctx, a, q)
-	}
 	return n
 }
 
@@ -109,14 +104,10 @@ func (f FlowSource) agentTraffic(nodes []nodeTraffic, since, now time.Time) Traf
 	return t
 }
 
-// start returns the time from which the node's records are complete. An older agent does not report that time, so start
-// uses the agent's first record of an allowed connection.
+// start returns the time from which the node's records are complete.
 func (n nodeTraffic) start(now time.Time) time.Time {
 	if n.coverage != nil {
 		return n.coverage.Since
-	}
-	if i := slices.IndexFunc(n.records, func(r flow.Record) bool { return r.Verdict == flow.Allowed }); i >= 0 {
-		return n.records[i].Time
 	}
 	return now
 }
@@ -139,7 +130,7 @@ func (f FlowSource) nodeGap(n nodeTraffic, since time.Time) (gap Gap, found bool
 		gap.Unresponsive, gap.Reason = true, n.err.Error()
 	case !slices.ContainsFunc(f.Pods, func(p identity.Pod) bool { return p.Node == n.Node }):
 	case n.coverage == nil:
-		gap.Reason = "the agent is an older version, which reports neither its open connections nor the period that its records cover"
+		gap.Reason = "the agent did not report the period that its records cover"
 	case n.coverage.Problem != "":
 		gap.Reason = n.coverage.Problem
 	case n.coverage.Since.After(since):

@@ -39,7 +39,6 @@ func TestCoverageIsJudgedPerNode(t *testing.T) {
 		{"restarted without affected pods", "n3", nodeTraffic{coverage: &flow.Coverage{Since: minuteAgo}}, time.Time{}, minuteAgo, ""},
 		{"overwritten", "n2", nodeTraffic{coverage: &flow.Coverage{Since: minuteAgo, Evicted: true}}, time.Time{}, minuteAgo, "n2: the agent has overwritten"},
 		{"only denials", "n2", nodeTraffic{coverage: &flow.Coverage{Since: dayAgo, Problem: "only denials"}}, time.Time{}, dayAgo, "n2: only denials"},
-		{"older", "n2", nodeTraffic{records: []flow.Record{allowedRecord(hourAgo, "n2")}}, time.Time{}, hourAgo, "n2: the agent is an older version"},
 		{"dead", "n3", nodeTraffic{err: errors.New("timed out")}, time.Time{}, dayAgo, "n3 is not responding: timed out"},
 		{"lost records", "n2", nodeTraffic{coverage: &flow.Coverage{Since: dayAgo}, records: []flow.Record{loss, loss}}, time.Time{}, dayAgo, "n2: 4 records are missing: too fast"},
 	} {

@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
 	"github.com/kithnet/kith/task"
@@ -161,18 +160,9 @@ func (c *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flo
 	err = stream.Lines(from, do)
 	from.CloseWithError(err)
 	if err != nil {
-		return ExplainRejectedQuery(q, fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err))
+		return fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
 	}
 	return nil
-}
-
-// ExplainRejectedQuery replaces the error with which an older agent rejects a query for resets. It returns any other
-// error unchanged.
-func ExplainRejectedQuery(q flow.Query, err error) error {
-	if q.Resets && oldagent.IsUnsupported(err) {
-		return errors.New("the agent is too old to record resets: upgrade Kith")
-	}
-	return err
 }
 
 // idleWatchdog is a Writer that cancels a context if nothing is written for too long. Time spent blocked inside Write

@@ -31,8 +31,6 @@ type Comparison struct {
 	Behind map[string][]string
 	// Failed has the error of each resource that could not be compared.
 	Failed map[string]error
-	// OldAgents names the nodes whose agents do not report their inputs.
-	OldAgents []string
 }
 
 // digestHistory holds the digests that one resource has had. apiwatch.History implements it.
@@ -144,9 +142,6 @@ func compareInputs(histories map[string]digestHistory, nodes []NodeStatus) Compa
 	for _, n := range nodes {
 		if !n.Ready() {
 			continue
-		}
-		if len(n.Report.Inputs) == 0 {
-			result.OldAgents = append(result.OldAgents, n.Node)
 		}
 		for _, input := range n.Report.Inputs {
 			history := histories[input.Resource]

@@ -23,7 +23,7 @@ func TestOnlyNodeThatStaysBehindIsNamed(t *testing.T) {
 		}
 		histories := map[string]digestHistory{"pods": fixedHistory{"b", "c"}, "nodefirewalls": fixedHistory{"0"}, "nodes": unreadHistory{errors.New("denied")}}
 		nodes := []NodeStatus{
-			node("current", "b"), node("newer", "c"), node("slow", "a"), node("stuck", "a"), {Node: "dead"}, {Node: "old", Report: &agentapi.Report{Ready: true}},
+			node("current", "b"), node("newer", "c"), node("slow", "a"), node("stuck", "a"), {Node: "dead"},
 		}
 		result := awaitInputs(t.Context(), histories, nodes, func(behind []string) (newer []NodeStatus, _ error) {
 			for _, name := range behind {
@@ -31,7 +31,7 @@ func TestOnlyNodeThatStaysBehindIsNamed(t *testing.T) {
 			}
 			return newer, nil
 		})
-		if got, want := fmt.Sprint(result), "{map[stuck:[pods]] map[nodes:denied] [old]}"; got != want {
+		if got, want := fmt.Sprint(result), "{map[stuck:[pods]] map[nodes:denied]}"; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	})

@@ -41,7 +41,7 @@ func NewResource(group, name string) Resource {
 	return Resource{GroupVersionResource: schema.GroupVersionResource{Group: group, Version: "v1", Resource: name}}
 }
 
-// EgressGateways returns the EgressGateway resource. The installations of older releases lack its CRD.
+// EgressGateways returns the EgressGateway resource.
 func EgressGateways() Resource { return KithResource(kinds.EgressGateway) }
 
 // KithResource returns the resource of the named kind, which must be in kinds.All.

@@ -19,13 +19,12 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/kinds"
 	"github.com/kithnet/kith/internal/nodefirewall"
-	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // ExposureCommand is the hidden command that prints an agentapi.Exposure in an agent's container.
 const ExposureCommand = "node-exposure"
 
-// NodeFirewalls returns the NodeFirewall resource. The installations of older releases lack its CRD.
+// NodeFirewalls returns the NodeFirewall resource.
 func NodeFirewalls() Resource { return KithResource(kinds.NodeFirewall) }
 
 // ListNodeFirewalls returns the cluster's NodeFirewalls, as the agents interpret them.
@@ -45,9 +44,7 @@ func (c *Client) Exposures(ctx context.Context, agents []Agent) (all []agentapi.
 	group.SetLimit(Concurrency)
 	for i, a := range agents {
 		group.Go(func() error {
-			if err := c.RunOnAgent(ctx, a, &all[i], ExposureCommand); oldagent.LacksCommand(err, ExposureCommand) {
-				failed[i] = fmt.Errorf("the agent on %s is too old for NodeFirewalls: upgrade it", a.Node)
-			} else if err != nil {
+			if err := c.RunOnAgent(ctx, a, &all[i], ExposureCommand); err != nil {
 				failed[i] = fmt.Errorf("list the open ports of %s: %w", a.Node, err)
 			}
 			return nil

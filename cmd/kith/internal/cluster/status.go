@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // NodeStatus holds an agent's report, or the error that prevented reading it.
@@ -152,19 +151,12 @@ func queryAgent(ctx context.Context, r agentRunner, a Agent, detail Detail) Node
 		n.ImageMissing = LacksImage(a.Pod)
 	}
 	args := []string{"status", "--local", "-o", "json"}
-	var err error
 	if detail == Summarized {
-		err = r.RunOnAgent(ctx, a, &report, append(args, "--summary")...)
+		args = append(args, "--summary")
 	}
-	if detail != Summarized || oldagent.IsUnsupported(err) {
-		err = r.RunOnAgent(ctx, a, &report, args...)
-	}
-	if err != nil {
+	if err := r.RunOnAgent(ctx, a, &report, args...); err != nil {
 		n.Error = err.Error()
 		return n
-	}
-	if detail == Summarized {
-		report = report.Summarize() // an older agent has no --summary and sent a full report
 	}
 	n.Report = &report
 	return n

@@ -13,17 +13,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/kithnet/kith/agentapi"
 )
 
 // fakeAgents is an agentRunner that returns the status reports of a healthy mesh, and counts the bytes that it sends.
 type fakeAgents struct {
-	agents       []Agent
-	report       agentapi.Report
-	summaryError string // if set, a request with --summary fails with this error, as with an older agent
-	bytesSent    atomic.Int64
+	agents    []Agent
+	report    agentapi.Report
+	bytesSent atomic.Int64
 }
 
 func newFakeAgents(size int) *fakeAgents {
@@ -48,9 +45,6 @@ func (f *fakeAgents) RunOnAgent(_ context.Context, a Agent, response any, args .
 	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p agentapi.Peer) bool { return p.Node == a.Node })
 	r.Ways = slices.DeleteFunc(slices.Clone(r.Ways), func(w agentapi.Way) bool { return w.Node == a.Node })
 	if slices.Contains(args, "--summary") {
-		if f.summaryError != "" {
-			return errors.New(f.summaryError)
-		}
 		r = r.Summarize()
 	}
 	text, err := json.MarshalIndent(r, "", "  ")
@@ -76,30 +70,6 @@ func TestFullReportsAreUsedInSmallClustersOrOnRequest(t *testing.T) {
 			t.Errorf("%d nodes: %d peers, summary %v", size, len(r.Peers), r.Summary)
 		}
 	}
-}
-
-func TestSummaryFallsBackToFullReportForOlderAgents(t *testing.T) {
-	f := newFakeAgents(3)
-	want := collectReports(t.Context(), f, f.agents, Summarized)
-	for _, f.summaryError = range []string{"kith status: unknown flag: --summary", "flag provided but not defined: -summary"} {
-		got := collectReports(t.Context(), f, f.agents, Summarized)
-		if diff := cmp.Diff(mustMarshal(t, want), mustMarshal(t, got)); diff != "" {
-			t.Errorf("%s: %s", f.summaryError, diff)
-		}
-	}
-	f.summaryError = "timed out after 10s"
-	if n := collectReports(t.Context(), f, f.agents, Summarized)[0]; n.Error != f.summaryError {
-		t.Errorf("a timeout was retried: %+v", n)
-	}
-}
-
-func mustMarshal(t *testing.T, v any) string {
-	t.Helper()
-	text, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
 }
 
 // BenchmarkStatus reports the bytes that simulated agents send, and the heap that their reports then occupy in the CLI.

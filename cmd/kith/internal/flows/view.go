@@ -59,7 +59,7 @@ func (v View) Local(ctx context.Context, socket string) error {
 	if err == nil && !found && !v.Query.Follow {
 		v.reportNoFlows()
 	}
-	return cluster.ExplainRejectedQuery(v.Query, err)
+	return err
 }
 
 // HasLocalRecord reports whether the agent on this node responds with a record of a namespace.

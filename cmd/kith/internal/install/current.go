@@ -155,7 +155,7 @@ func (c Current) CheckSameManifests() error {
 	agents := objects[slices.IndexFunc(objects, isAgentDaemonSet)]
 	if own := agents.GetLabels()[versionLabel]; own != c.version {
 		return fmt.Errorf("this CLI has the manifests of %s, but the cluster has %s: upgrade with kith install first, or use that version's CLI",
-			own, cmp.Or(c.version, "v0.1.0"))
+			own, cmp.Or(c.version, "others"))
 	}
 	return nil
 }

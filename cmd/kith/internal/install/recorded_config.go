@@ -59,7 +59,7 @@ func readRecord(ctx context.Context, runner *nodepod.Runner, node string) (strin
 	if d.ConfigError != "" {
 		err = errors.New(d.ConfigError)
 	}
-	if err != nil && !errors.Is(err, nodepod.ErrUnknownTask) {
+	if err != nil {
 		return "", fmt.Errorf("read the earlier configuration on node %s: %w", node, err)
 	}
 	return d.Config, nil

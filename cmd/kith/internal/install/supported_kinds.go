@@ -89,14 +89,6 @@ func (i Installer) supportedKinds(ctx context.Context, image nodepod.Image) (sup
 
 func askForKinds(ctx context.Context, runner *nodepod.Runner, node string) ([]string, error) {
 	var d nodetask.Description
-	if _, err := runner.Run(ctx, node, nodetask.Describe, nodetask.Request{}, &d); !errors.Is(err, nodepod.ErrUnknownTask) {
-		return d.Kinds, err
-	}
-	// The image lacks the task Describe. Among such images, only v0.3.0 supports the kinds below, and only v0.3.0 has
-	// the task ProbePeers.
-	_, err := runner.Run(ctx, node, nodetask.ProbePeers, nodetask.Request{}, new([]nodetask.Path))
-	if errors.Is(err, nodepod.ErrUnknownTask) {
-		return nil, nil
-	}
-	return []string{"EgressGateway", "NodeFirewall"}, err
+	_, err := runner.Run(ctx, node, nodetask.Describe, nodetask.Request{}, &d)
+	return d.Kinds, err
 }

@@ -159,9 +159,9 @@ func (r cleanupReport) print(i Installer) (err error) {
 			"were checked. If Kith has ever used others, run the command again with each earlier --config.", output.Abbreviate(unrecorded))
 	}
 	if len(unverified) > 0 {
-		i.Printf("warning: the cleanup ran on %s, but did not verify that nothing is left. Images up to v0.2.0 never do.", output.Abbreviate(unverified))
+		i.Printf("warning: the cleanup ran on %s, but did not verify that nothing is left.", output.Abbreviate(unverified))
 		if r.settings.Config == "" {
-			err = errors.New("the agents' configuration is unknown, so keys may remain: pass it with --config, or use the image of this CLI's release")
+			err = errors.New("the agents' configuration is unknown, so keys may remain: pass it with --config")
 		}
 	}
 	if len(r.unfinished) > 0 {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -129,7 +128,7 @@ func (i Installer) addReports(ctx context.Context, o *observation, nodes []strin
 		return err
 	}
 	o.gaps = append(o.gaps, status.Gaps(reports, o.reachable)...)
-	found := status.New(reports, time.Now()).Problems
+	found := status.New(reports).Problems
 	for _, p := range found {
 		if p.Severity == agentapi.SeverityUnknown && p.Code == agentapi.CodePodNotAttached {
 			o.undecided = append(o.undecided, status.Gap{Kind: status.NodeGap, Node: p.Nodes[0], Detail: "the agent is checking the existing pods"})

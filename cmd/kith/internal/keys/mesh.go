@@ -15,7 +15,6 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
-	"github.com/kithnet/kith/internal/oldagent"
 )
 
 // acceptedKeyPrefix, followed by a node name, forms the name of a data field in the gossip Secret. The field holds a
@@ -94,9 +93,6 @@ func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, erro
 			continue
 		}
 		err = k.RunOnAgent(ctx, a, &rotation, "mesh", "rotate", "--local", "--output", "json")
-		if oldagent.IsUnsupported(err) {
-			rotation, err = oldagent.Rotation(k.Exec(ctx, a.Pod.Name, []string{"/kith", "mesh", "rotate", "--local"}))
-		}
 		if err == nil {
 			break
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -73,7 +72,7 @@ func (m Migrator) checkMeshHealthy(ctx context.Context, node string) error {
 // confirmed tunnel or no gossip with another node whose agent is ready. It ignores problems with the unreachable nodes.
 // It also ignores errors that concern only protection, because stopping the migration would not correct those.
 func meshError(node string, reports []cluster.NodeStatus, unreachable []string) error {
-	for _, p := range status.New(reports, time.Now()).Problems {
+	for _, p := range status.New(reports).Problems {
 		about, isNode := p.NodeName()
 		if !problems.IsNetworkError(p.Problem) || isNode && slices.Contains(unreachable, about) {
 			continue

@@ -14,7 +14,6 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
-	"github.com/kithnet/kith/internal/oldagent"
 )
 
 const (
@@ -106,7 +105,7 @@ func readReplies(replies io.Reader, results []*Result) error {
 		switch {
 		case reply.Error == "":
 			r.Response = Connected
-		case reply.Refused, oldagent.IsRefusal(reply.Error):
+		case reply.Refused:
 			r.Response = Refused
 		default:
 			r.Response = Blocked

@@ -176,8 +176,7 @@ func (r *Runner) runEchoClient(ctx context.Context, node string, targets []strin
 		}
 		return fmt.Errorf("no connection from its test pod to the one on %s: %s", output.Abbreviate(targets), output.FirstLine([]byte(exit.Message)))
 	}
-	// The kith-echo of an older image ignores the argument, and fails on its empty standard input.
-	return fmt.Errorf("%w: a test pod started, but image %s cannot test connections", ErrUntested, r.image.Name)
+	return fmt.Errorf("%w: the test pod of image %s exited with code %d", ErrUntested, r.image.Name, exit.ExitCode)
 }
 
 // RunToCompletion creates a pod with one container on the node that its spec names, and waits until it has succeeded.

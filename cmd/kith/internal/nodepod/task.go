@@ -1,27 +1,17 @@
 package nodepod
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/internal/nodetask"
-	"github.com/kithnet/kith/internal/oldagent"
 )
-
-// ErrUnknownTask means that the image is older than the task.
-var ErrUnknownTask = errors.New("the image is older than this CLI")
-
-// logTimeout is how long the log of a running pod may be unreadable.
-const logTimeout = 30 * time.Second
 
 // Run runs a task on a node and decodes its result. It returns the name of the pod. If the node is or becomes
 // unreachable, Run fails without waiting for the timeout, with an error that wraps ErrNodeUnreachable.
@@ -30,15 +20,11 @@ func (r *Runner) Run(ctx context.Context, node string, task nodetask.Task, reque
 	if err != nil {
 		return "", err
 	}
-	started := time.Now()
 	return pod.Name, r.await(ctx, pod, func() error {
 		if t := terminationOf(pod); t != nil && t.ExitCode == 0 {
 			return cluster.Permanent(nodetask.DecodeMessage(t.Message, result))
 		} else if t != nil {
 			return cluster.Permanent(exitError(t))
-		}
-		if task == nodetask.Inspect {
-			return r.readLog(ctx, pod.Name, started, result)
 		}
 		return fmt.Errorf("the task %s is still running", task)
 	})
@@ -89,7 +75,7 @@ func (r *Runner) startTask(ctx context.Context, node string, task nodetask.Task,
 	c.Env = []corev1.EnvVar{{Name: nodetask.RequestVariable, Value: strings.ReplaceAll(string(text), "$", "$$")}}
 	c.VolumeMounts = []corev1.VolumeMount{{Name: "host", MountPath: nodetask.HostRoot, MountPropagation: new(corev1.MountPropagationHostToContainer)}}
 	switch task {
-	case nodetask.GatherFacts, nodetask.Inspect, nodetask.Respond, nodetask.ProbePeers:
+	case nodetask.GatherFacts, nodetask.Respond, nodetask.ProbePeers:
 		// These pods are not privileged, so that they can access /dev/net/tun only if wireguard-go's container could.
 		c.VolumeMounts[0].ReadOnly = true
 		c.SecurityContext.Capabilities.Add = []corev1.Capability{"DAC_OVERRIDE", "NET_ADMIN", "NET_BIND_SERVICE", "SYS_CHROOT"}
@@ -111,28 +97,5 @@ func terminationOf(pod *corev1.Pod) *corev1.ContainerStateTerminated {
 
 func exitError(t *corev1.ContainerStateTerminated) error {
 	message := strings.ReplaceAll(strings.TrimSpace(t.Message), "\n", "; ")
-	err := fmt.Errorf("the pod exited with code %d: %s", t.ExitCode, message)
-	if oldagent.IsUnsupported(err) {
-		return fmt.Errorf("%w: %s", ErrUnknownTask, message)
-	}
-	return err
-}
-
-// readLog decodes the line of JSON that nodetask.Inspect prints. Unlike a termination message, this needs a connection
-// from the API server to the kubelet.
-func (r *Runner) readLog(ctx context.Context, name string, started time.Time, result any) error {
-	log, err := r.client.API.CoreV1().Pods(r.namespace).GetLogs(name, &corev1.PodLogOptions{Container: containerName, LimitBytes: new(int64(8 << 20))}).DoRaw(ctx)
-	if err != nil {
-		err = fmt.Errorf("%w and reports only in its log, which is unreadable: %w", ErrUnknownTask, err)
-		if time.Since(started) > logTimeout {
-			return cluster.Permanent(err)
-		}
-		return err
-	}
-	for line := range bytes.Lines(log) {
-		if bytes.HasPrefix(line, []byte("{")) && bytes.HasSuffix(line, []byte("\n")) {
-			return cluster.Permanent(json.Unmarshal(line, result))
-		}
-	}
-	return errors.New("the pod has printed no result")
+	return fmt.Errorf("the pod exited with code %d: %s", t.ExitCode, message)
 }

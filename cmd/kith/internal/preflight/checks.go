@@ -105,9 +105,6 @@ func checkInspected(f findings, n *node) {
 	case errors.Is(n.inspectErr, nodepod.ErrPrivateMounts):
 		f.addError(problems.PreflightMountPropagation, n.Name, "the root mount is private, so the runtime refuses Kith's pods",
 			`Run "mount --make-rshared /" now, and at every boot before the container runtime starts.`)
-	case errors.Is(n.inspectErr, nodepod.ErrUnknownTask):
-		f.addError(problems.PreflightNodeUnchecked, n.Name, "the node's checks could not run: "+singleLine(n.inspectErr),
-			"Pass the image of this CLI's release with --image, or use kith install --skip-preflight.")
 	case errors.Is(n.inspectErr, cluster.ErrImageMissing): // checkImage reports it
 	case n.inspectErr != nil:
 		f.addError(problems.PreflightNodeUnchecked, n.Name, "the node's checks could not run: "+singleLine(n.inspectErr),

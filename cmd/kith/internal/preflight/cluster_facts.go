@@ -54,8 +54,6 @@ type node struct {
 
 	facts      *nodetask.Facts
 	inspectErr error
-	// oldImage is true if the image could gather the facts only with nodetask.Inspect, and so cannot probe.
-	oldImage bool
 
 	responderPod string
 	probeResults []nodetask.Path

@@ -2,7 +2,6 @@ package preflight
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -35,9 +34,6 @@ func (c *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Op
 		request.InternalIPs, request.HasAgent, request.AgentReady = n.InternalIPs, n.hasAgent, n.agentReady
 		request.PeerIPs, request.APIServerPorts = c.tunneledPeerIPs(n), c.addresses.ServerPorts
 		n.facts, n.inspectErr = gatherFacts(ctx, runner, n.Name, nodetask.GatherFacts, request)
-		if n.oldImage = errors.Is(n.inspectErr, nodepod.ErrUnknownTask); n.oldImage {
-			n.facts, n.inspectErr = gatherFacts(ctx, runner, n.Name, nodetask.Inspect, request)
-		}
 	})
 	c.probePorts(ctx, runner)
 	if err := runner.Clear(ctx); err != nil || ctx.Err() == nil {

@@ -62,7 +62,7 @@ func (n *node) noteProbeError(err error) {
 }
 
 func (n *node) canProbe() bool {
-	return n.facts != nil && n.facts.UnderlayError == "" && n.inspectErr == nil && !n.oldImage
+	return n.facts != nil && n.facts.UnderlayError == "" && n.inspectErr == nil
 }
 
 func (n *node) isInSiteOf(other *node) bool {
@@ -131,10 +131,6 @@ func (c *clusterFacts) checkPorts(f findings, n *node) {
 	}
 	if n.probeErr != nil {
 		f.addWarning(problems.PreflightPortsUnchecked, n.Name, "the port probes could not run: "+singleLine(n.probeErr), checkFirewalls)
-	}
-	if n.oldImage && len(c.nodes) > 1 && (!n.hasAgent || c.changesProbedPorts()) {
-		f.addWarning(problems.PreflightPortsUnchecked, n.Name, "the ports were not probed, because the image is older than this CLI",
-			"Pass the image of this CLI's release with --image. "+checkFirewalls)
 	}
 	c.checkProbeResults(f, n)
 }

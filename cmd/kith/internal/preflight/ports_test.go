@@ -45,12 +45,6 @@ func TestPortProblemsDependOnWhatWasObserved(t *testing.T) {
 		{"error PortBlocked", "52000 of hub n1", func(_ *clusterFacts, n, _ *node) {
 			n.Labels, n.probeResults = map[string]string{overlay.SiteLabel: "home"}, []nodetask.Path{blocked}
 		}},
-		{"warning PortsUnchecked", "older", func(_ *clusterFacts, n, _ *node) { n.oldImage = true }},
-		{"", "", func(_ *clusterFacts, n, _ *node) { n.oldImage, n.hasAgent = true, true }},
-		{"warning PortsUnchecked", "older", func(s *clusterFacts, n, _ *node) {
-			n.oldImage, n.hasAgent = true, true
-			s.cfg.WireGuard.Port = 52000
-		}},
 		{"error PortInUse", "52000", func(s *clusterFacts, n, _ *node) {
 			n.hasAgent, n.facts.BusyPorts = true, ports
 			s.configChanged, n.agentCreated = now, now

@@ -11,7 +11,6 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
-	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -47,7 +46,7 @@ func TestFailedTunnelsAreAttributedToTheirCause(t *testing.T) {
 	homeIsolated := []string{"home-hub", "home-office"}
 	hubUnreachable := agentapi.Problem{Code: agentapi.CodeHubUnreachable, Severity: agentapi.SeverityError, Object: "node hub"}
 	keyChanged := func(key string) []agentapi.Problem {
-		return []agentapi.Problem{{Code: agentapi.CodeSigningKeyChanged, Severity: agentapi.SeverityWarning, Object: "node home", Detail: "signing key " + key + " does not match"}}
+		return []agentapi.Problem{{Code: agentapi.CodeSigningKeyChanged, Severity: agentapi.SeverityWarning, Object: "node home", Subject: key}}
 	}
 	for _, tt := range []struct {
 		name             string
@@ -66,21 +65,12 @@ func TestFailedTunnelsAreAttributedToTheirCause(t *testing.T) {
 		}, "error SigningKeyChanged node home", ""},
 		{"lost state and not ready", homeIsolated, func(n nodes) {
 			n[0].Report.Diagnostics = keyChanged("key-of-home")
-			n[1].Report.Ready, n[1].Report.Reasons = false, []string{"run `kubectl kith mesh accept home`"}
-		}, "error SigningKeyChanged node home", ""},
-		{"lost state, reworded", homeIsolated, func(n nodes) {
-			n[0].Report.HasCauses, n[1].Report.HasCauses = true, true
-			n[0].Report.Diagnostics = keyChanged("another")
-			n[0].Report.Diagnostics[0].Subject = "key-of-home"
 			n[1].Report.Ready, n[1].Report.NotReadyCause = false, agentapi.CauseKeyNotAccepted
 		}, "error SigningKeyChanged node home", ""},
-		{"a current agent's text is not read", nil, func(n nodes) {
-			n[0].Report.HasCauses, n[0].Report.Diagnostics = true, keyChanged("key-of-home")
+		{"the text is not read", nil, func(n nodes) {
+			n[0].Report.Diagnostics = keyChanged("")
+			n[0].Report.Diagnostics[0].Detail = "signing key key-of-home does not match"
 		}, "warning SigningKeyChanged node home", ""},
-		{"an older and a current agent agree", nil, func(n nodes) {
-			n[1].Report.Diagnostics = []agentapi.Problem{hubUnreachable}
-			n[2].Report.HasCauses, n[2].Report.Diagnostics = true, []agentapi.Problem{problems.WithCause(hubUnreachable, agentapi.CauseTrafficLost)}
-		}, "error HubUnreachable node hub", ""},
 		{"modified Node", nil, func(n nodes) { n[0].Report.Diagnostics = keyChanged("another") }, "warning SigningKeyChanged node home", ""},
 		{"forgotten label", homeIsolated, func(n nodes) { n[1].Object.Labels, n[1].Published = nil, true },
 			"error SiteMismatch node home", "label --overwrite node home"},
@@ -109,7 +99,7 @@ func TestFailedTunnelsAreAttributedToTheirCause(t *testing.T) {
 		all := siteCluster(now, tt.down...)
 		tt.change(all)
 		var got []string
-		found := New(all, now).Problems
+		found := New(all).Problems
 		for _, p := range found {
 			got = append(got, fmt.Sprint(p.Severity, " ", p.Code, " ", p.Object))
 		}

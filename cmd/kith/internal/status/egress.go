@@ -48,7 +48,7 @@ func printEgressGateways(w io.Writer, nodes []cluster.NodeStatus) {
 }
 
 // missingEgressGateways returns a problem for each ready node that lacks an EgressGateway which another node reports.
-// The CLI compares the reports, because an older agent does not know the kind and reports no problem.
+// The CLI compares the reports, because an agent that has not received the object reports no problem.
 func missingEgressGateways(nodes []cluster.NodeStatus) (all []observation) {
 	names := map[string]bool{}
 	for _, n := range responding(nodes) {
@@ -72,19 +72,6 @@ func missingEgressGateways(nodes []cluster.NodeStatus) (all []observation) {
 		}
 	}
 	return all
-}
-
-// CheckEgressGatewaysAreKnown adds an error for each named EgressGateway if no node reports any, as after a rollback of
-// all agents to v0.2.0. oldAgents names the nodes that cannot be compared with the API server.
-func (c *Cluster) CheckEgressGatewaysAreKnown(names, oldAgents []string) {
-	if slices.ContainsFunc(c.Nodes, func(n cluster.NodeStatus) bool { return n.Report != nil && len(n.Report.EgressGateways) > 0 }) {
-		return // missingEgressGateways names the other nodes
-	}
-	for _, name := range names {
-		c.addProblem(agentapi.Problem{
-			Code: problems.CodeEgressGatewayNotEnforced, Object: "EgressGateway " + name, Detail: "the node has no rules for it",
-		}, oldAgents)
-	}
 }
 
 // unusedEgressGateways returns a problem for each accepted EgressGateway without a pod. It returns nil unless every

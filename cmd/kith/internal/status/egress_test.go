@@ -23,23 +23,13 @@ func TestStatusShowsEachNodesGatewayAndNodesThatLackTheObject(t *testing.T) {
 		r.EgressGateways = gateways
 		nodes = append(nodes, cluster.NodeStatus{Node: node, Report: new(r.Summarize())})
 	}
-	status := New(nodes, time.Time{})
+	status := New(nodes)
 	got := strings.Join(strings.Fields(printToString(status, time.Time{})), " ")
 	for _, want := range []string{
 		"billing edge 192.0.2.10 2 healthy", "billing edge (degraded) 192.0.2.10 1 partial", "billing unavailable - 0 cut-off", "EgressGatewayNotEnforced",
 	} {
 		if !strings.Contains(got, want) || status.Healthy {
 			t.Errorf("want an unhealthy status with %q, got:\n%s", want, got)
-		}
-	}
-}
-
-func TestGatewayThatNoAgentKnowsIsAnError(t *testing.T) {
-	for _, known := range [][]agentapi.EgressGateway{nil, {{Name: "billing", Accepted: true, Pods: 1}}} {
-		c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{{Node: "a", Report: &agentapi.Report{EgressGateways: known}}}}
-		c.CheckEgressGatewaysAreKnown([]string{"billing"}, []string{"a"})
-		if want := known != nil; c.Healthy != want {
-			t.Errorf("the agent reports %v: got healthy %t, want %t", known, c.Healthy, want)
 		}
 	}
 }
@@ -52,10 +42,10 @@ func TestGatewayIsUnusedOnlyIfNoNodeHasItsPods(t *testing.T) {
 			EgressGateways: []agentapi.EgressGateway{{Name: "typo", Accepted: true}, {Name: "used", Accepted: true, Pods: pods}},
 		}})
 	}
-	if got := New(nodes, time.Time{}); len(got.Problems) != 1 || got.Problems[0].Object != "EgressGateway typo" || !got.Healthy {
+	if got := New(nodes); len(got.Problems) != 1 || got.Problems[0].Object != "EgressGateway typo" || !got.Healthy {
 		t.Errorf("got %+v, want one warning about typo", got.Problems)
 	}
-	if got := New(nodes[:1], time.Time{}).Problems; len(got) > 0 {
+	if got := New(nodes[:1]).Problems; len(got) > 0 {
 		t.Errorf("with one of two nodes: got %+v, want no problem", got)
 	}
 }

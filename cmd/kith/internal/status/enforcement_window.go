@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/policy"
@@ -14,11 +13,11 @@ import (
 
 // printEnforcementWindows lists the policies that are enforced only during a time window, with the state of that
 // window. If the nodes report different states for a policy, each line also lists the nodes that report it.
-func printEnforcementWindows(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
+func printEnforcementWindows(w io.Writer, nodes []cluster.NodeStatus) {
 	nodes = responding(nodes)
 	lines := map[string][]string{}
 	for _, n := range nodes {
-		at := nodeClock(n.Report, now)
+		at := n.Report.Audit.Clock
 		for _, t := range n.Report.Audit.Terms {
 			if description := (policy.Term{From: t.From, Until: t.Until}).Says(at); description != "" {
 				line := t.Policy + ": " + description

@@ -69,10 +69,6 @@ func meshGaps(r agentapi.Report, peers []string) (gaps []Gap) {
 	for _, w := range r.Ways {
 		confirmed[w.Node] = w.Confirmed()
 	}
-	if totals.Confirmed == 0 && len(totals.Unconfirmed) == 0 {
-		// An older agent's summary does not count confirmed tunnels, so its handshakes serve as an estimate.
-		totals.Confirmed = totals.Handshakes
-	}
 	const noTunnel = "no response through the tunnel from"
 	presumed := 0
 	for _, peer := range peers {

@@ -9,12 +9,11 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
-	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/internal/problems"
 )
 
 // AddComparison adds a problem for the nodes that are behind the API server, and for each resource that could not be
-// read. It returns warnings for what was not compared because the user lacks a permission or an agent is too old.
+// read. It returns warnings for what was not compared because the user lacks a permission.
 func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 	nodesByResources := map[string][]string{}
 	var forbidden []string
@@ -37,9 +36,6 @@ func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 	}
 	if len(forbidden) > 0 {
 		warnings = append(warnings, "you may not list and watch "+strings.Join(forbidden, ", ")+", so only the agents' own checks show that these are current")
-	}
-	if len(result.OldAgents) > 0 {
-		warnings = append(warnings, "the agents on "+output.Abbreviate(result.OldAgents)+" are too old to be compared with the API server")
 	}
 	return warnings
 }

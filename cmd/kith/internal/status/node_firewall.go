@@ -78,7 +78,7 @@ func describeNodeFirewall(f *agentapi.NodeFirewall) [2]string {
 }
 
 // CheckNodeFirewalls adds an error for the ready nodes whose rules match neither before nor after, which are the
-// NodeFirewalls as listed before and after the agents were queried. An agent that is too old, or whose watch is stuck,
+// NodeFirewalls as listed before and after the agents were queried. An agent whose watch is stuck
 // cannot report the mismatch itself.
 func (c *Cluster) CheckNodeFirewalls(before, after []nodefirewall.Object) {
 	var nodes []string

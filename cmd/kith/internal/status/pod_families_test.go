@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -32,7 +31,7 @@ func TestNodesThatLackAPodCIDRFamilyGetAWarning(t *testing.T) {
 			name := fmt.Sprint("n", i)
 			nodes = append(nodes, cluster.NodeStatus{Node: name, Report: new(healthyReport(name)), Object: &corev1.Node{Spec: corev1.NodeSpec{PodCIDRs: cidrs}}})
 		}
-		c := New(nodes, time.Now())
+		c := New(nodes)
 		var got []string
 		for _, p := range c.Problems {
 			got = append(got, fmt.Sprintf("%s %s %v: %s", p.Severity, p.Code, p.Nodes, p.Detail))

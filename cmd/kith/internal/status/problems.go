@@ -11,7 +11,6 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
-	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/internal/problems"
 )
 
@@ -31,25 +30,22 @@ type observation struct {
 }
 
 // collectProblems returns each distinct problem of the nodes once, errors first.
-func collectProblems(nodes []cluster.NodeStatus, now time.Time) []Problem {
+func collectProblems(nodes []cluster.NodeStatus) []Problem {
 	joined, ready := map[string]bool{}, map[string]bool{}
 	for _, n := range nodes {
 		ready[n.Node] = n.Ready()
-		joined[n.Node] = n.Ready() && nodeClock(n.Report, now).Sub(n.Report.Started) >= joinGracePeriod
+		joined[n.Node] = n.Ready() && n.Report.Audit.Clock.Sub(n.Report.Started) >= joinGracePeriod
 	}
 	seen := slices.Concat(missingEgressGateways(nodes), unusedEgressGateways(nodes), missingPodCIDRFamilies(nodes))
 	for _, n := range nodes {
-		found := slices.Concat(agentProblems(n), kubeletProblems(n, joined), peerProblems(n.Report, joined, now))
+		found := slices.Concat(agentProblems(n), kubeletProblems(n, joined), peerProblems(n.Report, joined))
 		for _, p := range append(found, unconfirmedTunnels(n.Report, ready, found)...) {
 			seen = append(seen, observation{p, n.Node})
 		}
 	}
 	distinct := map[agentapi.Problem]Problem{}
 	for _, o := range replaceSymptomsWithCauses(nodes, seen) {
-		key := o.Problem
-		key.Cause, key.Subject = "", "" // older agents report the same problem without these fields
-		o.Cause = cmp.Or(o.Cause, distinct[key].Cause)
-		distinct[key] = Problem{o.Problem, append(distinct[key].Nodes, o.observer)}
+		distinct[o.Problem] = Problem{o.Problem, append(distinct[o.Problem].Nodes, o.observer)}
 	}
 	all := []Problem{}
 	for _, p := range distinct {
@@ -62,26 +58,12 @@ func collectProblems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 	return all
 }
 
-// nodeClock returns the node's clock reading at the time of its report. The report's timestamps must be compared with
-// that clock, which may differ from the CLI's. For older agents, which do not report their clock, it returns now.
-func nodeClock(r *agentapi.Report, now time.Time) time.Time {
-	if r.Audit.Clock.IsZero() {
-		return now
-	}
-	return r.Audit.Clock
-}
-
 func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 	if n.Report == nil {
 		return unavailableAgentProblems(n)
 	}
-	r := oldagent.Report(*n.Report)
-	all := withoutFalseMissingCIDR(r.Diagnostics)
-	if len(all) == 0 {
-		for _, text := range r.Problems {
-			all = append(all, problems.WithDefaults(agentapi.Problem{Code: problems.CodeUnclassified, Detail: text}))
-		}
-	}
+	r := n.Report
+	all := slices.Clone(r.Diagnostics)
 	if !r.Ready {
 		all = append(all, problems.WithDefaults(agentapi.Problem{
 			Code: problems.CodeAgentNotReady, Cause: r.NotReadyCause, Detail: "the agent is not ready: " + strings.Join(r.Reasons, "; "),
@@ -106,17 +88,6 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 		}))
 	}
 	return all
-}
-
-// withoutFalseMissingCIDR returns a copy of one agent's problems. It omits the PodCIDRMissing that older agents report
-// beside the refusal of their own pod CIDR. Such an agent is not ready, which remains an error.
-func withoutFalseMissingCIDR(all []agentapi.Problem) []agentapi.Problem {
-	return slices.DeleteFunc(slices.Clone(all), func(p agentapi.Problem) bool {
-		isRefusal := func(other agentapi.Problem) bool {
-			return other.Code == agentapi.CodePodCIDRRefused && other.Object == p.Object
-		}
-		return p.Code == agentapi.CodePodCIDRMissing && slices.ContainsFunc(all, isRefusal)
-	})
 }
 
 // unavailableAgentProblems returns the problems of a node without a current report.
@@ -204,9 +175,8 @@ func unconfirmedTunnels(r *agentapi.Report, ready map[string]bool, found []agent
 }
 
 // peerProblems derives problems from a node's tunnels and gossip members, such as a missing tunnel to a peer whose
-// agent is ready. This also works for older agents, which send no diagnostics. It skips peers about which the agent has
-// already reported an error.
-func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (all []agentapi.Problem) {
+// agent is ready. It skips peers about which the agent has already reported an error.
+func peerProblems(r *agentapi.Report, joined map[string]bool) (all []agentapi.Problem) {
 	if r == nil {
 		return nil
 	}
@@ -221,7 +191,7 @@ func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (al
 		p := agentapi.Problem{Object: "node " + path.To}
 		bothUp := joined[r.Node] && joined[path.To]
 		unresponsive := path.Probes != nil && !path.Probes.SilentSince.IsZero() &&
-			nodeClock(r, now).Sub(path.Probes.SilentSince) >= problems.Of(agentapi.CodePeersSilent).Grace
+			r.Audit.Clock.Sub(path.Probes.SilentSince) >= problems.Of(agentapi.CodePeersSilent).Grace
 		switch {
 		case explained[p.Object]:
 			continue

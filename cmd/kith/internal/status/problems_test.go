@@ -29,13 +29,12 @@ func TestFaultsAreListedOnceWithSeverity(t *testing.T) {
 	}{
 		{"healthy", "", func(*agentapi.Report) {}},
 		{"warning", "warning ClaimRejected", func(r *agentapi.Report) { diagnose(r, agentapi.CodeClaimRejected, agentapi.SeverityWarning) }},
-		{"older agent", "warning Unclassified", func(r *agentapi.Report) { r.Problems = []string{"text", "text"} }},
 		{"not ready", "error AgentNotReady", func(r *agentapi.Report) { r.Ready = false }},
 		{"blocked gossip", "error GossipPortBlocked", func(r *agentapi.Report) {
 			r.Members[0].State = agentapi.Dead
 			diagnose(r, agentapi.CodeGossipPortBlocked, agentapi.SeverityError)
 		}},
-		{"blocked gossip, older agent", "error GossipMemberDown", func(r *agentapi.Report) { r.Members[0].State = agentapi.Unknown }},
+		{"blocked gossip without a diagnostic", "error GossipMemberDown", func(r *agentapi.Report) { r.Members[0].State = agentapi.Unknown }},
 		{"no probe answered yet", "unknown TunnelUnconfirmed", func(r *agentapi.Report) { r.Ways[0].RoundTrip = 0 }},
 		{"joining", "unknown TunnelUnconfirmed, warning GossipMemberDown", func(r *agentapi.Report) {
 			r.Members[0].State = agentapi.Unknown
@@ -53,15 +52,17 @@ func TestFaultsAreListedOnceWithSeverity(t *testing.T) {
 		}},
 	} {
 		nodes := []cluster.NodeStatus{{Node: "n3", Report: new(healthyReport("n3"))}}
+		nodes[0].Report.Audit.Clock = now
 		for _, name := range []string{"n1", "n2"} {
 			r := healthyReport(name)
+			r.Audit.Clock = now
 			r.Members = []agentapi.Member{{Node: "n3", State: agentapi.Alive}}
 			r.Peers = []agentapi.Peer{{Node: "n3"}}
 			r.Ways = []agentapi.Way{{Node: "n3", RoundTrip: time.Millisecond}}
 			tt.change(&r)
 			nodes = append(nodes, cluster.NodeStatus{Node: name, Report: &r})
 		}
-		c, got := New(nodes, now), ""
+		c, got := New(nodes), ""
 		for _, p := range c.Problems {
 			got = strings.TrimPrefix(fmt.Sprintf("%s, %s %s", got, p.Severity, p.Code), ", ")
 			if !slices.Equal(p.Nodes, []string{"n1", "n2"}) {
@@ -90,9 +91,9 @@ func TestNodeThatCannotStartPodsIsNeverHealthy(t *testing.T) {
 		{cluster.NodeStatus{Object: unreachable, Published: true}, time.Hour, "error NodeUnreachable"},
 	} {
 		r := healthyReport("n1")
-		r.Started = now.Add(-tt.agentAge)
+		r.Audit.Clock, r.Started = now, now.Add(-tt.agentAge)
 		tt.node.Node, tt.node.Report = "n1", &r
-		c := New([]cluster.NodeStatus{tt.node}, now)
+		c := New([]cluster.NodeStatus{tt.node})
 		if c.Healthy || len(c.Problems) != 1 || fmt.Sprint(c.Problems[0].Severity, " ", c.Problems[0].Code) != tt.want {
 			t.Errorf("got healthy %t with %+v, want %s", c.Healthy, c.Problems, tt.want)
 		}
@@ -105,7 +106,7 @@ func TestCNIDirectoriesAreNotSuspectedRightAfterAStart(t *testing.T) {
 		r.Audit.Clock = time.Now()
 		r.Started = r.Audit.Clock.Add(-agentAge)
 		nodes := []cluster.NodeStatus{{Node: "n1", Report: &r, NetworkError: "NetworkReady=false"}}
-		text := Gaps(nodes, nil)[0].Detail + "\n" + New(nodes, r.Audit.Clock).Problems[0].Remedy
+		text := Gaps(nodes, nil)[0].Detail + "\n" + New(nodes).Problems[0].Remedy
 		if strings.Contains(text, "cni.confDir") != want {
 			t.Errorf("after %s: got %q, want advice on cni.confDir: %t", agentAge, text, want)
 		}
@@ -115,13 +116,13 @@ func TestCNIDirectoriesAreNotSuspectedRightAfterAStart(t *testing.T) {
 func TestLastPublicationIsNeverHealthyAndItsTextCannotForgeLines(t *testing.T) {
 	r := healthyReport("n1")
 	r.Diagnostics = []agentapi.Problem{{Code: "A", Severity: agentapi.SeverityWarning, Detail: "x\nforged", Remedy: "y\nforged"}}
-	last := New([]cluster.NodeStatus{{Node: "n1", Error: "forbidden", LastPublished: &r}}, time.Now())
+	last := New([]cluster.NodeStatus{{Node: "n1", Error: "forbidden", LastPublished: &r}})
 	out := printToString(last, time.Now())
 	if last.Healthy || last.Ready || !strings.Contains(out, "x forged (as last published") {
 		t.Errorf("got healthy %t, want an unknown node and its last problem:\n%s", last.Healthy, out)
 	}
 	r.Version = "v1\nforged"
-	out += printToString(New([]cluster.NodeStatus{{Node: "n1", Report: &r, Published: true, ExecError: "z\nforged"}}, time.Now()), time.Now())
+	out += printToString(New([]cluster.NodeStatus{{Node: "n1", Report: &r, Published: true, ExecError: "z\nforged"}}), time.Now())
 	if strings.Contains(out, "\nforged") {
 		t.Errorf("a node's text starts a line:\n%s", out)
 	}
@@ -149,8 +150,7 @@ func TestRefusedPodCIDRIsNotReportedAsMissing(t *testing.T) {
 		reported []agentapi.Problem
 		want     string
 	}{
-		"current agent": {[]agentapi.Problem{refused}, "error AgentNotReady, warning PodCIDRRefused"},
-		"older agent":   {[]agentapi.Problem{refused, missing}, "error AgentNotReady, warning PodCIDRRefused"},
+		"own CIDR is refused": {[]agentapi.Problem{refused}, "error AgentNotReady, warning PodCIDRRefused"},
 		"another node's CIDR is refused": {
 			[]agentapi.Problem{problem(agentapi.CodePodCIDRRefused, "b"), missing},
 			"error AgentNotReady, error PodCIDRMissing, warning PodCIDRRefused",
@@ -158,7 +158,7 @@ func TestRefusedPodCIDRIsNotReportedAsMissing(t *testing.T) {
 	} {
 		r := healthyReport("a")
 		r.Ready, r.Diagnostics = false, tt.reported
-		status := New([]cluster.NodeStatus{{Node: "a", Report: &r}}, time.Now())
+		status := New([]cluster.NodeStatus{{Node: "a", Report: &r}})
 		var codes []string
 		for _, p := range status.Problems {
 			codes = append(codes, string(p.Severity)+" "+string(p.Code))

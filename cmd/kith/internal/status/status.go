@@ -4,7 +4,6 @@ package status
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -22,8 +21,8 @@ type Cluster struct {
 }
 
 // New summarizes the nodes' reports.
-func New(nodes []cluster.NodeStatus, now time.Time) Cluster {
-	all := Cluster{Ready: len(nodes) > 0, Nodes: nodes, Problems: collectProblems(nodes, now)}
+func New(nodes []cluster.NodeStatus) Cluster {
+	all := Cluster{Ready: len(nodes) > 0, Nodes: nodes, Problems: collectProblems(nodes)}
 	for _, n := range nodes {
 		all.Ready = all.Ready && n.Ready()
 	}

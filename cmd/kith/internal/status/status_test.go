@@ -25,6 +25,7 @@ func healthyReport(node string) agentapi.Report {
 func TestNodePairMatrixMatchesGolden(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	one, two := healthyReport("node-1"), healthyReport("node-2")
+	one.Audit.Clock, two.Audit.Clock = now, now
 	one.Members = append(one.Members, agentapi.Member{Node: "node-2", State: agentapi.Alive}, agentapi.Member{Node: "node-3", State: agentapi.Alive}, agentapi.Member{Node: "node-4", State: agentapi.Dead})
 	// A node can have several WireGuard peer entries. The latest handshake is shown.
 	one.Peers = []agentapi.Peer{{Node: "node-2", LastHandshake: now.Add(-40 * time.Second)}, {Node: "node-2"}, {Node: "node-3"}}
@@ -44,7 +45,7 @@ func TestNodePairMatrixMatchesGolden(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer
-			PrintMatrix(&out, New(nodes, now), now)
+			PrintMatrix(&out, New(nodes), now)
 			kithtest.Golden(t, "testdata/"+name+".txt", out.String())
 		})
 	}
@@ -69,8 +70,8 @@ func TestStatusTableMatchesGolden(t *testing.T) {
 	fresh.Device, fresh.Keys = agentapi.Device{}, agentapi.Keys{}
 	fresh.Audit.Terms = []agentapi.Term{{Policy: "shop/closed", Until: now.Add(time.Minute)}}
 	bad.Audit.Terms = []agentapi.Term{{Policy: "shop/closed", Until: now.Add(time.Minute)}, {Policy: "shop/open", From: now.Add(time.Hour)}}
+	good.Audit.Clock, fresh.Audit.Clock = now, now
 	bad.Audit.Clock = now.Add(time.Minute)
-	fresh.Problems = []string{"policy ns/p: ingress[0].ports[1].endPort: is below port"}
 	many := healthyReport("node-1")
 	many.Peers = slices.Repeat([]agentapi.Peer{{Node: "node-2"}}, maxPeerLines+1)
 	many.Members = append(many.Members, agentapi.Member{Node: "node-2", State: agentapi.Alive})
@@ -84,7 +85,7 @@ func TestStatusTableMatchesGolden(t *testing.T) {
 	for name, nodes := range tests {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer
-			Print(&out, New(nodes, now), now)
+			Print(&out, New(nodes), now)
 			kithtest.Golden(t, "testdata/"+name+".txt", out.String())
 		})
 	}

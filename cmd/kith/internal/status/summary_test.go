@@ -43,10 +43,11 @@ func meshStatus(size int, now time.Time, faults func(from, to int) pathFault) (f
 		reports = append(reports, cluster.NodeStatus{Node: r.Node, Report: &r})
 		summaries = append(summaries, cluster.NodeStatus{Node: r.Node, Report: new(r.Summarize())})
 	}
-	return New(reports, now), New(summaries, now)
+	return New(reports), New(summaries)
 }
 
 func addPath(r *agentapi.Report, to string, f pathFault, now time.Time) {
+	r.Audit.Clock = now
 	m, p, w := agentapi.Member{Node: to, State: agentapi.Alive}, agentapi.Peer{Node: to, LastHandshake: now}, agentapi.Way{Node: to, RoundTrip: time.Millisecond, MTU: 1440}
 	if f&faultGossipDead != 0 {
 		m.State = agentapi.Dead
@@ -134,7 +135,8 @@ func TestSummaryKeepsBrokenPathDespiteManyDownNodes(t *testing.T) {
 		}
 		addPath(&r, "z", broken, now)
 		nodes := []cluster.NodeStatus{{Node: "a", Report: new(r.Summarize())}, {Node: "z", Report: new(healthyReport("z"))}}
-		if c := New(nodes, now); c.Healthy || c.Problems[0].Object != "node z" {
+		nodes[1].Report.Audit.Clock = now
+		if c := New(nodes); c.Healthy || c.Problems[0].Object != "node z" {
 			t.Errorf("fault %d: healthy %t, first problem %s", broken, c.Healthy, c.Problems[0])
 		}
 	}

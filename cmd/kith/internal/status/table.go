@@ -26,7 +26,7 @@ func Print(w io.Writer, all Cluster, now time.Time) {
 	printEgressGateways(w, all.Nodes)
 	printNodeFirewalls(w, all.Nodes)
 	printBootCoverage(w, all.Nodes)
-	printEnforcementWindows(w, all.Nodes, now)
+	printEnforcementWindows(w, all.Nodes)
 	PrintProblems(w, all.Problems)
 }
 

@@ -143,7 +143,7 @@ func (a *Archive) addStatus(nodes []cluster.NodeStatus) {
 	if len(nodes) == 0 {
 		return
 	}
-	all := status.New(nodes, a.createdAt)
+	all := status.New(nodes)
 	v := status.Versions{Client: a.version, Agents: status.VersionsOf(nodes)}
 	for name, print := range map[string]func(io.Writer) error{
 		"status.txt":        func(w io.Writer) error { status.Print(w, all, a.createdAt); return nil },

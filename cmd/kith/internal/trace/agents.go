@@ -14,8 +14,6 @@ import (
 	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/busy"
-	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
 	"github.com/kithnet/kith/policy/why"
@@ -60,10 +58,7 @@ func (a agentClient) execWhy(ctx context.Context, node string, extraTime time.Du
 	if extended.Timeout > 0 {
 		extended.Timeout += extraTime
 	}
-	// A current CLI in the agent's container retries by itself.
-	return busy.Retry(ctx, oldagent.IsBusy, func() error {
-		return extended.RunOnAgent(ctx, agent, response, append([]string{"why", "--local", "-o", "json"}, args...)...)
-	})
+	return extended.RunOnAgent(ctx, agent, response, append([]string{"why", "--local", "-o", "json"}, args...)...)
 }
 
 // lookUp makes the agent on a node resolve a name. The command in the agent's container calls LocalLookup.
@@ -118,13 +113,9 @@ func (a agentClient) queryAll(ctx context.Context, asks []why.Ask) []why.Answer 
 func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {
 	var report LocalReport
 	err := a.runLocalWhy(ctx, ask, &report, FlowFlags(ask.Flow)...)
-	if oldagent.IsUnsupported(err) {
-		err = a.runLocalWhy(ctx, ask, &report)
-	}
 	if err != nil {
 		return why.Answer{Error: err.Error()}
 	}
-	report.addMissingCauses()
 	return why.Answer{Report: report.Report, Passage: &report.Passage, Flows: report.Flows}
 }
 
@@ -145,9 +136,6 @@ func (a agentClient) probe(ctx context.Context, j why.Journey) (result agentapi.
 	if err == nil {
 		err = a.runLocalWhy(ctx, ask, &result, "--probe")
 	}
-	if oldagent.IsUnsupported(err) {
-		err = fmt.Errorf("the agent on %s is too old for --probe; upgrade Kith", ask.Node)
-	}
 	if err != nil {
 		return agentapi.Probe{Outcome: agentapi.ProbeInconclusive, Detail: err.Error()}
 	}
@@ -160,12 +148,6 @@ type LocalReport struct {
 	agentapi.Passage
 	Report *agentapi.Report `json:"report,omitempty"`
 	Flows  []flow.Record    `json:"flows,omitempty"`
-}
-
-func (r *LocalReport) addMissingCauses() {
-	if r.Report == nil || !r.Report.HasCauses {
-		oldagent.AddCauses(r.Checks)
-	}
 }
 
 // Verdict returns the verdict for the flow, considering only this node.
@@ -215,7 +197,6 @@ func Local(ctx context.Context, socket string, f agentapi.Flow) (local LocalRepo
 	if report, err := client.Status(ctx, socket); err == nil {
 		local.Report = &report
 	}
-	local.addMissingCauses()
 	q := flow.Query{Last: recentFlowLimit, Filter: flow.Filter{
 		From: []string{f.Source.String(), local.Source.String()}, To: []string{f.Destination.String()}, Port: f.Port, Protocol: fmt.Sprint(f.Protocol),
 	}}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
-	"github.com/kithnet/kith/internal/oldagent"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy/why"
 )
@@ -51,9 +50,7 @@ func (d *resolution) resolve(ctx context.Context, k *cluster.Client, lookUp look
 		return nil
 	}
 	d.result, err = lookUp(ctx, d.Node, newLookupRequest(d.Lookup, spec, kubelet))
-	if oldagent.IsUnsupported(err) {
-		return fmt.Errorf("the agent on %s is too old to resolve names; upgrade Kith", d.Node)
-	} else if err != nil {
+	if err != nil {
 		return fmt.Errorf("the agent on %s could not be asked: %w", d.Node, err)
 	}
 	return nil

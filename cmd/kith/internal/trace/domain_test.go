@@ -94,7 +94,6 @@ func TestDomainIsTracedWithTheSourcesLookup(t *testing.T) {
 		"shy silent.test:80":         {"✗ dns", "DETAIL, because the query is blocked: egress rule 0", "kith why shop/shy 198.51.100.53:53/UDP", "port: 53"},
 		"node/node-1 none.test:80":   {"✗ dns      node/node-1 cannot resolve none.test"},
 		"deploy/web none.test:80":    {"? dns      with the assumed DNS settings"},
-		"shy old.test:80":            {"? dns", "too old", passIP},
 		"shy forbidden.test:80":      {"? dns", "pods/exec is forbidden", passIP},
 		"203.0.113.7 localhost.:80":  {"? dns", "not a known pod or node", passIP},
 		"www.test www.test:80":       {"? dns", passIP},

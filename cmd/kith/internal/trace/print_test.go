@@ -10,19 +10,17 @@ import (
 
 func TestTableIsNotSaidToAcceptWhatKithDrops(t *testing.T) {
 	for _, tt := range []struct {
-		detail                    string
-		cause                     agentapi.Cause
-		currentAgent, wantAccepts bool
+		detail      string
+		cause       agentapi.Cause
+		wantAccepts bool
 	}{
-		{detail: "Kith drops traffic from outside the cluster to pod IPs"},
 		{detail: "nftables chain inet fence FWD has policy drop", wantAccepts: true},
-		{detail: "reworded", cause: agentapi.CauseDroppedByGuard, currentAgent: true},
-		{detail: "Kith drops nothing, but another firewall does", currentAgent: true, wantAccepts: true},
+		{detail: "reworded", cause: agentapi.CauseDroppedByGuard},
+		{detail: "Kith drops nothing, but another firewall does", wantAccepts: true},
 	} {
 		detail, wantAccepts := tt.detail, tt.wantAccepts
 		checks := []agentapi.Check{{Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed, Cause: tt.cause, Detail: detail}}
-		report := LocalReport{Passage: agentapi.Passage{Passes: true, Checks: checks}, Report: &agentapi.Report{HasCauses: tt.currentAgent}}
-		report.addMissingCauses()
+		report := LocalReport{Passage: agentapi.Passage{Passes: true, Checks: checks}}
 		var local strings.Builder
 		PrintLocal(&local, report)
 		hop := Details(why.Station{Verdict: why.Stops, Notes: []string{detail}, Checks: checks, Kernel: &why.Kernel{Passes: true}})

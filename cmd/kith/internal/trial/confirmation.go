@@ -60,11 +60,8 @@ func planFromNodeClocks(ctx context.Context, k *cluster.Client, confirm time.Dur
 	}
 	ahead, clocks := map[string]time.Duration{}, []time.Time{}
 	for _, n := range nodes {
-		switch {
-		case n.Report == nil:
+		if n.Report == nil {
 			return trialPlan{}, fmt.Errorf("%s is not responding, so the effect of the policies there cannot be observed: %s", n.Node, n.Error)
-		case n.Report.Audit.Clock.IsZero():
-			return trialPlan{}, fmt.Errorf("the agent on %s is too old to support policy expiry: upgrade it, or use kubectl apply", n.Node)
 		}
 		clocks = append(clocks, n.Report.Audit.Clock)
 		ahead[n.Node] = n.Report.Audit.Clock.Sub(start)

@@ -265,7 +265,7 @@ func (a *accessCheck) awaitNewConnection(ctx context.Context, known []agentapi.E
 		for i, agent := range a.agents {
 			for _, c := range newConnections(known[i], current[i]) {
 				if matches(agent, c) {
-					fmt.Fprintf(a.out, "%s accepted a new connection from %s to %s.\n", agent.Node, c.Client.Addr(), describePort(c.Port))
+					fmt.Fprintf(a.out, "%s accepted a new connection from %s to port %d.\n", agent.Node, c.Client.Addr(), c.Port)
 					return nil
 				}
 			}
@@ -275,25 +275,11 @@ func (a *accessCheck) awaitNewConnection(ctx context.Context, known []agentapi.E
 	})
 }
 
-// newConnections returns the management connections in now that are not in before. Those of an older agent have no port.
-func newConnections(before, now agentapi.Exposure) (all []agentapi.ManagementConnection) {
-	for i, client := range now.ManagementClients {
-		c := agentapi.ManagementConnection{Client: client}
-		if i < len(now.ManagementConnections) {
-			c = now.ManagementConnections[i]
-		}
-		if !slices.Contains(before.ManagementClients, client) {
-			all = append(all, c)
-		}
-	}
-	return all
-}
-
-func describePort(port uint16) string {
-	if port == 0 {
-		return "a management port"
-	}
-	return fmt.Sprint("port ", port)
+// newConnections returns the management connections in now that are not in before.
+func newConnections(before, now agentapi.Exposure) []agentapi.ManagementConnection {
+	return slices.DeleteFunc(slices.Clone(now.ManagementConnections), func(c agentapi.ManagementConnection) bool {
+		return slices.Contains(before.ManagementClients, c.Client)
+	})
 }
 
 // kubeletHeartbeats returns the resource version of each Node's Lease.

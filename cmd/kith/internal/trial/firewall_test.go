@@ -74,7 +74,7 @@ func TestAccessIsTestedOnlyWhileTheRestrictionIsInForce(t *testing.T) {
 	}
 	known := agentapi.Exposure{ManagementClients: kithtest.AddrPorts("10.0.0.1:1")}
 	for client, want := range map[string]bool{"10.0.0.1:1": false, "10.0.0.1:2": true} {
-		if got := len(newConnections(known, agentapi.Exposure{ManagementClients: kithtest.AddrPorts(client)})) > 0; got != want {
+		if got := len(newConnections(known, agentapi.Exposure{ManagementConnections: []agentapi.ManagementConnection{{Client: netip.MustParseAddrPort(client)}}})) > 0; got != want {
 			t.Errorf("%s: got evidence %t, want %t", client, got, want)
 		}
 	}

@@ -92,7 +92,7 @@ func (ba *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 		return ui.Mesh{}, err
 	}
 	out := ui.Mesh{Nodes: []ui.Node{}}
-	for _, p := range status.New(nodes, time.Now()).Problems {
+	for _, p := range status.New(nodes).Problems {
 		out.Problems = append(out.Problems, ui.Problem(p))
 		out.Trouble = append(out.Trouble, fmt.Sprintf("%s: %s", output.Abbreviate(p.Nodes), p))
 	}

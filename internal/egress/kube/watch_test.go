@@ -16,9 +16,9 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// startGatewayWatch runs a watch against a server that gives every list the same response. It returns the result of
+// startWatch runs a watch against a server that gives every list the same response. It returns the result of
 // the first catch-up that follows the watch's own list.
-func startGatewayWatch(t *testing.T, inUse func() bool, status int, body string) (*GatewayWatch, error) {
+func startWatch(t *testing.T, inUse func() bool, status int, body string) (*Watch, error) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("watch") {
 			<-r.Context().Done()
@@ -29,10 +29,7 @@ func startGatewayWatch(t *testing.T, inUse func() bool, status int, body string)
 		fmt.Fprint(w, body)
 	}))
 	t.Cleanup(server.Close)
-	w, err := NewGatewayWatch(dynamic.NewForConfigOrDie(&rest.Config{Host: server.URL}), nil, nil, func() {})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := NewWatch(dynamic.NewForConfigOrDie(&rest.Config{Host: server.URL}), nil, func() {})
 	w.InUse = inUse
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
@@ -45,17 +42,17 @@ func startGatewayWatch(t *testing.T, inUse func() bool, status int, body string)
 	return w, w.CatchUpAll(ctx)
 }
 
-func TestDeprecatedGatewayWatchListsParsedObjects(t *testing.T) {
-	w, err := startGatewayWatch(t, nil, http.StatusOK, `{"apiVersion": "kith.network/v1alpha1", "kind": "EgressGatewayList",
+func TestWatchListsParsedObjects(t *testing.T) {
+	w, err := startWatch(t, nil, http.StatusOK, `{"apiVersion": "kith.network/v1alpha1", "kind": "EgressGatewayList",
 		"metadata": {"resourceVersion": "1"}, "items": [{"metadata": {"name": "a", "resourceVersion": "1"}, "spec": {"nodes": 7}}]}`)
 	if got, want := w.List(), "spec.nodes is not a list"; err != nil || len(got) != 1 || !strings.Contains(got[0].Message, want) {
 		t.Errorf("got %+v and error %v, want one object with the message %q", got, err, want)
 	}
 }
 
-func TestDeprecatedGatewayWatchToleratesDeniedListUnlessInUse(t *testing.T) {
+func TestWatchToleratesDeniedListUnlessInUse(t *testing.T) {
 	for _, inUse := range []bool{false, true} {
-		w, err := startGatewayWatch(t, func() bool { return inUse }, http.StatusForbidden, "")
+		w, err := startWatch(t, func() bool { return inUse }, http.StatusForbidden, "")
 		if w.HasSynced() == inUse || apierrors.IsForbidden(err) != inUse {
 			t.Errorf("in use %t: got synced %t and error %v, want a failure only if in use", inUse, w.HasSynced(), err)
 		}
