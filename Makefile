@@ -79,7 +79,7 @@ lint: go ## Run vet, govulncheck and the checks of make precheck
 
 bench: go root ## Run the benchmarks (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -benchmem ./identity/... ./overlay/... ./policy/... ./cni/...
-	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./policy/internal/datapathtest ./cmd/kith-agent/internal/agent ./internal/nodefirewall/kernel
+	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./policy/internal/datapathtest ./agent ./policy/nodefirewall/kernel
 
 bench-instructions: go root ## Count the instructions of traffic between two nodes with Kith, flannel and kube-router, in QEMU (KERNEL=6.12 RUNS=5)
 	@go -C e2e run ./cmd/instructions -kernel $(KERNEL) -runs $(RUNS)
@@ -147,8 +147,8 @@ build: go ## Build the programs into bin/ (only the CLI on systems other than Li
 # The names of the tests that write generated files must match generatedFileTests in tools/check/plan.go.
 generate: go ## Regenerate the manifests and the reference pages
 	@go -C deploy/test test -count=1 -run IsTheChart . -update
-	@go test -count=1 ./internal/problems ./cmd/kith/internal/lint -update
-	@go test -count=1 -run TestReferencePageMatchesHelp ./cmd/kith -update
+	@go test -count=1 ./internal/problems ./policy/lint -update
+	@go test -count=1 -run TestReferencePageMatchesHelp ./cli -update
 
 go:
 	@go list -m >/dev/null || { echo "Kith needs Go 1.26.8 or newer in the PATH: https://go.dev/dl/ (under sudo, pass GO_DIR=DIRECTORY)" >&2; exit 1; }

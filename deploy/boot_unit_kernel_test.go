@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 //go:embed kith-boot.service

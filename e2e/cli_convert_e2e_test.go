@@ -13,7 +13,7 @@ import (
 // convert` generate.
 func TestConvertedPoliciesAreValid(t *testing.T) {
 	t.Parallel()
-	file := filepath.Join(sharedCluster.RepoRoot, "cmd", "kith", "internal", "convert", "testdata", "output.json")
+	file := filepath.Join(sharedCluster.RepoRoot, "cli", "convert", "testdata", "output.json")
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)

@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// sampleApps holds the sample applications described in policy/least/testdata/applications.txt. The unit tests of
-// policy/least use the same file.
+// sampleApps holds the sample applications described in policy/suggest/testdata/applications.txt. The unit tests of
+// policy/suggest use the same file.
 type sampleApps struct {
 	workloads    []*sampleWorkload
 	connections  []sampleConnection
@@ -61,7 +61,7 @@ const intruderApp = "intruder Pod/thief 1 run=thief\nintruder/thief > three-tier
 // starts over with other namespaces and another label key.
 func loadSampleApps(t *testing.T, count int) *sampleApps {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(sharedCluster.RepoRoot, "policy", "least", "testdata", "applications.txt"))
+	text, err := os.ReadFile(filepath.Join(sharedCluster.RepoRoot, "policy", "suggest", "testdata", "applications.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}

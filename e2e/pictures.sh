@@ -106,4 +106,4 @@ KUBECONFIG=$work/viewer "$work/kith" ui -n shop >"$work/viewer-url" &
 servers="$servers $!"
 read -r admin_url <"$work/admin-url"
 read -r viewer_url <"$work/viewer-url"
-go test -tags browser -count=1 -run TestPageWorksInBrowser/pictures ./cmd/kith/ui -admin-url "$admin_url" -viewer-url "$viewer_url"
+go test -tags browser -count=1 -run TestPageWorksInBrowser/pictures ./cli/ui -admin-url "$admin_url" -viewer-url "$viewer_url"

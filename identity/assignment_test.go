@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 )
 
 func TestNodeDoesNotContradictPodThatMayBeRunning(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // TestGrantedCIDRSurvivesALaterGatewayOrDNSServer checks that if a gateway or DNS server appears inside a pod CIDR that

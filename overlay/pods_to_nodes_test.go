@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // defaultCluster returns three dual-stack nodes that advertise FromPods. Node a is the local one.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 func parseInterfaceAddrs(t *testing.T, pairs ...string) []Placed {

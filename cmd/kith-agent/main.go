@@ -24,14 +24,14 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/kithnet/kith/cmd/kith-agent/internal/agent"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/bootrules"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/host"
-	"github.com/kithnet/kith/cmd/kith-agent/internal/installrecord"
+	"github.com/kithnet/kith/agent"
+	"github.com/kithnet/kith/agent/bootrules"
+	"github.com/kithnet/kith/agent/host"
+	"github.com/kithnet/kith/agent/installrecord"
 	"github.com/kithnet/kith/cni/conflist"
-	"github.com/kithnet/kith/config"
-	"github.com/kithnet/kith/internal/flowlog/flowexport"
+	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/policy/flow/flowexport"
 )
 
 // version is set by the linker.

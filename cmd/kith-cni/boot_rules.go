@@ -8,7 +8,7 @@ import (
 	"github.com/containernetworking/cni/pkg/skel"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/bootload"
+	"github.com/kithnet/kith/cni/bootload"
 )
 
 // afterBootRules returns a command that first loads the saved rules, if this is the first call since the node booted.

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/kithnet/kith/internal/bootload"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/cni/bootload"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 func saveBootRules(t *testing.T, script string) {

@@ -12,7 +12,7 @@ import (
 	"github.com/containernetworking/cni/libcni"
 
 	"github.com/kithnet/kith/cni/conflist"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 func must(t *testing.T, err error) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 
 	"github.com/containernetworking/cni/libcni"
 

@@ -16,9 +16,9 @@ import (
 	"github.com/containernetworking/cni/pkg/version"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/bootload"
 	"github.com/kithnet/kith/cni/client"
 	"github.com/kithnet/kith/cni/pending"
-	"github.com/kithnet/kith/internal/bootload"
 )
 
 func main() {

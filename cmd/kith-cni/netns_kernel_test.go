@@ -11,7 +11,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // TestAddBindMountsNamespacesHiddenFromAgent checks ADD, CHECK and DEL for namespace paths that the agent cannot open.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/ipam"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 const inNamespaceEnv = "KITH_TEST_NAMESPACE"

@@ -10,7 +10,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
+	"github.com/kithnet/kith/internal/echo"
 )
 
 func main() {

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/overlay/wireguard"
 	"github.com/kithnet/kith/overlay/wireguard/userspace"
 )

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
 )
 
 // A worker that exits within minStableUptime is restarted only after restartDelay. stopTimeout is how long a worker has

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
 )
 
 const (

@@ -14,9 +14,9 @@ import (
 
 	"github.com/containernetworking/cni/libcni"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 const listWithChainedPlugin = `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"plugins":[{"type":"kith-cni"},{"type":"mesh","id":9007199254740993}]}`

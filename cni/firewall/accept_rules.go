@@ -11,7 +11,7 @@ import (
 	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/hostnet/netwalk"
+	"github.com/kithnet/kith/internal/linux/netwalk"
 )
 
 // The comments identify Kith's rules, because iptables-restore may change the encoding of everything else. The comment

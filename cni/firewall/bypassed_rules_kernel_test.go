@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 func bypassedRules(k *Keeper) (details []string) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 func TestChainThatDropsUDPBetweenPodsIsReported(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // TestRulesThatDropPodTrafficAreReported checks that another firewall's rule that drops some pod traffic is reported in

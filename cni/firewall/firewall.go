@@ -31,10 +31,10 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/hostnet/netwalk"
-	"github.com/kithnet/kith/internal/nfnetlink"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/linux/netwalk"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
+	"github.com/kithnet/kith/internal/task"
 )
 
 const (

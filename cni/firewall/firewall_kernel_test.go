@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/config"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/config"
+	"github.com/kithnet/kith/internal/kithtest"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"

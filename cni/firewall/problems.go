@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/hostnet/netwalk"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/linux/netwalk"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 )

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // holdLab is a store with the five IPs 10.1.0.2 to 10.1.0.6, among nodes that a test can silence.

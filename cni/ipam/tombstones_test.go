@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/testscale"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 )
 
 type tombstoneSet map[cni.Key]bool

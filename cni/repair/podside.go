@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
 )
 
 // minPodPassInterval is the minimum time between two inspections of the pods' interfaces. It is short, so that a

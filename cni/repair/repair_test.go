@@ -12,10 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/kithtest"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/task"
 )
 
 // fakeNode implements Links, SidesReader and Records in memory.

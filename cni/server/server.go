@@ -30,7 +30,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
 )
 
 const (

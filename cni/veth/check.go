@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/nldump"
+	"github.com/kithnet/kith/internal/linux/nldump"
 )
 
 // differences collects descriptions of mismatches between the kernel and an attachment.

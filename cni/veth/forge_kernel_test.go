@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/checksum"
+	"github.com/kithnet/kith/internal/linux/checksum"
 )
 
 // TestForgedARPAndNDPDoNotChangeNeighborEntries makes a pod announce a false MAC address for four kinds of IP: its own,

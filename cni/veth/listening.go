@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/sockdiag"
+	"github.com/kithnet/kith/internal/linux/sockdiag"
 )
 
 // Listening reports whether a TCP or UDP socket in the attachment's sandbox is listening on the given address and port.

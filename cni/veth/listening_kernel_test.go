@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/sockdiag"
+	"github.com/kithnet/kith/internal/linux/sockdiag"
 )
 
 func TestListenerIsFoundByPortProtocolAndBoundAddress(t *testing.T) {

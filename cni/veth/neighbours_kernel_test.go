@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/checksum"
+	"github.com/kithnet/kith/internal/linux/checksum"
 )
 
 // spoofedIPCount is the number of distinct unused IPs that each test sends packets from or to. It stays well below

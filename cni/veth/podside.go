@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/nldump"
+	"github.com/kithnet/kith/internal/linux/nldump"
 )
 
 // ReadPodSide returns the state of the pod's end of an attachment's veth.

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/linkwatch"
-	"github.com/kithnet/kith/internal/nldump"
+	"github.com/kithnet/kith/internal/linux/linkwatch"
+	"github.com/kithnet/kith/internal/linux/nldump"
 )
 
 // delayPerNotification is the pause after each notification. It limits the agent CPU time that a pod with NET_ADMIN can

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/linux/linkwatch"
 )
 
 // eventTimeout is long enough for an expected event even on a busy machine.

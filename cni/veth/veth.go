@@ -29,8 +29,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/nldump"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/linux/nldump"
+	"github.com/kithnet/kith/internal/task"
 )
 
 // Links manages the veth pairs of this node's attachments. All of its state is in the kernel.

@@ -45,7 +45,7 @@ func TestChartRendersWithValuesOfEarlierReleases(t *testing.T) {
 		c, defaults := loadChart(t, defaultNamespace, nil)
 		want := slices.Sorted(maps.Keys(parseObjects(t, renderToString(t, c, defaults))))
 		c.Values = parseValues(t, readFile(t, "testdata/values-"+commit+".yaml"))
-		config := readFile(t, "../../config/testdata/"+commit+".yaml")
+		config := readFile(t, "../../internal/config/testdata/"+commit+".yaml")
 		quoted := regexp.MustCompile(`(?m): ([^\["\n]+)$`).ReplaceAllString(config, `: "$1"`)
 		for _, text := range []string{"", config, quoted} {
 			values := map[string]any{"config": parseValues(t, text), "maxUnavailable": "1", "monitoring": map[string]any{"rules": false}}

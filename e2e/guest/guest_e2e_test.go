@@ -49,14 +49,14 @@ func TestPolicyKernelTestsPassInGuest(t *testing.T) {
 // TestAgentKernelTestsPassInGuest runs the agent's test of forged ICMP errors with in-kernel WireGuard, which fragments
 // its packets according to the kernel's cached path MTU. It also runs the node encryption tests.
 func TestAgentKernelTestsPassInGuest(t *testing.T) {
-	const pkg = "cmd/kith-agent/internal/agent"
+	const pkg = "agent"
 	runPackage(t, pkg, markedTests(t, pkg), "KITH_WIREGUARD=kernel", "KITH_IPVS=required")
 }
 
 // TestFirewallKernelTestsPassInGuest runs the node firewall's tests on a kernel that attaches conntrack entries to
 // NFLOG messages, and has no owned tables.
 func TestFirewallKernelTestsPassInGuest(t *testing.T) {
-	runPackage(t, "internal/nodefirewall/kernel", "^TestNodeFirewall", "KITH_SCALE=0.15", "KITH_IPVS=required")
+	runPackage(t, "policy/nodefirewall/kernel", "^TestNodeFirewall", "KITH_SCALE=0.15", "KITH_IPVS=required")
 }
 
 // TestGuestSurvivesKernelCodePatching checks the emulator's settings. With a host thread per virtual CPU, this guest

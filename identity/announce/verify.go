@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
 )
 
 const (

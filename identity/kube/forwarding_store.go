@@ -7,7 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/paging"
+	"github.com/kithnet/kith/internal/kube/paging"
 )
 
 // forwardingStore is an apiwatch.Store that caches nothing. It converts each object and passes the change to emit.

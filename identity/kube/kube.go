@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/internal/kube/apiwatch"
 )
 
 // Sink receives pod and namespace changes. Each function is called from one goroutine at a time, but Pods and

@@ -12,8 +12,8 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/apiwatch"
-	"github.com/kithnet/kith/internal/paging"
+	"github.com/kithnet/kith/internal/kube/apiwatch"
+	"github.com/kithnet/kith/internal/kube/paging"
 )
 
 func TestPodsAreListedInPages(t *testing.T) {

@@ -7,7 +7,7 @@
 //   - A name that includes its namespace and kind, such as shop/deploy/web, has the same meaning in every Syntax.
 //   - The result of Name.String is such a name, if the Name has a namespace and a specific kind.
 //
-// Out of scope: reading objects (cmd/kith/internal/lookup) and ports.
+// Out of scope: reading objects (cli/internal/lookup) and ports.
 package names
 
 import (

@@ -9,7 +9,7 @@ package nodetask
 import (
 	"net/netip"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 // Task is the argument of `kith-agent node`.

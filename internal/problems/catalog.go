@@ -3,7 +3,7 @@ package problems
 import (
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 // Codes of the problems that the CLI derives from the agents' reports, or from their absence.

@@ -1,6 +1,6 @@
 package problems
 
-import "github.com/kithnet/kith/agentapi"
+import "github.com/kithnet/kith/internal/agentapi"
 
 // CodeEgressGatewayNotEnforced is reported by the CLI for a node that lacks an EgressGateway which other nodes have.
 const CodeEgressGatewayNotEnforced agentapi.Code = "EgressGatewayNotEnforced"

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 // Escalator turns a warning into an error once it has lasted for its entry's ErrorAfter. The time restarts whenever the

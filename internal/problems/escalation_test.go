@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 func TestWarningBecomesAnErrorOnlyWithoutProgress(t *testing.T) {

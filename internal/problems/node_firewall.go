@@ -3,7 +3,7 @@ package problems
 import (
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 var nodeFirewallProblems = []Entry{

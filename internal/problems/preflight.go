@@ -1,6 +1,6 @@
 package problems
 
-import "github.com/kithnet/kith/agentapi"
+import "github.com/kithnet/kith/internal/agentapi"
 
 // Codes of the problems that kith preflight reports.
 const (

@@ -7,7 +7,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 // MaxNodesWithoutDirectDigests is the cluster size above which agents send their digests directly, unless

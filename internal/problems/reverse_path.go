@@ -1,6 +1,6 @@
 package problems
 
-import "github.com/kithnet/kith/agentapi"
+import "github.com/kithnet/kith/internal/agentapi"
 
 // ReversePathConflict returns the problem of another firewall's rule whose strict reverse path check does not see
 // Kith's packet mark. Both the agent and the preflight checks report it.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/internal/problems"
 )
 
@@ -351,7 +351,7 @@ func TestClaimRejectionAndGossipDropCausesAreDocumented(t *testing.T) {
 }
 
 func TestEveryProblemCodeIsInTheCatalog(t *testing.T) {
-	for _, code := range stringConstants(t, "agentapi", "Code") {
+	for _, code := range stringConstants(t, "internal/agentapi", "Code") {
 		if problems.Of(agentapi.Code(code)).Code == "" {
 			t.Errorf("internal/problems has no entry for %s", code)
 		}

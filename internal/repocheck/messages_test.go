@@ -15,28 +15,28 @@ import (
 // otherTextReaders lists the functions of the CLI that read a text without depending on an agent's wording, with
 // the text's author.
 var otherTextReaders = map[string]string{
-	"connectivity.cannotStart":                       "the kubelet",
-	"cluster.networkError":                           "the kubelet",
-	"install.canRunPods":                             "the kubelet",
-	"nodepod.checkStarted":                           "the kubelet",
-	"cluster.failedOutsideKith":                      "the container runtime",
-	"install.isAdmissionRefusal":                     "the API server",
-	"install.overwrittenFields":                      "the API server",
-	"nodepod.start":                                  "the API server",
-	"cmd/kith/internal/install/uninstall_cleanup.go": "the CLI",
-	"impact.hostNetworkChanges":                      "the CLI",
-	"cluster.followNode":                             "anyone; it only skips a repetition",
-	"uibackend.Follow":                               "anyone; it only skips a repetition",
-	"main.explainNotFound":                           "the CLI",
-	"least.classifyTraffic":                          "the CLI",
-	"impact.otherNotes":                              "the CLI; it only skips a repetition",
-	"impact.rulesOf":                                 "the CLI",
-	"install.ownershipWarnings":                      "the CLI",
-	"install.RemoveNodeMarkers":                      "a condition's reason, which is a code",
-	"flows.agentSelectors":                           "the user; it is a label selector",
-	"why.parsePort":                                  "the user; it is a protocol",
-	"trial.findLogins":                               "anyone; it is an address",
-	"cluster.notRunning":                             "any container; only line breaks count",
+	"connectivity.cannotStart":         "the kubelet",
+	"cluster.networkError":             "the kubelet",
+	"install.canRunPods":               "the kubelet",
+	"nodepod.checkStarted":             "the kubelet",
+	"cluster.failedOutsideKith":        "the container runtime",
+	"install.isAdmissionRefusal":       "the API server",
+	"install.overwrittenFields":        "the API server",
+	"nodepod.start":                    "the API server",
+	"cli/install/uninstall_cleanup.go": "the CLI",
+	"diffcmd.hostNetworkChanges":       "the CLI",
+	"cluster.followNode":               "anyone; it only skips a repetition",
+	"uibackend.Follow":                 "anyone; it only skips a repetition",
+	"cli.explainNotFound":              "the CLI",
+	"suggest.classifyTraffic":          "the CLI",
+	"diffcmd.otherNotes":               "the CLI; it only skips a repetition",
+	"diffcmd.rulesOf":                  "the CLI",
+	"install.ownershipWarnings":        "the CLI",
+	"install.RemoveNodeMarkers":        "a condition's reason, which is a code",
+	"flows.agentSelectors":             "the user; it is a label selector",
+	"why.parsePort":                    "the user; it is a protocol",
+	"trial.findLogins":                 "anyone; it is an address",
+	"cluster.notRunning":               "any container; only line breaks count",
 }
 
 var (
@@ -55,9 +55,9 @@ func TestCLIDoesNotMatchOnMessages(t *testing.T) {
 	needed, files := map[string]bool{}, productFiles(t)
 	constants := proseConstants(files)
 	for _, f := range files {
-		readsAgents := strings.HasPrefix(f.name, "cmd/kith/") ||
-			slices.Contains([]string{"agentapi", "agentapi/client", "internal/problems", "policy/why", "policy/least", "policy/diff"}, f.dir)
-		if !readsAgents || strings.HasPrefix(f.dir, "cmd/kith/manifest") || strings.Contains(f.dir, "/convert") { // these read only files
+		readsAgents := strings.HasPrefix(f.name, "cli/") ||
+			slices.Contains([]string{"internal/agentapi", "internal/agentapi/client", "internal/problems", "policy/why", "policy/suggest", "policy/diff", "policy/lint", "internal/echo"}, f.dir)
+		if !readsAgents || strings.HasPrefix(f.dir, "cli/manifest") || strings.Contains(f.dir, "/convert") { // these read only files
 			continue
 		}
 		for _, decl := range f.syntax.Decls {
@@ -230,7 +230,7 @@ func TestUIDoesNotMatchOnMessages(t *testing.T) {
 	const message = `\b(detail|effect|remedy|reasons?|droppedBy|failure|error|message|says)\b`
 	const search = `\.(includes|startsWith|endsWith|indexOf|match|search|split)\(`
 	match := regexp.MustCompile(message + `\??(\.\w+\(\))?(` + search + `| [!=]==? "[^"])|\.(test|exec)\([\w.]*` + message + `|` + search + `["/]\w+ \w`)
-	files, err := filepath.Glob("cmd/kith/ui/page/*.js")
+	files, err := filepath.Glob("cli/ui/page/*.js")
 	if len(files) == 0 {
 		t.Fatalf("found no scripts: %v", err)
 	}
@@ -244,7 +244,7 @@ func TestUIDoesNotMatchOnMessages(t *testing.T) {
 // TestOnlyTheCatalogSetsSeverities exempts the preflight, whose severities depend on the command that runs it.
 func TestOnlyTheCatalogSetsSeverities(t *testing.T) {
 	for _, f := range productFiles(t) {
-		if slices.Contains([]string{"agentapi", "internal/problems", "cmd/kith/internal/preflight"}, f.dir) {
+		if slices.Contains([]string{"internal/agentapi", "internal/problems", "cli/preflight"}, f.dir) {
 			continue
 		}
 		ast.Inspect(f.syntax, func(n ast.Node) bool {

@@ -11,7 +11,7 @@ import (
 func TestRtnetlinkDumpsAreRetried(t *testing.T) {
 	dump := regexp.MustCompile(`^(Link|Addr|Neigh|Route|Rule|Qdisc)List(Filtered|FilteredIter|Execute)?$`)
 	for _, f := range productFiles(t) {
-		if f.dir == "internal/nldump" {
+		if f.dir == "internal/linux/nldump" {
 			continue
 		}
 		ast.Inspect(f.syntax, func(n ast.Node) bool {

@@ -13,12 +13,12 @@ func TestCLIUsesFilepathOnlyForLocalFiles(t *testing.T) {
 	const module = "github.com/kithnet/kith/"
 	// These files handle only paths on the machine that runs the CLI.
 	localFiles := []string{
-		"cmd/kith/main.go", "cmd/kith/manifest/file_list.go", "cmd/kith/manifest/unrendered.go",
-		"cmd/kith/internal/impact/revision.go", "cmd/kith/internal/lintreport/sarif.go", "cmd/kith/internal/sysdump/archive.go", "config/parse.go",
-		"cmd/kith/manifest/lint_skipped.go",
-		"cmd/kith/internal/repository/chart.go", "cmd/kith/internal/repository/groups.go", "cmd/kith/internal/repository/kustomization_copy.go",
-		"cmd/kith/internal/repository/kustomize.go", "cmd/kith/internal/repository/repository.go", "cmd/kith/internal/repository/scan.go",
-		"cmd/kith/internal/repository/chart_templates.go", "cmd/kith/internal/repository/destinations.go",
+		"cli/main.go", "cli/manifest/file_list.go", "cli/manifest/unrendered.go",
+		"cli/diffcmd/revision.go", "cli/lintcmd/lintreport/sarif.go", "cli/sysdump/archive.go", "internal/config/parse.go",
+		"cli/manifest/lint_skipped.go",
+		"cli/lintcmd/repository/chart.go", "cli/lintcmd/repository/groups.go", "cli/lintcmd/repository/kustomization_copy.go",
+		"cli/lintcmd/repository/kustomize.go", "cli/lintcmd/repository/repository.go", "cli/lintcmd/repository/scan.go",
+		"cli/lintcmd/repository/chart_templates.go", "cli/lintcmd/repository/destinations.go",
 		"internal/render/render.go",
 	}
 	files := map[string][]*goFile{}
@@ -40,7 +40,7 @@ func TestCLIUsesFilepathOnlyForLocalFiles(t *testing.T) {
 			}
 		}
 	}
-	if !slices.Contains(linked, "config") {
+	if !slices.Contains(linked, "internal/config") {
 		t.Errorf("got the CLI's packages %q, want config among them", linked)
 	}
 }

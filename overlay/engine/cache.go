@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/task"
 )
 
 // CacheStore persists the mesh cache. LoadCache returns the zero value if nothing has been saved.

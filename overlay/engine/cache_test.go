@@ -19,8 +19,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	overlaykube "github.com/kithnet/kith/overlay/kube"

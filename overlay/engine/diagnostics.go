@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/internal/pace"
-	"github.com/kithnet/kith/task"
 )
 
 type (

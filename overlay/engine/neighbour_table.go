@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/task"
 )
 
 // NeighbourTable is the kernel's neighbor (ARP and NDP) table. Keep protects the entries of the next hops to the given

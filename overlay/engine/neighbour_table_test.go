@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"

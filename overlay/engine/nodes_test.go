@@ -8,9 +8,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/task"
 )
 
 // countingWatch is a NodeWatch that counts calls to List.

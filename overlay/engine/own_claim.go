@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay/claim"
-	"github.com/kithnet/kith/task"
 )
 
 type (

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/path"
-	"github.com/kithnet/kith/task"
 )
 
 type (

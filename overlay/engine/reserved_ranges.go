@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/internal/supernet"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/task"
 )
 
 // Bounds tracks the address ranges that pod CIDRs must stay within, and the reserved ranges that they must not overlap.

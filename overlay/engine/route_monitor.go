@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 )
 
 // A run passes a sequence of decision points. Each negotiation message can be late or lost, and an agent can crash

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 )
 
 // readinessLimit is the longest time that a new node waits for its tunnels in a small cluster.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/rotation"

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay/claim"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 var memberCount = flag.String("members", os.Getenv("KITH_MEMBERS"), "`number` of members; also enforces time limits, which needs an idle machine")

@@ -10,9 +10,9 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
-	"github.com/kithnet/kith/task"
 )
 
 // roster tracks the gossip members and seed addresses, including the dead members that memberlist forgets. memberlist

@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/task"
 )
 
 // AdmissionCheck verifies that admission control restricts each agent to its own Node, because all trust in the mesh

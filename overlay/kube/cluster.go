@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/yaml"
 
-	"github.com/kithnet/kith/internal/apiendpoints"
+	"github.com/kithnet/kith/internal/kube/apiendpoints"
 	"github.com/kithnet/kith/overlay"
 )
 

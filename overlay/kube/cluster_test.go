@@ -17,7 +17,7 @@ import (
 	ktesting "k8s.io/client-go/testing"
 	"sigs.k8s.io/yaml"
 
-	"github.com/kithnet/kith/internal/apiendpoints"
+	"github.com/kithnet/kith/internal/kube/apiendpoints"
 )
 
 const clusterConfiguration = `apiVersion: kubeadm.k8s.io/v1beta4

@@ -17,9 +17,9 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/internal/kube/apiwatch"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay/claim"
-	"github.com/kithnet/kith/task"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay/claim"
 )
 

@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	ktesting "k8s.io/client-go/testing"
 
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
 )
 
 // taintedNode returns a Node that has the startup taint and NetworkUnavailable=True, plus an unrelated taint and

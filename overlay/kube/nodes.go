@@ -28,10 +28,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/internal/kube/apiwatch"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/internal/pace"
-	"github.com/kithnet/kith/task"
 )
 
 // Nodes watches Node objects.

@@ -5,7 +5,7 @@ import (
 
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 )

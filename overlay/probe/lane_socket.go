@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/checksum"
+	"github.com/kithnet/kith/internal/linux/checksum"
 	"github.com/kithnet/kith/overlay/path"
 )
 

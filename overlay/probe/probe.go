@@ -24,8 +24,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay/path"
-	"github.com/kithnet/kith/task"
 )
 
 // Prober probes the paths to other nodes, and responds to their probes.

@@ -35,7 +35,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/linux/linkwatch"
 	"github.com/kithnet/kith/overlay/claim"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // addIPVSService makes the node forward a Service IP's egressServerPort to an endpoint, as kube-proxy does in IPVS mode.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/path"

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/hostnet/netwalk"
+	"github.com/kithnet/kith/internal/linux/netwalk"
 	"github.com/kithnet/kith/overlay"
 )
 

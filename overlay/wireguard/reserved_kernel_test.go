@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // inNodeWithRoutedPods runs test in a network namespace that has routes via a router, a local pod and a remote pod. It

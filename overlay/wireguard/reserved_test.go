@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 func TestParseResolvConfSkipsInvalidLines(t *testing.T) {

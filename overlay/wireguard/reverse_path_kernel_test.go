@@ -5,7 +5,7 @@ package wireguard_test
 import (
 	"testing"
 
-	"github.com/kithnet/kith/internal/reversepathtest"
+	"github.com/kithnet/kith/internal/kithtest/reversepathtest"
 )
 
 func TestEgressGatewayPassesReversePathChecks(t *testing.T) {

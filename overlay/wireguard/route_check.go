@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/hostnet/netwalk"
-	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/linux/linkwatch"
+	"github.com/kithnet/kith/internal/linux/netwalk"
 	"github.com/kithnet/kith/overlay"
 )
 

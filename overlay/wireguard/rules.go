@@ -10,7 +10,7 @@ import (
 	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/nldump"
+	"github.com/kithnet/kith/internal/linux/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 

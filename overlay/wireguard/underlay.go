@@ -11,7 +11,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/kithnet/kith/internal/nldump"
+	"github.com/kithnet/kith/internal/linux/nldump"
 	"github.com/kithnet/kith/overlay"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/linux/linkwatch"
 )
 
 func openWatch() (*linkwatch.Watcher, error) {

@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/internal/linux/linkwatch"
 )
 
 func TestOnlyRelevantRoutingRuleEventsTriggerReconcile(t *testing.T) {

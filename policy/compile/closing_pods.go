@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/egress"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

@@ -42,7 +42,7 @@
 //   - The ruleset does not depend on the order of events, and unchanged input yields an empty Transaction. The
 //     exception is a deleted pod's closing period; see SetClosingPeriod.
 //   - For every flow, the ruleset gives the same verdict as policy.Decide. While labels are pending, both versions of
-//     the labels must allow the flow. The tests of policy/ruleset/sim check this.
+//     the labels must allow the flow. The tests of policy/sim check this.
 //   - A pod's interface is not opened before its policy chains exist.
 //   - A new pod with a known identity adds one map element per IP.
 //

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/egress"
+	"github.com/kithnet/kith/policy/egress"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

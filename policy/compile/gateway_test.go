@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/egress"
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
+	"github.com/kithnet/kith/policy/egress"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

@@ -4,9 +4,9 @@ import (
 	"net/netip"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile/internal/base"
+	"github.com/kithnet/kith/policy/egress"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

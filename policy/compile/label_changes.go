@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/egress"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/egress"
 )
 
 // Stake names the policies that must be synced from the API server before a label change is applied, because applying

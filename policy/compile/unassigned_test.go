@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/kithnet/kith/internal/testscale"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )

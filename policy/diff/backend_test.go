@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )

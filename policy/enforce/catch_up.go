@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/task"
 )
 
 // PolicySource is the watch of NetworkPolicies. Each method returns once the enforcer has received everything that the

@@ -13,14 +13,14 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/random"
-	"github.com/kithnet/kith/policy/ruleset/sim"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/policy/sim"
 )
 
 // countingSource is a fake watch that counts catch-up calls, and handles each call with its respond function.

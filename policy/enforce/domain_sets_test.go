@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/dns"
 	"github.com/kithnet/kith/policy/fqdn"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

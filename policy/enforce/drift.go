@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/compile"

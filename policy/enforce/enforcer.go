@@ -28,11 +28,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/internal/fastpath"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/task"
 )
 
 // Table reads, writes and watches the kernel's nftables table.

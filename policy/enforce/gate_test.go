@@ -11,7 +11,7 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 )

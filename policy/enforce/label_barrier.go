@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/task"
 )
 
 // labelBarrier keeps a label change from being applied before policy changes that were made earlier. That can happen

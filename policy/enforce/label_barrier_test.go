@@ -24,14 +24,14 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	policykube "github.com/kithnet/kith/policy/kube"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/ruleset/sim"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/policy/sim"
 )
 
 // inspectedTable is a table that calls inspect with its ruleset after every Apply.

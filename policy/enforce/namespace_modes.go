@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 )

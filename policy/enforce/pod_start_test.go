@@ -15,9 +15,9 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/task"
 )
 
 const queryTime = 10 * time.Millisecond

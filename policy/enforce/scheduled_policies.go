@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy/compile"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/ruleset/sim"
+	"github.com/kithnet/kith/policy/sim"
 )
 
 // testNode is a node with an enforcer and one pod, which a policy isolates for five minutes.

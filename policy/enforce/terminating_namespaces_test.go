@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/ruleset/sim"
+	"github.com/kithnet/kith/policy/sim"
 )
 
 // shopPods returns the local pods "api" and "web", with their attachments.

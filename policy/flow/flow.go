@@ -9,7 +9,7 @@
 //   - Repeats of a record within Window are merged into one with a count.
 //   - A reader that falls behind is told how many records it missed.
 //
-// Out of scope: capturing flows (policy/flow/hear, policy/observe) and streaming them (policy/flow/stream).
+// Out of scope: capturing flows (policy/flow/capture, policy/flow/observe) and streaming them (policy/flow/stream).
 package flow
 
 import (

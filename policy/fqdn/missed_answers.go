@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
-	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 )
 
 const (

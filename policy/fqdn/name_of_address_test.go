@@ -10,8 +10,8 @@ import (
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/dns"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 )
 
 // TestIPMapsToNameThatPodLastQueried checks that NamesOf ignores CNAME targets, names with control characters, other

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/task"
 )
 
 // The kernel records a domain's open connections in a set of limited size, which all namespaces share if the domain is

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

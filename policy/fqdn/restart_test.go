@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 )
 
 // withholdingTap is a fakeTap that keeps the argument of Withhold.

@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 )
 
 // Servers lists the DNS servers whose responses FQDN policies trust.

@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 )
 
 // TestOnlyClusterAndNodeDNSServersAreTrustedIfDNSServiceExists checks that the trusted DNS servers are deduplicated,

@@ -13,7 +13,7 @@
 //     extends the time in which the pod may open new connections.
 //   - A new pod inherits nothing from a previous pod with the same IP.
 //
-// Out of scope: intercepting and parsing responses (policy/dns/tap, policy/dns), and the rules that use the sets
+// Out of scope: intercepting and parsing responses (policy/fqdn/tap, policy/fqdn/dns), and the rules that use the sets
 // (policy/compile).
 package fqdn
 
@@ -28,12 +28,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/task"
 )
 
 // SetWriter adds elements with timeouts to the kernel's nftables sets, and removes them.

@@ -17,8 +17,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
-	"github.com/kithnet/kith/internal/apiendpoints"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/kube/apiendpoints"
+	"github.com/kithnet/kith/internal/task"
 )
 
 const apiServerSliceName = apiendpoints.Name

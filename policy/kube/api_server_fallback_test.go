@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"sigs.k8s.io/yaml"
 
-	"github.com/kithnet/kith/internal/apiendpoints"
+	"github.com/kithnet/kith/internal/kube/apiendpoints"
 )
 
 // stubEndpointsClient serves the Endpoints object of a stubSliceClient's responses.

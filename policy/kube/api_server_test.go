@@ -17,7 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
-	"github.com/kithnet/kith/internal/apiendpoints"
+	"github.com/kithnet/kith/internal/kube/apiendpoints"
 )
 
 func apiServerSlice(addresses ...string) *discoveryv1.EndpointSlice {

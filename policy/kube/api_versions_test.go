@@ -13,7 +13,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // fakeCRD models the API versions that a CRD serves. Changing the served versions closes all watches, as on a real API

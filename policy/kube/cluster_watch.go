@@ -12,8 +12,8 @@ import (
 	policyv1alpha2 "sigs.k8s.io/network-policy-api/apis/v1alpha2"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/apiwatch"
-	"github.com/kithnet/kith/internal/crdwatch"
+	"github.com/kithnet/kith/internal/kube/apiwatch"
+	"github.com/kithnet/kith/internal/kube/crdwatch"
 	"github.com/kithnet/kith/policy"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/kithnet/kith/internal/conditions"
+	"github.com/kithnet/kith/policy/conditions"
 )
 
 var (

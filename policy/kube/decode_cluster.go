@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	policyv1alpha2 "sigs.k8s.io/network-policy-api/apis/v1alpha2"
 
-	"github.com/kithnet/kith/internal/crdwatch"
+	"github.com/kithnet/kith/internal/kube/crdwatch"
 	"github.com/kithnet/kith/policy"
 )
 

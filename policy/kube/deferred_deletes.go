@@ -14,10 +14,10 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/apiwatch"
-	"github.com/kithnet/kith/internal/overlap"
+	"github.com/kithnet/kith/internal/kube/apiwatch"
+	"github.com/kithnet/kith/internal/task"
+	"github.com/kithnet/kith/internal/task/overlap"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/task"
 )
 
 // unansweredCheckInterval is the time after which the query for a namespace is repeated while it is still pending.

@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 )
 

@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/internal/kube/apiwatch"
 	"github.com/kithnet/kith/policy"
 )
 

@@ -25,7 +25,7 @@ import (
 	"k8s.io/client-go/metadata"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/apiwatch"
+	"github.com/kithnet/kith/internal/kube/apiwatch"
 	"github.com/kithnet/kith/policy"
 )
 

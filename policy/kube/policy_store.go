@@ -7,7 +7,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/kithnet/kith/internal/paging"
+	"github.com/kithnet/kith/internal/kube/paging"
 	"github.com/kithnet/kith/policy"
 )
 

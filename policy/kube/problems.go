@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 )

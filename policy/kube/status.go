@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/internal/conditions"
-	"github.com/kithnet/kith/internal/conditions/writer"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
+	"github.com/kithnet/kith/policy/conditions"
+	"github.com/kithnet/kith/policy/conditions/writer"
 )
 
 // AppliedPolicies tracks the ClusterNetworkPolicies that this node's rules are compiled from. It also holds the digest

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kithnet/kith/internal/conditions"
-	"github.com/kithnet/kith/internal/conditions/writer"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/conditions"
+	"github.com/kithnet/kith/policy/conditions/writer"
 )
 
 // TestStatusWriterPollsRarelyWhenIdle also checks that conditions are written within three seconds of a change.

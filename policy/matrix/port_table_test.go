@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy/matrix"
 	"github.com/kithnet/kith/policy/random"
 )

@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/testsyscall"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/kithtest/testsyscall"
 )
 
 // TestDrainWaitsWhereMembarrierDoesNot checks that Drain rolls back a transaction instead. It recognizes the transaction

@@ -4,7 +4,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
 )
 
 // parseExprs parses the expression list of a dumped rule. An unknown expression becomes nil. Byte order conversions of

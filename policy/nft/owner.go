@@ -9,7 +9,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
 )
 
 // Table flags and related constants. Only the owning socket can change a table with NFT_TABLE_F_OWNER (Linux 5.12), and

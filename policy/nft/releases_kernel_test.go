@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/dns/tap"
+	"github.com/kithnet/kith/policy/fqdn/tap"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )

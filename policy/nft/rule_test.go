@@ -10,7 +10,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/nfnetlink"
-	"github.com/kithnet/kith/internal/nldump"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
+	"github.com/kithnet/kith/internal/linux/nldump"
 )
 
 const socketBufferBytes = 8 << 20

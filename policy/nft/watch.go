@@ -10,8 +10,8 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/nfnetlink"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
+	"github.com/kithnet/kith/internal/task"
 )
 
 // portIDOffset is the offset of nlmsg_pid in a netlink header. In a notification, it identifies the socket that made

@@ -3,7 +3,7 @@ package random
 import (
 	"testing"
 
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 )
 

@@ -121,7 +121,7 @@ func joinFields(fs []Field) string {
 }
 
 // Expr is one expression of a rule. Only this package implements it, so the printer, the netlink encoder (policy/nft)
-// and the simulator (policy/ruleset/sim) can handle every type. As in the kernel, an expression does not match if the
+// and the simulator (policy/sim) can handle every type. As in the kernel, an expression does not match if the
 // packet lacks the field, such as the port of an ICMP packet or the conntrack entry of an untracked one.
 type Expr interface {
 	fmt.Stringer

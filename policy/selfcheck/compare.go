@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )

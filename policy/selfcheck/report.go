@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"

@@ -8,7 +8,7 @@
 //   - A difference that is caused by a change between the packet and its record is not a mismatch.
 //   - The number of flows checked per batch, and of stored mismatches, is bounded.
 //
-// Out of scope: recording flows (policy/observe) and repairing the table (policy/enforce).
+// Out of scope: recording flows (policy/flow/observe) and repairing the table (policy/enforce).
 package selfcheck
 
 import (
@@ -18,12 +18,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/task"
 )
 
 const (

@@ -13,17 +13,17 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/testscale"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/policy/passage"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/ruleset/sim"
+	"github.com/kithnet/kith/policy/sim"
+	"github.com/kithnet/kith/policy/why/ruletrace"
 )
 
 // fakeNode is a node with two pods and a Checker. Tests change its policies and corrupt its simulated table.
@@ -59,11 +59,11 @@ func newFakeNode(t *testing.T) *fakeNode {
 	in.Network.Reports = true
 	w := &fakeNode{t: t, compiler: compile.CompilerOf(in), network: in.Network, attached: in.Attachments, onDependencyCall: func() {}}
 	w.commit()
-	node := passage.Node{
+	node := ruletrace.Node{
 		Network: func() compile.Network { return w.network },
-		Pods: func() (all []passage.Pod) {
+		Pods: func() (all []ruletrace.Pod) {
 			for _, a := range w.attached {
-				all = append(all, passage.Pod{Attachment: cni.Attachment{Addresses: a.Addresses}, Seen: a})
+				all = append(all, ruletrace.Pod{Attachment: cni.Attachment{Addresses: a.Addresses}, Seen: a})
 			}
 			return all
 		},
@@ -125,7 +125,7 @@ func (n *fakeNode) sendPacket() []flow.Record {
 	return []flow.Record{{End: flow.End(direction.String()), Verdict: flow.Denied}}
 }
 
-// submitDifferingRecords compares records with the current policies, as policy/observe does, and passes the records
+// submitDifferingRecords compares records with the current policies, as policy/flow/observe does, and passes the records
 // whose verdict differs to the Checker.
 func (n *fakeNode) submitDifferingRecords(all []flow.Record) {
 	part := n.compiler.Part(webIP, dbIP)

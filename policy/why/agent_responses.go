@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 // agentResponses holds the requests to the agents on a path, and their responses in the same order.

@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/random"
-	"github.com/kithnet/kith/policy/ruleset/sim"
+	"github.com/kithnet/kith/policy/sim"
 )
 
 // TestCorrectRulesNeverCauseKernelPolicyMismatch traces random flows through correctly compiled rulesets, and checks

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"

@@ -3,7 +3,7 @@ package why
 import (
 	"fmt"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 // GatewayAsk returns the request for the egress gateway that the source's node has named in its response, if that is

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 func TestTracePassesOnlyIfTheGatewayConfirmsIt(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/internal/guards"
+	"github.com/kithnet/kith/policy/why/guards"
 )
 
 // guardCause returns why the node drops the flow whatever the policies say, or "".

@@ -7,10 +7,10 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
-	"github.com/kithnet/kith/policy/internal/guards"
+	"github.com/kithnet/kith/policy/why/guards"
 )
 
 func (a Answer) dropByGuard(cause compile.Cause) {

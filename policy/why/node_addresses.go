@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy"
 )
 

@@ -1,6 +1,6 @@
 package why
 
-import "github.com/kithnet/kith/agentapi"
+import "github.com/kithnet/kith/internal/agentapi"
 
 // entryIndex returns the index of the request to the node at which the connection arrives from outside the tunnel.
 func (c *connectionPath) entryIndex() int {

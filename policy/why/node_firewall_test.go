@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 func TestNodeFirewallDecidesBeforeTheService(t *testing.T) {

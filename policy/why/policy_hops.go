@@ -3,7 +3,7 @@ package why
 import (
 	"fmt"
 
-	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy"
 )
 

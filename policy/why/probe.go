@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/agentapi"
 )
 
 // Probing is the value of Result.At if the trace predicted no failure, but the real connection attempt failed.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 func TestLocalIsAdvisedOnlyWithoutAProxy(t *testing.T) {

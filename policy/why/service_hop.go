@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/kithnet/kith/agentapi"
-	"github.com/kithnet/kith/internal/frontend"
+	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/frontend"
 )
 
 // serviceHop returns the hop for a Service or hostPort.

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/frontend"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/frontend"
 )
 
 // Suggestion describes the smallest NetworkPolicy that allows a connection in one direction.

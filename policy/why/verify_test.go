@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 func (a Answer) addCheck(kind agentapi.CheckKind, result agentapi.CheckResult) {

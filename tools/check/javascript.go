@@ -22,8 +22,8 @@ const (
 // isUncheckedJavaScript reports whether a file is exempt from ESLint and tsc. Do not add files to the list.
 func isUncheckedJavaScript(name string) bool {
 	dir, file := path.Split(name)
-	return dir == "cmd/kith/ui/page/vendor/" ||
-		dir == "cmd/kith/ui/page/" && slices.Contains([]string{"app.js", "layout.js", "lists.js", "map.js", "model.js", "parts.js"}, file)
+	return dir == "cli/ui/page/vendor/" ||
+		dir == "cli/ui/page/" && slices.Contains([]string{"app.js", "layout.js", "lists.js", "map.js", "model.js", "parts.js"}, file)
 }
 
 // checkedJavaScriptFiles returns the repository's JavaScript files that must pass ESLint and tsc.

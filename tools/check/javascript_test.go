@@ -7,8 +7,8 @@ import (
 )
 
 func TestOnlyListedAndVendoredJavaScriptIsUnchecked(t *testing.T) {
-	want := []string{"cmd/kith/ui/page/new.js", "docs/app.js", "tools/script.mjs"}
-	repository := fstest.MapFS{"cmd/kith/ui/page/app.js": {}, "cmd/kith/ui/page/vendor/preact.js": {}, "build/output.js": {}, "main.go": {}}
+	want := []string{"cli/ui/page/new.js", "docs/app.js", "tools/script.mjs"}
+	repository := fstest.MapFS{"cli/ui/page/app.js": {}, "cli/ui/page/vendor/preact.js": {}, "build/output.js": {}, "main.go": {}}
 	for _, name := range want {
 		repository[name] = &fstest.MapFile{}
 	}

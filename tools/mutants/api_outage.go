@@ -4,9 +4,9 @@ package main
 func apiOutageMutants() []mutant {
 	return []mutant{
 		{
-			name: "watches back off for a minute", file: "internal/apiwatch/pace.go",
+			name: "watches back off for a minute", file: "internal/kube/apiwatch/pace.go",
 			right: "scale*maxRetryDelay", wrong: "time.Minute",
-			pkg: "./internal/apiwatch", test: "TestSourceKeepsObjectsDuringOutageAndResumesSoon",
+			pkg: "./internal/kube/apiwatch", test: "TestSourceKeepsObjectsDuringOutageAndResumesSoon",
 		},
 		{
 			name: "a pod IP announcement expires during an API outage", file: "policy/enforce/announcing_gate.go",

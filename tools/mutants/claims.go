@@ -106,9 +106,9 @@ func signingKeyMutants() []mutant {
 			pkg: "./overlay/engine", test: "TestPresharedKeysUsePinnedSigningKey",
 		},
 		{
-			name: "gossip key rotation deletes accepted signing keys", file: "cmd/kith/internal/keys/gossip.go",
+			name: "gossip key rotation deletes accepted signing keys", file: "cli/keys/gossip.go",
 			right: "if secret.Data == nil {", wrong: "if true {",
-			pkg: "./cmd/kith/internal/keys", test: "TestGossipRotationPreservesAcceptedSigningKeys",
+			pkg: "./cli/keys", test: "TestGossipRotationPreservesAcceptedSigningKeys",
 		},
 	}
 }

@@ -3,7 +3,7 @@ package main
 // conntrackLimitMutants returns faults that let one pod exhaust the conntrack table, or let a new pod inherit the
 // connections of a deleted pod with the same IP.
 func conntrackLimitMutants() []mutant {
-	const agent, limiterFile, limiterPkg = "./cmd/kith-agent/internal/agent", "policy/conntrack/limiter/limiter.go", "./policy/conntrack/limiter"
+	const agent, limiterFile, limiterPkg = "./agent", "policy/conntrack/limiter/limiter.go", "./policy/conntrack/limiter"
 	return []mutant{
 		{
 			name: "DEL does not delete the pod's conntrack entries", file: "cni/operations.go",

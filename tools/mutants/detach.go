@@ -9,7 +9,7 @@ func podDetachMutants() []mutant {
 	crash := func(name, right, wrong, says string) mutant {
 		return mutant{
 			name: name, file: "cni/operations.go", right: right, wrong: wrong, says: says, tags: kernelTag,
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestCrashAtEveryPointSharesNoIPAndBypassesNoPolicy/DEL",
+			pkg: "./agent", test: "TestCrashAtEveryPointSharesNoIPAndBypassesNoPolicy/DEL",
 		}
 	}
 	const release = "_ = d.Addresses.Release(a.Key)\n"

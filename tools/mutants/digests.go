@@ -3,7 +3,7 @@ package main
 // directDigestMutants returns faults that make a ClusterNetworkPolicy's status condition wrong when
 // policy.directDigests is set.
 func directDigestMutants() []mutant {
-	const file, pkg = "internal/conditions/exchange/exchange.go", "./internal/conditions/exchange"
+	const file, pkg = "policy/conditions/exchange/exchange.go", "./policy/conditions/exchange"
 	return []mutant{
 		{
 			name: "an outdated report confirms a restored digest", file: file,
@@ -16,7 +16,7 @@ func directDigestMutants() []mutant {
 			pkg: pkg, test: "TestConditionsStayCorrectWhileTheModeChanges", says: "older writer",
 		},
 		{
-			name: "an isolated agent keeps overwriting conditions", file: "internal/conditions/conditions.go",
+			name: "an isolated agent keeps overwriting conditions", file: "policy/conditions/conditions.go",
 			right: "2*live > len(nodes)", wrong: "live > 0",
 			pkg: pkg, test: "TestIsolatedAgentDoesNotKeepOverwritingConditions", says: "is isolated",
 		},

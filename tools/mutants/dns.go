@@ -3,7 +3,7 @@ package main
 // dnsMutants returns faults that let one pod's DNS responses starve other pods, or that trust the wrong DNS servers.
 // Others delay, lose or duplicate the responses that the agent queues until their IPs are allowed.
 func dnsMutants() []mutant {
-	const dir, pkg = "policy/dns/tap/", "./policy/dns/tap"
+	const dir, pkg = "policy/fqdn/tap/", "./policy/fqdn/tap"
 	return []mutant{
 		{
 			name: "DNS responses have no per-pod rate limit", file: dir + "rules.go", tags: kernelTag,
@@ -55,7 +55,7 @@ func dnsMutants() []mutant {
 
 // dnsNamespaceMutants returns faults that let one namespace's domain rules or DNS responses affect another's.
 func dnsNamespaceMutants() []mutant {
-	const dir, pkg = "policy/dns/tap/", "./policy/dns/tap"
+	const dir, pkg = "policy/fqdn/tap/", "./policy/fqdn/tap"
 	return []mutant{
 		{
 			name: "DNS responses above a namespace's rate use the node's", file: dir + "rules.go", tags: kernelTag,

@@ -5,34 +5,34 @@ package main
 func egressGatewayMutants() []mutant {
 	return []mutant{
 		{
-			name: "a drained node stays the gateway", file: "internal/egress/select.go",
+			name: "a drained node stays the gateway", file: "policy/egress/select.go",
 			right: "return !candidates[node].Cordoned", wrong: "return true",
-			pkg: "./internal/egress", test: "TestSelectKeepsAWorkingGateway",
+			pkg: "./policy/egress", test: "TestSelectKeepsAWorkingGateway",
 		},
 		{
-			name: "a node without an uplink stays the gateway", file: "internal/egress/select.go",
+			name: "a node without an uplink stays the gateway", file: "policy/egress/select.go",
 			right: "return candidates[node].Failures.Of(o) == \"\"", wrong: "return o.Accepted()",
-			pkg: "./internal/egress", test: "TestSelectKeepsAWorkingGateway",
+			pkg: "./policy/egress", test: "TestSelectKeepsAWorkingGateway",
 		},
 		{
-			name: "one overlap rejects a whole EgressGateway", file: "internal/egress/resolve.go",
+			name: "one overlap rejects a whole EgressGateway", file: "policy/egress/resolve.go",
 			right: "len(o.Routed()) > 0", wrong: "len(o.Conflicts) == 0",
-			pkg: "./internal/egress", test: "TestConflictDropsOnlyTheOverlap",
+			pkg: "./policy/egress", test: "TestConflictDropsOnlyTheOverlap",
 		},
 		{
-			name: "age overrides priority", file: "internal/egress/resolve.go",
+			name: "age overrides priority", file: "policy/egress/resolve.go",
 			right: "cmp.Or(comparePriority(a, b), ", wrong: "cmp.Or(",
-			pkg: "./internal/egress", test: "TestPriorityOverridesAge",
+			pkg: "./policy/egress", test: "TestPriorityOverridesAge",
 		},
 		{
-			name: "a gateway may send from the cluster's addresses", file: "internal/egress/select.go",
+			name: "a gateway may send from the cluster's addresses", file: "policy/egress/select.go",
 			right: "subtract(all, internal)", wrong: "subtract(all, nil)",
-			pkg: "./internal/egress", test: "TestRoutesAreDisjointAndAvoidTheCluster",
+			pkg: "./policy/egress", test: "TestRoutesAreDisjointAndAvoidTheCluster",
 		},
 		{
-			name: "a recovered egress gateway takes over", file: "internal/egress/select.go",
+			name: "a recovered egress gateway takes over", file: "policy/egress/select.go",
 			right: "prefer(func(node string) bool { return node == current })", wrong: "",
-			pkg: "./internal/egress", test: "TestSelectKeepsAWorkingGateway",
+			pkg: "./policy/egress", test: "TestSelectKeepsAWorkingGateway",
 		},
 		{
 			name: "a pod leaves an EgressGateway before newer ones have arrived", file: "policy/compile/label_changes.go",

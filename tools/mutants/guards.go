@@ -44,7 +44,7 @@ func antiSpoofingMutants() []mutant {
 		{
 			name: "packets to a closed veth are accepted", file: file,
 			right: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Drop(NotOpen)})", wrong: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Accept()})",
-			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
+			pkg: "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
 		{
 			name: "the TCP MSS is not clamped to the route MTU", file: file, tags: kernelTag,
@@ -66,7 +66,7 @@ func icmpErrorMutants() []mutant {
 		{
 			name: "an external host can send ICMP errors about pod-to-pod connections", file: file,
 			right: "rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster4, ruleset.OriginalSource), rule.InSet(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
+			pkg: "./policy/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 		{
 			name: "a pod can send ICMP errors that match no connection", file: file, tags: kernelTag,
@@ -86,7 +86,7 @@ func icmpErrorMutants() []mutant {
 		{
 			name: "a node can send ICMP errors about other nodes' connections", file: file,
 			right: "rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(ChainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
-			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
+			pkg: "./policy/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 	}
 }
@@ -126,12 +126,12 @@ func underlayLeakMutants() []mutant {
 		{
 			name: "unencrypted pod packets from the underlay are accepted", file: file,
 			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node",
+			pkg: "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node",
 		},
 		{
 			name: "unencrypted IPv6 pod packets from the underlay are accepted", file: file,
 			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node_over_IPv6",
+			pkg: "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node_over_IPv6",
 		},
 		{
 			name: "IPv6 packets to remote pods leave unencrypted", file: file, tags: kernelTag,

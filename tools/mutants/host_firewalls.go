@@ -2,7 +2,7 @@ package main
 
 // hostFirewallMutants returns faults that let another firewall drop traffic, or lose a rule's effect, without a report.
 func hostFirewallMutants() []mutant {
-	const check, keeper = "internal/hostnet/firewallcheck", "cni/firewall"
+	const check, keeper = "agent/firewallcheck", "cni/firewall"
 	return []mutant{
 		{
 			name: "a firewall is checked against the local pod CIDR only", file: check + "/needs.go",
@@ -15,14 +15,14 @@ func hostFirewallMutants() []mutant {
 			pkg: "./" + check, test: "TestSingleRuleThatDropsTunnelPortIsAnError", tags: "kernel",
 		},
 		{
-			name: "bypassed rules in DOCKER-USER are not reported", file: "internal/hostnet/netwalk/search.go",
+			name: "bypassed rules in DOCKER-USER are not reported", file: "internal/linux/netwalk/search.go",
 			right: `name != "DOCKER-USER" && `, wrong: "",
 			pkg: "./" + keeper, test: "TestBypassedDropRulesAreReported/DOCKER-USER", tags: "kernel",
 		},
 		{
 			name: "a strict reverse path check drops the packets of the idle lane", file: "overlay/routing.go",
 			right: "len(lanes) > 0", wrong: "len(lanes) < 0", failsByTimeout: true,
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestBothLanesPassReversePathChecks", tags: "kernel",
+			pkg: "./agent", test: "TestBothLanesPassReversePathChecks", tags: "kernel",
 		},
 		{
 			name: "ufw drops the agents' messages inside the tunnel", file: keeper + "/accept_rules.go",
@@ -30,9 +30,9 @@ func hostFirewallMutants() []mutant {
 			pkg: "./" + keeper, test: "TestTunnelPortsAreAcceptedAfterAdminRules", tags: "kernel",
 		},
 		{
-			name: "kith test connects between nodes over IPv4 only", file: "cmd/kith/internal/nodepaths/paths.go",
+			name: "kith test connects between nodes over IPv4 only", file: "cli/internal/nodepaths/paths.go",
 			right: "{netip.Addr.Is4, netip.Addr.Is6}", wrong: "{netip.Addr.Is4}",
-			pkg: "./cmd/kith/internal/nodepaths", test: "TestPlanCoversEachClassOfPortsInEachFamily",
+			pkg: "./cli/internal/nodepaths", test: "TestPlanCoversEachClassOfPortsInEachFamily",
 		},
 		{
 			name: "honorForwardRules has no effect", file: keeper + "/accept_rules.go",

@@ -9,7 +9,7 @@ func inFlightPacketMutants() []mutant {
 		dispatch, exposure = "policy/compile/entry_chains.go", "policy/internal/transition/visible_changes.go"
 	)
 	simulated := func(name, file, right, wrong, test string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/ruleset/sim", test: test}
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/sim", test: test}
 	}
 	update := func(name, file, right, wrong, scenario string) mutant {
 		return simulated(name, file, right, wrong, "TestPacketsInFlightGetOldOrNewVerdictDuringUpdates/"+scenario)

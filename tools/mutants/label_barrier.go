@@ -70,7 +70,7 @@ func labelChangeMutants() []mutant {
 		{
 			name: "a peer that leaves a Deny rule does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "add(before, now, policy.Accept)", wrong: "add(now, before, policy.Accept)",
-			pkg: "./policy/ruleset/sim", test: "TestLabelChangeThatEscapesDenyRuleIsDeferred",
+			pkg: "./policy/sim", test: "TestLabelChangeThatEscapesDenyRuleIsDeferred",
 		},
 		{
 			name: "a subject's label change does not wait for policies", file: "policy/compile/label_changes.go",
@@ -85,27 +85,27 @@ func labelChangeMutants() []mutant {
 		{
 			name: "a named port change is assumed never to widen access", file: "policy/compile/label_changes.go",
 			right: "if oldID != nil && newID != nil && !slices.Equal(oldID.NamedPorts(), newID.NamedPorts()) {", wrong: "if false {",
-			pkg: "./policy/ruleset/sim", test: "TestChangeOfDeniedNamedPortIsDeferred",
+			pkg: "./policy/sim", test: "TestChangeOfDeniedNamedPortIsDeferred",
 		},
 		{
 			name: "a previously unknown pod does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "maps.Copy(affected, c.chains.chainsDenyingUnknownPods())", wrong: "_ = c.chains.chainsDenyingUnknownPods()",
-			pkg: "./policy/ruleset/sim", test: "TestUndeferredLabelChangesNeverWidenAccess",
+			pkg: "./policy/sim", test: "TestUndeferredLabelChangesNeverWidenAccess",
 		},
 		{
 			name: "a namespace's label change does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "len(affected) > 0 || ownPolicies", wrong: "ownPolicies",
-			pkg: "./policy/ruleset/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
+			pkg: "./policy/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
 		},
 		{
 			name: "a namespace whose first pod is deferred does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "|| !known && c.identities.SameNamespace(n)", wrong: "|| c.identities.SameNamespace(n)",
-			pkg: "./policy/ruleset/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
+			pkg: "./policy/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
 		},
 		{
 			name: "a namespace that leaves a cluster policy's subject does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "c.attachments.hasLocalPodIn(n.Name) &&", wrong: "false &&",
-			pkg: "./policy/ruleset/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
+			pkg: "./policy/sim", test: "TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges",
 		},
 	}
 }

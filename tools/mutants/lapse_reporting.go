@@ -4,19 +4,19 @@ package main
 func lapseReportingMutants() []mutant {
 	return []mutant{
 		{
-			name: "errors match no alert", file: "metrics/collector.go",
+			name: "errors match no alert", file: "agent/metrics/collector.go",
 			right: "string(p.Severity)}", wrong: `"warning"}`,
-			pkg: "./metrics", test: "TestErrorOfAnyCodeMatchesAnAlert",
+			pkg: "./agent/metrics", test: "TestErrorOfAnyCodeMatchesAnAlert",
 		},
 		{
-			name: "status omits the DaemonSet's Event", file: "cmd/kith/internal/cluster/daemonset_events.go",
+			name: "status omits the DaemonSet's Event", file: "cli/internal/cluster/daemonset_events.go",
 			right: "last = e", wrong: "",
-			pkg: "./cmd/kith", test: "TestStatusQuotesWhyAgentPodWasRejected", says: "webhook",
+			pkg: "./cli", test: "TestStatusQuotesWhyAgentPodWasRejected", says: "webhook",
 		},
 		{
-			name: "status skips checks silently", file: "cmd/kith/status.go",
+			name: "status skips checks silently", file: "cli/status.go",
 			right: `k.Warn(fmt.Sprintf("not checked: whether %s (%v)", check, err))`, wrong: "",
-			pkg: "./cmd/kith", test: "TestStatusNamesInstallationChecksThatItCouldNotMake",
+			pkg: "./cli", test: "TestStatusNamesInstallationChecksThatItCouldNotMake",
 		},
 		{
 			name: "a reused node IP is only a warning", file: "overlay/node_traffic.go",
@@ -29,9 +29,9 @@ func lapseReportingMutants() []mutant {
 			pkg: "./overlay/engine", test: "TestClaimRejectedEndsWithItsCause",
 		},
 		{
-			name: "a gateway without an agent is available", file: "internal/egress/controller/status.go",
+			name: "a gateway without an agent is available", file: "policy/egress/controller/status.go",
 			right: ".Health == egress.AgentDown", wrong: ".Health == egress.Down",
-			pkg: "./internal/egress/controller", test: "TestGatewayIsUnavailableWhileItsAgentIsDown",
+			pkg: "./policy/egress/controller", test: "TestGatewayIsUnavailableWhileItsAgentIsDown",
 		},
 	}
 }

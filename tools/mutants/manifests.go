@@ -12,17 +12,17 @@ func manifestAndCNIConfigMutants() []mutant {
 		{
 			name: "direct and hairpin traffic from a pod to itself are swapped", file: "policy/decide.go",
 			right: "src.Key() == dst.Key() && !f.Hairpin {", wrong: "src.Key() == dst.Key() && f.Hairpin {",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
+			pkg: "./policy/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
-			name: "a missing document separator silently drops a policy", file: "cmd/kith/manifest/duplicate_keys.go",
+			name: "a missing document separator silently drops a policy", file: "cli/manifest/duplicate_keys.go",
 			right: "twice && key.Kind == yaml.ScalarNode {", wrong: "twice && key.Kind == yaml.ScalarNode && parent != nil {",
-			pkg: "./cmd/kith/manifest", test: "TestExactlyTheExpectedErrorsAreReported",
+			pkg: "./cli/manifest", test: "TestExactlyTheExpectedErrorsAreReported",
 		},
 		{
-			name: "one malformed object makes reading the cluster fail", file: "cmd/kith/manifest/live.go",
+			name: "one malformed object makes reading the cluster fail", file: "cli/manifest/live.go",
 			right: `!ok || m.Object == ""`, wrong: `!ok || m.Object != ""`,
-			pkg: "./cmd/kith", test: "TestMalformedObjectsDoNotBreakCommands",
+			pkg: "./cli", test: "TestMalformedObjectsDoNotBreakCommands",
 		},
 		{
 			name: "the conflist offers only CNI version 1.1.0", file: "cni/conflist/conflist.go",

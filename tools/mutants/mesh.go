@@ -81,7 +81,7 @@ func reservedRangeMutants() []mutant {
 		{
 			name: "a pod CIDR that overlaps the Service CIDR is granted", file: file,
 			right: "i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0", wrong: "i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0 && false",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestConflictingPodCIDRIsRejected/10.96.0.10/32",
+			pkg: "./agent", test: "TestConflictingPodCIDRIsRejected/10.96.0.10/32",
 		},
 		{
 			name: "a node is granted another node's IP", file: file,
@@ -91,7 +91,7 @@ func reservedRangeMutants() []mutant {
 		{
 			name: "the guard and IPAM use requested instead of granted pod CIDRs", file: "overlay/engine/nodes.go",
 			right: "return n.Grants().Nodes }", wrong: "nodes := n.watch.List(); for i := range nodes { nodes[i].PodCIDRs = nodes[i].Requested }; return nodes }",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestConflictingPodCIDRIsRejected",
+			pkg: "./agent", test: "TestConflictingPodCIDRIsRejected",
 		},
 		{
 			name: "a pod IP outside its node's pod CIDRs is accepted", file: "identity/screen.go",
@@ -106,7 +106,7 @@ func reservedRangeMutants() []mutant {
 		{
 			name: "a rejected CIDR is retained as a released pod CIDR", file: "policy/enforce/released_cidrs.go",
 			right: "|| !fits(g.cidr)", wrong: "|| false && fits(g.cidr)",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestPodCIDRRejectedLaterIsRemovedFromRuleset",
+			pkg: "./agent", test: "TestPodCIDRRejectedLaterIsRemovedFromRuleset",
 		},
 	}
 }
@@ -260,7 +260,7 @@ func meshEngineMutants() []mutant {
 		{
 			name: "a deleted Node's pod CIDR is treated as external", file: "policy/compile/network.go",
 			right: "slices.Concat(w.current.Vacated, nodes)", wrong: "slices.Concat(nodes)",
-			pkg: "./policy/ruleset/sim", test: "TestTrafficToDeletedNodeIsDropped",
+			pkg: "./policy/sim", test: "TestTrafficToDeletedNodeIsDropped",
 		},
 	}
 }

@@ -2,17 +2,17 @@ package main
 
 // nodeFirewallMutants returns faults that open a node, or lock its operator out.
 func nodeFirewallMutants() []mutant {
-	const model, controller = "internal/nodefirewall", "internal/nodefirewall/controller"
+	const model, controller = "policy/nodefirewall", "policy/nodefirewall/controller"
 	return []mutant{
 		{
-			name: "an edit of a confirmed list opens the ports", file: "internal/nodefirewall/management.go",
+			name: "an edit of a confirmed list opens the ports", file: "policy/nodefirewall/management.go",
 			right: " || listInTrial || m.Kept != nil", wrong: " || listInTrial",
-			pkg: "./internal/nodefirewall", test: "TestEditAdmitsOnlyTheConfirmedAndTheNewList",
+			pkg: "./policy/nodefirewall", test: "TestEditAdmitsOnlyTheConfirmedAndTheNewList",
 		},
 		{
-			name: "any node can prove an address", file: "internal/nodefirewall/controller/address_proofs.go",
+			name: "any node can prove an address", file: "policy/nodefirewall/controller/address_proofs.go",
 			right: " && slices.Contains(s.Nodes, node)", wrong: "",
-			pkg: "./internal/nodefirewall/controller", test: "TestOnlyAClaimantWithTheTokenProvesAnAddress",
+			pkg: "./policy/nodefirewall/controller", test: "TestOnlyAClaimantWithTheTokenProvesAnAddress",
 		},
 		{
 			name: "a load balancer hides its node's ports from kith why", file: "policy/why/service.go",
@@ -20,9 +20,9 @@ func nodeFirewallMutants() []mutant {
 			pkg: "./policy/why", test: "TestSharedAndFloatingAddresses",
 		},
 		{
-			name: "a draft ignores source ranges", file: "cmd/kith/internal/suggest/node_firewall.go",
+			name: "a draft ignores source ranges", file: "cli/suggestcmd/node_firewall.go",
 			right: "cidrList(sourceRanges(s))", wrong: "cidrList(nil)",
-			pkg: "./cmd/kith/internal/suggest", test: "TestDraftKeepsSourceRangesAndNamesALoadBalancerOnPort22",
+			pkg: "./cli/suggestcmd", test: "TestDraftKeepsSourceRangesAndNamesALoadBalancerOnPort22",
 		},
 		{
 			name: "the node firewall matches the port after DNAT", file: model + "/compile.go",
@@ -55,9 +55,9 @@ func nodeFirewallMutants() []mutant {
 			pkg: "./" + model + "/kernel", test: "TestNodeFirewallRecordsFollowListenersWithoutSocketExpression",
 		},
 		{
-			name: "a firewall trial needs udp_diag", file: "internal/sockdiag/sockdiag.go", tags: kernelTag,
+			name: "a firewall trial needs udp_diag", file: "internal/linux/sockdiag/sockdiag.go", tags: kernelTag,
 			right: "errors.Is(err, unix.ENOENT) || ", wrong: "",
-			pkg: "./internal/sockdiag", test: "TestListFindsSocketsWithoutDiagModules",
+			pkg: "./internal/linux/sockdiag", test: "TestListFindsSocketsWithoutDiagModules",
 		},
 	}
 }

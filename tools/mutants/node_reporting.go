@@ -3,12 +3,12 @@ package main
 // nodeReportingMutants returns faults that mark a node usable too early, leak data into a sysdump, or write Events too
 // often.
 func nodeReportingMutants() []mutant {
-	const nodes, command = "overlay/kube/node_readiness.go", "cmd/kith/internal/sysdump/objects.go"
+	const nodes, command = "overlay/kube/node_readiness.go", "cli/sysdump/objects.go"
 	return []mutant{
 		{
-			name: "a denial from a high source port gets no Event", file: "internal/flowlog/denialevents/denial.go",
+			name: "a denial from a high source port gets no Event", file: "policy/flow/denialevents/denial.go",
 			right: "return isTestPod(", wrong: "return r.Source.Port >= flow.FirstProbePort || isTestPod(",
-			pkg: "./internal/flowlog/denialevents", test: "TestDenialCreatesEventOnEachLocalPod",
+			pkg: "./policy/flow/denialevents", test: "TestDenialCreatesEventOnEachLocalPod",
 		},
 		{
 			name: "a node is marked usable before its agent is ready", file: nodes,
@@ -23,17 +23,17 @@ func nodeReportingMutants() []mutant {
 		{
 			name: "a sysdump includes all annotations", file: command,
 			right: `!strings.HasPrefix(name, "kith.network/")`, wrong: `name == ""`,
-			pkg: "./cmd/kith", test: "TestSysdumpOmitsSecrets",
+			pkg: "./cli", test: "TestSysdumpOmitsSecrets",
 		},
 		{
 			name: "a sysdump includes all object fields", file: command,
 			right: "if len(t) == 0 {", wrong: "if len(t) >= 0 {",
-			pkg: "./cmd/kith", test: "TestSysdumpOmitsSecrets",
+			pkg: "./cli", test: "TestSysdumpOmitsSecrets",
 		},
 		{
-			name: "an Event is written on every poll", file: "events/events.go",
+			name: "an Event is written on every poll", file: "agent/events/events.go",
 			right: "!recent && h.previousPoll[e]", wrong: "(!recent || recent) && h.previousPoll[e]",
-			pkg: "./events", test: "TestPersistentProblemCreatesOneEventPerHour",
+			pkg: "./agent/events", test: "TestPersistentProblemCreatesOneEventPerHour",
 		},
 	}
 }

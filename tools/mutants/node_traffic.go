@@ -11,7 +11,7 @@ func nodeTrafficMutants() []mutant {
 		ownNodePort = "TestNodeKeepsItsIPThroughOwnNodePortOnlyIfRepliesAreTunneled"
 	)
 	kernel := func(name, file, right, wrong, test string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./cmd/kith-agent/internal/agent", test: test, tags: kernelTag}
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./agent", test: test, tags: kernelTag}
 	}
 	waiting := func(name, file, right, wrong, test string) mutant {
 		m := kernel(name, file, right, wrong, test)

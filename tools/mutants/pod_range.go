@@ -3,13 +3,13 @@ package main
 // podRangeMutants returns faults in the guard of the part of the pod range that no known Node has.
 func podRangeMutants() []mutant {
 	const (
-		agent, podRange = "./cmd/kith-agent/internal/agent", "./cmd/kith-agent/internal/podrange"
+		agent, podRange = "./agent", "./agent/podrange"
 		dropTest        = "TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel"
 		rangeTest       = "TestOnlyAddressesWithoutSignsOfHostsAreGuarded"
 	)
 	return []mutant{
 		{
-			name: "the agent does not guard the pod range", file: "cmd/kith-agent/internal/agent/nodes.go",
+			name: "the agent does not guard the pod range", file: "agent/nodes.go",
 			right: "= guard.Ranges, guard.NextBlocks", wrong: "= nil, guard.NextBlocks", pkg: agent, test: dropTest, says: "pod with IPv6",
 		},
 		{
@@ -17,32 +17,32 @@ func podRangeMutants() []mutant {
 			right: "[]ruleset.Expr{ruleset.Direction{Of: ruleset.Original}}, ", wrong: "", pkg: agent, test: dropTest, says: "reply to a host",
 		},
 		{
-			name: "the guard of the pod range cuts home networks", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
+			name: "the guard of the pod range cuts home networks", file: "agent/podrange/podrange.go", tags: kernelTag,
 			right: "!isConfigured && r.Overlaps(homeNetworks)", wrong: "!isConfigured && false", pkg: podRange, test: rangeTest, says: "home network",
 		},
 		{
-			name: "the routes to an egress gateway end the guard of the pod range", file: "cmd/kith-agent/internal/podrange/tracker.go", tags: kernelTag,
+			name: "the routes to an egress gateway end the guard of the pod range", file: "agent/podrange/tracker.go", tags: kernelTag,
 			right: " || r.Protocol == linkwatch.OwnProtocol", wrong: "", pkg: agent, test: "TestPodRangeStaysGuardedBesideAnEgressGateway",
 		},
 		{
-			name: "a route for the whole pod range ends its guard", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
+			name: "a route for the whole pod range ends its guard", file: "agent/podrange/podrange.go", tags: kernelTag,
 			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, says: "whole range",
 		},
 		{
-			name: "the agent does not renew the node lease", file: "cmd/kith-agent/internal/agent/pod_range_lease.go", tags: kernelTag,
+			name: "the agent does not renew the node lease", file: "agent/pod_range_lease.go", tags: kernelTag,
 			right: "due = task.Beat(nodeLeaseRenewInterval)", wrong: "due = task.Beat(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
 		},
 		{
-			name: "an agent that has missed a Node renews the node lease", file: "cmd/kith-agent/internal/agent/pod_range_lease.go", tags: kernelTag,
+			name: "an agent that has missed a Node renews the node lease", file: "agent/pod_range_lease.go", tags: kernelTag,
 			right: " || a.mesh.claims.HearsUnknownNode()", wrong: "", pkg: agent, test: "TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin",
 		},
 		{
-			name: "a restarted agent forgets the API server's load balancer", file: "cmd/kith-agent/internal/agent/mesh.go", tags: kernelTag,
+			name: "a restarted agent forgets the API server's load balancer", file: "agent/mesh.go", tags: kernelTag,
 			right: "AddLoadBalancers(cached.LoadBalancers, ", wrong: "AddLoadBalancers(nil, ",
 			pkg: agent, test: "TestRefusalOfPodCIDRThatCoversControlPlaneEndpointSurvivesRestart",
 		},
 		{
-			name: "a refused pod CIDR cuts off any network", file: "cmd/kith-agent/internal/podrange/podrange.go", tags: kernelTag,
+			name: "a refused pod CIDR cuts off any network", file: "agent/podrange/podrange.go", tags: kernelTag,
 			right: "if isPlausible {", wrong: "if isPlausible || true {", pkg: podRange, test: "TestGuardFollowsTheAllocator", says: "refused CIDR elsewhere",
 		},
 	}

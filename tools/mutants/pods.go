@@ -75,7 +75,7 @@ func podMACMutants() []mutant {
 }
 
 func podProblemReportingMutants() []mutant {
-	const starts, test = "cmd/kith-agent/internal/localpod/start_tracker.go", "TestStartTrackerReportsOnlyPersistentFailures"
+	const starts, test = "agent/localpod/start_tracker.go", "TestStartTrackerReportsOnlyPersistentFailures"
 	return []mutant{
 		{
 			name: "an ADD is refused while the agent starts", file: "cni/server/operations.go",
@@ -85,22 +85,22 @@ func podProblemReportingMutants() []mutant {
 		{
 			name: "failing pod starts are not reported", file: starts,
 			right: "err != nil && !reportedElsewhere(err)", wrong: "false",
-			pkg: "./cmd/kith-agent/internal/localpod", test: test, says: "persistent",
+			pkg: "./agent/localpod", test: test, says: "persistent",
 		},
 		{
 			name: "a failed pod start is reported forever", file: starts,
 			right: "!wanted || !a.runningOrRecentlyFailed(now)", wrong: "!wanted",
-			pkg: "./cmd/kith-agent/internal/localpod", test: test, says: "no further attempt",
+			pkg: "./agent/localpod", test: test, says: "no further attempt",
 		},
 		{
 			name: "a static pod without a mirror pod is not explained", file: starts,
 			right: "if !inAPI {", wrong: "if false {",
-			pkg: "./cmd/kith-agent/internal/localpod", test: test, says: "static pod",
+			pkg: "./agent/localpod", test: test, says: "static pod",
 		},
 		{
-			name: "a static pod loses its mirror pod unnoticed", file: "cmd/kith-agent/internal/localpod/localpod.go",
+			name: "a static pod loses its mirror pod unnoticed", file: "agent/localpod/localpod.go",
 			right: "a.Complete && isStaticPod(a.Pod)", wrong: "false",
-			pkg: "./cmd/kith-agent/internal/localpod", test: "TestStaticPodWithoutAMirrorPodIsReported",
+			pkg: "./agent/localpod", test: "TestStaticPodWithoutAMirrorPodIsReported",
 		},
 		{
 			name: "kith why takes a multicast group for an external host", file: "policy/why/plan.go",
@@ -108,9 +108,9 @@ func podProblemReportingMutants() []mutant {
 			pkg: "./policy/why", test: "TestMulticastFromPodIsNotForwarded",
 		},
 		{
-			name: "kith why overlooks a route through a pod", file: "cmd/kith-agent/internal/inspect/unsupported_traffic.go", tags: kernelTag,
+			name: "kith why overlooks a route through a pod", file: "policy/why/hosttrace/unsupported_traffic.go", tags: kernelTag,
 			right: "err == nil && pod.HostInterface == link.Attrs().Name", wrong: "err == nil && link == nil",
-			pkg: "./cmd/kith-agent/internal/inspect", test: "TestInspectReportsTrafficDroppedByDesign",
+			pkg: "./policy/why/hosttrace", test: "TestInspectReportsTrafficDroppedByDesign",
 		},
 	}
 }

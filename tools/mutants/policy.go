@@ -3,7 +3,7 @@ package main
 // The tests in knownBugsPkg reproduce the bugs of other policy engines. Those in enforcePkg check when rules are
 // written to the kernel.
 const (
-	knownBugsPkg = "./cmd/kith-agent/internal/agent"
+	knownBugsPkg = "./agent"
 	enforcePkg   = "./policy/enforce"
 )
 
@@ -92,7 +92,7 @@ func policyBypassMutants() []mutant {
 		{
 			name: "established connections bypass policy", file: "policy/compile/internal/base/hooks.go",
 			right: "rule.Goto(chainEgressDispatch, ruleset.State{States: ruleset.StateEstablished}),", wrong: "rule.Accept(ruleset.State{States: ruleset.StateEstablished}),",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
+			pkg: "./policy/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "CVE-2025-32793, a terminating pod's packets leave unencrypted", file: "policy/compile/internal/base/hooks.go",
@@ -102,23 +102,23 @@ func policyBypassMutants() []mutant {
 		{
 			name: "only the last of a pod's tiers is evaluated", file: "policy/compile/entry_chains.go",
 			right: "rules = append(rules, rule.Jump(name))", wrong: "rules = append(rules[:1], rule.Jump(name))",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
+			pkg: "./policy/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/internal/base/ingress_hooks.go",
 			right: "rule.Drop(NotOpen, rule.OutInterface(veths)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestForwardHookDropsPacketsToBlockedVeth",
+			pkg: "./policy/sim", test: "TestForwardHookDropsPacketsToBlockedVeth",
 		},
 		{
 			name: "CVE-2020-10749, a pod can send router advertisements", file: "policy/compile/internal/base/hooks.go",
 			right: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
 			wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),",
-			pkg:   "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets",
+			pkg:   "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets",
 		},
 		{
 			name: "a full set of active connections denies IPs learned from DNS", file: "policy/compile/fqdn_chains.go",
 			right: "rule.Goto(r.acceptChain, answered))", wrong: "rule.Goto(r.acceptChain, answered, refresh))",
-			pkg: "./policy/ruleset/sim", test: "TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull",
+			pkg: "./policy/sim", test: "TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull",
 		},
 	}
 }

@@ -19,9 +19,9 @@ func recordedNameMutants() []mutant {
 			pkg: "./policy/fqdn", test: "TestPodWithoutRulesIsNeitherDelayedNorReported",
 		},
 		{
-			name: "a record is named before its DNS answer is inspected", file: "policy/observe/observe.go",
+			name: "a record is named before its DNS answer is inspected", file: "policy/flow/observe/observe.go",
 			right: "o.AwaitNames(ctx)", wrong: "_ = ctx",
-			pkg: "./policy/observe", test: "TestRecordWaitsForUndelayedDNSAnswer",
+			pkg: "./policy/flow/observe", test: "TestRecordWaitsForUndelayedDNSAnswer",
 		},
 		{
 			name: "one-way UDP ends with its DNS answer", file: "policy/compile/fqdn_chains.go", tags: kernelTag,
@@ -29,24 +29,24 @@ func recordedNameMutants() []mutant {
 			pkg: "./policy/internal/datapathtest", test: "TestOneWayUDPOutlivesItsDNSAnswer", failsByTimeout: true,
 		},
 		{
-			name: "policies allow only the recorded form of a connection", file: "cmd/kith/internal/cluster/flow_source.go",
+			name: "policies allow only the recorded form of a connection", file: "cli/internal/cluster/flow_source.go",
 			right: "t.Records = withImpliedRecords(t.Records)", wrong: "",
-			pkg: "./cmd/kith", test: "TestPodThatCallsItsOwnServiceGetsRulesForMoreReplicas",
+			pkg: "./cli", test: "TestPodThatCallsItsOwnServiceGetsRulesForMoreReplicas",
 		},
 		{
 			name: "a dry run ignores aliases", file: "policy/diff/recorded_flows.go",
 			right: "names = s.Destination.Domains()", wrong: "_ = names",
-			pkg: "./cmd/kith", test: "TestDryRunAcceptsRuleForAnAlias",
+			pkg: "./cli", test: "TestDryRunAcceptsRuleForAnAlias",
 		},
 		{
-			name: "IPs beside a domain are widened", file: "policy/least/classify.go",
+			name: "IPs beside a domain are widened", file: "policy/suggest/classify.go",
 			right: "&& hasDomain[t.withoutDestination()]", wrong: "&& len(hasDomain) < 0",
-			pkg: "./cmd/kith", test: "TestIPsBesideADomainAreNotWidened",
+			pkg: "./cli", test: "TestIPsBesideADomainAreNotWidened",
 		},
 		{
-			name: "an open connection gets a name that the kernel does not know", file: "cmd/kith/internal/cluster/merge_records.go",
+			name: "an open connection gets a name that the kernel does not know", file: "cli/internal/cluster/merge_records.go",
 			right: "r.End != flow.Egress || r.IsLongLived() ||", wrong: "r.End != flow.Egress ||",
-			pkg: "./cmd/kith", test: "TestOpenConnectionNeedsAnIPRuleOnlyWithoutAName",
+			pkg: "./cli", test: "TestOpenConnectionNeedsAnIPRuleOnlyWithoutAName",
 		},
 	}
 }
@@ -56,19 +56,19 @@ func recordedNameMutants() []mutant {
 func historyMutants() []mutant {
 	return []mutant{
 		{
-			name: "namespaces share one limit of records", file: "policy/observe/backlog.go",
+			name: "namespaces share one limit of records", file: "policy/flow/observe/backlog.go",
 			right: "\tnamespace := b.namespaceOf(s)", wrong: "\tnamespace := \"\"",
-			pkg: "./policy/observe", test: "TestFloodLosesOnlyItsOwnNamespacesRecords",
+			pkg: "./policy/flow/observe", test: "TestFloodLosesOnlyItsOwnNamespacesRecords",
 		},
 		{
-			name: "the history samples connections", file: "policy/flow/hear/connections.go", tags: kernelTag,
+			name: "the history samples connections", file: "policy/flow/capture/connections.go", tags: kernelTag,
 			right: "return readEvents(ctx, 0, take)", wrong: "return readEvents(ctx, samplingPause, take)",
-			pkg: "./policy/flow/hear", test: "TestAllConnectionsReportsALastingFloodInFull",
+			pkg: "./policy/flow/capture", test: "TestAllConnectionsReportsALastingFloodInFull",
 		},
 		{
-			name: "every client on a pod's node is taken for the kubelet", file: "policy/observe/observe.go",
+			name: "every client on a pod's node is taken for the kubelet", file: "policy/flow/observe/observe.go",
 			right: " && o.localPods.takeForProbe(e):", wrong: ":",
-			pkg: "./policy/observe", test: "TestNodesClientsAreRecordedButProbesAreNot",
+			pkg: "./policy/flow/observe", test: "TestNodesClientsAreRecordedButProbesAreNot",
 		},
 		{
 			name: "a dry run assumes that pods stay on their node", file: "policy/diff/recorded_flows.go",
@@ -76,19 +76,19 @@ func historyMutants() []mutant {
 			pkg: "./policy/diff", test: "TestConnectionWithOwnNodeNeedsARule",
 		},
 		{
-			name: "side effects of restarts count as denials", file: "policy/observe/observe.go",
+			name: "side effects of restarts count as denials", file: "policy/flow/observe/observe.go",
 			right: "records[j].Stray = strayOf(", wrong: "_ = strayOf(",
-			pkg: "./policy/observe", test: "TestSideEffectsOfRestartsAreStray",
+			pkg: "./policy/flow/observe", test: "TestSideEffectsOfRestartsAreStray",
 		},
 		{
-			name: "a client's history lacks denials by other namespaces", file: "internal/history/recorder/observation.go",
+			name: "a client's history lacks denials by other namespaces", file: "policy/history/recorder/observation.go",
 			right: "o.Source.Namespace == o.Destination.Namespace", wrong: "true",
-			pkg: "./internal/history/recorder", test: "TestClientsHistoryHasDenialByAnotherNamespace",
+			pkg: "./policy/history/recorder", test: "TestClientsHistoryHasDenialByAnotherNamespace",
 		},
 		{
-			name: "a history never outgrows format 1", file: "internal/history/limits.go",
+			name: "a history never outgrows format 1", file: "policy/history/limits.go",
 			right: "b.limit = usage{MaxEntries, MaxBytes}", wrong: "_ = b",
-			pkg: "./internal/history/recorder", test: "TestNamespaceWith200WorkloadsFits",
+			pkg: "./policy/history/recorder", test: "TestNamespaceWith200WorkloadsFits",
 		},
 	}
 }
@@ -98,59 +98,59 @@ func historyMutants() []mutant {
 func suggestionMutants() []mutant {
 	return []mutant{
 		{
-			name: "suggested selectors use the labels of one run", file: "policy/least/snapshot.go",
+			name: "suggested selectors use the labels of one run", file: "policy/suggest/snapshot.go",
 			right: "withoutRunLabels(byNamespace[name], isLive)", wrong: "byNamespace[name]",
-			pkg: "./policy/least", test: "TestRulesHoldForTheNextRun",
+			pkg: "./policy/suggest", test: "TestRulesHoldForTheNextRun",
 		},
 		{
-			name: "a policy by namespace undoes a stricter one", file: "policy/least/namespace_scope.go",
+			name: "a policy by namespace undoes a stricter one", file: "policy/suggest/namespace_scope.go",
 			right: "scope.subject = joinExclusions(exclusions)", wrong: "scope.subject = joinExclusions(exclusions[:0])",
-			pkg: "./cmd/kith", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
+			pkg: "./cli", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
 		},
 		{
-			name: "members get only their recorded ports", file: "policy/least/members.go",
+			name: "members get only their recorded ports", file: "policy/suggest/members.go",
 			right: "if !s.hasStatefulSet() {", wrong: "if s != nil {",
-			pkg: "./cmd/kith", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
+			pkg: "./cli", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
 		},
 		{
-			name: "a standby is a workload of its own", file: "policy/least/templates.go",
+			name: "a standby is a workload of its own", file: "policy/suggest/templates.go",
 			right: "shared != nil && hasTemplate", wrong: "false",
-			pkg: "./cmd/kith", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
+			pkg: "./cli", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
 		},
 		{
-			name: "every client on the API server's node is the API server", file: "policy/least/rules.go",
+			name: "every client on the API server's node is the API server", file: "policy/suggest/rules.go",
 			right: "case t.mayComeFromAnyNode():", wrong: "case false:",
-			pkg: "./policy/least", test: "TestClientOnTheAPIServersNodeIsTheAPIServerOnlyForAWebhook",
+			pkg: "./policy/suggest", test: "TestClientOnTheAPIServersNodeIsTheAPIServerOnlyForAWebhook",
 		},
 		{
-			name: "a public port gets a rule for each client", file: "policy/least/rules.go",
+			name: "a public port gets a rule for each client", file: "policy/suggest/rules.go",
 			right: "kind == publicClients && public.probably[t.portText()]", wrong: "false",
-			pkg: "./policy/least", test: "TestPortWithClientsInManyNetworksIsPublic",
+			pkg: "./policy/suggest", test: "TestPortWithClientsInManyNetworksIsPublic",
 		},
 		{
-			name: "suggest ignores that nodes forward a Service's clients", file: "policy/least/service_clients.go",
+			name: "suggest ignores that nodes forward a Service's clients", file: "policy/suggest/service_clients.go",
 			right: "len(cs.Nodes) == 1", wrong: "true",
-			pkg: "./cmd/kith", test: "TestSuggestedPoliciesHoldUnderOtherPlacements",
+			pkg: "./cli", test: "TestSuggestedPoliciesHoldUnderOtherPlacements",
 		},
 		{
-			name: "the pod range has no room for a new node", file: "internal/frontend/pod_range.go",
+			name: "the pod range has no room for a new node", file: "policy/frontend/pod_range.go",
 			right: "min(bits, cidr.Bits())", wrong: "cidr.Bits()",
-			pkg: "./cmd/kith", test: "TestSuggestedPoliciesHoldUnderOtherPlacements",
+			pkg: "./cli", test: "TestSuggestedPoliciesHoldUnderOtherPlacements",
 		},
 		{
-			name: "a declined trial keeps its policies", file: "cmd/kith/internal/trial/undo.go",
+			name: "a declined trial keeps its policies", file: "cli/trial/undo.go",
 			right: "writes = append(writes, t.deletion(o.resource, o.tried))", wrong: "_ = writes",
-			pkg: "./cmd/kith/internal/trial", test: "TestTrialExpiresNewVersionAndRestoresOld",
+			pkg: "./cli/trial", test: "TestTrialExpiresNewVersionAndRestoresOld",
 		},
 		{
-			name: "convert is silent about native ipBlocks that gain pods", file: "cmd/kith/internal/convert/convert.go",
+			name: "convert is silent about native ipBlocks that gain pods", file: "cli/convert/convert.go",
 			right: "in.policies = append(in.policies, o.widenedNativePolicies(in.nativeObjects)...)", wrong: "",
-			pkg: "./cmd/kith/internal/convert", test: "TestCiliumFindingsMatchVerdicts",
+			pkg: "./cli/convert", test: "TestCiliumFindingsMatchVerdicts",
 		},
 		{
-			name: "suggest is silent about denied connections", file: "policy/least/classify.go",
+			name: "suggest is silent about denied connections", file: "policy/suggest/classify.go",
 			right: "stillDenied++", wrong: "_ = stillDenied",
-			pkg: "./policy/least", test: "TestDeniedConnectionsAreUndecidedUntilRulesAreRequested",
+			pkg: "./policy/suggest", test: "TestDeniedConnectionsAreUndecidedUntilRulesAreRequested",
 		},
 	}
 }

@@ -9,9 +9,9 @@ func recoveryMutants() []mutant {
 			pkg: "./cni/ipam", test: "TestRecoveryReplacesOnlyCorruptJournals",
 		},
 		{
-			name: "a damaged key file stops the agent", file: "cmd/kith-agent/internal/staterecovery/staterecovery.go",
+			name: "a damaged key file stops the agent", file: "agent/staterecovery/staterecovery.go",
 			right: "errors.Is(err, wireguard.ErrInvalidKeyFile)", wrong: "false",
-			pkg: "./cmd/kith-agent/internal/staterecovery", test: "TestDamagedStateFileIsKeptReplacedAndReported",
+			pkg: "./agent/staterecovery", test: "TestDamagedStateFileIsKeptReplacedAndReported",
 		},
 		{
 			name: "a deleted gossip Secret goes unnoticed", file: "overlay/kube/gossip_keys.go",
@@ -24,14 +24,14 @@ func recoveryMutants() []mutant {
 			pkg: "./overlay/kube", test: "TestReplacedKeyIsRememberedAcrossRestartsUntilConfirmed",
 		},
 		{
-			name: "a reinstalled node takes pods before its peers respond", file: "cmd/kith-agent/internal/agent/mesh_key_acceptance.go",
+			name: "a reinstalled node takes pods before its peers respond", file: "agent/mesh_key_acceptance.go",
 			right: "2*responded > peers", wrong: "responded >= 0",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestNewSigningKeyNeedsResponsesFromMostPeers",
+			pkg: "./agent", test: "TestNewSigningKeyNeedsResponsesFromMostPeers",
 		},
 		{
-			name: "an agent is ready without its firewall", file: "internal/nodefirewall/controller/boot.go",
+			name: "an agent is ready without its firewall", file: "policy/nodefirewall/controller/boot.go",
 			right: "s.err != nil && c.inUse(s)", wrong: "false",
-			pkg: "./internal/nodefirewall/controller", test: "TestNodeIsNotReadyWhileItsFirewallCannotBeWritten",
+			pkg: "./policy/nodefirewall/controller", test: "TestNodeIsNotReadyWhileItsFirewallCannotBeWritten",
 		},
 	}
 }

@@ -13,6 +13,6 @@ func routingMutants() []mutant {
 	}, {
 		name: "a floating IP's older connections are routed into the tunnel", file: "policy/compile/reply_path.go",
 		right: "append(reply, fromOtherAddress...)", wrong: "append(reply, fromOtherAddress[:0]...)",
-		pkg: "./cmd/kith-agent/internal/agent", test: "TestConnectionsToFloatingIPSurviveEnablingEncryption", tags: kernelTag, failsByTimeout: true,
+		pkg: "./agent", test: "TestConnectionsToFloatingIPSurviveEnablingEncryption", tags: kernelTag, failsByTimeout: true,
 	}}
 }

@@ -60,7 +60,7 @@ func portDispatchAndPolicyLimitMutants() []mutant {
 		{
 			name: "a Pass rule returns only from its port dispatch chain", file: "policy/compile/port_dispatch.go",
 			right: "if !ok || b.action == policy.Pass {", wrong: "if !ok || false && b.action == policy.Pass {",
-			pkg: "./policy/ruleset/sim", test: "TestManyOverlappingPortRulesAgreeWithReferenceEvaluator",
+			pkg: "./policy/sim", test: "TestManyOverlappingPortRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "an oversized Deny rule denies nothing", file: "policy/size_limit.go",
@@ -88,9 +88,9 @@ func portDispatchAndPolicyLimitMutants() []mutant {
 			pkg: enforcePkg, test: "TestUpdateSeesEarlierPendingChanges",
 		},
 		{
-			name: "the agent does not apply the policy size limit", file: "cmd/kith-agent/internal/agent/policy.go",
+			name: "the agent does not apply the policy size limit", file: "agent/policy.go",
 			right: "c = c.Bounded(pc.cfg.Policy.MaxElements)", wrong: "",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestOversizedPolicyRuleFailsClosed",
+			pkg: "./agent", test: "TestOversizedPolicyRuleFailsClosed",
 		},
 	}
 }

@@ -2,7 +2,7 @@ package main
 
 // runtimeMutants returns faults that show only with particular container runtimes, or when a runtime omits a DEL.
 func runtimeMutants() []mutant {
-	const abandoned, localpod = "cni/server/abandoned.go", "cmd/kith-agent/internal/localpod"
+	const abandoned, localpod = "cni/server/abandoned.go", "agent/localpod"
 	const releaseTest = "TestAddReleasesOnlyAbandonedAttachments"
 	return []mutant{
 		{

@@ -4,54 +4,54 @@ package main
 func safeguardMutants() []mutant {
 	return []mutant{
 		{
-			name: "a missing CRD is not reported", file: "cmd/kith-agent/internal/agent/api_inputs.go",
+			name: "a missing CRD is not reported", file: "agent/api_inputs.go",
 			right: "all = append(all, missingCRDProblem(s))", wrong: "",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestInputProblemsDependOnWhatIsLost", says: "CRDMissing",
+			pkg: "./agent", test: "TestInputProblemsDependOnWhatIsLost", says: "CRDMissing",
 		},
 		{
-			name: "a label without a value is accepted", file: "cmd/kith/manifest/omitted_values.go",
+			name: "a label without a value is accepted", file: "cli/manifest/omitted_values.go",
 			right: `labels = append(labels, path+"."+key)`, wrong: "",
-			pkg: "./cmd/kith/manifest", test: "TestOmittedValuesAreRefused", says: "matchLabels.app",
+			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", says: "matchLabels.app",
 		},
 		{
-			name: "explicit permits an empty selector", file: "cmd/kith/manifest/omitted_values.go",
+			name: "explicit permits an empty selector", file: "cli/manifest/omitted_values.go",
 			right: "e.explicit && !slices", wrong: "false && !slices",
-			pkg: "./cmd/kith/manifest", test: "TestOmittedValuesAreRefused", says: "matches all nodes",
+			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", says: "matches all nodes",
 		},
 		{
-			name: "explicit permits a rule without from", file: "cmd/kith/manifest/omitted_values.go",
+			name: "explicit permits a rule without from", file: "cli/manifest/omitted_values.go",
 			right: "rule.From == nil && e.explicit", wrong: "false",
-			pkg: "./cmd/kith/manifest", test: "TestOmittedValuesAreRefused", says: "omits from",
+			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", says: "omits from",
 		},
 		{
-			name: "an emptied from does not count as widening", file: "cmd/kith-agent/internal/widening/widening.go",
+			name: "an emptied from does not count as widening", file: "agent/widening/widening.go",
 			right: "r.From != nil }, samePorts); found", wrong: "r.From != nil }, samePorts); found && false",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestWidenedObjectGetsOneEvent",
+			pkg: "./agent", test: "TestWidenedObjectGetsOneEvent",
 		},
 		{
-			name: "a widened object gets no Event", file: "cmd/kith-agent/internal/agent/widening.go",
+			name: "a widened object gets no Event", file: "agent/widening.go",
 			right: "l.firewalls, l.gateways = firewalls, gateways", wrong: "",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestWidenedObjectGetsOneEvent",
+			pkg: "./agent", test: "TestWidenedObjectGetsOneEvent",
 		},
 		{
-			name: "the agent ignores policy.tenantAudit", file: "cmd/kith-agent/internal/agent/tenant_audit.go",
+			name: "the agent ignores policy.tenantAudit", file: "agent/tenant_audit.go",
 			right: "c.Put = &enforced", wrong: "_ = enforced",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestAgentEnforcesAuditedPolicyWithoutTenantAudit",
+			pkg: "./agent", test: "TestAgentEnforcesAuditedPolicyWithoutTenantAudit",
 		},
 		{
-			name: "a new installation drops protective settings", file: "cmd/kith-agent/internal/installrecord/config.go",
+			name: "a new installation drops protective settings", file: "agent/installrecord/config.go",
 			right: "installation != r.Installation", wrong: "false",
-			pkg: "./cmd/kith-agent/internal/installrecord", test: "TestNewInstallationMustWriteOutProtectedKeys",
+			pkg: "./agent/installrecord", test: "TestNewInstallationMustWriteOutProtectedKeys",
 		},
 		{
-			name: "kith install ignores the nodes' recorded configuration", file: "cmd/kith/internal/install/recorded_config.go",
+			name: "kith install ignores the nodes' recorded configuration", file: "cli/install/recorded_config.go",
 			right: "return d.Config, nil", wrong: `return "", nil`,
-			pkg: "./cmd/kith/internal/install", test: "TestLostConfigurationIsReadFromTheNodes",
+			pkg: "./cli/install", test: "TestLostConfigurationIsReadFromTheNodes",
 		},
 		{
-			name: "a rollback ignores the kinds in use", file: "cmd/kith/internal/install/supported_kinds.go",
+			name: "a rollback ignores the kinds in use", file: "cli/install/supported_kinds.go",
 			right: "err != nil || len(inUse) == 0", wrong: "true",
-			pkg: "./cmd/kith/internal/install", test: "TestImageThatLacksAKindInUseIsRefused",
+			pkg: "./cli/install", test: "TestImageThatLacksAKindInUseIsRefused",
 		},
 	}
 }

@@ -4,16 +4,16 @@ package main
 func scaleMutants() []mutant {
 	return []mutant{
 		{
-			name: "only the first page is listed", file: "internal/paging/paging.go",
-			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/apiwatch", test: "TestListTransformsEachPageBeforeFetchingNext",
+			name: "only the first page is listed", file: "internal/kube/paging/paging.go",
+			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/kube/apiwatch", test: "TestListTransformsEachPageBeforeFetchingNext",
 		},
 		{
 			name: "a change of an unused Node label counts as a change", file: "overlay/kube/labels.go",
 			right: "if f.keys[key] {", wrong: "if true {", pkg: "./overlay/kube", test: "TestUnusedLabelChangeDoesNotNotifySubscribers",
 		},
 		{
-			name: "a policy arrives without its Node labels", file: "cmd/kith-agent/internal/agent/policy_node_labels.go",
-			right: "&& pc.nodeWatch.HasSynced() {", wrong: "&& false {", pkg: "./cmd/kith-agent/internal/agent", test: "TestAddingPolicyProvidesItsNodeLabels",
+			name: "a policy arrives without its Node labels", file: "agent/policy_node_labels.go",
+			right: "&& pc.nodeWatch.HasSynced() {", wrong: "&& false {", pkg: "./agent", test: "TestAddingPolicyProvidesItsNodeLabels",
 		},
 		{
 			name: "a policy overtakes Node labels", file: "policy/enforce/input.go",

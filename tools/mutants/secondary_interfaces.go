@@ -2,7 +2,7 @@ package main
 
 // secondaryInterfaceMutants returns faults that affect pods with a secondary interface, and nodes with Multus.
 func secondaryInterfaceMutants() []mutant {
-	const host = "cmd/kith-agent/internal/host"
+	const host = "agent/host"
 	return []mutant{
 		{
 			name: "a pod replies to its node through a secondary interface", file: "cni/veth/podside.go", tags: kernelTag,

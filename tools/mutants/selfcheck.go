@@ -26,9 +26,9 @@ func selfCheckMutants() []mutant {
 			pkg: "./policy/ruleset", test: "TestDriftReportDescribesOnlyExternalChanges",
 		},
 		{
-			name: "a node can report denials for another node's pods", file: "policy/observe/remote_denials.go",
+			name: "a node can report denials for another node's pods", file: "policy/flow/observe/remote_denials.go",
 			right: "|| !within(senderPodCIDRs, c.Destination) ||", wrong: "||",
-			pkg: "./policy/observe", test: "TestIngressDenialIsReportedToSourceNode", says: "got records",
+			pkg: "./policy/flow/observe", test: "TestIngressDenialIsReportedToSourceNode", says: "got records",
 		},
 	}
 }

@@ -2,9 +2,9 @@ package main
 
 // shortcutMutants returns faults in the rules that give common packets their verdict early.
 func shortcutMutants() []mutant {
-	const guards, nodes, firewall = "policy/compile/internal/base/shortcuts.go", "policy/compile/shortcuts.go", "internal/nodefirewall/compile.go"
+	const guards, nodes, firewall = "policy/compile/internal/base/shortcuts.go", "policy/compile/shortcuts.go", "policy/nodefirewall/compile.go"
 	compared := func(name, file, right, wrong string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/ruleset/sim", test: "TestShortcutsChangeNoResult"}
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/sim", test: "TestShortcutsChangeNoResult"}
 	}
 	return []mutant{
 		compared("a shortcut accepts a pod's forged source", guards, ", notKithInterface(device))", ")"),
@@ -20,7 +20,7 @@ func shortcutMutants() []mutant {
 		compared("a shortcut accepts DNAT to WireGuard's port", firewall, " ruleset.Untranslated{},", ""),
 		{
 			name: "the guards have no shortcuts", file: "policy/compile/network.go", right: "x.addShortcuts()", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestCrossNodePacketsStayWithinTheirRuleBudget",
+			pkg: "./policy/sim", test: "TestCrossNodePacketsStayWithinTheirRuleBudget",
 		},
 	}
 }

@@ -2,7 +2,7 @@ package main
 
 // suggestedRuleMutants returns faults that make a suggested rule admit more clients or ports than it needs.
 func suggestedRuleMutants() []mutant {
-	const pkg, rules, singleNodeTest = "./cmd/kith", "policy/least/rules.go", "TestSuggestRestrictsAServicesClientsOnASingleNode"
+	const pkg, rules, singleNodeTest = "./cli", "policy/suggest/rules.go", "TestSuggestRestrictsAServicesClientsOnASingleNode"
 	return []mutant{
 		{
 			name: "suggest writes a rule without peers", file: rules,
@@ -15,22 +15,22 @@ func suggestedRuleMutants() []mutant {
 			pkg: pkg, test: "TestSuggestOpensOnlyAServicesOwnPortsToAllClients", says: "got admitted=true",
 		},
 		{
-			name: "suggest admits a single node as if it forwarded clients", file: "policy/least/service_clients.go",
+			name: "suggest admits a single node as if it forwarded clients", file: "policy/suggest/service_clients.go",
 			right: " || len(cs.Nodes) == 1", wrong: "",
 			pkg: pkg, test: singleNodeTest,
 		},
 		{
-			name: "suggest counts one Node as several", file: "policy/least/nodes.go",
+			name: "suggest counts one Node as several", file: "policy/suggest/nodes.go",
 			right: "len(q.Cluster.Nodes) > 1", wrong: "true",
 			pkg: pkg, test: singleNodeTest,
 		},
 		{
-			name: "suggest counts the one node of all pods as several", file: "policy/least/nodes.go",
+			name: "suggest counts the one node of all pods as several", file: "policy/suggest/nodes.go",
 			right: "len(names) > 1", wrong: "true",
 			pkg: pkg, test: "TestSuggestWritesNoRuleWithoutPeers", says: "got admitted=true",
 		},
 		{
-			name: "a verdict depends on the receiving node in a cluster of one", file: "internal/frontend/receiving_node.go",
+			name: "a verdict depends on the receiving node in a cluster of one", file: "policy/frontend/receiving_node.go",
 			right: "len(c.Nodes) == 1 || ", wrong: "",
 			pkg: pkg, test: singleNodeTest,
 		},

@@ -12,7 +12,7 @@ func untrackedPacketMutants() []mutant {
 		{
 			name: "an invalid packet resets its connection", file: file,
 			right: "rule.Jump(chainForwardNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "rule.Jump(chainForwardLostTCP, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
-			pkg: "./policy/ruleset/sim", test: "TestOnlyConnectionsLostByConntrackAreReset",
+			pkg: "./policy/sim", test: "TestOnlyConnectionsLostByConntrackAreReset",
 		},
 		{
 			name: "the node drops the resets that it sends to itself", file: file, tags: kernelTag,

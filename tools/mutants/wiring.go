@@ -2,12 +2,12 @@ package main
 
 // joinWiringMutants returns faults in how the agent tells a join from a restart, and in what it does on a join.
 func joinWiringMutants() []mutant {
-	const pkg, test = "./cmd/kith-agent/internal/agent", "TestOnlyTheFirstAgentOfANodeJoinsTheMesh"
-	const agent, join = "cmd/kith-agent/internal/agent/agent.go", "cmd/kith-agent/internal/agent/mesh_join.go"
+	const pkg, test = "./agent", "TestOnlyTheFirstAgentOfANodeJoinsTheMesh"
+	const agent, join = "agent/agent.go", "agent/mesh_join.go"
 	const tooEarly = "new node without a tunnel"
 	return []mutant{
 		{
-			name: "the agent's readiness ignores missing tunnels", file: "cmd/kith-agent/internal/agent/report.go", tags: kernelTag,
+			name: "the agent's readiness ignores missing tunnels", file: "agent/report.go", tags: kernelTag,
 			right: `a.mesh.missingTunnels(); reason != ""`, wrong: "a.mesh.missingTunnels(); false",
 			pkg: pkg, test: test, says: tooEarly,
 		},
@@ -37,7 +37,7 @@ func joinWiringMutants() []mutant {
 			pkg: pkg, test: test, says: tooEarly,
 		},
 		{
-			name: "CNI operations do not wait for tunnels", file: "cmd/kith-agent/internal/agent/socket.go", tags: kernelTag,
+			name: "CNI operations do not wait for tunnels", file: "agent/socket.go", tags: kernelTag,
 			right: "reasons := a.notReadyReasons()", wrong: "reasons := a.localObstacles()",
 			pkg: pkg, test: test, says: tooEarly,
 		},
@@ -61,7 +61,7 @@ func joinWiringMutants() []mutant {
 
 // protectionWiringMutants returns faults with which the agent leaves a working protection unused.
 func protectionWiringMutants() []mutant {
-	const pkg, boot, policy = "./cmd/kith-agent/internal/agent", "cmd/kith-agent/internal/agent/boot.go", "cmd/kith-agent/internal/agent/policy.go"
+	const pkg, boot, policy = "./agent", "agent/boot.go", "agent/policy.go"
 	const bootTest, closingTest = "TestRulesThatTheAgentSavesGuardPodTrafficAfterAReboot", "TestAgentBlocksADeletedPodSoonAfterItsGracePeriod"
 	return []mutant{
 		{
@@ -70,12 +70,12 @@ func protectionWiringMutants() []mutant {
 			pkg: pkg, test: bootTest, says: "pod of a peer",
 		},
 		{
-			name: "the saved pod guard lacks the pod range", file: "cmd/kith-agent/internal/agent/mesh.go", tags: kernelTag,
+			name: "the saved pod guard lacks the pod range", file: "agent/mesh.go", tags: kernelTag,
 			right: "mc.cfg.PodCIDRs", wrong: "nil",
 			pkg: pkg, test: bootTest, says: "pod of a later node",
 		},
 		{
-			name: "the agent saves no rules for the next boot", file: "cmd/kith-agent/internal/agent/agent.go", tags: kernelTag,
+			name: "the agent saves no rules for the next boot", file: "agent/agent.go", tags: kernelTag,
 			right: "maps.Copy(tasks, a.bootTasks(a.boot))", wrong: "",
 			pkg: pkg, test: bootTest, failsByTimeout: true, says: "the agent saves a guard",
 		},

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/kube"
 )

@@ -21,8 +21,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/kithnet/kith/config"
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/config"
+	"github.com/kithnet/kith/internal/task"
 )
 
 func main() {

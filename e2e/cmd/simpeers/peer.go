@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/disk"
@@ -23,12 +24,11 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 	"github.com/kithnet/kith/overlay/probe"
 	"github.com/kithnet/kith/overlay/wireguard"
-	"github.com/kithnet/kith/task"
 )
 
 const underlayMTU = 1500
 
-// peer wires the mesh of one simulated node, as cmd/kith-agent/internal/agent/mesh_join.go does for a real one.
+// peer wires the mesh of one simulated node, as agent/mesh_join.go does for a real one.
 type peer struct {
 	cluster *cluster
 	node    overlay.Node

@@ -18,9 +18,9 @@ import (
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/tun"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/wireguard"
-	"github.com/kithnet/kith/task"
 )
 
 const controlDir = "/run/wireguard"

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/gossip"
 	"github.com/kithnet/kith/overlay/kube"
-	"github.com/kithnet/kith/task"
 )
 
 // viewInterval is the least time between two updates of a view, each of which reads all nodes.

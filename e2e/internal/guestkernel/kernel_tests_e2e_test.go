@@ -97,7 +97,7 @@ func findKernelTests(t *testing.T, kernel guest.Kernel) (packages []testPackage)
 // isSlow reports whether a test is in one of the packages that take most of the time under emulation. On arm64, only
 // their tests with the directive //kith:guest run, and the comparison with the reference evaluator.
 func isSlow(dir, test string) bool {
-	slow := []string{"cmd/kith-agent/internal/agent", "overlay/wireguard", "policy/internal/datapathtest"}
+	slow := []string{"agent", "overlay/wireguard", "policy/internal/datapathtest"}
 	return slices.Contains(slow, dir) && test != "TestKernelVerdictsMatchReferenceEvaluator"
 }
 

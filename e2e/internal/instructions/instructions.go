@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	benchmarkPackage = "cmd/kith-agent/internal/agent"
+	benchmarkPackage = "agent"
 	// xtablesDir has the extensions that iptables loads at run time.
 	xtablesDir = "/usr/lib/x86_64-linux-gnu/xtables"
 	pluginDir  = "/opt/cni/bin"

@@ -84,7 +84,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 		return err
 	}
 	builder.Say("building Kith")
-	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./internal/history/simulate")
+	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./policy/history/simulate")
 	if o.needsAgents() {
 		build.Args = append(build.Args, "./cmd/kith", "./cmd/kith-agent", "./cmd/kith-wireguard", "./cmd/kith-cni", "./overlay/internal/fakeclaims")
 	}

@@ -75,7 +75,7 @@ func (s guardedServer) testNullValues(t *testing.T) {
 }
 
 func (s guardedServer) testWidening(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(s.root, "cmd/kith-agent/internal/widening/testdata/updates.txt"))
+	text, err := os.ReadFile(filepath.Join(s.root, "agent/widening/testdata/updates.txt"))
 	fixture.Must(t, err)
 	for i, line := range strings.Split(strings.TrimSpace(string(text)), "\n")[1:] {
 		name, parts := fmt.Sprint("update-", i), strings.Split(line, "|")

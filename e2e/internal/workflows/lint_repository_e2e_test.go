@@ -242,7 +242,7 @@ func TestNoDoubtOfARendererHidesAMutant(t *testing.T) {
 	const test = "TestDoubtNeverGivesAMutantTheReportOfItsOriginal"
 	path := []string{filepath.Dir(fixture.ToolPath(t, "helm")), filepath.Dir(fixture.ToolPath(t, "kubectl")), os.Getenv("PATH")}
 	env := []string{"PATH=" + strings.Join(path, ":"), "KITH_MUTATION_RENDERERS=1", "KITH_MUTATION_DOUBTS=100"}
-	out := fixture.RunCommand(t, fixture.RepoPath(t), env, "go", "test", "-count=1", "-v", "-run", test, "./cmd/kith")
+	out := fixture.RunCommand(t, fixture.RepoPath(t), env, "go", "test", "-count=1", "-v", "-run", test, "./cli")
 	if t.Log(out); !strings.Contains(out, "--- PASS: "+test) {
 		t.Errorf("got no result of %s", test)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/kithtest"
-	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 )
 
 func TestDNSResponsesOfOneBatchAreNotMerged(t *testing.T) {

@@ -33,7 +33,7 @@ import (
 	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
 )
 
 // retryDelay is the wait after a failure to serve a device. A deleted device is recreated without delay.

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/task"
+	"github.com/kithnet/kith/internal/task"
 )
 
 // keepFragmentationOff makes the tunnel's sockets ignore the kernel's cached path MTU, until ctx is canceled. Any host

@@ -3,7 +3,7 @@ package kernel
 import (
 	"github.com/vishvananda/netlink/nl"
 
-	"github.com/kithnet/kith/internal/nfnetlink"
+	"github.com/kithnet/kith/internal/linux/nfnetlink"
 	"github.com/kithnet/kith/policy/conntrack"
 )
 

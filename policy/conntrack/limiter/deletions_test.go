@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 const scanDuration = 10 * time.Millisecond

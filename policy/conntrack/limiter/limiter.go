@@ -20,11 +20,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack"
-	"github.com/kithnet/kith/task"
 )
 
 // usagePollInterval is how often the conntrack table's usage is read. Each poll reads two sysctls.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // BenchmarkPolicies measures the cost of a packet, a new connection and a pod start as the number of policies that

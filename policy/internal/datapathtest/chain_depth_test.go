@@ -8,13 +8,13 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/testscale"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/ruleset/sim"
+	"github.com/kithnet/kith/policy/sim"
 )
 
 // deepestCluster returns a cluster whose pod needs every kind of nested chain in both passes: scheduled policies of each

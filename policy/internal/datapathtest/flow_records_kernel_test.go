@@ -15,13 +15,13 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	flows "github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/policy/flow/hear"
+	"github.com/kithnet/kith/policy/flow/capture"
+	"github.com/kithnet/kith/policy/flow/observe"
 	"github.com/kithnet/kith/policy/nft"
-	"github.com/kithnet/kith/policy/observe"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -45,11 +45,11 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		o := observe.New(observe.Options{
 			Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, Able: func() error { return nil },
 			Denied: func(ctx context.Context, take func([]flows.Sight, uint64)) (err error) {
-				kithtest.Inside(t, l.router.ns, func() { err = hear.Denied(ctx, ruleset.LogGroup, take) })
+				kithtest.Inside(t, l.router.ns, func() { err = capture.Denied(ctx, ruleset.LogGroup, take) })
 				return err
 			},
 			Connections: func(ctx context.Context, take func([]flows.Event, uint64)) (err error) {
-				kithtest.Inside(t, l.router.ns, func() { err = hear.Connections(ctx, take) })
+				kithtest.Inside(t, l.router.ns, func() { err = capture.Connections(ctx, take) })
 				return err
 			},
 			Ask: func(_ context.Context, question func(*compile.Compiler)) error {

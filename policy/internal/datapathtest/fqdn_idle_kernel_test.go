@@ -14,13 +14,13 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
-	"github.com/kithnet/kith/policy/dns"
 	"github.com/kithnet/kith/policy/fqdn"
+	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/checksum"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/linux/checksum"
 	"github.com/kithnet/kith/policy"
 )
 

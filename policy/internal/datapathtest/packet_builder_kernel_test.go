@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/kithnet/kith/internal/checksum"
+	"github.com/kithnet/kith/internal/linux/checksum"
 )
 
 // ipPacket is an IPv4 or IPv6 packet that a test builds field by field.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/testscale"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )

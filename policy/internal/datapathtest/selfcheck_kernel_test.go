@@ -13,23 +13,23 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/testscale"
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
 	flows "github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/policy/flow/hear"
+	"github.com/kithnet/kith/policy/flow/capture"
+	"github.com/kithnet/kith/policy/flow/observe"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/nft"
-	"github.com/kithnet/kith/policy/observe"
-	"github.com/kithnet/kith/policy/passage"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/ruleset/sim"
 	"github.com/kithnet/kith/policy/selfcheck"
+	"github.com/kithnet/kith/policy/sim"
+	"github.com/kithnet/kith/policy/why/ruletrace"
 )
 
 // observedLab is a test network that runs an enforcer, a flow observer and the self-check (which compares the kernel's
@@ -50,11 +50,11 @@ func newObservedLab(t *testing.T, policies []policy.Policy) observedLab {
 func startObservers(t *testing.T, l *lab, policies []policy.Policy) observedLab {
 	l.startEchoServers()
 	a := observedLab{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, l.enforcerOptions(defaultFastPathMarkMask()))}
-	node := passage.Node{
+	node := ruletrace.Node{
 		Network: l.network,
-		Pods: func() (all []passage.Pod) {
+		Pods: func() (all []ruletrace.Pod) {
 			for _, at := range l.attachments() {
-				all = append(all, passage.Pod{Attachment: cni.Attachment{Addresses: at.Addresses}, Seen: at})
+				all = append(all, ruletrace.Pod{Attachment: cni.Attachment{Addresses: at.Addresses}, Seen: at})
 			}
 			return all
 		},
@@ -72,11 +72,11 @@ func startObservers(t *testing.T, l *lab, policies []policy.Policy) observedLab 
 	o := observe.New(observe.Options{
 		Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, Able: func() error { return nil }, Ask: a.enforcer.Ask, Differs: a.checker.Take,
 		Denied: func(ctx context.Context, take func([]flows.Sight, uint64)) (err error) {
-			kithtest.Inside(t, l.router.ns, func() { err = hear.Denied(ctx, ruleset.LogGroup, take) })
+			kithtest.Inside(t, l.router.ns, func() { err = capture.Denied(ctx, ruleset.LogGroup, take) })
 			return err
 		},
 		Connections: func(ctx context.Context, take func([]flows.Event, uint64)) (err error) {
-			kithtest.Inside(t, l.router.ns, func() { err = hear.Connections(ctx, take) })
+			kithtest.Inside(t, l.router.ns, func() { err = capture.Connections(ctx, take) })
 			return err
 		},
 	})

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // RequireOwnedTables skips a test on kernels without NFT_TABLE_F_PERSIST. It checks the kernel version instead of using

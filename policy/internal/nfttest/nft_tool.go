@@ -13,7 +13,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netns"
 
-	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // RequireNft returns the nft binary to use. If the environment variable KITH_NFT is "absent", the test is skipped. Any

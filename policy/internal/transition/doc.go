@@ -32,5 +32,5 @@
 // Invariant: after any step, and after an interruption within one, the table enforces either the old or the new
 // ruleset.
 //
-// Out of scope: netlink and waiting (policy/nft), and the simulation that checks these plans (policy/ruleset/sim).
+// Out of scope: netlink and waiting (policy/nft), and the simulation that checks these plans (policy/sim).
 package transition

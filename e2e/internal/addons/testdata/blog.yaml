@@ -1,4 +1,4 @@
-# An application that lint's mutation test in cmd/kith adds to these manifests. Its own policy is correct.
+# An application that lint's mutation test in cli adds to these manifests. Its own policy is correct.
 {apiVersion: v1, kind: Namespace, metadata: {name: blog}}
 ---
 apiVersion: networking.k8s.io/v1

@@ -1,0 +1,34 @@
+package agent
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/problems"
+)
+
+func TestFailingAPIConnectionsAreReportedUntilAResponseArrives(t *testing.T) {
+	up, down := httptest.NewServer(http.NotFoundHandler()), httptest.NewServer(nil)
+	defer up.Close()
+	down.Close()
+	var api apiReachability
+	client := http.Client{Transport: api.observe(&http.Transport{DisableKeepAlives: true})}
+	get := func(url string) {
+		if response, err := client.Get(url); err == nil {
+			_ = response.Body.Close()
+		}
+	}
+	if get(down.URL); len(api.diagnostics()) != 0 {
+		t.Errorf("after one failure: got %v, want no problem", api.diagnostics())
+	}
+	api.failingSince = api.failingSince.Add(-problems.Of(agentapi.CodeAPIServerUnreachable).Grace - time.Second)
+	if get(down.URL); len(api.diagnostics()) != 1 {
+		t.Errorf("after lasting failures: got %v since %s, want one problem", api.diagnostics(), api.failingSince)
+	}
+	if get(up.URL); len(api.diagnostics()) != 0 {
+		t.Errorf("after a response: got %v, want no problem", api.diagnostics())
+	}
+}

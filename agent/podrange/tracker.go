@@ -1,0 +1,191 @@
+package podrange
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/vishvananda/netlink"
+	"go4.org/netipx"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/linux/linkwatch"
+	"github.com/kithnet/kith/internal/linux/nldump"
+	"github.com/kithnet/kith/internal/task"
+	"github.com/kithnet/kith/overlay"
+)
+
+// Tracker computes the Guard, and caches the routes that it depends on. The zero value is ready to use.
+type Tracker struct {
+	// Changed is notified when the result of Guard may have changed for a reason other than the Nodes.
+	Changed task.Signal
+
+	mu sync.Mutex
+	// newest is the Node that got the latest pod CIDRs. The allocator continues after them even if the Node is deleted.
+	newest    overlay.Node
+	areas     []netip.Prefix // contain everything that may be guarded, and rarely change
+	podCIDRs  []netip.Prefix
+	routes    routesIntoAreas
+	isCurrent bool // routes matches the kernel's routes and areas
+}
+
+// routesIntoAreas describes the routes of other software that overlap Tracker.areas.
+type routesIntoAreas struct {
+	destinations map[netip.Prefix]bool // of the routes outside the Nodes' pod CIDRs
+	links        map[int]bool          // the interfaces of those routes, by index
+	// podCIDRs contain further routes, which start to count when the Node is deleted.
+	podCIDRs map[netip.Prefix]bool
+}
+
+// Guard returns the addresses to guard. If the routes are unreadable, it uses the previous ones, and also returns the
+// error.
+func (t *Tracker) Guard(c Cluster) (g Guard, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setNodes(c.Nodes)
+	known := c.knownRanges()
+	ranges := c.rangesWithoutHosts(known)
+	areas := slices.Clone(ranges)
+	var next, refused []netip.Prefix
+	for _, own := range c.ownCIDRs() {
+		a := newAllocator(own, known, t.withNewest(c.Nodes))
+		a.hasNoHosts = c.hasNoHosts
+		blocks := a.nextBlocks()
+		refusedBlocks := c.refusedBlocks(own.Bits(), blocks)
+		outsideRanges := without(blocks.Prefixes(), ranges)
+		for _, p := range slices.Concat(outsideRanges, refusedBlocks) {
+			areas = append(areas, p, a.groupOf(p.Addr()))
+		}
+		next, refused = append(next, outsideRanges...), append(refused, refusedBlocks...)
+	}
+	if areas = without(areas, nil); !slices.Equal(areas, t.areas) {
+		t.areas, t.isCurrent = areas, false
+	}
+	if !t.isCurrent {
+		err = t.readRoutes()
+	}
+	exempt := append(c.knownHosts(), t.specificNetworks(c, ranges)...)
+	g.Ranges = without(slices.Concat(ranges, refused), exempt)
+	g.NextBlocks = without(next, slices.Concat(exempt, refused, t.podCIDRs))
+	return g, err
+}
+
+func (t *Tracker) setNodes(nodes []overlay.Node) {
+	t.podCIDRs = nil
+	for _, n := range nodes {
+		t.podCIDRs = append(t.podCIDRs, n.PodCIDRs...)
+		if len(n.PodCIDRs) > 0 && !n.Created.Before(t.newest.Created) {
+			t.newest = n
+		}
+	}
+	for cidr := range t.routes.podCIDRs {
+		if !slices.Contains(t.podCIDRs, cidr) {
+			t.isCurrent = false
+		}
+	}
+}
+
+// withNewest returns the nodes, and the newest Node if it has been deleted. It omits a Node whose pod CIDRs have been
+// refused since.
+func (t *Tracker) withNewest(nodes []overlay.Node) []overlay.Node {
+	if slices.ContainsFunc(nodes, func(n overlay.Node) bool { return n.Name == t.newest.Name && n.UID == t.newest.UID }) {
+		return nodes
+	}
+	return append(slices.Clip(nodes), t.newest)
+}
+
+// specificNetworks returns the routed and the declared networks, except those that may stand for the pod range itself.
+func (t *Tracker) specificNetworks(c Cluster, ranges []netip.Prefix) []netip.Prefix {
+	networks, own := slices.Clone(c.Config.NonMasqueradeCIDRs), c.ownCIDRs()
+	for destination := range t.routes.destinations {
+		networks = append(networks, destination)
+	}
+	return slices.DeleteFunc(networks, func(network netip.Prefix) bool {
+		coversPods := slices.ContainsFunc(ranges, network.Overlaps) || slices.ContainsFunc(own, network.Overlaps)
+		return coversPods && !isNarrowerPart(network, ranges)
+	})
+}
+
+// readRoutes filters the routes while it reads them, because a node that speaks BGP may have a million.
+func (t *Tracker) readRoutes() error {
+	if len(t.areas) == 0 {
+		t.routes, t.isCurrent = routesIntoAreas{}, true
+		return nil
+	}
+	routes, err := nldump.Retry(func() (routesIntoAreas, error) {
+		found := routesIntoAreas{destinations: map[netip.Prefix]bool{}, links: map[int]bool{}, podCIDRs: map[netip.Prefix]bool{}}
+		anyTable := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
+		err := netlink.RouteListFilteredIter(netlink.FAMILY_ALL, anyTable, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+			t.addRoute(found, r)
+			return true
+		})
+		return found, err
+	})
+	if err != nil {
+		return fmt.Errorf("list routes: %w", err)
+	}
+	t.routes, t.isCurrent = routes, true
+	return nil
+}
+
+func (t *Tracker) addRoute(to routesIntoAreas, r netlink.Route) {
+	// Kith's routes to an egress gateway cover everything around the known pod CIDRs.
+	if r.Type != unix.RTN_UNICAST || r.Dst == nil || r.Protocol == linkwatch.OwnProtocol {
+		return
+	}
+	destination, ok := netipx.FromStdIPNet(r.Dst)
+	if !ok || !t.leadsIntoAreas(destination) {
+		return
+	}
+	if cidr, found := t.podCIDRAround(destination); found {
+		to.podCIDRs[cidr] = true
+		return
+	}
+	to.destinations[destination], to.links[r.LinkIndex] = true, true
+	for _, hop := range r.MultiPath {
+		to.links[hop.LinkIndex] = true
+	}
+}
+
+func (t *Tracker) leadsIntoAreas(destination netip.Prefix) bool {
+	return destination.Bits() > 0 && slices.ContainsFunc(t.areas, destination.Overlaps)
+}
+
+func (t *Tracker) podCIDRAround(destination netip.Prefix) (netip.Prefix, bool) {
+	for _, cidr := range t.podCIDRs {
+		if cidr.Bits() <= destination.Bits() && cidr.Contains(destination.Addr()) {
+			return cidr, true
+		}
+	}
+	return netip.Prefix{}, false
+}
+
+// Concerns reports whether the notification of a route, an interface or an address may change the result of Guard.
+func (t *Tracker) Concerns(m linkwatch.Message) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if m.Header.Type != unix.RTM_NEWROUTE && m.Header.Type != unix.RTM_DELROUTE {
+		// The kernel does not report the IPv4 routes that it deletes with an interface or its address.
+		return t.routes.links[m.Index()]
+	}
+	destination, isUnicast := m.Destination()
+	if m.IsOwnRoute() || !t.leadsIntoAreas(destination) {
+		return false
+	}
+	if cidr, found := t.podCIDRAround(destination); found {
+		if t.routes.podCIDRs != nil { // otherwise the first dump is still due
+			t.routes.podCIDRs[cidr] = true
+		}
+		return false
+	}
+	return isUnicast || t.routes.destinations[destination]
+}
+
+// RoutesChanged makes the next call of Guard read the routes again.
+func (t *Tracker) RoutesChanged() {
+	t.mu.Lock()
+	t.isCurrent = false
+	t.mu.Unlock()
+	t.Changed.Notify()
+}

@@ -1,0 +1,76 @@
+package agent
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/kithnet/kith/agent/localpod"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/config"
+	"github.com/kithnet/kith/policy/egress"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/flow/capture"
+	"github.com/kithnet/kith/policy/flow/observe"
+	"github.com/kithnet/kith/policy/flow/podsocket"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/reset"
+	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/policy/selfcheck"
+)
+
+// newFlowRecorder creates the flow recorder, and the self-check that re-examines flows whose kernel verdict differs
+// from the policies.
+func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Checker) {
+	checker := selfcheck.New(selfcheck.Options{
+		Log: pc.log, Node: pc.node, Ask: pc.enforcer.Ask, Written: pc.enforcer.Written, Pass: pc.traceFlows, Compare: pc.enforcer.Compare,
+	})
+	o := observe.Options{
+		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take,
+		NamesOf: pc.fqdnTracker.NamesOf, AwaitNames: pc.fqdnTracker.CatchUp, AnswerExpired: pc.fqdnTracker.AnswerExpired,
+		OwnsLookup: pc.probeSockets.IsLookup, LocalPods: pc.localPodsByIP,
+		Tell: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
+		GatewayOf: func(o egress.Object, pod, destination netip.Addr) flow.Gateway {
+			use := pc.egress.Use(o, pod, destination)
+			return flow.Gateway{Name: use.Name, Node: use.Node, Source: use.Source}
+		},
+		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {
+			sockets := podsocket.Resolver{Attachments: pc.attachments}
+			return capture.Denied(ctx, ruleset.LogGroup, func(all []flow.Sight, lost uint64) { sockets.Complete(all); take(all, lost) })
+		},
+	}
+	if pc.cfg.Flows.Record == config.RecordAll {
+		o.Connections = capture.Connections
+		o.Tracked, o.AwaitEnforcing = capture.Tracked, pc.awaitEnforcing
+	}
+	if pc.history != nil {
+		// Sampling would leave a gap in the history of every namespace on the node.
+		o.Sink, o.Connections = pc.history, capture.AllConnections
+	}
+	return observe.New(o), checker
+}
+
+// recordReset adds an end that this node has reset to the flow records.
+func (pc *policyComponent) recordReset(n reset.Notice) {
+	end, c := flow.Ingress, flow.Connection{Protocol: uint8(identity.TCP), Source: n.Remote, Destination: n.Local}
+	if n.IsClient {
+		end = flow.Egress
+		c.Source, c.Destination = n.Local, n.Remote
+	}
+	pc.flowRecorder.AddReset(end, c, n.Cause.String())
+}
+
+// localPodsByIP describes the pods that have an attachment.
+func (pc *policyComponent) localPodsByIP() map[netip.Addr]observe.LocalPod {
+	specs := map[[2]string]localpod.Pod{}
+	for _, p := range pc.localPods() {
+		specs[[2]string{p.Namespace, p.Name}] = p
+	}
+	all := map[netip.Addr]observe.LocalPod{}
+	for _, a := range pc.attachments() {
+		spec := specs[[2]string{a.Pod.Namespace, a.Pod.Name}]
+		for _, address := range a.Addresses {
+			all[address] = observe.LocalPod{Namespace: a.Pod.Namespace, Ready: spec.Ready, ProbeRates: spec.ProbeRates}
+		}
+	}
+	return all
+}

@@ -1,0 +1,112 @@
+// Package conntest runs the checks of package connectivity on a cluster and prints their results, for `kith test`.
+package conntest
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/kithnet/kith/cli/connectivity"
+	"github.com/kithnet/kith/cli/internal/cluster"
+	"github.com/kithnet/kith/cli/internal/interrupt"
+	"github.com/kithnet/kith/cli/whycmd"
+)
+
+// Run runs the checks with the agents' image and then removes the test namespace.
+func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Report, error) {
+	o, err := completeOptions(ctx, k, o)
+	if err != nil {
+		return connectivity.Report{}, err
+	}
+	return runAndCleanUp(ctx, connectivity.Cluster{
+		Core: k.API.CoreV1(), Networking: k.API.NetworkingV1(),
+		Agents: func(ctx context.Context) ([]connectivity.Agent, error) { return agentNames(ctx, k) },
+		Reports: func(ctx context.Context, nodes []string) ([]connectivity.Agent, error) {
+			return agentReports(ctx, k, nodes)
+		},
+		Why: func(ctx context.Context, from, to string) string { return whycmd.ExplainFailure(ctx, k, from, to) },
+		NodePaths: func(ctx context.Context, nodes []string) (connectivity.Result, error) {
+			return checkNodePaths(ctx, k, nodes, o.Patience)
+		},
+		Objects: func(ctx context.Context, check string, nodes []string) ([]connectivity.Result, error) {
+			return checkObjects(ctx, k, check, nodes, o.Only)
+		},
+		Ask: func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error {
+			at := cluster.ContainerKey{Namespace: namespace, Pod: pod, Container: connectivity.Container}
+			return k.ExecStream(ctx, at, []string{"/kith-echo", "ask"}, requests, replies)
+		},
+	}, o)
+}
+
+// runAndCleanUp runs the checks and always deletes the test namespace afterward, even if ctx is canceled.
+func runAndCleanUp(ctx context.Context, cluster connectivity.Cluster, o connectivity.Options) (report connectivity.Report, err error) {
+	defer interrupt.Cleanup(ctx, "deleting the test namespace")()
+	test, err := connectivity.Prepare(ctx, cluster, o)
+	if test != nil {
+		defer func() {
+			o.Say("deleting the test namespace")
+			if removeErr := test.Remove(context.WithoutCancel(ctx)); removeErr != nil {
+				o.Say(removeErr.Error()) // a failed cleanup must not suppress the results
+			}
+		}()
+	}
+	if err == nil {
+		report, err = test.Run(ctx)
+	}
+	if ctx.Err() != nil {
+		err = errors.New("interrupted")
+	}
+	return report, err
+}
+
+// completeOptions sets the test pods' image and pull secrets to those of the agents' DaemonSet, because that image is
+// present on every node. If no external host was specified, it uses the API server as the external host.
+func completeOptions(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Options, error) {
+	limited, cancel := cluster.WithTimeout(ctx, k.Timeout)
+	defer cancel()
+	set, err := k.Locate(limited)
+	if err != nil {
+		return o, err
+	}
+	o.Image, o.PullNamespace = agentImage(set), k.Namespace
+	for _, secret := range set.Spec.Template.Spec.ImagePullSecrets {
+		o.PullSecrets = append(o.PullSecrets, secret.Name)
+	}
+	if len(o.Outside) > 0 {
+		return o, nil
+	}
+	apiServers, err := k.APIServerAddresses(limited)
+	if len(apiServers) > 0 {
+		o.Outside = []string{apiServers[0].String()}
+	}
+	return o, err
+}
+
+func agentImage(set *appsv1.DaemonSet) string {
+	for _, c := range set.Spec.Template.Spec.Containers {
+		if c.Name == cluster.AgentContainer {
+			return c.Image
+		}
+	}
+	return ""
+}
+
+func agentNames(ctx context.Context, k *cluster.Client) ([]connectivity.Agent, error) {
+	agents, err := k.Agents(ctx)
+	var all []connectivity.Agent
+	for _, a := range agents {
+		all = append(all, connectivity.Agent{Node: a.Node})
+	}
+	return all, err
+}
+
+func agentReports(ctx context.Context, k *cluster.Client, names []string) ([]connectivity.Agent, error) {
+	nodes, err := k.ExecReports(ctx, cluster.Full, names...)
+	var all []connectivity.Agent
+	for _, n := range nodes {
+		all = append(all, connectivity.Agent{Node: n.Node, Error: n.Error, Report: n.Report})
+	}
+	return all, err
+}

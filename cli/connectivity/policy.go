@@ -1,0 +1,159 @@
+package connectivity
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/kithnet/kith/internal/echo"
+	"github.com/kithnet/kith/internal/task"
+)
+
+// isolationPolicy returns a NetworkPolicy that isolates the pods labeled roleClosed, and allows them only
+// echo.OtherPort, for ingress and egress. The same pods can then be used to test both denied and allowed connections.
+func isolationPolicy() *networkingv1.NetworkPolicy {
+	tcp, port := corev1.ProtocolTCP, intstr.FromInt32(echo.OtherPort)
+	ports := []networkingv1.NetworkPolicyPort{{Protocol: &tcp, Port: &port}}
+	peers := []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{roleLabel: roleOpen}}}}
+	return &networkingv1.NetworkPolicy{
+		ObjectMeta: metav1.ObjectMeta{Name: roleClosed},
+		Spec: networkingv1.NetworkPolicySpec{
+			PodSelector: metav1.LabelSelector{MatchLabels: map[string]string{roleLabel: roleClosed}},
+			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
+			Ingress:     []networkingv1.NetworkPolicyIngressRule{{Ports: ports, From: peers}},
+			Egress:      []networkingv1.NetworkPolicyEgressRule{{Ports: ports, To: peers}},
+		},
+	}
+}
+
+// ringConnections returns connections from each node to the next one in a ring, so that every node is tested as both
+// client and server. pickPods chooses the client and the server pod for a pair of nodes.
+func (p Place) ringConnections(port int, kind echo.Kind, pickPods func(from, to Node) (client, server Pod)) []Way {
+	var ways []Way
+	for i, from := range p.Nodes {
+		to := p.Nodes[(i+1)%len(p.Nodes)]
+		client, server := pickPods(from, to)
+		for _, a := range destinationsFor(client, server.Addresses) {
+			ways = append(ways, Way{
+				From: from.Name, To: to.Name, Target: p.whyTarget(server.Name, port, "tcp"), Pod: client.Name,
+				Question: p.newRequest(echo.Question{Kind: kind, Network: "tcp"}, a.String(), port),
+			})
+		}
+	}
+	return ways
+}
+
+// ingressClientAndServer picks the pods of a connection whose server is isolated, so that the policy's ingress rules
+// apply. egressClientAndServer picks an isolated client, so that the egress rules apply.
+func ingressClientAndServer(from, to Node) (client, server Pod) { return from.Open, to.Closed }
+func egressClientAndServer(from, to Node) (client, server Pod)  { return from.Closed, to.Open }
+
+// UnderPolicy returns the checks of new connections that run while the test policy is in force.
+func UnderPolicy(p Place) []Check {
+	return []Check{
+		{Name: Policy, Title: "policy denies ingress", Ways: p.ringConnections(echo.Port, echo.Deny, ingressClientAndServer)},
+		{Name: Policy, Title: "policy denies egress", Ways: p.ringConnections(echo.Port, echo.Deny, egressClientAndServer)},
+		{Name: Policy, Title: "policy allows matching traffic", Ways: slices.Concat(p.ringConnections(echo.OtherPort, echo.Ask, ingressClientAndServer), p.ringConnections(echo.OtherPort, echo.Ask, egressClientAndServer))},
+	}
+}
+
+// Held returns two checks of connections that are established before the test policy is created. The policy must break
+// the connections of mustBreak, and must not affect those of mustSurvive.
+func Held(p Place) (mustBreak, mustSurvive Check) {
+	both := func(port int) []Way {
+		return slices.Concat(p.ringConnections(port, echo.Hold, ingressClientAndServer), p.ringConnections(port, echo.Hold, egressClientAndServer))
+	}
+	return Check{Name: Policy, Title: "policy cuts open connections", Ways: both(echo.Port)},
+		Check{Name: Policy, Title: "policy keeps allowed connections open", Ways: both(echo.OtherPort)}
+}
+
+// runPolicyChecks opens connections, creates the policy, and checks its effect on both the open connections and new
+// ones.
+func (t *Test) runPolicyChecks(ctx context.Context) error {
+	mustBreak, mustSurvive := Held(t.topology)
+	h := establishedConnections{latestReplies: make([]echo.Reply, len(mustBreak.Ways)+len(mustSurvive.Ways)), changed: make(chan struct{}, 1)}
+	for i := range h.latestReplies {
+		h.latestReplies[i].Silent = true
+	}
+	clientsCtx, stopClients := context.WithCancel(ctx)
+	var clients sync.WaitGroup
+	clients.Go(func() { t.sendRequests(clientsCtx, slices.Concat(mustBreak.Ways, mustSurvive.Ways), h.recordReply) })
+	defer clients.Wait()
+	defer stopClients()
+	opened := h.waitUntil(ctx, 2*t.topology.Patience, func(_ int, r echo.Reply) bool { return !r.Silent || r.Error != "" })
+	if _, err := t.cluster.Networking.NetworkPolicies(t.topology.Namespace).Create(ctx, isolationPolicy(), metav1.CreateOptions{}); err != nil {
+		return fmt.Errorf("create a NetworkPolicy: %w", err)
+	}
+	t.runChecks(ctx, UnderPolicy(t.topology))
+	n := len(mustBreak.Ways)
+	// Wait for the denied connections to break first, because that shows that every node has applied the policy. Only
+	// then is it meaningful to check that the allowed connections still work.
+	h.waitUntil(ctx, t.topology.Patience, func(way int, r echo.Reply) bool { return way >= n || r.Silent })
+	latest := h.waitUntil(ctx, t.topology.Patience, func(way int, r echo.Reply) bool { return way < n || !r.Silent || opened[way].Silent })
+	latest = t.topology.evaluateEstablishedConnections(opened, latest, n)
+	t.reportChecks(ctx, []Check{mustBreak, mustSurvive}, [][]echo.Reply{latest[:n], latest[n:]})
+	return nil
+}
+
+// evaluateEstablishedConnections compares the state of the established connections before and after the policy was
+// created. The first deniedCount connections must have broken, and the others must still work. Each result has an Error
+// if its connection behaved otherwise.
+func (p Place) evaluateEstablishedConnections(before, after []echo.Reply, deniedCount int) []echo.Reply {
+	all := make([]echo.Reply, len(after))
+	for i := range after {
+		switch {
+		case before[i].Silent:
+			all[i].Error = "failed to connect before the policy was created: " + before[i].Error
+		case i < deniedCount && !after[i].Silent:
+			all[i].Error = fmt.Sprintf("is still open %s after the policy was created", p.Patience)
+		case i >= deniedCount && after[i].Silent:
+			all[i].Error = "was cut although the policy allows it"
+		}
+	}
+	return all
+}
+
+// establishedConnections tracks the latest reply for each connection that is kept open while the policy is created.
+type establishedConnections struct {
+	mu            sync.Mutex
+	latestReplies []echo.Reply
+	changed       chan struct{}
+}
+
+func (h *establishedConnections) recordReply(index int, r echo.Reply) {
+	h.mu.Lock()
+	h.latestReplies[index] = r
+	h.mu.Unlock()
+	task.Wake(h.changed)
+}
+
+// waitUntil waits until isDone is true for every connection, or for at most limit. It returns the latest replies.
+func (h *establishedConnections) waitUntil(ctx context.Context, limit time.Duration, isDone func(index int, r echo.Reply) bool) []echo.Reply {
+	end := time.After(limit)
+	for {
+		h.mu.Lock()
+		latest := slices.Clone(h.latestReplies)
+		h.mu.Unlock()
+		bad := false
+		for index, r := range latest {
+			bad = bad || !isDone(index, r)
+		}
+		if !bad {
+			return latest
+		}
+		select {
+		case <-h.changed:
+		case <-end:
+			return latest
+		case <-ctx.Done():
+			return latest
+		}
+	}
+}

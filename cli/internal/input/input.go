@@ -1,0 +1,107 @@
+// Package input reads the files that users pass to the CLI.
+//
+// Input: a file or a stream, in UTF-8 or UTF-16. Output: UTF-8 text with Unix line endings, or flow records. Invariant:
+// a regular file above its size limit is refused before it is read, and a stream as soon as it passes the limit.
+//
+// Out of scope: parsing manifests (cli/manifest).
+package input
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"unicode/utf16"
+)
+
+// Limit is a maximum size in bytes.
+type Limit int64
+
+// The size limits.
+const (
+	MaxManifests Limit = 256 << 20 // limits one file or stream, or the total of the manifests in a git revision
+	// limits one YAML or JSON document; each item of a List from kubectl counts as a document
+	MaxDocument     Limit = 32 << 20
+	MaxFlows        Limit = 512 << 20
+	MaxExpectations Limit = 32 << 20
+)
+
+// Check returns an error if the named input is too large.
+func (l Limit) Check(name string, size int64) error {
+	if size > int64(l) {
+		return fmt.Errorf("%s has %d MiB, which exceeds the limit of %d MiB", name, (size-1)>>20+1, l>>20)
+	}
+	return nil
+}
+
+// ReadFile returns the text of a file.
+func ReadFile(name string, limit Limit) ([]byte, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = file.Close() }()
+	return Read(name, file, limit)
+}
+
+// Read returns the text of a stream. Errors refer to it by name.
+func Read(name string, from io.Reader, limit Limit) ([]byte, error) {
+	if file, ok := from.(*os.File); ok {
+		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
+			if err := limit.Check(name, info.Size()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	data, err := io.ReadAll(io.LimitReader(from, int64(limit)+1))
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", name, err)
+	case len(data) > int(limit):
+		return nil, fmt.Errorf("%s exceeds the limit of %d MiB", name, limit>>20)
+	}
+	return normalizeText(data), nil
+}
+
+// normalizeText converts UTF-16 to UTF-8, replaces CRLF line endings and removes byte order marks. UTF-16 with an odd
+// number of bytes is left undecoded, so that the caller's parser rejects it.
+func normalizeText(data []byte) []byte {
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
+		if len(data) == 0 || len(data)%2 != 0 || order.Uint16(data) != '\ufeff' {
+			continue
+		}
+		units := make([]uint16, len(data)/2)
+		for i := range units {
+			units[i] = order.Uint16(data[2*i:])
+		}
+		data = []byte(string(utf16.Decode(units)))
+	}
+	// Concatenated files have a byte order mark at the start of each part.
+	for _, lineBreak := range []string{"\r\n", "\n\ufeff"} {
+		if bytes.Contains(data, []byte(lineBreak)) {
+			data = bytes.ReplaceAll(data, []byte(lineBreak), []byte("\n"))
+		}
+	}
+	return bytes.TrimPrefix(data, []byte("\ufeff"))
+}
+
+var shellSafePattern = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// Quote returns a path as one argument for a POSIX shell.
+func Quote(path string) string {
+	if strings.HasPrefix(path, "-") && path != "-" {
+		path = "./" + path
+	}
+	if shellSafePattern.MatchString(path) {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+}
+
+var ciphertext = regexp.MustCompile(`^(\x00GITCRYPT|\$ANSIBLE_VAULT|age-encryption\.org|-----BEGIN (AGE|PGP))`)
+
+// IsCiphertext reports whether git-crypt, Ansible Vault, age or PGP has encrypted a file.
+func IsCiphertext(data []byte) bool { return ciphertext.Match(data) }

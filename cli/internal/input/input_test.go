@@ -1,0 +1,81 @@
+package input
+
+import (
+	"encoding/binary"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/diff"
+	"github.com/kithnet/kith/policy/suggest"
+)
+
+const sampleRecord = `{"time":"2026-05-06T07:08:09Z","end":"egress","verdict":"allowed","protocol":"TCP",` +
+	`"source":{"address":"10.0.0.1","namespace":"a","pod":"p","labels":{"app":"p"}},"destination":{"address":"10.0.0.2","port":80},"count":2}` + "\n"
+
+func TestReadNormalizesWindowsEncodings(t *testing.T) {
+	const windows, want = "\ufeffé😀\r\n\ufeffb\r\n", "é😀\nb\n"
+	var little, big []byte
+	for _, unit := range utf16.Encode([]rune(windows)) {
+		little, big = binary.LittleEndian.AppendUint16(little, unit), binary.BigEndian.AppendUint16(big, unit)
+	}
+	for _, text := range []string{want, windows, string(little), string(big)} {
+		if got, err := Read("f", strings.NewReader(text), MaxFlows); err != nil || string(got) != want {
+			t.Errorf("%q: got %q, %v", text, got, err)
+		}
+	}
+}
+
+func TestReadFileStopsAtSizeLimit(t *testing.T) {
+	if _, err := ReadFile("/dev/zero", 1<<20); err == nil || err.Error() != "/dev/zero exceeds the limit of 1 MiB" {
+		t.Errorf("got %v, want a size limit error", err)
+	}
+}
+
+func TestQuotedPathIsReadUnchangedByShell(t *testing.T) {
+	for _, path := range []string{"a/b.yaml", "two words", "it's", "$HOME", "*", "~", "a\nb", ""} {
+		if got, err := exec.Command("sh", "-c", "printf '[%s]' "+Quote(path)).Output(); err != nil || string(got) != "["+path+"]" {
+			t.Errorf("%q: the shell read %q, %v", path, got, err)
+		}
+	}
+}
+
+func TestFlowParseErrorsIncludeLineAndCause(t *testing.T) {
+	for text, want := range map[string]string{
+		sampleRecord + "\n" + sampleRecord[:40] + "\n" + sampleRecord: "f:3: the flow record is truncated",
+		sampleRecord + sampleRecord[:40]:                              "f:2: the flow record is truncated",
+		"[" + sampleRecord + "]":                                      "f:1: expected one JSON object",
+		sampleRecord + `{"kind": "Pod"}`:                              "f:2: source.address or destination.address is missing",
+		strings.Replace(sampleRecord, ":80", `:"80"`, 1):              `f:1: field "destination.port" of the flow record cannot be a JSON string`,
+		strings.Replace(sampleRecord, "T07", " 07", 1):                "f:1: invalid time",
+		strings.Replace(sampleRecord, "allowed", "DROPPED", 1):        `f:1: verdict is "DROPPED"`,
+	} {
+		if _, err := parseFlows("f", []byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%s: error %v, want %s", text, err, want)
+		}
+	}
+	if all, err := parseFlows("f", []byte(strings.ReplaceAll(sampleRecord+sampleRecord, ",", ",\n  "))); err != nil || len(all) != 2 {
+		t.Errorf("indented records: %v, %v", all, err)
+	}
+}
+
+// FuzzFlows checks that every parse error has a line number, and that the commands can evaluate any accepted input.
+func FuzzFlows(f *testing.F) {
+	for _, seed := range []string{sampleRecord + sampleRecord, sampleRecord[:50], `{"lost":1}`, "\xff\xfe{\x00}\x00"} {
+		f.Add([]byte(seed))
+	}
+	located := regexp.MustCompile(`^f:[1-9]\d*: `)
+	c := policy.Cluster{Namespaces: []identity.Namespace{{Name: "a"}}}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		records, err := parseFlows("f", normalizeText(data))
+		if err != nil && !located.MatchString(err.Error()) {
+			t.Fatalf("error without a line: %v", err)
+		}
+		diff.Between(c, c).Uses(diff.Judge(c, c, records))
+		_, _ = suggest.Suggest(suggest.Question{Cluster: c, Records: records, Targets: []suggest.Target{{Namespace: "a"}}, Directions: []policy.Direction{policy.Ingress, policy.Egress}})
+	})
+}

@@ -1,0 +1,217 @@
+package manifest
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/lint"
+)
+
+// lintObject is an object from which declarations are collected for package lint. An invalid field declares nothing.
+type lintObject struct {
+	lint.Object
+	at objectLocation
+}
+
+func (r *reader) lintObject(at objectLocation, kind string) lintObject {
+	o := lint.Object{Kind: kind, Name: cmp.Or(textAt(at.node, "metadata.name"), strings.TrimRight(textAt(at.node, "metadata.generateName"), "-"))}
+	isClusterScoped := isClusterScopedKind(kind)
+	if o.Namespace = textAt(at.node, "metadata.namespace"); isClusterScoped && strings.HasSuffix(kind, "Policy") {
+		o.Namespace = ""
+	} else if !isClusterScoped {
+		o.Namespace = cmp.Or(o.Namespace, r.decoder.defaultNamespace)
+	}
+	if r.lintFileName != nil {
+		at.file = r.lintFileName(at.file)
+	}
+	return lintObject{o, at}
+}
+
+func isClusterScopedKind(kind string) bool {
+	return slices.ContainsFunc([]string{"Cluster", "Global", "Admin", "WebhookConfiguration", "APIService", "CustomResourceDefinition"}, func(word string) bool {
+		return kind != "Cluster" && strings.Contains(kind, word)
+	})
+}
+
+func (o lintObject) locate(line int) lint.Location {
+	if o.at.fromAPIServer {
+		return lint.Location{Object: o.Object}
+	}
+	return lint.Location{Object: o.Object, File: o.at.file, Line: o.at.lineOffset + line}
+}
+
+// collectForLint records what an object of any type declares. Pods and policies are recorded after they are decoded.
+func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
+	in, o, group := r.lint, r.lintObject(at, t.Kind), t.GroupVersionKind().Group
+	if codes := valueAt(at.node, "metadata", "annotations", lint.IgnoreKey); codes != nil {
+		in.Ignored[o.Object] = resolveAlias(codes).Value
+	}
+	for _, b := range o.declaredBackends(group) {
+		if b.IsSkipped {
+			in.SkippedBackends = append(in.SkippedBackends, b)
+		} else {
+			in.Backends = append(in.Backends, b)
+		}
+	}
+	o.addPluginSigns(&in.Plugins, group)
+	for _, host := range o.ownHosts() {
+		in.OwnHosts[host] = true
+	}
+	switch {
+	case group == "" && t.Kind == "Service":
+		in.Services = append(in.Services, o.service())
+	case group == "" && t.Kind == "ConfigMap":
+		in.ConfigMaps[o.Object] = o.settingAddresses(maps.Collect(entriesAt(at.node, "data")))
+	case group == "" && t.Kind == "ServiceAccount":
+		in.WithoutToken[o.Object] = isFalseAt(at.node, "automountServiceAccountToken")
+	case t.Kind == "IngressClass":
+		in.IngressClasses[o.Name] = textAt(at.node, "spec.controller")
+		if labelsAt(at.node, "metadata.annotations")["ingressclass.kubernetes.io/is-default-class"] == "true" {
+			in.IngressClasses[""] = in.IngressClasses[o.Name]
+		}
+	case t.Kind == "Endpoints" || t.Kind == "EndpointSlice":
+		service := lint.Object{Kind: "Service", Namespace: o.Namespace, Name: cmp.Or(labelsAt(at.node, "metadata.labels")["kubernetes.io/service-name"], o.Name)}
+		in.Endpoints[service] = append(in.Endpoints[service], o.endpoints()...)
+	case group == "rbac.authorization.k8s.io" && t.Kind == "Role":
+		in.ConfigReaders[o.Object] = hasOnly(nodesAt(at.node, "rules.resources", "rules.verbs"), "configmaps", "secrets", "get", "list", "watch")
+	case group == "rbac.authorization.k8s.io" && !lint.IsAdmissionRole(textAt(at.node, "roleRef.name")):
+		for _, s := range nodesAt(at.node, "subjects") {
+			account := lint.Object{Kind: textAt(s, "kind"), Namespace: cmp.Or(textAt(s, "namespace"), o.Namespace), Name: textAt(s, "name")}
+			in.Roles[account] = append(in.Roles[account], lint.Object{Kind: textAt(at.node, "roleRef.kind"), Namespace: o.Namespace, Name: textAt(at.node, "roleRef.name")})
+		}
+	case t.Kind == "EgressFirewall": // it cannot allow what a NetworkPolicy denies
+	case isForeignPolicy(group, t.Kind) || strings.HasSuffix(t.Kind, "AdminNetworkPolicy"):
+		in.Foreign = append(in.Foreign, o.foreignPolicies()...)
+	case mayCreatePods(t):
+		namespace := cmp.Or(textAt(at.node, "spec.targetNamespace", "spec.destination.namespace", "spec.template.spec.destination.namespace"), o.Namespace)
+		in.Generators[namespace] = append(in.Generators[namespace], o.generators(group)...)
+		if len(nodesAt(at.node, "spec.chart", "spec.chartRef", "spec.source.chart", "spec.sources.chart")) > 0 {
+			in.HasChart[namespace] = true
+			for _, values := range nodesAt(at.node, "spec.values", "spec.source.helm.valuesObject", "spec.sources.helm.valuesObject") {
+				in.ChartValues[namespace] = append(in.ChartValues[namespace], o.valueAddresses("", values)...)
+			}
+		} else if group == "postgresql.cnpg.io" && t.Kind == "Cluster" {
+			pods := labels.Merge(labelsAt(at.node, "spec.inheritedMetadata.labels"), labels.Set{lint.DatabaseLabel: o.Name})
+			in.Databases = append(in.Databases, lint.Database{Location: o.locate(at.node.Line), Labels: pods, Replicated: cmp.Or(textAt(at.node, "spec.instances"), "1") != "1"})
+		}
+		if embedsPolicy(at.node) {
+			for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+				in.Foreign = append(in.Foreign, lint.ForeignPolicy{Object: o.Object, Namespace: namespace, Pods: labels.Everything(), Direction: d})
+			}
+		}
+	}
+}
+
+// mayCreatePods reports whether a type is a custom resource whose controller may create pods or policies.
+func mayCreatePods(t metav1.TypeMeta) bool {
+	group := t.GroupVersionKind().Group
+	isBuiltIn := !strings.Contains(group, ".") || strings.HasSuffix(group, ".k8s.io") && t.Kind != "Gateway"
+	configuresProxy := strings.HasPrefix(group, "traefik.") || group == "networking.istio.io" || group == "security.istio.io"
+	return !isBuiltIn && !configuresProxy && !isIrrelevant(t) && !mayBeKithKind(t) && !strings.Contains(t.Kind, "Secret")
+}
+
+func (o lintObject) service() lint.Service {
+	node := o.at.node
+	s := lint.Service{Location: o.locate(node.Line), Labels: labelsAt(node, "metadata.labels"), ClusterIP: textAt(node, "spec.clusterIP")}
+	if textAt(node, "spec.type") != "ExternalName" {
+		s.Selector = labelsAt(node, "spec.selector")
+	}
+	for _, port := range nodesAt(node, "spec.ports") {
+		s.Ports = append(s.Ports, lint.ServicePort{Name: textAt(port, "name"), Number: portAt(port, "port").First, Target: portAt(port, "targetPort", "port")})
+	}
+	return s
+}
+
+// endpoints returns the endpoints of an Endpoints object or an EndpointSlice, unless they are pods.
+func (o lintObject) endpoints() (all []lint.ServiceEndpoint) {
+	if len(nodesAt(o.at.node, "subsets.addresses.targetRef", "endpoints.targetRef")) > 0 {
+		return nil
+	}
+	for _, address := range nodesAt(o.at.node, "subsets.addresses.ip", "endpoints.addresses") {
+		for _, port := range nodesAt(o.at.node, "subsets.ports", "ports") {
+			if ip, err := netip.ParseAddr(address.Value); err == nil {
+				all = append(all, lint.ServiceEndpoint{IP: ip, PortName: textAt(port, "name"), Port: portAt(port, "port")})
+			}
+		}
+	}
+	return all
+}
+
+// ownHosts returns the host names and IPs of a route, a ServiceEntry, a Certificate, a Service, a Pod or a Node.
+func (o lintObject) ownHosts() (all []string) {
+	for _, value := range nodesAt(o.at.node, "spec.rules.host", "spec.hostnames", "spec.host", "spec.hosts", "spec.routes.match", "spec.dnsNames", "spec.clusterIP",
+		"spec.externalIPs", "spec.loadBalancerIP", "status.loadBalancer.ingress.ip", "status.podIP", "status.addresses.address") {
+		all = append(all, strings.Split(value.Value, "`")...) // Traefik has Host(`NAME`)
+	}
+	return all
+}
+
+func hasOnly(nodes []*yaml.Node, values ...string) bool {
+	return !slices.ContainsFunc(nodes, func(node *yaml.Node) bool { return !slices.Contains(values, node.Value) })
+}
+
+// valueAddresses returns the addresses in a chart's values, except in disabled parts. It does not follow aliases.
+func (o lintObject) valueAddresses(key string, node *yaml.Node) (all []lint.Address) {
+	if node.Kind == yaml.ScalarNode {
+		return o.addresses(key, node)
+	}
+	if lint.IsPassive(key) || isFalseAt(node, "enabled") {
+		return nil
+	}
+	for i, child := range node.Content {
+		if node.Kind == yaml.SequenceNode {
+			all = append(all, o.valueAddresses(key, child)...)
+		} else if i%2 == 0 {
+			key = child.Value
+		} else if key == "value" { // of an environment variable
+			all = append(all, o.valueAddresses(textAt(node, "name"), child)...)
+		} else {
+			all = append(all, o.valueAddresses(key, child)...)
+		}
+	}
+	return all
+}
+
+func (o lintObject) addresses(setting string, value *yaml.Node) []lint.Address {
+	all := lint.ParseAddresses(setting, value.Value)
+	for i, a := range all {
+		line := value.Line
+		if value.Style&yaml.LiteralStyle != 0 {
+			line += 1 + a.Line
+		}
+		all[i].Location = o.locate(line)
+	}
+	return all
+}
+
+// settingAddresses returns the addresses in variables or a ConfigMap's keys. It joins NAME_HOST with NAME_PORT, and
+// skips NAME_* if NAME_ENABLED is false.
+func (o lintObject) settingAddresses(settings map[string]*yaml.Node) (all []lint.Address) {
+	var disabled []string
+	for name, value := range settings {
+		if strings.HasSuffix(name, "_ENABLED") && strings.EqualFold(value.Value, "false") {
+			disabled = append(disabled, strings.TrimSuffix(name, "ENABLED"))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		if slices.ContainsFunc(disabled, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+			continue
+		}
+		value := *settings[name]
+		if prefix, ok := strings.CutSuffix(name, "HOST"); ok && prefix != "" && settings[prefix+"PORT"] != nil {
+			if port := settings[prefix+"PORT"].Value; strings.Trim(port, "0123456789") == "" && !strings.Contains(value.Value, ":") {
+				value.Value += ":" + port
+			}
+		}
+		all = append(all, o.addresses(name, &value)...)
+	}
+	return all
+}

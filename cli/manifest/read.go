@@ -1,0 +1,331 @@
+package manifest
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/cli/internal/input"
+	identitykube "github.com/kithnet/kith/identity/kube"
+	"github.com/kithnet/kith/overlay"
+	overlaykube "github.com/kithnet/kith/overlay/kube"
+	"github.com/kithnet/kith/policy"
+	policykube "github.com/kithnet/kith/policy/kube"
+	"github.com/kithnet/kith/policy/lint"
+	"github.com/kithnet/kith/policy/suggest"
+)
+
+// objectLocation is an object's YAML node, and where it came from.
+type objectLocation struct {
+	file          string
+	inDirectory   bool // the file was found by walking a directory
+	fromAPIServer bool // the object was read from an API server
+	node          *yaml.Node
+	lineOffset    int    // added to the node's line numbers to get lines of the file
+	name          string // the object's kind and name, once they are known
+
+	allowsPlaceholders bool // a value such as ${NAME} is no error, because the object is not evaluated
+}
+
+// reader reads documents, and passes each object to the method for its kind. Such a method decodes the object with
+// decoder, adds the result to objects, and records in notes what it skipped.
+type reader struct {
+	decoder *objectDecoder
+	objects *objectSet
+	notes   *inputNotes
+	// unevaluated is nil unless two versions are read for a comparison.
+	unevaluated *unevaluatedInput
+	// lint is nil without Source.Lint.
+	lint      *lint.Input
+	frontends frontendSet
+	suggest   SuggestInput
+
+	intercept          func(Object) bool   // see Source.Intercept
+	lintFileName       func(string) string // see Source.LintFileName
+	keepSources        bool                // see Source.Keep
+	evaluatesFirewalls bool                // see Source.NodeFirewalls
+	givenMaxElements   int                 // see Source.MaxElements
+}
+
+func newReader(s Source) *reader {
+	notes := newInputNotes()
+	decoder := newObjectDecoder(cmp.Or(s.Namespace, "default"), notes)
+	decoder.allowHostBits = s.AllowHostBits
+	return &reader{
+		decoder: decoder, objects: newObjectSet(), notes: notes, lint: newLintInput(s), lintFileName: s.LintFileName,
+		frontends: frontendSet{routed: map[portReference]bool{}},
+		suggest:   SuggestInput{Templates: map[suggest.Target]suggest.Template{}, NamespacePolicies: map[policy.Name]bool{}},
+		intercept: s.Intercept, keepSources: s.Keep, evaluatesFirewalls: s.NodeFirewalls, givenMaxElements: s.MaxElements,
+	}
+}
+
+// readFile reads the objects in a file. An invalid file that was found in a directory is skipped, unless it may contain
+// objects that affect policy.
+func (r *reader) readFile(f inputFile, data []byte) {
+	if !f.inDirectory && len(bytes.TrimSpace(data)) == 0 {
+		r.notes.emptyFiles = append(r.notes.emptyFiles, f.name)
+	}
+	mistakes, objects := len(r.decoder.validationErrors), len(r.decoder.seenObjects)
+	r.readDocuments(f, data)
+	if f.inDirectory && len(r.decoder.validationErrors) > mistakes && len(r.decoder.seenObjects) == objects && !mayAffectPolicy(data) {
+		r.decoder.validationErrors = r.decoder.validationErrors[:mistakes]
+		r.notes.unreadFiles = append(r.notes.unreadFiles, f.name)
+		r.collectSkippedFile(f.name, data)
+		r.unevaluated.addFile(f.name, data)
+	} else if input.IsCiphertext(data) { // such text can be a valid YAML scalar
+		r.collectSkippedFile(f.name, data)
+	}
+}
+
+// readDocuments reads all documents of a file, and collects their errors.
+func (r *reader) readDocuments(f inputFile, data []byte) {
+	for p := range parseChunks(data) {
+		if p.tooLarge != nil {
+			r.decoder.addErrorAtLine(objectLocation{file: f.name, lineOffset: p.lineOffset}, 1, "", p.tooLarge.Error()+"; split it with ---")
+		}
+		for _, node := range p.documents {
+			at := objectLocation{file: f.name, inDirectory: f.inDirectory && p.preset == (metav1.TypeMeta{}), fromAPIServer: f.live, node: node, lineOffset: p.lineOffset}
+			if bytes.Contains(p.text, []byte("<<")) {
+				r.decoder.expandMergeKeys(at)
+			}
+			r.readDocument(at, p.preset)
+		}
+		if p.err != nil {
+			m := yamlSyntaxError(f.name, p.text, p.err)
+			if m.Line += p.lineOffset; bytes.Contains(p.text, []byte("{{")) {
+				m.Problem = templateProblem
+			}
+			r.decoder.validationErrors = append(r.decoder.validationErrors, m)
+			if r.decoder.readsOldVersion && p.isValidOnceSubstituted() {
+				r.decoder.outcomes[m] = objectUnknown
+			}
+		}
+	}
+}
+
+// readLiveObjects reads object lists from an API server.
+func (r *reader) readLiveObjects(data []byte) {
+	defer r.decoder.downgradeToNotes(len(r.decoder.validationErrors))
+	r.readDocuments(inputFile{name: "the cluster", live: true}, data)
+}
+
+// readDocument reads an object or a list of objects. It skips an empty document.
+func (r *reader) readDocument(at objectLocation, preset metav1.TypeMeta) {
+	switch {
+	case r.intercept != nil && isBareList(at.node):
+		r.readList(at, at.node, preset)
+	case at.node.Tag != "!!null" || preset.APIVersion != "":
+		r.readObject(at, preset)
+	}
+}
+
+// isBareList reports whether node is a YAML list of objects. calicoctl accepts such a document, but kubectl does not,
+// so it is read only for a caller that handles other plugins' objects.
+func isBareList(node *yaml.Node) bool {
+	return node.Kind == yaml.SequenceNode && slices.ContainsFunc(node.Content, func(item *yaml.Node) bool {
+		return item.Kind == yaml.MappingNode && (stringField(item, "apiVersion") != "" || strings.HasSuffix(stringField(item, "kind"), "NetworkPolicy"))
+	})
+}
+
+// readObject reads one object or list. preset is the item type of the enclosing list, if any, and applies if the object
+// specifies no type.
+func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
+	if at.node.Kind == yaml.AliasNode {
+		r.decoder.addFieldError(at, "", "is a YAML alias: replace it with the object")
+		return
+	}
+	if at.node.Kind != yaml.MappingNode {
+		r.decoder.rejectNonManifest(at, "", "is "+describeType(at.node)+", want an object")
+		r.unevaluated.addDocument(at, metav1.TypeMeta{})
+		return
+	}
+	t := metav1.TypeMeta{APIVersion: stringField(at.node, "apiVersion"), Kind: stringField(at.node, "kind")}
+	if t == (metav1.TypeMeta{}) {
+		t = preset
+	}
+	_, items := childNode(at.node, "items")
+	if !strings.HasSuffix(t.Kind, "List") {
+		items = nil
+	}
+	named := at
+	named.name = kindAndName(at.node, t.Kind)
+	since := len(r.decoder.validationErrors)
+	r.decoder.rejectDuplicateKeys(named, items)
+	if r.decoder.readsOldVersion && len(r.decoder.validationErrors) > since {
+		keepLastKeys(at.node)
+		r.readObject(at, preset) // its type may have changed
+		return
+	}
+	switch {
+	case t == (metav1.TypeMeta{}) && at.inDirectory && embedsPolicy(at.node):
+		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, at.file)
+	case t == (metav1.TypeMeta{}) && at.inDirectory:
+		r.notes.ignoredKinds["documents without kind"]++
+	case t.Kind == "":
+		r.decoder.rejectNonManifest(at, "kind", "is missing")
+	case t.APIVersion == "":
+		r.decoder.rejectNonManifest(at, "apiVersion", "is missing")
+	case items != nil:
+		inside, _ := listItemType(t)
+		r.readList(at, items, inside)
+		return
+	case t == (metav1.TypeMeta{APIVersion: "v1", Kind: "List"}) || isPolicyKind(strings.TrimSuffix(t.Kind, "List")) && strings.HasSuffix(t.Kind, "List"):
+		r.decoder.addFieldError(at, "items", "is missing")
+	default:
+		r.collectFrontends(at, t)
+		r.collectPodCIDRs(at, t)
+		if r.lint != nil {
+			r.collectForLint(at, t)
+		}
+		r.unevaluated.addDecidingFields(at, t)
+		read := r.readByKind
+		if r.decoder.readsOldVersion {
+			read = r.readOldObject
+		}
+		if evaluated := read(at, t); evaluated {
+			r.unevaluated.addRemainder(at, t)
+			return
+		}
+	}
+	r.unevaluated.addDocument(at, t)
+}
+
+// kindAndName returns an object's kind and name, for messages.
+func kindAndName(node *yaml.Node, kind string) string {
+	_, meta := childNode(node, "metadata")
+	if meta == nil || kind == "" {
+		return kind
+	}
+	return strings.TrimSuffix(kind+" "+strings.TrimPrefix(stringField(meta, "namespace")+"/"+stringField(meta, "name"), "/"), " ")
+}
+
+func (r *reader) readList(at objectLocation, items *yaml.Node, preset metav1.TypeMeta) {
+	if items.Kind != yaml.SequenceNode && items.Tag != "!!null" {
+		r.decoder.addFieldError(at, "items", "is "+describeType(items)+", want a list (not an alias)")
+		return
+	}
+	for _, item := range items.Content {
+		r.readObject(objectLocation{file: at.file, fromAPIServer: at.fromAPIServer, node: item, lineOffset: at.lineOffset}, preset)
+	}
+}
+
+// stringField returns the value of a string field, or "" if it is absent or not a string.
+func stringField(node *yaml.Node, field string) string {
+	if _, value := childNode(node, field); value != nil && (resolveAlias(value).Tag == "!!str" || yaml11Tag(resolveAlias(value)) == "!!str") {
+		return resolveAlias(value).Value
+	}
+	return ""
+}
+
+// readByKind reads an object if its kind affects policy verdicts, and counts it as ignored otherwise. It reports
+// whether the result accounts for the object, as a part of the model or as an error.
+func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
+	group, version, _ := strings.Cut(t.APIVersion, "/")
+	if !at.fromAPIServer && affectsVerdicts(t, group) && isTemplate(at.node) {
+		r.decoder.addFieldError(at, "", templateProblem)
+		return true
+	}
+	switch {
+	case strings.HasPrefix(t.Kind, "ENC["):
+		defer r.decoder.setOutcome(len(r.decoder.validationErrors), objectUnknown)
+		r.decoder.addFieldError(at, "", "is encrypted with SOPS: decrypt it first")
+	case r.intercept != nil && r.intercept(Object{t, at.file, at.lineOffset, at.node}):
+	case t.APIVersion == "v1" && t.Kind == "Namespace":
+		r.readNamespace(at)
+	case t.APIVersion == "v1" && t.Kind == "Pod":
+		r.readPod(at)
+	case t.APIVersion == "v1" && t.Kind == "Node":
+		r.readNode(at)
+	case t.APIVersion == "networking.k8s.io/v1" && t.Kind == "NetworkPolicy":
+		r.readNetworkPolicy(at)
+	case group == policykube.ClusterGroup && slices.Contains(policykube.ClusterVersions(), version) && t.Kind == "ClusterNetworkPolicy":
+		r.readClusterNetworkPolicy(at)
+	case t.APIVersion == "v1" && t.Kind == "ConfigMap" && agentConfig(at) != "":
+		r.readAgentConfig(at)
+		return false // the model has only two of the settings
+	case mayBeKithKind(t):
+		return r.readKithKind(at, t)
+	case isForeignPolicy(group, t.Kind):
+		r.notes.foreignPolicies = append(r.notes.foreignPolicies, at.describe(t.APIVersion+" "+t.Kind))
+		return false
+	case group == "kustomize.config.k8s.io":
+		r.decoder.validationErrors = append(r.decoder.validationErrors, kustomizationError(at.file))
+	case isPolicyKind(t.Kind) || group == "policy.networking.k8s.io" || group == "networking.k8s.io" && !slices.Contains(nonPolicyNetworkingKinds(), t.Kind):
+		at.name = t.Kind
+		r.decoder.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
+	case t.APIVersion == "v1" && t.Kind == "Service":
+		return r.readService(at)
+	case t.APIVersion == "discovery.k8s.io/v1" && t.Kind == "EndpointSlice", t.APIVersion == "v1" && t.Kind == "Endpoints":
+		r.readEndpoints(at, t.Kind)
+	case group == "autoscaling" && t.Kind == "HorizontalPodAutoscaler":
+		r.readAutoscaler(at)
+	case isWorkload(t):
+		r.readWorkload(at, t.Kind)
+	default:
+		return r.readOtherKind(at, t)
+	}
+	return true
+}
+
+// nonPolicyNetworkingKinds returns the kinds of networking.k8s.io that are unrelated to policies. Any other unknown
+// kind in that group is taken for a mistyped policy kind.
+func nonPolicyNetworkingKinds() []string {
+	return []string{"Ingress", "IngressClass", "IPAddress", "ServiceCIDR"}
+}
+
+// affectsVerdicts reports whether objects of this type can affect policy verdicts.
+func affectsVerdicts(t metav1.TypeMeta, group string) bool {
+	return strings.HasSuffix(group, "networking.k8s.io") || isPolicyKind(t.Kind) || isWorkload(t) ||
+		t.APIVersion == "v1" && slices.Contains([]string{"Namespace", "Pod", "Node"}, t.Kind)
+}
+
+const supportedPoliciesHint = "Kith supports networking.k8s.io/v1 NetworkPolicy and policy.networking.k8s.io/v1beta1 or v1alpha2 ClusterNetworkPolicy"
+
+func (r *reader) readNamespace(at objectLocation) {
+	var o corev1.Namespace
+	if !r.decoder.decodeObject(&at, "Namespace", &o, "spec", "status") {
+		return
+	}
+	ns, err := identitykube.Namespace(&o)
+	if err != nil {
+		r.decoder.addFieldError(at, "", err.Error())
+		return
+	}
+	if _, known := policy.ParseMode(ns.Mode); ns.Mode != "" && !known {
+		r.notes.unknownModes = append(r.notes.unknownModes, "Namespace "+ns.Name)
+	}
+	r.objects.cluster.Namespaces = append(r.objects.cluster.Namespaces, ns)
+}
+
+func (r *reader) readNode(at objectLocation) {
+	var o corev1.Node
+	if !r.decoder.decodeObject(&at, "Node", &o, "spec", "status") {
+		return
+	}
+	// Report invalid addresses here, because the agent would silently ignore them.
+	for i, cidr := range o.Spec.PodCIDRs {
+		r.decoder.validateCIDR(at, fmt.Sprintf("spec.podCIDRs[%d]", i), cidr)
+	}
+	if len(o.Spec.PodCIDRs) == 0 && o.Spec.PodCIDR != "" {
+		r.decoder.validateCIDR(at, "spec.podCIDR", o.Spec.PodCIDR)
+	}
+	for i, a := range o.Status.Addresses {
+		if a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP {
+			r.decoder.appendParsedIP(at, fmt.Sprintf("status.addresses[%d].address", i), a.Address, nil)
+		}
+	}
+	// Agents reject a node's pod CIDRs if they conflict with another node's. Assume that there is no conflict, because
+	// the manifests may not include all nodes.
+	n := overlaykube.Node(&o)
+	addresses, stated := n.Tell(n.All())
+	r.objects.cluster.Nodes = append(r.objects.cluster.Nodes, policy.Node{
+		Name: n.Name, Labels: n.Labels, PodCIDRs: n.Requested, Addresses: addresses, Stated: stated,
+		Mesh: overlay.MeshAddresses(n.Requested), Secondary: n.Secondary,
+	})
+}

@@ -1,0 +1,47 @@
+package manifest
+
+import (
+	"net/netip"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/internal/config/configvalues"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/suggest"
+)
+
+// SuggestInput is what only `kith policy suggest` needs of the manifests.
+type SuggestInput struct {
+	// Templates has the pod template of each workload.
+	Templates map[suggest.Target]suggest.Template
+	// NamespacePolicies names the NetworkPolicies that have rules and the label suggest.ModeLabel.
+	NamespacePolicies map[policy.Name]bool
+	// PodCIDRs is the podCIDRs of the agents' ConfigMap, or else kubeadm's podSubnet.
+	PodCIDRs []netip.Prefix
+}
+
+// collectPodCIDRs reads the pod range if an object is the ConfigMap of the agents or of kubeadm.
+func (r *reader) collectPodCIDRs(at objectLocation, t metav1.TypeMeta) {
+	if t.APIVersion != "v1" || t.Kind != "ConfigMap" {
+		return
+	}
+	if settings, _ := configvalues.Parse(agentConfig(at)); len(settings.PodCIDRs()) > 0 {
+		r.suggest.PodCIDRs = settings.PodCIDRs()
+	}
+	isOfKubeadm := textAt(at.node, "metadata.name") == "kubeadm-config" && textAt(at.node, "metadata.namespace") == metav1.NamespaceSystem
+	var kubeadm struct {
+		Networking struct {
+			PodSubnet string `yaml:"podSubnet"`
+		} `yaml:"networking"`
+	}
+	if !isOfKubeadm || len(r.suggest.PodCIDRs) > 0 || yaml.Unmarshal([]byte(textAt(at.node, "data.ClusterConfiguration")), &kubeadm) != nil {
+		return
+	}
+	for text := range strings.SplitSeq(kubeadm.Networking.PodSubnet, ",") {
+		if cidr, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
+			r.suggest.PodCIDRs = append(r.suggest.PodCIDRs, cidr)
+		}
+	}
+}

@@ -1,0 +1,164 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/kithnet/kith/cli/internal/cluster"
+	"github.com/kithnet/kith/cli/nodepod"
+	"github.com/kithnet/kith/internal/config"
+	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/overlay"
+	overlaykube "github.com/kithnet/kith/overlay/kube"
+)
+
+// clusterFacts is the input of the checks, gathered from the API server and the nodes.
+type clusterFacts struct {
+	cfg              config.Config
+	version          string
+	addresses        overlay.ClusterAddresses
+	nodes            []*node
+	pluginDaemonSets []Daemon
+	// policies maps a resource, such as networkpolicies.networking.k8s.io, to the names of its objects.
+	policies map[string][]string
+	// installedConfig is the text in Kith's ConfigMap, and configChanged is when that was last written. Both are zero
+	// if there is no ConfigMap.
+	installedConfig string
+	configChanged   time.Time
+	lostFeatures    []lostFeature
+}
+
+type node struct {
+	overlay.Node
+	info     corev1.NodeSystemInfo
+	hasAgent bool
+	k3sArgs  string // value of k3sArgsAnnotation
+	// agentReady and agentCreated describe the agent's pod.
+	agentReady   bool
+	agentCreated time.Time
+	// pods lists the node's pods that have an IP on the pod network. podsOutsideCIDR is the number of those pods whose
+	// IP is outside the node's pod CIDRs.
+	pods            []string
+	podsOutsideCIDR int
+
+	facts      *nodetask.Facts
+	inspectErr error
+
+	responderPod string
+	probeResults []nodetask.Path
+	// probeErr is why the node could not send probes, or could not respond to them.
+	probeErr error
+}
+
+func (n *node) hasSupportedPlatform() bool {
+	return n.info.OperatingSystem == "linux" && (n.info.Architecture == "amd64" || n.info.Architecture == "arm64")
+}
+
+func (n *node) isUnreachable() bool {
+	return n.info.OperatingSystem == "" || errors.Is(n.inspectErr, nodepod.ErrNodeUnreachable)
+}
+
+func (c *clusterFacts) readCluster(ctx context.Context, k *cluster.Client) error {
+	version, err := k.API.Discovery().ServerVersion()
+	if err != nil {
+		return fmt.Errorf("get the API server's version: %w", err)
+	}
+	c.version = version.GitVersion
+	if c.addresses, err = overlaykube.ReadCluster(ctx, k.API); err != nil {
+		return err
+	}
+	if c.pluginDaemonSets, err = Daemons(ctx, k); err != nil {
+		return err
+	}
+	c.readCiliumFeatures(ctx, k)
+	return errors.Join(c.readNodes(ctx, k), c.readPolicies(ctx, k), c.readInstalledConfig(ctx, k))
+}
+
+func (c *clusterFacts) readInstalledConfig(ctx context.Context, k *cluster.Client) error {
+	file, err := k.API.CoreV1().ConfigMaps(k.Namespace).Get(ctx, cluster.DaemonSet, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("read ConfigMap %s/%s: %w", k.Namespace, cluster.DaemonSet, err)
+	}
+	c.installedConfig, c.configChanged = file.Data[path.Base(config.DefaultPath)], file.CreationTimestamp.Time
+	for _, write := range file.ManagedFields {
+		if write.Time != nil && write.Time.After(c.configChanged) {
+			c.configChanged = write.Time.Time
+		}
+	}
+	return nil
+}
+
+func (c *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
+	nodes, err := k.AllNodes(ctx)
+	if err != nil {
+		return err
+	}
+	byName := map[string]*node{}
+	for i := range nodes {
+		n := &node{Node: overlaykube.Node(&nodes[i]), info: nodes[i].Status.NodeInfo, k3sArgs: nodes[i].Annotations[k3sArgsAnnotation]}
+		c.nodes, byName[n.Name] = append(c.nodes, n), n
+	}
+	return k.EachPod(ctx, "", func(p *corev1.Pod) {
+		n := byName[p.Spec.NodeName]
+		switch {
+		case n == nil:
+		case p.Namespace == k.Namespace && p.Labels["app.kubernetes.io/name"] == cluster.DaemonSet:
+			n.hasAgent, n.agentReady, n.agentCreated = true, cluster.PodReady(p), p.CreationTimestamp.Time
+		case !p.Spec.HostNetwork && p.Status.PodIP != "":
+			n.pods = append(n.pods, p.Namespace+"/"+p.Name)
+			ip, _ := netip.ParseAddr(p.Status.PodIP)
+			if !slices.ContainsFunc(n.Requested, func(cidr netip.Prefix) bool { return cidr.Contains(ip) }) {
+				n.podsOutsideCIDR++
+			}
+		}
+	})
+}
+
+// ignoredPolicyResources returns the policy resources of other plugins, which Kith does not enforce.
+func ignoredPolicyResources() (all []cluster.Resource) {
+	for _, name := range []string{
+		"cilium.io/v2/ciliumnetworkpolicies", "cilium.io/v2/ciliumclusterwidenetworkpolicies",
+		"crd.projectcalico.org/v1/networkpolicies", "crd.projectcalico.org/v1/globalnetworkpolicies",
+		"crd.antrea.io/v1beta1/networkpolicies", "crd.antrea.io/v1beta1/clusternetworkpolicies",
+		"policy.networking.k8s.io/v1alpha1/adminnetworkpolicies", "policy.networking.k8s.io/v1alpha1/baselineadminnetworkpolicies",
+	} {
+		parts := strings.Split(name, "/")
+		r := cluster.NewResource(parts[0], parts[2])
+		r.Version = parts[1]
+		all = append(all, r)
+	}
+	return all
+}
+
+func (c *clusterFacts) readPolicies(ctx context.Context, k *cluster.Client) error {
+	resources := append(ignoredPolicyResources(), cluster.NetworkPolicies)
+	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
+		return err
+	} else if served {
+		resources = append(resources, r)
+	}
+	c.policies = map[string][]string{}
+	for _, r := range resources {
+		err := k.Each(ctx, r, func(u *unstructured.Unstructured) error {
+			c.policies[r.String()] = append(c.policies[r.String()], path.Join(u.GetNamespace(), u.GetName()))
+			return nil
+		})
+		if err != nil && !apierrors.IsNotFound(err) {
+			return err
+		}
+	}
+	return nil
+}

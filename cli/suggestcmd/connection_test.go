@@ -1,0 +1,27 @@
+package suggestcmd
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/policy/why"
+)
+
+// TestYAMLQuotesLabelValuesThatLookLikeOtherTypes checks that label values that look like booleans, numbers or null
+// remain strings for kubectl.
+func TestYAMLQuotesLabelValuesThatLookLikeOtherTypes(t *testing.T) {
+	for _, value := range []string{"yes", "on", "n", "true", "1", "1e3", "null", ""} {
+		text, err := YAML([]networkingv1.NetworkPolicy{ForConnection(why.Suggestion{Labels: map[string]string{"app": value}})})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := yaml.YAMLToJSON([]byte(text))
+		if want := fmt.Sprintf(`{"app":%q}`, value); err != nil || !strings.Contains(string(got), want) {
+			t.Errorf("got %s (%v), want %s", got, err, want)
+		}
+	}
+}

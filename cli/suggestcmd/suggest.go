@@ -1,0 +1,177 @@
+// Package suggestcmd generates least-privilege policies and renders them as manifests.
+package suggestcmd
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/cli/internal/cluster"
+	"github.com/kithnet/kith/cli/internal/output"
+	"github.com/kithnet/kith/cli/manifest"
+	"github.com/kithnet/kith/identity"
+	overlaykube "github.com/kithnet/kith/overlay/kube"
+	"github.com/kithnet/kith/policy/matrix"
+	"github.com/kithnet/kith/policy/software"
+	"github.com/kithnet/kith/policy/suggest"
+)
+
+// Input holds the objects and the connections from which policies are generated.
+type Input struct {
+	manifest.Manifests
+	Traffic cluster.Traffic
+
+	unchecked         []string // what the user may not read
+	partialNamespaces []string // the peers' namespaces whose pods the user may not read
+	idleWorkloads     []suggest.Target
+}
+
+// ReadCluster reads the cluster's objects and the connections of source.Namespaces. It needs access only to those
+// namespaces, unless there are none.
+func ReadCluster(ctx context.Context, k *cluster.Client, source cluster.FlowSource) (Input, error) {
+	snapshot, err := k.Snapshot(ctx, source.Namespaces...)
+	if err != nil {
+		return Input{}, err
+	}
+	frontends, unchecked, err := k.Frontends(ctx, source.Namespaces)
+	if err != nil {
+		return Input{}, err
+	}
+	live := manifest.Live(snapshot.Manifests())
+	live.Listed = frontends
+	found, err := manifest.Read(live)
+	if err != nil {
+		return Input{}, err
+	}
+	in, err := ReadTraffic(ctx, k, found, source)
+	if err != nil {
+		return Input{}, err
+	}
+	in.noteMissingAccess(snapshot, source.Namespaces)
+	in.unchecked = append(in.unchecked, unchecked...)
+	in.Suggest.PodCIDRs = readPodCIDRs(ctx, k)
+	err = in.readControllers(ctx, k, source.Namespaces)
+	return in, err
+}
+
+// readPodCIDRs returns the agents' podCIDRs, or else kubeadm's podSubnet. After an error, such as a missing permission,
+// it returns nil. A rule that needs the pod range then says that the range is an estimate.
+func readPodCIDRs(ctx context.Context, k *cluster.Client) []netip.Prefix {
+	if settings, _ := k.AgentSettings(ctx); len(settings.PodCIDRs()) > 0 {
+		return settings.PodCIDRs()
+	}
+	addresses, _ := overlaykube.ReadCluster(ctx, k.API)
+	return addresses.Pods
+}
+
+// noteMissingAccess records what the snapshot lacks outside the readable namespaces.
+func (in *Input) noteMissingAccess(snapshot cluster.Snapshot, readable []string) {
+	in.Cluster.Namespaces = in.Traffic.WithPeerNamespaces(snapshot, in.Cluster.Namespaces)
+	in.unchecked = in.Traffic.Unchecked(snapshot)
+	for _, n := range in.Cluster.Namespaces {
+		if !snapshot.HasAllPods() && !slices.Contains(readable, n.Name) {
+			in.partialNamespaces = append(in.partialNamespaces, n.Name)
+		}
+	}
+}
+
+// ReadTraffic reads the connections of source.Namespaces for the given objects. k may be nil if source.File is set.
+func ReadTraffic(ctx context.Context, k *cluster.Client, found manifest.Manifests, source cluster.FlowSource) (Input, error) {
+	source.Pods = slices.DeleteFunc(slices.Clone(found.Cluster.Pods), func(p identity.Pod) bool {
+		return len(source.Namespaces) > 0 && !slices.Contains(source.Namespaces, p.Namespace)
+	})
+	source.Frontends, source.Backends = found.Frontends, found.Cluster.Pods
+	traffic, err := source.Read(ctx, k)
+	traffic.Gaps = slices.DeleteFunc(traffic.Gaps, func(g cluster.Gap) bool { return g.OnlyDenials })
+	return Input{Manifests: found, Traffic: traffic}, err
+}
+
+// CheckAgents returns an error if an agent did not respond and there is no history in its place. Policies generated
+// without that node's records would deny the traffic of its pods.
+func (in Input) CheckAgents() error {
+	var missing []string
+	for _, g := range in.Traffic.Gaps {
+		if g.Unresponsive {
+			missing = append(missing, g.String())
+		}
+	}
+	if len(missing) == 0 || in.Traffic.Uses(cluster.FromHistory) {
+		return nil
+	}
+	return fmt.Errorf("%s: no policies were generated, because they would deny the traffic of that node's pods", strings.Join(missing, "; "))
+}
+
+// HasGaps reports whether connections that the policies should allow may be missing from the records.
+func (in Input) HasGaps() bool {
+	return slices.ContainsFunc(in.Traffic.Gaps, func(g cluster.Gap) bool { return !g.Minor })
+}
+
+// Generate returns the policies for the targets and options in q, and their manifests. As a safety check, it parses the
+// generated manifests and verifies that the parsed policies allow the recorded connections.
+func (in Input) Generate(q suggest.Question, format output.Format) (suggest.Result, []byte, error) {
+	q.Cluster, q.Records = in.Cluster, in.Traffic.Records
+	q.PartialNamespaces, q.CoverageJudged = in.partialNamespaces, true
+	q.Frontends, q.ConfiguredPodCIDRs = in.Frontends, in.Suggest.PodCIDRs
+	q.Templates, q.NamespacePolicies = in.Suggest.Templates, in.Suggest.NamespacePolicies
+	q.HasProxyOnNodes = slices.ContainsFunc(in.Hosts, func(e matrix.End) bool { return software.IsIngressController(e.Labels) })
+	q.HasDNSCache = in.HasDNSCache()
+	result, err := suggest.Suggest(q)
+	if err != nil {
+		return result, nil, err
+	}
+	result.Notes = append(result.Notes, in.idleWorkloadNotes(q)...)
+	text, err := renderPolicies(result.Policies, format, in.OmittedKinds)
+	if err != nil || len(result.Policies) == 0 {
+		return result, text, err
+	}
+	again, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "the suggestion", MaxElements: in.MaxElements})
+	if err != nil {
+		return result, nil, fmt.Errorf("read what would be suggested: %w", err)
+	}
+	return result, text, result.Check(again.Cluster.Policies)
+}
+
+// Explain lists the connections that the policies do not allow, and states which period they were generated from. Each
+// line starts with prefix.
+func (in Input) Explain(to io.Writer, prefix string, r suggest.Result) {
+	var lines []string
+	for _, note := range r.Notes {
+		lines = append(lines, "note: "+note)
+	}
+	if len(r.Left) > 0 {
+		lines = append(lines, "Recorded but not allowed:")
+	}
+	for _, l := range r.Left {
+		lines = append(lines, "  "+l.String())
+	}
+	for _, question := range r.Undecided {
+		lines = append(lines, "Undecided: "+question)
+	}
+	switch {
+	case r.Seen == 0 && len(r.Policies) == 0:
+		lines = append(lines, "No recorded connections are suitable for generating policies.")
+	case len(r.Policies) == 0 && len(r.Left) > 0:
+		lines = append(lines, "No policies were generated: the current ones isolate the workloads and allow their other recorded connections.")
+	case len(r.Policies) == 0:
+		lines = append(lines, "No new policies are needed: the current ones isolate the workloads and allow their recorded connections.")
+	case in.Traffic.Uses(cluster.FromHistory):
+		lines = append(lines, fmt.Sprintf("Policies: %d", len(r.Policies)))
+	default:
+		lines = append(lines, fmt.Sprintf("Policies: %d, generated from connections since %s: %d", len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.Seen))
+	}
+	if r.Widened > 0 {
+		lines = append(lines, fmt.Sprintf("Rules that go beyond the recording: %d, each with its reason in a YAML comment", r.Widened))
+	}
+	lines = slices.Concat(lines, in.Traffic.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(in.unchecked))
+	if in.HasGaps() && len(r.Policies) > 0 {
+		lines = append(lines, "warning: the policies may deny connections that were not recorded")
+	}
+	for _, line := range lines {
+		fmt.Fprintln(to, prefix+output.OneLine(line))
+	}
+}

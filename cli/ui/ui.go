@@ -1,0 +1,210 @@
+// Package ui serves the read-only web UI of `kith ui` on the user's own machine.
+//
+// Input: a [Cluster], which supplies the same data as the other commands. Output: static files (from the directory
+// "page", with no build step), JSON responses, and flow records as server-sent events.
+//
+// Invariants:
+//   - Nothing in the cluster is changed.
+//   - A request is served only if its Host is local, it is same-origin, and its path contains the access token.
+//   - The page loads resources only from this server.
+//   - Only a bounded number of recent flow records is retained. A slow reader is told how many it missed.
+//
+// Out of scope: how the cluster is accessed, and with which credentials (cmd/kith).
+package ui
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net"
+	"net/http"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/why"
+)
+
+// Cluster is the UI's source of data. Its methods must be safe for concurrent use.
+type Cluster interface {
+	Inventory(context.Context) (Inventory, error)
+	Mesh(context.Context) (Mesh, error)
+	// Why traces a connection. from and to have the syntax of the arguments of `kith why`.
+	Why(ctx context.Context, from, to string) (Way, error)
+	// Denied returns the flows that a policy has denied today, as far as the agents still retain them.
+	Denied(ctx context.Context, policy string) (Denials, error)
+	// Follow streams flow records until ctx is done. It calls onRecord for each record, and warn with a message about
+	// each node that does not respond.
+	Follow(ctx context.Context, onRecord func(flow.Record), warn func(string)) error
+}
+
+// Rehearser is an optional interface of a Cluster, for dry runs and suggestions of policies. Without it, the page hides
+// those features.
+type Rehearser interface {
+	// Rehearse evaluates the policies in manifests against the recorded flows, without applying them.
+	Rehearse(ctx context.Context, manifests string) (Rehearsal, error)
+	// Suggest returns least-privilege policies, as YAML, that allow a workload's recorded flows in one direction.
+	// workload has the form namespace/kind/name.
+	Suggest(ctx context.Context, workload string, end flow.End) (string, error)
+}
+
+// NodeReporter is an optional interface of a Cluster. It returns one node's full report, which the page needs when Mesh
+// contains only summaries.
+type NodeReporter interface {
+	NodeReport(ctx context.Context, node string) (Node, error)
+}
+
+// Inventory lists a cluster's pods and policies.
+type Inventory struct {
+	Cluster  string   `json:"cluster"` // name of the kubeconfig context
+	Pods     []Pod    `json:"pods"`
+	Policies []Policy `json:"policies"`
+	// HiddenWhenEmpty is a regular expression for namespaces whose flows are shown only while they have pods.
+	HiddenWhenEmpty string `json:"hiddenWhenEmpty,omitempty"`
+	// Namespaces are the choices of the namespace picker, and Namespace is the initial one, or empty for all.
+	Namespaces []string `json:"namespaces,omitempty"`
+	Namespace  string   `json:"namespace,omitempty"`
+	// DefaultNamespace is the namespace of the policies in a dry run that specify none.
+	DefaultNamespace string `json:"defaultNamespace,omitempty"`
+	// Unchecked describes the objects that the user may not read. If it is not empty, Pods and Policies are incomplete.
+	Unchecked []string `json:"unchecked,omitempty"`
+	// NoLiveFlows explains why the agents cannot be queried. If it is set, the page shows only the traffic history.
+	NoLiveFlows string `json:"noLiveFlows,omitempty"`
+}
+
+// Pod describes a pod for the page. Workload has the same form as in flow records, so that the page can match the two.
+type Pod struct {
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	Workload  string `json:"workload,omitempty"` // kind/name
+	Node      string `json:"node,omitempty"`
+	Address   string `json:"address,omitempty"`
+	Trouble   string `json:"trouble,omitempty"`
+	Ready     bool   `json:"ready"`
+	// HistoryWorkload is the pod's workload as a History names it, if that differs from Workload.
+	HistoryWorkload string `json:"historyWorkload,omitempty"`
+}
+
+// Policy is a human-readable description of a network policy.
+type Policy struct {
+	Name string `json:"name"` // NAMESPACE/NAME, or NAME for a ClusterNetworkPolicy, as in flow records
+	Tier string `json:"tier"`
+	// Audit is true if the policy is in audit mode, and therefore not enforced.
+	Audit bool `json:"audit,omitempty"`
+	// Subjects are the pods that the policy selects, as namespace/name.
+	Subjects []string `json:"subjects"`
+	// Ingress and Egress have a sentence for each rule. They are nil if the policy does not apply to that direction.
+	Ingress []string `json:"ingress"`
+	Egress  []string `json:"egress"`
+}
+
+// Mesh is the state of all nodes. In a large cluster, their reports are summarized.
+type Mesh struct {
+	Nodes []Node `json:"nodes"`
+	// Trouble lists the problems that `kith status` reports, as text.
+	Trouble []string `json:"trouble"`
+	// Problems is Trouble in structured form.
+	Problems []Problem `json:"problems,omitempty"`
+	// Unavailable explains why the user cannot see the mesh. If it is set, the other fields are empty.
+	Unavailable string `json:"unavailable,omitempty"`
+}
+
+// Problem is a problem together with the names of all nodes that report it.
+type Problem struct {
+	agentapi.Problem
+	Nodes []string `json:"nodes"`
+}
+
+// Node holds a node's status report, or the error that prevented reading it.
+type Node struct {
+	Node   string           `json:"node"`
+	Error  string           `json:"error,omitempty"`
+	Report *agentapi.Report `json:"report,omitempty"`
+}
+
+// Denials holds records of denied flows. Silent has a message for each node that did not respond.
+type Denials struct {
+	Records []flow.Record `json:"records"`
+	Silent  []string      `json:"silent"`
+	// Unavailable explains why the denials are unknown. If it is set, the other fields are empty.
+	Unavailable string `json:"unavailable,omitempty"`
+}
+
+// Way is the trace of a connection: its verdict and the hops on its path.
+type Way struct {
+	From     string      `json:"from"`
+	To       string      `json:"to"`
+	Verdict  why.Verdict `json:"verdict"`
+	Says     string      `json:"says"`
+	Stations []Station   `json:"stations"`
+	Notes    []string    `json:"notes,omitempty"`
+	// Seen has a line for each recent flow record of the connection.
+	Seen []string `json:"seen,omitempty"`
+	// Suggested has the policies that would allow the connection, as YAML.
+	Suggested string `json:"suggested,omitempty"`
+}
+
+// Station is one hop in the trace of a connection.
+type Station struct {
+	Kind why.Kind `json:"kind"`
+	Line
+}
+
+// Line is one line of a result: a verdict, its text (Says), and the details shown below it.
+type Line struct {
+	Verdict why.Verdict `json:"verdict"`
+	Says    string      `json:"says"`
+	Below   []string    `json:"below,omitempty"`
+}
+
+// Rehearsal is the result of a dry run: the effect that applying some policies would have.
+type Rehearsal struct {
+	Says  string   `json:"says"`
+	Parts []Part   `json:"parts"`
+	Notes []string `json:"notes,omitempty"` // warnings, such as incomplete flow records
+}
+
+// Part is a titled section of a dry run's result.
+type Part struct {
+	Title string `json:"title"`
+	Lines []Line `json:"lines"`
+	// Collapsed hides the lines until the user opens the section.
+	Collapsed bool `json:"collapsed,omitempty"`
+}
+
+// Server serves the web UI for one cluster.
+type Server struct {
+	cluster Cluster
+	token   string
+	log     *flowLog
+}
+
+// New returns a Server for c, with a new random access token.
+func New(c Cluster) *Server { return &Server{cluster: c, token: rand.Text(), log: newFlowLog()} }
+
+// URL returns the page's URL, including the access token, for a server that listens on at.
+func (s *Server) URL(at net.Addr) string { return "http://" + at.String() + "/" + s.token + "/" }
+
+// Serve serves the UI on l until ctx is done.
+func (s *Server) Serve(ctx context.Context, l net.Listener) error {
+	group, ctx := errgroup.WithContext(ctx)
+	server := &http.Server{
+		Handler: s.Handler(), ReadHeaderTimeout: 10 * time.Second, MaxHeaderBytes: 64 << 10,
+		// request contexts derive from ctx, so the event streams end on shutdown
+		BaseContext: func(net.Listener) context.Context { return ctx },
+	}
+	group.Go(func() error { return s.cluster.Follow(ctx, s.log.addRecord, s.log.addMessage) })
+	group.Go(func() error {
+		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
+	})
+	group.Go(func() error {
+		<-ctx.Done()
+		return server.Close()
+	})
+	return group.Wait()
+}

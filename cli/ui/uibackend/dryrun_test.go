@@ -1,0 +1,33 @@
+package uibackend
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/cli/diffcmd"
+)
+
+func TestDryRunCollapsesChangesOnlyIfAllHaveRecordedResults(t *testing.T) {
+	used, unused := diffcmd.Change{Count: new(uint64(1)), Last: new(time.Time)}, diffcmd.Change{Count: new(uint64(0))}
+	changes, recorded := []diffcmd.Change{used}, []diffcmd.Connection{{}}
+	for _, tt := range []struct {
+		name   string
+		report diffcmd.Report
+		want   []bool
+	}{
+		{"denied", diffcmd.Report{Changes: changes, Denied: recorded}, []bool{false, true}},
+		{"allowed", diffcmd.Report{Changes: changes, Allowed: recorded}, []bool{false, true}},
+		{"no recorded results", diffcmd.Report{Changes: changes}, []bool{false}},
+		{"one change without traffic", diffcmd.Report{Changes: []diffcmd.Change{used, unused}, Allowed: recorded}, []bool{false, false}},
+		{"one change without a count", diffcmd.Report{Changes: []diffcmd.Change{used, {}}, Allowed: recorded}, []bool{false, false}},
+	} {
+		var got []bool
+		for _, part := range describeDryRun(tt.report).Parts {
+			got = append(got, part.Collapsed)
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s: got the collapsed parts %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}

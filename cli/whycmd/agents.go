@@ -1,0 +1,212 @@
+package whycmd
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/kithnet/kith/cli/internal/cluster"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/agentapi/client"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/flow/stream"
+	"github.com/kithnet/kith/policy/why"
+)
+
+// agentClient queries the agents of a cluster. It looks up their DaemonSet only once.
+type agentClient struct {
+	client *cluster.Client
+	locate func() (*appsv1.DaemonSet, error)
+}
+
+func newAgentClient(ctx context.Context, k *cluster.Client) agentClient {
+	return agentClient{k, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return k.Locate(ctx) })}
+}
+
+// runLocalWhy runs `kith why --local` for ask.Flow in the agent's container on ask.Node, and decodes the output into
+// response.
+func (a agentClient) runLocalWhy(ctx context.Context, ask why.Ask, response any, flags ...string) error {
+	f, port := ask.Flow, "icmp"
+	if f.Port != 0 {
+		port = fmt.Sprintf("%d/%s", f.Port, identity.Protocol(f.Protocol))
+	}
+	var extraTime time.Duration
+	if slices.Contains(flags, "--probe") {
+		extraTime = agentapi.ProbeTimeout
+	}
+	args := []string{f.Source.String(), "[" + f.Destination.String() + "]:" + port}
+	return a.execWhy(ctx, ask.Node, extraTime, response, append(args, flags...))
+}
+
+// execWhy runs `kith why --local` with args on a node. It extends the request timeout by extraTime.
+func (a agentClient) execWhy(ctx context.Context, node string, extraTime time.Duration, response any, args []string) error {
+	set, err := a.locate()
+	if err != nil {
+		return err
+	}
+	agent, err := a.client.AgentOn(ctx, set, node)
+	if err != nil {
+		return err
+	}
+	extended := *a.client
+	if extended.Timeout > 0 {
+		extended.Timeout += extraTime
+	}
+	return extended.RunOnAgent(ctx, agent, response, append([]string{"why", "--local", "-o", "json"}, args...)...)
+}
+
+// lookUp makes the agent on a node resolve a name. The command in the agent's container calls LocalLookup.
+func (a agentClient) lookUp(ctx context.Context, node string, request agentapi.Lookup) (result agentapi.LookupResult, err error) {
+	text, err := json.Marshal(request)
+	if err == nil {
+		err = a.execWhy(ctx, node, agentapi.LookupTimeout, &result, []string{"--lookup", string(text)})
+	}
+	return result, err
+}
+
+// LocalLookup passes a request, which is an agentapi.Lookup in JSON, to this node's agent.
+func LocalLookup(ctx context.Context, socket, request string) (agentapi.LookupResult, error) {
+	var l agentapi.Lookup
+	if err := json.Unmarshal([]byte(request), &l); err != nil {
+		return agentapi.LookupResult{}, fmt.Errorf("decode --lookup: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*agentapi.LookupTimeout)
+	defer cancel()
+	return client.Lookup(ctx, socket, l)
+}
+
+// checkPath asks the agents on a connection's planned path j, in parallel, how their kernels handle the connection, and
+// combines the responses. An agent that does not respond appears in the result with its error.
+//
+// It also returns j as corrected by the responses.
+func (a agentClient) checkPath(ctx context.Context, j why.Journey) (why.Result, why.Journey) {
+	answers := a.queryAll(ctx, j.Asks())
+	if len(answers) > 0 {
+		if local, isLocal := j.WithLocalDestination(answers[0]); isLocal {
+			j, answers = local, a.queryAll(ctx, local.Asks())
+		} else if observed, differs := j.WithObservedSource(answers[0]); differs {
+			j, answers = observed, append(answers[:1], a.queryAll(ctx, observed.Asks()[1:])...)
+		}
+	}
+	if ask, ok := j.GatewayAsk(answers); ok {
+		answers[0].Gateway = new(a.query(ctx, ask))
+	}
+	return j.Arrive(answers, time.Now()), j
+}
+
+func (a agentClient) queryAll(ctx context.Context, asks []why.Ask) []why.Answer {
+	answers := make([]why.Answer, len(asks))
+	var group sync.WaitGroup
+	for i, ask := range asks {
+		group.Go(func() { answers[i] = a.query(ctx, ask) })
+	}
+	group.Wait()
+	return answers
+}
+
+func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {
+	var report LocalReport
+	err := a.runLocalWhy(ctx, ask, &report, FlowFlags(ask.Flow)...)
+	if err != nil {
+		return why.Answer{Error: err.Error()}
+	}
+	return why.Answer{Report: report.Report, Passage: &report.Passage, Flows: report.Flows}
+}
+
+// FlowFlags returns the flags with which `kith why --local` gets the fields of f that its arguments cannot express.
+func FlowFlags(f agentapi.Flow) (flags []string) {
+	if f.Via.IsValid() {
+		flags = []string{"--via", f.Via.String()}
+	}
+	if f != (agentapi.Flow{Source: f.Source, Destination: f.Destination, Protocol: f.Protocol, Port: f.Port, Via: f.Via}) {
+		text, _ := json.Marshal(f) // no field can fail
+		flags = append(flags, "--flow", string(text))
+	}
+	return flags
+}
+
+func (a agentClient) probe(ctx context.Context, j why.Journey) (result agentapi.Probe) {
+	ask, err := j.ProbeRequest()
+	if err == nil {
+		err = a.runLocalWhy(ctx, ask, &result, "--probe")
+	}
+	if err != nil {
+		return agentapi.Probe{Outcome: agentapi.ProbeInconclusive, Detail: err.Error()}
+	}
+	return result
+}
+
+// LocalReport is the output of `kith why --local -o json`: the kernel's verdict for a flow, the agent's status report,
+// and the latest matching flow records.
+type LocalReport struct {
+	agentapi.Passage
+	Report *agentapi.Report `json:"report,omitempty"`
+	Flows  []flow.Record    `json:"flows,omitempty"`
+}
+
+// Verdict returns the verdict for the flow, considering only this node.
+func (r LocalReport) Verdict() why.Verdict {
+	v := why.Passes
+	for _, c := range r.Checks {
+		if v != why.Stops && c.Result != agentapi.CheckPassed {
+			v = checkVerdict(c)
+		}
+	}
+	if !r.Passes {
+		return why.Stops
+	}
+	return v
+}
+
+func checkVerdict(c agentapi.Check) why.Verdict {
+	switch c.Result {
+	case agentapi.CheckPassed:
+		return why.Passes
+	case agentapi.CheckFailed:
+		return why.Stops
+	}
+	return why.Unclear
+}
+
+// ProbeVerdict converts the outcome of a probe to a verdict.
+func ProbeVerdict(p agentapi.Probe) why.Verdict {
+	switch p.Outcome {
+	case agentapi.ProbeConnected:
+		return why.Passes
+	case agentapi.ProbeFailed:
+		return why.Stops
+	}
+	return why.Unclear
+}
+
+// recentFlowLimit is the number of recent flow records that are requested from a node.
+const recentFlowLimit = 4
+
+// Local queries this node's agent about a flow. Only the kernel's verdict is required: the status report and the flow
+// records are omitted if they are unavailable.
+func Local(ctx context.Context, socket string, f agentapi.Flow) (local LocalReport, err error) {
+	if local.Passage, err = client.Passage(ctx, socket, f); err != nil {
+		return local, err
+	}
+	if report, err := client.Status(ctx, socket); err == nil {
+		local.Report = &report
+	}
+	q := flow.Query{Last: recentFlowLimit, Filter: flow.Filter{
+		From: []string{f.Source.String(), local.Source.String()}, To: []string{f.Destination.String()}, Port: f.Port, Protocol: fmt.Sprint(f.Protocol),
+	}}
+	if slices.ContainsFunc(local.Checks, func(c agentapi.Check) bool {
+		return c.Kind == agentapi.CheckNodeFirewall && c.Result == agentapi.CheckFailed
+	}) {
+		q.Firewall = true
+		q.To, q.Port = []string{f.Dialed().Addr().String()}, f.Dialed().Port()
+	}
+	// Ignore errors, because flow recording may be disabled on this node.
+	_ = stream.Read(ctx, socket, q, func(r flow.Record) error { local.Flows = append(local.Flows, r); return nil })
+	return local, nil
+}

@@ -1,0 +1,58 @@
+package apiwatch
+
+import (
+	"context"
+	"time"
+
+	"github.com/kithnet/kith/internal/task"
+)
+
+// MaxServerLag is how long an API server's lists can lack a write that another API server has acknowledged. That happens
+// if each has its own kine, which polls the shared database once a second. Lists from etcd never lag.
+const MaxServerLag = 1200 * time.Millisecond
+
+// horizon is what the process knew at some time. It tells whether a later list has all the writes that came before.
+type horizon struct {
+	at      time.Time
+	version string // the newest resource version that had been delivered, or ""
+}
+
+// isCoveredBy reports whether a list has every write up to the horizon. A low version alone does not disqualify a list,
+// because versions go back after an etcd restore, and are unrelated if resources are stored in different etcd clusters.
+func (h horizon) isCoveredBy(started time.Time, version string) bool {
+	return started.After(h.at) && !isNewerVersion(h.version, version) || !started.Before(h.at.Add(MaxServerLag))
+}
+
+// mustRepeat reports whether a list that was requested at the horizon may lack earlier writes. If so, it first waits
+// until every server has them.
+func (h horizon) mustRepeat(ctx context.Context, version string) bool {
+	if !isNewerVersion(h.version, version) {
+		return false
+	}
+	task.Sleep(ctx, time.Until(h.at.Add(MaxServerLag)))
+	return true
+}
+
+// noteDelivery records the resource version of an event or a list. It must be called before the store receives the
+// change, because the store's consumer may call CatchUp at once.
+func (s *Source) noteDelivery(version string) {
+	if !s.options.Auxiliary {
+		s.delivered.Store(&version)
+	}
+}
+
+// horizon returns the present horizon of all Sources that the nftables rules are compiled from. m may be nil.
+func (m *Monitor) horizon() horizon {
+	h := horizon{at: time.Now()}
+	if m == nil {
+		return h
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range m.sources {
+		if version := s.delivered.Load(); version != nil && (h.version == "" || isNewerVersion(*version, h.version)) {
+			h.version = *version
+		}
+	}
+	return h
+}

@@ -1,0 +1,169 @@
+package tap
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/internal/task"
+)
+
+const (
+	// maxQueuedBytes limits the total size of the responses queued for one pod. A response counts as its packet length
+	// plus entryOverheadBytes.
+	maxQueuedBytes     = 128 << 10
+	entryOverheadBytes = 256
+)
+
+// queuedResponse is a DNS response that is waiting to be inspected.
+type queuedResponse struct {
+	capturedResponse
+	queuedAt time.Time
+	released bool // the pod has already been sent this response, either by the tap or directly by the kernel
+}
+
+// podQueue is the FIFO of responses for the pod on one interface.
+type podQueue struct {
+	responses   []*queuedResponse
+	queuedBytes int
+}
+
+// namespaceQueue schedules the pods of one namespace.
+type namespaceQueue struct {
+	roundRobin []int // interface indexes with queued responses, next first
+	// usedTime is the time spent on the namespace's responses, plus the queue's virtualTime when the namespace joined.
+	usedTime time.Duration
+}
+
+// fairQueue divides the time for inspection equally between the namespaces with queued responses, however many pods
+// they have and however long their responses take (start-time fair queuing). The pods of a namespace take turns, with
+// one response each.
+type fairQueue struct {
+	mu          sync.Mutex
+	byInterface map[int]*podQueue
+	byNamespace map[string]*namespaceQueue
+	virtualTime time.Duration // usedTime of the namespace of the last dequeued response, at that moment
+	// responses that the pod does not get until the tap forwards them, oldest first; entries marked as released are
+	// removed lazily
+	held         []*queuedResponse
+	ready        chan struct{}
+	emptyWaiters []chan struct{} // closed when take finds no response
+}
+
+func newFairQueue() *fairQueue {
+	return &fairQueue{byInterface: map[int]*podQueue{}, byNamespace: map[string]*namespaceQueue{}, ready: make(chan struct{}, 1)}
+}
+
+// put enqueues a response. It returns false if the pod's queue is full.
+func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.byInterface[a.ifindex]
+	if l == nil {
+		l = &podQueue{}
+		q.byInterface[a.ifindex] = l
+		n := q.queueOf(a.namespace)
+		n.roundRobin = append(n.roundRobin, a.ifindex)
+	} else if l.queuedBytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
+		return false
+	}
+	w := &queuedResponse{a, now, !a.held}
+	l.responses, l.queuedBytes = append(l.responses, w), l.queuedBytes+len(a.packet)+entryOverheadBytes
+	if a.held {
+		q.held = append(q.held, w)
+	}
+	task.Wake(q.ready)
+	return true
+}
+
+// closeWhenEmpty closes done once the queue is empty and its last response is inspected.
+func (q *fairQueue) closeWhenEmpty(done chan struct{}) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.emptyWaiters = append(q.emptyWaiters, done)
+	task.Wake(q.ready)
+}
+
+func (q *fairQueue) queueOf(namespace string) *namespaceQueue {
+	if q.byNamespace[namespace] == nil {
+		q.byNamespace[namespace] = &namespaceQueue{usedTime: q.virtualTime}
+	}
+	return q.byNamespace[namespace]
+}
+
+// take dequeues the next response, or returns nil if there is none. The caller must charge for its inspection.
+func (q *fairQueue) take() *queuedResponse {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n := q.nextNamespace()
+	if n == nil {
+		clear(q.byNamespace) // time that no other namespace wanted is not held against any
+		for _, done := range q.emptyWaiters {
+			close(done)
+		}
+		q.emptyWaiters = nil
+		return nil
+	}
+	q.virtualTime = n.usedTime
+	link := n.roundRobin[0]
+	n.roundRobin = n.roundRobin[1:]
+	l := q.byInterface[link]
+	w := l.responses[0]
+	l.responses, l.queuedBytes = l.responses[1:], l.queuedBytes-len(w.packet)-entryOverheadBytes
+	if len(l.responses) == 0 {
+		delete(q.byInterface, link)
+	} else {
+		n.roundRobin = append(n.roundRobin, link)
+	}
+	return w
+}
+
+// nextNamespace returns the namespace with queued responses that has used the least time, or nil. It deletes the idle
+// namespaces that the others have caught up with.
+func (q *fairQueue) nextNamespace() (next *namespaceQueue) {
+	for name, n := range q.byNamespace {
+		switch {
+		case len(n.roundRobin) == 0 && n.usedTime <= q.virtualTime:
+			delete(q.byNamespace, name)
+		case len(n.roundRobin) > 0 && (next == nil || n.usedTime < next.usedTime):
+			next = n
+		}
+	}
+	return next
+}
+
+// charge adds the time that the inspection of w took to its namespace.
+func (q *fairQueue) charge(w *queuedResponse, elapsed time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.queueOf(w.namespace).usedTime += elapsed
+}
+
+// release marks w as released. It returns true if w had not been released before, in which case the caller must forward
+// the response to the pod.
+func (q *fairQueue) release(w *queuedResponse) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	was := w.released
+	w.released = true
+	return !was
+}
+
+// releaseOverdue finds the responses that were queued before the given time and have not been forwarded yet, marks them
+// as released, and returns them. The caller must forward them to their pods. The responses stay queued for inspection.
+func (q *fairQueue) releaseOverdue(before time.Time) (out []*queuedResponse) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n := slices.IndexFunc(q.held, func(w *queuedResponse) bool { return !w.released && !w.queuedAt.Before(before) })
+	if n < 0 {
+		n = len(q.held)
+	}
+	for _, w := range q.held[:n] {
+		if !w.released {
+			w.released = true
+			out = append(out, w)
+		}
+	}
+	q.held = slices.Clone(q.held[n:])
+	return out
+}

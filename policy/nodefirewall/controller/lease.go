@@ -1,0 +1,146 @@
+package controller
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/internal/task"
+	"github.com/kithnet/kith/internal/task/overlap"
+)
+
+const (
+	// renewalsPerLease is the number of renewals within one LeaseDuration. With four, a lease survives an outage of
+	// three quarters of its duration.
+	renewalsPerLease = 4
+	minCheckTimeout  = 10 * time.Second
+	checkRetryDelay  = 5 * time.Second
+	// intervalWithoutLease is the time between unanswered checks while the agent has no lease to keep.
+	intervalWithoutLease = 15 * time.Second
+)
+
+// renewalState is the outcome of the checks that the management restriction depends on.
+type renewalState struct {
+	until time.Time // when the lease may expire; zero before the first successful check
+	err   error     // of the last check
+	// recovering is true after the first successful check that follows an expiry.
+	recovering bool
+	// missing names the nodes that have not been live since the last check. unresponsive names the nodes that were not
+	// live at any time between the last two checks.
+	missing, unresponsive []string
+}
+
+// RenewLease checks the API server regularly while the management ports are restricted, until ctx is canceled.
+func (c *Controller) RenewLease(ctx context.Context) error {
+	for changed := c.StatusChanged.Subscribe(); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+		if c.needsLease() {
+			c.renewWhileNeeded(ctx, changed)
+			c.setRenewal(renewalState{})
+		}
+	}
+}
+
+func (c *Controller) needsLease() bool {
+	s, _ := c.state()
+	return s.needsLease(time.Now())
+}
+
+func (c *Controller) renewWhileNeeded(ctx context.Context, changed <-chan struct{}) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan error)
+	go c.keepChecking(ctx, results)
+	for ctx.Err() == nil && c.needsLease() {
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-c.LiveNodesChanged:
+			c.forgetReturnedNodes()
+		case err := <-results:
+			c.setRenewal(c.renewalAfterCheck(err))
+			c.InputChanged.Notify()
+		}
+	}
+}
+
+func (c *Controller) setRenewal(r renewalState) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.renewal = r
+}
+
+// forgetReturnedNodes removes the live nodes from the missing ones. Two short outages would otherwise count as one long
+// outage, which opens the API server's ports. An unresponsive node stays so until the next check, which leaves it time
+// to announce and prove its addresses.
+func (c *Controller) forgetReturnedNodes() {
+	if _, r := c.state(); len(r.missing) > 0 {
+		live := c.LiveNodes()
+		r.missing = slices.DeleteFunc(slices.Clone(r.missing), func(name string) bool { return slices.Contains(live, name) })
+		c.setRenewal(r)
+	}
+}
+
+// keepChecking sends the results of CheckAPIServer until ctx is canceled. A slow API server can still deliver a
+// correction, so a late answer counts.
+func (c *Controller) keepChecking(ctx context.Context, results chan<- error) {
+	period := c.LeaseDuration / renewalsPerLease
+	schedule := overlap.Schedule{MaxInterval: c.unansweredCheckInterval, Backoff: task.Backoff{First: checkRetryDelay, Last: checkRetryDelay}}
+	check := func(ctx context.Context) (struct{}, error) {
+		ctx, cancel := context.WithTimeout(ctx, max(minCheckTimeout, period))
+		defer cancel()
+		return struct{}{}, c.CheckAPIServer(ctx)
+	}
+	for ctx.Err() == nil {
+		overlap.Repeat(ctx, schedule, check, func(_ struct{}, err error) bool {
+			select {
+			case results <- err:
+			case <-ctx.Done():
+			}
+			return err == nil
+		})
+		task.Sleep(ctx, period)
+	}
+}
+
+// unansweredCheckInterval returns how long a pending check delays the next one. Each check costs a slow API server a TLS
+// handshake, so checks are frequent only near the end of the lease.
+func (c *Controller) unansweredCheckInterval() time.Duration {
+	_, r := c.state()
+	if remaining := time.Until(r.until); remaining > 0 {
+		return max(checkRetryDelay, remaining/8)
+	}
+	return intervalWithoutLease
+}
+
+func (c *Controller) renewalAfterCheck(err error) renewalState {
+	_, before := c.state()
+	if err != nil {
+		if before.err == nil {
+			c.Log.Warn("failed to reach the API server over a new connection; the management ports open unless it recovers", "error", err)
+		}
+		before.err, before.recovering = err, false
+		return before
+	}
+	r := renewalState{until: time.Now().Add(c.LeaseDuration)}
+	if expired := !before.until.IsZero() && time.Now().After(before.until); expired && !before.recovering {
+		// An expired lease is renewed only by the second successful check. If the restriction itself cut off the API
+		// server, the first check succeeded only because the ports had opened. Closing the ports at once would leave
+		// the operator no time to correct the restriction.
+		r.until, r.recovering = before.until, true
+	}
+	live := c.LiveNodes()
+	for _, n := range c.Nodes(nil) {
+		if slices.Contains(live, n.Name) {
+			continue
+		}
+		if r.missing = append(r.missing, n.Name); slices.Contains(before.missing, n.Name) {
+			r.unresponsive = append(r.unresponsive, n.Name)
+		}
+	}
+	return r
+}

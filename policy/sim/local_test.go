@@ -1,0 +1,40 @@
+package sim
+
+import (
+	"testing"
+
+	"github.com/kithnet/kith/internal/kithtest/testscale"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/random"
+)
+
+// TestPerNodeSimulationsAgreeWithReferenceEvaluator checks that a flow passes the local simulations of all nodes
+// exactly if policy.Decide allows it.
+func TestPerNodeSimulationsAgreeWithReferenceEvaluator(t *testing.T) {
+	for s := range testscale.Seeds(t, 60) {
+		r := random.New(s)
+		c := random.Cluster(r)
+		all, local := Compile(c), map[string]*Paths{}
+		for _, n := range c.Nodes {
+			in := Input(c, n.Name)
+			local[n.Name] = Local(compile.Network{Node: n.Name, Nodes: c.Nodes}, in.Attachments, Whole(all.Ruleset(n.Name)))
+		}
+		for range 40 {
+			f := random.Flow(r, c)
+			passes, by := true, ""
+			for _, p := range local {
+				passed, dropped, err := p.Passes(f)
+				if err != nil {
+					t.Fatalf("seed %d: %v: %v", s, f, err)
+				}
+				if !passed {
+					passes, by = false, dropped
+				}
+			}
+			if want := policy.Decide(c, f).Allowed; passes != want {
+				t.Fatalf("seed %d: %v passes: %t (%s), want %t\n%s", s, f, passes, by, want, random.Describe(c))
+			}
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package suggest
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// omission is traffic that gets no rule of its own.
+type omission struct {
+	*trafficGroup
+	why      string
+	isDenied bool // by the current policies, or when it was recorded
+}
+
+// classifyTraffic adds each traffic group of the subjects either to r.allowedTraffic or, with a
+// reason, to r.omitted.
+func (r *Result) classifyTraffic(q Question) {
+	all := r.allTraffic
+	concerns := func(t *trafficGroup) bool {
+		return slices.ContainsFunc(q.Directions, func(d policy.Direction) bool { return r.isSubject[t.subject(d).workload] })
+	}
+	stats, hasDomain := newTrafficStats(all), domainPorts(all)
+	stillDenied := 0
+	for _, t := range all {
+		if !concerns(t) {
+			continue
+		}
+		denial := r.snapshot.currentDenial(t)
+		if denial != "" {
+			stillDenied++
+		}
+		why := cmp.Or(r.snapshot.cannotAllowReason(t), stats.anomalyReason(t))
+		if why == "" && !q.Rare {
+			why = r.snapshot.applyOneOffRule(t, stats)
+		}
+		t.besideDomain = t.to.isExternal() && t.to.domain == "" && hasDomain[t.withoutDestination()]
+		if why == "" && t.besideDomain && t.to.network.IsValid() {
+			why = "a rule for the whole network would undo the domain rule for that port"
+			r.addUndecided("%s connected to many IPs in %s at %s without a recorded name; add an ipBlock if they do not belong to its domains",
+				t.from.workload, t.to.network, t.portText())
+		}
+		if strings.HasSuffix(why, reasonNoLabel) && t.count() > 1 {
+			r.addUndecided("%s, so its connections get no rule; add one, such as app", why)
+		}
+		if t.mayBeOutsideHost && t.count() > 0 && !t.wentUnanswered() {
+			r.addUndecided("%s, which is in the pod range and gets no rule; pass --pod-cidr to show whether it is an outside host or a deleted node's pod", t.unattributedReason)
+		}
+		if why != "" {
+			r.omitted = append(r.omitted, omission{t, why, denial != "" || t.denied != [2]uint64{}})
+			continue
+		}
+		if denial != "" {
+			r.omitted = append(r.omitted, omission{t, "current policies deny it for some pods: " + denial, true})
+		}
+		r.Seen += t.count()
+		r.allowedTraffic = append(r.allowedTraffic, t)
+	}
+	switch {
+	case stillDenied > 0 && q.Denied && q.ByNamespace:
+		r.addUndecided("policies of other namespaces or of single workloads deny %d of the connections that got no rule; "+
+			"if they are wanted, name the namespaces of both ends, or generate rules by workload for one that has its own policy", stillDenied)
+	case stillDenied > 0 && q.Denied:
+		r.addUndecided("policies that were not asked for, or that belong to other workloads, deny %d of the connections that got no rule", stillDenied)
+	case stillDenied > 0:
+		r.addUndecided("current policies deny %d of the connections that got no rule; if they are wanted, generate their rules with --denied", stillDenied)
+	}
+}
+
+// listOmissions adds the omitted traffic to r.Left, unless a rule for other traffic allows it anyway.
+func (r *Result) listOmissions(directions []policy.Direction, added []policy.Policy) {
+	with := *r.snapshot
+	for _, o := range r.omitted {
+		isAllowed := !o.isDenied && len(o.samples) > 0
+		for _, d := range directions {
+			w := o.subject(d).workload
+			if !isAllowed || !r.isSubject[w] {
+				continue
+			}
+			with.Policies = slices.DeleteFunc(slices.Clone(added), func(p policy.Policy) bool { return p.Namespace != w.namespace })
+			isAllowed = len(with.Policies) > 0 && !with.needsRule(o.trafficGroup, d)
+		}
+		if isAllowed {
+			r.Seen += o.count()
+		} else {
+			r.leaveOut(o.trafficGroup, o.why)
+		}
+	}
+}
+
+// leaveOut adds t to r.Left, the list of connections that the policies will not allow. It merges entries that differ
+// only in the external client's IP or in the ports of a scan.
+func (r *Result) leaveOut(t *trafficGroup, why string) {
+	l := Left{From: t.from.displayName(), To: t.to.displayName(), Port: t.portText(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Why: why}
+	if t.from.isExternal() {
+		l.From = "outside the cluster"
+	}
+	if why == reasonPortScan {
+		l.Port = "at many ports"
+	}
+	for i, known := range r.Left {
+		if known.From == l.From && known.To == l.To && known.Port == l.Port && known.Why == l.Why {
+			r.Left[i].Count += l.Count
+			return
+		}
+	}
+	r.Left = append(r.Left, l)
+}

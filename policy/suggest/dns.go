@@ -1,0 +1,68 @@
+package suggest
+
+import (
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/software"
+)
+
+func (w *workload) isClusterDNS() bool {
+	return policy.IsDNSPod(w.namespace, w.pods[0].Labels[policy.DNSLabel])
+}
+
+func usualDNSServers() []policy.Peer {
+	return []policy.Peer{{Namespaces: namespaceNamed(policy.DNSNamespace), Pods: labels.SelectorFromSet(labels.Set{policy.DNSLabel: policy.DNSLabelValue})}}
+}
+
+func dnsPorts() []policy.Port {
+	return []policy.Port{{Protocol: identity.UDP, First: 53, Last: 53}, {Protocol: identity.TCP, First: 53, Last: 53}}
+}
+
+// clusterDNSRule returns the ingress rule of a DNS server, which admits every pod.
+func clusterDNSRule(ports []policy.Port) rule {
+	everyPod := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
+	return widened(policy.Rule{Ports: ports, Peers: []policy.Peer{everyPod}}, "cluster DNS, because any pod may resolve a name")
+}
+
+// unrecordedDNSRule returns the rule for DNS that s needs in direction d although no query was recorded.
+// members is the result of memberTraffic.
+func (r *Result) unrecordedDNSRule(s *workload, d policy.Direction, members []*trafficGroup) (dns rule, isNeeded bool) {
+	if d == policy.Egress {
+		return r.unrecordedDNSClientRule(s, members)
+	}
+	isQueryOfPod := func(t *trafficGroup) bool { return t.to.workload == s && t.peerKindFor(d) == dnsPeers }
+	return clusterDNSRule(dnsPorts()), s.isClusterDNS() && !slices.ContainsFunc(r.allowedTraffic, isQueryOfPod)
+}
+
+// unrecordedDNSClientRule returns a rule for the cluster's DNS servers, if s connects to Services but has no recorded
+// query. Such a client has usually resolved its servers before the records begin, and does so again when it restarts.
+// With NodeLocal DNSCache, whose queries are not recorded, every client may use names. The members of a StatefulSet find
+// each other by name.
+func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (dns rule, isNeeded bool) {
+	isTightened := r.snapshot.isTightened(s, policy.Egress)
+	isNeeded = len(members) > 0
+	for _, t := range r.allowedTraffic {
+		if t.from.workload != s {
+			continue
+		}
+		if t.isDNS() && t.to.workload != nil {
+			return dns, false
+		}
+		// Tightening does not take DNS from a client of other pods, even if no Service is known.
+		mayUseName := (len(t.frontends) > 0 || isTightened) && !software.DialsPodIPs(s.pods[0].Labels)
+		usesName := r.snapshot.hasDNSCache || t.recordedDomain != "" || t.viaService && !t.to.apiServer
+		isNeeded = isNeeded || usesName || t.to.workload != nil && mayUseName
+	}
+	if !isNeeded || s.isClusterDNS() {
+		return dns, false
+	}
+	servers := usualDNSServers()
+	if i := slices.IndexFunc(r.snapshot.workloads, (*workload).isClusterDNS); i >= 0 {
+		servers, _ = r.snapshot.podPeers(s, []*peerPorts{{endpoint: endpoint{workload: r.snapshot.workloads[i]}}})
+	}
+	return widened(policy.Rule{Ports: dnsPorts(), Peers: servers}, "DNS; no query was recorded, but a new pod probably resolves its servers"), true
+}

@@ -1,0 +1,261 @@
+package suggest
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/frontend"
+)
+
+// clusterSnapshot holds the cluster's objects, with the pods grouped into workloads. It also includes deleted pods that
+// appear in flow records.
+type clusterSnapshot struct {
+	policy.Cluster
+	workloads         []*workload
+	workloadByPod     map[identity.PodKey]*workload
+	pods              map[identity.PodKey]identity.Pod
+	nodeByAddr        map[netip.Addr]policy.Node // keyed by each of the node's IPs
+	domainsAllowed    map[*workload]bool         // cache of canUseDomains
+	byAddress         bool                       // see Question.ByAddress
+	partialNamespaces []string
+	nodesAfterMove    []policy.Node   // see withPodsElsewhere
+	nodeCIDRs         []netip.Prefix  // see Question.NodeCIDRs
+	allowsDenied      bool            // see Question.Denied
+	podRange          []netip.Prefix  // see findPodRange
+	frontends         []frontend.Port // see Question.Frontends
+	hasProxyOnNodes   bool            // see Question.HasProxyOnNodes
+	hasDNSCache       bool            // see Question.HasDNSCache
+	// mayWatchAPI has the pods with a connection to the API server whose end was not recorded.
+	mayWatchAPI       map[identity.PodKey]bool
+	hasSeveralNodes   bool
+	byNamespace       bool                 // see Question.ByNamespace
+	namespacePolicies map[policy.Name]bool // see Question.NamespacePolicies
+	templates         map[Target]Template  // see Question.Templates
+	wholeNamespaces   map[string]*workload // cache of wholeNamespace
+	estimatedPodRange []netip.Prefix       // the part of podRange that is a guess
+	separateSiblings  []Target             // the serviceNames whose StatefulSets cannot be one workload
+	onlyRepairs       bool                 // see limitToRepairs
+	// labelsAtStart has the labels of the pods from which withoutRuntimeLabels has removed some.
+	labelsAtStart map[identity.PodKey]map[string]string
+	// current are the cluster's policies. Cluster.Policies lacks those in replaced; see hideNamespacePolicies.
+	current, replaced []policy.Policy
+	// permitting are the policies that must allow a connection for it to get a rule. They are the current policies,
+	// unless openUp has added some.
+	permitting []policy.Policy
+}
+
+func newClusterSnapshot(q Question) *clusterSnapshot {
+	w := &clusterSnapshot{
+		Cluster: q.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{},
+		domainsAllowed: map[*workload]bool{}, byAddress: q.ByAddress, partialNamespaces: q.PartialNamespaces,
+		nodeCIDRs: q.NodeCIDRs, permitting: slices.Clone(q.Cluster.Policies), nodesAfterMove: withPodsElsewhere(q.Cluster.Nodes),
+		frontends: q.Frontends, hasProxyOnNodes: q.HasProxyOnNodes, hasSeveralNodes: hasSeveralNodes(q), mayWatchAPI: map[identity.PodKey]bool{},
+		byNamespace: q.ByNamespace, namespacePolicies: q.NamespacePolicies, templates: q.Templates, wholeNamespaces: map[string]*workload{},
+		labelsAtStart: map[identity.PodKey]map[string]string{}, allowsDenied: q.Denied, current: q.Cluster.Policies, hasDNSCache: q.HasDNSCache,
+	}
+	for _, n := range q.Cluster.Nodes {
+		for _, a := range n.All() {
+			w.nodeByAddr[a] = n
+		}
+	}
+	for _, p := range q.Cluster.Pods {
+		w.pods[p.Key()] = p
+	}
+	for _, r := range q.Records {
+		if r.Destination.APIServer && r.Ending == nil && r.Summary == nil {
+			w.mayWatchAPI[podKeyOf(r.Source)] = true
+		}
+		for _, party := range []flow.Party{r.Source, r.Destination} {
+			if party.Who == nil || party.Pod == "" {
+				continue
+			}
+			p := identity.Pod{Namespace: party.Namespace, Name: party.Pod, Labels: party.Labels}
+			if _, known := w.pods[p.Key()]; !known && w.hasNamespace(p.Namespace) {
+				p.Labels = w.withOmittedLabels(party)
+				w.pods[p.Key()] = p
+			}
+			w.addRecordedPorts(party, r.Protocol)
+		}
+	}
+	byNamespace, isLive := map[string][]identity.Pod{}, map[identity.PodKey]bool{}
+	for _, p := range q.Cluster.Pods {
+		isLive[p.Key()] = true
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(w.pods), comparePods) {
+		byNamespace[key.Namespace] = append(byNamespace[key.Namespace], w.pods[key])
+	}
+	for _, name := range slices.Sorted(maps.Keys(byNamespace)) {
+		pods := withoutRunLabels(byNamespace[name], isLive)
+		w.workloads = append(w.workloads, groupIntoWorkloads(name, w.withoutRuntimeLabels(pods), pods)...)
+	}
+	for _, wl := range w.workloads {
+		wl.isRunning = slices.ContainsFunc(wl.pods, func(p identity.Pod) bool { return isLive[p.Key()] })
+		wl.sharedService = w.sharedService(wl)
+		w.copyPortsToDeletedPods(wl, isLive)
+		if slices.Contains(w.partialNamespaces, wl.namespace) {
+			wl.narrowSelector()
+		}
+		for _, p := range wl.pods {
+			w.workloadByPod[p.Key()] = wl
+		}
+	}
+	return w
+}
+
+// runningPods counts the pods of a workload that exist now.
+func (cs *clusterSnapshot) runningPods(w *workload) (n int) {
+	for _, p := range cs.Pods {
+		if cs.workloadByPod[p.Key()] == w {
+			n++
+		}
+	}
+	return n
+}
+
+func comparePods(a, b identity.PodKey) int {
+	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+}
+
+func (cs *clusterSnapshot) hasNamespace(name string) bool {
+	return slices.ContainsFunc(cs.Namespaces, func(n identity.Namespace) bool { return n.Name == name })
+}
+
+// copyPortsToDeletedPods copies the named ports of one of a workload's live pods to its deleted pods, which are known
+// only from flow records and so have no ports.
+func (cs *clusterSnapshot) copyPortsToDeletedPods(wl *workload, isLive map[identity.PodKey]bool) {
+	n := slices.IndexFunc(wl.pods, func(p identity.Pod) bool { return isLive[p.Key()] })
+	if n < 0 {
+		return
+	}
+	for i, p := range wl.pods {
+		if !isLive[p.Key()] {
+			recorded := cs.pods[p.Key()] // unlike p, it has all its labels
+			wl.pods[i].Ports, recorded.Ports = wl.pods[n].Ports, wl.pods[n].Ports
+			cs.pods[p.Key()] = recorded
+		}
+	}
+}
+
+// flowSample is one recorded connection, with the pods that had its IPs at the time.
+type flowSample struct {
+	pods []identity.Pod
+	policy.Flow
+	dnsAnswers []policy.Answer
+	apiServer  []netip.AddrPort // the endpoints that the record marks as the API server
+}
+
+// decide evaluates a sample against the given policies.
+func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Verdict {
+	c := cs.Cluster
+	c.Pods = s.pods
+	c.Policies = with
+	c.Answers = slices.Concat(cs.Answers, s.dnsAnswers)
+	c.APIServer = slices.Concat(cs.APIServer, s.apiServer)
+	return policy.Decide(c, s.Flow)
+}
+
+// needsRule reports whether t needs a new rule in direction d. It does if any of t's connections would be denied once
+// the workload is isolated and runs on another node, given only the existing policies' rules. Those must also
+// select a new pod of the workload, which has no role yet.
+func (cs *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
+	denyAll := policy.Policy{Namespace: t.subject(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
+	with := slices.Concat(cs.Policies, []policy.Policy{denyAll})
+	moved := *cs
+	moved.Nodes = cs.nodesAfterMove
+	isDenied := func(s flowSample) bool {
+		v := moved.decide(s, with)
+		return d == policy.Egress && !v.Egress.Allowed || d == policy.Ingress && !v.Ingress.Allowed
+	}
+	for _, s := range t.samples {
+		if isDenied(s) {
+			return true
+		}
+		subject := map[policy.Direction]netip.Addr{policy.Egress: s.Source, policy.Ingress: s.Destination}[d]
+		i := slices.IndexFunc(s.pods, func(p identity.Pod) bool { return p.Addresses[0] == subject && cs.labelsAtStart[p.Key()] != nil })
+		if i >= 0 {
+			s.pods = slices.Clone(s.pods)
+			if s.pods[i].Labels = cs.labelsAtStart[s.pods[i].Key()]; isDenied(s) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// withInferredDNSAnswer returns s with a made-up DNS answer for its destination, if the current policies allow s only
+// through a domain name rule. The connection was allowed, so the source must have resolved such a name.
+func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
+	if len(s.pods) == 0 || cs.decide(s, cs.Policies).Allowed {
+		return s
+	}
+	for _, p := range cs.Policies {
+		if p.Egress == nil {
+			continue
+		}
+		for _, rule := range *p.Egress {
+			for _, peer := range rule.Peers {
+				for _, domain := range peer.Domains {
+					with := s
+					with.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: exampleDomainName(domain), Address: s.Destination}}
+					if cs.decide(with, cs.Policies).Allowed {
+						return with
+					}
+				}
+			}
+		}
+	}
+	return s
+}
+
+// exampleDomainName returns a domain name that matches the pattern d.
+func exampleDomainName(d policy.Domain) policy.Domain {
+	if d != "" && d[0] == '*' {
+		return "any" + d[1:]
+	}
+	return d
+}
+
+// isolatingPolicies returns the names of the NetworkPolicies that isolate any pod of a workload in direction d.
+func (cs *clusterSnapshot) isolatingPolicies(wl *workload, d policy.Direction) (names []string) {
+	for _, p := range cs.Policies {
+		if p.Tier == policy.NetworkPolicy && p.In(d) != nil && p.Namespace == wl.namespace && cs.selectsAnyPod(p.Subject, wl) {
+			names = append(names, p.Key().String())
+		}
+	}
+	return names
+}
+
+// withAllLabels returns the pods of a workload as Services and current policies see them.
+func (cs *clusterSnapshot) withAllLabels(pods []identity.Pod) (all []identity.Pod) {
+	for _, p := range pods {
+		all = append(all, cs.pods[p.Key()])
+	}
+	return all
+}
+
+// selectsAnyPod reports whether a selector matches a pod of a workload, with all of that pod's labels.
+func (cs *clusterSnapshot) selectsAnyPod(selector labels.Selector, wl *workload) bool {
+	return selector != nil && slices.ContainsFunc(wl.pods, func(p identity.Pod) bool { return selector.Matches(labels.Set(cs.pods[p.Key()].Labels)) })
+}
+
+func (cs *clusterSnapshot) namesInUse() map[policy.Name]bool {
+	names := map[policy.Name]bool{}
+	for _, p := range slices.Concat(cs.Policies, cs.Audited) {
+		names[p.Key()] = true
+	}
+	return names
+}
+
+// inPodCIDR reports whether a is in the pod CIDR of any node.
+func (cs *clusterSnapshot) inPodCIDR(a netip.Addr) bool {
+	return slices.ContainsFunc(cs.Nodes, func(n policy.Node) bool {
+		return slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) })
+	})
+}

@@ -1,0 +1,145 @@
+package suggest
+
+import (
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// To tighten a namespace is to replace its policies by namespace with policies by workload.
+
+// hideNamespacePolicies finds the policies that the result replaces, and removes them from the snapshot, so that the
+// workloads get rules of their own. cs.permitting keeps them, so what they deny stays denied. A namespace keeps its
+// policies if none of its traffic gets a rule.
+func (r *Result) hideNamespacePolicies(q Question) {
+	cs, hasTraffic := r.snapshot, map[string]bool{}
+	for _, t := range r.allowedTraffic {
+		for _, d := range q.Directions {
+			if w := t.subject(d).workload; w != nil {
+				hasTraffic[w.namespace] = true
+			}
+		}
+	}
+	cs.Policies = slices.DeleteFunc(slices.Clone(cs.Policies), func(p policy.Policy) bool {
+		isTarget := cs.namespacePolicies[p.Key()] && slices.Contains(q.Targets, Target{Namespace: p.Namespace})
+		hasOtherDirection := len(q.Directions) == 1 && p.In(policy.Ingress+policy.Egress-q.Directions[0]) != nil
+		switch {
+		case !isTarget, hasOtherDirection:
+			return false
+		case !hasTraffic[p.Namespace]:
+			r.addNote("%s keeps its policies by namespace, because none of its recorded connections gets a rule", p.Namespace)
+			return false
+		case isExternalPolicy(p) && !cs.selectsWholeWorkload(p):
+			r.addNote("%s stays as it is, because it selects no whole workload that could take over its rules", p.Key())
+			return false
+		}
+		cs.replaced = append(cs.replaced, p)
+		return !isExternalPolicy(p)
+	})
+}
+
+// selectsWholeWorkload reports whether a workload can take over the rules of p without giving them to further pods.
+func (cs *clusterSnapshot) selectsWholeWorkload(p policy.Policy) bool {
+	return slices.ContainsFunc(cs.workloads, func(w *workload) bool {
+		return w.namespace == p.Namespace && len(unmatched(cs.withAllLabels(w.pods), p.Subject)) == 0
+	})
+}
+
+// isExternalPolicy reports whether a policy by namespace is a result of addExternalPolicy. Its rules are for one
+// workload already, and users edit their networks, so the workload's policy gets a copy of them.
+func isExternalPolicy(p policy.Policy) bool {
+	return p.Egress == nil && !p.Subject.Empty() && !slices.ContainsFunc(*p.Ingress, isInsideRule)
+}
+
+func isInsideRule(r policy.Rule) bool {
+	return slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.OwnNamespace && p.Pods.Empty() })
+}
+
+// keptRules returns the ingress rules that a workload takes over from its replaced policies.
+func (cs *clusterSnapshot) keptRules(w *workload) (rules []rule) {
+	for _, p := range cs.replaced {
+		if p.Namespace == w.namespace && isExternalPolicy(p) && cs.selectsAnyPod(p.Subject, w) {
+			for _, kept := range *p.Ingress {
+				rules = append(rules, widened(kept, "the clients that "+p.Name+" admits, which are not narrowed further"))
+			}
+		}
+	}
+	return rules
+}
+
+// isTightened reports whether a workload loses a policy by namespace in direction d.
+func (cs *clusterSnapshot) isTightened(w *workload, d policy.Direction) bool {
+	return slices.ContainsFunc(cs.replaced, func(p policy.Policy) bool {
+		return p.Namespace == w.namespace && p.In(d) != nil && cs.selectsAnyPod(p.Subject, w)
+	})
+}
+
+// addDefaultDenials overwrites each replaced policy with a default deny. Deleting a policy instead would take a second
+// command, and deleting it first would cause an outage. The denials must come last, because kubectl applies in order.
+func (r *Result) addDefaultDenials() {
+	var names []string
+	for _, old := range r.snapshot.replaced {
+		deny := policy.Policy{Namespace: old.Namespace, Name: old.Name, Subject: labels.Everything()}
+		if isExternalPolicy(old) { // Kith's admission policy warns of a selector that becomes empty
+			deny.Subject = old.Subject
+		}
+		if old.Ingress != nil {
+			deny.Ingress = &policy.Rules{}
+			r.noteUnusedRules(old, policy.Ingress)
+		}
+		if old.Egress != nil {
+			deny.Egress = &policy.Rules{}
+			r.noteUnusedRules(old, policy.Egress)
+		}
+		r.snapshot.Policies = slices.DeleteFunc(r.snapshot.Policies, func(p policy.Policy) bool { return p.Key() == old.Key() })
+		r.Policies = append(r.Policies, Policy{Policy: deny, For: "a default deny that replaces the policy by namespace"})
+		names = append(names, old.Key().String())
+	}
+	if len(names) > 0 {
+		r.addNote("a default deny replaces %s; it denies what was not recorded, including wider rules that you added, and later pods such as a certificate's HTTP solver", joinNames(names))
+	}
+}
+
+// noteUnusedRules names the rules of a replaced policy that have a peer or a port which no recorded connection uses,
+// such as one that the user has added.
+func (r *Result) noteUnusedRules(old policy.Policy, d policy.Direction) {
+	if isExternalPolicy(old) {
+		return
+	}
+	alone := *r.snapshot
+	isUnused := func(part policy.Rule) bool {
+		alone.Policies = []policy.Policy{{Namespace: old.Namespace, Subject: old.Subject, Ingress: &policy.Rules{part}, Egress: &policy.Rules{part}}}
+		return !slices.ContainsFunc(r.allowedTraffic, func(t *trafficGroup) bool {
+			w := t.subject(d).workload
+			return w != nil && w.namespace == old.Namespace && !alone.needsRule(t, d)
+		})
+	}
+	for i, whole := range *old.In(d) {
+		if isInsideRule(whole) && len(whole.Peers) == 1 || slices.Equal(whole.Ports, dnsPorts()) {
+			continue // see basicRules
+		}
+		var parts []policy.Rule
+		for peer := range slices.Chunk(whole.Peers, 1) {
+			parts = append(parts, policy.Rule{Peers: peer, Ports: whole.Ports, AllPorts: whole.AllPorts})
+		}
+		for port := range slices.Chunk(whole.Ports, 1) {
+			parts = append(parts, policy.Rule{Peers: whole.Peers, AllPeers: whole.AllPeers, Ports: port})
+		}
+		if slices.ContainsFunc(parts, isUnused) {
+			r.addNote("spec.%s[%d] of %s has a peer or port that no recorded connection uses; if you still need it, copy it to a workload's policy", d, i, old.Key())
+		}
+	}
+}
+
+// noteAuditedPolicies warns of each policy in audit mode that, once enforced, would overlap with the result. The
+// remains of a trial do not count.
+func (r *Result) noteAuditedPolicies(q Question) {
+	for _, p := range r.snapshot.Audited {
+		isOfOtherKind := r.snapshot.namespacePolicies[p.Key()] != q.ByNamespace
+		if isOfOtherKind && !p.OnTrial && slices.Contains(q.Targets, Target{Namespace: p.Namespace}) {
+			r.addNote("%s is in audit mode, and was ignored; a policy by namespace undoes any stricter policy for the same pods, so enforce or delete it, and run this again", p.Key())
+		}
+	}
+}

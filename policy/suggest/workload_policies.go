@@ -1,0 +1,90 @@
+package suggest
+
+import (
+	"slices"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// addWorkloadPolicies adds a NetworkPolicy for each subject that needs one and has a label that a policy could select.
+func (r *Result) addWorkloadPolicies(subjects []*workload, directions []policy.Direction) {
+	var silent []string
+	for _, s := range subjects {
+		members := r.memberTraffic(s)
+		hasTraffic := slices.ContainsFunc(r.allowedTraffic, func(t *trafficGroup) bool { return t.from.workload == s || t.to.workload == s })
+		isTightened := slices.ContainsFunc(directions, func(d policy.Direction) bool { return r.snapshot.isTightened(s, d) })
+		needsRulesAnyway := len(members) > 0 || len(r.snapshot.keptRules(s)) > 0 || s.isClusterDNS()
+		switch {
+		case !hasTraffic && !(isTightened && needsRulesAnyway):
+			silent = append(silent, s.String())
+		case s.selector == nil:
+			r.addNote("%s has no label that a policy could select: add one, such as app", s)
+		default:
+			r.addWorkloadPolicy(s, directions, members)
+		}
+	}
+	if len(silent) > 0 {
+		r.addNote("no traffic was recorded for %s, for which no policy is suggested", joinNames(silent))
+	}
+}
+
+// addWorkloadPolicy adds the policy for s, unless the current policies isolate s and allow its traffic. members is the
+// result of memberTraffic.
+func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, members []*trafficGroup) {
+	cs := r.snapshot
+	p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: s.selector}, For: s.describe()}
+	r.noteUnknownMembers(s, directions)
+	if !s.isRunning {
+		p.For += ", which has no running pod"
+	}
+	for _, d := range directions {
+		isIsolated := len(cs.isolatingPolicies(s, d)) > 0
+		if !isIsolated && cs.onlyRepairs {
+			continue
+		}
+		unrecorded := slices.DeleteFunc(slices.Clone(members), func(t *trafficGroup) bool { return !cs.needsRule(t, d) })
+		rules := r.rulesFor(s, d, append(r.neededTraffic([]*workload{s}, d), unrecorded...))
+		if d == policy.Ingress {
+			rules = append(rules, cs.keptRules(s)...)
+		}
+		if isIsolated && !cs.isTightened(s, d) {
+			r.noteIsolated(s, d)
+			if len(rules) == 0 {
+				continue
+			}
+		} else if dns, isNeeded := r.unrecordedDNSRule(s, d, members); isNeeded {
+			rules = slices.Insert(rules, 0, dns)
+		}
+		if len(rules) == 0 {
+			p.For += "\nNo recorded " + d.String() + " traffic needs a rule."
+		}
+		r.setRules(&p, d, rules)
+	}
+	if p.Ingress != nil || p.Egress != nil {
+		r.addPolicy(p, s.policyName())
+	}
+}
+
+// noteIsolated remembers a workload for noteIsolatedWorkloads, if a current policy isolates it in direction d.
+func (r *Result) noteIsolated(w *workload, d policy.Direction) {
+	if len(r.snapshot.isolatingPolicies(w, d)) > 0 && !slices.Contains(r.isolated, w) {
+		r.isolated = append(r.isolated, w)
+	}
+}
+
+// noteIsolatedWorkloads adds one note for all such workloads, so that it does not bury the others during an outage.
+func (r *Result) noteIsolatedWorkloads(q Question) {
+	var names []string
+	for _, w := range r.isolated {
+		names = append(names, w.String())
+	}
+	if len(names) > 0 {
+		r.addNote("current policies already isolate %s: traffic that they allow remains allowed", joinNames(names))
+	}
+	for _, t := range q.Targets {
+		isInTheWay := func(p policy.Policy) bool { return p.Namespace == t.Namespace && r.snapshot.namespacePolicies[p.Key()] }
+		if t.Workload != "" && !q.Denied && slices.ContainsFunc(r.snapshot.Policies, isInTheWay) {
+			r.addNote("%s has a policy by namespace, which only the policies for all of its workloads replace: name the namespace instead", t.Namespace)
+		}
+	}
+}
