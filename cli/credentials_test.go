@@ -27,7 +27,7 @@ func listNodesAs(t *testing.T, user *clientcmdapi.AuthInfo, token, requestTimeou
 		fmt.Fprint(w, `{"apiVersion": "v1", "kind": "NodeList"}`)
 	}))
 	defer server.Close()
-	f := newClusterFlags()
+	f := newClusterFlags(Build{})
 	f.loadingRules.ExplicitPath, f.overrides.Timeout = filepath.Join(t.TempDir(), "config"), requestTimeout
 	err := clientcmd.WriteToFile(clientcmdapi.Config{
 		Clusters:  map[string]*clientcmdapi.Cluster{"c": {Server: server.URL, InsecureSkipTLSVerify: true}},

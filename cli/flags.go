@@ -22,10 +22,11 @@ import (
 type clusterFlags struct {
 	loadingRules *clientcmd.ClientConfigLoadingRules
 	overrides    clientcmd.ConfigOverrides
+	userAgent    string
 }
 
-func newClusterFlags() *clusterFlags {
-	return &clusterFlags{loadingRules: clientcmd.NewDefaultClientConfigLoadingRules()}
+func newClusterFlags(b Build) *clusterFlags {
+	return &clusterFlags{loadingRules: clientcmd.NewDefaultClientConfigLoadingRules(), userAgent: "kith/" + b.clientVersion()}
 }
 
 // register registers the flags on cmd and all its subcommands.
@@ -178,7 +179,7 @@ func (f *clusterFlags) connect() (*cluster.Client, error) {
 	if err != nil {
 		return nil, f.configError(err)
 	}
-	config.UserAgent = "kith/" + clientVersion()
+	config.UserAgent = f.userAgent
 	k, err := cluster.New(config, timeout)
 	if err != nil {
 		return nil, kubeconfigError(err)

@@ -50,7 +50,7 @@ The exit code is 1 if the preflight reports an error, the verification fails or 
 			return c.withSetup(cmd, &f.setupFlags, func(ctx context.Context, s clusterSetup) error {
 				// Without --image, a released CLI upgrades the cluster to the image of the CLI's own release. A cluster
 				// that pulls from another repository, such as a mirror, keeps its image.
-				if release := releaseImage(); f.image == "" && install.UpgradesTo(s.desired.Image.Name, release) {
+				if release := c.build.releaseImage(); f.image == "" && install.UpgradesTo(s.desired.Image.Name, release) {
 					s.desired.Image.Name = release
 				}
 				return asExitFailure(withImageRemedy(s.install(ctx, f, c.err)))

@@ -22,9 +22,6 @@ import (
 	"github.com/kithnet/kith/internal/kube/apiendpoints"
 )
 
-// version is set at link time in release builds.
-var version = "development"
-
 // Exit codes. Code 1 means that the command ran and its result is negative: a node is not ready, or a comparison found
 // differences. Code 2 means a usage error, or that the command could not run.
 const (
@@ -34,21 +31,21 @@ const (
 	exitUsage     = 2
 )
 
-// console holds the program's name and standard streams. Results go to out, and notes and errors to err.
+// console holds the program's name, build and standard streams. Results go to out, and notes and errors to err.
 type console struct {
 	name     string
+	build    Build
 	out, err io.Writer
 	in       io.Reader // nil if there is no input
 }
 
 // Main runs the command line and exits.
-func Main(linkedVersion, linkedImage string) {
-	version, image = linkedVersion, linkedImage
+func Main(build Build) {
 	ctx := interrupt.Handle(os.Stderr)
 	// By default, client-go logs every closed connection to standard error, even if the CLI closed it on purpose.
 	// Disable that logging: each command reports its own errors. The API server's warnings are still printed.
 	klog.SetSlogLogger(slog.New(slog.DiscardHandler))
-	c := console{name: programName(os.Args[0]), out: output.Plain(os.Stdout), err: output.Plain(os.Stderr), in: os.Stdin}
+	c := console{name: programName(os.Args[0]), build: build, out: output.Plain(os.Stdout), err: output.Plain(os.Stderr), in: os.Stdin}
 	rest.SetDefaultWarningHandler(apiendpoints.WarningFilter{Next: rest.NewWarningWriter(c.err, rest.WarningWriterOptions{Deduplicate: true})})
 	os.Exit(c.run(ctx, os.Args[1:]))
 }

@@ -12,7 +12,7 @@ import (
 
 // rootCommand returns the `kith` command with all its subcommands.
 func (c console) rootCommand() *cobra.Command {
-	f := newClusterFlags()
+	f := newClusterFlags(c.build)
 	root := commandGroup(&cobra.Command{
 		Use:         "kith",
 		Annotations: map[string]string{cobra.CommandDisplayNameAnnotation: c.name},
@@ -37,7 +37,7 @@ func (c console) rootCommand() *cobra.Command {
 	root.SetUsageFunc(printUsage)
 	root.SetFlagErrorFunc(flagError)
 	f.register(root)
-	addVersionFlag(root)
+	c.addVersionFlag(root)
 	return root
 }
 

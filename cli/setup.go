@@ -121,7 +121,7 @@ func (c console) loadSetup(ctx context.Context, f *setupFlags, k *cluster.Client
 	}
 	s.clusterName, s.command = f.cluster.describe(), c.name+f.cluster.selectionFlags()
 	s.desired = install.Settings{Image: s.current.Image, Config: s.current.Config, Containers: s.current.Containers}
-	s.desired.Image.Name = cmp.Or(f.image, s.current.Image.Name, releaseImage(), install.ManifestImage())
+	s.desired.Image.Name = cmp.Or(f.image, s.current.Image.Name, c.build.releaseImage(), install.ManifestImage())
 	if f.pullSecrets != nil {
 		s.desired.Image.PullSecrets = f.pullSecrets
 	}

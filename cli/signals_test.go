@@ -17,7 +17,7 @@ import (
 // TestMain runs the CLI instead of the tests in a process that startKith has started.
 func TestMain(m *testing.M) {
 	if os.Args[0] == "kith" {
-		Main(version, image)
+		Main(Build{})
 	}
 	m.Run()
 }

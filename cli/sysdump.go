@@ -62,7 +62,7 @@ func (c console) runSysdump(ctx context.Context, f *sysdumpFlags) error {
 		collect = func(a *sysdump.Archive) { sysdump.Collect(ctx, k, a) }
 	}
 	defer interrupt.Cleanup(ctx, "deleting the incomplete archive")()
-	a, err := sysdump.Create(f.file, clientVersion(), c.err)
+	a, err := sysdump.Create(f.file, c.build.clientVersion(), c.err)
 	if err != nil {
 		return err
 	}

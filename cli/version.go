@@ -24,7 +24,7 @@ does not respond.`,
 		Example: c.examples("version", "version --client    # do not contact the cluster"),
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			v := status.Versions{Client: clientVersion()}
+			v := status.Versions{Client: c.build.clientVersion()}
 			var err error
 			if !clientOnly {
 				v.Agents, err = agentVersions(cmd.Context(), f, node)

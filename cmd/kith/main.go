@@ -5,9 +5,6 @@ package main
 import "github.com/kithnet/kith/cli"
 
 // The linker sets these variables in release builds.
-var (
-	version = "development"
-	image   string
-)
+var version, image string
 
-func main() { cli.Main(version, image) }
+func main() { cli.Main(cli.Build{Version: version, Image: image}) }
