@@ -85,7 +85,7 @@ func collectFiles(t *testing.T, dir string) {
 	root, err := artifacts.RepoRoot()
 	fixture.MustDo(t, "checkout", err)
 	runCommand(t, "go", "-C", root, "build", "-o", dir+"/cni/kith-cni", "./cmd/kith-cni")
-	runCommand(t, "go", "-C", root, "test", "-c", "-tags", "kernel", "-o", dir+"/agent.test", "./cmd/kith-cni")
+	runCommand(t, "go", "-C", root, "test", "-c", "-tags", "kernel", "-o", dir+"/agent.test", "./cni/plugin")
 	for name, path := range map[string]string{
 		"cni/kith-portmap": filepath.Join(set.CNI(), "portmap"), "cni/kith-bandwidth": filepath.Join(set.CNI(), "bandwidth"),
 		"cni/loopback": filepath.Join(set.CNI(), "loopback"), "bin/runc": set.Bin("runc"), "bin/runc-clamp": set.Bin("runc-clamp"),

@@ -2,5 +2,5 @@
 // 1.6. It contains only tests. Current kubelets do not support that release, so the test creates and removes a pod
 // sandbox directly through the CRI.
 //
-// The clusters of package e2e cover newer runtimes, and cmd/kith-cni covers libcni itself.
+// The clusters of package e2e cover newer runtimes, and cni/plugin covers libcni itself.
 package olderruntime

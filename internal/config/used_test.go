@@ -57,7 +57,7 @@ func TestAgentReadsEveryConfigField(t *testing.T) {
 	all := stubImporter{}
 	all.typeCheck(t, configImportPath, ".")
 	read := map[types.Object]bool{}
-	for _, dir := range []string{"../../cmd/kith-agent", "../../agent"} {
+	for _, dir := range []string{"../../agent/agentcmd", "../../agent"} {
 		for _, selection := range all.typeCheck(t, dir, dir) {
 			read[selection.Obj()] = true
 		}

@@ -30,15 +30,15 @@ func manifestAndCNIConfigMutants() []mutant {
 			pkg: "./cni/conflist", test: "TestRenderMatchesGoldenFiles",
 		},
 		{
-			name: "DEL skips the agent when a delegate plugin fails", file: "cmd/kith-cni/main.go",
+			name: "DEL skips the agent when a delegate plugin fails", file: "cni/plugin/main.go",
 			right: "if err := agentClient(conf).Del(ctx, newCall(cni.CommandDel, args)); err != nil {",
 			wrong: "if failed != nil {\n\t\treturn failed\n\t}\n\tif err := agentClient(conf).Del(ctx, newCall(cni.CommandDel, args)); err != nil {",
-			pkg:   "./cmd/kith-cni", test: "TestDelegateFailureReleasesAttachment",
+			pkg:   "./cni/plugin", test: "TestDelegateFailureReleasesAttachment",
 		},
 		{
 			name: "portmap runs for pods without hostPorts", file: "cni/delegate.go",
 			right: "!= nil || len(ports) > 0", wrong: "!= nil || len(ports) >= 0",
-			pkg: "./cmd/kith-cni", test: "TestDelegatesRunOnlyForPodsThatNeedThem",
+			pkg: "./cni/plugin", test: "TestDelegatesRunOnlyForPodsThatNeedThem",
 		},
 	}
 }

@@ -69,7 +69,7 @@ func podMACMutants() []mutant {
 		{
 			name: "the deletion of a pod's gateway neighbor goes unnoticed", file: "cni/veth/podwatch.go", tags: kernelTag,
 			right: "unix.RTNLGRP_NEIGH, ", wrong: "",
-			pkg: "./cmd/kith-cni", test: "TestPodKeepsItsNetworkWhenItsMACAddressChanges", failsByTimeout: true,
+			pkg: "./cni/plugin", test: "TestPodKeepsItsNetworkWhenItsMACAddressChanges", failsByTimeout: true,
 		},
 	}
 }

@@ -65,7 +65,7 @@ func (g guestTree) addPrograms() {
 	to := filepath.Join(g.root, "prebuilt") + "/"
 	g.runOnHost("go", "build", "-ldflags=-s -w", "-o", to, "./cmd/kith-cni", "./cmd/kith-wireguard",
 		plugins+"meta/portmap", plugins+"meta/bandwidth", plugins+"meta/tuning", plugins+"main/macvlan", plugins+"ipam/static")
-	g.runOnHost("go", "-C", "cmd/kith-cni/testdata/runtime", "build", "-ldflags=-s -w", "-o", to+"runtime", ".")
+	g.runOnHost("go", "-C", "cni/plugin/testdata/runtime", "build", "-ldflags=-s -w", "-o", to+"runtime", ".")
 	g.write("usr/local/bin/go", goScript)
 }
 

@@ -1,6 +1,6 @@
 //go:build kernel
 
-package main
+package plugin
 
 import (
 	"fmt"

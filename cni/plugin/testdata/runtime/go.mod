@@ -1,4 +1,4 @@
-module github.com/kithnet/kith/cmd/kith-cni/testdata/runtime
+module github.com/kithnet/kith/cni/plugin/testdata/runtime
 
 go 1.26
 

@@ -1,4 +1,4 @@
-package main
+package plugin
 
 import (
 	"context"
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 			runFakeDelegate(name)
 			return
 		}
-		main()
+		Main()
 		return
 	}
 	if dir := os.Getenv(agentDirEnv); dir != "" {
