@@ -1,83 +1,59 @@
 package repocheck
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// TestTopLevelDirectoriesHaveNoImportCycle checks that cni, identity, overlay and policy, each taken as a whole, are
-// not part of an import cycle. The compiler forbids cycles only between individual packages. Test files are ignored.
-func TestTopLevelDirectoriesHaveNoImportCycle(t *testing.T) {
-	graph := topLevelImports(t)
-	for _, dir := range []string{"cni", "identity", "overlay", "policy"} {
-		if cycle := graph.findPath(dir, dir, map[string]bool{}); cycle != nil {
-			t.Errorf("%s is part of an import cycle between top-level directories:\n%s", dir, strings.Join(cycle, "\n"))
-		}
-	}
+// levels lists the top-level directories of the root module, lowest first.
+var levels = [][]string{
+	{"internal", "deploy"},
+	{"overlay", "cni", "identity"},
+	{"policy"},
+	{"agent", "cli"},
+	{"cmd", "examples"},
 }
 
-// TestCoreImportsOnlyTheModelOfAFeature checks that cni, identity, overlay and policy import no controller or edge of a
-// feature. Those are the packages below internal/FEATURE.
-func TestCoreImportsOnlyTheModelOfAFeature(t *testing.T) {
-	graph := topLevelImports(t)
-	for _, dir := range []string{"cni", "identity", "overlay", "policy"} {
-		for to, example := range graph[dir] {
-			if strings.Count(to, "/") > 1 && !packageRules[to].shared {
-				t.Errorf("%s, which is not a feature's model", example)
-			}
-		}
-	}
+func topDirectory(dir string) string {
+	top, _, _ := strings.Cut(dir, "/")
+	return top
 }
 
-// graphNode returns the node of a package in an importGraph: its top-level directory, or the package itself if it is
-// under internal.
-func graphNode(pkg string) string {
-	if top, _, _ := strings.Cut(pkg, "/"); top != "internal" {
-		return top
-	}
-	return pkg
+// levelOf returns the index in levels of a package, or -1.
+func levelOf(dir string) int {
+	return slices.IndexFunc(levels, func(level []string) bool { return slices.Contains(level, topDirectory(dir)) })
 }
 
-// importGraph records the imports between nodes. graph[from][to] describes one example of an import.
-type importGraph map[string]map[string]string
-
-func topLevelImports(t *testing.T) importGraph {
-	graph := importGraph{}
-	for _, f := range goFiles(t) {
-		from := graphNode(f.dir)
-		for _, imported := range f.imports() {
-			pkg, inRepository := strings.CutPrefix(imported, modulePrefix)
-			to := graphNode(pkg)
-			if f.isTest || !inRepository || to == from || importAllowed(pkg, packageRules[f.dir].exceptions) {
-				continue
-			}
-			if graph[from] == nil {
-				graph[from] = map[string]string{}
-			}
-			graph[from][to] = f.name + " imports " + pkg
-		}
-	}
-	if len(graph["cmd"]) == 0 {
-		t.Fatal("found no imports of the repository's packages in cmd")
-	}
-	return graph
-}
-
-// findPath returns a chain of at least one import that leads from one directory to another, or nil if there is none.
-func (g importGraph) findPath(from, to string, visited map[string]bool) []string {
-	visited[from] = true
-	for _, next := range slices.Sorted(maps.Keys(g[from])) {
-		if next == to {
-			return []string{g[from][next]}
-		}
-		if visited[next] {
+// TestDirectoriesImportOnlyLowerLevels ignores test files, which may wire any packages together.
+func TestDirectoriesImportOnlyLowerLevels(t *testing.T) {
+	for _, f := range productFiles(t) {
+		if levelOf(f.dir) < 0 {
+			t.Errorf("%s: %s is on no level: put the package into its feature's directory", f.name, topDirectory(f.dir))
 			continue
 		}
-		if rest := g.findPath(next, to, visited); rest != nil {
-			return append([]string{g[from][next]}, rest...)
+		for _, imported := range f.imports() {
+			dir, inModule := strings.CutPrefix(imported, modulePrefix)
+			if inModule && topDirectory(dir) != topDirectory(f.dir) && levelOf(dir) >= levelOf(f.dir) {
+				t.Errorf("%s imports %s, which is not on a lower level", f.name, dir)
+			}
 		}
 	}
-	return nil
+}
+
+// TestArchitecturePageListsEveryFeature checks the directories in which a reader looks for a feature.
+func TestArchitecturePageListsEveryFeature(t *testing.T) {
+	section := pageSection(t, "ARCHITECTURE.md", "Packages")
+	reported := map[string]bool{}
+	for _, f := range productFiles(t) {
+		parts := strings.Split(f.dir, "/")
+		home := parts[0]
+		if home == "policy" && len(parts) > 1 && parts[1] != "internal" {
+			home += "/" + parts[1]
+		}
+		if !strings.Contains(section, "`"+home+"`") && !reported[home] {
+			reported[home] = true
+			t.Errorf("ARCHITECTURE.md does not list %s", home)
+		}
+	}
 }
